@@ -119,10 +119,15 @@ impl Cluster {
         !matches!(self.process(host).child.try_wait(), Ok(None))
     }
 
-    /// Cuts the links for which `cut` holds in either direction, and restores all others.
-    pub(crate) fn set_cuts(&mut self, cut: impl Fn(usize, usize) -> bool) -> Result<()> {
+    /// Blocks the link between each two hosts for which `is_blocked` returns true in either
+    /// direction, and restores all other links.
+    pub(crate) fn set_blocked_links(
+        &mut self,
+        is_blocked: impl Fn(usize, usize) -> bool,
+    ) -> Result<()> {
         for host in 0..HOSTS {
-            let peers: Vec<usize> = (0..HOSTS).filter(|p| cut(host, *p) || cut(*p, host)).collect();
+            let peers: Vec<usize> =
+                (0..HOSTS).filter(|p| is_blocked(host, *p) || is_blocked(*p, host)).collect();
             if let Network::Namespaces(namespaces) = &self.network {
                 namespaces.block(host, &peers)?;
             } else {
@@ -159,7 +164,8 @@ impl Cluster {
         }
     }
 
-    /// Marks the live members as survivors, which must have received every message owed to them.
+    /// Marks the live members as survivors, which must have received every message whose delivery
+    /// is guaranteed.
     pub(crate) fn mark_survivors(&mut self) {
         for (process, member) in self.processes.iter().zip(&mut self.history.members) {
             member.survived = !process.exit_expected;

@@ -43,7 +43,7 @@ pub(crate) struct MemberLog {
     /// When `close` was called.
     #[serde(skip)]
     closing: Option<Time>,
-    /// Positions in `deliveries`.
+    /// The index in `deliveries` of the first delivery of each message.
     #[serde(skip)]
     first_delivery: HashMap<MessageId, usize>,
     /// The time and number of each view that the channel installed, possibly ahead of `views`.
@@ -67,8 +67,8 @@ pub(crate) struct LoggedCall {
 
 /// A message that the member received.
 pub(crate) struct Delivery {
-    /// The position in `MemberLog::deliveries`.
-    pub(crate) position: usize,
+    /// The index of this delivery in `MemberLog::deliveries`.
+    pub(crate) index: usize,
     pub(crate) time: Time,
     pub(crate) from: MemberId,
     pub(crate) id: Option<CallId>,
@@ -76,7 +76,7 @@ pub(crate) struct Delivery {
     pub(crate) multicast: bool,
     /// Whether the payload is the one that its call id generates.
     pub(crate) intact: bool,
-    /// The position of the current view in `MemberLog::views`, if there was one.
+    /// The index in `MemberLog::views` of the view in which the message was delivered, if any.
     pub(crate) view: Option<usize>,
 }
 
@@ -93,7 +93,8 @@ impl History {
     pub(crate) fn load(dir: &Path) -> Result<Self> {
         let read = |name: &str| {
             let path = dir.join(name);
-            std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))
+            std::fs::read_to_string(&path)
+                .with_context(|| format!("cannot read history file {}", path.display()))
         };
         let mut history: Self = serde_json::from_str(&read(MANIFEST)?)?;
         for member in &mut history.members {
@@ -130,7 +131,7 @@ impl History {
 
     /// Describes a call for a report.
     pub(crate) fn describe(&self, caller: &MemberLog, call: &LoggedCall) -> String {
-        let what = call.send().map_or("flush".to_owned(), |send| {
+        let arguments = call.send().map_or("flush".to_owned(), |send| {
             let to = send.to.and_then(|id| self.member(id)).map_or("all", |m| &m.name);
             let flags = rgroups::Flags::from_bits_retain(send.flags);
             let flags = flags.iter_names().map(|(name, _)| format!(", {name}"));
@@ -140,7 +141,7 @@ impl History {
         let (start, view) = (self.seconds(call.start), call.view.number);
         let end = call.result.as_ref().map(|_| format!("{:.3}", self.seconds(call.end)));
         let end = end.unwrap_or_default();
-        format!("{}#{} ({what}; view {view}; {start:.3}..{end} s)", caller.name, call.id)
+        format!("{}#{} ({arguments}; view {view}; {start:.3}..{end} s)", caller.name, call.id)
     }
 }
 
@@ -173,13 +174,13 @@ impl MemberLog {
                 }
             }
             Record::Deliver { from, id, size, multicast, intact } => {
-                let position = self.deliveries.len();
+                let index = self.deliveries.len();
                 if let Some(id) = id {
-                    self.first_delivery.entry((from, id)).or_insert(position);
+                    self.first_delivery.entry((from, id)).or_insert(index);
                 }
                 let view = self.views.len().checked_sub(1);
                 self.deliveries.push(Delivery {
-                    position,
+                    index,
                     time,
                     from,
                     id,
@@ -205,11 +206,11 @@ impl MemberLog {
 
     /// Returns the first delivery of a message.
     pub(crate) fn delivery(&self, message: MessageId) -> Option<&Delivery> {
-        self.first_delivery.get(&message).map(|position| &self.deliveries[*position])
+        self.first_delivery.get(&message).map(|index| &self.deliveries[*index])
     }
 
-    /// Returns the position of a view in `views`.
-    pub(crate) fn position(&self, id: ViewId) -> Option<usize> {
+    /// Returns the index of a view in `views`.
+    pub(crate) fn view_index(&self, id: ViewId) -> Option<usize> {
         self.views.iter().position(|v| v.view.id == id)
     }
 

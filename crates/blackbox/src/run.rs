@@ -22,10 +22,10 @@ use std::time::Duration;
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Pauses and partitions of this length, in milliseconds, end before any member is excluded.
-const SHORT: Range<u64> = 200..1500;
+const SHORT_FAULT_MS: Range<u64> = 200..1500;
 
 /// Pauses and partitions of this length, in milliseconds, usually cause an exclusion and a merge.
-const LONG: Range<u64> = 3500..6000;
+const LONG_FAULT_MS: Range<u64> = 3500..6000;
 
 #[derive(Clone, Debug)]
 enum Fault {
@@ -40,10 +40,10 @@ const FAULTS: [Fault; 7] = [
     Fault::Kill,
     Fault::Leave,
     Fault::SlowReader,
-    Fault::Pause(SHORT),
-    Fault::Pause(LONG),
-    Fault::Partition(SHORT),
-    Fault::Partition(LONG),
+    Fault::Pause(SHORT_FAULT_MS),
+    Fault::Pause(LONG_FAULT_MS),
+    Fault::Partition(SHORT_FAULT_MS),
+    Fault::Partition(LONG_FAULT_MS),
 ];
 
 /// Runs `scenario`, writes its history to `dir` and checks it.
@@ -56,10 +56,10 @@ pub(crate) fn run(scenario: &Scenario, network: NetworkKind, dir: &Path) -> Resu
         cluster: Cluster::new(*scenario, Network::create(network, loss_percent)?, credits, dir),
         rng,
         // The log of injected faults, `faults.log`.
-        journal: File::create(dir.join("faults.log"))?,
+        fault_log: File::create(dir.join("faults.log"))?,
         problems: Vec::new(),
     };
-    run.note(&format!(
+    run.log_step(&format!(
         "{scenario} --network {network}: {loss_percent} % loss, credits {credits:?}"
     ))?;
 
@@ -81,7 +81,7 @@ pub(crate) fn run(scenario: &Scenario, network: NetworkKind, dir: &Path) -> Resu
 struct Run {
     cluster: Cluster,
     rng: Rng,
-    journal: File,
+    fault_log: File,
     /// Violations of [`Rule::Recovery`].
     problems: Vec<String>,
 }
@@ -92,7 +92,11 @@ impl Run {
             self.start(host)?;
             let joined = |cluster: &Cluster| !cluster.member(host).views.is_empty();
             self.cluster.wait_until(STEP_TIMEOUT, |c| joined(c) || c.has_exited(host))?;
-            ensure!(joined(&self.cluster), "a member did not join: {:?}", self.cluster.failures()?);
+            ensure!(
+                joined(&self.cluster),
+                "cannot form the group, because a member failed to join: {:?}",
+                self.cluster.failures()?
+            );
         }
         self.sleep(500..1000);
         Ok(())
@@ -105,45 +109,46 @@ impl Run {
         let [name, other_name] = &names;
         match fault {
             Fault::Kill => {
-                // One survivor misses the victim's last messages.
-                self.note(&format!("cut {name} from {other_name}"))?;
-                self.cluster.set_cuts(|a, b| (a, b) == (host, other))?;
+                // Blocks one link first, so that one survivor misses the last messages of the
+                // killed member.
+                self.log_step(&format!("block the link between {name} and {other_name}"))?;
+                self.cluster.set_blocked_links(|a, b| (a, b) == (host, other))?;
                 self.sleep(0..400);
-                self.note(&format!("kill {name}"))?;
+                self.log_step(&format!("kill {name}"))?;
                 self.cluster.kill(host)?;
-                self.cluster.set_cuts(|_, _| false)?;
+                self.cluster.set_blocked_links(|_, _| false)?;
                 self.sleep(0..1000);
                 self.start(host)?;
             }
             Fault::Leave => {
-                self.note(&format!("close {name}"))?;
+                self.log_step(&format!("close {name}"))?;
                 self.cluster.send_command(host, &Command::Close)?;
                 self.expect(&format!("{name} to close"), |cluster| cluster.has_exited(host))?;
                 self.cluster.kill(host)?;
                 self.start(host)?;
             }
             Fault::SlowReader => {
-                self.note(&format!("slow down the reader of {name}"))?;
+                self.log_step(&format!("slow down the reader of {name}"))?;
                 let delay = Duration::from_millis(self.rng.u64(3..30));
                 self.cluster.send_command(host, &Command::ReadDelay(delay))?;
                 self.sleep(1000..2500);
                 self.cluster.send_command(host, &Command::ReadDelay(Duration::ZERO))?;
             }
             Fault::Pause(millis) => {
-                self.note(&format!("pause {name}"))?;
+                self.log_step(&format!("pause {name}"))?;
                 self.cluster.signal(host, Signal::STOP)?;
                 self.sleep(millis);
                 self.cluster.signal(host, Signal::CONT)?;
             }
             Fault::Partition(millis) => {
                 let side = &[host, other][..self.rng.usize(1..=2)];
-                self.note(&format!("partition {:?} from the others", &names[..side.len()]))?;
-                self.cluster.set_cuts(|a, b| side.contains(&a) && !side.contains(&b))?;
+                self.log_step(&format!("partition {:?} from the others", &names[..side.len()]))?;
+                self.cluster.set_blocked_links(|a, b| side.contains(&a) && !side.contains(&b))?;
                 self.sleep(millis);
-                self.cluster.set_cuts(|_, _| false)?;
+                self.cluster.set_blocked_links(|_, _| false)?;
             }
         }
-        self.note("end of the fault")?;
+        self.log_step("end of the fault")?;
         // Some faults hit a group that is still recovering from the previous one.
         if self.rng.f64() < 0.7 {
             self.cluster.wait_until(Duration::from_secs(5), |cluster| cluster.has_converged())?;
@@ -168,7 +173,7 @@ impl Run {
             return Ok(());
         }
         self.sleep(500..1000);
-        self.note("stop the load")?;
+        self.log_step("stop the load")?;
         self.send_command_to_all(&Command::StopLoad)?;
         if !self.expect("all calls to return", |cluster| cluster.live().all(|m| m.idle))? {
             return Ok(());
@@ -190,7 +195,7 @@ impl Run {
             let views = |cluster: &Cluster| cluster.live().map(|m| m.views.len()).sum::<usize>();
             let views_before = views(&self.cluster);
             let calls_before: Vec<usize> = self.cluster.live().map(|m| m.calls.len()).collect();
-            self.note("confirm")?;
+            self.log_step("confirm")?;
             self.send_command_to_all(&Command::Confirm)?;
             let returned = |cluster: &mut Cluster| {
                 cluster.live().zip(&calls_before).all(|(m, calls)| m.idle && m.calls.len() > *calls)
@@ -220,7 +225,7 @@ impl Run {
 
     fn start(&mut self, host: usize) -> Result<()> {
         self.cluster.start(host, self.rng.u64(..))?;
-        self.note(&format!("start {}", self.cluster.member(host).name))
+        self.log_step(&format!("start {}", self.cluster.member(host).name))
     }
 
     fn send_command_to_all(&mut self, command: &Command) -> Result<()> {
@@ -245,8 +250,8 @@ impl Run {
         sleep(Duration::from_millis(self.rng.u64(millis)));
     }
 
-    fn note(&mut self, text: &str) -> Result<()> {
-        Ok(writeln!(self.journal, "{:.3} {text}", self.cluster.history.seconds(record::now()))?)
+    fn log_step(&mut self, text: &str) -> Result<()> {
+        Ok(writeln!(self.fault_log, "{:.3} {text}", self.cluster.history.seconds(record::now()))?)
     }
 }
 

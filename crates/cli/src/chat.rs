@@ -51,7 +51,7 @@ pub(crate) async fn run(a: &ChatArgs, json: bool) -> Result<u8, Failure> {
 async fn show(ch: &Channel, ev: &Event, json: bool) {
     match ev {
         Event::View(v) => {
-            output::named(ch, v).await;
+            output::await_names(ch, v).await;
             if json {
                 output::object("view", output::view_json(ch, v));
             } else {

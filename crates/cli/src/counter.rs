@@ -16,7 +16,7 @@ pub(crate) async fn run(a: &CounterArgs, json: bool) -> Result<u8, Failure> {
     let operation = parse_operation(a)?;
     let mut signals = Signals::new()?;
     let s = &a.shared;
-    let (ch, events) = join::join_on_top(&s.cluster, &s.join, "COUNTER").await?;
+    let (ch, events) = join::join_with_protocol(&s.cluster, &s.join, "COUNTER").await?;
     // Dropping the event stream signals to senders that this member does not receive messages.
     drop(events);
     let outcome = tokio::select! {

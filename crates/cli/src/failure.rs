@@ -19,7 +19,7 @@ pub(crate) struct Failure {
 
 /// Converts a configuration finding to JSON.
 pub(crate) fn finding(f: &Diagnostic) -> Value {
-    let place = f.place();
+    let place = f.location();
     json!({
         "severity": f.severity().name(), "code": f.code(), "jgrp": f.jgrp(), "message": f.message(),
         "file": place.map(|p| p.file.as_str()), "line": place.map(|p| p.line),

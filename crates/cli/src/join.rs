@@ -19,7 +19,7 @@ pub(crate) fn config(
     };
     if file.ends_with(".xml") && !Path::new(file).exists() {
         let name = output::escaped(file);
-        tracing::warn!("file {name} not found; using the preset of that name");
+        tracing::warn!("stack file {name} not found; using the built-in preset of that name");
     }
     let config = loader.load(file).map_err(|e| Failure::config_error(&e))?;
     if hosts.is_empty() || !config.protocols().contains(&"TCPPING") {
@@ -77,7 +77,7 @@ pub(crate) async fn join(cluster: &str, a: &JoinArgs) -> Result<(Channel, Events
 }
 
 /// Joins `cluster`, adding `protocol` to the top of the stack if it is missing.
-pub(crate) async fn join_on_top(
+pub(crate) async fn join_with_protocol(
     cluster: &str,
     a: &JoinArgs,
     protocol: &str,
@@ -113,8 +113,10 @@ async fn join_with(
     config: Config,
 ) -> Result<(Channel, Events), Failure> {
     if config.transport() == Some("SHARED_LOOPBACK") {
-        return Err(Failure::usage("the inproc transport cannot reach other processes")
-            .hint("use --transport udp or tcp, or run: rgroups up --transport inproc"));
+        return Err(Failure::usage(
+            "cannot join: the inproc transport cannot reach other processes",
+        )
+        .hint("use --transport udp or tcp, or run: rgroups up --transport inproc"));
     }
     let mut builder = Channel::builder(config);
     if let Some(n) = &a.name {

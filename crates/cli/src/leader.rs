@@ -25,7 +25,7 @@ pub(crate) async fn run(a: &LeaderArgs, json: bool) -> Result<u8, Failure> {
     let code = loop {
         tokio::select! {
             leader = leaders.next() => match leader {
-                Some(Leader::Nobody) if a.once => {}
+                Some(Leader::None) if a.once => {}
                 Some(leader) => {
                     print_leader(&ch, leader, json).await;
                     if a.once {
@@ -35,7 +35,7 @@ pub(crate) async fn run(a: &LeaderArgs, json: bool) -> Result<u8, Failure> {
                 None => return Err(Failure::run("cannot watch the leader: the channel closed")),
             },
             () = tokio::time::sleep_until(deadline), if a.once => {
-                print_leader(&ch, Leader::Nobody, json).await;
+                print_leader(&ch, Leader::None, json).await;
                 break NO_LEADER;
             }
             code = signals.next() => break code,
@@ -47,11 +47,11 @@ pub(crate) async fn run(a: &LeaderArgs, json: bool) -> Result<u8, Failure> {
 
 async fn print_leader(ch: &Channel, leader: Leader, json: bool) {
     let view = ch.view();
-    output::named(ch, &view).await;
+    output::await_names(ch, &view).await;
     let addr = match leader {
         Leader::Me => Some(ch.address()),
         Leader::Other(addr) => Some(addr),
-        Leader::Nobody => None,
+        Leader::None => None,
     };
     if json {
         let name = addr.map(|addr| output::name(ch, addr));

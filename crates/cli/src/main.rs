@@ -101,7 +101,7 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
         // The worker process of `bench rpc` uses one runtime thread instead of two, because its
         // concurrent RPC client tasks run faster when they share a thread.
         #[cfg(feature = "bench")]
-        Command::BenchMember(a) if a.peer == args::Peer::Invoker => {
+        Command::BenchMember(a) if a.peer == args::WorkerRole::Invoker => {
             let mut threads = tokio::runtime::Builder::new_multi_thread();
             threads.worker_threads(1);
             run_on(threads, bench::process(a))

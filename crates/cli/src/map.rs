@@ -41,15 +41,17 @@ fn action(verb: MapVerb, words: &[String]) -> Result<Action, Failure> {
             let mut values = values.into_iter();
             match (values.next(), values.next()) {
                 (Some(key), Some(value)) => Ok(Action::Put(key, value)),
-                _ => Err(Failure::usage("`put` requires two arguments, KEY and VALUE")),
+                _ => Err(Failure::usage("`map put` requires two arguments, KEY and VALUE")),
             }
         }
         (MapVerb::List, Err(none)) if none.is_empty() => Ok(Action::List),
         (MapVerb::Watch, Err(none)) if none.is_empty() => Ok(Action::Watch),
-        (MapVerb::Get | MapVerb::Del, Err(_)) => Err(Failure::usage("get and del take one KEY")),
-        (MapVerb::Put, _) => Err(Failure::usage("`put` requires two arguments, KEY and VALUE")),
+        (MapVerb::Get | MapVerb::Del, Err(_)) => {
+            Err(Failure::usage("`map get` and `map del` require exactly one KEY argument"))
+        }
+        (MapVerb::Put, _) => Err(Failure::usage("`map put` requires two arguments, KEY and VALUE")),
         (MapVerb::List | MapVerb::Watch, _) => {
-            Err(Failure::usage("`list` and `watch` take no arguments"))
+            Err(Failure::usage("`map list` and `map watch` take no KEY or VALUE arguments"))
         }
     }
 }
@@ -72,7 +74,10 @@ async fn open(a: &MapArgs) -> Result<ValueMap, Failure> {
         Ok(Err(MapError::Connect(e))) => Err(join::connect_failure(&a.cluster, &e)),
         Ok(Err(e)) => Err(failed(&e)),
         Err(_) => {
-            let message = format!("could not join {:?} within {:?}", a.cluster, a.join.timeout);
+            let message = format!(
+                "could not join {:?} within {:?} to open the map",
+                a.cluster, a.join.timeout
+            );
             Err(Failure::join(message).coded("RG0301"))
         }
     }
@@ -102,7 +107,8 @@ async fn execute(
         }
     };
     if tokio::time::timeout(a.join.timeout, enough).await.is_err() {
-        let message = format!("timed out waiting for {} members", a.members);
+        let message =
+            format!("cannot use the map: timed out waiting for {} members to join", a.members);
         return Err(Failure::join(message));
     }
     match action {
@@ -194,17 +200,22 @@ fn describe(
             };
             let lost_json: Vec<Value> = lost.iter().map(one).collect();
             let of = output::escaped(&names(survivors).join(", "));
-            let text = format!("** merged: kept the replica of {of}, {} entries lost", lost.len());
+            let text = format!(
+                "** partitions merged: kept the map replica of {of}; {} local entries lost",
+                lost.len()
+            );
             ("merged", json!({"survivors": names(survivors), "lost": lost_json}), text)
         }
         MapEvent::Diverged { members, why } => {
             let of = output::escaped(&names(members).join(", "));
-            let text = format!("** the replicas of {of} may differ: {}", output::escaped(why));
+            let text = format!("** the map replicas of {of} may differ: {}", output::escaped(why));
             ("diverged", json!({"members": names(members), "why": why}), text)
         }
-        MapEvent::Missed(n) => {
-            ("missed", json!({"events": n}), format!("** output lagged: {n} changes not shown"))
-        }
+        MapEvent::Missed(n) => (
+            "missed",
+            json!({"events": n}),
+            format!("** output fell behind: skipped {n} map changes"),
+        ),
         other => ("other", json!({"what": format!("{other:?}")}), format!("** {other:?}")),
     }
 }

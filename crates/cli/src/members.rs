@@ -51,7 +51,7 @@ pub(crate) async fn resolve(ch: &Channel, name: &str) -> Result<Address, Failure
     let matches = |m: &Address| ch.name_of(*m).as_deref() == Some(name) || m.to_string() == name;
     match members().filter(matches).collect::<Vec<_>>().as_slice() {
         [] => Err(Failure::run(format!(
-            "cannot resolve name: no member {name:?} in {}",
+            "cannot resolve member name: no member {name:?} in {}",
             output::view(ch, &view)
         ))),
         [member] => {

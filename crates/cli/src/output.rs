@@ -91,7 +91,7 @@ pub(crate) fn member(ch: &Channel, a: Address) -> String {
 const NAMES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits until the names of the view's members are known, for at most one second.
-pub(crate) async fn named(ch: &Channel, v: &View) {
+pub(crate) async fn await_names(ch: &Channel, v: &View) {
     let _ = tokio::time::timeout(NAMES_TIMEOUT, ch.names_known(v)).await;
 }
 

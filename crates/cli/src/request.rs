@@ -1,6 +1,6 @@
 //! `request`: invokes one RPC and prints one line per member.
 
-use crate::args::{Awaited, RequestArgs};
+use crate::args::{RequestArgs, WaitMode};
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
 use crate::{join, members, output, values};
@@ -43,7 +43,7 @@ async fn request(
     let to = match &a.to {
         Some(name) => vec![members::resolve(ch, name).await?],
         None => {
-            output::named(ch, &ch.view()).await;
+            output::await_names(ch, &ch.view()).await;
             ch.view().members().iter().copied().filter(|m| *m != ch.address()).collect()
         }
     };
@@ -57,10 +57,10 @@ async fn request(
 }
 
 /// Returns whether every awaited response arrived with a value.
-fn is_complete(wait: Awaited, responses: &Responses<ObjectValue>) -> bool {
+fn is_complete(wait: WaitMode, responses: &Responses<ObjectValue>) -> bool {
     let not_awaited = |e: &RpcError| matches!(e, RpcError::NotAwaited(_));
     responses.errors().all(|(_, e)| not_awaited(e))
-        && (wait == Awaited::None || responses.ok().count() > 0)
+        && (wait == WaitMode::None || responses.ok().count() > 0)
 }
 
 fn show(ch: &Channel, member: Address, response: &Result<ObjectValue, RpcError>, json: bool) {

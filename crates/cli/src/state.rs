@@ -66,7 +66,7 @@ async fn fetch(a: &StateGetArgs, ch: &Channel, json: bool) -> Result<u8, Failure
     progress.clear();
     let Some(provider) = reader.provider() else {
         let message =
-            format!("cannot fetch the state: no other member of {:?} has a state", a.cluster);
+            format!("cannot fetch the state: cluster {:?} has no state provider", a.cluster);
         return Err(Failure::join(message).hint("list the members with: rgroups view"));
     };
     sink.end().map_err(write_failed)?;
@@ -105,7 +105,7 @@ impl Sink {
     fn begin(&mut self) -> std::io::Result<()> {
         match self {
             Sink::Stdout { begun: true } => Err(std::io::Error::other(
-                "the provider was lost, and the transfer cannot restart after partial output",
+                "the state provider failed, and the transfer cannot restart after partial output",
             )),
             Sink::Stdout { .. } => Ok(()),
             Sink::File { part, file, .. } => {
@@ -170,7 +170,7 @@ impl Progress {
         } else if !self.from.is_empty() {
             self.clear();
             let (old, new) = (&self.from, provider);
-            anstream::eprintln!("lost provider {old}; restarting the transfer from {new}");
+            anstream::eprintln!("state transfer from {old} failed; restarting it from {new}");
         }
         self.from = provider.to_owned();
         (self.begun, self.last_report) = (Instant::now(), Instant::now());
@@ -259,7 +259,7 @@ async fn serve(
                 transfers.spawn(async move { (to, provide(&file, r).await) });
             }
             Some(Event::View(v)) => {
-                output::named(ch, &v).await;
+                output::await_names(ch, &v).await;
                 if json {
                     output::object("view", output::view_json(ch, &v));
                 } else {

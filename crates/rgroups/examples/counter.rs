@@ -29,7 +29,7 @@ pub(crate) fn main() -> Result<(), Failure> {
         members.iter().cloned().map(|channel| std::thread::spawn(move || draw(&channel))).collect();
     let mut all = BTreeSet::new();
     for d in drawing {
-        all.extend(d.join().map_err(|_| "a member failed")??);
+        all.extend(d.join().map_err(|_| "a thread that draws tickets panicked")??);
     }
     let last = i64::try_from(members.len() * TICKETS)?;
     assert_eq!(all, (1..=last).collect(), "each number is drawn exactly once");

@@ -86,7 +86,8 @@ pub(crate) fn main() -> Result<(), Box<dyn std::error::Error>> {
         let (b, _events) = Channel::builder(config("2")?).connect("zones").await?;
         b.send(rgroups::Message::multicast("hello")).await?;
         while !matches!(events.next().await, Some(Event::Message(_)) | None) {}
-        let counters = a.inspect().await.ok_or("the channel is closed")?.counters;
+        let counters =
+            a.inspect().await.ok_or("cannot read the counters: the channel is closed")?.counters;
         println!("{:?}", counters.iter().find(|(protocol, ..)| protocol == "ZONE"));
         b.close().await?;
         Ok(a.close().await?)

@@ -22,7 +22,7 @@ impl Store {
     /// Rejects stale tokens, because a paused process may have lost its lock without noticing.
     fn write(&self, token: u64, value: u64) -> Result<(), Failure> {
         if self.highest_token.fetch_max(token, SeqCst) > token {
-            return Err(format!("token {token} is stale").into());
+            return Err(format!("write rejected: fencing token {token} is stale").into());
         }
         self.value.store(value, SeqCst);
         Ok(())
@@ -53,7 +53,7 @@ pub(crate) fn main() -> Result<(), Failure> {
     let store = Store::default();
     std::thread::scope(|s| {
         let all: Vec<_> = members.iter().map(|m| s.spawn(|| block_on(work(m, &store)))).collect();
-        all.into_iter().try_for_each(|w| w.join().map_err(|_| "a member failed")?)
+        all.into_iter().try_for_each(|w| w.join().map_err(|_| "a worker thread panicked")?)
     })?;
     assert_eq!(store.value.load(SeqCst), 3 * INCREMENTS);
     println!("{} increments, none lost", 3 * INCREMENTS);

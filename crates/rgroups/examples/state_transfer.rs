@@ -64,10 +64,14 @@ pub(crate) fn main() -> Result<(), Failure> {
     // B joins while A is still sending.
     let (b, mut at_b) = block_on(join(&config, "B"))?;
     block_on(at_b.follow(INCREMENTS))?;
-    increments.join().map_err(|_| "the sender failed")??;
+    increments.join().map_err(|_| "the sender thread panicked")??;
     block_on(b.close())?;
     block_on(a.close())?;
-    let at_a = first.join().map_err(|_| "A failed")??;
+    let at_a = first.join().map_err(|_| "the event thread of member A panicked")??;
     println!("final value at A: {at_a}, at B: {}", at_b.value);
-    if at_a == at_b.value { Ok(()) } else { Err("the replicas differ".into()) }
+    if at_a == at_b.value {
+        Ok(())
+    } else {
+        Err("members A and B ended with different counter values".into())
+    }
 }

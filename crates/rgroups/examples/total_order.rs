@@ -47,13 +47,16 @@ pub(crate) fn main() -> Result<(), Failure> {
         })
     });
     for w in writers {
-        w.join().map_err(|_| "a writer failed")??;
+        w.join().map_err(|_| "a writer thread panicked")??;
     }
     let [log_a, log_b] = readers.map(|r| r.join());
-    let (log_a, log_b) = (log_a.map_err(|_| "A failed")?, log_b.map_err(|_| "B failed")?);
+    let (log_a, log_b) = (
+        log_a.map_err(|_| "the reader thread of member A panicked")?,
+        log_b.map_err(|_| "the reader thread of member B panicked")?,
+    );
     block_on(b.close())?;
     block_on(a.close())?;
     println!("{} lines, from {:?} to {:?}", log_a.len(), log_a.first(), log_a.last());
     assert_eq!(log_a.len(), 2 * LINES);
-    if log_a == log_b { Ok(()) } else { Err("the logs differ".into()) }
+    if log_a == log_b { Ok(()) } else { Err("members A and B delivered different logs".into()) }
 }

@@ -17,12 +17,12 @@ const CREDITS: u64 = 2_000_000;
 const MIN_COST: u64 = 128;
 
 /// Returns a test configuration whose multicast credit is [`CREDITS`] bytes.
-fn limited(kind: Kind) -> rgroups::Config {
+fn config_with_small_credit(kind: Kind) -> rgroups::Config {
     config(kind).set("MFC", "max_credits", "2M").expect("valid")
 }
 
 /// Waits until `progress` has been silent for 700 ms, and returns its last value.
-fn stalled(progress: &mpsc::Receiver<u32>) -> u32 {
+fn await_stall(progress: &mpsc::Receiver<u32>) -> u32 {
     let mut last = 0;
     while let Ok(n) = progress.recv_timeout(Duration::from_millis(700)) {
         last = n;
@@ -42,7 +42,7 @@ fn buffered(m: &Channel, from: rgroups::Address) -> (u64, u64) {
 
 /// At most the credit plus one message is buffered between the socket and the application.
 fn unread_bytes_are_bounded_by_the_credit(kind: Kind, count: u32, size: usize) {
-    let mut members = cluster(&limited(kind), 2);
+    let mut members = cluster(&config_with_small_credit(kind), 2);
     let (a, mut b) = (members.remove(0), members.remove(0));
     let Member { ch, mut events } = a;
     let reader = thread::spawn(move || while block_on(events.next()).is_some() {});
@@ -58,7 +58,7 @@ fn unread_bytes_are_bounded_by_the_credit(kind: Kind, count: u32, size: usize) {
         }
     });
     let cost = (size as u64).max(MIN_COST);
-    let sent_count = stalled(&sent);
+    let sent_count = await_stall(&sent);
     assert!(sent_count < count, "the sender waits");
     assert!(u64::from(sent_count) * cost > CREDITS / 2, "blocked early: {sent_count}");
     let (unconsumed, waiting) = buffered(&b.ch, from);
@@ -136,7 +136,7 @@ impl Subscriber for Log {
 fn self_blocked_sender_is_warned_and_resumes_on_read() {
     let log = Log::default();
     tracing::subscriber::set_global_default(log.clone()).expect("the only subscriber");
-    let mut a = join(&limited(Kind::InProcess), "nobody reads");
+    let mut a = join(&config_with_small_credit(Kind::InProcess), "unread-events");
     let ch = a.ch.clone();
     let (progress, sent) = mpsc::channel();
     let sender = thread::spawn(move || {
@@ -145,7 +145,7 @@ fn self_blocked_sender_is_warned_and_resumes_on_read() {
             let _ = progress.send(n);
         }
     });
-    let sent_count = stalled(&sent);
+    let sent_count = await_stall(&sent);
     let state = (
         buffered(&a.ch, a.ch.address()),
         a.ch.gauges(),
@@ -158,7 +158,7 @@ fn self_blocked_sender_is_warned_and_resumes_on_read() {
         thread::sleep(Duration::from_millis(10));
     }
     let logged = log.0.lock().expect("no panic").clone();
-    let own = logged.iter().find(|l| l.contains("nobody reads")).expect("a warning is logged");
+    let own = logged.iter().find(|l| l.contains("unread-events")).expect("a warning is logged");
     assert!(own.contains("RG0410") && own.contains("is not being polled"), "{own}");
     assert_eq!(numbers(&mut a, 1000).len(), 1000);
     sender.join().expect("all sent");

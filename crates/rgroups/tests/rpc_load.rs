@@ -42,7 +42,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 struct Executed {
     by_client: HashMap<Address, Vec<u8>>,
     /// The number of requests that were executed more than once.
-    twice: u32,
+    duplicates: u32,
 }
 
 impl Executed {
@@ -52,13 +52,13 @@ impl Executed {
         if bits.len() <= byte {
             bits.resize(byte + 1024, 0);
         }
-        self.twice += u32::from(bits[byte] & bit != 0);
+        self.duplicates += u32::from(bits[byte] & bit != 0);
         bits[byte] |= bit;
     }
 }
 
 /// Returns whether bit `n` of the bitmap is set.
-fn has(bits: &[u8], n: u32) -> bool {
+fn is_bit_set(bits: &[u8], n: u32) -> bool {
     bits.get(n as usize / 8).is_some_and(|b| b & (1 << (n % 8)) != 0)
 }
 
@@ -67,7 +67,7 @@ fn has(bits: &[u8], n: u32) -> bool {
 struct Observations {
     calls: u32,
     /// The duration of the slowest RPC.
-    latest: Duration,
+    max_latency: Duration,
     /// The number of results, by member name and kind of result.
     results: HashMap<String, u64>,
     /// For each member, the requests that it responded to and those that it never accepted.
@@ -87,8 +87,8 @@ fn serve(channel: &Channel) -> (Dispatcher, Arc<Mutex<Executed>>) {
         .handle("done", move |caller: Caller, (): ()| {
             let done = report.lock().expect("not poisoned");
             let bits = done.by_client.get(&caller.from).cloned().unwrap_or_default();
-            let twice = done.twice;
-            async move { Ok((bits, twice)) }
+            let duplicates = done.duplicates;
+            async move { Ok((bits, duplicates)) }
         })
         .build();
     (rpc, done)
@@ -127,7 +127,7 @@ impl Observations {
         results: Result<rgroups::rpc::Responses<u32>, String>,
     ) {
         self.calls += 1;
-        self.latest = self.latest.max(took);
+        self.max_latency = self.max_latency.max(took);
         if took > DEADLINE + SLACK {
             self.violations.push(format!("call {n} took {took:?}"));
         }
@@ -177,17 +177,21 @@ impl Observations {
         let all = block_on(rpc.call_all::<_, (Vec<u8>, u32)>("done", (), options));
         let all =
             all.and_then(rgroups::rpc::Responses::all_ok).expect("all surviving members respond");
-        for (member, (bits, twice)) in all {
+        for (member, (bits, duplicates)) in all {
             let name = names.get(&member).map_or("?", String::as_str);
-            let lost =
-                self.responded.get(&member).into_iter().flatten().filter(|n| !has(&bits, **n));
+            let lost = self
+                .responded
+                .get(&member)
+                .into_iter()
+                .flatten()
+                .filter(|n| !is_bit_set(&bits, **n));
             let lost = lost.count();
             let unsent = self.unsent.get(&member).into_iter().flatten();
-            let done = unsent.filter(|n| has(&bits, **n)).count();
-            if (lost, done, twice) != (0, 0, 0) {
+            let done = unsent.filter(|n| is_bit_set(&bits, **n)).count();
+            if (lost, done, duplicates) != (0, 0, 0) {
                 self.violations.push(format!(
                     "{name}: {lost} responded to but not executed, {done} reported as unsent but \
-                     executed, {twice} executed twice"
+                     executed, {duplicates} executed twice"
                 ));
             }
         }
@@ -230,7 +234,7 @@ fn load_member() {
         assert_eq!(command().as_deref(), Some("compare"));
         observed.compare(&rpc, &names);
         println!("calls {}", observed.calls);
-        println!("latest {}", observed.latest.as_micros());
+        println!("latest {}", observed.max_latency.as_micros());
         observed.results.iter().for_each(|(result, n)| println!("result {result}: {n}"));
         observed.violations.iter().take(10).for_each(|w| println!("wrong {w}"));
         println!("found");

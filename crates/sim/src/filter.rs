@@ -48,7 +48,7 @@ pub struct Rule {
     pattern: Pattern,
     action: Action,
     /// Remaining applications; `None` means unlimited.
-    left: Option<u32>,
+    remaining: Option<u32>,
 }
 
 /// The result of applying a rule to a packet.
@@ -69,13 +69,13 @@ impl Rule {
     /// them if `times` is `None`.
     #[must_use]
     pub fn new(pattern: Pattern, action: Action, times: Option<u32>) -> Self {
-        Self { pattern, action, left: times }
+        Self { pattern, action, remaining: times }
     }
 
     /// Returns whether the rule has no applications left.
     #[must_use]
-    pub fn is_spent(&self) -> bool {
-        self.left == Some(0)
+    pub fn is_exhausted(&self) -> bool {
+        self.remaining == Some(0)
     }
 
     /// Applies the rule to a packet.
@@ -87,25 +87,25 @@ impl Rule {
         let Ok(frame) = Frame::decode(packet.clone()) else { return Verdict::Pass };
         match self.action {
             Action::Delay(d) => {
-                if frame.messages().iter().any(|m| self.hits(m)) {
+                if frame.messages().iter().any(|m| self.try_apply(m)) {
                     Verdict::Delay(d)
                 } else {
                     Verdict::Pass
                 }
             }
-            Action::Drop => self.without_hits(frame),
+            Action::Drop => self.without_matches(frame),
         }
     }
 
     /// Removes the matching messages from a packet.
-    fn without_hits(&mut self, frame: Frame) -> Verdict {
+    fn without_matches(&mut self, frame: Frame) -> Verdict {
         let Frame { version, multicast, body } = frame;
         match body {
-            FrameBody::Single(m) if self.hits(&m) => Verdict::Drop,
+            FrameBody::Single(m) if self.try_apply(&m) => Verdict::Drop,
             FrameBody::Single(_) => Verdict::Pass,
             FrameBody::List { dest, src, cluster, mut messages } => {
                 let before = messages.len();
-                messages.retain(|m| !self.hits(m));
+                messages.retain(|m| !self.try_apply(m));
                 if messages.len() == before {
                     return Verdict::Pass;
                 }
@@ -119,12 +119,12 @@ impl Rule {
     }
 
     /// Returns whether the rule applies to `m`, and if so uses up one application.
-    fn hits(&mut self, m: &Message) -> bool {
-        if self.is_spent() || !self.pattern.matches(m) {
+    fn try_apply(&mut self, m: &Message) -> bool {
+        if self.is_exhausted() || !self.pattern.matches(m) {
             return false;
         }
-        if let Some(left) = &mut self.left {
-            *left -= 1;
+        if let Some(remaining) = &mut self.remaining {
+            *remaining -= 1;
         }
         true
     }
@@ -148,7 +148,7 @@ mod tests {
     use rgroups_core::wire::header::{Header, NakAckHeader};
     use rgroups_core::wire::{Body, ProtId, Version};
 
-    fn numbered(n: i64) -> Message {
+    fn with_seqno(n: i64) -> Message {
         Message::multicast(Body::bytes("x"))
             .with_header(ProtId::NAKACK2, Header::NakAck(NakAckHeader::Msg(n)))
     }
@@ -158,7 +158,7 @@ mod tests {
             dest: None,
             src: None,
             cluster: Some(Bytes::from_static(b"c")),
-            messages: numbers.iter().map(|n| numbered(*n)).collect(),
+            messages: numbers.iter().map(|n| with_seqno(*n)).collect(),
         };
         Frame { version: Version::CURRENT, multicast: true, body }.to_bytes()
     }
@@ -189,7 +189,7 @@ mod tests {
     fn rule_expires_after_its_count() {
         let mut rule = drop_msg(None, Some(1));
         assert_eq!(rule.apply(Host(0), Host(1), &list(&[1, 2])), Verdict::Replace(list(&[2])));
-        assert!(rule.is_spent());
+        assert!(rule.is_exhausted());
         assert_eq!(rule.apply(Host(0), Host(1), &list(&[3])), Verdict::Pass);
     }
 

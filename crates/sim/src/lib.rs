@@ -6,18 +6,18 @@
 //! [`transcript`] renders a run as text, for reading and comparison.
 
 pub mod addresses;
-pub mod agenda;
-pub mod census;
 pub mod cluster;
 pub mod connections;
 pub mod coverage;
 pub mod discovery;
+pub mod event_queue;
 pub mod explore;
 pub mod filter;
 mod filter_stream;
 pub mod headers;
 pub mod history;
-pub mod linear;
+pub mod linearizability;
+pub mod message_counter;
 pub mod network;
 pub mod oracle;
 mod panics;

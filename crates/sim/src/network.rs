@@ -4,8 +4,8 @@
 //! schedules datagrams, and [`crate::connections`] schedules stream data. The network knows only
 //! host indices, not the processes that run on the hosts.
 
-use crate::census::Census;
 use crate::filter::{Rule, Verdict};
+use crate::message_counter::MessageCounter;
 use bytes::Bytes;
 use rgroups_core::{Duration, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,14 +65,14 @@ pub struct Network {
     /// The sides of the current partition. Empty if there is no partition.
     groups: Vec<BTreeSet<Host>>,
     /// The blocked directions (from, to).
-    cuts: BTreeSet<(Host, Host)>,
+    blocked_links: BTreeSet<(Host, Host)>,
     rules: Vec<Rule>,
     /// The time at which each bandwidth-limited link finishes its queued transmissions.
     busy_until: BTreeMap<(Host, Host), Time>,
     /// Size in bytes of the largest datagram sent.
     largest: usize,
     /// The message counts by kind, if counting has been started.
-    census: Option<Census>,
+    message_counter: Option<MessageCounter>,
 }
 
 impl Network {
@@ -83,11 +83,11 @@ impl Network {
             default_link: link,
             links: BTreeMap::new(),
             groups: Vec::new(),
-            cuts: BTreeSet::new(),
+            blocked_links: BTreeSet::new(),
             rules: Vec::new(),
             busy_until: BTreeMap::new(),
             largest: 0,
-            census: None,
+            message_counter: None,
         }
     }
 
@@ -109,20 +109,20 @@ impl Network {
     }
 
     /// Blocks traffic from `from` to `to`. The opposite direction is unaffected.
-    pub fn cut(&mut self, from: Host, to: Host) {
-        self.cuts.insert((from, to));
+    pub fn block_link(&mut self, from: Host, to: Host) {
+        self.blocked_links.insert((from, to));
     }
 
-    /// Removes all partitions and cuts. Links and rules are unchanged.
+    /// Removes all partitions and unblocks all links. Link properties and rules are unchanged.
     pub fn heal(&mut self) {
         self.groups.clear();
-        self.cuts.clear();
+        self.blocked_links.clear();
     }
 
-    /// Resets every link to `link`, and removes all partitions, cuts and rules.
-    pub fn repair(&mut self, link: Link) {
-        let (largest, census) = (self.largest, self.census.take());
-        *self = Self { largest, census, ..Self::new(link) };
+    /// Resets every link to `link`, and removes all partitions, link blocks and rules.
+    pub fn reset_faults(&mut self, link: Link) {
+        let (largest, message_counter) = (self.largest, self.message_counter.take());
+        *self = Self { largest, message_counter, ..Self::new(link) };
     }
 
     /// Returns whether packets from `from` can reach `to`.
@@ -131,9 +131,9 @@ impl Network {
         if from == to {
             return true;
         }
-        let together = self.groups.is_empty()
+        let same_side = self.groups.is_empty()
             || self.groups.iter().any(|g| g.contains(&from) && g.contains(&to));
-        together && !self.cuts.contains(&(from, to))
+        same_side && !self.blocked_links.contains(&(from, to))
     }
 
     /// Adds a filter rule.
@@ -146,21 +146,21 @@ impl Network {
         self.rules.clear();
     }
 
-    /// Returns whether packets must be decoded, because a rule is active or a census is running.
+    /// Returns whether packets must be decoded, because a rule is active or messages are counted.
     #[must_use]
     pub fn inspects_packets(&self) -> bool {
-        self.census.is_some() || self.rules.iter().any(|r| !r.is_spent())
+        self.message_counter.is_some() || self.rules.iter().any(|r| !r.is_exhausted())
     }
 
-    /// Starts counting messages, and capturing those of the protocols in `keeping`.
-    pub fn start_census(&mut self, keeping: &[&str]) {
-        self.census = Some(Census::keeping(keeping));
+    /// Starts counting messages, and capturing those of the protocols in `capturing`.
+    pub fn start_counting_messages(&mut self, capturing: &[&str]) {
+        self.message_counter = Some(MessageCounter::capturing(capturing));
     }
 
-    /// Returns the messages sent since [`Network::start_census`].
+    /// Returns the messages sent since [`Network::start_counting_messages`].
     #[must_use]
-    pub fn census(&self) -> Option<&Census> {
-        self.census.as_ref()
+    pub fn message_counter(&self) -> Option<&MessageCounter> {
+        self.message_counter.as_ref()
     }
 
     /// Returns the size in bytes of the largest datagram sent so far.
@@ -171,11 +171,11 @@ impl Network {
 
     /// Applies the rules to a packet. Returns `None` if the whole packet is dropped.
     pub fn filter(&mut self, from: Host, to: Host, packet: Bytes) -> Option<Filtered> {
-        if let Some(census) = self.census.as_mut().filter(|_| from != to) {
-            census.packet(from, to, &packet);
+        if let Some(message_counter) = self.message_counter.as_mut().filter(|_| from != to) {
+            message_counter.packet(from, to, &packet);
         }
         let mut out = Filtered { packet, extra_delay: Duration::ZERO };
-        for rule in self.rules.iter_mut().filter(|r| !r.is_spent()) {
+        for rule in self.rules.iter_mut().filter(|r| !r.is_exhausted()) {
             match rule.apply(from, to, &out.packet) {
                 Verdict::Pass => {}
                 Verdict::Drop => return None,
@@ -259,9 +259,9 @@ mod tests {
     }
 
     #[test]
-    fn cut_blocks_one_direction() {
+    fn link_is_blocked_in_one_direction() {
         let mut net = Network::new(Link::lan());
-        net.cut(A, B);
+        net.block_link(A, B);
         assert!(!net.reaches(A, B) && net.reaches(B, A));
     }
 

@@ -32,7 +32,7 @@ pub(crate) fn silence() {
 
 /// Runs stack code and catches a panic. The error is the panic message, with its location if
 /// [`silence`] has been called.
-pub(crate) fn guarded(f: impl FnOnce()) -> Result<(), String> {
+pub(crate) fn catch_panic(f: impl FnOnce()) -> Result<(), String> {
     IN_STACK.set(true);
     let result = catch_unwind(AssertUnwindSafe(f));
     IN_STACK.set(false);
@@ -58,9 +58,9 @@ mod tests {
     #[test]
     fn only_stack_panics_are_recorded() {
         silence();
-        let text = guarded(|| panic!("wrong")).expect_err("it panics");
+        let text = catch_panic(|| panic!("wrong")).expect_err("closure should panic");
         assert!(text.starts_with("wrong (") && text.contains("panics.rs"), "{text}");
-        let outside = catch_unwind(|| panic!("a failing test")).expect_err("it panics");
+        let outside = catch_unwind(|| panic!("a failing test")).expect_err("closure should panic");
         assert_eq!(text_of(outside.as_ref()), "a failing test");
     }
 }

@@ -6,10 +6,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use rgroups_core::wire::{Body, Message, Object, Value};
 
 /// Minimum payload size in bytes: a marker and the message id.
-pub const SMALLEST: usize = 8;
+pub const MIN_LEN: usize = 8;
 
 /// The marker at the start of every payload.
-const MARK: u32 = 0x7267_7031;
+const MAGIC: u32 = 0x7267_7031;
 
 /// The type of a message body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,9 +47,9 @@ impl Kind {
             Kind::Bytes => Body::bytes(content),
             Kind::Object => Body::object(Object::Primitive(Value::Bytes(content))),
             Kind::Composite => {
-                // The first part holds at least the marker and the id. `found_in` searches packets
+                // The first part holds at least the marker and the id. `find_message_ids` searches packets
                 // for these eight bytes and would miss them if they were split between the parts.
-                let first = content.split_to((content.len() / 2).max(SMALLEST).min(content.len()));
+                let first = content.split_to((content.len() / 2).max(MIN_LEN).min(content.len()));
                 Body::Composite([first, content].map(|b| Message::multicast(Body::bytes(b))).into())
             }
             Kind::Empty => Body::Empty,
@@ -75,31 +75,31 @@ impl Kind {
     }
 }
 
-/// Creates the payload of a message, at least [`SMALLEST`] bytes long.
+/// Creates the payload of a message, at least [`MIN_LEN`] bytes long.
 #[must_use]
 pub fn make(message: MessageId, size: usize) -> Bytes {
-    let size = size.max(SMALLEST);
+    let size = size.max(MIN_LEN);
     let mut b = BytesMut::with_capacity(size);
-    b.put_u32(MARK);
+    b.put_u32(MAGIC);
     b.put_u32(message.0);
     b.resize(size, 0);
-    b.iter_mut().enumerate().skip(SMALLEST).for_each(|(i, byte)| *byte = filler(message, i));
+    b.iter_mut().enumerate().skip(MIN_LEN).for_each(|(i, byte)| *byte = filler(message, i));
     b.freeze()
 }
 
 /// Returns the id in a payload, if the payload is exactly as [`make`] created it.
 #[must_use]
 pub fn read(bytes: &[u8]) -> Option<MessageId> {
-    let mark = u32::from_be_bytes(bytes.get(0..4)?.try_into().ok()?);
+    let magic = u32::from_be_bytes(bytes.get(0..4)?.try_into().ok()?);
     let message = MessageId(u32::from_be_bytes(bytes.get(4..8)?.try_into().ok()?));
     let intact = *bytes == *make(message, bytes.len());
-    (mark == MARK && intact).then_some(message)
+    (magic == MAGIC && intact).then_some(message)
 }
 
 /// Returns the ids of all payloads that start within `bytes`.
-pub fn found_in(bytes: &[u8]) -> impl Iterator<Item = MessageId> + '_ {
-    let mark = MARK.to_be_bytes();
-    let begins = bytes.windows(SMALLEST).filter(move |w| w[..mark.len()] == mark);
+pub fn find_message_ids(bytes: &[u8]) -> impl Iterator<Item = MessageId> + '_ {
+    let magic = MAGIC.to_be_bytes();
+    let begins = bytes.windows(MIN_LEN).filter(move |w| w[..magic.len()] == magic);
     begins.map(|w| MessageId(u32::from_be_bytes([w[4], w[5], w[6], w[7]])))
 }
 

@@ -10,19 +10,19 @@ use std::time::Instant;
 
 /// The transport of a measured group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Medium {
+pub enum TransportKind {
     /// UDP with IP multicast.
     Udp,
     /// TCP with three initial hosts.
     Tcp,
 }
 
-impl std::str::FromStr for Medium {
+impl std::str::FromStr for TransportKind {
     type Err = String;
     fn from_str(s: &str) -> Result<Self, String> {
         match s {
-            "udp" => Ok(Medium::Udp),
-            "tcp" => Ok(Medium::Tcp),
+            "udp" => Ok(TransportKind::Udp),
+            "tcp" => Ok(TransportKind::Tcp),
             other => Err(format!("unknown transport {other:?}; expected udp or tcp")),
         }
     }
@@ -59,7 +59,7 @@ impl Step {
 
 /// The cost of one step.
 #[derive(Clone, Debug)]
-pub struct Measured {
+pub struct StepCost {
     /// The step.
     pub step: Step,
     /// The number of members started for the measurement.
@@ -76,23 +76,23 @@ pub struct Measured {
 }
 
 /// Timeout of one step.
-const LIMIT: Duration = Duration::from_secs(600);
+const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 
 struct Group {
     cluster: Cluster,
     names: Vec<String>,
-    measured: Vec<Measured>,
+    measured: Vec<StepCost>,
 }
 
 /// Runs all steps on a group of `members` members. Calls `on_step` after each step.
 pub fn measure(
     members: usize,
-    medium: Medium,
-    on_step: &mut dyn FnMut(&Measured),
-) -> Vec<Measured> {
+    medium: TransportKind,
+    on_step: &mut dyn FnMut(&StepCost),
+) -> Vec<StepCost> {
     let plan = match medium {
-        Medium::Udp => StackPlan::udp(),
-        Medium::Tcp => StackPlan::tcp(transport_addresses(members.min(3))),
+        TransportKind::Udp => StackPlan::udp(),
+        TransportKind::Tcp => StackPlan::tcp(transport_addresses(members.min(3))),
     };
     let quiet =
         Settings { sampling: None, keep_lines: false, history: false, ..Settings::new(1, plan) };
@@ -103,7 +103,7 @@ pub fn measure(
         c.start(&names[0]);
         c.run_for(Duration::from_secs(10));
         names[1..].iter().for_each(|n| c.start(n));
-        until(c, |c| are_in_views_of(c, &[all]))
+        run_until_timeout(c, |c| are_in_views_of(c, &[all]))
     });
     g.step(Step::Idle, on_step, |c, _| {
         c.run_for(Duration::from_secs(60));
@@ -111,7 +111,7 @@ pub fn measure(
     });
     g.step(Step::Crash, on_step, |c, names| {
         c.crash(&names[all / 2]);
-        until(c, |c| are_in_views_of(c, &[all - 1]))
+        run_until_timeout(c, |c| are_in_views_of(c, &[all - 1]))
     });
     let half = all / 2;
     g.step(Step::Split, on_step, |c, names| {
@@ -121,11 +121,11 @@ pub fn measure(
         let one: Vec<&str> = one.iter().map(String::as_str).collect();
         let other: Vec<&str> = other.iter().map(String::as_str).collect();
         c.partition(&[&one, &other]);
-        until(c, |c| are_in_views_of(c, &[half, all - 1 - half]))
+        run_until_timeout(c, |c| are_in_views_of(c, &[half, all - 1 - half]))
     });
     g.step(Step::Merge, on_step, |c, _| {
         c.heal();
-        until(c, |c| are_in_views_of(c, &[all - 1]))
+        run_until_timeout(c, |c| are_in_views_of(c, &[all - 1]))
     });
     g.measured
 }
@@ -134,7 +134,7 @@ impl Group {
     fn step(
         &mut self,
         step: Step,
-        on_step: &mut dyn FnMut(&Measured),
+        on_step: &mut dyn FnMut(&StepCost),
         run: impl FnOnce(&mut Cluster, &[String]) -> bool,
     ) {
         let (began, real) = (self.cluster.now(), Instant::now());
@@ -143,7 +143,7 @@ impl Group {
         self.cluster.count_traffic();
         let done = run(&mut self.cluster, &self.names);
         let took = self.cluster.now().since(began);
-        let m = Measured {
+        let m = StepCost {
             step,
             members: self.names.len(),
             took: done.then_some(took),
@@ -169,7 +169,7 @@ fn are_in_views_of(c: &Cluster, sizes: &[usize]) -> bool {
     })
 }
 
-fn until(c: &mut Cluster, done: impl Fn(&Cluster) -> bool) -> bool {
-    let end: Time = c.now() + LIMIT;
+fn run_until_timeout(c: &mut Cluster, done: impl Fn(&Cluster) -> bool) -> bool {
+    let end: Time = c.now() + STEP_TIMEOUT;
     c.run_until(end.since(c.now()), |c| done(c))
 }

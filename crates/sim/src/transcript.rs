@@ -1,8 +1,8 @@
-//! Renders a run as text, one line per fact, and hashes it. Equal seeds must produce equal hashes.
+//! Renders a run as text, one line per event, and hashes it. Equal seeds must produce equal hashes.
 
-use crate::cluster::{StateEnded, object_op_index, rpc_index};
+use crate::cluster::{StateTransferResult, object_op_index, rpc_index};
 use crate::history::{
-    CallEnd, EventKind, Fact, History, MessageId, ObjectRequest, ObjectResult, Phase,
+    EventKind, History, HistoryEntry, MessageId, ObjectRequest, ObjectResult, Phase, RpcResult,
 };
 use rgroups_core::services::rpc::MemberResponse;
 use rgroups_core::stack::app::SyncEnd;
@@ -26,10 +26,10 @@ impl Transcript {
         Self { hash: FNV_OFFSET, line: String::new(), lines: keep_lines.then(Vec::new) }
     }
 
-    /// Adds a fact.
-    pub fn add(&mut self, fact: &Fact, history: &History) {
+    /// Adds an event.
+    pub fn add(&mut self, entry: &HistoryEntry, history: &History) {
         self.line.clear();
-        let wrote = write_fact(&mut self.line, fact, history);
+        let wrote = write_entry(&mut self.line, entry, history);
         assert!(wrote.is_ok(), "writing to a string cannot fail");
         for byte in self.line.bytes().chain([b'\n']) {
             self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
@@ -56,13 +56,13 @@ const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
 /// Writes `time node: event`.
-fn write_fact(w: &mut String, fact: &Fact, h: &History) -> std::fmt::Result {
-    write!(w, "{} ", fact.at)?;
-    match fact.incarnation {
+fn write_entry(w: &mut String, entry: &HistoryEntry, h: &History) -> std::fmt::Result {
+    write!(w, "{} ", entry.at)?;
+    match entry.incarnation {
         Some(incarnation) => write!(w, "{}: ", h.name(incarnation))?,
         None => write!(w, "-: ")?,
     }
-    write_event(w, &fact.event, h)
+    write_event(w, &entry.event, h)
 }
 
 /// Returns the text of an event, without time and node.
@@ -85,21 +85,21 @@ fn write_event(w: &mut String, event: &EventKind, h: &History) -> std::fmt::Resu
         EventKind::LeaveRequested => write!(w, "leaves"),
         EventKind::Left { confirmed: true } => write!(w, "left"),
         EventKind::Left { confirmed: false } => write!(w, "left without confirmation"),
-        EventKind::Frozen(true) => write!(w, "frozen"),
-        EventKind::Frozen(false) => write!(w, "resumed"),
+        EventKind::Paused(true) => write!(w, "frozen"),
+        EventKind::Paused(false) => write!(w, "resumed"),
         EventKind::Slowed(by) => write!(w, "slowed by {by:?}"),
-        EventKind::Consumes(None) => write!(w, "consumes"),
-        EventKind::Consumes(Some(0)) => write!(w, "stops consuming"),
-        EventKind::Consumes(Some(rate)) => write!(w, "consumes {rate} bytes/s"),
+        EventKind::ConsumptionRate(None) => write!(w, "consumes"),
+        EventKind::ConsumptionRate(Some(0)) => write!(w, "stops consuming"),
+        EventKind::ConsumptionRate(Some(rate)) => write!(w, "consumes {rate} bytes/s"),
         EventKind::ConnectFailed(why) => write!(w, "could not join: {why}"),
         EventKind::Rejoining(why) => write!(w, "rejoins: {why}"),
         EventKind::View(v) => write!(w, "view {}", view(v, h)),
         EventKind::Sent(m) => write!(w, "sends {}", message(*m, h)),
         EventKind::Resolved(m, how) => write!(w, "#{} {}", m.0, result(how, h)),
-        EventKind::Flushes(op, _) => write!(w, "starts flush {}", op.0 as u32),
-        EventKind::Flushed(op, how) => write!(w, "flush {} {}", op.0 as u32, result(how, h)),
-        EventKind::Failing(true) => write!(w, "fails to process messages"),
-        EventKind::Failing(false) => write!(w, "processes messages again"),
+        EventKind::FlushStarted(op, _) => write!(w, "starts flush {}", op.0 as u32),
+        EventKind::FlushEnded(op, how) => write!(w, "flush {} {}", op.0 as u32, result(how, h)),
+        EventKind::ProcessingFails(true) => write!(w, "fails to process messages"),
+        EventKind::ProcessingFails(false) => write!(w, "processes messages again"),
         EventKind::Blocked(m, by) => match m {
             Some(m) => write!(w, "#{} blocked by {}", m.0, names(by, h)),
             None => write!(w, "blocked by {}", names(by, h)),
@@ -132,10 +132,12 @@ fn write_event(w: &mut String, event: &EventKind, h: &History) -> std::fmt::Resu
         EventKind::ObjectOpEnded(op, how) => {
             write!(w, "operation {}: {}", object_op_index(*op), object_result(how))
         }
-        EventKind::FetchesState(_, within) => write!(w, "requests state within {within:?}"),
-        EventKind::StateTaken(known) => write!(w, "installs a state with {} messages", known.len()),
-        EventKind::Map(fact) => write!(w, "map: {fact:?}"),
-        EventKind::NotUniform => write!(w, "the rest of this view is not uniform"),
+        EventKind::StateFetchStarted(_, within) => write!(w, "requests state within {within:?}"),
+        EventKind::StateApplied(known) => {
+            write!(w, "installs a state with {} messages", known.len())
+        }
+        EventKind::Map(entry) => write!(w, "map: {entry:?}"),
+        EventKind::NotUniform => write!(w, "uniform delivery is suspended until the next view"),
         EventKind::LockReleased(op) => {
             write!(w, "releases the lock of operation {}", object_op_index(*op))
         }
@@ -145,25 +147,27 @@ fn write_event(w: &mut String, event: &EventKind, h: &History) -> std::fmt::Resu
         EventKind::StateRequested(by) => {
             write!(w, "receives a state request from {}", h.name_of(*by))
         }
-        EventKind::StateFetched(_, StateEnded::Received(from, n)) => {
+        EventKind::StateFetched(_, StateTransferResult::Received(from, n)) => {
             write!(w, "receives the state of {} with {n} messages", h.name_of(*from))
         }
-        EventKind::StateFetched(_, StateEnded::NoOtherMember) => {
+        EventKind::StateFetched(_, StateTransferResult::NoOtherMember) => {
             write!(w, "starts without a state")
         }
-        EventKind::StateFetched(_, StateEnded::Failed(f)) => {
+        EventKind::StateFetched(_, StateTransferResult::Failed(f)) => {
             write!(w, "state transfer failed: {:?}", f.end)?;
             for t in &f.tried {
                 write!(w, ", {}: {:?}", h.name_of(t.provider), t.outcome)?;
             }
             Ok(())
         }
-        EventKind::Garbled { from, why } => {
+        EventKind::CorruptMessage { from, why } => {
             write!(w, "garbled delivery of {}: {why}", h.name_of(*from))
         }
         EventKind::Trace(t) => write_trace(w, t, h),
         EventKind::Network(text) => write!(w, "{text}"),
-        EventKind::Split(cut) => write!(w, "{}", if cut.is_empty() { "whole" } else { "split" }),
+        EventKind::Partitioned(cut) => {
+            write!(w, "{}", if cut.is_empty() { "connected" } else { "partitioned" })
+        }
         EventKind::Credits(pool, list) => {
             write!(w, "{} credits", pool_name(*pool))?;
             list.iter().try_for_each(|a| write!(w, " {}={}", h.name_of(a.peer), a.shown))
@@ -175,7 +179,7 @@ fn write_event(w: &mut String, event: &EventKind, h: &History) -> std::fmt::Resu
                 write!(w, " {name}:{}/{}/{}", g.low, g.delivered, g.received)
             })
         }
-        EventKind::Unread(list) => {
+        EventKind::UnreadBytes(list) => {
             write!(w, "unread")?;
             list.iter().try_for_each(|(m, n)| write!(w, " {}={n}", h.name_of(*m)))
         }
@@ -183,11 +187,11 @@ fn write_event(w: &mut String, event: &EventKind, h: &History) -> std::fmt::Resu
             write!(w, "purged {} up to {upto} too early for", h.name_of(*of))?;
             behind.iter().try_for_each(|(m, n)| write!(w, " {}@{n}", h.name_of(*m)))
         }
-        EventKind::TokensOutstanding(n) => write!(w, "{n} sends unresolved"),
+        EventKind::SendsPending(n) => write!(w, "{n} sends unresolved"),
         EventKind::OversizedPacket(n) => write!(w, "packet of {n} bytes"),
         EventKind::UnreliableRepeated(m) => write!(w, "retransmits unreliable #{}", m.0),
-        EventKind::Taken(m) => write!(w, "consumes #{}", m.0),
-        EventKind::Assembling(n) => write!(w, "{n} bytes in reassembly"),
+        EventKind::Consumed(m) => write!(w, "consumes #{}", m.0),
+        EventKind::ReassemblyBytes(n) => write!(w, "{n} bytes in reassembly"),
         EventKind::Handles { connections, timer: false } => write!(w, "{connections} connections"),
         EventKind::Handles { connections, timer: true } => {
             write!(w, "{connections} connections, a timer")
@@ -210,8 +214,8 @@ fn write_trace(w: &mut String, t: &Trace, h: &History) -> std::fmt::Result {
     let n = |m: &Uuid| h.name_of(*m);
     match t {
         Trace::ViewHeld(view) => write!(w, "holds back {}", view_id(&view.id, h)),
-        Trace::ViewPassed { layer, view } => {
-            write!(w, "layer {layer} view {}", view_id(view, h))
+        Trace::ViewReachedLayer { layer, view } => {
+            write!(w, "layer {layer} processed view {}", view_id(view, h))
         }
         Trace::Multicast { seqno } => write!(w, "multicast {seqno}"),
         Trace::Unicast { to, seqno } => write!(w, "unicast {seqno} to {}", n(to)),
@@ -226,11 +230,15 @@ fn write_trace(w: &mut String, t: &Trace, h: &History) -> std::fmt::Result {
         }
         Trace::Purged { of, upto } => write!(w, "purges {} up to {upto}", n(of)),
         Trace::TailRepair { view, step } => write!(w, "{} is {step}", view_id(view, h)),
-        Trace::TailPosition { of, delivered, ahead, .. } => {
-            write!(w, "tail of {}: delivered up to {delivered}, and {ahead:?}", n(of))
+        Trace::DeliveryStoppedAt { of, delivered, ahead, .. } => {
+            write!(w, "departed {}: delivered up to {delivered}, out of order {ahead:?}", n(of))
         }
-        Trace::OrderedTailDiscarded { of } => write!(w, "discards the ordered tail of {}", n(of)),
-        Trace::FlushIncomplete { of } => write!(w, "tail unknown: {}", names(of, h)),
+        Trace::OrderedTailDiscarded { of } => {
+            write!(w, "discards the last ordered multicasts of {}", n(of))
+        }
+        Trace::FlushIncomplete { of } => {
+            write!(w, "cannot confirm agreement on the last multicasts of  {}", names(of, h))
+        }
         Trace::NotSynchronous { view } => {
             write!(w, "{} is not synchronous", view_id(view, h))
         }
@@ -239,11 +247,11 @@ fn write_trace(w: &mut String, t: &Trace, h: &History) -> std::fmt::Result {
         }
         Trace::PrimaryFormed { view } => write!(w, "{} has become primary", view_id(view, h)),
         Trace::Stability { view } => write!(w, "stability in {}", view_id(view, h)),
-        Trace::Accused { member, by, why } => {
+        Trace::UnverifiedSuspicion { member, by, why } => {
             write!(w, "{} accused by {}: {why}", n(member), n(by))
         }
         Trace::Suspected { member, .. } => write!(w, "suspects {}", n(member)),
-        Trace::Vouched { member, by } => write!(w, "{} replied to {}", n(member), n(by)),
+        Trace::SuspectSeenAlive { member, by } => write!(w, "{} replied to {}", n(member), n(by)),
         Trace::Stalled { time } => write!(w, "was paused for {time:?}"),
         Trace::Unsuspected { member } => write!(w, "no longer suspects {}", n(member)),
         Trace::Membership { state } => write!(w, "is {state}"),
@@ -251,12 +259,12 @@ fn write_trace(w: &mut String, t: &Trace, h: &History) -> std::fmt::Result {
             write!(w, "asks {} to join, attempt {attempt}", n(coordinator))
         }
         Trace::Granted { to, pool, bytes } => {
-            write!(w, "grants {} {bytes} ({})", n(to), pool_name(*pool))
+            write!(w, "grants {} {bytes} credit ({})", n(to), pool_name(*pool))
         }
         Trace::Credited { from, pool, bytes } => {
-            write!(w, "gets {bytes} from {} ({})", n(from), pool_name(*pool))
+            write!(w, "receives {bytes} credit from {} ({})", n(from), pool_name(*pool))
         }
-        Trace::CreditAsked { of, pool, bytes } => {
+        Trace::CreditRequested { of, pool, bytes } => {
             write!(w, "asks {} for {bytes} credit ({})", n(of), pool_name(*pool))
         }
         Trace::Blocked { pool, by } => {
@@ -298,10 +306,10 @@ fn message(m: MessageId, h: &History) -> String {
     format!("#{} to {to}, {} bytes{oob}", m.0, sent.size)
 }
 
-fn call_end(end: &CallEnd, h: &History) -> String {
+fn call_end(end: &RpcResult, h: &History) -> String {
     let response = |r: &MemberResponse| format!("{} {:?}", h.name_of(r.member), r.status);
     match end {
-        Ok(outcome) => outcome.rows.iter().map(response).collect::<Vec<_>>().join(", "),
+        Ok(outcome) => outcome.responses.iter().map(response).collect::<Vec<_>>().join(", "),
         Err(why) => result(&OpResult::Refused(why.clone()), h),
     }
 }
@@ -383,9 +391,9 @@ mod tests {
         h
     }
 
-    fn installed(members: &[Uuid]) -> Fact {
+    fn installed(members: &[Uuid]) -> HistoryEntry {
         let v = View::new(2, members[0], members);
-        Fact {
+        HistoryEntry {
             at: Time(1_500_000),
             incarnation: Some(Incarnation(0)),
             event: EventKind::View(Arc::new(v)),

@@ -9,20 +9,20 @@
 
 use rgroups_core::stack::mutants::Mutant;
 use rgroups_sim::swarm;
-use rgroups_sim::swarm::{Profile, Task};
+use rgroups_sim::swarm::{Profile, RunSpec};
 
 /// Number of seeds within which a mutant must be detected.
 const SEEDS: u64 = 500;
 
-fn caught(mutant: Mutant, profile: Profile) -> bool {
-    caught_in(mutant, Task::new(profile, 5))
+fn is_detected(mutant: Mutant, profile: Profile) -> bool {
+    is_detected_with(mutant, RunSpec::new(profile, 5))
 }
 
 /// Returns whether some seed of `baseline` fails with the mutant and passes without it.
-fn caught_in(mutant: Mutant, baseline: Task) -> bool {
-    let task = Task { mutant: Some(mutant.name().into()), ..baseline.clone() };
+fn is_detected_with(mutant: Mutant, baseline: RunSpec) -> bool {
+    let run_spec = RunSpec { mutant: Some(mutant.name().into()), ..baseline.clone() };
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let summary = swarm::run(1..1 + SEEDS, &[task], threads, &|o| o.violations.is_empty());
+    let summary = swarm::run(1..1 + SEEDS, &[run_spec], threads, &|o| o.violations.is_empty());
     for o in &summary.failures {
         println!("{}: seed {}: {}", mutant.name(), o.seed, o.violations[0]);
     }
@@ -32,137 +32,138 @@ fn caught_in(mutant: Mutant, baseline: Task) -> bool {
 
 #[test]
 fn double_credit_grant_is_detected() {
-    assert!(caught(Mutant::CreditsGrantedTwice, Profile::Lossy));
+    assert!(is_detected(Mutant::CreditsGrantedTwice, Profile::Lossy));
 }
 
 #[test]
 fn premature_purge_is_detected() {
-    assert!(caught(Mutant::WindowPurgedTooEarly, Profile::Lossy));
+    assert!(is_detected(Mutant::WindowPurgedTooEarly, Profile::Lossy));
 }
 
 #[test]
 fn skipped_view_is_detected() {
-    assert!(caught(Mutant::ViewSkipped, Profile::Mixed));
+    assert!(is_detected(Mutant::ViewSkipped, Profile::Mixed));
 }
 
 #[test]
 fn delta_view_on_wrong_base_is_detected() {
-    assert!(caught(Mutant::DeltaOnWrongBase, Profile::OneWay));
+    assert!(is_detected(Mutant::DeltaOnWrongBase, Profile::OneWay));
 }
 
 #[test]
 fn merge_of_unresponsive_members_is_detected() {
-    assert!(caught(Mutant::SilentMergedIn, Profile::Mixed));
+    assert!(is_detected(Mutant::SilentMergedIn, Profile::Mixed));
 }
 
 #[test]
 fn too_high_merge_digest_is_detected() {
-    assert!(caught(Mutant::MergeDigestTooHigh, Profile::Partition));
+    assert!(is_detected(Mutant::MergeDigestTooHigh, Profile::Partition));
 }
 
 #[test]
 fn too_low_merge_digest_is_detected() {
-    assert!(caught(Mutant::MergeDigestTooLow, Profile::Partition));
+    assert!(is_detected(Mutant::MergeDigestTooLow, Profile::Partition));
 }
 
 #[test]
 fn stale_suspicion_is_detected() {
-    assert!(caught(Mutant::SuspicionKept, Profile::Slow));
+    assert!(is_detected(Mutant::SuspicionKept, Profile::Slow));
 }
 
 #[test]
 fn unverified_exclusion_is_detected() {
-    assert!(caught(Mutant::SuspicionUnverified, Profile::Slow));
+    assert!(is_detected(Mutant::SuspicionUnverified, Profile::Slow));
 }
 
 #[test]
 fn primary_minority_is_detected() {
-    let task = Task { primary: true, ..Task::new(Profile::Partition, 5) };
-    assert!(caught_in(Mutant::MinorityIsPrimary, task));
+    let run_spec = RunSpec { primary: true, ..RunSpec::new(Profile::Partition, 5) };
+    assert!(is_detected_with(Mutant::MinorityIsPrimary, run_spec));
 }
 
 #[test]
 fn lock_grant_before_all_claims_is_detected() {
-    let task = Task { locks: true, ..Task::new(Profile::Churn, 5) };
-    assert!(caught_in(Mutant::ClaimsNotAwaited, task));
+    let run_spec = RunSpec { locks: true, ..RunSpec::new(Profile::Churn, 5) };
+    assert!(is_detected_with(Mutant::ClaimsNotAwaited, run_spec));
 }
 
 #[test]
 fn lock_outliving_lease_is_detected() {
-    let task = Task { locks: true, ..Task::new(Profile::Partition, 5) };
-    assert!(caught_in(Mutant::LockOutlivesLease, task));
+    let run_spec = RunSpec { locks: true, ..RunSpec::new(Profile::Partition, 5) };
+    assert!(is_detected_with(Mutant::LockOutlivesLease, run_spec));
 }
 
 #[test]
 fn counter_reply_before_backup_is_detected() {
-    let task = Task { counters: true, ..Task::new(Profile::Partition, 5) };
-    assert!(caught_in(Mutant::AnsweredBeforeBackup, task));
+    let run_spec = RunSpec { counters: true, ..RunSpec::new(Profile::Partition, 5) };
+    assert!(is_detected_with(Mutant::AnsweredBeforeBackup, run_spec));
 }
 
 #[test]
 fn counter_request_applied_twice_is_detected() {
-    let task = Task { counters: true, ..Task::new(Profile::Slow, 5) };
-    assert!(caught_in(Mutant::RequestsForgotten, task));
+    let run_spec = RunSpec { counters: true, ..RunSpec::new(Profile::Slow, 5) };
+    assert!(is_detected_with(Mutant::RequestsForgotten, run_spec));
 }
 
 #[test]
 fn delivery_during_pending_view_is_detected() {
     // The bug shows only if a view stays pending for long enough, which happens in about one seed
     // in 500 of each profile. The test therefore tries two profiles.
-    let in_one_of =
-        |p| caught_in(Mutant::NotHeldBackForView, Task { vsync: true, ..Task::new(p, 5) });
+    let in_one_of = |p| {
+        is_detected_with(Mutant::NotHeldBackForView, RunSpec { vsync: true, ..RunSpec::new(p, 5) })
+    };
     assert!([Profile::Mixed, Profile::Lan].into_iter().any(in_one_of));
 }
 
 #[test]
 fn fragments_lost_in_merge_are_detected() {
-    let task = Task { vsync: true, payloads: true, ..Task::new(Profile::Partition, 5) };
-    assert!(caught_in(Mutant::FragmentsNotRepeated, task));
+    let run_spec = RunSpec { vsync: true, payloads: true, ..RunSpec::new(Profile::Partition, 5) };
+    assert!(is_detected_with(Mutant::FragmentsNotRepeated, run_spec));
 }
 
 #[test]
 fn decision_without_survivor_reports_is_detected() {
-    let task = Task { vsync: true, ..Task::new(Profile::Lossy, 5) };
-    assert!(caught_in(Mutant::SurvivorsNotAsked, task));
+    let run_spec = RunSpec { vsync: true, ..RunSpec::new(Profile::Lossy, 5) };
+    assert!(is_detected_with(Mutant::SurvivorsNotAsked, run_spec));
 }
 
 #[test]
 fn rpc_awaiting_merged_members_is_detected() {
-    let task = Task { calls: true, ..Task::new(Profile::Partition, 5) };
-    assert!(caught_in(Mutant::MergedTargetsAwaited, task));
+    let run_spec = RunSpec { calls: true, ..RunSpec::new(Profile::Partition, 5) };
+    assert!(is_detected_with(Mutant::MergedTargetsAwaited, run_spec));
 }
 
 #[test]
 fn rpc_ended_early_by_error_is_detected() {
-    let task = Task { calls: true, ..Task::new(Profile::Lossy, 5) };
-    assert!(caught_in(Mutant::ErrorCountsAsValue, task));
+    let run_spec = RunSpec { calls: true, ..RunSpec::new(Profile::Lossy, 5) };
+    assert!(is_detected_with(Mutant::ErrorCountsAsValue, run_spec));
 }
 
 #[test]
 fn rpc_executed_by_non_target_is_detected() {
-    let task = Task { calls: true, ..Task::new(Profile::Churn, 5) };
-    assert!(caught_in(Mutant::SubsetIsMulticast, task));
+    let run_spec = RunSpec { calls: true, ..RunSpec::new(Profile::Churn, 5) };
+    assert!(is_detected_with(Mutant::SubsetIsMulticast, run_spec));
 }
 
 #[test]
 fn forward_lost_with_sequencer_is_detected() {
-    let task = Task { order: true, ..Task::new(Profile::Churn, 5) };
-    assert!(caught_in(Mutant::ForwardedOnce, task));
+    let run_spec = RunSpec { order: true, ..RunSpec::new(Profile::Churn, 5) };
+    assert!(is_detected_with(Mutant::ForwardedOnce, run_spec));
 }
 
 #[test]
 fn acknowledgement_covering_one_path_is_detected() {
-    let task = Task { order: true, sends: true, ..Task::new(Profile::Lossy, 5) };
-    assert!(caught_in(Mutant::AckCoversOnePath, task));
+    let run_spec = RunSpec { order: true, sends: true, ..RunSpec::new(Profile::Lossy, 5) };
+    assert!(is_detected_with(Mutant::AckCoversOnePath, run_spec));
 }
 
 #[test]
 fn unconfirmed_last_multicast_is_detected() {
-    assert!(caught(Mutant::TailNotConfirmed, Profile::Burst));
+    assert!(is_detected(Mutant::TailNotConfirmed, Profile::Outages));
 }
 
 #[test]
 fn divergent_total_order_is_detected() {
-    let task = Task { order: true, ..Task::new(Profile::Partition, 5) };
-    assert!(caught_in(Mutant::EverybodyOrders, task));
+    let run_spec = RunSpec { order: true, ..RunSpec::new(Profile::Partition, 5) };
+    assert!(is_detected_with(Mutant::EverybodyOrders, run_spec));
 }

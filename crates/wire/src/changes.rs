@@ -40,7 +40,7 @@ struct Change {
     /// The delivered seqno minus the delivered seqno of the base.
     delivered: u64,
     /// The received seqno minus the delivered seqno.
-    ahead: u64,
+    undelivered: u64,
 }
 
 impl Changes {
@@ -50,7 +50,7 @@ impl Changes {
         let change = |pair: &SeqnoPair| {
             (*pair != SeqnoPair::default()).then_some(Change {
                 delivered: pair.delivered as u64,
-                ahead: pair.received.wrapping_sub(pair.delivered) as u64,
+                undelivered: pair.received.wrapping_sub(pair.delivered) as u64,
             })
         };
         Self::of(0, pairs.iter().map(change))
@@ -68,7 +68,7 @@ impl Changes {
         let change = |(old, new): (&SeqnoPair, &SeqnoPair)| {
             (old != new).then_some(Change {
                 delivered: new.delivered.wrapping_sub(old.delivered) as u64,
-                ahead: new.received.wrapping_sub(new.delivered) as u64,
+                undelivered: new.received.wrapping_sub(new.delivered) as u64,
             })
         };
         Some(Self::of(number, base.iter().zip(pairs).map(change)))
@@ -137,7 +137,7 @@ impl Changes {
 impl Change {
     fn from(self, old: SeqnoPair) -> Option<SeqnoPair> {
         let delivered = old.delivered.checked_add(i64::try_from(self.delivered).ok()?)?;
-        let received = delivered.checked_add(i64::try_from(self.ahead).ok()?)?;
+        let received = delivered.checked_add(i64::try_from(self.undelivered).ok()?)?;
         Some(SeqnoPair { delivered, received })
     }
 }
@@ -191,7 +191,7 @@ impl Encode for Changes {
                     write_run_header(w, NEW_CHANGE, fresh.len() as u64);
                     for change in &fresh {
                         varint(w, change.delivered);
-                        varint(w, change.ahead);
+                        varint(w, change.undelivered);
                     }
                     if last.length > 1 {
                         write_run_header(
@@ -236,8 +236,8 @@ impl Decode for Changes {
                 NEW_CHANGE => {
                     for _ in 0..length {
                         let delivered = read_varint(r, "delivered")?;
-                        let ahead = read_varint(r, "received")?;
-                        known.push(Change { delivered, ahead });
+                        let undelivered = read_varint(r, "received")?;
+                        known.push(Change { delivered, undelivered });
                         all.push(1, known.last().copied());
                     }
                 }

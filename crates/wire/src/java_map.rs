@@ -21,7 +21,7 @@ use bytes::Bytes;
 /// The error for a value that cannot be stored in a serialised map: a JGroups object, an object of
 /// another Java class, or a long non-ASCII string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unwritable;
+pub struct MapEncodeError;
 
 const BLOCK: u8 = 0x77;
 const LONG_STRING: u8 = 0x7c;
@@ -81,7 +81,7 @@ pub fn is_writable(value: &Value) -> bool {
 /// Fails if a key or value is not supported; see [`is_writable`].
 pub fn write<'a>(
     entries: impl ExactSizeIterator<Item = (&'a Value, &'a Value)>,
-) -> Result<Bytes, Unwritable> {
+) -> Result<Bytes, MapEncodeError> {
     let n = entries.len();
     let mut out = StreamWriter { out: STREAM.to_vec(), handles: 0, classes: BTreeMap::new() };
     out.out.push(OBJECT);
@@ -92,7 +92,7 @@ pub fn write<'a>(
     out.out.i32(if n == 0 { 0 } else { (capacity / 4 * 3) as i32 });
     out.out.put(&[BLOCK, 8]);
     out.out.i32(capacity as i32);
-    out.out.i32(i32::try_from(n).map_err(|_| Unwritable)?);
+    out.out.i32(i32::try_from(n).map_err(|_| MapEncodeError)?);
     for (key, value) in entries {
         out.value(key)?;
         out.value(value)?;
@@ -156,9 +156,9 @@ impl StreamWriter {
         self.out.extend_from_slice(bytes);
     }
 
-    fn value(&mut self, value: &Value) -> Result<(), Unwritable> {
+    fn value(&mut self, value: &Value) -> Result<(), MapEncodeError> {
         if !is_writable(value) {
-            return Err(Unwritable);
+            return Err(MapEncodeError);
         }
         match value {
             Value::Bool(v) => self.boxed(b'Z', &[u8::from(*v)]),
@@ -174,7 +174,7 @@ impl StreamWriter {
                 self.out.push(ARRAY);
                 self.class(Class::Bytes);
                 self.handles += 1;
-                self.out.i32(i32::try_from(b.len()).map_err(|_| Unwritable)?);
+                self.out.i32(i32::try_from(b.len()).map_err(|_| MapEncodeError)?);
                 self.out.extend_from_slice(b);
             }
             Value::Null | Value::Class(_) | Value::Streamable(_) | Value::Java(_) => {
@@ -496,7 +496,7 @@ mod tests {
         00271007e00057371007e0002000000037372000e6a6176612e6c616e672e4c6f6e673b8be490cc8f23df0200\
         014a000576616c75657871007e0003000000000000000478";
 
-    fn encode_map(entries: &[(Value, Value)]) -> Result<Bytes, Unwritable> {
+    fn encode_map(entries: &[(Value, Value)]) -> Result<Bytes, MapEncodeError> {
         write(entries.iter().map(|(k, v)| (k, v)))
     }
 

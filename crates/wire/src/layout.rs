@@ -25,22 +25,22 @@ pub struct Field {
     /// The display name.
     pub name: &'static str,
     /// The encoding.
-    pub form: Form,
+    pub form: FieldEncoding,
     /// The condition under which the field is present.
-    pub when: When,
+    pub when: Presence,
 }
 
 /// A table of numeric values and their names.
-pub type Names = &'static [(i64, &'static str)];
+pub type ValueNames = &'static [(i64, &'static str)];
 
 /// The encoding of a field. Primitive encodings correspond to the [`Reader`] methods of the same
 /// names.
 #[derive(Clone, Copy, Debug)]
-pub enum Form {
+pub enum FieldEncoding {
     /// One byte, with value names if the field is a kind.
-    U8(Names),
+    U8(ValueNames),
     /// Two bytes, with value names if the field is a kind.
-    U16(Names),
+    U16(ValueNames),
     /// Four bytes.
     I32,
     /// Eight bytes.
@@ -76,14 +76,14 @@ pub enum Form {
     /// A header list, encoded as in a message.
     Headers,
     /// A presence byte, followed by the inner form if present.
-    Opt(&'static Form),
+    Opt(&'static FieldEncoding),
     /// An i32 count, followed by that many repetitions of the inner forms.
-    List(&'static [Form]),
+    List(&'static [FieldEncoding]),
 }
 
 /// The condition under which a field is present.
 #[derive(Clone, Copy, Debug)]
-pub enum When {
+pub enum Presence {
     /// Always present.
     Always,
     /// Present if the header's one-byte kind field has one of these values.
@@ -92,12 +92,12 @@ pub enum When {
     Bit(i64),
 }
 
-const fn field(name: &'static str, form: Form) -> Field {
-    Field { name, form, when: When::Always }
+const fn field(name: &'static str, form: FieldEncoding) -> Field {
+    Field { name, form, when: Presence::Always }
 }
 
-const fn if_kind(kinds: &'static [i64], name: &'static str, form: Form) -> Field {
-    Field { name, form, when: When::Kind(kinds) }
+const fn if_kind(kinds: &'static [i64], name: &'static str, form: FieldEncoding) -> Field {
+    Field { name, form, when: Presence::Kind(kinds) }
 }
 
 macro_rules! layouts {
@@ -108,14 +108,14 @@ macro_rules! layouts {
     };
 }
 
-use Form::{
+use FieldEncoding::{
     Addr, Addrs, Astr, Bool, Buf, Cint, Clong, Counted, Digest, Headers, I32, I64, IpBody, List,
     MergeId, Opt, Str, Token, U8, U16, ViewId,
 };
 
-const NAKACK: Names =
+const NAKACK: ValueNames =
     &[(1, "MSG"), (2, "XMIT_REQ"), (3, "XMIT_RSP"), (4, "HIGHEST_SEQNO"), (5, "ACK")];
-const UNICAST: Names =
+const UNICAST: ValueNames =
     &[(0, "DATA"), (1, "ACK"), (2, "SEND_FIRST_SEQNO"), (3, "XMIT_REQ"), (4, "CLOSE")];
 const VERIFY: &[Field] = &[field("kind", U16(VerifyKind::ALL)), field("from", Addr)];
 const NAKACK_FIELDS: &[Field] = &[
@@ -158,9 +158,9 @@ layouts! {
     GMS: [
         field("kind", U8(GmsKind::ALL)),
         field("flags", U16(&[])),
-        // An address is not numeric, so `When::Bit` below still tests the flags.
+        // An address is not numeric, so `Presence::Bit` below still tests the flags.
         field("member", Addr),
-        Field { name: "merge id", form: MergeId, when: When::Bit(1 << 2) },
+        Field { name: "merge id", form: MergeId, when: Presence::Bit(1 << 2) },
     ],
     STABLE: [field("kind", U8(StableKind::ALL)), field("view", Opt(&ViewId))],
     STATE_TRANSFER: [field("kind", U8(StateTransferKind::ALL)), field("digest", Opt(&Digest))],
@@ -276,16 +276,16 @@ impl Layout {
         let mut last = 0;
         for (i, field) in self.fields.iter().enumerate() {
             let present = match field.when {
-                When::Always => true,
-                When::Kind(kinds) => kinds.contains(&kind),
-                When::Bit(bit) => last & bit != 0,
+                Presence::Always => true,
+                Presence::Kind(kinds) => kinds.contains(&kind),
+                Presence::Bit(bit) => last & bit != 0,
             };
             if !present {
                 continue;
             }
             if let Some(n) = skip(field.form, r)? {
                 last = n;
-                if matches!(field.form, Form::U8(_)) && (i == 0 || field.name == "kind") {
+                if matches!(field.form, FieldEncoding::U8(_)) && (i == 0 || field.name == "kind") {
                     kind = n;
                 }
             }
@@ -295,7 +295,7 @@ impl Layout {
 }
 
 /// Skips one field. Returns the value of a fixed-width integer field.
-fn skip(form: Form, r: &mut Reader) -> Decoded<Option<i64>> {
+fn skip(form: FieldEncoding, r: &mut Reader) -> Decoded<Option<i64>> {
     const FIELD: &str = "header field";
     match form {
         U8(_) => return Ok(Some(i64::from(r.u8(FIELD)?))),

@@ -90,12 +90,12 @@ impl Object {
     pub fn java_size(object: Option<&Object>) -> usize {
         let mut written = crate::Counter::default();
         Object::encode_gen(object, &mut written);
-        written.0 - object.map_or(0, Object::uncounted_text)
+        written.0 - object.map_or(0, Object::extra_string_bytes)
     }
 
     /// Returns the number of bytes by which the encoded strings in this object exceed their length
     /// in UTF-16 code units.
-    fn uncounted_text(&self) -> usize {
+    fn extra_string_bytes(&self) -> usize {
         fn of(a: &Address) -> usize {
             let (site, name) = match a {
                 Address::Site(s) => (&s.site, &s.name),

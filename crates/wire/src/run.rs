@@ -138,7 +138,8 @@ impl RunStart {
         let prot = ProtId(i16::from_be_bytes(
             *strip_message_prefix(&packet[at..], wrapped)?.1.first_chunk()?,
         ));
-        // Only the first header of a protocol is kept, so `prot` must differ from the other two.
+        // A message keeps only the first header of each protocol, so `prot` must differ from
+        // SEQUENCER and the transport, whose headers the message also carries.
         (prot != ProtId::SEQUENCER && prot != ProtId::TP).then_some(())?;
         let (nakack_prefix, tp_header) = (nakack_prefix(prot), tp_header(&cluster));
         let mut payloads = Vec::with_capacity(count.min(8 + rest / TYPICAL_OVERHEAD));

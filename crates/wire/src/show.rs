@@ -103,8 +103,8 @@ impl Tree {
             }
             Body::Bytes(Some(bytes)) | Body::Nio { bytes: Some(bytes), .. } => {
                 self.bytes(bytes);
-                if let Some(meaning) = meaning(message, bytes) {
-                    self.line(format_args!("= {meaning}"));
+                if let Some(description) = describe_payload(message, bytes) {
+                    self.line(format_args!("= {description}"));
                 }
             }
             Body::Fragment(bytes) | Body::User(_, bytes) => self.bytes(bytes),
@@ -146,7 +146,7 @@ impl Tree {
 /// Decodes and renders the payload of a GMS, STABLE or discovery message. Returns `None` for other
 /// messages and for payloads that fail to decode.
 #[must_use]
-pub fn meaning(message: &Message, bytes: &Bytes) -> Option<String> {
+pub fn describe_payload(message: &Message, bytes: &Bytes) -> Option<String> {
     for (prot, header) in message.headers.iter() {
         match (prot, header) {
             (ProtId::GMS, Header::Gms(h)) => return describe_gms_payload(h.kind, bytes.clone()),

@@ -37,7 +37,7 @@ const JAVA: u8 = 51;
 
 /// The encoding of a value: object buffer or object stream.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum Encoding {
     Buffer,
     Stream,
 }
@@ -45,18 +45,18 @@ enum Form {
 impl Value {
     /// Writes the value as an object buffer: the payload of a message with flag SERIALIZED.
     pub fn encode_buffer(&self, w: &mut impl Writer) {
-        self.encode_as(Form::Buffer, w);
+        self.encode_as(Encoding::Buffer, w);
     }
 
     /// Writes the value into an object stream.
     pub fn encode_stream(&self, w: &mut impl Writer) {
-        self.encode_as(Form::Stream, w);
+        self.encode_as(Encoding::Stream, w);
     }
 
     /// Reads an object buffer that occupies all of `bytes`.
     pub fn decode_buffer(bytes: Bytes) -> Decoded<Self> {
         let mut r = Reader::new(bytes);
-        let v = Self::decode_as(Form::Buffer, &mut r)?;
+        let v = Self::decode_as(Encoding::Buffer, &mut r)?;
         r.finish("object buffer")?;
         Ok(v)
     }
@@ -64,7 +64,7 @@ impl Value {
     /// Reads one value from an object stream. A [`Value::Java`] consumes the rest of `r`, because
     /// finding its end would require a full Java serialisation parser.
     pub fn decode_stream(r: &mut Reader) -> Decoded<Self> {
-        Self::decode_as(Form::Stream, r)
+        Self::decode_as(Encoding::Stream, r)
     }
 
     /// Returns the tag of the value's type, as used in [`Value::Class`].
@@ -88,57 +88,57 @@ impl Value {
         }
     }
 
-    fn encode_as(&self, form: Form, w: &mut impl Writer) {
-        match (self, form) {
+    fn encode_as(&self, encoding: Encoding, w: &mut impl Writer) {
+        match (self, encoding) {
             // Boolean is the only type for which JGroups writes different tags in the two forms.
-            (Value::Bool(_), Form::Buffer) => w.u8(1),
+            (Value::Bool(_), Encoding::Buffer) => w.u8(1),
             _ => w.u8(self.tag()),
         }
-        match (self, form) {
+        match (self, encoding) {
             (Value::Null, _) => {}
             (Value::Bool(v), _) => w.bool(*v),
             (Value::Byte(v), _) => w.u8(*v as u8),
             (Value::Char(v), _) => w.u16(*v),
             (Value::Double(v), _) => w.u64(*v),
             (Value::Float(v), _) => w.u32(*v),
-            (Value::Int(v), Form::Buffer) => w.cint(*v),
-            (Value::Int(v), Form::Stream) => w.i32(*v),
-            (Value::Long(v), Form::Buffer) => w.clong(*v),
-            (Value::Long(v), Form::Stream) => w.i64(*v),
+            (Value::Int(v), Encoding::Buffer) => w.cint(*v),
+            (Value::Int(v), Encoding::Stream) => w.i32(*v),
+            (Value::Long(v), Encoding::Buffer) => w.clong(*v),
+            (Value::Long(v), Encoding::Stream) => w.i64(*v),
             (Value::Short(v), _) => w.i16(*v),
             (Value::Str(v), _) => w.jstr(v),
-            (Value::Bytes(v), Form::Stream) => w.counted(Some(v)),
+            (Value::Bytes(v), Encoding::Stream) => w.counted(Some(v)),
             (Value::Class(tag), _) => w.u8(*tag),
-            (Value::Bytes(v), Form::Buffer) | (Value::Streamable(v) | Value::Java(v), _) => {
+            (Value::Bytes(v), Encoding::Buffer) | (Value::Streamable(v) | Value::Java(v), _) => {
                 w.put_shared(v);
             }
         }
     }
 
-    fn decode_as(form: Form, r: &mut Reader) -> Decoded<Self> {
+    fn decode_as(encoding: Encoding, r: &mut Reader) -> Decoded<Self> {
         const FIELD: &str = "object";
-        Ok(match (r.u8("object tag")?, form) {
+        Ok(match (r.u8("object tag")?, encoding) {
             (0, _) => Value::Null,
             (1 | 2, _) => Value::Bool(r.bool(FIELD)?),
             (3 | 4, _) => Value::Byte(r.u8(FIELD)? as i8),
             (5 | 6, _) => Value::Char(r.u16(FIELD)?),
             (7 | 8, _) => Value::Double(r.u64(FIELD)?),
             (9 | 10, _) => Value::Float(r.u32(FIELD)?),
-            (11 | 12, Form::Buffer) => Value::Int(r.cint(FIELD)?),
-            (11 | 12, Form::Stream) => Value::Int(r.i32(FIELD)?),
-            (13 | 14, Form::Buffer) => Value::Long(r.clong(FIELD)?),
-            (13 | 14, Form::Stream) => Value::Long(r.i64(FIELD)?),
+            (11 | 12, Encoding::Buffer) => Value::Int(r.cint(FIELD)?),
+            (11 | 12, Encoding::Stream) => Value::Int(r.i32(FIELD)?),
+            (13 | 14, Encoding::Buffer) => Value::Long(r.clong(FIELD)?),
+            (13 | 14, Encoding::Stream) => Value::Long(r.i64(FIELD)?),
             (15 | 16, _) => Value::Short(r.i16(FIELD)?),
             (17, _) => Value::Str(r.jstr(FIELD)?),
-            (18, Form::Buffer) => Value::Bytes(r.rest()),
-            (18, Form::Stream) => Value::Bytes(
+            (18, Encoding::Buffer) => Value::Bytes(r.rest()),
+            (18, Encoding::Stream) => Value::Bytes(
                 r.counted(FIELD)?.ok_or_else(|| r.error(FIELD, DecodeErrorKind::BadValue))?,
             ),
             (19, _) => Value::Class(r.u8("class tag")?),
             // In a buffer the object extends to the end, regardless of its class. In a stream the
             // class must be known to find the end.
-            (STREAMABLE, Form::Buffer) => Value::Streamable(r.rest()),
-            (STREAMABLE, Form::Stream) => {
+            (STREAMABLE, Encoding::Buffer) => Value::Streamable(r.rest()),
+            (STREAMABLE, Encoding::Stream) => {
                 let start = r.position();
                 Object::decode_gen(r)?;
                 Value::Streamable(r.read_since(start))

@@ -61,8 +61,8 @@ fn peak_memory<T>(f: impl FnOnce() -> T) -> usize {
 /// The memory bound, in bytes: a factor per input byte plus a constant. The worst case is a list of
 /// empty messages. Each takes seven bytes on the wire and a few hundred in memory, twice that while
 /// the list grows, and the round-trip check holds a second copy of the decoded value.
-const PER_BYTE: usize = 192;
-const CONSTANT: usize = 64 * 1024;
+const MEMORY_PER_INPUT_BYTE: usize = 192;
+const BASE_MEMORY: usize = 64 * 1024;
 
 /// A small deterministic generator (splitmix64).
 struct Rng(u64);
@@ -133,7 +133,7 @@ fn mutated_vectors_decode_within_the_memory_bound() {
             let other = &vectors[rng.below(vectors.len())];
             let bytes = mutate(&v.bytes, &other.bytes, &mut rng);
             let peak = peak_memory(|| run_all_decoders(&v.kind, &bytes));
-            let bound = PER_BYTE * bytes.len() + CONSTANT;
+            let bound = MEMORY_PER_INPUT_BYTE * bytes.len() + BASE_MEMORY;
             assert!(peak <= bound, "{}: {peak} bytes for {}", v.name, common::hex(&bytes));
         }
         rounds += 1;
@@ -145,7 +145,7 @@ fn mutated_vectors_decode_within_the_memory_bound() {
 fn hostile_lists_stay_within_the_memory_bound() {
     for (name, bytes) in hostile_inputs() {
         let peak = peak_memory(|| rgroups_wire::Frame::decode(Bytes::copy_from_slice(&bytes)));
-        let bound = PER_BYTE * bytes.len() + CONSTANT;
+        let bound = MEMORY_PER_INPUT_BYTE * bytes.len() + BASE_MEMORY;
         println!("{name}: {peak} bytes of memory for {} bytes", bytes.len());
         assert!(peak <= bound, "{name}: {peak} bytes of memory for {}", bytes.len());
     }
@@ -167,7 +167,7 @@ fn subgroup_address_copies_are_bounded() {
     let decode = || View::decode_merge(&mut Reader::new(Bytes::from(bytes.clone())));
     let error = decode().unwrap_err();
     assert!(matches!(error.kind, DecodeErrorKind::TooLong(_)), "{error}");
-    let (peak, bound) = (peak_memory(decode), PER_BYTE * bytes.len() + CONSTANT);
+    let (peak, bound) = (peak_memory(decode), MEMORY_PER_INPUT_BYTE * bytes.len() + BASE_MEMORY);
     assert!(peak <= bound, "{peak} bytes of memory for {}", bytes.len());
 }
 

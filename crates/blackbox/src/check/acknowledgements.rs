@@ -1,7 +1,7 @@
 //! Checks the guarantees of `send_and_wait` and `flush`: a member that is reported to have
 //! acknowledged a call must have consumed the messages that the call covers.
 
-use super::separation::{owed_until, together_until};
+use super::separation::{guaranteed_until, shared_view_until};
 use super::{Report, Rule};
 use crate::history::{History, LoggedCall, MemberLog};
 use crate::record::{Call, CallResult, Level, Outcome};
@@ -24,23 +24,23 @@ pub(super) fn check(history: &History, report: &mut Report) {
                 Call::Send(_) => unicasts.push(call),
             }
         }
-        let claims = Claims { history, caller, receiver };
+        let checker = AckChecker { history, caller, receiver };
         for call in multicasts.iter().chain(&unicasts) {
             if call.send().is_some_and(|send| send.size > 0) {
-                claims.expect_consumed(Rule::Acknowledged, (caller, call), call, report);
+                checker.expect_consumed(Rule::Acknowledged, (caller, call), call, report);
             }
         }
-        claims.check_earlier(Rule::Coverage, caller, true, &multicasts, report);
-        claims.check_earlier(Rule::Coverage, caller, false, &unicasts, report);
+        checker.check_earlier(Rule::Coverage, caller, true, &multicasts, report);
+        checker.check_earlier(Rule::Coverage, caller, false, &unicasts, report);
         for author in &history.members {
-            // A flush covers the members that acknowledged it without being separated from its
-            // caller.
+            // A flush covers the multicasts of `author` only if `author` acknowledged the flush and
+            // shared a view with the caller until the flush returned.
             let covering = flushes.iter().filter(|(flush, outcome)| {
                 outcome.acknowledged.contains(&author.id)
-                    && together_until(caller, author, flush.view) > flush.end
+                    && shared_view_until(caller, author, flush.view) > flush.end
             });
             let covering: Vec<_> = covering.map(|(flush, _)| *flush).collect();
-            claims.check_earlier(Rule::Flush, author, true, &covering, report);
+            checker.check_earlier(Rule::Flush, author, true, &covering, report);
         }
     }
 }
@@ -65,14 +65,14 @@ fn check_outcome(
     let addressed = match call.send().and_then(|send| send.to) {
         Some(to) => Some(vec![to]),
         None => caller
-            .position(call.view)
+            .view_index(call.view)
             .filter(|_| outcome.view_unchanged)
-            .map(|position| caller.views[position].view.members.clone()),
+            .map(|index| caller.views[index].view.members.clone()),
     };
     let valid = listed.windows(2).all(|pair| pair[0] != pair[1])
         && addressed.is_none_or(|members| members.iter().all(|m| listed.contains(m)))
         && (!outcome.success || outcome.unacknowledged.is_empty())
-        // Every member of this test receives.
+        // Every member in this test reads its messages, so none may be reported as not receiving.
         && outcome.not_receiving.is_empty();
     report.expect(Rule::Outcome, valid, || {
         format!("{} returned {outcome:x?}", history.describe(caller, call))
@@ -80,13 +80,13 @@ fn check_outcome(
 }
 
 /// Checks the outcomes that `caller` reported against the log of `receiver`.
-struct Claims<'a> {
+struct AckChecker<'a> {
     history: &'a History,
     caller: &'a MemberLog,
     receiver: &'a MemberLog,
 }
 
-impl Claims<'_> {
+impl AckChecker<'_> {
     /// Checks that the receiver consumed each message of `author` before the first of the `later`
     /// calls that covers it returned. A call covers the messages whose sends returned before it
     /// started.
@@ -103,30 +103,31 @@ impl Claims<'_> {
                 continue;
             }
             let covering = later.iter().filter(|later| later.start > call.end);
-            let Some(claim) = covering.min_by_key(|later| later.end) else { continue };
-            if owed_until(self.history, (author, call, send), self.receiver) > claim.end {
-                self.expect_consumed(rule, (author, call), claim, report);
+            let Some(acked_call) = covering.min_by_key(|later| later.end) else { continue };
+            if guaranteed_until(self.history, (author, call, send), self.receiver) > acked_call.end
+            {
+                self.expect_consumed(rule, (author, call), acked_call, report);
             }
         }
     }
 
-    /// Requires that the receiver consumed `message` before `claim`, a call that it acknowledged,
+    /// Requires that the receiver consumed `message` before `acked_call`, a call that it acknowledged,
     /// returned.
     fn expect_consumed(
         &self,
         rule: Rule,
         (author, message): (&MemberLog, &LoggedCall),
-        claim: &LoggedCall,
+        acked_call: &LoggedCall,
         report: &mut Report,
     ) {
         let Self { history, caller, receiver } = self;
         let time = receiver.delivery((author.id, message.id)).map(|delivery| delivery.time);
-        report.expect(rule, time.is_some_and(|time| time <= claim.end), || {
+        report.expect(rule, time.is_some_and(|time| time <= acked_call.end), || {
             let when = time.map(|time| format!("at {:.3} s", history.seconds(time)));
             format!(
                 "{} acknowledged {} but consumed {} {}",
                 receiver.name,
-                history.describe(caller, claim),
+                history.describe(caller, acked_call),
                 history.describe(author, message),
                 when.as_deref().unwrap_or("at no time"),
             )

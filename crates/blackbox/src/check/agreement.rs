@@ -1,7 +1,8 @@
-//! Checks the guarantees that compare two receivers: total order, view synchrony and agreement on
-//! the tail (the last multicasts of a departed member).
+//! Checks the guarantees that compare two receivers, `a` and `b`: total order, view synchrony and
+//! agreement on the tail (the last multicasts of a departed member). The sequencer is the
+//! coordinator, which relays all totally ordered multicasts.
 //!
-//! "Limit" comments cite the exceptions listed in `docs/reference/guarantees.md`.
+//! Comments that start with "Limit" cite the exceptions listed in `docs/reference/guarantees.md`.
 
 use super::separation::{loses_sequencer_tail, separates};
 use super::{Report, Rule, is_ordered};
@@ -13,7 +14,7 @@ const FRAGMENT_SIZE: usize = 60_000;
 
 pub(super) fn check(history: &History, report: &mut Report) {
     for (a, b) in history.pairs().filter(|(a, b)| a.id != b.id) {
-        let pair = Pair { history, a, b };
+        let pair = ReceiverPair { history, a, b };
         if a.id < b.id {
             pair.check_total_order(report);
         }
@@ -31,65 +32,65 @@ type Origin<'a> = (&'a MemberLog, &'a LoggedCall, &'a Send);
 
 /// Checks that `b` agrees with what `a` delivered.
 #[derive(Clone, Copy)]
-struct Pair<'a> {
+struct ReceiverPair<'a> {
     history: &'a History,
     a: &'a MemberLog,
     b: &'a MemberLog,
 }
 
-impl<'a> Pair<'a> {
+impl<'a> ReceiverPair<'a> {
     /// Returns the reliable multicasts that `a` delivered.
     fn multicasts(&self) -> impl Iterator<Item = (&'a Delivery, Origin<'a>)> {
         let all = self.a.deliveries.iter().filter_map(|d| Some((d, self.history.origin(d)?)));
         all.filter(|(_, (_, _, send))| send.to.is_none() && send.is_reliable())
     }
 
-    /// If both members went from the view at `position` of `a` to the same next view, returns the
-    /// position of the first of these views at `b`.
-    fn common_change(&self, position: usize) -> Option<usize> {
-        let at_b = self.b.position(self.a.views[position].view.id)?;
-        let (next_a, next_b) = (self.a.views.get(position + 1)?, self.b.views.get(at_b + 1)?);
+    /// Takes the index of a view in `a.views`. If both members went from that view to the same next
+    /// view, returns the index of the same view in `b.views`.
+    fn common_view_change(&self, index: usize) -> Option<usize> {
+        let at_b = self.b.view_index(self.a.views[index].view.id)?;
+        let (next_a, next_b) = (self.a.views.get(index + 1)?, self.b.views.get(at_b + 1)?);
         (next_a.view.id == next_b.view.id).then_some(at_b)
     }
 
     fn check_total_order(&self, report: &mut Report) {
         let Self { history, a, b } = *self;
-        // Assigns each view of `a` a sequence id. Views share an id if both members passed through
-        // them together without losing messages of the sequencer; order is compared only within a
-        // sequence.
-        let mut sequences = vec![0];
-        for position in 0..a.views.len() {
+        // Splits the views of `a` into numbered segments. Consecutive views belong to one segment
+        // if both members installed both views and lost no multicast of a departed sequencer in
+        // between. Delivery order is compared only within a segment.
+        let mut segments = vec![0];
+        for index in 0..a.views.len() {
             let tail_lost = |member: &MemberLog, at: usize| {
                 loses_sequencer_tail(member.id, &member.views[at], &member.views[at + 1])
             };
             let unbroken = self
-                .common_change(position)
-                .is_some_and(|at_b| !tail_lost(a, position) && !tail_lost(b, at_b));
-            sequences.push(sequences[position] + usize::from(!unbroken));
+                .common_view_change(index)
+                .is_some_and(|at_b| !tail_lost(a, index) && !tail_lost(b, at_b));
+            segments.push(segments[index] + usize::from(!unbroken));
         }
         let mut previous: Option<(usize, &Delivery, Origin<'_>)> = None;
         for (at_a, origin @ (sender, call, send)) in self.multicasts() {
             let Some(at_b) = b.delivery((sender.id, call.id)) else { continue };
-            let view_of_b = at_b.view.and_then(|position| a.position(b.views[position].view.id));
+            let view_of_b = at_b.view.and_then(|index| a.view_index(b.views[index].view.id));
             let (Some(view_of_a), Some(view_of_b)) = (at_a.view, view_of_b) else { continue };
-            let sequence = sequences[view_of_a];
-            if !is_ordered(history, send) || sequence != sequences[view_of_b] {
+            let segment = segments[view_of_a];
+            if !is_ordered(history, send) || segment != segments[view_of_b] {
                 continue;
             }
-            if let Some((_, before, (x, y, _))) = previous.filter(|(s, ..)| *s == sequence) {
-                report.expect(Rule::TotalOrder, before.position <= at_b.position, || {
+            if let Some((_, before, (x, y, _))) = previous.filter(|(s, ..)| *s == segment) {
+                report.expect(Rule::TotalOrder, before.index <= at_b.index, || {
                     let (first, second) = (history.describe(x, y), history.describe(sender, call));
                     format!("{} delivered {first} before {second}, {} after it", a.name, b.name)
                 });
             }
-            previous = Some((sequence, at_b, origin));
+            previous = Some((segment, at_b, origin));
         }
     }
 
     fn check_view_synchrony(&self, delivery: &Delivery, origin: Origin<'_>, report: &mut Report) {
         let (Self { history, a, b }, (sender, call, send)) = (*self, origin);
         let Some(at_a) = delivery.view else { return };
-        let Some(at_b) = self.common_change(at_a) else { return };
+        let Some(at_b) = self.common_view_change(at_a) else { return };
         // Limit: "Unsynchronized view".
         let mut views = a.views[at_a..=at_a + 1].iter().chain(&b.views[at_b..=at_b + 1]);
         if views.any(|view| view.notices.contains(&Notice::NotSynchronous)) {
@@ -117,13 +118,14 @@ impl<'a> Pair<'a> {
 
     fn check_tail(&self, delivery: &Delivery, origin: Origin<'_>, report: &mut Report) {
         let (Self { history, a, b }, (sender, call, send)) = (*self, origin);
-        // Both must have been there when the message was sent, and stay together until the view
-        // that removes its sender.
-        let Some(mut last) = a.position(call.view) else { return };
+        // The guarantee applies only if both members were in the view in which the message was
+        // sent, and installed the same views from then until the view that removes the sender.
+        let Some(mut last) = a.view_index(call.view) else { return };
         let at_b = loop {
-            let Some(at_b) = self.common_change(last) else { return };
+            let Some(at_b) = self.common_view_change(last) else { return };
             let next = &a.views[last + 1];
-            // Limit: "Lost sequencer tail". The sequencer's stream holds messages of live senders.
+            // Limit: "Lost sequencer tail". The sequencer relays the multicasts of all senders, so
+            // losing its last multicasts can also lose messages of senders that are still members.
             let sequencer = a.views[last].view.members[0];
             let mut notices = next.notices.iter().chain(&b.views[at_b + 1].notices);
             let in_lost_tail = is_ordered(history, send)
@@ -146,8 +148,9 @@ impl<'a> Pair<'a> {
             Notice::NotSynchronous => is_ordered(history, send),
             Notice::Rejoining => true,
         });
-        // Limit: "No tail repair with NAKACK4". A survivor that lags behind the sequencer is
-        // notified after the view.
+        // Limit: "No tail repair with NAKACK4". A survivor that lags behind the sequencer may
+        // receive `FlushIncomplete` only after the view that removes the sender, so later events
+        // also count.
         let mut later = b.views[at_b + 2..].iter().flat_map(|v| &v.notices).chain(&b.notices);
         let discarded = is_ordered(history, send)
             && later.any(|n| matches!(n, Notice::FlushIncomplete(of) if *of == [sender.id]));

@@ -1,9 +1,8 @@
 //! Checks the delivery guarantees between one sender and one receiver.
 //!
-//! A message is "owed" to a receiver for as long as its delivery is guaranteed. "Limit" comments
-//! cite the exceptions listed in `docs/reference/guarantees.md`.
+//! Comments that start with "Limit" cite the exceptions listed in `docs/reference/guarantees.md`.
 
-use super::separation::{owed_until, separates};
+use super::separation::{guaranteed_until, separates};
 use super::{Report, Rule, is_ordered};
 use crate::history::{History, LoggedCall, MemberLog};
 use crate::record::{CallResult, MemberId, Send, Time};
@@ -24,7 +23,8 @@ pub(super) fn check(history: &History, report: &mut Report) {
 #[derive(PartialEq, Eq, Hash)]
 struct Stream {
     to: Option<MemberId>,
-    /// A message that bypasses the sequencer overtakes those that do not.
+    /// Whether the message passes through the sequencer. A message that bypasses the sequencer may
+    /// overtake those that pass through it.
     ordered: bool,
 }
 
@@ -46,7 +46,7 @@ fn check_deliveries(history: &History, receiver: &MemberLog, report: &mut Report
             let time = history.seconds(delivery.time);
             format!("{} delivered {message} at {time:.3} s {problem}", receiver.name)
         };
-        let view = delivery.view.map(|position| &receiver.views[position].view);
+        let view = delivery.view.map(|index| &receiver.views[index].view);
         let in_view = view.is_some_and(|view| view.members.contains(&delivery.from));
         report.expect(Rule::SenderInView, in_view, || describe("in a view without its sender"));
         if delivery.size == 0 {
@@ -79,20 +79,23 @@ fn check_deliveries(history: &History, receiver: &MemberLog, report: &mut Report
     }
 }
 
-/// A missing message is a gap if a later one of its stream was delivered while it was still owed.
-/// Unlike [`check_losses`], this also applies to members that crash or are separated afterwards.
+/// Checks for gaps. A missing message is a gap if a later one of its stream was delivered while
+/// delivery of the missing one was still guaranteed. Unlike [`check_losses`], this also applies to
+/// members that crash or are separated afterwards.
 fn check_gaps(history: &History, sender: &MemberLog, receiver: &MemberLog, report: &mut Report) {
     let sends = || sender.accepted().filter(|(_, send)| send.size > 0);
     for (call, send) in sends() {
         let Some(own_stream) = stream(history, send) else { continue };
-        let owed_until = owed_until(history, (sender, call, send), receiver);
-        if owed_until <= call.end {
+        let guaranteed_until = guaranteed_until(history, (sender, call, send), receiver);
+        if guaranteed_until <= call.end {
             continue;
         }
         let mut successors = sends().filter(|(later, send)| {
             later.start > call.end
                 && stream(history, send).as_ref() == Some(&own_stream)
-                && receiver.delivery((sender.id, later.id)).is_some_and(|d| d.time < owed_until)
+                && receiver
+                    .delivery((sender.id, later.id))
+                    .is_some_and(|d| d.time < guaranteed_until)
         });
         let delivered = receiver.delivery((sender.id, call.id)).is_some();
         let successor = if delivered { None } else { successors.next() };
@@ -110,18 +113,18 @@ pub(super) fn check_losses(
     receiver: &MemberLog,
     report: &mut Report,
 ) {
-    let mut empty_owed = 0;
+    let mut guaranteed_empty_count = 0;
     // Limits: "Crashed sender" and "Incomplete close".
     let sender_end = if sender.survived { Some(Time::MAX) } else { sender.closed };
     if let Some(sender_end) = sender_end.filter(|_| receiver.survived) {
         for (call, send) in sender.accepted() {
-            if owed_until(history, (sender, call, send), receiver) < sender_end
+            if guaranteed_until(history, (sender, call, send), receiver) < sender_end
                 || !sender.survived && !left_cleanly(sender, receiver)
             {
                 continue;
             }
             if send.size == 0 {
-                empty_owed += 1;
+                guaranteed_empty_count += 1;
                 continue;
             }
             report.expect(Rule::NoLoss, receiver.delivery((sender.id, call.id)).is_some(), || {
@@ -139,7 +142,9 @@ pub(super) fn check_losses(
         let (receiver, sender) = (&receiver.name, &sender.name);
         format!("{receiver} delivered {delivered} empty messages of {sender}, expected {expected}")
     };
-    report.expect(Rule::NoLoss, delivered >= empty_owed, || describe(format!("{empty_owed}")));
+    report.expect(Rule::NoLoss, delivered >= guaranteed_empty_count, || {
+        describe(format!("{guaranteed_empty_count}"))
+    });
     report.expect(Rule::AtMostOnce, delivered <= sent, || describe(format!("at most {sent}")));
 }
 

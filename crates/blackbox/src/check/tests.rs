@@ -18,12 +18,12 @@ const ALL: &[MemberId] = &[A, B, C];
 type Message = (MemberId, CallId, Send);
 
 /// Builds a history of three members that start in view 1. Each record advances the clock.
-struct Script {
+struct HistoryBuilder {
     history: History,
     time: Time,
 }
 
-impl Script {
+impl HistoryBuilder {
     fn new(stack: Stack, ordering: Ordering) -> Self {
         let scenario = Scenario { stack, ordering, seed: 0, rounds: 0 };
         let members = ["A", "B", "C"].map(|name| MemberLog::new(name.into())).into();
@@ -101,8 +101,8 @@ impl Script {
     }
 
     #[track_caller]
-    fn expect_if(&self, bad: bool, rule: Rule) {
-        self.expect(bad.then_some(rule).as_slice());
+    fn expect_violation_if(&self, violates: bool, rule: Rule) {
+        self.expect(violates.then_some(rule).as_slice());
     }
 }
 
@@ -122,43 +122,43 @@ fn synchronous() -> Send {
 fn views_include_the_member_increase_and_have_unique_ids() {
     let cases: [(&[MemberId], u64, bool); 4] =
         [(&[A, B], 2, false), (&[C], 2, true), (ALL, 1, true), (&[A, C, B], 2, true)];
-    for (members, number, bad) in cases {
-        let mut s = Script::fifo();
+    for (members, number, violates) in cases {
+        let mut s = HistoryBuilder::fifo();
         s.view(&[A], 2, &[A, B]);
         s.view(&[B], number, members);
-        s.expect_if(bad, Rule::Views);
+        s.expect_violation_if(violates, Rule::Views);
     }
 }
 
 #[test]
 fn a_message_must_arrive_as_it_was_sent() {
-    for (id, size, multicast, intact, bad) in [
+    for (id, size, multicast, intact, violates) in [
         (0, 10, true, true, false),
         (9, 10, true, true, true),
         (0, 9, true, true, true),
         (0, 10, false, true, true),
         (0, 10, true, false, true),
     ] {
-        let mut s = Script::fifo();
+        let mut s = HistoryBuilder::fifo();
         s.send(A);
         s.log(B, Record::Deliver { from: A, id: Some(id), size, multicast, intact });
-        s.expect_if(bad, Rule::Integrity);
+        s.expect_violation_if(violates, Rule::Integrity);
     }
 }
 
 #[test]
 fn a_unicast_reaches_only_its_target() {
     for receiver in [B, C] {
-        let mut s = Script::fifo();
+        let mut s = HistoryBuilder::fifo();
         let m = s.send_with(A, Send { to: Some(B), ..plain() });
         s.deliver(&[receiver], m);
-        s.expect_if(receiver == C, Rule::Integrity);
+        s.expect_violation_if(receiver == C, Rule::Integrity);
     }
 }
 
 #[test]
 fn a_refused_message_is_never_delivered() {
-    let mut s = Script::fifo();
+    let mut s = HistoryBuilder::fifo();
     let m = s.begin(A, plain());
     s.log(A, Record::Return { id: m.1, result: CallResult::Refused(String::new()) });
     s.expect(&[]);
@@ -170,16 +170,16 @@ fn a_refused_message_is_never_delivered() {
 fn only_an_unreliable_message_may_be_delivered_twice() {
     let empty = Send { size: 0, ..plain() };
     for send in [plain(), empty, flagged(Flags::OOB), flagged(Flags::NO_RELIABILITY)] {
-        let mut s = Script::fifo();
+        let mut s = HistoryBuilder::fifo();
         let m = s.send_with(A, send);
         s.deliver(&[B, B], m);
-        s.expect_if(send.is_reliable(), Rule::AtMostOnce);
+        s.expect_violation_if(send.is_reliable(), Rule::AtMostOnce);
     }
 }
 
 #[test]
 fn a_message_is_not_delivered_after_the_view_without_its_sender() {
-    let mut s = Script::fifo();
+    let mut s = HistoryBuilder::fifo();
     let m = s.send(C);
     s.view(&[A], 2, &[A, B]);
     s.deliver(&[B], m);
@@ -191,18 +191,18 @@ fn a_message_is_not_delivered_after_the_view_without_its_sender() {
 #[test]
 fn only_an_out_of_band_message_may_overtake() {
     for flags in [Flags::empty(), Flags::OOB] {
-        let mut s = Script::fifo();
+        let mut s = HistoryBuilder::fifo();
         let (first, second) = (s.send(A), s.send_with(A, flagged(flags)));
         s.deliver(&[B], second);
         s.deliver(&[B], first);
-        s.expect_if(flags.is_empty(), Rule::Fifo);
+        s.expect_violation_if(flags.is_empty(), Rule::Fifo);
     }
 }
 
 #[test]
 fn gap_is_allowed_only_after_a_partition() {
     for separated in [false, true] {
-        let mut s = Script::fifo();
+        let mut s = HistoryBuilder::fifo();
         s.send(A);
         if separated {
             s.merge(ALL, 3, ALL, &[&[A, C], &[B]]);
@@ -210,16 +210,16 @@ fn gap_is_allowed_only_after_a_partition() {
         let later = s.send(A);
         s.deliver(&[B], later);
         s.view(&[B], 4, &[B]);
-        s.expect_if(!separated, Rule::NoGap);
+        s.expect_violation_if(!separated, Rule::NoGap);
     }
 }
 
 #[test]
 fn a_sequencer_failure_excuses_a_gap_only_with_an_event() {
-    for (stack, event, bad) in
+    for (stack, event, violates) in
         [(Stack::Udp, false, true), (Stack::Udp, true, false), (Stack::UdpNew, false, true)]
     {
-        let mut s = Script::new(stack, Ordering::Total);
+        let mut s = HistoryBuilder::new(stack, Ordering::Total);
         s.send(B);
         if event {
             s.log(C, Record::Notice(Notice::FlushIncomplete(vec![A])));
@@ -227,14 +227,14 @@ fn a_sequencer_failure_excuses_a_gap_only_with_an_event() {
         s.view(&[B, C], 2, &[B, C]);
         let later = s.send(B);
         s.deliver(&[C], later);
-        s.expect_if(bad, Rule::NoGap);
+        s.expect_violation_if(violates, Rule::NoGap);
     }
 }
 
 #[test]
 fn the_last_message_must_reach_every_survivor() {
     for size in [0, 10] {
-        let mut s = Script::fifo();
+        let mut s = HistoryBuilder::fifo();
         let m = s.send_with(A, Send { size, ..plain() });
         s.deliver(&[A, B], m);
         s.survive(&[A, B]);
@@ -247,13 +247,13 @@ fn the_last_message_must_reach_every_survivor() {
 #[test]
 fn a_successful_close_loses_nothing() {
     for ok in [false, true] {
-        let mut s = Script::fifo();
+        let mut s = HistoryBuilder::fifo();
         s.send(C);
         s.log(C, Record::Closing);
         s.view(&[A, B], 2, &[A, B]);
         s.log(C, Record::Closed { ok });
         s.survive(&[A, B]);
-        s.expect_if(ok, Rule::NoLoss);
+        s.expect_violation_if(ok, Rule::NoLoss);
     }
 }
 
@@ -265,8 +265,8 @@ fn an_outcome_accounts_for_every_member_once() {
         (true, &[A, B], &[], true),
         (false, ALL, &[C], true),
     ];
-    for (success, acknowledged, unacknowledged, bad) in cases {
-        let mut s = Script::fifo();
+    for (success, acknowledged, unacknowledged, violates) in cases {
+        let mut s = HistoryBuilder::fifo();
         let id = s.call(A, Call::Flush);
         let outcome = Outcome {
             success,
@@ -276,12 +276,12 @@ fn an_outcome_accounts_for_every_member_once() {
             view_unchanged: true,
         };
         s.log(A, Record::Return { id, result: CallResult::Outcome(outcome) });
-        s.expect_if(bad, Rule::Outcome);
+        s.expect_violation_if(violates, Rule::Outcome);
     }
 }
 
 /// Delivers `message` everywhere and lets a call of A succeed; if `late`, C delivers after that.
-fn succeed_around(s: &mut Script, call: CallId, message: Message, late: bool) {
+fn deliver_and_complete_call(s: &mut HistoryBuilder, call: CallId, message: Message, late: bool) {
     s.deliver(if late { &[A, B] } else { ALL }, message);
     s.succeed(A, call);
     s.deliver(if late { &[C] } else { &[] }, message);
@@ -290,34 +290,34 @@ fn succeed_around(s: &mut Script, call: CallId, message: Message, late: bool) {
 #[test]
 fn an_acknowledgement_follows_consumption() {
     for late in [false, true] {
-        let mut s = Script::fifo();
+        let mut s = HistoryBuilder::fifo();
         let m = s.begin(A, synchronous());
-        succeed_around(&mut s, m.1, m, late);
-        s.expect_if(late, Rule::Acknowledged);
+        deliver_and_complete_call(&mut s, m.1, m, late);
+        s.expect_violation_if(late, Rule::Acknowledged);
     }
 }
 
 #[test]
 fn an_acknowledgement_covers_earlier_messages_with_other_flags() {
     for late in [false, true] {
-        let mut s = Script::new(Stack::Udp, Ordering::Total);
+        let mut s = HistoryBuilder::new(Stack::Udp, Ordering::Total);
         let earlier = s.send(A);
         let m = s.begin(A, Send { flags: Flags::OOB.bits(), ..synchronous() });
         s.deliver(ALL, m);
-        succeed_around(&mut s, m.1, earlier, late);
-        s.expect_if(late, Rule::Coverage);
+        deliver_and_complete_call(&mut s, m.1, earlier, late);
+        s.expect_violation_if(late, Rule::Coverage);
     }
 }
 
 #[test]
 fn a_flush_covers_the_earlier_multicasts_of_other_members() {
     for late in [false, true] {
-        let mut s = Script::new(Stack::Udp, Ordering::Total);
+        let mut s = HistoryBuilder::new(Stack::Udp, Ordering::Total);
         let earlier = s.send(B);
         let flush = s.call(A, Call::Flush);
         s.send(B);
-        succeed_around(&mut s, flush, earlier, late);
-        s.expect_if(late, Rule::Flush);
+        deliver_and_complete_call(&mut s, flush, earlier, late);
+        s.expect_violation_if(late, Rule::Flush);
     }
 }
 
@@ -326,7 +326,7 @@ fn ordered_multicasts_have_one_order_even_across_views() {
     for (ordering, across_views) in
         [(Ordering::Fifo, false), (Ordering::Total, false), (Ordering::Total, true)]
     {
-        let mut s = Script::new(Stack::TcpNew, ordering);
+        let mut s = HistoryBuilder::new(Stack::TcpNew, ordering);
         let (x, y) = (s.send(A), s.send(B));
         s.deliver(&[A], x);
         s.deliver(&[B], y);
@@ -335,14 +335,14 @@ fn ordered_multicasts_have_one_order_even_across_views() {
         }
         s.deliver(&[A], y);
         s.deliver(&[B], x);
-        s.expect_if(ordering == Ordering::Total, Rule::TotalOrder);
+        s.expect_violation_if(ordering == Ordering::Total, Rule::TotalOrder);
     }
 }
 
 #[test]
 fn view_synchrony_holds_unless_an_event_exempts_it() {
     for event in [false, true] {
-        let mut s = Script::new(Stack::Tcp, Ordering::ViewSynchrony);
+        let mut s = HistoryBuilder::new(Stack::Tcp, Ordering::ViewSynchrony);
         let m = s.send(A);
         s.deliver(&[A], m);
         if event {
@@ -350,14 +350,14 @@ fn view_synchrony_holds_unless_an_event_exempts_it() {
         }
         s.view(&[A, B], 2, &[A, B]);
         s.deliver(&[B], m);
-        s.expect_if(!event, Rule::ViewSynchrony);
+        s.expect_violation_if(!event, Rule::ViewSynchrony);
     }
 }
 
 #[test]
 fn reported_sequencer_tail_loss_exempts_later_view_change() {
     for event in [false, true] {
-        let mut s = Script::new(Stack::UdpNew, Ordering::Total);
+        let mut s = HistoryBuilder::new(Stack::UdpNew, Ordering::Total);
         let m = s.send(C);
         s.deliver(&[A], m);
         if event {
@@ -372,7 +372,7 @@ fn reported_sequencer_tail_loss_exempts_later_view_change() {
 #[test]
 fn a_discarded_ordered_tail_may_be_reported_after_the_view() {
     for event in [false, true] {
-        let mut s = Script::new(Stack::UdpNew, Ordering::Total);
+        let mut s = HistoryBuilder::new(Stack::UdpNew, Ordering::Total);
         let m = s.send(C);
         s.deliver(&[A], m);
         s.view(&[A, B], 2, &[A, B]);
@@ -385,16 +385,16 @@ fn a_discarded_ordered_tail_may_be_reported_after_the_view() {
 
 #[test]
 fn tail_agreement_holds_unless_an_event_exempts_it() {
-    for (stack, event, bad) in
+    for (stack, event, violates) in
         [(Stack::Udp, false, true), (Stack::Udp, true, false), (Stack::UdpNew, false, true)]
     {
-        let mut s = Script::new(stack, Ordering::Fifo);
+        let mut s = HistoryBuilder::new(stack, Ordering::Fifo);
         let m = s.send(C);
         s.deliver(&[A], m);
         if event {
             s.log(B, Record::Notice(Notice::FlushIncomplete(vec![C])));
         }
         s.view(&[A, B], 2, &[A, B]);
-        s.expect_if(bad, Rule::TailAgreement);
+        s.expect_violation_if(violates, Rule::TailAgreement);
     }
 }

@@ -19,7 +19,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of the calls that must succeed after the faults have ended.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Call ids that the load leaves for [`Load::confirm`].
+/// The number of call ids that the load leaves unused, for the final calls of [`Load::confirm`].
 const RESERVED_IDS: CallId = 1000;
 
 /// Each flag, and the share of sends that have it.
@@ -78,7 +78,7 @@ impl Load {
         self.stopped.set(true);
     }
 
-    /// Sends a synchronous multicast and flushes.
+    /// Sends a synchronous multicast and flushes, to confirm that the group works after the faults.
     pub(super) async fn confirm(&self) {
         let send = Send { size: 100, level: Some(Level::Deliver), ..Send::default() };
         self.send(None, send, CONFIRM_TIMEOUT).await;
@@ -131,7 +131,9 @@ impl Load {
     fn result(&self, outcome: &SyncOutcome, view_at_call: ViewId) -> CallResult {
         let unacknowledged = [&outcome.left[..], &outcome.failed, &outcome.missing].concat();
         match outcome.end {
-            SyncEnd::NotSent => CallResult::Refused("not admitted in time".to_owned()),
+            SyncEnd::NotSent => {
+                CallResult::Refused("send timed out waiting for flow control".to_owned())
+            }
             SyncEnd::Closed => CallResult::Closed,
             _ => CallResult::Outcome(Outcome {
                 success: outcome.is_success(),

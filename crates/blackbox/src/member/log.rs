@@ -18,8 +18,9 @@ impl Log {
     /// # Panics
     /// If the log cannot be written, because an incomplete history cannot be checked.
     pub(super) fn write(&self, record: &Record) {
-        let mut line = serde_json::to_vec(&(record::now(), record)).expect("records serialize");
+        let mut line =
+            serde_json::to_vec(&(record::now(), record)).expect("failed to serialize a log record");
         line.push(b'\n');
-        (&self.0).write_all(&line).expect("the log is writable");
+        (&self.0).write_all(&line).expect("failed to write to the member's log file");
     }
 }

@@ -29,7 +29,9 @@ impl Loopback {
             let free = ports.all(|port| bind(port).and(bind(port + MONITOR_OFFSET)).is_some());
             free.then_some(loopback)
         };
-        blocks.find_map(reserve).context("no free ports on the loopback interface")
+        blocks
+            .find_map(reserve)
+            .context("cannot reserve loopback ports: all port blocks are in use")
     }
 
     pub(super) fn address(&self, host: usize) -> SocketAddr {

@@ -33,7 +33,7 @@ impl Namespaces {
             switch.ip(&format!(
                 "link add port{index} type veth peer name eth0 netns {}\n\
                  link set port{index} master br0 up\n",
-                host.holder.id()
+                host.anchor_process.id()
             ))?;
             host.ip(&format!(
                 "link set lo up\naddr add {}/24 dev eth0\nlink set eth0 up\n",
@@ -53,8 +53,8 @@ impl Namespaces {
             writeln!(rules, "ip saddr {} drop", ip(*peer))?;
         }
         if self.loss_percent > 0 {
-            let (own, loss) = (ip(host), self.loss_percent);
-            writeln!(rules, "ip saddr != {own} numgen random mod 100 < {loss} drop")?;
+            let (local_ip, loss) = (ip(host), self.loss_percent);
+            writeln!(rules, "ip saddr != {local_ip} numgen random mod 100 < {loss} drop")?;
         }
         let script = format!(
             "flush ruleset\ntable ip faults {{\nchain input {{\n\
@@ -71,24 +71,29 @@ impl Namespaces {
 /// A network namespace.
 struct Namespace {
     /// The process that keeps the namespace alive.
-    holder: Child,
+    anchor_process: Child,
 }
 
 impl Namespace {
     fn create() -> Result<Self> {
         let mut command = Command::new("unshare");
         command.args(["--net", "sh", "-c", "echo; exec cat"]).stderr(Stdio::null());
-        let holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-        let mut namespace = Self { holder: holder.context("starting unshare")? };
-        // Commands must not enter the holder's namespace before it has left the host's.
-        let ready = namespace.holder.stdout.as_mut().context("cannot capture stdout of unshare")?;
+        let anchor_process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut namespace = Self {
+            anchor_process: anchor_process
+                .context("cannot create a network namespace: failed to start unshare")?,
+        };
+        // Waits until the child has created its namespace. A command started earlier would enter
+        // the namespace of the test process instead.
+        let ready =
+            namespace.anchor_process.stdout.as_mut().context("cannot capture stdout of unshare")?;
         ready.read_exact(&mut [0]).context("`unshare --net` failed")?;
         Ok(namespace)
     }
 
     fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
-        command.args(["--net", "--target", &self.holder.id().to_string()]).arg(program);
+        command.args(["--net", "--target", &self.anchor_process.id().to_string()]).arg(program);
         command
     }
 
@@ -100,7 +105,8 @@ impl Namespace {
     fn run(&self, program: &str, option: &str, script: &str) -> Result<()> {
         let mut command = self.command(program);
         command.args([option, "-"]).stdin(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().context("starting nsenter")?;
+        let mut child =
+            command.spawn().context("cannot enter a network namespace: failed to start nsenter")?;
         let written = child
             .stdin
             .take()
@@ -115,7 +121,7 @@ impl Namespace {
 
 impl Drop for Namespace {
     fn drop(&mut self) {
-        let _ = self.holder.kill();
-        let _ = self.holder.wait();
+        let _ = self.anchor_process.kill();
+        let _ = self.anchor_process.wait();
     }
 }

@@ -9,12 +9,14 @@ use std::time::Duration;
 
 impl BenchAction {
     /// Returns the options of the worker processes, if this benchmark has them.
-    pub(super) fn team(&mut self) -> Option<&mut TeamArgs> {
+    pub(super) fn workers(&mut self) -> Option<&mut WorkerArgs> {
         match self {
-            BenchAction::Mcast(a) | BenchAction::Udp(a) | BenchAction::Tcp(a) => Some(&mut a.team),
-            BenchAction::Rpc(a) => Some(&mut a.team),
-            BenchAction::Rtt(calls) | BenchAction::Rsvp { calls, .. } => Some(&mut calls.team),
-            BenchAction::Join(a) | BenchAction::Crash(a) => Some(&mut a.team),
+            BenchAction::Mcast(a) | BenchAction::Udp(a) | BenchAction::Tcp(a) => {
+                Some(&mut a.workers)
+            }
+            BenchAction::Rpc(a) => Some(&mut a.workers),
+            BenchAction::Rtt(calls) | BenchAction::Rsvp { calls, .. } => Some(&mut calls.workers),
+            BenchAction::Join(a) | BenchAction::Crash(a) => Some(&mut a.workers),
             BenchAction::Idle(_)
             | BenchAction::Compare { .. }
             | BenchAction::Table(_)
@@ -115,7 +117,7 @@ pub(crate) enum BenchAction {
 
 /// Options for the worker processes of a benchmark.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct TeamArgs {
+pub(crate) struct WorkerArgs {
     /// Number of members.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(2..=64))]
     pub(crate) nodes: u8,
@@ -163,7 +165,7 @@ impl MulticastOrder {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CallArgs {
     #[command(flatten)]
-    pub(crate) team: TeamArgs,
+    pub(crate) workers: WorkerArgs,
     /// Message size in bytes, at least 16 (64, 1k, 60k; k is 1000).
     #[arg(long, value_parser = size, default_value = "64", value_name = "BYTES")]
     pub(crate) size: usize,
@@ -192,7 +194,7 @@ pub(crate) struct CallArgs {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RpcArgs {
     #[command(flatten)]
-    pub(crate) team: TeamArgs,
+    pub(crate) workers: WorkerArgs,
     /// Number of members that make calls (default: all).
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=64), value_name = "N")]
     pub(crate) clients: Option<u8>,
@@ -230,7 +232,7 @@ pub(crate) struct RpcArgs {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ChangeArgs {
     #[command(flatten)]
-    pub(crate) team: TeamArgs,
+    pub(crate) workers: WorkerArgs,
     /// Number of rounds.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub(crate) rounds: u16,
@@ -269,7 +271,7 @@ pub(crate) enum Level {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct McastArgs {
     #[command(flatten)]
-    pub(crate) team: TeamArgs,
+    pub(crate) workers: WorkerArgs,
     /// Number of members that send (default: all).
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=64))]
     pub(crate) senders: Option<u8>,
@@ -337,7 +339,7 @@ fn fraction(text: &str) -> Result<f64, String> {
 
 /// The role of a worker process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Peer {
+pub(crate) enum WorkerRole {
     /// A member that sends and receives multicasts.
     Member,
     /// A member that makes sequential calls or replies to them.
@@ -351,7 +353,7 @@ pub(crate) enum Peer {
     /// A member that reports its view changes.
     Watcher,
     /// Bare sockets that send and receive the multicast load.
-    Floor,
+    BareSockets,
     /// A JGroups member, in Java.
     Java,
 }
@@ -359,7 +361,7 @@ pub(crate) enum Peer {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct BenchMemberArgs {
     #[arg(long, value_enum)]
-    pub(crate) peer: Peer,
+    pub(crate) peer: WorkerRole,
     /// Zero-based index of this process.
     #[arg(long)]
     pub(crate) index: usize,

@@ -17,8 +17,8 @@ pub(crate) struct RequestArgs {
     #[arg(long, value_name = "MEMBER")]
     pub(crate) to: Option<String>,
     /// Responses to wait for.
-    #[arg(long, value_enum, default_value_t = Awaited::All)]
-    pub(crate) wait: Awaited,
+    #[arg(long, value_enum, default_value_t = WaitMode::All)]
+    pub(crate) wait: WaitMode,
     /// Maximum time to wait for the responses.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) within: Duration,
@@ -31,7 +31,7 @@ pub(crate) struct RequestArgs {
 
 /// The responses that an RPC waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Awaited {
+pub(crate) enum WaitMode {
     /// A response from every member.
     All,
     /// The first value.
@@ -42,13 +42,13 @@ pub(crate) enum Awaited {
     None,
 }
 
-impl From<Awaited> for Wait {
-    fn from(awaited: Awaited) -> Self {
+impl From<WaitMode> for Wait {
+    fn from(awaited: WaitMode) -> Self {
         match awaited {
-            Awaited::All => Wait::All,
-            Awaited::First => Wait::First,
-            Awaited::Majority => Wait::Majority,
-            Awaited::None => Wait::None,
+            WaitMode::All => Wait::All,
+            WaitMode::First => Wait::First,
+            WaitMode::Majority => Wait::Majority,
+            WaitMode::None => Wait::None,
         }
     }
 }

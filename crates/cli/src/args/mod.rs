@@ -9,14 +9,14 @@ mod up;
 
 pub(crate) use bench::{
     BenchAction, BenchArgs, BenchMemberArgs, CallArgs, ChangeArgs, IdleArgs, Implementation, Level,
-    McastArgs, MulticastOrder, Peer, RpcArgs, TableArgs, TeamArgs,
+    McastArgs, MulticastOrder, RpcArgs, TableArgs, WorkerArgs, WorkerRole,
 };
-pub(crate) use calls::{Awaited, MapArgs, MapVerb, RequestArgs, ServeArgs};
+pub(crate) use calls::{MapArgs, MapVerb, RequestArgs, ServeArgs, WaitMode};
 pub(crate) use objects::{
     CounterAction, CounterArgs, LeaderArgs, LockAction, LockArgs, LockRunArgs, LockShowArgs,
 };
-pub(crate) use sim::{SimAction, SimArgs, SimShape};
-pub(crate) use stack::{ConfigAction, ConfigArgs, StackArgs, StackForm};
+pub(crate) use sim::{ScenarioOptions, SimAction, SimArgs};
+pub(crate) use stack::{ConfigAction, ConfigArgs, StackArgs, StackFormat};
 pub(crate) use up::{UpAction, UpArgs, UpCtlArgs, UpMemberArgs};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};

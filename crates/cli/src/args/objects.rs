@@ -16,7 +16,7 @@ pub(crate) struct CounterArgs {
     #[arg(value_name = "N", allow_negative_numbers = true)]
     pub(crate) numbers: Vec<i64>,
     #[command(flatten)]
-    pub(crate) shared: SharedArgs,
+    pub(crate) shared: HostClusterArgs,
     /// Initial value, if the counter does not exist yet.
     #[arg(long, default_value_t = 0, value_name = "N", allow_negative_numbers = true)]
     pub(crate) initial: i64,
@@ -30,7 +30,7 @@ pub(crate) struct CounterArgs {
 
 /// Options for joining the cluster that hosts a counter or lock.
 #[derive(Debug, Args)]
-pub(crate) struct SharedArgs {
+pub(crate) struct HostClusterArgs {
     /// Cluster that hosts the counter or lock, which ceases to exist when the last member leaves.
     #[arg(long, default_value = "shared")]
     pub(crate) cluster: String,
@@ -101,12 +101,12 @@ pub(crate) struct LockRunArgs {
     pub(crate) wait: Option<Duration>,
     /// Fail instead of waiting if the lock is held.
     #[arg(long = "try", conflicts_with = "wait")]
-    pub(crate) now_or_never: bool,
+    pub(crate) no_wait: bool,
     /// Time between SIGTERM and SIGKILL if the lock is lost.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) grace: Duration,
     #[command(flatten)]
-    pub(crate) shared: SharedArgs,
+    pub(crate) shared: HostClusterArgs,
 }
 
 #[derive(Debug, Args)]
@@ -118,7 +118,7 @@ pub(crate) struct LockShowArgs {
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) within: Duration,
     #[command(flatten)]
-    pub(crate) shared: SharedArgs,
+    pub(crate) shared: HostClusterArgs,
 }
 
 #[derive(Debug, Args)]

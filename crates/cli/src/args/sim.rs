@@ -22,7 +22,7 @@ pub(crate) enum SimAction {
         #[arg(long, default_value_t = 1)]
         first: u64,
         #[command(flatten)]
-        shape: SimShape,
+        scenario_options: ScenarioOptions,
         /// Number of worker threads (default: one per processor).
         #[arg(long)]
         threads: Option<usize>,
@@ -45,7 +45,7 @@ pub(crate) enum SimAction {
         #[arg(long, value_name = "FILE")]
         save: Option<PathBuf>,
         #[command(flatten)]
-        shape: SimShape,
+        scenario_options: ScenarioOptions,
         /// Print only the hash of the transcript.
         #[arg(long)]
         hash: bool,
@@ -65,7 +65,7 @@ pub(crate) enum SimAction {
         /// Failing seed.
         seed: u64,
         #[command(flatten)]
-        shape: SimShape,
+        scenario_options: ScenarioOptions,
         /// Maximum time to spend shrinking.
         #[arg(long, value_parser = duration, default_value = "60s", value_name = "TIME")]
         within: Duration,
@@ -116,7 +116,7 @@ pub(crate) enum SimAction {
 
 /// Options that constrain the generated scenarios.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct SimShape {
+pub(crate) struct ScenarioOptions {
     /// Fault profile: lan, lossy, burst, slow, frozen, churn, partition, star, oneway, coldstart,
     /// apart, foreign or mixed. Seeds cycle through a comma-separated list; `sends` stands for
     /// lossy, burst, slow, frozen, churn and star with `--sends`. `all` draws the profile and every

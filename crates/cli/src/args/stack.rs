@@ -59,8 +59,8 @@ impl Cli {
             Command::UpMember(a) => a.stack = stack,
             Command::BenchMember(a) => a.stack = stack,
             Command::Bench(a) => {
-                if let Some(team) = a.action.team() {
-                    team.stack = stack;
+                if let Some(workers) = a.action.workers() {
+                    workers.stack = stack;
                 }
             }
             Command::Chat(a) => a.join.stack = stack,
@@ -115,8 +115,8 @@ pub(crate) enum ConfigAction {
     /// Print the effective stack, omitting default values.
     Show {
         /// Output format.
-        #[arg(long, value_enum, default_value_t = StackForm::Xml)]
-        to: StackForm,
+        #[arg(long, value_enum, default_value_t = StackFormat::Xml)]
+        to: StackFormat,
     },
     /// Convert a stack file between XML and TOML, inlining included files.
     Convert {
@@ -124,7 +124,7 @@ pub(crate) enum ConfigAction {
         file: String,
         /// Output format.
         #[arg(long, value_enum)]
-        to: StackForm,
+        to: StackFormat,
     },
     /// Compare two stacks. Exit code 6: members that use them cannot interoperate.
     Diff {
@@ -141,7 +141,7 @@ pub(crate) enum ConfigAction {
 
 /// The formats of stack files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum StackForm {
+pub(crate) enum StackFormat {
     /// JGroups XML.
     Xml,
     /// TOML with the same protocol and attribute names.

@@ -1,7 +1,7 @@
 //! The worker process of `bench rtt` (unicast round trips) and `bench rsvp` (synchronous
 //! multicasts): a member that makes these calls one at a time, or replies to them.
 
-use super::load::{Calls, Instruction, Measurements, Report, histogram, recorded};
+use super::load::{Instruction, LatencyRound, Measurements, Report, histogram, recorded};
 use super::machine;
 use super::member::{await_members, builder};
 use super::process::{instructions, send_report};
@@ -61,7 +61,7 @@ async fn serve(a: &BenchMemberArgs, ch: Channel, mut events: Events) -> Result<(
     let members = await_members(a.nodes, &ch, &mut events).await?;
     send_report(&Report::Ready { at: None });
     while let Some(instruction) = instructions.recv().await {
-        let Instruction::Call(calls) = instruction else { continue };
+        let Instruction::LatencyRound(calls) = instruction else { continue };
         let (cpu, began) = (machine::process_cpu_micros(), Instant::now());
         let latency = match a.index {
             0 => Some(call(calls, &members, &ch, &mut events).await?),
@@ -82,7 +82,7 @@ async fn serve(a: &BenchMemberArgs, ch: Channel, mut events: Events) -> Result<(
 
 /// Makes the calls of a round; runs in process 0.
 async fn call(
-    calls: Calls,
+    calls: LatencyRound,
     members: &[Address],
     ch: &Channel,
     events: &mut Events,

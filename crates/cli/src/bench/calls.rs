@@ -1,15 +1,15 @@
 //! The parent process of the latency benchmarks: `rtt` (unicast round trips) and `rsvp`
 //! (synchronous multicasts).
 //!
-//! Each round runs on a team (a set of worker processes) of rgroups members, and optionally on two
-//! baselines: bare sockets (the "floor") and JGroups members.
+//! Each round runs on a pool of worker processes that are rgroups members, and optionally on two
+//! baselines: bare sockets (`--floor`) and JGroups members.
 
-use super::baseline::Named;
-use super::load::{Calls, Instruction, Measurements, Report};
+use super::baseline::NamedMetric;
+use super::load::{Instruction, LatencyRound, Measurements, Report};
 use super::result::{median, percentiles};
-use super::team::Team;
-use super::{baseline, java, team};
-use crate::args::{CallArgs, Level, Peer};
+use super::workers::WorkerPool;
+use super::{baseline, java, workers};
+use crate::args::{CallArgs, Level, WorkerRole};
 use crate::failure::Failure;
 use crate::output;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 /// The metrics of one round.
-struct Row {
+struct RoundMetrics {
     /// p50, p99, p99.9 and the maximum, in microseconds.
     latency_us: [f64; 4],
     calls: u64,
@@ -28,80 +28,88 @@ struct Row {
 
 /// Runs `rsvp` at `level`, or `rtt` if there is no level.
 pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Result<(), Failure> {
-    team::check(&a.team)?;
-    let timeout_ms = a.team.timeout.as_millis() as u64;
-    let mut java = Team::start_other(&a.team, a.peer, Peer::Caller).await?;
-    let mut team = Team::start(&a.team, if a.pumped { Peer::Pumped } else { Peer::Caller }).await?;
-    let mut floor = match a.floor {
-        true => Some(Team::start(&a.team, Peer::Echo).await?),
+    workers::check(&a.workers)?;
+    let timeout_ms = a.workers.timeout.as_millis() as u64;
+    let mut java = WorkerPool::start_comparison(&a.workers, a.peer, WorkerRole::Caller).await?;
+    let mut workers = WorkerPool::start(
+        &a.workers,
+        if a.pumped { WorkerRole::Pumped } else { WorkerRole::Caller },
+    )
+    .await?;
+    let mut bare_sockets = match a.floor {
+        true => Some(WorkerPool::start(&a.workers, WorkerRole::Echo).await?),
         false => None,
     };
-    let calls = |count| Calls { level, count, size: a.size, timeout_ms };
+    let calls = |count| LatencyRound { level, count, size: a.size, timeout_ms };
     if a.warm_up > 0 {
         let began = Instant::now();
         while let Some(java) = java.as_mut().filter(|_| began.elapsed() < java::WARM_UP) {
             round(java, calls(a.warm_up), a).await?;
         }
-        round(&mut team, calls(a.warm_up), a).await?;
+        round(&mut workers, calls(a.warm_up), a).await?;
     }
-    let (mut rows, mut of_floor, mut of_java) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut rows, mut socket_rounds, mut java_rounds) = (Vec::new(), Vec::new(), Vec::new());
     for number in 1..=a.rounds {
         let all = [
-            ("", Some(&mut team), &mut rows),
-            (", floor", floor.as_mut(), &mut of_floor),
-            (", java", java.as_mut(), &mut of_java),
+            ("", Some(&mut workers), &mut rows),
+            (", floor", bare_sockets.as_mut(), &mut socket_rounds),
+            (", java", java.as_mut(), &mut java_rounds),
         ];
-        for (label, team, rows) in all {
-            let Some(team) = team else { continue };
-            let row = round(team, calls(a.count), a).await?;
+        for (label, workers, rows) in all {
+            let Some(workers) = workers else { continue };
+            let row = round(workers, calls(a.count), a).await?;
             if !json {
                 output::line(&format!("round {number}{label}: {}", row.text()));
             }
             rows.push(row);
         }
     }
-    let median = |of: fn(&Row) -> f64| median(rows.iter().map(of).collect());
+    let median = |of: fn(&RoundMetrics) -> f64| median(rows.iter().map(of).collect());
     let (p50, p99) = (median(|r| r.latency_us[0]), median(|r| r.latency_us[1]));
     let mut result = json!({
         "schema": 1, "bench": if level.is_some() { "rsvp" } else { "rtt" },
-        "version": env!("CARGO_PKG_VERSION"), "transport": a.team.transport.name(),
-        "nodes": a.team.nodes, "size": a.size, "count": a.count,
-        "level": level, "order": a.team.order.name(), "pumped": a.pumped,
-        "config": a.team.stack.config, "define": a.team.stack.define,
-        "rounds": rows.iter().map(Row::json).collect::<Vec<_>>(),
+        "version": env!("CARGO_PKG_VERSION"), "transport": a.workers.transport.name(),
+        "nodes": a.workers.nodes, "size": a.size, "count": a.count,
+        "level": level, "order": a.workers.order.name(), "pumped": a.pumped,
+        "config": a.workers.stack.config, "define": a.workers.stack.define,
+        "rounds": rows.iter().map(RoundMetrics::json).collect::<Vec<_>>(),
         "median": {
             "latency_p50_us": p50, "latency_p99_us": p99,
             "latency_p99.9_us": median(|r| r.latency_us[2]),
             "cpu_us_per_call": median(|r| r.cpu),
         },
     });
-    let figures: [Named<Row>; 2] =
+    let compared: [NamedMetric<RoundMetrics>; 2] =
         [("latency_p50_us", |r| r.latency_us[0]), ("latency_p99_us", |r| r.latency_us[1])];
     let mut text =
         format!("median:  p50 {:.1} µs, p99 {:.1} µs", p50.unwrap_or(0.0), p99.unwrap_or(0.0));
-    text += &baseline::compare(&mut result, "floor", &rows, &of_floor, &figures);
-    text += &baseline::compare(&mut result, "java", &rows, &of_java, &figures);
+    text += &baseline::compare(&mut result, "floor", &rows, &socket_rounds, &compared);
+    text += &baseline::compare(&mut result, "java", &rows, &java_rounds, &compared);
     output::line(&if json { result.to_string() } else { text });
     Ok(())
 }
 
-async fn round(team: &mut Team, calls: Calls, a: &CallArgs) -> Result<Row, Failure> {
-    team.instruct(&Instruction::Call(calls)).await;
+async fn round(
+    workers: &mut WorkerPool,
+    calls: LatencyRound,
+    a: &CallArgs,
+) -> Result<RoundMetrics, Failure> {
+    workers.instruct(&Instruction::LatencyRound(calls)).await;
     let mut done: BTreeMap<usize, Measurements> = BTreeMap::new();
     // The caller times out and reports each call itself; this deadline covers an unresponsive
     // caller.
-    let longest = a.team.timeout * u32::try_from(calls.count).unwrap_or(u32::MAX).min(1_000);
+    let longest = a.workers.timeout * u32::try_from(calls.count).unwrap_or(u32::MAX).min(1_000);
     let end = Instant::now() + longest;
-    while done.len() < team.processes.len() {
-        let (number, report) = team.next(end, &done).await?;
-        if let Report::Done(figures) = report {
-            done.insert(number, figures);
+    while done.len() < workers.processes.len() {
+        let (number, report) = workers.next(end, &done).await?;
+        if let Report::Done(measurements) = report {
+            done.insert(number, measurements);
         }
     }
     let cpu: u64 = done.values().map(|f| f.cpu_us).sum();
     let wall = done.values().map(|f| f.wall_us).max().unwrap_or(0);
-    team.wait_for_idle_jvms().await;
-    Ok(Row {
+    workers.wait_for_idle_jvms().await;
+    Ok(RoundMetrics {
         latency_us: percentiles(done.values().flat_map(|f| &f.latency)),
         calls: calls.count,
         wall_s: wall as f64 / 1e6,
@@ -109,7 +117,7 @@ async fn round(team: &mut Team, calls: Calls, a: &CallArgs) -> Result<Row, Failu
     })
 }
 
-impl Row {
+impl RoundMetrics {
     fn text(&self) -> String {
         let [p50, p99, p999, max] = self.latency_us;
         let (calls, cpu) = (self.calls, self.cpu);

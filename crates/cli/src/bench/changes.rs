@@ -3,9 +3,9 @@
 
 use super::load::{Report, clock};
 use super::result::median;
-use super::team::{READY_TIMEOUT, Team};
-use super::{baseline, team};
-use crate::args::{ChangeArgs, Peer};
+use super::workers::{READY_TIMEOUT, WorkerPool};
+use super::{baseline, workers};
+use crate::args::{ChangeArgs, WorkerRole};
 use crate::failure::Failure;
 use crate::output;
 use serde_json::{Value, json};
@@ -29,73 +29,90 @@ impl Change {
 }
 
 /// The timings of one crash and the following join, in milliseconds.
-struct Row {
+struct RoundMetrics {
     /// The times from the kill until the first and the last survivor installed the new view.
-    gone: (f64, f64),
+    removal_ms: (f64, f64),
     /// The duration of the new member's `connect`.
-    joined: f64,
+    join_ms: f64,
     /// The time from the start of `connect` until the last member installed the new view.
-    seen: f64,
+    view_installed: f64,
 }
 
 /// A function that extracts one metric from a round.
-type Figure = fn(&Row) -> f64;
+type MetricFn = fn(&RoundMetrics) -> f64;
 
-/// Starts the members of `team`, an empty set of worker processes, and runs all rounds. Also
-/// returns the join time of the first member, in milliseconds.
+/// Starts the members in `workers`, which must be empty, and runs all rounds. Also returns the join
+/// time of the first member, in milliseconds.
 async fn rounds(
-    mut team: Team,
+    mut workers: WorkerPool,
     a: &ChangeArgs,
     change: Change,
     json: bool,
-) -> Result<(f64, Vec<Row>), Failure> {
-    let alone = joined(&mut team, READY_TIMEOUT).await?.0;
-    for _ in 1..a.team.nodes {
-        joined(&mut team, READY_TIMEOUT).await?;
+) -> Result<(f64, Vec<RoundMetrics>), Failure> {
+    let first_join_ms = add_member(&mut workers, READY_TIMEOUT).await?.0;
+    for _ in 1..a.workers.nodes {
+        add_member(&mut workers, READY_TIMEOUT).await?;
     }
     if !json && change == Change::Join {
-        output::line(&format!("first {} started the group in {alone:.1} ms", team.label));
+        output::line(&format!(
+            "first {} started the group in {first_join_ms:.1} ms",
+            workers.label
+        ));
     }
     let mut rows = Vec::new();
     for number in 1..=a.rounds {
-        let gone = killed(&mut team, a).await?;
-        let (joined, seen) = joined(&mut team, a.team.timeout).await?;
-        let row = Row { gone, joined, seen };
+        let removal_ms = kill_member(&mut workers, a).await?;
+        let (join_ms, view_installed) = add_member(&mut workers, a.workers.timeout).await?;
+        let row = RoundMetrics { removal_ms, join_ms, view_installed };
         if !json {
-            output::line(&format!("round {number} ({}): {}", team.label, row.text(change)));
+            output::line(&format!("round {number} ({}): {}", workers.label, row.text(change)));
         }
         rows.push(row);
     }
-    Ok((alone, rows))
+    Ok((first_join_ms, rows))
 }
 
 /// Runs the command.
 pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<(), Failure> {
-    team::check(&a.team)?;
+    workers::check(&a.workers)?;
     let java = match a.peer {
-        Some(_) => Some(rounds(Team::of_java(&a.team, Peer::Watcher)?, a, change, json).await?),
+        Some(_) => Some(
+            rounds(WorkerPool::of_java(&a.workers, WorkerRole::Watcher)?, a, change, json).await?,
+        ),
         None => None,
     };
-    let (alone, rows) = rounds(Team::new(&a.team, Peer::Watcher)?, a, change, json).await?;
-    let median_of = |of: Figure| median(rows.iter().map(of).collect()).unwrap_or(0.0);
-    let max_of = |of: Figure| rows.iter().map(of).fold(0.0, f64::max);
+    let (first_join_ms, rows) =
+        rounds(WorkerPool::new(&a.workers, WorkerRole::Watcher)?, a, change, json).await?;
+    let median_of = |of: MetricFn| median(rows.iter().map(of).collect()).unwrap_or(0.0);
+    let max_of = |of: MetricFn| rows.iter().map(of).fold(0.0, f64::max);
     let (first, last) = match change {
-        Change::Join => (Row::joined as Figure, Row::seen as Figure),
-        Change::Crash => (Row::first_removal_ms as Figure, Row::last_removal_ms as Figure),
+        Change::Join => {
+            (RoundMetrics::join_ms as MetricFn, RoundMetrics::view_installed as MetricFn)
+        }
+        Change::Crash => {
+            (RoundMetrics::first_removal_ms as MetricFn, RoundMetrics::last_removal_ms as MetricFn)
+        }
     };
     let mut result = json!({
         "schema": 1, "bench": change.name(), "version": env!("CARGO_PKG_VERSION"),
-        "transport": a.team.transport.name(), "nodes": a.team.nodes, "count": a.rounds,
-        "oldest": a.oldest, "first_member_ms": alone,
-        "config": a.team.stack.config, "define": a.team.stack.define,
-        "rounds": rows.iter().map(Row::json).collect::<Vec<_>>(),
-        "median": {"first_ms": median_of(first), "last_ms": median_of(last), "alone_ms": alone},
+        "transport": a.workers.transport.name(), "nodes": a.workers.nodes, "count": a.rounds,
+        "oldest": a.oldest, "first_member_ms": first_join_ms,
+        "config": a.workers.stack.config, "define": a.workers.stack.define,
+        "rounds": rows.iter().map(RoundMetrics::json).collect::<Vec<_>>(),
+        "median": {"first_ms": median_of(first), "last_ms": median_of(last),
+            "alone_ms": first_join_ms},
         "max": {"first_ms": max_of(first), "last_ms": max_of(last)},
     });
-    let mut of_java = String::new();
-    if let Some((their_first, theirs)) = java {
-        of_java = baseline::compare(&mut result, "java", &rows, &theirs, &[("last_ms", last)]);
-        baseline::compare(&mut result, "java", &[alone], &[their_first], &[("alone_ms", |ms| *ms)]);
+    let mut java_text = String::new();
+    if let Some((java_first_join_ms, theirs)) = java {
+        java_text = baseline::compare(&mut result, "java", &rows, &theirs, &[("last_ms", last)]);
+        baseline::compare(
+            &mut result,
+            "java",
+            &[first_join_ms],
+            &[java_first_join_ms],
+            &[("alone_ms", |ms| *ms)],
+        );
     }
     if json {
         output::line(&result.to_string());
@@ -105,7 +122,7 @@ pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<()
             Change::Crash => ("first view change", "last"),
         };
         output::line(&format!(
-            "median:  {at} {:.1} ms, {all} {:.1} ms; at most {:.1} and {:.1} ms{of_java}",
+            "median:  {at} {:.1} ms, {all} {:.1} ms; at most {:.1} and {:.1} ms{java_text}",
             median_of(first),
             median_of(last),
             max_of(first),
@@ -117,17 +134,17 @@ pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<()
 
 /// Starts a member. Returns its join time and the time until all members had the new view, in
 /// milliseconds.
-async fn joined(team: &mut Team, timeout: Duration) -> Result<(f64, f64), Failure> {
-    let number = team.add()?;
-    let size = team.processes.len();
+async fn add_member(workers: &mut WorkerPool, timeout: Duration) -> Result<(f64, f64), Failure> {
+    let number = workers.add()?;
+    let size = workers.processes.len();
     let end = Instant::now() + timeout;
     let mut took = None;
-    let mut seen = BTreeMap::new();
-    while seen.len() < size || took.is_none() {
-        match team.next(end, &seen).await? {
+    let mut view_installed = BTreeMap::new();
+    while view_installed.len() < size || took.is_none() {
+        match workers.next(end, &view_installed).await? {
             (n, Report::Joined { took_us }) if n == number => took = Some(took_us * 1_000),
             (n, Report::View { members, at }) if members == size => {
-                seen.insert(n, at);
+                view_installed.insert(n, at);
             }
             _ => {}
         }
@@ -135,62 +152,65 @@ async fn joined(team: &mut Team, timeout: Duration) -> Result<(f64, f64), Failur
     // The new member does not report when it called `connect`. It installs its first view when
     // `connect` returns, so the start time is the time of that view minus the join time.
     let took = took.unwrap_or(0);
-    let began = seen.get(&number).map_or(0, |at| at.saturating_sub(took));
-    let last = seen.into_values().max().unwrap_or(0);
+    let began = view_installed.get(&number).map_or(0, |at| at.saturating_sub(took));
+    let last = view_installed.into_values().max().unwrap_or(0);
     Ok((millis(took), millis(last.saturating_sub(began))))
 }
 
 /// Kills a member. Returns the times until the first and the last survivor had the new view, in
 /// milliseconds.
-async fn killed(team: &mut Team, a: &ChangeArgs) -> Result<(f64, f64), Failure> {
-    let index = if a.oldest { 0 } else { team.processes.len() - 1 };
-    let mut victim = team.processes.remove(index);
-    let size = team.processes.len();
+async fn kill_member(workers: &mut WorkerPool, a: &ChangeArgs) -> Result<(f64, f64), Failure> {
+    let index = if a.oldest { 0 } else { workers.processes.len() - 1 };
+    let mut victim = workers.processes.remove(index);
+    let size = workers.processes.len();
     let began = clock();
     victim.kill()?;
-    let end = Instant::now() + a.team.timeout;
-    let mut seen: BTreeMap<usize, u64> = BTreeMap::new();
-    while seen.len() < size {
-        if let (n, Report::View { members, at }) = team.next(end, &seen).await?
+    let end = Instant::now() + a.workers.timeout;
+    let mut view_installed: BTreeMap<usize, u64> = BTreeMap::new();
+    while view_installed.len() < size {
+        if let (n, Report::View { members, at }) = workers.next(end, &view_installed).await?
             && members == size
         {
-            seen.insert(n, at);
+            view_installed.insert(n, at);
         }
     }
     let after = |at: Option<&u64>| millis(at.map_or(0, |at| at.saturating_sub(began)));
-    Ok((after(seen.values().min()), after(seen.values().max())))
+    Ok((after(view_installed.values().min()), after(view_installed.values().max())))
 }
 
 fn millis(ns: u64) -> f64 {
     ns as f64 / 1e6
 }
 
-impl Row {
+impl RoundMetrics {
     /// Returns the time from the kill until the first survivor installed the new view.
     fn first_removal_ms(&self) -> f64 {
-        self.gone.0
+        self.removal_ms.0
     }
 
     /// Returns the time from the kill until the last survivor installed the new view.
     fn last_removal_ms(&self) -> f64 {
-        self.gone.1
+        self.removal_ms.1
     }
 
     /// Returns the duration of `connect`.
-    fn joined(&self) -> f64 {
-        self.joined
+    fn join_ms(&self) -> f64 {
+        self.join_ms
     }
 
     /// Returns the time from the start of `connect` until the last member installed the new view.
-    fn seen(&self) -> f64 {
-        self.seen
+    fn view_installed(&self) -> f64 {
+        self.view_installed
     }
 
     fn text(&self, change: Change) -> String {
-        let (first, last) = self.gone;
+        let (first, last) = self.removal_ms;
         match change {
             Change::Join => {
-                format!("joined in {:.1} ms, in all views after {:.1} ms", self.joined, self.seen)
+                format!(
+                    "joined in {:.1} ms, in all views after {:.1} ms",
+                    self.join_ms, self.view_installed
+                )
             }
             Change::Crash => {
                 format!("first view change after {first:.1} ms, last after {last:.1} ms")
@@ -200,8 +220,8 @@ impl Row {
 
     fn json(&self) -> Value {
         json!({
-            "gone_first_ms": self.gone.0, "gone_all_ms": self.gone.1,
-            "joined_ms": self.joined, "seen_by_all_ms": self.seen,
+            "gone_first_ms": self.removal_ms.0, "gone_all_ms": self.removal_ms.1,
+            "joined_ms": self.join_ms, "seen_by_all_ms": self.view_installed,
         })
     }
 }

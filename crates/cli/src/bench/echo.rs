@@ -2,8 +2,8 @@
 //! readiness and then reads. Process 0 has a connected socket to every other process, writes to
 //! those it calls, and reads their replies.
 
-use super::floor::wait;
-use super::load::{Calls, Instruction, Measurements, Report, histogram, recorded};
+use super::bare_sockets::wait;
+use super::load::{Instruction, LatencyRound, Measurements, Report, histogram, recorded};
 use super::machine;
 use super::process::send_report;
 use crate::args::{BenchMemberArgs, Transport};
@@ -17,23 +17,23 @@ use std::time::{Duration, Instant};
 /// Runs the worker until its parent exits.
 pub(super) fn run(a: &BenchMemberArgs) -> io::Result<()> {
     let kind = if a.transport == Transport::Udp { Type::DGRAM } else { Type::STREAM };
-    let own = Socket::new(Domain::IPV4, kind, None)?;
-    own.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into())?;
+    let local_socket = Socket::new(Domain::IPV4, kind, None)?;
+    local_socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into())?;
     if kind == Type::STREAM {
-        own.listen(1)?;
+        local_socket.listen(1)?;
     }
-    send_report(&Report::Ready { at: own.local_addr()?.as_socket() });
+    send_report(&Report::Ready { at: local_socket.local_addr()?.as_socket() });
     let mut links = Vec::new();
     for line in io::stdin().lock().lines() {
         match serde_json::from_str(&line?)? {
             Instruction::Peers { at } if a.index == 0 => {
                 links = at.iter().skip(1).map(|to| dial(kind, *to)).collect::<io::Result<_>>()?;
             }
-            Instruction::Peers { .. } => links = vec![accept(kind, &own)?],
-            Instruction::Call(calls) => {
+            Instruction::Peers { .. } => links = vec![accept(kind, &local_socket)?],
+            Instruction::LatencyRound(calls) => {
                 send_report(&Report::Done(run_round(a.index, calls, &links)?))
             }
-            Instruction::Go(_) | Instruction::Mix(_) => {}
+            Instruction::MulticastRound(_) | Instruction::RpcRound(_) => {}
         }
     }
     Ok(())
@@ -50,21 +50,21 @@ fn dial(kind: Type, to: SocketAddr) -> io::Result<Socket> {
     Ok(link)
 }
 
-fn accept(kind: Type, own: &Socket) -> io::Result<Socket> {
+fn accept(kind: Type, local_socket: &Socket) -> io::Result<Socket> {
     let mut link = if kind == Type::STREAM {
-        let (link, _) = own.accept()?;
+        let (link, _) = local_socket.accept()?;
         link.set_tcp_nodelay(true)?;
         link
     } else {
-        own.connect(&own.peek_sender()?)?;
-        own.try_clone()?
+        local_socket.connect(&local_socket.peek_sender()?)?;
+        local_socket.try_clone()?
     };
     link.read_exact(&mut [0])?;
     Ok(link)
 }
 
 /// Runs the round trips of one round: process 0 sends and times them, and the others echo.
-fn run_round(index: usize, calls: Calls, links: &[Socket]) -> io::Result<Measurements> {
+fn run_round(index: usize, calls: LatencyRound, links: &[Socket]) -> io::Result<Measurements> {
     // Without an acknowledgement level, the round is the baseline for a unicast round trip, which
     // involves only processes 0 and 1. Those two use one socket each, and the others use none.
     let links = if calls.level.is_some() {

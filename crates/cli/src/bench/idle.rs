@@ -1,7 +1,7 @@
 //! `bench idle`: runs members in this process, one thread each, over the in-process transport.
 
 use super::machine;
-use super::team::READY_TIMEOUT;
+use super::workers::READY_TIMEOUT;
 use crate::args::IdleArgs;
 use crate::failure::Failure;
 use crate::output;

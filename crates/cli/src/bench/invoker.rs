@@ -1,7 +1,7 @@
 //! The worker process of `rpc`: a member that invokes and serves two methods. `get` returns a
 //! payload and `put` accepts one. Nothing is stored, since only the messaging cost is measured.
 
-use super::load::{Instruction, Measurements, Mix, Report, histogram, recorded};
+use super::load::{Instruction, Measurements, Report, RpcRound, histogram, recorded};
 use super::machine;
 use super::member::{await_members, builder};
 use super::process::{instructions, send_report};
@@ -35,9 +35,9 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     tokio::spawn(async move { while events.next().await.is_some() {} });
     send_report(&Report::Ready { at: None });
     while let Some(instruction) = instructions.recv().await {
-        let Instruction::Mix(mix) = instruction else { continue };
-        value.send_replace(vec![0; mix.size].into());
-        send_report(&Report::Done(run_round(a.index, mix, &members, &rpc).await?));
+        let Instruction::RpcRound(params) = instruction else { continue };
+        value.send_replace(vec![0; params.size].into());
+        send_report(&Report::Done(run_round(a.index, params, &members, &rpc).await?));
     }
     let _ = ch.close().await;
     Ok(())
@@ -53,16 +53,17 @@ fn dispatcher(ch: &Channel, stored: watch::Receiver<Bytes>) -> Dispatcher {
 
 async fn run_round(
     index: usize,
-    mix: Mix,
+    params: RpcRound,
     members: &[Address],
     rpc: &Dispatcher,
 ) -> Result<Measurements, String> {
     let (cpu, began) = (machine::process_cpu_micros(), Instant::now());
-    let callers = if index < mix.clients { usize::from(mix.callers) } else { 0 };
-    let end = began + Duration::from_millis(mix.for_ms);
+    let callers = if index < params.clients { usize::from(params.callers) } else { 0 };
+    let end = began + Duration::from_millis(params.for_ms);
     let all = Arc::new(Mutex::new(Timings::new()?));
     let start = |n| {
-        let caller = Invoker { members: members.to_vec(), own: index, mix, rpc: rpc.clone() };
+        let caller =
+            Invoker { members: members.to_vec(), own_index: index, params, rpc: rpc.clone() };
         tokio::spawn(caller.call_until(end, n, Arc::clone(&all)))
     };
     let running: Vec<_> = (0..callers).map(start).collect();
@@ -96,9 +97,9 @@ impl Timings {
 struct Invoker {
     members: Vec<Address>,
     /// The index of this process in `members`.
-    own: usize,
+    own_index: usize,
     /// The parameters of the round, including the mix of reads and writes.
-    mix: Mix,
+    params: RpcRound,
     rpc: Dispatcher,
 }
 
@@ -110,24 +111,24 @@ impl Invoker {
         number: usize,
         timings: Arc<Mutex<Timings>>,
     ) -> Result<(), String> {
-        let Mix { reads, size, oob, timeout_ms, .. } = self.mix;
+        let RpcRound { reads, size, oob, timeout_ms, .. } = self.params;
         let flags = if oob { Flags::OOB } else { Flags::empty() };
         let timeout = Duration::from_millis(timeout_ms);
         let options = CallOptions { timeout, flags, ..CallOptions::default() };
         let (key, payload) = (Bytes::from_static(&[0; 8]), Bytes::from(vec![0; size]));
-        let copies = self.copies();
+        let copies = self.write_targets();
         // Stagger the callers, so that they do not all read at the same time or from the same
         // member.
-        let (mut share, mut to) = (number * 29 % 100, number);
+        let (mut read_credit, mut to) = (number * 29 % 100, number);
         loop {
             let began = Instant::now();
             if began >= end {
                 return Ok(());
             }
-            share += usize::from(reads);
-            let is_read = share >= 100;
+            read_credit += usize::from(reads);
+            let is_read = read_credit >= 100;
             let (method, to, args) = if is_read {
-                share -= 100;
+                read_credit -= 100;
                 to += 1;
                 ("get", vec![self.members[to % self.members.len()]], key.clone())
             } else {
@@ -145,8 +146,8 @@ impl Invoker {
     }
 
     /// Returns the members that a write calls.
-    fn copies(&self) -> Vec<Address> {
+    fn write_targets(&self) -> Vec<Address> {
         let n = self.members.len();
-        (1..=self.mix.copies).map(|i| self.members[(self.own + i) % n]).collect()
+        (1..=self.params.copies).map(|i| self.members[(self.own_index + i) % n]).collect()
     }
 }

@@ -1,7 +1,7 @@
 //! Runs the same rounds on JGroups members: the local `java` runs `Bench.java` from source, with
 //! the stack files shipped with JGroups.
 
-use super::process::TeamSpec;
+use super::process::WorkerSpec;
 use crate::args::{MulticastOrder, Transport};
 use crate::failure::Failure;
 use std::io::Write;
@@ -26,7 +26,7 @@ fn class_path() -> Result<String, Failure> {
 }
 
 /// Returns the command that starts member `number`.
-pub(super) fn command(number: usize, spec: &TeamSpec) -> Result<Command, Failure> {
+pub(super) fn command(number: usize, spec: &WorkerSpec) -> Result<Command, Failure> {
     let failed = |e: std::io::Error| Failure::run(format!("cannot write Bench.java: {e}"));
     // Each member gets its own copy of the source file, because the JVM of an earlier member may
     // still be reading its copy while this one is written.

@@ -1,7 +1,7 @@
 //! The benchmark payloads, and the instructions and reports exchanged with the worker processes.
 //!
 //! A message starts with 16 bytes: a last-message flag, the round, the sequence number and, in one
-//! of every [`STAMP_EVERY`] messages, the send time. After its data, each sender sends a final
+//! of every [`TIMESTAMP_INTERVAL`] messages, the send time. After its data, each sender sends a final
 //! message with the number of messages it sent. A sender's messages must arrive in order and
 //! without gaps. Receivers verify the length of every message and the full contents of timestamped
 //! ones.
@@ -14,7 +14,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// Length of the header of every message, in bytes.
 pub(super) const HEADER_LEN: usize = 16;
 /// Sampling interval for timestamps; reading the clock for every message would distort the result.
-const STAMP_EVERY: u64 = 64;
+const TIMESTAMP_INTERVAL: u64 = 64;
 /// Marks a sender's final message, whose sequence number is the count of preceding messages.
 const LAST_FLAG: u64 = 1 << 63;
 const ROUND_SHIFT: u32 = 48;
@@ -45,16 +45,19 @@ pub(super) enum Instruction {
     /// The addresses of all processes, by index (bare sockets only).
     Peers { at: Vec<SocketAddr> },
     /// Start a multicast round.
-    Go(Round),
+    #[serde(rename = "go")]
+    MulticastRound(Round),
     /// Start a round of sequential calls.
-    Call(Calls),
+    #[serde(rename = "call")]
+    LatencyRound(LatencyRound),
     /// Start an RPC round.
-    Mix(Mix),
+    #[serde(rename = "mix")]
+    RpcRound(RpcRound),
 }
 
 /// The parameters of one RPC round.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Mix {
+pub(super) struct RpcRound {
     /// The number of calling processes, which are those with the lowest indices.
     pub(super) clients: usize,
     /// The number of concurrent callers per process.
@@ -75,7 +78,7 @@ pub(super) struct Mix {
 
 /// The parameters of a round of sequential calls made by process 0.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Calls {
+pub(super) struct LatencyRound {
     /// The acknowledgement level of a synchronous multicast, or `None` for a unicast round trip to
     /// process 1.
     pub(super) level: Option<Level>,
@@ -160,9 +163,9 @@ pub(super) fn clock() -> u64 {
 }
 
 /// Writes the data message with sequence number `number` in `round` into `message`.
-pub(super) fn stamp(message: &mut [u8], round: u16, number: u64) {
+pub(super) fn write_message(message: &mut [u8], round: u16, number: u64) {
     let mut sent = 0;
-    if number.is_multiple_of(STAMP_EVERY) {
+    if number.is_multiple_of(TIMESTAMP_INTERVAL) {
         message.iter_mut().enumerate().for_each(|(at, b)| *b = content(number, at));
         sent = clock();
     }
@@ -171,7 +174,7 @@ pub(super) fn stamp(message: &mut [u8], round: u16, number: u64) {
 
 /// Returns the expected byte at offset `at` of a timestamped message.
 fn content(number: u64, at: usize) -> u8 {
-    ((number / STAMP_EVERY) as u8).wrapping_add(at as u8)
+    ((number / TIMESTAMP_INTERVAL) as u8).wrapping_add(at as u8)
 }
 
 fn is_intact(message: &[u8], number: u64) -> bool {
@@ -180,7 +183,7 @@ fn is_intact(message: &[u8], number: u64) -> bool {
 }
 
 /// Writes the final message, which follows `count` data messages.
-pub(super) fn stamp_last(head: &mut [u8], round: u16, count: u64) {
+pub(super) fn write_final_message(head: &mut [u8], round: u16, count: u64) {
     write(head, LAST_FLAG | u64::from(round) << ROUND_SHIFT | count, 0);
 }
 
@@ -192,11 +195,11 @@ fn write(head: &mut [u8], first: u64, second: u64) {
 
 /// The receive state for one sender.
 #[derive(Clone, Copy, Debug, Default)]
-struct Stream {
+struct SenderState {
     /// The next expected sequence number.
     next: u64,
     /// Whether the sender's final message has arrived.
-    over: bool,
+    finished: bool,
 }
 
 /// Verifies and counts the messages received in a round.
@@ -204,9 +207,9 @@ struct Stream {
 pub(super) struct RoundVerifier {
     round: Round,
     /// The receive state of each sender, by index.
-    streams: Vec<Stream>,
+    streams: Vec<SenderState>,
     /// The number of senders whose final message has arrived.
-    over: usize,
+    finished: usize,
     pub(super) delivered: u64,
     pub(super) bytes: u64,
     /// A hash of the order in which messages from all senders were received.
@@ -217,12 +220,12 @@ pub(super) struct RoundVerifier {
 impl RoundVerifier {
     pub(super) fn new(round: Round) -> Result<Self, String> {
         let latency = histogram().ok_or("cannot allocate the latency histogram")?;
-        let streams = vec![Stream::default(); round.senders];
-        Ok(Self { round, streams, over: 0, delivered: 0, bytes: 0, order: 0, latency })
+        let streams = vec![SenderState::default(); round.senders];
+        Ok(Self { round, streams, finished: 0, delivered: 0, bytes: 0, order: 0, latency })
     }
 
     /// Verifies and records a message from the sender with index `from`.
-    pub(super) fn take(&mut self, from: usize, message: &[u8]) -> Result<(), String> {
+    pub(super) fn verify(&mut self, from: usize, message: &[u8]) -> Result<(), String> {
         let Some((first, rest)) = message.split_first_chunk::<8>() else {
             return Err(format!("received {} bytes, too few for a message header", message.len()));
         };
@@ -230,23 +233,23 @@ impl RoundVerifier {
         let round = ((first & !LAST_FLAG) >> ROUND_SHIFT) as u16;
         if round != self.round.number {
             return Err(format!(
-                "message from round {round} received in round {}",
+                "verification failed: received a message of round {round} in round {}",
                 self.round.number
             ));
         }
         let Some(stream) = self.streams.get_mut(from) else {
-            return Err(format!("received a message from non-sender process {from}"));
+            return Err(format!("verification failed: process {from} sent but is not a sender"));
         };
         let number = first & SEQNO_MASK;
-        if number != stream.next || stream.over {
+        if number != stream.next || stream.finished {
             return Err(format!(
                 "FIFO order violated: received seqno {number} from process {from}, expected {}",
                 stream.next
             ));
         }
         if first & LAST_FLAG != 0 {
-            stream.over = true;
-            self.over += 1;
+            stream.finished = true;
+            self.finished += 1;
             return Ok(());
         }
         stream.next += 1;
@@ -267,7 +270,7 @@ impl RoundVerifier {
 
     /// Returns whether all messages from all senders have arrived.
     pub(super) fn is_complete(&self) -> bool {
-        self.over == self.streams.len()
+        self.finished == self.streams.len()
     }
 
     pub(super) fn latency(&self) -> Vec<(u64, u64)> {
@@ -284,25 +287,25 @@ mod tests {
 
     fn message(round: u16, number: u64) -> [u8; HEADER_LEN] {
         let mut m = [0; HEADER_LEN];
-        stamp(&mut m, round, number);
+        write_message(&mut m, round, number);
         m
     }
 
     fn last(count: u64) -> [u8; HEADER_LEN] {
         let mut m = [0; HEADER_LEN];
-        stamp_last(&mut m, ROUND.number, count);
+        write_final_message(&mut m, ROUND.number, count);
         m
     }
 
     #[test]
     fn round_completes_when_all_senders_finish() {
-        let mut verifier = RoundVerifier::new(ROUND).expect("fits");
+        let mut verifier = RoundVerifier::new(ROUND).expect("the histogram is allocated");
         for from in 0..2 {
             for number in 0..2 {
-                verifier.take(from, &message(3, number)).expect("in order");
+                verifier.verify(from, &message(3, number)).expect("in order");
             }
             assert!(!verifier.is_complete());
-            verifier.take(from, &last(2)).expect("in order");
+            verifier.verify(from, &last(2)).expect("in order");
         }
         assert!(verifier.is_complete());
         assert_eq!((verifier.delivered, verifier.bytes), (4, 64));
@@ -312,10 +315,10 @@ mod tests {
     #[test]
     fn order_hash_identifies_the_interleaving() {
         let order = |senders: [usize; 4]| {
-            let mut verifier = RoundVerifier::new(ROUND).expect("fits");
+            let mut verifier = RoundVerifier::new(ROUND).expect("the histogram is allocated");
             let mut next = [0; 2];
             for from in senders {
-                verifier.take(from, &message(3, next[from])).expect("in order");
+                verifier.verify(from, &message(3, next[from])).expect("in order");
                 next[from] += 1;
             }
             verifier.order
@@ -327,24 +330,27 @@ mod tests {
     #[test]
     fn corruption_and_wrong_length_are_detected() {
         let mut m = [0; 40];
-        stamp(&mut m, 3, 0);
-        let take =
-            |m: &[u8]| RoundVerifier::new(Round { size: 40, ..ROUND }).expect("fits").take(0, m);
-        assert!(take(&m).is_ok() && take(&m[..39]).is_err());
+        write_message(&mut m, 3, 0);
+        let verify = |m: &[u8]| {
+            RoundVerifier::new(Round { size: 40, ..ROUND })
+                .expect("the histogram is allocated")
+                .verify(0, m)
+        };
+        assert!(verify(&m).is_ok() && verify(&m[..39]).is_err());
         m[39] ^= 1;
-        assert!(take(&m).is_err());
+        assert!(verify(&m).is_err());
     }
 
     #[test]
     fn gaps_duplicates_and_wrong_rounds_are_detected() {
-        let mut verifier = RoundVerifier::new(ROUND).expect("fits");
-        verifier.take(0, &message(3, 0)).expect("in order");
+        let mut verifier = RoundVerifier::new(ROUND).expect("the histogram is allocated");
+        verifier.verify(0, &message(3, 0)).expect("in order");
         let wrong =
             [(0, message(3, 0)), (0, message(3, 2)), (0, message(2, 1)), (2, message(3, 0))];
         for (from, m) in wrong {
-            assert!(verifier.take(from, &m).is_err());
+            assert!(verifier.verify(from, &m).is_err());
         }
-        assert!(verifier.take(0, &last(2)).is_err(), "one is missing");
-        assert!(verifier.take(0, &[1; 7]).is_err(), "too short");
+        assert!(verifier.verify(0, &last(2)).is_err(), "one is missing");
+        assert!(verifier.verify(0, &[1; 7]).is_err(), "too short");
     }
 }

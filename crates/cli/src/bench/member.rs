@@ -1,10 +1,12 @@
 //! The worker process of `mcast`: a member that joins, waits for the others, then sends and
 //! receives multicasts in rounds.
 
-use super::load::{Instruction, Measurements, Report, Round, RoundVerifier, stamp, stamp_last};
+use super::load::{
+    Instruction, Measurements, Report, Round, RoundVerifier, write_final_message, write_message,
+};
 use super::machine;
 use super::process::{instructions, send_report};
-use super::team::with_order;
+use super::workers::with_order;
 use crate::args::{BenchMemberArgs, Transport};
 use crate::{join, members};
 use bytes::{Bytes, BytesMut};
@@ -34,11 +36,12 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     send_report(&Report::Ready { at: None });
     while let Some(instruction) = instructions.recv().await {
         match instruction {
-            Instruction::Go(round) => {
-                let figures = run_round(a.index, round, &members, &ch, &mut events).await?;
-                send_report(&Report::Done(figures));
+            Instruction::MulticastRound(round) => {
+                let measurements = run_round(a.index, round, &members, &ch, &mut events).await?;
+                send_report(&Report::Done(measurements));
             }
-            Instruction::Peers { .. } | Instruction::Call(_) | Instruction::Mix(_) => {}
+            Instruction::Peers { .. } | Instruction::LatencyRound(_) | Instruction::RpcRound(_) => {
+            }
         }
     }
     let _ = ch.close().await;
@@ -143,13 +146,13 @@ async fn send(sends: bool, round: Round, ch: Channel) -> Result<(), String> {
         if !more {
             break;
         }
-        let message = slab.message(|head| stamp(head, round.number, number));
+        let message = slab.message(|head| write_message(head, round.number, number));
         ch.send(Message::multicast(message))
             .await
             .map_err(|e| format!("cannot send a multicast: {e}"))?;
         number += 1;
     }
-    let last = slab.message(|head| stamp_last(head, round.number, number));
+    let last = slab.message(|head| write_final_message(head, round.number, number));
     ch.send(Message::multicast(last))
         .await
         .map_err(|e| format!("cannot send the last multicast: {e}"))
@@ -162,12 +165,12 @@ struct Slab {
 }
 
 impl Slab {
-    fn message(&mut self, stamp: impl FnOnce(&mut [u8])) -> Bytes {
+    fn message(&mut self, write_message: impl FnOnce(&mut [u8])) -> Bytes {
         if self.rest.len() < self.size {
             self.rest = BytesMut::zeroed(SLAB.max(self.size));
         }
         let mut message = self.rest.split_to(self.size);
-        stamp(&mut message);
+        write_message(&mut message);
         message.freeze()
     }
 }
@@ -193,7 +196,7 @@ async fn receive(
                     let from = m.source();
                     let from = members.iter().position(|a| Some(*a) == from);
                     let from = from.ok_or("received a message from outside the benchmark group")?;
-                    verifier.take(from, m.bytes().map_or(&[], |b| b))?;
+                    verifier.verify(from, m.bytes().map_or(&[], |b| b))?;
                 }
                 // Views from the startup phase are still queued, so check the current view instead
                 // of the event's.

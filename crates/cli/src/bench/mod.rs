@@ -1,21 +1,21 @@
-//! `bench`: measures performance with one process per member. Bare sockets provide a baseline,
-//! called the floor, on the same machine in the same run ([`floor_udp`], [`floor_tcp`]).
+//! `bench`: measures performance with one process per member. Bare sockets provide a baseline
+//! (`--floor`) on the same machine in the same run ([`bare_udp`], [`bare_tcp`]).
 //!
-//! The parent starts the worker processes ([`team`]), starts each round on all of them at once, and
-//! aggregates their reports: throughput ([`mcast`], [`result`]), round-trip latency ([`calls`]),
-//! RPCs ([`rpc`]) and membership changes ([`changes`]). A worker is either a group member
-//! ([`member`], [`caller`], [`invoker`], [`watcher`]) or uses bare sockets. [`load`] defines the
-//! payloads and reports.
+//! The parent starts the worker processes ([`workers`]), starts each round on all of them at once,
+//! and aggregates their reports: throughput ([`mcast`], [`result`]), round-trip latency
+//! ([`calls`]), RPCs ([`rpc`]) and membership changes ([`changes`]). A worker is either a group
+//! member ([`member`], [`caller`], [`invoker`], [`watcher`]) or uses bare sockets. [`load`] defines
+//! the payloads and reports.
 
+mod bare_sockets;
+mod bare_tcp;
+mod bare_udp;
 mod baseline;
 mod caller;
 mod calls;
 mod changes;
 mod compare;
 mod echo;
-mod floor;
-mod floor_tcp;
-mod floor_udp;
 mod idle;
 mod invoker;
 mod java;
@@ -27,10 +27,10 @@ mod process;
 mod result;
 mod rpc;
 mod table;
-mod team;
 mod watcher;
+mod workers;
 
-use crate::args::{BenchAction, BenchArgs, BenchMemberArgs, Peer, Transport};
+use crate::args::{BenchAction, BenchArgs, BenchMemberArgs, Transport, WorkerRole};
 use crate::failure::Failure;
 use crate::signals::Signals;
 use changes::Change;
@@ -56,7 +56,7 @@ async fn measure(action: &BenchAction, json: bool) -> Result<u8, Failure> {
         BenchAction::Rtt(a) => calls::run(a, None, json).await,
         BenchAction::Rsvp { calls, level, order } => {
             let mut calls = calls.clone();
-            calls.team.order = *order;
+            calls.workers.order = *order;
             calls::run(&calls, Some(*level), json).await
         }
         BenchAction::Idle(a) => idle::run(a, json).await,
@@ -73,17 +73,19 @@ async fn measure(action: &BenchAction, json: bool) -> Result<u8, Failure> {
 /// Runs the hidden `bench-member` command: one worker process, until its parent exits.
 pub(crate) async fn process(a: &BenchMemberArgs) -> Result<u8, Failure> {
     let done = match (a.peer, a.transport) {
-        (Peer::Member, _) => member::run(a).await,
-        (Peer::Caller, _) => caller::run(a).await,
-        (Peer::Pumped, _) => caller::run_pumped(a).await,
-        (Peer::Echo, _) => {
+        (WorkerRole::Member, _) => member::run(a).await,
+        (WorkerRole::Caller, _) => caller::run(a).await,
+        (WorkerRole::Pumped, _) => caller::run_pumped(a).await,
+        (WorkerRole::Echo, _) => {
             echo::run(a).map_err(|e| format!("the echo round-trip benchmark failed: {e}"))
         }
-        (Peer::Invoker, _) => invoker::run(a).await,
-        (Peer::Watcher, _) => watcher::run(a).await,
-        (Peer::Floor, Transport::Udp) => floor_udp::run(a).await,
-        (Peer::Floor, Transport::Tcp | Transport::Inproc) => floor_tcp::run(a).await,
-        (Peer::Java, _) => Err("JGroups members run as a separate Java program".to_owned()),
+        (WorkerRole::Invoker, _) => invoker::run(a).await,
+        (WorkerRole::Watcher, _) => watcher::run(a).await,
+        (WorkerRole::BareSockets, Transport::Udp) => bare_udp::run(a).await,
+        (WorkerRole::BareSockets, Transport::Tcp | Transport::Inproc) => bare_tcp::run(a).await,
+        (WorkerRole::Java, _) => {
+            Err("cannot run a JGroups worker: it needs a JVM, not `bench-member`".to_owned())
+        }
     };
     if let Err(reason) = done {
         process::send_report(&load::Report::Failed { reason });

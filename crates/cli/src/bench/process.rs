@@ -3,7 +3,7 @@
 
 use super::java;
 use super::load::{Instruction, Report};
-use crate::args::{MulticastOrder, Peer, StackArgs, Transport};
+use crate::args::{MulticastOrder, StackArgs, Transport, WorkerRole};
 use crate::failure::Failure;
 use crate::output;
 use std::net::SocketAddr;
@@ -34,13 +34,13 @@ pub(super) fn instructions() -> mpsc::Receiver<Instruction> {
     out
 }
 
-/// The settings common to all workers of a team (the processes that run a benchmark together).
+/// The settings common to all worker processes that run a benchmark together.
 #[derive(Clone, Debug)]
-pub(super) struct TeamSpec {
+pub(super) struct WorkerSpec {
     /// The kind of worker: a member in some role, bare sockets, or a JGroups member.
-    pub(super) peer: Peer,
-    /// The role that the workers play if `peer` is `Peer::Java`.
-    pub(super) role: Peer,
+    pub(super) peer: WorkerRole,
+    /// The role that the workers play if `peer` is `WorkerRole::Java`.
+    pub(super) role: WorkerRole,
     pub(super) nodes: usize,
     pub(super) cluster: String,
     pub(super) transport: Transport,
@@ -66,19 +66,21 @@ impl Process {
     /// unique.
     pub(super) fn start(
         number: usize,
-        spec: &TeamSpec,
+        spec: &WorkerSpec,
         reports: mpsc::Sender<(usize, Report)>,
     ) -> Result<Process, Failure> {
         let failed = |e: std::io::Error| Failure::run(format!("cannot start worker {number}: {e}"));
         let peer = match spec.peer {
-            Peer::Member => "member",
-            Peer::Caller => "caller",
-            Peer::Pumped => "pumped",
-            Peer::Echo => "echo",
-            Peer::Invoker => "invoker",
-            Peer::Watcher => "watcher",
-            Peer::Floor => "floor",
-            Peer::Java => return Self::begin(number, java::command(number, spec)?, reports),
+            WorkerRole::Member => "member",
+            WorkerRole::Caller => "caller",
+            WorkerRole::Pumped => "pumped",
+            WorkerRole::Echo => "echo",
+            WorkerRole::Invoker => "invoker",
+            WorkerRole::Watcher => "watcher",
+            WorkerRole::BareSockets => "bare-sockets",
+            WorkerRole::Java => {
+                return Self::spawn_command(number, java::command(number, spec)?, reports);
+            }
         };
         let mut command = Command::new(std::env::current_exe().map_err(failed)?);
         command
@@ -97,11 +99,11 @@ impl Process {
         for d in &spec.stack.define {
             command.args(["-D", d]);
         }
-        Self::begin(number, command, reports)
+        Self::spawn_command(number, command, reports)
     }
 
     /// Spawns `command` and a task that forwards its reports to `reports`.
-    fn begin(
+    fn spawn_command(
         number: usize,
         mut command: Command,
         reports: mpsc::Sender<(usize, Report)>,

@@ -1,7 +1,7 @@
 //! Aggregates the workers' measurements into the result of a multicast benchmark.
 
 use super::baseline;
-use super::baseline::Named;
+use super::baseline::NamedMetric;
 use super::load::{Measurements, histogram};
 use crate::args::McastArgs;
 use serde_json::{Value, json};
@@ -9,9 +9,9 @@ use std::time::Duration;
 
 /// The raw measurements of one round.
 #[derive(Debug)]
-pub(super) struct Measured {
+pub(super) struct RoundMeasurements {
     /// The measurements of each worker.
-    pub(super) figures: Vec<Measurements>,
+    pub(super) measurements: Vec<Measurements>,
     /// The CPU time of the whole machine, in microseconds.
     pub(super) busy_us: Option<u64>,
     /// The number of datagrams dropped because a receive buffer was full.
@@ -20,7 +20,7 @@ pub(super) struct Measured {
 
 /// The metrics of one round.
 #[derive(Clone, Debug)]
-struct Row {
+struct RoundMetrics {
     /// Messages received per second and member.
     rate: f64,
     /// The duration of the round at the slowest member, in seconds.
@@ -47,20 +47,20 @@ struct Row {
 /// The reported percentiles.
 const PERCENTILES: [f64; 4] = [50.0, 99.0, 99.9, 100.0];
 
-impl Row {
-    fn new(m: &Measured) -> Self {
-        let sum = |f: fn(&Measurements) -> u64| m.figures.iter().map(f).sum::<u64>();
-        let max_of = |f: fn(&Measurements) -> u64| m.figures.iter().map(f).max().unwrap_or(0);
+impl RoundMetrics {
+    fn new(m: &RoundMeasurements) -> Self {
+        let sum = |f: fn(&Measurements) -> u64| m.measurements.iter().map(f).sum::<u64>();
+        let max_of = |f: fn(&Measurements) -> u64| m.measurements.iter().map(f).max().unwrap_or(0);
         let delivered = sum(|f| f.delivered);
         let each = |us: u64| us as f64 / delivered.max(1) as f64;
         let wall_s = max_of(|f| f.wall_us) as f64 / 1e6;
         Self {
-            rate: delivered as f64 / m.figures.len().max(1) as f64 / wall_s.max(1e-6),
+            rate: delivered as f64 / m.measurements.len().max(1) as f64 / wall_s.max(1e-6),
             wall_s,
             cpu: m.busy_us.map(each),
             cpu_members: each(sum(|f| f.cpu_us)),
             delivered,
-            latency_us: percentiles(m.figures.iter().flat_map(|f| &f.latency)),
+            latency_us: percentiles(m.measurements.iter().flat_map(|f| &f.latency)),
             peak_mb: max_of(|f| f.peak_kb) as f64 / 1e3,
             retransmitted: sum(|f| f.retransmitted),
             datagrams_sent: sum(|f| f.datagrams_sent),
@@ -121,66 +121,67 @@ pub(super) fn median(mut values: Vec<f64>) -> Option<f64> {
 #[derive(Debug)]
 struct Round {
     /// The workload that is being measured.
-    ours: Row,
+    ours: RoundMetrics,
     /// The bare-socket baseline.
-    floor: Option<Row>,
+    bare_sockets: Option<RoundMetrics>,
     /// The JGroups baseline.
-    java: Option<Row>,
+    java: Option<RoundMetrics>,
 }
 
 /// A baseline that ran the same workload.
 #[derive(Clone, Copy, Debug)]
 enum Baseline {
     /// Bare sockets, without any protocol.
-    Floor,
+    BareSockets,
     /// JGroups members.
     Java,
 }
 
 impl Round {
-    fn of(&self, baseline: Baseline) -> Option<&Row> {
+    fn of(&self, baseline: Baseline) -> Option<&RoundMetrics> {
         match baseline {
-            Baseline::Floor => self.floor.as_ref(),
+            Baseline::BareSockets => self.bare_sockets.as_ref(),
             Baseline::Java => self.java.as_ref(),
         }
     }
 }
 
 /// The results of all rounds of a workload.
-pub(super) struct Outcome {
+pub(super) struct BenchResult {
     parameters: Value,
     size: usize,
     rounds: Vec<Round>,
 }
 
-impl Outcome {
+impl BenchResult {
     pub(super) fn new(a: &McastArgs, bench: &str) -> Self {
         let parameters = json!({
             "schema": 1, "bench": bench, "version": env!("CARGO_PKG_VERSION"),
-            "transport": a.team.transport.name(), "nodes": a.team.nodes,
-            "senders": a.senders.unwrap_or(a.team.nodes), "size": a.size, "order": a.order.name(), "count": a.count,
+            "transport": a.workers.transport.name(), "nodes": a.workers.nodes,
+            "senders": a.senders.unwrap_or(a.workers.nodes), "size": a.size, "order": a.order.name(), "count": a.count,
             "time_s": a.count.is_none().then_some(Duration::as_secs_f64(&a.time)),
-            "loss": a.team.loss, "slow_s": a.slow.as_secs_f64(),
-            "config": a.team.stack.config, "define": a.team.stack.define,
+            "loss": a.workers.loss, "slow_s": a.slow.as_secs_f64(),
+            "config": a.workers.stack.config, "define": a.workers.stack.define,
         });
         Self { parameters, size: a.size, rounds: Vec::new() }
     }
 
     pub(super) fn add(
         &mut self,
-        ours: &Measured,
-        floor: Option<&Measured>,
-        java: Option<&Measured>,
+        ours: &RoundMeasurements,
+        bare_sockets: Option<&RoundMeasurements>,
+        java: Option<&RoundMeasurements>,
     ) {
-        let (floor, java) = (floor.map(Row::new), java.map(Row::new));
-        self.rounds.push(Round { ours: Row::new(ours), floor, java });
+        let (bare_sockets, java) =
+            (bare_sockets.map(RoundMetrics::new), java.map(RoundMetrics::new));
+        self.rounds.push(Round { ours: RoundMetrics::new(ours), bare_sockets, java });
     }
 
     /// Formats the most recent round as text.
     pub(super) fn last_round(&self) -> String {
         let Some(round) = self.rounds.last() else { return String::new() };
         let mut text = format!("round {}: {}", self.rounds.len(), round.ours.text(self.size));
-        for (name, row) in [("floor", &round.floor), ("java", &round.java)] {
+        for (name, row) in [("floor", &round.bare_sockets), ("java", &round.java)] {
             if let Some(row) = row {
                 text += &format!("\n  {name}: {}", row.text(self.size));
             }
@@ -188,12 +189,12 @@ impl Outcome {
         text
     }
 
-    fn median(&self, of: impl Fn(&Row) -> Option<f64>) -> Option<f64> {
+    fn median(&self, of: impl Fn(&RoundMetrics) -> Option<f64>) -> Option<f64> {
         median(self.rounds.iter().filter_map(|r| of(&r.ours)).collect())
     }
 
     /// Returns the median of the per-round ratios of rgroups to the baseline.
-    fn ratio(&self, to: Baseline, of: impl Fn(&Row) -> Option<f64>) -> Option<f64> {
+    fn ratio(&self, to: Baseline, of: impl Fn(&RoundMetrics) -> Option<f64>) -> Option<f64> {
         let each = |round: &Round| {
             let theirs = of(round.of(to)?)?;
             of(&round.ours).filter(|_| theirs > 0.0).map(|o| o / theirs)
@@ -212,7 +213,9 @@ impl Outcome {
             us(0),
             us(1),
         );
-        for (baseline, name) in [(Baseline::Floor, "bare sockets"), (Baseline::Java, "JGroups")] {
+        for (baseline, name) in
+            [(Baseline::BareSockets, "bare sockets"), (Baseline::Java, "JGroups")]
+        {
             let cpu = self.ratio(baseline, |r| Some(r.cpu_members));
             if let (Some(cpu), Some(rate)) = (cpu, self.ratio(baseline, |r| Some(r.rate))) {
                 text += &format!(
@@ -228,7 +231,7 @@ impl Outcome {
         let mut all = self.parameters.clone();
         let rounds = self.rounds.iter().map(|round| {
             let mut row = round.ours.json(self.size);
-            for (name, theirs) in [("floor", &round.floor), ("java", &round.java)] {
+            for (name, theirs) in [("floor", &round.bare_sockets), ("java", &round.java)] {
                 if let Some(theirs) = theirs {
                     row[name] = theirs.json(self.size);
                 }
@@ -246,15 +249,15 @@ impl Outcome {
             "datagrams_dropped": self.median(|r| Some(r.dropped as f64)),
             "peak_mb": self.median(|r| Some(r.peak_mb)),
         });
-        for (baseline, name) in [(Baseline::Floor, "floor"), (Baseline::Java, "java")] {
+        for (baseline, name) in [(Baseline::BareSockets, "floor"), (Baseline::Java, "java")] {
             let (ours, theirs): (Vec<_>, Vec<_>) =
                 self.rounds.iter().filter_map(|r| Some((&r.ours, r.of(baseline)?))).unzip();
-            let figures: [Named<&Row>; 3] = [
+            let compared: [NamedMetric<&RoundMetrics>; 3] = [
                 ("msgs_per_s", |r| r.rate),
                 ("cpu_us_per_delivery_members", |r| r.cpu_members),
                 ("peak_mb", |r| r.peak_mb),
             ];
-            baseline::compare(&mut all, name, &ours, &theirs, &figures);
+            baseline::compare(&mut all, name, &ours, &theirs, &compared);
             all[format!("cpu_ratio_to_{name}")] = json!(self.ratio(baseline, |r| r.cpu));
             let members = self.ratio(baseline, |r| Some(r.cpu_members));
             all[format!("cpu_members_ratio_to_{name}")] = json!(members);
@@ -270,18 +273,18 @@ mod tests {
 
     #[test]
     fn ratio_is_median_of_per_round_ratios() {
-        let figures =
+        let measurements =
             |delivered, wall_us| Measurements { delivered, wall_us, ..Measurements::default() };
-        let measured = |delivered, busy| Measured {
-            figures: vec![figures(delivered, 1_000_000); 2],
+        let measured = |delivered, busy| RoundMeasurements {
+            measurements: vec![measurements(delivered, 1_000_000); 2],
             busy_us: Some(busy),
             dropped: 0,
         };
-        let mut outcome = Outcome { parameters: json!({}), size: 100, rounds: Vec::new() };
-        for (ours, floor) in [(100, 50), (300, 100), (100, 10)] {
+        let mut outcome = BenchResult { parameters: json!({}), size: 100, rounds: Vec::new() };
+        for (ours, bare_sockets) in [(100, 50), (300, 100), (100, 10)] {
             outcome.add(
                 &measured(50, ours),
-                Some(&measured(100, floor)),
+                Some(&measured(100, bare_sockets)),
                 Some(&measured(25, ours)),
             );
         }

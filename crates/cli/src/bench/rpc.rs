@@ -1,12 +1,12 @@
-//! The parent process of `bench rpc`: runs rounds of RPCs on a team (a set of worker processes) and
-//! reports throughput and latency.
+//! The parent process of `bench rpc`: runs rounds of RPCs on a pool of worker processes and reports
+//! throughput and latency.
 
-use super::baseline::Named;
-use super::load::{Instruction, Measurements, Mix, Report};
+use super::baseline::NamedMetric;
+use super::load::{Instruction, Measurements, Report, RpcRound};
 use super::result::{median, percentiles};
-use super::team::Team;
-use super::{baseline, java, machine, team};
-use crate::args::{Peer, RpcArgs};
+use super::workers::WorkerPool;
+use super::{baseline, java, machine, workers};
+use crate::args::{RpcArgs, WorkerRole};
 use crate::failure::Failure;
 use crate::output;
 use serde_json::{Value, json};
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// The metrics of one round.
-struct Row {
+struct RoundMetrics {
     /// Completed calls per second and calling member.
     rate: f64,
     calls: u64,
@@ -31,8 +31,8 @@ struct Row {
 
 /// Runs the command.
 pub(super) async fn run(a: &RpcArgs, json: bool) -> Result<(), Failure> {
-    team::check(&a.team)?;
-    let nodes = a.team.nodes;
+    workers::check(&a.workers)?;
+    let nodes = a.workers.nodes;
     if a.clients.is_some_and(|c| c > nodes) {
         return Err(Failure::usage(format!("--clients exceeds --nodes ({nodes})")));
     }
@@ -40,69 +40,74 @@ pub(super) async fn run(a: &RpcArgs, json: bool) -> Result<(), Failure> {
         let others = nodes - 1;
         return Err(Failure::usage(format!("--copies exceeds the {others} other members")));
     }
-    let mut java = Team::start_other(&a.team, a.peer, Peer::Invoker).await?;
-    let mut team = Team::start(&a.team, Peer::Invoker).await?;
+    let mut java = WorkerPool::start_comparison(&a.workers, a.peer, WorkerRole::Invoker).await?;
+    let mut workers = WorkerPool::start(&a.workers, WorkerRole::Invoker).await?;
     if !a.warm_up.is_zero() {
         if let Some(java) = &mut java {
             round(java, a, java::WARM_UP).await?;
         }
-        round(&mut team, a, a.warm_up).await?;
+        round(&mut workers, a, a.warm_up).await?;
     }
-    let (mut rows, mut of_java) = (Vec::new(), Vec::new());
+    let (mut rows, mut java_rounds) = (Vec::new(), Vec::new());
     for number in 1..=a.rounds {
-        for (label, team, rows) in
-            [("", Some(&mut team), &mut rows), (", java", java.as_mut(), &mut of_java)]
+        for (label, workers, rows) in
+            [("", Some(&mut workers), &mut rows), (", java", java.as_mut(), &mut java_rounds)]
         {
-            let Some(team) = team else { continue };
-            let row = round(team, a, a.time).await?;
+            let Some(workers) = workers else { continue };
+            let row = round(workers, a, a.time).await?;
             if !json {
                 output::line(&format!("round {number}{label}: {}", row.text()));
             }
             rows.push(row);
         }
     }
-    let figures: [Named<Row>; 3] = [
+    let compared: [NamedMetric<RoundMetrics>; 3] = [
         ("calls_per_s", |r| r.rate),
         ("write_p50_us", |r| r.writes_us[0]),
         ("write_p99_us", |r| r.writes_us[1]),
     ];
     let mut result = result(a, &rows);
-    let text = summary(&rows) + &baseline::compare(&mut result, "java", &rows, &of_java, &figures);
+    let text =
+        summary(&rows) + &baseline::compare(&mut result, "java", &rows, &java_rounds, &compared);
     output::line(&if json { result.to_string() } else { text });
     Ok(())
 }
 
-async fn round(team: &mut Team, a: &RpcArgs, time: Duration) -> Result<Row, Failure> {
-    let mix = Mix {
-        clients: usize::from(a.clients.unwrap_or(a.team.nodes)),
+async fn round(
+    workers: &mut WorkerPool,
+    a: &RpcArgs,
+    time: Duration,
+) -> Result<RoundMetrics, Failure> {
+    let params = RpcRound {
+        clients: usize::from(a.clients.unwrap_or(a.workers.nodes)),
         callers: a.callers,
         reads: a.reads,
         copies: usize::from(a.copies),
         size: a.size,
         oob: a.oob,
         for_ms: time.as_millis() as u64,
-        timeout_ms: a.team.timeout.as_millis() as u64,
+        timeout_ms: a.workers.timeout.as_millis() as u64,
     };
     let busy = machine::busy_us();
-    team.instruct(&Instruction::Mix(mix)).await;
+    workers.instruct(&Instruction::RpcRound(params)).await;
     let mut done: BTreeMap<usize, Measurements> = BTreeMap::new();
     // A call that times out fails in its own process; this deadline covers a process that hangs.
-    let end = Instant::now() + time + a.team.timeout * 2;
-    while done.len() < team.processes.len() {
-        let (number, report) = team.next(end, &done).await?;
-        if let Report::Done(figures) = report {
-            done.insert(number, figures);
+    let end = Instant::now() + time + a.workers.timeout * 2;
+    while done.len() < workers.processes.len() {
+        let (number, report) = workers.next(end, &done).await?;
+        if let Report::Done(measurements) = report {
+            done.insert(number, measurements);
         }
     }
     let busy = machine::busy_us().zip(busy).map(|(now, then)| now - then);
-    team.wait_for_idle_jvms().await;
-    Ok(Row::new(&done.into_values().collect::<Vec<_>>(), mix.clients, busy))
+    workers.wait_for_idle_jvms().await;
+    Ok(RoundMetrics::new(&done.into_values().collect::<Vec<_>>(), params.clients, busy))
 }
 
-impl Row {
-    fn new(figures: &[Measurements], clients: usize, busy_us: Option<u64>) -> Self {
-        let sum = |f: fn(&Measurements) -> u64| figures.iter().map(f).sum::<u64>();
-        let max_of = |f: fn(&Measurements) -> u64| figures.iter().map(f).max().unwrap_or(0);
+impl RoundMetrics {
+    fn new(measurements: &[Measurements], clients: usize, busy_us: Option<u64>) -> Self {
+        let sum = |f: fn(&Measurements) -> u64| measurements.iter().map(f).sum::<u64>();
+        let max_of = |f: fn(&Measurements) -> u64| measurements.iter().map(f).max().unwrap_or(0);
         let calls = sum(|f| f.delivered);
         let each = |us: u64| us as f64 / calls.max(1) as f64;
         let wall_s = max_of(|f| f.wall_us) as f64 / 1e6;
@@ -110,8 +115,8 @@ impl Row {
             rate: calls as f64 / clients.max(1) as f64 / wall_s.max(1e-6),
             calls,
             wall_s,
-            reads_us: percentiles(figures.iter().flat_map(|f| &f.latency)),
-            writes_us: percentiles(figures.iter().flat_map(|f| &f.writes)),
+            reads_us: percentiles(measurements.iter().flat_map(|f| &f.latency)),
+            writes_us: percentiles(measurements.iter().flat_map(|f| &f.writes)),
             cpu: busy_us.map(each),
             cpu_members: each(sum(|f| f.cpu_us)),
             peak_mb: max_of(|f| f.peak_kb) as f64 / 1e3,
@@ -137,11 +142,11 @@ impl Row {
     }
 }
 
-fn medians(rows: &[Row]) -> impl Fn(fn(&Row) -> Option<f64>) -> Option<f64> {
+fn medians(rows: &[RoundMetrics]) -> impl Fn(fn(&RoundMetrics) -> Option<f64>) -> Option<f64> {
     |of| median(rows.iter().filter_map(of).collect())
 }
 
-fn summary(rows: &[Row]) -> String {
+fn summary(rows: &[RoundMetrics]) -> String {
     let median = |of| medians(rows)(of).unwrap_or(0.0);
     format!(
         "median:  {:.0} calls/s per member; reads p50 {:.0} µs, p99 {:.0} µs; writes p50 {:.0} µs, p99 {:.0} µs; {:.1} µs of CPU each",
@@ -154,15 +159,15 @@ fn summary(rows: &[Row]) -> String {
     )
 }
 
-fn result(a: &RpcArgs, rows: &[Row]) -> Value {
+fn result(a: &RpcArgs, rows: &[RoundMetrics]) -> Value {
     let median = medians(rows);
     json!({
         "schema": 1, "bench": "rpc", "version": env!("CARGO_PKG_VERSION"),
-        "transport": a.team.transport.name(), "nodes": a.team.nodes,
-        "clients": a.clients.unwrap_or(a.team.nodes), "callers": a.callers, "reads": a.reads,
+        "transport": a.workers.transport.name(), "nodes": a.workers.nodes,
+        "clients": a.clients.unwrap_or(a.workers.nodes), "callers": a.callers, "reads": a.reads,
         "copies": a.copies, "size": a.size, "oob": a.oob, "time_s": a.time.as_secs_f64(),
-        "config": a.team.stack.config, "define": a.team.stack.define,
-        "rounds": rows.iter().map(Row::json).collect::<Vec<_>>(),
+        "config": a.workers.stack.config, "define": a.workers.stack.define,
+        "rounds": rows.iter().map(RoundMetrics::json).collect::<Vec<_>>(),
         "median": {
             "calls_per_s": median(|r| Some(r.rate)),
             "cpu_us_per_call": median(|r| Some(r.cpu_members)),

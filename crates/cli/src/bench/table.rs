@@ -123,7 +123,7 @@ pub(super) async fn run(loads: &[Workload], a: &TableArgs, json: bool) -> Result
     let only = |l: &&Workload| a.only.as_ref().is_none_or(|text| l.name.contains(text.as_str()));
     let loads: Vec<&Workload> = loads.iter().filter(only).collect();
     if loads.is_empty() {
-        return Err(Failure::usage("--only: no workload name contains this text"));
+        return Err(Failure::usage("cannot select workloads: no workload name matches --only"));
     }
     if !json {
         output::line(
@@ -142,7 +142,9 @@ pub(super) async fn run(loads: &[Workload], a: &TableArgs, json: bool) -> Result
         } else {
             let [reached, floor, java] = match &result {
                 Ok(r) => cells(load.shown, r),
-                Err(why) => [format!("failed: {}", output::escaped(why)), dash(), dash()],
+                Err(why) => {
+                    [format!("failed: {}", output::escaped(why)), empty_cell(), empty_cell()]
+                }
             };
             let (name, target, command) = (&load.name, load.target, load.args.join(" "));
             let cells = format!("{reached} | {floor} | {java}");
@@ -178,27 +180,27 @@ async fn measure(load: &Workload) -> Result<Value, String> {
     }
 }
 
-fn dash() -> String {
+fn empty_cell() -> String {
     "-".to_owned()
 }
 
 /// Returns the cells for rgroups, bare sockets and JGroups.
 fn cells(shown: Metrics, r: &Value) -> [String; 3] {
     ["median", "floor", "java"].map(|column| {
-        let figures = shown.iter().filter_map(|(name, form)| {
-            let text = form.replace('#', &short(r[column][name].as_f64()?));
+        let measurements = shown.iter().filter_map(|(name, form)| {
+            let text = form.replace('#', &format_number(r[column][name].as_f64()?));
             let ratio = r[format!("ratio_to_{column}")][name].as_f64();
             Some(text + &ratio.map(|n| format!(" ({n:.2})")).unwrap_or_default())
         });
-        figures.reduce(|a, b| format!("{a}, {b}")).unwrap_or_else(dash)
+        measurements.reduce(|a, b| format!("{a}, {b}")).unwrap_or_else(empty_cell)
     })
 }
 
 /// Formats a number with about three significant digits.
-fn short(n: f64) -> String {
+fn format_number(n: f64) -> String {
     match n {
-        1e6.. => format!("{} M", short(n / 1e6)),
-        1e4.. => format!("{} k", short(n / 1e3)),
+        1e6.. => format!("{} M", format_number(n / 1e6)),
+        1e4.. => format!("{} k", format_number(n / 1e3)),
         _ if n >= 100.0 || n.fract() == 0.0 => format!("{n:.0}"),
         10.0.. => format!("{n:.1}"),
         _ => format!("{n:.2}"),

@@ -2,7 +2,7 @@
 
 mod diff;
 
-use crate::args::{ConfigAction, ConfigArgs, StackArgs, StackForm};
+use crate::args::{ConfigAction, ConfigArgs, StackArgs, StackFormat};
 use crate::failure::{Failure, finding};
 use crate::{join, output};
 use rgroups::protocol::Registry;
@@ -45,10 +45,10 @@ fn load(file: &str, stack: &StackArgs) -> Result<Config, Failure> {
     join::loader(stack)?.load(file).map_err(|e| Failure::config_error(&e))
 }
 
-fn write(file: &rgroups::StackFile, to: StackForm, json: bool) {
+fn write(file: &rgroups::StackFile, to: StackFormat, json: bool) {
     let (form, text) = match to {
-        StackForm::Xml => ("xml", file.to_xml()),
-        StackForm::Toml => ("toml", file.to_toml()),
+        StackFormat::Xml => ("xml", file.to_xml()),
+        StackFormat::Toml => ("toml", file.to_toml()),
     };
     if json {
         output::line(&json!({"schema": 1, "form": form, "text": text}).to_string());

@@ -7,11 +7,11 @@ use std::io::Read;
 
 /// One captured packet.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Captured<'a> {
+pub(crate) struct CapturedPacket<'a> {
     /// The packet number, starting at 1 as in other tools.
     pub(crate) number: u64,
     /// The capture time, if the file records it.
-    pub(crate) time: Option<Stamp>,
+    pub(crate) time: Option<Timestamp>,
     /// The link-layer type, as listed at tcpdump.org/linktypes.html.
     pub(crate) link: i32,
     pub(crate) data: &'a [u8],
@@ -21,14 +21,14 @@ pub(crate) struct Captured<'a> {
 
 /// A Unix timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stamp {
+pub(crate) struct Timestamp {
     pub(crate) secs: u64,
     pub(crate) nanos: u32,
 }
 
 /// An error that prevents reading the rest of a file.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Unreadable {
+pub(crate) struct CaptureError {
     /// The byte offset in the file.
     pub(crate) at: usize,
     pub(crate) why: String,
@@ -76,9 +76,9 @@ pub(crate) fn is_capture(start: &[u8]) -> bool {
 /// Calls `each` for every packet. On error, all preceding packets have been passed to it.
 pub(crate) fn read(
     file: impl Read + Send,
-    mut each: impl FnMut(Captured<'_>),
-) -> Result<(), Unreadable> {
-    let fail = |at, why: &str| Err(Unreadable { at, why: why.to_owned() });
+    mut each: impl FnMut(CapturedPacket<'_>),
+) -> Result<(), CaptureError> {
+    let fail = |at, why: &str| Err(CaptureError { at, why: why.to_owned() });
     let mut reader = match create_reader(CAPACITY, file) {
         Ok(r) => r,
         Err(PcapError::Eof) => return fail(0, "the file is empty"),
@@ -96,7 +96,7 @@ pub(crate) fn read(
         let next = match reader.next() {
             Ok((size, block)) => {
                 packet(&block, &mut interfaces, &mut number, &mut each)
-                    .map_err(|why| Unreadable { at, why })?;
+                    .map_err(|why| CaptureError { at, why })?;
                 Next::Record(size)
             }
             Err(PcapError::Eof) => return Ok(()),
@@ -129,7 +129,7 @@ fn packet(
     block: &PcapBlockOwned<'_>,
     interfaces: &mut Vec<Interface>,
     number: &mut u64,
-    each: &mut impl FnMut(Captured<'_>),
+    each: &mut impl FnMut(CapturedPacket<'_>),
 ) -> Result<(), String> {
     let interface = |interfaces: &[Interface], id: usize| {
         interfaces.get(id).copied().ok_or_else(|| format!("reference to undefined interface {id}"))
@@ -148,9 +148,9 @@ fn packet(
             let i = interface(interfaces, 0)?;
             *number += 1;
             let secs = u64::from(p.ts_sec);
-            let time = Some(stamp(secs, u64::from(p.ts_usec), i.per_second));
+            let time = Some(timestamp_from_ticks(secs, u64::from(p.ts_usec), i.per_second));
             let (data, original) = (p.data, p.origlen as usize);
-            each(Captured { number: *number, time, link: i.link, data, original });
+            each(CapturedPacket { number: *number, time, link: i.link, data, original });
         }
         // Interface ids are local to a section.
         PcapBlockOwned::NG(Block::SectionHeader(_)) => interfaces.clear(),
@@ -165,9 +165,9 @@ fn packet(
             *number += 1;
             let ticks = u64::from(p.ts_high) << 32 | u64::from(p.ts_low);
             let secs = (ticks / i.per_second).saturating_add_signed(i.offset);
-            let time = Some(stamp(secs, ticks % i.per_second, i.per_second));
+            let time = Some(timestamp_from_ticks(secs, ticks % i.per_second, i.per_second));
             let (data, original) = (p.packet_data(), p.origlen as usize);
-            each(Captured { number: *number, time, link: i.link, data, original });
+            each(CapturedPacket { number: *number, time, link: i.link, data, original });
         }
         PcapBlockOwned::NG(Block::SimplePacket(p)) => {
             let i = interface(interfaces, 0)?;
@@ -176,7 +176,7 @@ fn packet(
             // from the original length and the interface's snapshot length to remove the padding.
             let original = p.origlen as usize;
             let data = &p.data[..p.data.len().min(original).min(i.snaplen)];
-            each(Captured { number: *number, time: None, link: i.link, data, original });
+            each(CapturedPacket { number: *number, time: None, link: i.link, data, original });
         }
         // Names, statistics, comments and the like.
         PcapBlockOwned::NG(_) => {}
@@ -184,7 +184,7 @@ fn packet(
     Ok(())
 }
 
-fn stamp(secs: u64, ticks: u64, per_second: u64) -> Stamp {
+fn timestamp_from_ticks(secs: u64, ticks: u64, per_second: u64) -> Timestamp {
     let nanos = u128::from(ticks) * 1_000_000_000 / u128::from(per_second);
-    Stamp { secs, nanos: nanos.min(999_999_999) as u32 }
+    Timestamp { secs, nanos: nanos.min(999_999_999) as u32 }
 }

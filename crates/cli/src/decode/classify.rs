@@ -16,7 +16,7 @@ pub(crate) enum Item {
     /// The marker sent before a connection is closed deliberately.
     GracefulClose,
     /// An FD_SOCK2 frame, sent on a dedicated connection.
-    Monitor(FdSock2Frame),
+    FdSock2(FdSock2Frame),
     /// An MPING discovery message, sent to a dedicated multicast group.
     Mping(Message),
     /// A request to the diagnostics handlers.
@@ -61,7 +61,7 @@ pub(crate) fn frame(bytes: &Bytes) -> Item {
     if bytes.first().is_some_and(|b| *b < 4)
         && let Ok(frame) = FdSock2Frame::from_bytes(bytes.clone())
     {
-        return Item::Monitor(frame);
+        return Item::FdSock2(frame);
     }
     match Frame::decode(bytes.clone()) {
         Ok(frame) => Item::Packet(frame),
@@ -79,7 +79,7 @@ pub(crate) fn any_format(bytes: &Bytes) -> Result<Item, DecodeError> {
         Err(e) => e,
     };
     if let Ok(frame) = FdSock2Frame::from_bytes(bytes.clone()) {
-        return Ok(Item::Monitor(frame));
+        return Ok(Item::FdSock2(frame));
     }
     match datagram(None, bytes) {
         Some(Item::Undecodable(_)) | None => Err(error),
@@ -153,7 +153,7 @@ fn printable_text(bytes: &[u8]) -> Option<String> {
 }
 
 /// Converts an FD_SOCK2 frame to the equivalent message.
-pub(crate) fn monitor_message(frame: &FdSock2Frame) -> Message {
+pub(crate) fn fd_sock2_message(frame: &FdSock2Frame) -> Message {
     let message = Message { src: frame.src.clone(), body: Body::Empty, ..Message::default() };
     message.with_header(ProtId::FD_SOCK2, Header::FdSock2(Box::new(frame.header.clone())))
 }

@@ -13,8 +13,8 @@ use crate::failure::Failure;
 use crate::output;
 use bytes::Bytes;
 use classify::Item;
-use network::{Contents, Network};
-use report::{Position, Report};
+use network::{Contents, PacketParser};
+use report::{CaptureLocation, Report};
 use rgroups_wire::tcp::{COOKIE, StreamDecoder, StreamItem};
 use serde_json::{Value, json};
 use std::io::Read;
@@ -22,7 +22,7 @@ use std::path::Path;
 use streams::Streams;
 
 /// Exit code when data that looks like JGroups traffic could not be decoded.
-const PARTIAL: u8 = 5;
+const EXIT_UNDECODABLE: u8 = 5;
 
 /// Runs the command.
 pub(crate) fn run(a: &DecodeArgs, json: bool) -> Result<u8, Failure> {
@@ -31,7 +31,7 @@ pub(crate) fn run(a: &DecodeArgs, json: bool) -> Result<u8, Failure> {
         return Ok(0);
     }
     let [input] = a.input.as_slice() else {
-        return decode_hex(unhex(&a.input.concat())?, a.stream, json);
+        return decode_hex(parse_hex(&a.input.concat())?, a.stream, json);
     };
     if input == "-" {
         let mut bytes = Vec::new();
@@ -43,10 +43,11 @@ pub(crate) fn run(a: &DecodeArgs, json: bool) -> Result<u8, Failure> {
         let text = String::from_utf8(bytes).map_err(|e| {
             let at = e.utf8_error().valid_up_to();
             Failure::usage(format!(
-                "cannot decode standard input: byte {at}: neither a capture file nor hex"
+                "cannot decode standard input: it is neither a capture file nor hex text \
+                 (invalid UTF-8 at byte {at})"
             ))
         })?;
-        return decode_hex(unhex(&text)?, a.stream, json);
+        return decode_hex(parse_hex(&text)?, a.stream, json);
     }
     let path = Path::new(input);
     if path.exists() {
@@ -54,45 +55,57 @@ pub(crate) fn run(a: &DecodeArgs, json: bool) -> Result<u8, Failure> {
             .map_err(|e| Failure::run(format!("cannot open {}: {e}", output::escaped(input))))?;
         return decode_capture(input, file, json);
     }
-    match unhex(input) {
+    match parse_hex(input) {
         Ok(bytes) => decode_hex(bytes, a.stream, json),
         Err(e) if input.contains(['.', '/']) => {
-            Err(Failure::run(format!("file {} not found", output::escaped(input)))
-                .hint(format!("the argument is not valid hex either: {}", e.message())))
+            Err(Failure::run(format!("cannot decode: file {} not found", output::escaped(input)))
+                .hint(format!("reading the argument as hex also failed: {}", e.message())))
         }
-        Err(e) => Err(e.hint(format!("no file {} exists either", output::escaped(input)))),
+        Err(e) => Err(e.hint(format!(
+            "the argument was read as hex because no file {} exists",
+            output::escaped(input)
+        ))),
     }
 }
 
 /// Decodes a capture file, printing each item when its last packet has been read.
 fn decode_capture(name: &str, file: impl Read + Send, json: bool) -> Result<u8, Failure> {
-    let (mut network, mut streams) = (Network::default(), Streams::default());
+    let (mut network, mut streams) = (PacketParser::default(), Streams::default());
     let mut report = Report::new(json);
     let mut last = (0, None);
     let read = capture::read(file, |c| {
         report.packet(c.time);
         last = (c.number, c.time);
-        let place = |via, ends| Position { number: c.number, time: c.time, via, ends };
+        let location =
+            |via, endpoints| CaptureLocation { number: c.number, time: c.time, via, endpoints };
         match network.packet(&c) {
-            Contents::Datagram { ends, payload } => {
-                match classify::datagram(Some(ends.to), &payload) {
-                    Some(item) => report.item(place("udp", ends), Some(payload.len()), &item),
-                    None => {
-                        report.skipped(format!("udp {ends}"), "not JGroups".into(), payload.len())
+            Contents::Datagram { endpoints, payload } => {
+                match classify::datagram(Some(endpoints.to), &payload) {
+                    Some(item) => {
+                        report.item(location("udp", endpoints), Some(payload.len()), &item)
                     }
+                    None => report.skipped(
+                        format!("udp {endpoints}"),
+                        "not JGroups".into(),
+                        payload.len(),
+                    ),
                 }
             }
-            Contents::Segment { ends, segment } => {
-                report_items(&mut report, place("tcp", ends), streams.segment(ends, segment));
+            Contents::Segment { endpoints, segment } => {
+                report_items(
+                    &mut report,
+                    location("tcp", endpoints),
+                    streams.segment(endpoints, segment),
+                );
             }
             Contents::Incomplete => {}
             Contents::Skipped(why) => report.skipped(String::new(), why, c.data.len()),
         }
     });
-    for (ends, left) in streams.finish() {
+    for (endpoints, left) in streams.finish() {
         report_items(
             &mut report,
-            Position { number: last.0, time: last.1, via: "tcp", ends },
+            CaptureLocation { number: last.0, time: last.1, via: "tcp", endpoints },
             left,
         );
     }
@@ -110,14 +123,14 @@ fn decode_capture(name: &str, file: impl Read + Send, json: bool) -> Result<u8, 
         ))
         .hint("decode accepts pcap, pcapng and hex; `-` reads them from standard input")
     })?;
-    Ok(if undecodable { PARTIAL } else { 0 })
+    Ok(if undecodable { EXIT_UNDECODABLE } else { 0 })
 }
 
-fn report_items(report: &mut Report, place: Position, decoded: streams::Items) {
+fn report_items(report: &mut Report, location: CaptureLocation, decoded: streams::Items) {
     for h in decoded {
         match h {
-            Ok(item) => report.item(place, None, &item),
-            Err(unread) => report.unread(place, &unread),
+            Ok(item) => report.item(location, None, &item),
+            Err(skipped_bytes) => report.skipped_bytes(location, &skipped_bytes),
         }
     }
 }
@@ -129,8 +142,10 @@ fn decode_hex(bytes: Bytes, is_stream: bool, json: bool) -> Result<u8, Failure> 
         stream(bytes)?
     } else {
         let item = classify::any_format(&bytes).map_err(|e| {
-            Failure::run(format!("not a JGroups packet ({n} bytes): {e}"))
-                .hint("use --stream to decode the bytes of a TCP connection")
+            Failure::run(format!(
+                "cannot decode the hex input: not a JGroups packet ({n} bytes): {e}"
+            ))
+            .hint("use --stream to decode the bytes of a TCP connection")
         })?;
         vec![item]
     };
@@ -148,7 +163,7 @@ fn decode_hex(bytes: Bytes, is_stream: bool, json: bool) -> Result<u8, Failure> 
         }
     }
     let undecodable = all.iter().any(|s| matches!(s, Item::Undecodable(_)));
-    Ok(if undecodable { PARTIAL } else { 0 })
+    Ok(if undecodable { EXIT_UNDECODABLE } else { 0 })
 }
 
 /// Decodes a TCP stream that begins with the connecting side's handshake or with a frame.
@@ -166,20 +181,27 @@ fn stream(bytes: Bytes) -> Result<Vec<Item>, Failure> {
             Ok(Some(StreamItem::Frame(b))) => all.push(classify::frame(&b)),
             Ok(Some(StreamItem::GracefulClose)) => all.push(Item::GracefulClose),
             Ok(None) if decoder.buffered() > 0 => {
-                let rest = format!("{} bytes of an incomplete frame", decoder.buffered());
+                let rest = format!(
+                    "the stream ends with {} bytes of an incomplete frame",
+                    decoder.buffered()
+                );
                 all.push(Item::Undecodable(rest));
                 return Ok(all);
             }
             Ok(None) => return Ok(all),
-            Err(e) => return Err(Failure::run(format!("not a JGroups TCP stream: {e}"))),
+            Err(e) => {
+                return Err(Failure::run(format!(
+                    "cannot decode the hex input: not a JGroups TCP stream: {e}"
+                )));
+            }
         }
     }
 }
 
-fn unhex(text: &str) -> Result<Bytes, Failure> {
+fn parse_hex(text: &str) -> Result<Bytes, Failure> {
     let digits: Vec<char> = text.chars().filter(|c| !c.is_whitespace() && *c != ':').collect();
     if digits.is_empty() {
-        return Err(Failure::usage("no input to decode"));
+        return Err(Failure::usage("cannot decode the input: it contains no hex digits"));
     }
     if let Some(at) = digits.iter().position(|d| !d.is_ascii_hexdigit()) {
         return Err(Failure::usage(format!(
@@ -203,13 +225,13 @@ mod tests {
 
     #[test]
     fn hex_may_have_spaces_and_colons() {
-        assert_eq!(unhex("29:46 00").ok(), Some(Bytes::from_static(&[0x29, 0x46, 0])));
+        assert_eq!(parse_hex("29:46 00").ok(), Some(Bytes::from_static(&[0x29, 0x46, 0])));
     }
 
     #[test]
     fn invalid_hex_is_rejected() {
-        assert!(unhex("294").is_err());
-        assert!(unhex("29zz").is_err());
-        assert!(unhex("").is_err());
+        assert!(parse_hex("294").is_err());
+        assert!(parse_hex("29zz").is_err());
+        assert!(parse_hex("").is_err());
     }
 }

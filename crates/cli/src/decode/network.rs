@@ -1,7 +1,7 @@
 //! Extracts UDP datagrams and TCP segments from captured packets: parses link-layer, IPv4 and IPv6
 //! headers and reassembles IP fragments. Other packets are skipped with a reason.
 
-use super::capture::Captured;
+use super::capture::CapturedPacket;
 use bytes::{Bytes, BytesMut};
 use etherparse::{EtherType, IpNumber, Ipv6ExtensionSlice, LaxNetSlice, LaxSlicedPacket, TcpSlice};
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ pub(crate) struct Endpoints {
 
 impl Endpoints {
     /// Returns the reverse direction.
-    pub(crate) fn back(self) -> Endpoints {
+    pub(crate) fn reversed(self) -> Endpoints {
         Endpoints { from: self.to, to: self.from }
     }
 }
@@ -32,11 +32,11 @@ impl fmt::Display for Endpoints {
 #[derive(Debug)]
 pub(crate) enum Contents {
     Datagram {
-        ends: Endpoints,
+        endpoints: Endpoints,
         payload: Bytes,
     },
     Segment {
-        ends: Endpoints,
+        endpoints: Endpoints,
         segment: Segment,
     },
     /// A fragment of a datagram that is still incomplete.
@@ -54,7 +54,7 @@ pub(crate) struct Segment {
     pub(crate) fin: bool,
     pub(crate) payload: Bytes,
     /// The number of payload bytes that the capture truncated.
-    pub(crate) cut: usize,
+    pub(crate) truncated_bytes: usize,
 }
 
 /// Identifies a fragmented datagram: source, destination, protocol and IP identification.
@@ -70,18 +70,18 @@ struct Reassembly {
 
 /// Reassembles IP fragments.
 #[derive(Debug, Default)]
-pub(crate) struct Network {
+pub(crate) struct PacketParser {
     fragments: BTreeMap<FragmentKey, Reassembly>,
 }
 
 /// Maximum number of incomplete datagrams kept for reassembly. Reaching it indicates that the
 /// capture lost fragments; one incomplete datagram is then evicted for each new one.
-const MAX_WAITING: usize = 4096;
+const MAX_INCOMPLETE_DATAGRAMS: usize = 4096;
 
-impl Network {
+impl PacketParser {
     /// Parses one captured packet.
-    pub(crate) fn packet(&mut self, c: &Captured<'_>) -> Contents {
-        let cut = c.original.saturating_sub(c.data.len());
+    pub(crate) fn packet(&mut self, c: &CapturedPacket<'_>) -> Contents {
+        let truncated_bytes = c.original.saturating_sub(c.data.len());
         let sliced = match link(c.link, c.data) {
             Ok(s) => s,
             Err(why) => return Contents::Skipped(why),
@@ -113,26 +113,32 @@ impl Network {
         };
         let ip_number = payload.ip_number;
         let bytes = Bytes::copy_from_slice(payload.payload);
-        let whole = match fragment {
+        let datagram = match fragment {
             None => bytes,
-            Some(_) if cut > 0 => {
+            Some(_) if truncated_bytes > 0 => {
                 return Contents::Skipped(format!(
-                    "a fragment of which {cut} bytes were not captured"
+                    "a fragment of which {truncated_bytes} bytes were not captured"
                 ));
             }
             Some((id, offset, more)) => {
-                match self.part((src, dst, ip_number.0, id), offset, more, bytes) {
-                    Some(whole) => whole,
+                match self.add_fragment((src, dst, ip_number.0, id), offset, more, bytes) {
+                    Some(datagram) => datagram,
                     None => return Contents::Incomplete,
                 }
             }
         };
-        transport(src, dst, ip_number, whole, cut)
+        transport(src, dst, ip_number, datagram, truncated_bytes)
     }
 
     /// Adds the fragment at byte offset `at`, and returns the datagram if it is now complete.
-    fn part(&mut self, key: FragmentKey, at: usize, more: bool, bytes: Bytes) -> Option<Bytes> {
-        if self.fragments.len() >= MAX_WAITING && !self.fragments.contains_key(&key) {
+    fn add_fragment(
+        &mut self,
+        key: FragmentKey,
+        at: usize,
+        more: bool,
+        bytes: Bytes,
+    ) -> Option<Bytes> {
+        if self.fragments.len() >= MAX_INCOMPLETE_DATAGRAMS && !self.fragments.contains_key(&key) {
             self.fragments.pop_first();
         }
         let waiting = self.fragments.entry(key).or_default();
@@ -140,17 +146,17 @@ impl Network {
             waiting.total = Some(at + bytes.len());
         }
         waiting.parts.insert(at, bytes);
-        let mut whole = BytesMut::new();
+        let mut datagram = BytesMut::new();
         for (offset, part) in &waiting.parts {
             // Duplicate fragments may overlap; a gap means that a fragment is still missing.
-            let seen = whole.len().checked_sub(*offset)?;
-            whole.extend_from_slice(part.get(seen..).unwrap_or_default());
+            let seen = datagram.len().checked_sub(*offset)?;
+            datagram.extend_from_slice(part.get(seen..).unwrap_or_default());
         }
-        if waiting.total != Some(whole.len()) {
+        if waiting.total != Some(datagram.len()) {
             return None;
         }
         self.fragments.remove(&key);
-        Some(whole.freeze())
+        Some(datagram.freeze())
     }
 
     /// Returns the source, destination and received byte count of each incomplete datagram.
@@ -189,9 +195,15 @@ fn link(link: i32, data: &[u8]) -> Result<LaxSlicedPacket<'_>, String> {
     }
 }
 
-/// Parses the UDP or TCP header. `cut` is the number of bytes that the capture truncated.
-fn transport(src: IpAddr, dst: IpAddr, number: IpNumber, data: Bytes, cut: usize) -> Contents {
-    let ends = |from: u16, to: u16| Endpoints {
+/// Parses the UDP or TCP header. `truncated_bytes` is the number of bytes that the capture truncated.
+fn transport(
+    src: IpAddr,
+    dst: IpAddr,
+    number: IpNumber,
+    data: Bytes,
+    truncated_bytes: usize,
+) -> Contents {
+    let endpoints = |from: u16, to: u16| Endpoints {
         from: SocketAddr::new(src, from),
         to: SocketAddr::new(dst, to),
     };
@@ -199,13 +211,13 @@ fn transport(src: IpAddr, dst: IpAddr, number: IpNumber, data: Bytes, cut: usize
         IpNumber::UDP => {
             const HEADER: usize = 8;
             if data.len() < HEADER {
-                return Contents::Skipped("UDP shorter than its header".into());
+                return Contents::Skipped("UDP datagram is shorter than its header".into());
             }
             let word = |at| u16::from_be_bytes([data[at], data[at + 1]]);
-            let ends = ends(word(0), word(2));
-            if cut > 0 {
+            let endpoints = endpoints(word(0), word(2));
+            if truncated_bytes > 0 {
                 return Contents::Skipped(format!(
-                    "udp {ends}: {cut} bytes of the datagram were not captured"
+                    "udp {endpoints}: {truncated_bytes} bytes of the datagram were not captured"
                 ));
             }
             // A length of zero means that the datagram is too large for the length field.
@@ -213,14 +225,17 @@ fn transport(src: IpAddr, dst: IpAddr, number: IpNumber, data: Bytes, cut: usize
                 n if n >= HEADER => n.min(data.len()),
                 _ => data.len(),
             };
-            Contents::Datagram { ends, payload: data.slice(HEADER..length) }
+            Contents::Datagram { endpoints, payload: data.slice(HEADER..length) }
         }
         IpNumber::TCP => match TcpSlice::from_slice(&data) {
             Ok(tcp) => {
-                let ends = ends(tcp.source_port(), tcp.destination_port());
+                let endpoints = endpoints(tcp.source_port(), tcp.destination_port());
                 let payload = data.slice(tcp.header_slice().len()..);
                 let (seq, syn, ack, fin) = (tcp.sequence_number(), tcp.syn(), tcp.ack(), tcp.fin());
-                Contents::Segment { ends, segment: Segment { seq, syn, ack, fin, payload, cut } }
+                Contents::Segment {
+                    endpoints,
+                    segment: Segment { seq, syn, ack, fin, payload, truncated_bytes },
+                }
             }
             Err(e) => Contents::Skipped(format!("invalid TCP segment: {e}")),
         },

@@ -15,7 +15,7 @@ pub(crate) const MAX_FRAME: usize = 1 << 30;
 /// Maximum number of out-of-order bytes buffered per direction. The TCP windows of JGroups
 /// connections are smaller, so once this many bytes follow a gap, the peer must have received the
 /// missing segment and the capture missed it. The gap is then skipped.
-const MAX_WAITING: usize = 16 << 20;
+const MAX_OUT_OF_ORDER_BYTES: usize = 16 << 20;
 /// Maximum length of text on the diagnostics port, in bytes.
 const MAX_TEXT: usize = 1 << 20;
 
@@ -27,13 +27,13 @@ pub(crate) struct Streams {
 
 /// Stream bytes that were skipped, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Unread {
+pub(crate) struct SkippedBytes {
     pub(crate) bytes: usize,
     pub(crate) why: &'static str,
 }
 
 /// The items and skipped ranges that one segment produced.
-pub(crate) type Items = Vec<Result<Item, Unread>>;
+pub(crate) type Items = Vec<Result<Item, SkippedBytes>>;
 
 /// The reassembly state of one direction of a connection.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ struct Direction {
     /// The TCP sequence number of the next expected byte.
     next: u32,
     /// The segments received after a gap.
-    waiting: Vec<(u32, Bytes)>,
+    out_of_order: Vec<(u32, Bytes)>,
     reader: Reader,
 }
 
@@ -53,44 +53,47 @@ enum Reader {
     /// The accepting side, before its first byte.
     Accepting,
     /// Out of sync; waits for the start of a frame.
-    Lost { why: &'static str },
+    OutOfSync { why: &'static str },
     /// Handshake and frames.
     Frames(StreamDecoder),
     /// Text on the diagnostics port, buffered until the stream ends.
     Text(BytesMut),
     /// Unrelated data, skipped for the given reason.
-    Foreign(&'static str),
+    Ignored(&'static str),
 }
 
 impl Streams {
     /// Processes a segment.
-    pub(crate) fn segment(&mut self, ends: Endpoints, s: Segment) -> Items {
+    pub(crate) fn segment(&mut self, endpoints: Endpoints, s: Segment) -> Items {
         let mut decoded = Items::new();
         let first = s.seq.wrapping_add(u32::from(s.syn));
         if s.syn {
-            let known = self.directions.get(&ends).is_some_and(|d| d.starts_at(first));
+            let known = self.directions.get(&endpoints).is_some_and(|d| d.starts_at(first));
             if !known {
-                for old in [Some(ends), (!s.ack).then(|| ends.back())].into_iter().flatten() {
+                for old in
+                    [Some(endpoints), (!s.ack).then(|| endpoints.reversed())].into_iter().flatten()
+                {
                     if let Some(mut d) = self.directions.remove(&old) {
                         d.finish(&mut decoded);
                     }
                 }
                 let reader = if s.ack { Reader::Accepting } else { Reader::Connecting };
-                self.directions.insert(ends, Direction { next: first, waiting: vec![], reader });
+                self.directions
+                    .insert(endpoints, Direction { next: first, out_of_order: vec![], reader });
             }
         }
-        let other = self.directions.get(&ends.back());
+        let other = self.directions.get(&endpoints.reversed());
         let peer_sends_frames = other.is_some_and(|d| matches!(d.reader, Reader::Frames(_)));
-        let d = self.directions.entry(ends).or_insert_with(|| {
-            let reader = Reader::Lost { why: "start of the stream not captured" };
-            Direction { next: first, waiting: Vec::new(), reader }
+        let d = self.directions.entry(endpoints).or_insert_with(|| {
+            let reader = Reader::OutOfSync { why: "start of the stream not captured" };
+            Direction { next: first, out_of_order: Vec::new(), reader }
         });
         if matches!(d.reader, Reader::Accepting) && peer_sends_frames {
             d.reader = Reader::Frames(StreamDecoder::connector(MAX_FRAME));
         }
-        d.take(first, s.payload, &mut decoded);
-        if s.cut > 0 {
-            decoded.push(Err(Unread { bytes: s.cut, why: "not captured" }));
+        d.push_segment(first, s.payload, &mut decoded);
+        if s.truncated_bytes > 0 {
+            decoded.push(Err(SkippedBytes { bytes: s.truncated_bytes, why: "not captured" }));
         }
         if s.fin {
             d.end_of_text(&mut decoded);
@@ -101,12 +104,12 @@ impl Streams {
     /// Flushes every direction at the end of the capture.
     pub(crate) fn finish(self) -> Vec<(Endpoints, Items)> {
         let mut left: Vec<(Endpoints, Items)> = Vec::new();
-        for (ends, mut d) in self.directions {
+        for (endpoints, mut d) in self.directions {
             let mut decoded = Items::new();
             d.finish(&mut decoded);
-            left.push((ends, decoded));
+            left.push((endpoints, decoded));
         }
-        left.sort_by_key(|(ends, _)| *ends);
+        left.sort_by_key(|(endpoints, _)| *endpoints);
         left
     }
 }
@@ -119,14 +122,14 @@ impl Direction {
     }
 
     /// Buffers a segment and decodes the bytes that are now contiguous.
-    fn take(&mut self, seq: u32, bytes: Bytes, decoded: &mut Items) {
+    fn push_segment(&mut self, seq: u32, bytes: Bytes, decoded: &mut Items) {
         if bytes.is_empty() {
             return;
         }
-        self.waiting.push((seq, bytes));
+        self.out_of_order.push((seq, bytes));
         self.drain(decoded);
-        if self.waiting.iter().map(|(_, b)| b.len()).sum::<usize>() > MAX_WAITING {
-            self.skip_hole(decoded);
+        if self.out_of_order.iter().map(|(_, b)| b.len()).sum::<usize>() > MAX_OUT_OF_ORDER_BYTES {
+            self.skip_gap(decoded);
         }
     }
 
@@ -134,9 +137,9 @@ impl Direction {
     fn drain(&mut self, decoded: &mut Items) {
         let next = self.next;
         // Sequence numbers wrap, so sort by the signed distance from `next`.
-        self.waiting.sort_by_key(|(seq, _)| seq.wrapping_sub(next) as i32);
+        self.out_of_order.sort_by_key(|(seq, _)| seq.wrapping_sub(next) as i32);
         let mut later = Vec::new();
-        for (seq, bytes) in std::mem::take(&mut self.waiting) {
+        for (seq, bytes) in std::mem::take(&mut self.out_of_order) {
             let ahead = seq.wrapping_sub(self.next) as i32;
             if ahead > 0 {
                 later.push((seq, bytes));
@@ -150,33 +153,36 @@ impl Direction {
                 self.reader.read(new, decoded);
             }
         }
-        self.waiting = later;
+        self.out_of_order = later;
     }
 
     /// Skips the first gap, assuming that its segments were not captured.
-    fn skip_hole(&mut self, decoded: &mut Items) {
-        let Some((seq, _)) = self.waiting.first() else { return };
-        let hole = seq.wrapping_sub(self.next) as usize;
+    fn skip_gap(&mut self, decoded: &mut Items) {
+        let Some((seq, _)) = self.out_of_order.first() else { return };
+        let gap = seq.wrapping_sub(self.next) as usize;
         self.next = *seq;
-        self.reader.skip_missing_bytes(hole, decoded);
+        self.reader.skip_missing_bytes(gap, decoded);
         self.drain(decoded);
     }
 
     fn end_of_text(&mut self, decoded: &mut Items) {
-        if self.waiting.is_empty() {
+        if self.out_of_order.is_empty() {
             self.reader.end_of_text(decoded);
         }
     }
 
     fn finish(&mut self, decoded: &mut Items) {
-        while !self.waiting.is_empty() {
-            self.skip_hole(decoded);
+        while !self.out_of_order.is_empty() {
+            self.skip_gap(decoded);
         }
         self.reader.end_of_text(decoded);
         if let Reader::Frames(d) = &self.reader
             && d.buffered() > 0
         {
-            decoded.push(Err(Unread { bytes: d.buffered(), why: "an unfinished frame" }));
+            decoded.push(Err(SkippedBytes {
+                bytes: d.buffered(),
+                why: "incomplete frame at the end of the stream",
+            }));
         }
     }
 }
@@ -189,12 +195,12 @@ impl Reader {
                 *self = Self::begin(opened, &bytes);
                 self.read(bytes, decoded);
             }
-            Reader::Lost { why } => {
+            Reader::OutOfSync { why } => {
                 if bytes.starts_with(COOKIE) || classify::starts_a_frame(&bytes) {
                     *self = Self::begin(true, &bytes);
                     self.read(bytes, decoded);
                 } else {
-                    decoded.push(Err(Unread { bytes: bytes.len(), why }));
+                    decoded.push(Err(SkippedBytes { bytes: bytes.len(), why }));
                 }
             }
             Reader::Frames(decoder) => {
@@ -211,14 +217,17 @@ impl Reader {
                     && let Some(item) = classify::probe_request(&text[..end])
                 {
                     decoded.push(Ok(item));
-                    *self = Reader::Foreign("after a request to the diagnostics port");
+                    *self = Reader::Ignored("after a request to the diagnostics port");
                 }
             }
             Reader::Text(text) => {
-                decoded.push(Err(Unread { bytes: text.len() + bytes.len(), why: "text" }));
-                *self = Reader::Foreign("text");
+                decoded.push(Err(SkippedBytes {
+                    bytes: text.len() + bytes.len(),
+                    why: "text that is not diagnostics traffic",
+                }));
+                *self = Reader::Ignored("text that is not diagnostics traffic");
             }
-            Reader::Foreign(why) => decoded.push(Err(Unread { bytes: bytes.len(), why })),
+            Reader::Ignored(why) => decoded.push(Err(SkippedBytes { bytes: bytes.len(), why })),
         }
     }
 
@@ -234,25 +243,25 @@ impl Reader {
         } else if first.iter().all(printable) {
             Reader::Text(BytesMut::new())
         } else {
-            Reader::Foreign("no JGroups handshake")
+            Reader::Ignored("no JGroups handshake")
         }
     }
 
-    fn skip_missing_bytes(&mut self, hole: usize, decoded: &mut Items) {
+    fn skip_missing_bytes(&mut self, gap: usize, decoded: &mut Items) {
         let why = "missing in the capture";
-        decoded.push(Err(Unread { bytes: hole, why }));
+        decoded.push(Err(SkippedBytes { bytes: gap, why }));
         match self {
             Reader::Frames(d) => {
                 if d.buffered() > 0 {
                     let why = "the start of a frame whose rest is missing";
-                    decoded.push(Err(Unread { bytes: d.buffered(), why }));
+                    decoded.push(Err(SkippedBytes { bytes: d.buffered(), why }));
                 }
-                *self = Reader::Lost { why: "after missing bytes" };
+                *self = Reader::OutOfSync { why: "after missing bytes" };
             }
             Reader::Connecting | Reader::Accepting => {
-                *self = Reader::Lost { why: "after missing bytes" };
+                *self = Reader::OutOfSync { why: "after missing bytes" };
             }
-            Reader::Lost { .. } | Reader::Text(_) | Reader::Foreign(_) => {}
+            Reader::OutOfSync { .. } | Reader::Text(_) | Reader::Ignored(_) => {}
         }
     }
 
@@ -261,9 +270,12 @@ impl Reader {
         let Reader::Text(text) = self else { return };
         match classify::probe_response(text) {
             Some(t) => decoded.push(Ok(Item::ProbeResponse(t))),
-            None => decoded.push(Err(Unread { bytes: text.len(), why: "text" })),
+            None => decoded.push(Err(SkippedBytes {
+                bytes: text.len(),
+                why: "text that is not diagnostics traffic",
+            })),
         }
-        *self = Reader::Foreign("after the end of the stream");
+        *self = Reader::Ignored("after the end of the stream");
     }
 }
 
@@ -275,12 +287,12 @@ fn items(decoder: &mut StreamDecoder, decoded: &mut Items) -> Option<Reader> {
             Ok(Some(StreamItem::Frame(b))) => decoded.push(Ok(classify::frame(&b))),
             Ok(Some(StreamItem::GracefulClose)) => {
                 decoded.push(Ok(Item::GracefulClose));
-                return Some(Reader::Foreign("after the graceful close"));
+                return Some(Reader::Ignored("after the graceful close"));
             }
             Ok(None) => return None,
             Err(e) => {
                 decoded.push(Ok(Item::Undecodable(e.to_string())));
-                return Some(Reader::Lost { why: "after undecodable bytes" });
+                return Some(Reader::OutOfSync { why: "after undecodable bytes" });
             }
         }
     }

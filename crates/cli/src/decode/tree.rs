@@ -1,7 +1,7 @@
 //! Converts decoded items to JSON, with the same structure as the text form.
 
-use super::classify::{Item, monitor_message};
-use rgroups_wire::show::meaning;
+use super::classify::{Item, fd_sock2_message};
+use rgroups_wire::show::describe_payload;
 use rgroups_wire::{Address, Body, Flags, Frame, FrameBody, Message};
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ pub(crate) fn json(item: &Item) -> (&'static str, Value) {
             ("handshake", json!({"version": h.version.to_string(), "peer": h.peer.to_string()}))
         }
         Item::GracefulClose => ("graceful_close", json!({})),
-        Item::Monitor(f) => ("fd_sock2", json!({"message": message(&monitor_message(f), 0)})),
+        Item::FdSock2(f) => ("fd_sock2", json!({"message": message(&fd_sock2_message(f), 0)})),
         Item::Mping(m) => ("mping", json!({"message": message(m, 0)})),
         Item::ProbeRequest { passcode, text } => {
             ("probe_request", json!({"passcode": passcode, "text": text}))
@@ -70,8 +70,8 @@ fn payload(m: &Message, level: usize) -> Value {
         }
         Body::Bytes(Some(b)) | Body::Nio { bytes: Some(b), .. } => {
             let mut tree = bytes(b);
-            if let Some(meaning) = meaning(m, b) {
-                tree["meaning"] = meaning.into();
+            if let Some(description) = describe_payload(m, b) {
+                tree["meaning"] = description.into();
             }
             tree
         }

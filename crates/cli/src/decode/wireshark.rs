@@ -2,7 +2,7 @@
 //! header classes and layouts, message types, flags), so that none of them is duplicated here.
 
 use rgroups_wire::header::class;
-use rgroups_wire::layout::{Field, Form, LAYOUTS, Names, When};
+use rgroups_wire::layout::{Field, FieldEncoding, LAYOUTS, Presence, ValueNames};
 use rgroups_wire::{Body, Flags, ProtId, Version};
 use std::fmt::Write;
 
@@ -53,55 +53,55 @@ fn table<'a>(out: &mut String, name: &str, entries: impl Iterator<Item = (i64, &
 fn field(f: &Field) -> String {
     let mut text = format!("name = \"{}\", form = \"{}\"", f.name, form(&f.form));
     match &f.form {
-        Form::U8(names) | Form::U16(names) if !names.is_empty() => {
+        FieldEncoding::U8(names) | FieldEncoding::U16(names) if !names.is_empty() => {
             text += &format!(", names = {{ {} }}", entries(names));
         }
-        Form::Opt(inner) => text += &format!(", of = \"{}\"", form(inner)),
-        Form::List(inner) => {
+        FieldEncoding::Opt(inner) => text += &format!(", of = \"{}\"", form(inner)),
+        FieldEncoding::List(inner) => {
             let inner: Vec<String> = inner.iter().map(|i| format!("\"{}\"", form(i))).collect();
             text += &format!(", of = {{ {} }}", inner.join(", "));
         }
         _ => {}
     }
     match f.when {
-        When::Always => {}
-        When::Kind(kinds) => {
+        Presence::Always => {}
+        Presence::Kind(kinds) => {
             let kinds: Vec<String> = kinds.iter().map(|k| format!("[{k}] = true")).collect();
             text += &format!(", kinds = {{ {} }}", kinds.join(", "));
         }
-        When::Bit(bit) => text += &format!(", bit = {bit}"),
+        Presence::Bit(bit) => text += &format!(", bit = {bit}"),
     }
     text
 }
 
-fn entries(names: Names) -> String {
+fn entries(names: ValueNames) -> String {
     names.iter().map(|(n, name)| format!("[{n}] = \"{name}\"")).collect::<Vec<_>>().join(", ")
 }
 
 /// Returns the name of the Lua function that reads a field of this form.
-fn form(f: &Form) -> &'static str {
+fn form(f: &FieldEncoding) -> &'static str {
     match f {
-        Form::U8(_) => "u8",
-        Form::U16(_) => "u16",
-        Form::I32 => "i32",
-        Form::I64 => "i64",
-        Form::Bool => "bool",
-        Form::Cint => "cint",
-        Form::Clong => "clong",
-        Form::Str => "str",
-        Form::Astr => "astr",
-        Form::Buf => "buf",
-        Form::Counted => "counted",
-        Form::Addr => "addr",
-        Form::Addrs => "addrs",
-        Form::IpBody => "ip",
-        Form::ViewId => "viewid",
-        Form::MergeId => "mergeid",
-        Form::Digest => "digest",
-        Form::Token => "token",
-        Form::Headers => "headers",
-        Form::Opt(_) => "opt",
-        Form::List(_) => "list",
+        FieldEncoding::U8(_) => "u8",
+        FieldEncoding::U16(_) => "u16",
+        FieldEncoding::I32 => "i32",
+        FieldEncoding::I64 => "i64",
+        FieldEncoding::Bool => "bool",
+        FieldEncoding::Cint => "cint",
+        FieldEncoding::Clong => "clong",
+        FieldEncoding::Str => "str",
+        FieldEncoding::Astr => "astr",
+        FieldEncoding::Buf => "buf",
+        FieldEncoding::Counted => "counted",
+        FieldEncoding::Addr => "addr",
+        FieldEncoding::Addrs => "addrs",
+        FieldEncoding::IpBody => "ip",
+        FieldEncoding::ViewId => "viewid",
+        FieldEncoding::MergeId => "mergeid",
+        FieldEncoding::Digest => "digest",
+        FieldEncoding::Token => "token",
+        FieldEncoding::Headers => "headers",
+        FieldEncoding::Opt(_) => "opt",
+        FieldEncoding::List(_) => "list",
     }
 }
 

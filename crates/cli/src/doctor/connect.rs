@@ -1,6 +1,6 @@
 //! Discovery over TCP: finds out whether a member listens at an address, and identifies it.
 
-use super::discovery::{Observed, Requester};
+use super::discovery::{ObservedTraffic, Requester};
 use bytes::Bytes;
 use rgroups_wire::tcp::{
     Handshake, StreamDecoder, StreamItem, encode_frame_length, encode_graceful_close,
@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 /// Connect timeout. A host that takes longer is too distant to be a useful member.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum frame size in bytes; discovery frames are small.
 const MAX_FRAME: usize = 1 << 20;
 
@@ -23,7 +23,7 @@ pub(crate) enum Outcome {
     /// Connecting failed for another reason, usually a timeout: a firewall, or no such host.
     Unreachable,
     /// A member responded with this traffic.
-    Member(Observed),
+    Member(ObservedTraffic),
     /// The peer accepted the connection and closed it after the handshake, as members of other
     /// versions do.
     Closed,
@@ -34,21 +34,21 @@ pub(crate) enum Outcome {
 /// Probes all addresses concurrently.
 pub(crate) fn probe(
     addresses: &[SocketAddr],
-    own: IpAddr,
+    local_ip: IpAddr,
     cluster: &str,
     time: Duration,
 ) -> Vec<(SocketAddr, Outcome)> {
     std::thread::scope(|scope| {
         let probes: Vec<_> = addresses
             .iter()
-            .map(|to| (*to, scope.spawn(move || probe_one(*to, own, cluster, time))))
+            .map(|to| (*to, scope.spawn(move || probe_one(*to, local_ip, cluster, time))))
             .collect();
         probes.into_iter().map(|(to, t)| (to, t.join().unwrap_or(Outcome::Unresponsive))).collect()
     })
 }
 
-fn probe_one(to: SocketAddr, own: IpAddr, cluster: &str, time: Duration) -> Outcome {
-    let mut stream = match TcpStream::connect_timeout(&to, CONNECT) {
+fn probe_one(to: SocketAddr, local_ip: IpAddr, cluster: &str, time: Duration) -> Outcome {
+    let mut stream = match TcpStream::connect_timeout(&to, CONNECT_TIMEOUT) {
         Ok(s) => s,
         Err(e) if e.kind() == ErrorKind::ConnectionRefused => return Outcome::Refused,
         Err(_) => return Outcome::Unreachable,
@@ -57,7 +57,7 @@ fn probe_one(to: SocketAddr, own: IpAddr, cluster: &str, time: Duration) -> Outc
     // advertised in the handshake. Advertising this connection's local port makes that address
     // unique, so the response arrives here.
     let Ok(local) = stream.local_addr() else { return Outcome::Unresponsive };
-    let physical = SocketAddr::new(own, local.port());
+    let physical = SocketAddr::new(local_ip, local.port());
     let requester = Requester::new(physical, cluster, ProtId::TCPPING);
     let request = requester.request(Some(to));
     let handshake = Handshake { version: Version::CURRENT, peer: IpAddress::from(physical) };
@@ -82,7 +82,7 @@ fn read_responses(
     time: Duration,
 ) -> Outcome {
     let end = Instant::now() + time;
-    let mut observed = Observed::default();
+    let mut observed = ObservedTraffic::default();
     let mut decoder = StreamDecoder::connector(MAX_FRAME);
     let mut buffer = vec![0; 65_536];
     let mut responded = false;

@@ -78,15 +78,15 @@ pub(crate) struct Peer {
 
 /// A summary of the received traffic.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Observed {
+pub(crate) struct ObservedTraffic {
     /// The members of the requested cluster, by UUID.
     pub(crate) peers: BTreeMap<String, Peer>,
     /// Traffic by cluster name.
     pub(crate) clusters: BTreeMap<String, Traffic>,
     /// Traffic from incompatible versions, by version.
-    pub(crate) foreign_versions: BTreeMap<u16, Traffic>,
+    pub(crate) incompatible_versions: BTreeMap<u16, Traffic>,
     /// Datagrams that are not JGroups packets.
-    pub(crate) garbage: Traffic,
+    pub(crate) non_jgroups: Traffic,
 }
 
 /// The number and sources of the packets in one category.
@@ -100,7 +100,7 @@ pub(crate) struct Traffic {
 const MAX_SENDERS: usize = 64;
 
 impl Traffic {
-    fn note(&mut self, from: SocketAddr) {
+    fn record(&mut self, from: SocketAddr) {
         self.packets += 1;
         if self.from.len() < MAX_SENDERS {
             self.from.insert(from);
@@ -113,24 +113,24 @@ impl Traffic {
     }
 }
 
-impl Observed {
+impl ObservedTraffic {
     /// Records a packet. Returns `false` if it is a loopback of the doctor's own request.
-    pub(crate) fn packet(&mut self, from: SocketAddr, bytes: Bytes, own: Uuid) -> bool {
+    pub(crate) fn packet(&mut self, from: SocketAddr, bytes: Bytes, local_uuid: Uuid) -> bool {
         let flags = bytes.get(2).copied();
         let frame = match Frame::decode(bytes) {
             Ok(frame) => frame,
             Err(e) => {
                 match e.kind {
                     DecodeErrorKind::Version(v) if looks_like_jgroups(v, flags) => {
-                        self.foreign_versions.entry(v).or_default().note(from);
+                        self.incompatible_versions.entry(v).or_default().record(from);
                     }
-                    _ => self.garbage.note(from),
+                    _ => self.non_jgroups.record(from),
                 }
                 return true;
             }
         };
         for m in frame.messages() {
-            if m.src.as_ref().and_then(Address::uuid) == Some(own) {
+            if m.src.as_ref().and_then(Address::uuid) == Some(local_uuid) {
                 return false;
             }
             let listed = match &frame.body {
@@ -145,7 +145,7 @@ impl Observed {
                 && self.clusters.len() < MAX_SENDERS
             {
                 let name = String::from_utf8_lossy(&name).into_owned();
-                self.clusters.entry(name).or_default().note(from);
+                self.clusters.entry(name).or_default().record(from);
             }
             self.record_peers(m, frame.version);
         }
@@ -153,15 +153,15 @@ impl Observed {
     }
 
     /// Merges in the traffic observed on another connection.
-    pub(crate) fn join(&mut self, other: Observed) {
+    pub(crate) fn join(&mut self, other: ObservedTraffic) {
         self.peers.extend(other.peers);
         for (name, traffic) in other.clusters {
             self.clusters.entry(name).or_default().join(&traffic);
         }
-        for (version, traffic) in other.foreign_versions {
-            self.foreign_versions.entry(version).or_default().join(&traffic);
+        for (version, traffic) in other.incompatible_versions {
+            self.incompatible_versions.entry(version).or_default().join(&traffic);
         }
-        self.garbage.join(&other.garbage);
+        self.non_jgroups.join(&other.non_jgroups);
     }
 
     /// Records the members listed in `m`, if it is a discovery response.

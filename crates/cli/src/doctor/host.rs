@@ -24,36 +24,37 @@ pub(crate) fn bind(
             return (vec![Finding::new(Kind::Fail, "bind", text).remedy(remedy)], None);
         }
     };
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     // `bind_choice` accepts a literal IP address without checking that this host has it, so try to
     // bind to the address.
     match UdpSocket::bind((choice.ip, 0)) {
-        Ok(_) => found.push(Finding::new(Kind::Ok, "bind", choice.to_string())),
+        Ok(_) => findings.push(Finding::new(Kind::Ok, "bind", choice.to_string())),
         Err(e) => {
             let all: Vec<String> =
                 interfaces().iter().map(|i| format!("{} {}", i.name, i.ip)).collect();
             let text = format!("cannot bind {choice}: {e}; this host has: {}", all.join(", "));
             let remedy = "set bind_addr to an address of this host";
-            found.push(Finding::new(Kind::Fail, "bind", text).remedy(remedy));
-            return (found, None);
+            findings.push(Finding::new(Kind::Fail, "bind", text).remedy(remedy));
+            return (findings, None);
         }
     }
-    found.extend(advertised(settings, t));
-    found.extend(others(&choice));
-    found.extend(interface(&choice, t));
-    (found, Some(choice))
+    findings.extend(advertised(settings, t));
+    findings.extend(check_unused_interfaces(&choice));
+    findings.extend(interface(&choice, t));
+    (findings, Some(choice))
 }
 
 fn advertised(settings: &Settings, t: Transport) -> Option<Finding> {
     let external = settings.text(t.name(), "external_addr")?;
     let port = settings.value::<u16>(t.name(), "external_port").filter(|p| *p != 0);
     let port = port.map_or_else(String::new, |p| format!(":{p}"));
-    let text = format!("advertising {}{port} instead (external_addr)", escaped(external));
+    let text =
+        format!("advertising external_addr {}{port}, not the bind address", escaped(external));
     Some(Finding::new(Kind::Note, "advertise", text))
 }
 
 /// Warns about other interfaces that are up but would not be used.
-fn others(choice: &BindChoice) -> Option<Finding> {
+fn check_unused_interfaces(choice: &BindChoice) -> Option<Finding> {
     let mut names: Vec<String> = interfaces()
         .into_iter()
         .filter(|i: &NetInterface| i.ip != choice.ip && i.ip.is_ipv4() == choice.ip.is_ipv4())
@@ -63,15 +64,15 @@ fn others(choice: &BindChoice) -> Option<Finding> {
     names.dedup();
     let name = names.first()?;
     let text = if names.len() == 1 {
-        format!("1 other interface is up ({name}); a peer there would not be found")
+        format!("interface {name} is up but unused; discovery will not find members on it")
     } else {
         format!(
-            "{} other interfaces are up ({}); peers there would not be found",
+            "{} interfaces are up but unused ({}); discovery will not find members on them",
             names.len(),
             names.join(", ")
         )
     };
-    let remedy = format!("to use it: -D jgroups.bind_addr=match-interface:{name}");
+    let remedy = format!("to bind to {name}: -D jgroups.bind_addr=match-interface:{name}");
     Some(Finding::new(Kind::Warn, "bind", text).remedy(remedy))
 }
 
@@ -80,12 +81,12 @@ fn interface(choice: &BindChoice, t: Transport) -> Vec<Finding> {
     const UP: u32 = 1;
     const MULTICAST: u32 = 1 << 12;
     let Some(name) = &choice.interface else { return Vec::new() };
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     let flags =
         read(name, "flags").and_then(|f| u32::from_str_radix(f.trim_start_matches("0x"), 16).ok());
     if flags.is_some_and(|f| f & UP == 0) {
-        let text = format!("{name} is down");
-        found.push(
+        let text = format!("network interface {name} is down");
+        findings.push(
             Finding::new(Kind::Fail, "interface", text).remedy(format!("ip link set {name} up")),
         );
     }
@@ -94,9 +95,9 @@ fn interface(choice: &BindChoice, t: Transport) -> Vec<Finding> {
     {
         let text = format!("{name} has multicast disabled");
         let remedy = format!("ip link set {name} multicast on, or use TCP");
-        found.push(Finding::new(Kind::Fail, "interface", text).remedy(remedy));
+        findings.push(Finding::new(Kind::Fail, "interface", text).remedy(remedy));
     }
-    found
+    findings
 }
 
 fn read(interface: &str, file: &str) -> Option<String> {
@@ -119,7 +120,7 @@ pub(crate) fn mtu(settings: &Settings, t: Transport, choice: &BindChoice) -> Opt
         return Some(Finding::new(Kind::Ok, "mtu", format!("{mtu}")));
     }
     let text = format!(
-        "{mtu}; bundles of up to {bundle} bytes need {fragments} IP fragments: fine on a LAN, \
+        "{mtu}; packets of up to {bundle} bytes need {fragments} IP fragments: fine on a LAN, \
          harmful on a lossy network"
     );
     Some(Finding::new(Kind::Ok, "mtu", text))
@@ -138,8 +139,8 @@ pub(crate) fn buffers(settings: &Settings, t: Transport, ip: IpAddr) -> Vec<Find
         ),
         Transport::Tcp => (Type::STREAM, &[("recv_buf_size", true), ("send_buf_size", false)]),
     };
-    let mut found = Vec::new();
-    let mut fine = Vec::new();
+    let mut findings = Vec::new();
+    let mut granted_in_full = Vec::new();
     for (attribute, receive) in wanted {
         let Some(want) = settings.value::<usize>(t.name(), attribute).filter(|n| *n > 0) else {
             continue;
@@ -148,28 +149,29 @@ pub(crate) fn buffers(settings: &Settings, t: Transport, ip: IpAddr) -> Vec<Find
         let credits = settings.value::<usize>("MFC", "max_credits").filter(|n| *n > 0);
         if let ("mcast_recv_buf_size", Some(credits)) = (*attribute, credits) {
             let text = format!(
-                "the multicast receive buffer holds {:.1} times MFC.max_credits; more senders \
-                 than that at full speed may overflow it (counter datagrams_overflowed)",
+                "the multicast receive buffer fits the flow control credit (MFC.max_credits) of \
+                 {:.1} senders; more senders at full speed may overflow it (see the \
+                 datagrams_overflowed counter)",
                 got as f64 / credits as f64
             );
-            found.push(Finding::new(Kind::Ok, "credits", text));
+            findings.push(Finding::new(Kind::Ok, "credits", text));
         }
         if got >= want {
-            fine.push(format!("{attribute} {want}"));
+            granted_in_full.push(format!("{attribute} {want}"));
             continue;
         }
         let sysctl = if *receive { "rmem_max" } else { "wmem_max" };
         let text = format!("{attribute}: requested {want} bytes, the kernel granted {got}");
-        found.push(
+        findings.push(
             Finding::new(Kind::Warn, "buffers", text)
                 .remedy(format!("sysctl -w net.core.{sysctl}={want}"))
                 .jgrp("JGRP000015"),
         );
     }
-    if !fine.is_empty() {
-        found.insert(0, Finding::new(Kind::Ok, "buffers", fine.join(", ")));
+    if !granted_in_full.is_empty() {
+        findings.insert(0, Finding::new(Kind::Ok, "buffers", granted_in_full.join(", ")));
     }
-    found
+    findings
 }
 
 /// Returns the buffer size in bytes that the kernel grants when `want` bytes are requested.
@@ -193,15 +195,15 @@ pub(crate) fn ports(
     t: Transport,
     ip: IpAddr,
 ) -> (Vec<Finding>, Vec<SocketAddr>) {
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     let mut taken = Vec::new();
     let port: u16 = settings.value(t.name(), "bind_port").unwrap_or(0);
     let range: u16 = settings.value(t.name(), "port_range").unwrap_or(0);
     let offset: u16 = settings.value("FD_SOCK2", "offset").unwrap_or(100);
     let monitor = settings.protocols().contains(&"FD_SOCK2");
     if port == 0 {
-        found.push(Finding::new(Kind::Ok, "ports", format!("any free {} port", t.name())));
-        return (found, taken);
+        findings.push(Finding::new(Kind::Ok, "ports", format!("any free {} port", t.name())));
+        return (findings, taken);
     }
     let free = |p: u16| match t {
         Transport::Udp => UdpSocket::bind((ip, p)).is_ok(),
@@ -219,26 +221,31 @@ pub(crate) fn ports(
     }
     let name = t.name().to_lowercase();
     match first_free {
-        Some(p) => found.push(Finding::new(Kind::Ok, "ports", format!("{name} {p} is free"))),
+        Some(p) => findings.push(Finding::new(Kind::Ok, "ports", format!("{name} {p} is free"))),
         None => {
-            let text = format!("{name} {port} to {} are all in use", port.saturating_add(range));
+            let text = format!(
+                "cannot bind: {name} ports {port} to {} are all in use",
+                port.saturating_add(range)
+            );
             let remedy = "stop the processes that use them, or set bind_port or port_range";
-            found.push(Finding::new(Kind::Fail, "ports", text).remedy(remedy));
+            findings.push(Finding::new(Kind::Fail, "ports", text).remedy(remedy));
         }
     }
     if let (true, Some(p)) = (monitor, first_free) {
         let m = p.wrapping_add(offset);
         let fd_range: u16 = settings.value("FD_SOCK2", "port_range").unwrap_or(3);
         let free = (m..=m.saturating_add(fd_range)).find(|p| TcpListener::bind((ip, *p)).is_ok());
-        found.push(match free {
+        findings.push(match free {
             Some(p) => Finding::new(Kind::Ok, "ports", format!("tcp {p} (FD_SOCK2) is free")),
             None => {
-                let text =
-                    format!("tcp {m} to {} (FD_SOCK2) are all in use", m.saturating_add(fd_range));
+                let text = format!(
+                    "cannot bind FD_SOCK2: tcp ports {m} to {} are all in use",
+                    m.saturating_add(fd_range)
+                );
                 let remedy = "stop the processes that use them, or set FD_SOCK2.offset";
                 Finding::new(Kind::Fail, "ports", text).remedy(remedy)
             }
         });
     }
-    (found, taken)
+    (findings, taken)
 }

@@ -8,7 +8,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant, SystemTime};
 
 /// Payload of the test packets; a member cannot mistake it for a protocol message.
-const MARK: &[u8] = b"rgroups doctor";
+const TEST_PAYLOAD: &[u8] = b"rgroups doctor";
 /// Timeout for a test packet. Local delivery takes microseconds, but a filter drops silently.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Duration of the clock and scheduling check.
@@ -27,12 +27,15 @@ const MAX_WAKE_LATENCY: Duration = Duration::from_millis(50);
 pub(crate) fn firewall(settings: &Settings, t: Transport, choice: &BindChoice) -> Finding {
     let ip = choice.ip;
     let mut ports = Vec::new();
-    let own: u16 = settings.value(t.name(), "bind_port").unwrap_or(0);
-    ports.push((t, own));
+    let bind_port: u16 = settings.value(t.name(), "bind_port").unwrap_or(0);
+    ports.push((t, bind_port));
     if settings.protocols().contains(&"FD_SOCK2") {
         let offset: u16 = settings.value("FD_SOCK2", "offset").unwrap_or(100);
         // If the transport's port is ephemeral, so is that of FD_SOCK2.
-        ports.push((Transport::Tcp, if own == 0 { 0 } else { own.saturating_add(offset) }));
+        ports.push((
+            Transport::Tcp,
+            if bind_port == 0 { 0 } else { bind_port.saturating_add(offset) },
+        ));
     }
     let (mut open, mut blocked) = (Vec::new(), Vec::new());
     for (kind, port) in ports {
@@ -79,7 +82,7 @@ fn test_port(kind: Transport, at: SocketAddr) -> PortTest {
             },
         },
         Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-            PortTest::Refused(at, "nothing arrived".to_owned())
+            PortTest::Refused(at, "the test packet did not arrive".to_owned())
         }
         Err(e) => PortTest::Refused(at, e.to_string()),
     }
@@ -89,20 +92,20 @@ fn datagram(at: SocketAddr) -> std::io::Result<SocketAddr> {
     let receiver = UdpSocket::bind(at)?;
     let at = receiver.local_addr()?;
     receiver.set_read_timeout(Some(ARRIVAL_TIMEOUT))?;
-    UdpSocket::bind((at.ip(), 0))?.send_to(MARK, at)?;
+    UdpSocket::bind((at.ip(), 0))?.send_to(TEST_PAYLOAD, at)?;
     let mut buffer = [0; 64];
     let n = receiver.recv(&mut buffer)?;
-    if buffer[..n] == *MARK { Ok(at) } else { Err(ErrorKind::TimedOut.into()) }
+    if buffer[..n] == *TEST_PAYLOAD { Ok(at) } else { Err(ErrorKind::TimedOut.into()) }
 }
 
 fn stream(at: SocketAddr) -> std::io::Result<SocketAddr> {
     let listener = TcpListener::bind(at)?;
     let at = listener.local_addr()?;
     let mut client = TcpStream::connect_timeout(&at, ARRIVAL_TIMEOUT)?;
-    client.write_all(MARK)?;
+    client.write_all(TEST_PAYLOAD)?;
     let (mut server, _) = listener.accept()?;
     server.set_read_timeout(Some(ARRIVAL_TIMEOUT))?;
-    let mut buffer = [0; MARK.len()];
+    let mut buffer = [0; TEST_PAYLOAD.len()];
     server.read_exact(&mut buffer)?;
     Ok(at)
 }
@@ -130,7 +133,11 @@ pub(crate) fn clock_and_cpu() -> Vec<Finding> {
 
 fn clock(drift: Duration) -> Finding {
     if drift <= MAX_DRIFT {
-        return Finding::new(Kind::Ok, "clock", format!("no jump in {SAMPLE_PERIOD:?}"));
+        return Finding::new(
+            Kind::Ok,
+            "clock",
+            format!("wall clock was steady for {SAMPLE_PERIOD:?}"),
+        );
     }
     let text = format!("the wall clock jumped by {drift:?} within {SAMPLE_PERIOD:?}");
     Finding::new(Kind::Warn, "clock", text).remedy(

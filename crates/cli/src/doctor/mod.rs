@@ -13,7 +13,7 @@ use crate::args::DoctorArgs;
 use crate::failure::Failure;
 use crate::output::escaped;
 use connect::Outcome;
-use discovery::{Observed, Peer, Traffic};
+use discovery::{ObservedTraffic, Peer, Traffic};
 use finding::{Finding, Findings, Kind};
 use rgroups::{BindChoice, Config};
 use rgroups_wire::Version;
@@ -30,27 +30,28 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
     let config = crate::join::config(a.transport, &a.hosts, &a.stack)?;
     let settings = Settings::of(&config);
-    let mut found = Findings::new(json);
+    let mut findings = Findings::new(json);
     match config.check() {
         Ok(()) => {
             let n = settings.protocols().len();
             let file = a.stack.config.as_deref().map(|f| format!("{}: ", escaped(f)));
-            let text = format!("{}{n} protocols, order valid", file.unwrap_or_default());
-            found.add(Finding::new(Kind::Ok, "config", text));
+            let text =
+                format!("{}the stack has {n} protocols in a valid order", file.unwrap_or_default());
+            findings.add(Finding::new(Kind::Ok, "config", text));
         }
-        Err(e) => found.add(Finding::new(Kind::Fail, "config", escaped(&e.to_string()))),
+        Err(e) => findings.add(Finding::new(Kind::Fail, "config", escaped(&e.to_string()))),
     }
     match settings.transport() {
-        Some(t) => examine(&config, &settings, t, a, &mut found),
+        Some(t) => check_network(&config, &settings, t, a, &mut findings),
         None => {
             let text = "in-process transport: no network to check";
-            found.add(Finding::new(Kind::Note, "transport", text));
+            findings.add(Finding::new(Kind::Note, "transport", text));
         }
     }
-    found.extend(security(&settings));
-    let failed = found.finish();
+    findings.extend(security(&settings));
+    let failed = findings.finish();
     if let Some(file) = &a.report {
-        let text = report(&settings, &found);
+        let text = report(&settings, &findings);
         std::fs::write(file, text).map_err(|e| {
             Failure::run(format!("cannot write {}: {e}", escaped(&file.to_string_lossy())))
         })?;
@@ -59,125 +60,129 @@ pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
 }
 
 /// Runs the host, network and discovery checks for transport `t`.
-fn examine(
+fn check_network(
     config: &Config,
     settings: &Settings,
     t: Transport,
     a: &DoctorArgs,
-    found: &mut Findings,
+    findings: &mut Findings,
 ) {
     let (bind, choice) = host::bind(config, settings, t);
-    found.extend(bind);
+    findings.extend(bind);
     let Some(choice) = choice else { return };
-    found.extend(host::mtu(settings, t, &choice));
-    found.extend(host::buffers(settings, t, choice.ip));
+    findings.extend(host::mtu(settings, t, &choice));
+    findings.extend(host::buffers(settings, t, choice.ip));
     let (ports, taken) = host::ports(settings, t, choice.ip);
-    found.extend(ports);
-    found.add(machine::firewall(settings, t, &choice));
-    found.extend(machine::clock_and_cpu());
+    findings.extend(ports);
+    findings.add(machine::firewall(settings, t, &choice));
+    findings.extend(machine::clock_and_cpu());
     match (t, settings.group(choice.ip)) {
-        (Transport::Udp, Some(group)) => over_multicast(settings, &choice, group, a, found),
+        (Transport::Udp, Some(group)) => {
+            check_multicast_discovery(settings, &choice, group, a, findings)
+        }
         (Transport::Udp, None) => {
-            let text = "ip_mcast=false: discovery is not checked";
-            found.add(Finding::new(Kind::Note, "multicast", text));
+            let text = "skipped the discovery check: IP multicast is disabled (ip_mcast=false)";
+            findings.add(Finding::new(Kind::Note, "multicast", text));
         }
         (Transport::Tcp, _) => {
             let mping_group = settings.mping_group(choice.ip);
-            found.extend(
+            findings.extend(
                 mping_group.map(|group| multicast::check_loopback(settings, &choice, group)),
             );
-            over_tcp(settings, &choice, &taken, a, found);
+            check_tcp_discovery(settings, &choice, &taken, a, findings);
         }
     }
 }
 
-fn over_multicast(
+fn check_multicast_discovery(
     settings: &Settings,
     choice: &BindChoice,
     group: SocketAddr,
     a: &DoctorArgs,
-    found: &mut Findings,
+    findings: &mut Findings,
 ) {
     let loopback = multicast::check_loopback(settings, choice, group);
     let loopback_failed = loopback.kind == Kind::Fail;
-    found.add(loopback);
+    findings.add(loopback);
     if loopback_failed {
         return;
     }
     match multicast::listen(settings, choice, group, a.cluster.as_deref(), a.listen) {
         Ok(observed) => {
             let listened = format!("listened to {group} for {:?}", a.listen);
-            report_observed(&observed, &listened, a.cluster.as_deref(), found);
+            report_observed(&observed, &listened, a.cluster.as_deref(), findings);
         }
         Err(e) => {
-            let text = format!("cannot listen to {group}: {e}");
+            let text = format!("cannot listen to multicast group {group}: {e}");
             let remedy = "another process has bound the port exclusively: set mcast_port";
-            found.add(Finding::new(Kind::Fail, "multicast", text).remedy(remedy));
+            findings.add(Finding::new(Kind::Fail, "multicast", text).remedy(remedy));
         }
     }
 }
 
 /// Probes the configured discovery addresses, and the local addresses found in use (`taken`).
-fn over_tcp(
+fn check_tcp_discovery(
     settings: &Settings,
     choice: &BindChoice,
     taken: &[SocketAddr],
     a: &DoctorArgs,
-    found: &mut Findings,
+    findings: &mut Findings,
 ) {
     let mut addresses = settings.initial_hosts();
     addresses.extend(taken.iter().filter(|t| !addresses.contains(t)).copied().collect::<Vec<_>>());
     if addresses.is_empty() && settings.mping_group(choice.ip).is_some() {
         let text = "MPING discovers members by multicast; start a member to see which it finds";
-        found.add(Finding::new(Kind::Note, "discovery", text));
+        findings.add(Finding::new(Kind::Note, "discovery", text));
         return;
     }
     if addresses.is_empty() {
         let text = "no discovery addresses are configured";
         let remedy = "use --hosts, or set TCPPING.initial_hosts in the configuration";
-        found.add(Finding::new(Kind::Warn, "discovery", text).remedy(remedy));
+        findings.add(Finding::new(Kind::Warn, "discovery", text).remedy(remedy));
         return;
     }
     let cluster = a.cluster.as_deref().unwrap_or_default();
-    let mut all = Observed::default();
+    let mut all = ObservedTraffic::default();
     let mut refused = Vec::new();
     for (to, outcome) in connect::probe(&addresses, choice.ip, cluster, RESPONSE_TIMEOUT) {
         match outcome {
             Outcome::Refused => refused.push(to.to_string()),
             Outcome::Unreachable => {
-                let text = format!("{to}: no response to the connection attempt");
+                let text = format!("{to}: TCP connect timed out or the host is unreachable");
                 let remedy = "a firewall drops the packets, or the host does not exist";
-                found.add(Finding::new(Kind::Warn, "discovery", text).remedy(remedy));
+                findings.add(Finding::new(Kind::Warn, "discovery", text).remedy(remedy));
             }
             Outcome::Member(observed) => all.join(observed),
             Outcome::Closed => {
-                let text = format!("{to}: closed the connection after the handshake");
+                let text = format!("{to}: the peer closed the connection after the handshake");
                 let remedy = format!(
                     "the peer is a member with a version other than {}, or an unrelated program; \
                      check its log",
                     Version::CURRENT
                 );
                 let kind = if taken.contains(&to) { Kind::Warn } else { Kind::Fail };
-                found.add(Finding::new(kind, "versions", text).remedy(remedy).jgrp("JGRP000010"));
+                findings
+                    .add(Finding::new(kind, "versions", text).remedy(remedy).jgrp("JGRP000010"));
             }
-            Outcome::Unresponsive => found.add(unresponsive(to, a)),
+            Outcome::Unresponsive => findings.add(unresponsive(to, a)),
         }
     }
     if !refused.is_empty() {
-        let text = format!("no listener at {}", refused.join(", "));
-        found.add(Finding::new(Kind::Note, "discovery", text));
+        let text =
+            format!("discovery connection refused: no process listens at {}", refused.join(", "));
+        findings.add(Finding::new(Kind::Note, "discovery", text));
     }
     report_observed(
         &all,
         &format!("queried {} addresses", addresses.len()),
         a.cluster.as_deref(),
-        found,
+        findings,
     );
 }
 
 /// Reports a listener that did not respond. Members ignore requests for other clusters.
 fn unresponsive(to: SocketAddr, a: &DoctorArgs) -> Finding {
-    let text = format!("{to}: accepts connections but does not respond");
+    let text = format!("{to}: accepts TCP connections but did not respond to discovery");
     let remedy = match &a.cluster {
         Some(c) => format!("not a member of cluster {:?}, or an unrelated program", escaped(c)),
         None => "members respond only if you pass their --cluster NAME".to_owned(),
@@ -186,36 +191,45 @@ fn unresponsive(to: SocketAddr, a: &DoctorArgs) -> Finding {
 }
 
 /// Reports the members, clusters and foreign traffic that were observed.
-fn report_observed(observed: &Observed, how: &str, cluster: Option<&str>, found: &mut Findings) {
-    found.extend(observed.peers.values().map(member));
+fn report_observed(
+    observed: &ObservedTraffic,
+    how: &str,
+    cluster: Option<&str>,
+    findings: &mut Findings,
+) {
+    findings.extend(observed.peers.values().map(member));
     for (name, traffic) in &observed.clusters {
         let mine = cluster == Some(name.as_str());
-        let text = format!("cluster \"{}\": {}", escaped(name), from(traffic));
+        let text = format!("cluster \"{}\": {}", escaped(name), sources_text(traffic));
         let other = cluster.is_some() && !mine;
-        found.add(match other {
-            true => Finding::new(Kind::Warn, "clusters", format!("{text}; foreign cluster"))
-                .remedy(
-                    "dropping its packets costs CPU time: give each cluster its own multicast \
+        findings.add(match other {
+            true => Finding::new(
+                Kind::Warn,
+                "clusters",
+                format!("{text}; a foreign cluster shares this address"),
+            )
+            .remedy(
+                "dropping its packets costs CPU time: give each cluster its own multicast \
                      group or port (mcast_addr, mcast_port)",
-                )
-                .jgrp("JGRP000012"),
+            )
+            .jgrp("JGRP000012"),
             false => Finding::new(Kind::Seen, "clusters", text),
         });
     }
-    for (version, traffic) in &observed.foreign_versions {
+    for (version, traffic) in &observed.incompatible_versions {
         let text = format!(
-            "version {} is incompatible with local version {}: {}",
+            "JGroups wire version {} is incompatible with local version {}: {}",
             Version(*version),
             Version::CURRENT,
-            from(traffic)
+            sources_text(traffic)
         );
         let remedy = "run one minor version on all members, or use separate multicast groups";
-        found.add(Finding::new(Kind::Fail, "versions", text).remedy(remedy).jgrp("JGRP000010"));
+        findings.add(Finding::new(Kind::Fail, "versions", text).remedy(remedy).jgrp("JGRP000010"));
     }
-    if observed.garbage.packets > 0 {
-        let text = format!("non-JGroups traffic: {}", from(&observed.garbage));
+    if observed.non_jgroups.packets > 0 {
+        let text = format!("received non-JGroups traffic: {}", sources_text(&observed.non_jgroups));
         let remedy = "another program uses the same group and port: set mcast_port";
-        found.add(Finding::new(Kind::Warn, "multicast", text).remedy(remedy));
+        findings.add(Finding::new(Kind::Warn, "multicast", text).remedy(remedy));
     }
     let members = match (cluster, observed.peers.len()) {
         (None, _) => {
@@ -233,7 +247,7 @@ fn report_observed(observed: &Observed, how: &str, cluster: Option<&str>, found:
             Finding::new(Kind::Ok, "discovery", text)
         }
     };
-    found.add(members);
+    findings.add(members);
 }
 
 fn member(p: &Peer) -> Finding {
@@ -245,23 +259,23 @@ fn member(p: &Peer) -> Finding {
 }
 
 /// Formats the packet count and the first few sources of `t`.
-fn from(t: &Traffic) -> String {
-    let mut from: Vec<String> = t.from.iter().take(4).map(ToString::to_string).collect();
-    if t.from.len() > from.len() {
-        from.push(format!("{} more", t.from.len() - from.len()));
+fn sources_text(t: &Traffic) -> String {
+    let mut sources: Vec<String> = t.from.iter().take(4).map(ToString::to_string).collect();
+    if t.from.len() > sources.len() {
+        sources.push(format!("{} more", t.from.len() - sources.len()));
     }
-    format!("{} packets from {}", t.packets, from.join(", "))
+    format!("{} packets from {}", t.packets, sources.join(", "))
 }
 
 fn security(settings: &Settings) -> Option<Finding> {
     let guards = ["SYM_ENCRYPT", "ASYM_ENCRYPT", "AUTH"];
     let guarded = settings.protocols().iter().any(|p| guards.contains(p));
-    let text = "no ENCRYPT or AUTH in this stack: anyone on the network can join and read";
+    let text = "the stack has no encryption or authentication: any host can join and read messages";
     (!guarded && settings.transport().is_some()).then(|| Finding::new(Kind::Note, "crypto", text))
 }
 
 /// Returns the text of a bug report.
-fn report(settings: &Settings, found: &Findings) -> String {
+fn report(settings: &Settings, findings: &Findings) -> String {
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     format!(
         "rgroups {} (speaks JGroups {}), {} {} {}\n\n{}\n{}\n\n{}",
@@ -270,8 +284,8 @@ fn report(settings: &Settings, found: &Findings) -> String {
         std::env::consts::OS,
         std::env::consts::ARCH,
         kernel.trim(),
-        found.text(),
-        found.verdict(),
+        findings.text(),
+        findings.verdict(),
         settings.lines(),
     )
 }

@@ -1,6 +1,6 @@
 //! Tests multicast loopback and observes the traffic on a multicast group.
 
-use super::discovery::{Observed, Requester};
+use super::discovery::{ObservedTraffic, Requester};
 use super::finding::{Finding, Kind};
 use super::settings::Settings;
 use bytes::Bytes;
@@ -18,7 +18,7 @@ const LOOPBACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between discovery requests.
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(500);
 /// Prefix of a probe. Members never send it, and none listens on the probe port.
-const MARK: &[u8] = b"rgroups doctor ";
+const PROBE_PREFIX: &[u8] = b"rgroups doctor ";
 
 /// A member's two sockets: one sends and receives unicast responses, the other receives multicasts.
 #[derive(Debug)]
@@ -37,20 +37,22 @@ pub(crate) fn check_loopback(
     let interface = choice.interface.as_deref().unwrap_or("its interface");
     let ttl = settings.value("UDP", "ip_ttl").unwrap_or(8);
     // Pick a currently unused port, so that the receiver does not share it.
-    let own = match UdpSocket::bind((choice.ip, 0)).and_then(|s| s.local_addr()) {
+    let probe_addr = match UdpSocket::bind((choice.ip, 0)).and_then(|s| s.local_addr()) {
         Ok(at) => SocketAddr::new(group.ip(), at.port()),
         Err(e) => return fail(format!("cannot open a socket on {}: {e}", choice.ip)),
     };
-    let pair = match SocketPair::open(choice, own, ttl) {
+    let pair = match SocketPair::open(choice, probe_addr, ttl) {
         Ok(pair) => pair,
-        Err(e) => return fail(format!("{group} cannot be joined on {interface}: {e}")),
+        Err(e) => {
+            return fail(format!("multicast group {group} cannot be joined on {interface}: {e}"));
+        }
     };
     let (mut sent, mut send_error) = (0, None);
     let mut seen = [false; PROBES];
     let mut buffer = [0; 64];
     for i in 0..PROBES {
-        let probe = [MARK, &[i as u8]].concat();
-        match pair.sender.send_to(&probe, own) {
+        let probe = [PROBE_PREFIX, &[i as u8]].concat();
+        match pair.sender.send_to(&probe, probe_addr) {
             Ok(_) => sent += 1,
             Err(e) => send_error = Some(e),
         }
@@ -58,7 +60,7 @@ pub(crate) fn check_loopback(
     let end = Instant::now() + LOOPBACK_TIMEOUT;
     while seen.iter().filter(|s| **s).count() < sent && Instant::now() < end {
         let Ok((n, _)) = receive(&pair.receiver, &mut buffer, end) else { break };
-        if let Some([i]) = buffer[..n].strip_prefix(MARK)
+        if let Some([i]) = buffer[..n].strip_prefix(PROBE_PREFIX)
             && let Some(seen) = seen.get_mut(usize::from(*i))
         {
             *seen = true;
@@ -92,12 +94,12 @@ pub(crate) fn listen(
     group: SocketAddr,
     cluster: Option<&str>,
     time: Duration,
-) -> io::Result<Observed> {
+) -> io::Result<ObservedTraffic> {
     let pair = SocketPair::open(choice, group, settings.value("UDP", "ip_ttl").unwrap_or(8))?;
     let requester =
         Requester::new(pair.sender.local_addr()?, cluster.unwrap_or_default(), ProtId::PING);
     let end = Instant::now() + time;
-    let mut observed = Observed::default();
+    let mut observed = ObservedTraffic::default();
     let mut next_request = Instant::now();
     let mut buffer = vec![0; 70_000];
     while Instant::now() < end {

@@ -59,10 +59,10 @@ impl Settings {
         self.text(protocol, attribute)?.parse().ok()
     }
 
-    /// Returns the multicast group for a member bound to `own`, or `None` if IP multicast is not
-    /// used.
-    pub(crate) fn group(&self, own: IpAddr) -> Option<SocketAddr> {
-        let default = match own {
+    /// Returns the multicast group for a member bound to `local_ip`, or `None` if IP multicast is
+    /// not used.
+    pub(crate) fn group(&self, local_ip: IpAddr) -> Option<SocketAddr> {
+        let default = match local_ip {
             IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::new(239, 8, 8, 8)),
             IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::new(0xff0e, 0, 0, 0, 0, 8, 8, 8)),
         };
@@ -74,8 +74,8 @@ impl Settings {
     }
 
     /// Returns the multicast group that MPING uses for discovery alongside a TCP transport.
-    pub(crate) fn mping_group(&self, own: IpAddr) -> Option<SocketAddr> {
-        let default = match own {
+    pub(crate) fn mping_group(&self, local_ip: IpAddr) -> Option<SocketAddr> {
+        let default = match local_ip {
             IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::new(232, 5, 6, 7)),
             IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::new(0xff0e, 0, 0, 0, 0, 5, 6, 7)),
         };

@@ -22,7 +22,7 @@ pub(crate) async fn run(a: &LockArgs, json: bool) -> Result<u8, Failure> {
 async fn show(a: &LockShowArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let s = &a.shared;
-    let (ch, events) = join::join_on_top(&s.cluster, &s.join, "LOCK").await?;
+    let (ch, events) = join::join_with_protocol(&s.cluster, &s.join, "LOCK").await?;
     // Dropping the event stream signals to senders that this member does not receive messages.
     drop(events);
     let outcome = tokio::select! {
@@ -30,7 +30,7 @@ async fn show(a: &LockShowArgs, json: bool) -> Result<u8, Failure> {
             members::wait_for(s.members, s.join.timeout, &ch).await?;
             let status = ch.lock(&a.lock).status(a.within).await;
             let status = status.map_err(|e| failed(&a.lock, &e))?;
-            output::named(&ch, &ch.view()).await;
+            output::await_names(&ch, &ch.view()).await;
             print_status(&ch, &a.lock, &status, json);
             Ok(0)
         } => code,

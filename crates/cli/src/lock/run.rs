@@ -27,7 +27,7 @@ pub(super) async fn run(a: &LockRunArgs) -> Result<u8, Failure> {
     let not_connected =
         |f: Failure| if f.exit_code() == 4 { f.with_exit_code(NOT_CONNECTED) } else { f };
     let joined = tokio::select! {
-        joined = join::join_on_top(&s.cluster, &s.join, "LOCK") => joined,
+        joined = join::join_with_protocol(&s.cluster, &s.join, "LOCK") => joined,
         code = signals.next() => return Ok(code),
     };
     let (ch, events) = joined.map_err(not_connected)?;
@@ -55,7 +55,7 @@ pub(super) async fn run(a: &LockRunArgs) -> Result<u8, Failure> {
 /// Acquires the lock. If it is held by another member, the error names the holder.
 async fn acquire(a: &LockRunArgs, ch: &Channel) -> Result<LockGuard, Failure> {
     let lock = ch.lock(&a.lock);
-    let within = if a.now_or_never { Some(Duration::ZERO) } else { a.wait };
+    let within = if a.no_wait { Some(Duration::ZERO) } else { a.wait };
     let acquiring = async {
         match within {
             Some(within) => lock.try_lock(within).await,
@@ -100,7 +100,7 @@ async fn acquire(a: &LockRunArgs, ch: &Channel) -> Result<LockGuard, Failure> {
 /// Describes the lock's status, or returns `None` if the query fails.
 async fn describe_status(ch: &Channel, name: &str) -> Option<String> {
     let status = ch.lock(name).status(STATUS_TIMEOUT).await.ok()?;
-    output::named(ch, &ch.view()).await;
+    output::await_names(ch, &ch.view()).await;
     Some(describe(ch, &status))
 }
 

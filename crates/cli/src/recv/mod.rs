@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::totals::Totals;
 use crate::{confirmation, join, output};
 use bytes::Bytes;
-use pace::Pace;
+use pace::RateLimiter;
 use printer::Printer;
 use rgroups::{Address, Channel, Event, Events, Message};
 use std::collections::{BTreeMap, BTreeSet};
@@ -112,7 +112,7 @@ impl Receiver<'_> {
     /// passes.
     async fn receive(&mut self) -> Result<Option<Reason>, Abort> {
         let mut remaining = self.args.count.unwrap_or(u64::MAX);
-        let mut pace = self.args.rate.map(Pace::new);
+        let mut pace = self.args.rate.map(RateLimiter::new);
         let mut batch = Vec::new();
         while remaining > 0 {
             let limit = if pace.is_some() { 1 } else { remaining.min(BATCH as u64) as usize };

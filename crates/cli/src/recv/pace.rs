@@ -8,13 +8,13 @@ use tokio::time::Instant;
 const MAX_TIMER_DELAY: Duration = Duration::from_millis(100);
 
 /// Spaces messages so that no more than a given number of bytes per second are consumed.
-pub(super) struct Pace {
+pub(super) struct RateLimiter {
     bytes_per_second: u64,
     /// The end of the previous wait.
     next: Option<Instant>,
 }
 
-impl Pace {
+impl RateLimiter {
     pub(super) fn new(bytes_per_second: u64) -> Self {
         Self { bytes_per_second, next: None }
     }

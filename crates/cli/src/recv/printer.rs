@@ -80,7 +80,7 @@ impl Printer {
     pub(super) async fn event(&mut self, ch: &Channel, event: &Event) {
         match event {
             Event::View(view) => {
-                output::named(ch, view).await;
+                output::await_names(ch, view).await;
                 if self.json {
                     let fields = output::view_json(ch, view);
                     self.stdout.push_line(&output::object_line("view", fields));

@@ -1,26 +1,24 @@
 //! Reports how many cases of each invariant the simulator checked, and how many it exempted because
-//! a documented limit of the guarantees applied. Enforces floors: the minimum counts and shares of
-//! checked cases given with `--floors`.
+//! a documented limit of the guarantees applied. Also enforces the minimum counts and shares of
+//! checked cases that are given with `--floors`.
 
 use super::output;
 use crate::failure::Failure;
-use rgroups_sim::oracle::floors::Floors;
 use rgroups_sim::oracle::tally::{Counts, Tally};
+use rgroups_sim::oracle::thresholds::CheckThresholds;
 use serde_json::{Value, json};
 use std::path::Path;
 
 /// Reads the file given to `--floors`.
-pub(super) fn floors(file: &Path) -> Result<Floors, Failure> {
-    let text = std::fs::read_to_string(file).map_err(|exempted_cases| {
-        Failure::run(format!("cannot read {}: {exempted_cases}", file.display()))
-    })?;
-    text.parse().map_err(|exempted_cases| {
-        Failure::usage(format!("cannot parse {}: {exempted_cases}", file.display()))
-    })
+pub(super) fn floors(file: &Path) -> Result<CheckThresholds, Failure> {
+    let text = std::fs::read_to_string(file)
+        .map_err(|e| Failure::run(format!("cannot read {}: {e}", file.display())))?;
+    text.parse().map_err(|e| Failure::usage(format!("cannot parse {}: {e}", file.display())))
 }
 
-/// Prints the counts and the floors that were missed. Returns whether all floors were reached.
-pub(super) fn report(tally: &Tally, floors: Option<&Floors>, json: bool) -> bool {
+/// Prints the counts and the required minimums that were missed. Returns whether all minimums were
+/// reached.
+pub(super) fn report(tally: &Tally, floors: Option<&CheckThresholds>, json: bool) -> bool {
     let missed = floors.map(|f| f.missed(tally)).unwrap_or_default();
     if json {
         let invariants: Value = tally.rows().into_iter().map(|(i, c)| (i, object(c))).collect();

@@ -8,33 +8,33 @@
 //! - which pairs of membership changes occurred one after the other or at the same time.
 
 use super::output;
-use rgroups_sim::coverage::{Change, Coverage, Fate, Order, Row};
+use rgroups_sim::coverage::{Change, Coverage, MessageFault, Order, Row};
 use serde_json::{Value, json};
 
 /// Prints the cells that no seed hit. Includes the full tables if `full_tables` or `json` is set.
 pub(super) fn report(c: &Coverage, full_tables: bool, json: bool) {
     let missing = c.missing();
-    let fates: Vec<&str> = Fate::ALL.iter().map(|f| f.name()).collect();
+    let message_outcomes: Vec<&str> = MessageFault::ALL.iter().map(|f| f.name()).collect();
     let changes: Vec<&str> = Change::ALL.iter().map(|c| c.name()).collect();
     if json {
         let waits: Value = c.waits().into_iter().map(|(w, n)| (w.to_owned(), json!(n))).collect();
         return output::object(
             "coverage",
             json!({
-                "messages": cells(&c.messages(), &fates), "waits": waits,
-                "then": cells(&c.changes(Order::Then), &changes),
-                "at_once": cells(&c.changes(Order::AtOnce), &changes),
+                "messages": cells(&c.messages(), &message_outcomes), "waits": waits,
+                "then": cells(&c.changes(Order::Sequential), &changes),
+                "at_once": cells(&c.changes(Order::Concurrent), &changes),
                 "missing": missing,
             }),
         );
     }
     if full_tables {
-        table("messages", &c.messages(), &fates);
+        table("messages", &c.messages(), &message_outcomes);
         for (wait, n) in c.waits() {
             output::line(&format!("{wait:<32}{n:>10}"));
         }
-        table("then, within 10 s", &c.changes(Order::Then), &changes);
-        table("at once", &c.changes(Order::AtOnce), &changes);
+        table("then, within 10 s", &c.changes(Order::Sequential), &changes);
+        table("at once", &c.changes(Order::Concurrent), &changes);
     }
     match missing.is_empty() {
         true => output::line("every cell of the coverage table was hit"),

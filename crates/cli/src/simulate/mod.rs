@@ -6,11 +6,11 @@ mod replay;
 mod scale;
 mod shrink;
 
-use crate::args::{SimAction, SimArgs, SimShape};
+use crate::args::{ScenarioOptions, SimAction, SimArgs};
 use crate::failure::Failure;
 use crate::output;
 use rgroups_sim::explore::{Exploration, Limits, Scenario, Victim};
-use rgroups_sim::swarm::{Feature, Generator, Outcome, Profile, Selection, Tasks};
+use rgroups_sim::swarm::{Feature, Generator, Outcome, Profile, RunSpecSource, Selection};
 use rgroups_sim::{explore, script, swarm};
 use serde_json::json;
 use std::path::Path;
@@ -23,24 +23,24 @@ const PROGRESS_SEEDS: u64 = 100;
 /// Runs the command. Exit code 6: a check failed.
 pub(crate) fn run(a: &SimArgs, json: bool) -> Result<u8, Failure> {
     match &a.action {
-        SimAction::Run { seeds, first, shape, threads, coverage, floors } => {
+        SimAction::Run { seeds, first, scenario_options, threads, coverage, floors } => {
             let threads = threads.unwrap_or_else(processors).max(1);
             run_seeds(
                 *first,
                 *seeds,
-                &generator(shape)?,
+                &generator(scenario_options)?,
                 threads,
                 *coverage,
                 floors.as_deref(),
                 json,
             )
         }
-        SimAction::Replay { source, save, shape, hash, only, quiet } => {
+        SimAction::Replay { source, save, scenario_options, hash, only, quiet } => {
             let part = Selection { only: only.clone(), quiet: *quiet };
-            replay::run(source, &generator(shape)?, &part, save.as_deref(), *hash, json)
+            replay::run(source, &generator(scenario_options)?, &part, save.as_deref(), *hash, json)
         }
-        SimAction::Shrink { seed, shape, within } => {
-            shrink::shrink(*seed, &generator(shape)?.task(*seed), *within, json)
+        SimAction::Shrink { seed, scenario_options, within } => {
+            shrink::shrink(*seed, &generator(scenario_options)?.run_spec(*seed), *within, json)
         }
         SimAction::Scale { members, transport, kinds } => {
             let medium = transport.parse().map_err(Failure::usage)?;
@@ -68,46 +68,49 @@ fn processors() -> usize {
 }
 
 /// Builds the scenario generator from the options.
-fn generator(shape: &SimShape) -> Result<Generator, Failure> {
+fn generator(scenario_options: &ScenarioOptions) -> Result<Generator, Failure> {
     fn parsed<T>(
         option: Option<&String>,
         parse: impl Fn(&str) -> Result<T, String>,
     ) -> Result<Option<T>, Failure> {
         option.map(|text| parse(text)).transpose().map_err(Failure::usage)
     }
-    if shape.members.is_some_and(|n| !(1..=100).contains(&n)) {
+    if scenario_options.members.is_some_and(|n| !(1..=100).contains(&n)) {
         return Err(Failure::usage("--members must be from 1 to 100"));
     }
     let features = [
-        (Feature::Sends, shape.sends.or((shape.profile == "sends").then_some(true))),
-        (Feature::Primary, shape.primary),
-        (Feature::Vsync, shape.vsync),
-        (Feature::Order, shape.order),
-        (Feature::Calls, shape.calls),
-        (Feature::Counters, shape.counters),
-        (Feature::States, shape.states),
-        (Feature::Locks, shape.locks),
-        (Feature::Maps, shape.maps),
-        (Feature::Bursts, shape.bursts),
-        (Feature::Names, shape.names),
-        (Feature::Flags, shape.flags),
-        (Feature::Payloads, shape.payloads),
-        (Feature::Cascades, shape.cascades),
+        (
+            Feature::SyncSends,
+            scenario_options.sends.or((scenario_options.profile == "sends").then_some(true)),
+        ),
+        (Feature::Primary, scenario_options.primary),
+        (Feature::ViewSynchrony, scenario_options.vsync),
+        (Feature::TotalOrder, scenario_options.order),
+        (Feature::Rpcs, scenario_options.calls),
+        (Feature::Counters, scenario_options.counters),
+        (Feature::StateTransfer, scenario_options.states),
+        (Feature::Locks, scenario_options.locks),
+        (Feature::Maps, scenario_options.maps),
+        (Feature::Bursts, scenario_options.bursts),
+        (Feature::HostNames, scenario_options.names),
+        (Feature::Flags, scenario_options.flags),
+        (Feature::Payloads, scenario_options.payloads),
+        (Feature::CorrelatedFaults, scenario_options.cascades),
     ];
     let generator = Generator {
-        profiles: match shape.profile.as_str() {
+        profiles: match scenario_options.profile.as_str() {
             "all" => Vec::new(),
-            names => Profile::listed(names).map_err(Failure::usage)?,
+            names => Profile::parse_list(names).map_err(Failure::usage)?,
         },
-        members: shape.members,
-        stack: parsed(shape.stack.as_ref(), str::parse)?,
-        transport: parsed(shape.transport.as_ref(), str::parse)?,
+        members: scenario_options.members,
+        stack: parsed(scenario_options.stack.as_ref(), str::parse)?,
+        transport: parsed(scenario_options.transport.as_ref(), str::parse)?,
         features: features.into_iter().filter_map(|(f, on)| Some((f, on?))).collect(),
-        uniform: shape.uniform,
-        policy: parsed(shape.policy.as_ref(), swarm::attribute)?,
-        minority: parsed(shape.minority.as_ref(), swarm::attribute)?,
+        uniform: scenario_options.uniform,
+        policy: parsed(scenario_options.policy.as_ref(), swarm::attribute)?,
+        minority: parsed(scenario_options.minority.as_ref(), swarm::attribute)?,
         #[cfg(feature = "mutants")]
-        mutant: shape.mutant.clone(),
+        mutant: scenario_options.mutant.clone(),
         #[cfg(not(feature = "mutants"))]
         mutant: None,
     };
@@ -118,7 +121,7 @@ fn generator(shape: &SimShape) -> Result<Generator, Failure> {
 fn run_seeds(
     first: u64,
     n: u64,
-    tasks: &Generator,
+    run_specs: &Generator,
     threads: usize,
     coverage: bool,
     floors: Option<&Path>,
@@ -127,8 +130,8 @@ fn run_seeds(
     let floors = floors.map(checks::floors).transpose()?;
     let began = Instant::now();
     let done = AtomicU64::new(0);
-    let summary = swarm::run(first..first + n, tasks, threads, &|outcome| {
-        report(outcome, &tasks.task(outcome.seed).replay_command(outcome.seed), json);
+    let summary = swarm::run(first..first + n, run_specs, threads, &|outcome| {
+        report(outcome, &run_specs.run_spec(outcome.seed).replay_command(outcome.seed), json);
         let done = done.fetch_add(1, Ordering::Relaxed) + 1;
         if done.is_multiple_of(PROGRESS_SEEDS) && done < n {
             let seconds = began.elapsed().as_secs_f64();
@@ -209,7 +212,7 @@ fn explore(cases: &[(Victim, &str)], limits: &Limits, json: bool) -> Result<u8, 
                 last_report = Instant::now();
                 let seconds = began.elapsed().as_secs_f64();
                 anstream::eprintln!(
-                    "{name} crashed: {} states, {} runs, longest run {} choices, {} open, \
+                    "{name} crashed: {} states, {} runs, longest run {} choices, {} untried, \
                      {} node states, {seconds:.0} s",
                     f.states,
                     f.runs,
@@ -220,7 +223,7 @@ fn explore(cases: &[(Victim, &str)], limits: &Limits, json: bool) -> Result<u8, 
             }
         });
         passed &= found.violating_runs == 0;
-        for f in &found.findings {
+        for f in &found.counterexamples {
             for v in &f.violations {
                 output::line(&format!("{name}: {v}"));
             }

@@ -2,7 +2,7 @@
 
 use super::{Failure, output, report};
 use rgroups_sim::swarm;
-use rgroups_sim::swarm::{Configuration, Generator, Selection, Tasks};
+use rgroups_sim::swarm::{Configuration, Generator, RunSpecSource, Selection};
 use serde_json::json;
 use std::path::Path;
 
@@ -17,7 +17,7 @@ pub(super) fn run(
 ) -> Result<u8, Failure> {
     let seed = source.parse::<u64>().ok();
     let scenario = match seed {
-        Some(seed) => Configuration::draw(seed, &generator.task(seed)),
+        Some(seed) => Configuration::draw(seed, &generator.run_spec(seed)),
         None => std::fs::read_to_string(source)
             .map_err(|e| Failure::run(format!("cannot read {source}: {e}")))?
             .parse()
@@ -29,7 +29,7 @@ pub(super) fn run(
             .map_err(|e| Failure::run(format!("cannot write {}: {e}", path.display())))?;
     }
     let (outcome, lines) = match seed {
-        Some(seed) if *selection == Selection::default() => swarm::replay(seed, &scenario.task),
+        Some(seed) if *selection == Selection::default() => swarm::replay(seed, &scenario.run_spec),
         _ => swarm::run_configuration(&selected, true),
     };
     let hash = format!("{:016x}", outcome.transcript_hash);
@@ -45,7 +45,7 @@ pub(super) fn run(
         output::line(&format!("transcript hash {hash}"));
     }
     let command = match seed {
-        Some(seed) => scenario.task.replay_command(seed),
+        Some(seed) => scenario.run_spec.replay_command(seed),
         None => format!("rgroups sim replay {source}"),
     };
     report(&outcome, &command, json);

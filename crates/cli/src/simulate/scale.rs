@@ -2,11 +2,11 @@
 
 use super::output;
 use rgroups_sim::scale;
-use rgroups_sim::scale::{Measured, Medium};
+use rgroups_sim::scale::{StepCost, TransportKind};
 use serde_json::{Value, json};
 
 /// Runs the command. Exit code 6: a group did not converge.
-pub(super) fn run(sizes: &[usize], medium: Medium, kinds: bool, json: bool) -> u8 {
+pub(super) fn run(sizes: &[usize], medium: TransportKind, kinds: bool, json: bool) -> u8 {
     if !json {
         output::line(
             "| members | step | took | views | messages | per member | bytes | per member |",
@@ -29,8 +29,8 @@ pub(super) fn run(sizes: &[usize], medium: Medium, kinds: bool, json: bool) -> u
     if all.iter().all(|m| m.took.is_some()) { 0 } else { 6 }
 }
 
-fn object(m: &Measured) -> Value {
-    let kind = |(kind, a): (&str, rgroups_sim::traffic::Amount)| {
+fn object(m: &StepCost) -> Value {
+    let kind = |(kind, a): (&str, rgroups_sim::traffic::TrafficCount)| {
         (kind.to_owned(), json!({"messages": a.messages, "bytes": a.bytes}))
     };
     let kinds: Value = m.traffic.kinds().map(kind).collect();
@@ -42,7 +42,7 @@ fn object(m: &Measured) -> Value {
     })
 }
 
-fn row(m: &Measured) -> String {
+fn row(m: &StepCost) -> String {
     let total = m.traffic.total();
     let took = m.took.map_or("never".into(), |t| format!("{:.2} s", t.as_secs_f64()));
     let each = |n: u64| n as f64 / m.members as f64;
@@ -59,7 +59,7 @@ fn row(m: &Measured) -> String {
 }
 
 /// Prints the messages and bytes of each message kind, in total and per member.
-fn print_by_kind(m: &Measured) {
+fn print_by_kind(m: &StepCost) {
     output::line("");
     output::line(&format!("{} members, {}:", m.members, m.step.name()));
     output::line("");

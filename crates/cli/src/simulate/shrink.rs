@@ -2,22 +2,23 @@
 
 use super::{Failure, output};
 use rgroups_sim::swarm;
-use rgroups_sim::swarm::Task;
+use rgroups_sim::swarm::RunSpec;
 use serde_json::json;
 use std::time::Duration;
 
 pub(super) fn shrink(
     seed: u64,
-    task: &Task,
+    run_spec: &RunSpec,
     time_limit: Duration,
     json: bool,
 ) -> Result<u8, Failure> {
-    let found =
-        swarm::shrink(seed, task, time_limit, &mut |left| anstream::eprintln!("{left} events"));
+    let found = swarm::shrink(seed, run_spec, time_limit, &mut |left| {
+        anstream::eprintln!("shrinking: {left} events remain")
+    });
     let Some(shrunk) = found else {
         return Err(Failure::run(format!("seed {seed} violates no invariant; nothing to shrink")));
     };
-    let replay = task.replay_command(seed) + &shrunk.selection.options();
+    let replay = run_spec.replay_command(seed) + &shrunk.selection.options();
     let violations: Vec<String> = shrunk.violations.iter().map(ToString::to_string).collect();
     if json {
         output::object(

@@ -110,7 +110,7 @@ async fn participate(
         tokio::select! {
             ev = events.next() => match ev {
                 Some(Event::View(v)) => {
-                    output::named(ch, &v).await;
+                    output::await_names(ch, &v).await;
                     if reports.send(Report::View(resolve_view(ch, &v))).await.is_err() {
                         return;
                     }

@@ -1,4 +1,6 @@
-//! The catalogue's types, its classes, and the membership behaviours.
+//! A catalogue of the behaviours that a group must show under adverse conditions, each with an id
+//! and the tests that cover it. This file has the catalogue's types, its categories (`CLASSES`) and
+//! the entries on membership.
 
 use Coverage::{Full, Partial};
 

@@ -1,14 +1,16 @@
 //! `bench`: benchmarks of members and bare sockets in separate processes, and result comparison.
 //!
-//! The "floor" is the baseline that bare sockets achieve with the same workload.
+//! `--floor` also measures the baseline that bare sockets achieve with the same workload; the JSON
+//! output calls that baseline `floor`. With `--pumped`, the application's thread drives the
+//! member's event loop.
 
 use crate::common;
 
-use common::{Ended, Proc, TIMEOUT, run};
+use common::{CommandOutput, Proc, TIMEOUT, run};
 use serde_json::{Value, json};
 
-fn bench(args: &[&str]) -> Ended {
-    Proc::start(&[&["--json", "bench"], args].concat()).end(TIMEOUT * 2)
+fn bench(args: &[&str]) -> CommandOutput {
+    Proc::start(&[&["--json", "bench"], args].concat()).wait(TIMEOUT * 2)
 }
 
 /// Runs three members with two senders, and bare sockets as the baseline.
@@ -55,8 +57,8 @@ fn mcast_supports_total_and_uniform_order() {
 #[test]
 fn bare_sockets_can_be_measured_alone() {
     for transport in ["udp", "tcp"] {
-        let few = ["--nodes", "3", "--size", "100", "--count", "500", "--rounds", "1"];
-        let ended = bench(&[&[transport][..], &few, &["--warm-up", "0"]].concat());
+        let base_args = ["--nodes", "3", "--size", "100", "--count", "500", "--rounds", "1"];
+        let ended = bench(&[&[transport][..], &base_args, &["--warm-up", "0"]].concat());
         assert_eq!(ended.code, Some(0), "{}", ended.stderr);
         let result = ended.objects().pop().expect("a result");
         assert_eq!(result["bench"], json!(transport));
@@ -67,9 +69,9 @@ fn bare_sockets_can_be_measured_alone() {
 #[test]
 fn mcast_survives_loss_and_a_slow_receiver() {
     for transport in ["udp", "tcp"] {
-        let few = ["mcast", "--transport", transport, "--nodes", "3", "--size", "100"];
-        let hard = ["--count", "500", "--rounds", "1", "--loss", "0.05", "--slow", "1ms"];
-        let ended = bench(&[&few[..], &hard, &["--warm-up", "0"]].concat());
+        let base_args = ["mcast", "--transport", transport, "--nodes", "3", "--size", "100"];
+        let fault_args = ["--count", "500", "--rounds", "1", "--loss", "0.05", "--slow", "1ms"];
+        let ended = bench(&[&base_args[..], &fault_args, &["--warm-up", "0"]].concat());
         assert_eq!(ended.code, Some(0), "{}", ended.stderr);
         let result = ended.objects().pop().expect("a result");
         assert_eq!(result["rounds"][0]["delivered"], json!(3 * 3 * 500), "{result}");
@@ -89,22 +91,22 @@ fn table_runs_the_selected_workload() {
 
 #[test]
 fn jgroups_members_run_the_same_workload() {
-    let few = ["mcast", "--nodes", "2", "--size", "100", "--count", "500", "--peer", "java"];
+    let base_args = ["mcast", "--nodes", "2", "--size", "100", "--count", "500", "--peer", "java"];
     let Ok(_) = std::env::var("RGROUPS_JGROUPS_CP") else {
         println!("skipped: RGROUPS_JGROUPS_CP is not set");
-        let ended = bench(&few);
+        let ended = bench(&base_args);
         assert_eq!(ended.code, Some(2));
         assert!(ended.stderr.contains("RGROUPS_JGROUPS_CP is not set"), "{}", ended.stderr);
         return;
     };
-    let ended = bench(&[&few[..], &["--rounds", "1", "--warm-up", "0"]].concat());
+    let ended = bench(&[&base_args[..], &["--rounds", "1", "--warm-up", "0"]].concat());
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     let result = ended.objects().pop().expect("a result");
     assert_eq!(result["rounds"][0]["java"]["delivered"], json!(2 * 2 * 500), "{result}");
     assert!(result["rate_ratio_to_java"].as_f64().is_some_and(|r| r > 0.0), "{result}");
 }
 
-fn median(ended: &Ended, of: &str) -> f64 {
+fn median(ended: &CommandOutput, of: &str) -> f64 {
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     let result = ended.objects().pop().expect("a result");
     let value = result["median"][of].as_f64();
@@ -114,11 +116,12 @@ fn median(ended: &Ended, of: &str) -> f64 {
 #[test]
 fn rtt_and_rsvp_measure_latency() {
     for transport in ["udp", "tcp"] {
-        let few = ["--transport", transport, "--nodes", "3", "--count", "50", "--rounds", "1"];
-        let few = [&few[..], &["--warm-up", "5"]].concat();
-        assert!(median(&bench(&[&["rtt"][..], &few].concat()), "latency_p50_us") > 0.0);
+        let base_args =
+            ["--transport", transport, "--nodes", "3", "--count", "50", "--rounds", "1"];
+        let base_args = [&base_args[..], &["--warm-up", "5"]].concat();
+        assert!(median(&bench(&[&["rtt"][..], &base_args].concat()), "latency_p50_us") > 0.0);
         for level in ["receive", "contiguous", "deliver"] {
-            let rsvp = [&["rsvp", "--level", level][..], &few].concat();
+            let rsvp = [&["rsvp", "--level", level][..], &base_args].concat();
             assert!(median(&bench(&rsvp), "latency_p50_us") > 0.0, "{level}");
         }
     }
@@ -127,9 +130,10 @@ fn rtt_and_rsvp_measure_latency() {
 #[test]
 fn pumped_latency_is_compared_with_bare_sockets() {
     for (load, transport) in [("rtt", "udp"), ("rsvp", "tcp")] {
-        let few = ["--nodes", "3", "--count", "50", "--rounds", "1", "--warm-up", "0"];
-        let ended =
-            bench(&[&[load, "--transport", transport, "--pumped", "--floor"][..], &few].concat());
+        let base_args = ["--nodes", "3", "--count", "50", "--rounds", "1", "--warm-up", "0"];
+        let ended = bench(
+            &[&[load, "--transport", transport, "--pumped", "--floor"][..], &base_args].concat(),
+        );
         let measured = median(&ended, "latency_p50_us");
         let result = ended.objects().pop().expect("a result");
         let of = |key: &str| result[key]["latency_p50_us"].as_f64().expect("a number");
@@ -145,9 +149,10 @@ fn idle_benchmark_forms_a_group() {
 #[test]
 fn rpc_benchmark_runs_for_the_given_time() {
     for transport in ["udp", "tcp"] {
-        let few = ["--transport", transport, "--nodes", "3", "--callers", "5", "--size", "100"];
+        let base_args =
+            ["--transport", transport, "--nodes", "3", "--callers", "5", "--size", "100"];
         let short = ["--time", "300ms", "--warm-up", "100ms", "--rounds", "2"];
-        let ended = bench(&[&["rpc"][..], &few, &short].concat());
+        let ended = bench(&[&["rpc"][..], &base_args, &short].concat());
         for value in ["calls_per_s", "read_p50_us", "write_p50_us"] {
             assert!(median(&ended, value) > 0.0, "{value}");
         }
@@ -167,26 +172,26 @@ fn rpc_benchmark_runs_for_the_given_time() {
 #[test]
 fn crash_and_join_latency_is_measured() {
     for transport in ["udp", "tcp"] {
-        let few = ["--transport", transport, "--nodes", "3", "--rounds", "2"];
-        let crash = bench(&[&["crash", "--oldest"][..], &few].concat());
+        let base_args = ["--transport", transport, "--nodes", "3", "--rounds", "2"];
+        let crash = bench(&[&["crash", "--oldest"][..], &base_args].concat());
         assert!(median(&crash, "last_ms") >= median(&crash, "first_ms"));
-        let join = bench(&[&["join"][..], &few].concat());
+        let join = bench(&[&["join"][..], &base_args].concat());
         assert!(median(&join, "last_ms") > 0.0);
     }
 }
 
 #[test]
 fn crash_and_join_are_measured_with_view_synchrony() {
-    let few = ["--nodes", "3", "--rounds", "2", "-D", "GMS.view_synchrony=true"];
-    let crash = bench(&[&["crash", "--oldest"][..], &few].concat());
+    let base_args = ["--nodes", "3", "--rounds", "2", "-D", "GMS.view_synchrony=true"];
+    let crash = bench(&[&["crash", "--oldest"][..], &base_args].concat());
     assert!(median(&crash, "last_ms") >= median(&crash, "first_ms"));
-    let join = bench(&[&["join"][..], &few].concat());
+    let join = bench(&[&["join"][..], &base_args].concat());
     assert!(median(&join, "last_ms") > 0.0);
 }
 
 #[test]
 fn invalid_benchmark_options_are_rejected() {
-    for wrong in [
+    for invalid_args in [
         &["mcast", "--nodes", "3", "--senders", "4"][..],
         &["mcast", "--transport", "inproc"],
         &["mcast", "--size", "15"],
@@ -200,7 +205,7 @@ fn invalid_benchmark_options_are_rejected() {
         &["rpc", "--reads", "101"],
         &["crash", "--transport", "inproc"],
     ] {
-        assert_eq!(bench(wrong).code, Some(2), "{wrong:?}");
+        assert_eq!(bench(invalid_args).code, Some(2), "{invalid_args:?}");
     }
 }
 

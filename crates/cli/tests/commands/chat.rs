@@ -101,7 +101,7 @@ fn leaves_are_quick(net: &Net, late: &mut MissedDeadlines) {
         late.check("view after a leave", at - began, LEAVE_WITHIN);
         assert_eq!(v["coordinator"], "B");
     }
-    let ended = a.end(TIMEOUT);
+    let ended = a.wait(TIMEOUT);
     late.check("leave", began.elapsed(), LEAVE_WITHIN);
     assert_eq!((ended.code, ended.warnings().as_str()), (Some(0), ""));
     m[1].write("still here");
@@ -111,10 +111,10 @@ fn leaves_are_quick(net: &Net, late: &mut MissedDeadlines) {
     m[1].signal("TERM");
     let (at, _) = m[0].view(TIMEOUT, &["B"]);
     late.check("view after a leave", at - began, LEAVE_WITHIN);
-    let ended = m.remove(1).end(TIMEOUT);
+    let ended = m.remove(1).wait(TIMEOUT);
     assert_eq!((ended.code, ended.warnings().as_str()), (Some(143), ""));
     m[0].signal("INT");
-    assert_eq!(m.remove(0).end(TIMEOUT).code, Some(130));
+    assert_eq!(m.remove(0).wait(TIMEOUT).code, Some(130));
 }
 
 #[test]

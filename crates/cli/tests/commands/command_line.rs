@@ -80,7 +80,7 @@ fn output_is_plain_with_no_color_or_a_pipe() {
     for env in [&[("NO_COLOR", "1")][..], &[]] {
         for args in [&["--help"][..], &["chat", "demo", "-D", "UDP.x=1"], &["up-ctl", "partition"]]
         {
-            let ended = Proc::start_in(args, env).end(TIMEOUT);
+            let ended = Proc::start_with_env(args, env).wait(TIMEOUT);
             let all = ended.stdout.concat() + &ended.stderr;
             assert!(!all.contains('\x1b'), "{args:?} {env:?}: {all}");
         }
@@ -92,7 +92,7 @@ fn json_output_is_one_object_a_line_with_a_schema() {
     let version = run(&["--json", "version"]);
     assert_eq!(version.code, Some(0));
     assert_eq!(version.objects()[0]["jgroups_wire"], "5.5.6");
-    let view = Net::udp().start("view", "A", &[]).end(TIMEOUT);
+    let view = Net::udp().start("view", "A", &[]).wait(TIMEOUT);
     assert_eq!(view.code, Some(0), "{}", view.stderr);
     let objects = view.objects();
     assert!(objects.iter().all(|o| o["schema"] == 1 && o["ts"].is_string()), "{objects:?}");

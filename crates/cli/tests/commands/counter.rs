@@ -2,24 +2,24 @@
 
 use crate::common;
 
-use common::{Ended, Net, Proc, TIMEOUT};
+use common::{CommandOutput, Net, Proc, TIMEOUT};
 
-fn start(net: &Net, name: &str, more: &[&str]) -> Proc {
+fn start(net: &Net, name: &str, extra_args: &[&str]) -> Proc {
     let mut args = vec!["--json", "counter", "tickets"];
-    args.extend(more);
+    args.extend(extra_args);
     args.extend(["-n", name]);
     args.extend(net.options());
     Proc::start(&args)
 }
 
-fn counter(net: &Net, more: &[&str]) -> Ended {
-    let mut all = more.to_vec();
+fn counter(net: &Net, extra_args: &[&str]) -> CommandOutput {
+    let mut all = extra_args.to_vec();
     all.extend(["--members", "2"]);
-    start(net, "B", &all).end(TIMEOUT * 2)
+    start(net, "B", &all).wait(TIMEOUT * 2)
 }
 
 /// Returns the value that the command printed.
-fn value(ended: &Ended) -> i64 {
+fn value(ended: &CommandOutput) -> i64 {
     ended.objects()[0]["value"].as_i64().unwrap_or_else(|| panic!("{ended:?}"))
 }
 
@@ -69,7 +69,7 @@ fn coordinator_without_counter_causes_a_timeout() {
 #[test]
 fn invalid_counter_arguments_exit_with_2() {
     for words in [&["add", "five"][..], &["cas", "1"], &["get", "1"], &["double"]] {
-        let ended = start(&Net::udp(), "B", words).end(TIMEOUT);
+        let ended = start(&Net::udp(), "B", words).wait(TIMEOUT);
         assert_eq!(ended.code, Some(2), "{words:?}: {ended:?}");
     }
 }

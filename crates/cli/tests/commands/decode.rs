@@ -2,7 +2,7 @@
 
 use crate::{common, forge};
 
-use common::{Ended, run};
+use common::{CommandOutput, run};
 use forge::{File, datagram, fragment6, segment, tcp, udp};
 use serde_json::Value;
 use std::path::PathBuf;
@@ -11,11 +11,11 @@ fn captures() -> PathBuf {
     PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../wire/testdata/captures"))
 }
 
-fn decode(file: &str) -> Ended {
+fn decode(file: &str) -> CommandOutput {
     run(&["--json", "decode", file])
 }
 
-fn decoded(file: &File) -> Ended {
+fn decode_file(file: &File) -> CommandOutput {
     decode(file.path())
 }
 
@@ -72,8 +72,8 @@ fn the_json_tree_names_ids_and_fields() {
 fn pcapng_and_pcap_decode_identically() {
     let pcap = captures().join("tcp3-crash.pcap");
     let ng = File::pcapng_of(&std::fs::read(&pcap).expect("test data"));
-    let (old, new) = (decode(pcap.to_str().expect("a string")), decoded(&ng));
-    let body = |e: &Ended| {
+    let (old, new) = (decode(pcap.to_str().expect("a string")), decode_file(&ng));
+    let body = |e: &CommandOutput| {
         let mut all = e.objects();
         all.pop();
         all
@@ -85,13 +85,13 @@ fn pcapng_and_pcap_decode_identically() {
 #[test]
 fn ipv6_fragments_are_reassembled() {
     let payload = forge::multicast("demo", &[7; 5000]);
-    let whole = udp(1000, 2000, &payload);
-    let (first, rest) = whole.split_at(2400);
+    let complete = udp(1000, 2000, &payload);
+    let (first, rest) = complete.split_at(2400);
     // The last fragment first.
     let parts = [fragment6(9, 2400, false, rest), fragment6(9, 0, true, first)];
-    let ended = decoded(&File::pcap(parts));
+    let ended = decode_file(&File::pcap(parts));
     assert_eq!(ended.object("packet")["messages"][0]["payload"]["length"], 5000);
-    let alone = decoded(&File::pcap([fragment6(9, 0, true, first)]));
+    let alone = decode_file(&File::pcap([fragment6(9, 0, true, first)]));
     let listed = &alone.object("summary")["not_decoded"][0];
     assert_eq!(listed["reason"], "fragments are missing");
 }
@@ -111,7 +111,7 @@ fn reordered_and_duplicate_segments_are_reassembled() {
         segment(at(0), "A", a),
         segment(at(20), "A", b),
     ];
-    let ended = decoded(&File::pcap(segments));
+    let ended = decode_file(&File::pcap(segments));
     let summary = ended.object("summary");
     assert_eq!((count(&summary, "handshake"), count(&summary, "packet")), (1, 2), "{summary}");
     assert_eq!(summary["not_decoded"], Value::Array(vec![]));
@@ -129,7 +129,7 @@ fn decoding_resumes_at_the_frame_after_a_gap() {
         segment(at(&[&start]), "A", &one[..10]),
         segment(at(&[&start, &one, &two]), "A", &three),
     ];
-    let ended = decoded(&File::pcap(segments));
+    let ended = decode_file(&File::pcap(segments));
     let summary = ended.object("summary");
     assert_eq!(count(&summary, "packet"), 1, "{summary}");
     let missing = one.len() - 10 + two.len();
@@ -150,7 +150,7 @@ fn probe_requests_and_responses_are_shown() {
         tcp(7500, 1, "S", b""),
         tcp(7500, 2, "A", b"member-addrs\n"),
     ]);
-    let ended = decoded(&file);
+    let ended = decode_file(&file);
     let requests: Vec<Value> =
         ended.objects().into_iter().filter(|o| o["type"] == "probe_request").collect();
     assert_eq!(requests[0]["text"], "jmx=UDP keys");
@@ -165,7 +165,7 @@ fn a_packet_of_another_version_is_shown_and_marked() {
     let mut packet = forge::multicast("demo", b"old");
     packet[..2].copy_from_slice(&[0x29, 0x00]);
     let file = File::pcap([datagram("239.8.8.8:45588", &packet)]);
-    let shown = decoded(&file).object("packet");
+    let shown = decode_file(&file).object("packet");
     assert_eq!((&shown["version"], &shown["compatible"]), (&"5.4.0".into(), &false.into()));
 }
 
@@ -173,7 +173,7 @@ fn a_packet_of_another_version_is_shown_and_marked() {
 fn malformed_packet_is_listed_and_exits_with_5() {
     let mut packet = forge::multicast("demo", b"text");
     packet.truncate(packet.len() - 2);
-    let ended = decoded(&File::pcap([datagram("239.8.8.8:45588", &packet)]));
+    let ended = decode_file(&File::pcap([datagram("239.8.8.8:45588", &packet)]));
     assert_eq!(ended.code, Some(5));
     let summary = ended.object("summary");
     let why = summary["undecodable"][0].as_str().expect("a line");
@@ -183,22 +183,23 @@ fn malformed_packet_is_listed_and_exits_with_5() {
 
 #[test]
 fn truncated_and_foreign_packets_are_listed() {
-    let mut cut = File::pcap([datagram("239.8.8.8:45588", &forge::multicast("demo", b"text"))]);
-    cut.shorten_last_packet(10);
-    let ended = decoded(&cut);
+    let mut truncated =
+        File::pcap([datagram("239.8.8.8:45588", &forge::multicast("demo", b"text"))]);
+    truncated.shorten_last_packet(10);
+    let ended = decode_file(&truncated);
     let listed = ended.object("summary")["not_decoded"].clone();
     let why = listed[0]["reason"].as_str().expect("a reason");
     assert!(why.contains("10 bytes of the datagram were not captured"), "{why}");
-    let dns = decoded(&File::pcap([datagram("10.0.0.2:53", b"\x12\x34\x01\x00\x00\x01")]));
+    let dns = decode_file(&File::pcap([datagram("10.0.0.2:53", b"\x12\x34\x01\x00\x00\x01")]));
     assert_eq!(dns.object("summary")["not_decoded"][0]["reason"], "not JGroups");
 }
 
 #[test]
 fn corrupt_capture_reports_offset_and_reason() {
     let mut file = File::pcap([datagram("239.8.8.8:45588", &forge::multicast("demo", b"text"))]);
-    let whole = file.length();
-    file.truncate(whole - 3);
-    let ended = decoded(&file);
+    let complete = file.length();
+    file.truncate(complete - 3);
+    let ended = decode_file(&file);
     assert_eq!(ended.code, Some(1));
     let error = ended.stderr.clone();
     assert!(error.contains(file.path()), "{error}");
@@ -207,7 +208,7 @@ fn corrupt_capture_reports_offset_and_reason() {
         (&b"no capture at all, just some text"[..], "byte 0: neither pcap nor pcapng"),
         (b"", "byte 0: the file is empty"),
     ] {
-        let ended = decoded(&File::of(content));
+        let ended = decode_file(&File::of(content));
         assert!(ended.stderr.contains(why), "{}", ended.stderr);
         assert_eq!(ended.code, Some(1));
     }
@@ -221,7 +222,7 @@ fn argument_that_is_neither_file_nor_hex_is_rejected() {
     let ended = run(&["decode", "2946zz"]);
     assert_eq!(ended.code, Some(2));
     assert!(ended.stderr.contains("'z' at position 4 is not a hex digit"), "{}", ended.stderr);
-    assert!(ended.stderr.contains("no file 2946zz exists either"), "{}", ended.stderr);
+    assert!(ended.stderr.contains("no file 2946zz exists"), "{}", ended.stderr);
 }
 
 #[test]

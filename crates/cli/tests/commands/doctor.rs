@@ -3,7 +3,7 @@
 
 use crate::{common, forge};
 
-use common::{Ended, Net, TIMEOUT, run};
+use common::{CommandOutput, Net, TIMEOUT, run};
 use serde_json::Value;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::process::Command;
@@ -19,26 +19,26 @@ fn port() -> u16 {
 }
 
 /// Runs `doctor` on the loopback interface with this multicast port.
-fn on_loopback(port: u16, more: &[&str]) -> Ended {
+fn on_loopback(port: u16, extra_args: &[&str]) -> CommandOutput {
     let port = format!("-DUDP.mcast_port={port}");
-    run(&[&["--json", "doctor", "-DUDP.bind_addr=127.0.0.1", "-DUDP.ip_ttl=0", &port], more]
+    run(&[&["--json", "doctor", "-DUDP.bind_addr=127.0.0.1", "-DUDP.ip_ttl=0", &port], extra_args]
         .concat())
 }
 
-fn lines(e: &Ended) -> Vec<Value> {
+fn lines(e: &CommandOutput) -> Vec<Value> {
     let objects = e.objects();
     let o = objects.first().unwrap_or_else(|| panic!("nothing printed: {e:?}"));
     o["lines"].as_array().unwrap_or_else(|| panic!("no lines: {e:?}")).clone()
 }
 
 /// Returns the texts of the lines of this kind and topic.
-fn texts(e: &Ended, kind: &str, topic: &str) -> Vec<String> {
+fn texts(e: &CommandOutput, kind: &str, topic: &str) -> Vec<String> {
     let all = lines(e);
     let wanted = all.iter().filter(|l| l["kind"] == kind && l["topic"] == topic);
     wanted.map(|l| l["text"].as_str().expect("a string").to_owned()).collect()
 }
 
-fn remedy(e: &Ended, kind: &str, topic: &str) -> String {
+fn remedy(e: &CommandOutput, kind: &str, topic: &str) -> String {
     let all = lines(e);
     let line = all.iter().find(|l| l["kind"] == kind && l["topic"] == topic);
     line.and_then(|l| l["remedy"].as_str()).unwrap_or_default().to_owned()
@@ -145,7 +145,7 @@ impl Drop for Java {
 
 /// Starts a Java member that reports version 5.4.8. JGroups reads its version from a file on the
 /// class path, which this function shadows.
-fn old_java(name: &str, plan: &str) -> Option<Java> {
+fn old_java(name: &str, stack_xml: &str) -> Option<Java> {
     let Ok(class_path) = std::env::var("RGROUPS_JGROUPS_CP") else {
         println!("skipped: RGROUPS_JGROUPS_CP is not set");
         return None;
@@ -155,7 +155,7 @@ fn old_java(name: &str, plan: &str) -> Option<Java> {
     let version = "jgroups.version=5.4.8.Final\njgroups.codename=old\n";
     std::fs::write(folder.join("JGROUPS_VERSION.properties"), version).expect("written");
     let file = folder.join("plan.xml");
-    std::fs::write(&file, format!("<config xmlns=\"urn:org:jgroups\">{plan}</config>"))
+    std::fs::write(&file, format!("<config xmlns=\"urn:org:jgroups\">{stack_xml}</config>"))
         .expect("written");
     let mut java = Command::new("java");
     java.args(["-Djava.net.preferIPv4Stack=true", "-XX:TieredStopAtLevel=1", "-cp"]);
@@ -166,11 +166,11 @@ fn old_java(name: &str, plan: &str) -> Option<Java> {
     Some(Java(java.spawn().expect("java starts")))
 }
 
-/// Repeats `ask` until it reports a version mismatch, because Java is slow to start.
-fn until_found(ask: impl Fn() -> Ended) -> Ended {
+/// Repeats `run_doctor` until it reports a version mismatch, because Java is slow to start.
+fn retry_until_version_mismatch(run_doctor: impl Fn() -> CommandOutput) -> CommandOutput {
     let end = std::time::Instant::now() + 2 * TIMEOUT;
     loop {
-        let ended = ask();
+        let ended = run_doctor();
         if !texts(&ended, "fail", "versions").is_empty() || std::time::Instant::now() >= end {
             return ended;
         }
@@ -180,12 +180,14 @@ fn until_found(ask: impl Fn() -> Ended) -> Ended {
 #[test]
 fn a_java_member_of_another_version_is_found_by_multicast() {
     let port = port();
-    let plan = format!(
+    let stack_xml = format!(
         "<UDP bind_addr=\"127.0.0.1\" mcast_port=\"{port}\" ip_ttl=\"0\"/><PING/>\
          <FD_ALL3 interval=\"500\"/><pbcast.NAKACK2/><UNICAST3/><pbcast.STABLE/><pbcast.GMS/>"
     );
-    let Some(_old) = old_java("udp", &plan) else { return };
-    let ended = until_found(|| on_loopback(port, &["--cluster", "chat", "--listen", "3s"]));
+    let Some(_old) = old_java("udp", &stack_xml) else { return };
+    let ended = retry_until_version_mismatch(|| {
+        on_loopback(port, &["--cluster", "chat", "--listen", "3s"])
+    });
     let found = texts(&ended, "fail", "versions");
     assert!(
         found[0].contains("version 5.4.8 is incompatible with local version 5.5.6"),
@@ -197,17 +199,17 @@ fn a_java_member_of_another_version_is_found_by_multicast() {
 #[test]
 fn a_java_member_of_another_version_is_found_over_tcp() {
     let port = port();
-    let plan = format!(
+    let stack_xml = format!(
         "<TCP bind_addr=\"127.0.0.1\" bind_port=\"{port}\" port_range=\"0\"/>\
          <TCPPING initial_hosts=\"127.0.0.1[{port}]\"/><pbcast.NAKACK2/><UNICAST3/>\
          <pbcast.STABLE/><pbcast.GMS/>"
     );
-    let Some(_old) = old_java("tcp", &plan) else { return };
+    let Some(_old) = old_java("tcp", &stack_xml) else { return };
     let hosts = format!("--hosts=127.0.0.1:{port}");
     let own = format!("-DTCP.bind_port={}", port + 1);
     let args = ["--json", "doctor", "--transport", "tcp", "-DTCP.bind_addr=127.0.0.1", &own];
-    let more = ["-DTCPPING.port_range=0", "--cluster", "chat", &hosts];
-    let ended = until_found(|| run(&[&args[..], &more].concat()));
+    let extra_args = ["-DTCPPING.port_range=0", "--cluster", "chat", &hosts];
+    let ended = retry_until_version_mismatch(|| run(&[&args[..], &extra_args].concat()));
     let found = texts(&ended, "fail", "versions");
     assert!(found[0].contains("closed the connection after the handshake"), "{found:?}");
     assert!(remedy(&ended, "fail", "versions").contains("version other than 5.5.6"));
@@ -271,7 +273,7 @@ fn tcp_members_are_distinguished_from_other_programs() {
 
 /// Runs `doctor` in a new network namespace that `setup` prepares. Prints a notice and returns
 /// `None` if namespaces are not permitted.
-fn in_network(setup: &str, args: &[&str]) -> Option<Ended> {
+fn in_namespace(setup: &str, args: &[&str]) -> Option<CommandOutput> {
     // Mount sysfs again, because /sys lists the interfaces of the network namespace in which it was
     // mounted, not those of the new namespace.
     let script = format!(
@@ -298,7 +300,7 @@ fn in_network(setup: &str, args: &[&str]) -> Option<Ended> {
         return None;
     }
     let stdout = String::from_utf8_lossy(&out.stdout).lines().map(str::to_owned).collect();
-    Some(Ended { code: out.status.code(), stdout, stderr })
+    Some(CommandOutput { code: out.status.code(), stdout, stderr })
 }
 
 /// Defines the shell function `add` and creates interface `card0`: a dummy interface, or one end of
@@ -310,7 +312,7 @@ const INTERFACE: &str = "add() { ip link add $1 type dummy 2>/dev/null || { \
 #[test]
 fn doctor_detects_a_network_without_multicast() {
     let setup = format!("{INTERFACE}; echo 0 > /proc/sys/net/ipv4/igmp_max_memberships");
-    let Some(ended) = in_network(&setup, &["--listen", "100ms"]) else { return };
+    let Some(ended) = in_namespace(&setup, &["--listen", "100ms"]) else { return };
     assert!(texts(&ended, "ok", "bind")[0].starts_with("card0 10.7.7.1 (default"), "{ended:?}");
     let found = texts(&ended, "fail", "multicast");
     assert!(found[0].contains("cannot be joined on card0"), "{found:?}");
@@ -326,7 +328,7 @@ fn blocked_port_is_detected() {
          ip rule add pref 10 to 10.7.7.1 ipproto tcp dport 7900 prohibit"
     );
     let args = ["--transport", "tcp", "-DTCP.bind_port=7800", "--hosts=10.7.7.1:7800"];
-    let Some(ended) = in_network(&setup, &args) else { return };
+    let Some(ended) = in_namespace(&setup, &args) else { return };
     let found = texts(&ended, "fail", "firewall");
     assert!(found[0].contains("tcp 7900: Permission denied"), "{found:?}");
     assert!(remedy(&ended, "fail", "firewall").contains("nft list ruleset"));
@@ -336,17 +338,18 @@ fn blocked_port_is_detected() {
 #[test]
 fn firewall_clock_and_cpu_are_checked() {
     let ended = on_loopback(port(), &["--listen", "100ms"]);
-    let through = texts(&ended, "ok", "firewall");
-    assert!(through[0].contains("arrive on 127.0.0.1: udp "), "{through:?}");
-    let whole: Vec<String> = ["ok", "warn"].iter().flat_map(|k| texts(&ended, k, "cpu")).collect();
-    assert!(whole[0].contains("processors"), "{whole:?}");
+    let firewall_lines = texts(&ended, "ok", "firewall");
+    assert!(firewall_lines[0].contains("arrive on 127.0.0.1: udp "), "{firewall_lines:?}");
+    let cpu_lines: Vec<String> =
+        ["ok", "warn"].iter().flat_map(|k| texts(&ended, k, "cpu")).collect();
+    assert!(cpu_lines[0].contains("processors"), "{cpu_lines:?}");
     assert!(lines(&ended).iter().any(|l| l["topic"] == "clock"), "{ended:?}");
 }
 
 #[test]
 fn interface_without_multicast_is_detected() {
     let setup = format!("{INTERFACE}; ip link set card0 multicast off");
-    let Some(ended) = in_network(&setup, &["--listen", "100ms"]) else { return };
+    let Some(ended) = in_namespace(&setup, &["--listen", "100ms"]) else { return };
     assert_eq!(texts(&ended, "fail", "interface"), ["card0 has multicast disabled"]);
     assert_eq!(ended.code, Some(6));
 }
@@ -354,7 +357,7 @@ fn interface_without_multicast_is_detected() {
 #[test]
 fn second_interface_is_a_warning() {
     let setup = format!("{INTERFACE}; add card1 10.8.8.1");
-    let Some(ended) = in_network(&setup, &["--listen", "100ms"]) else { return };
+    let Some(ended) = in_namespace(&setup, &["--listen", "100ms"]) else { return };
     let found = texts(&ended, "warn", "bind");
     assert!(found[0].contains("card1"), "{found:?}");
     assert!(remedy(&ended, "warn", "bind").contains("match-interface:card1"));
@@ -364,7 +367,7 @@ fn second_interface_is_a_warning() {
 fn interface_that_is_down_is_a_failure() {
     let setup = format!("{INTERFACE}; ip link set card0 down");
     let args = ["-DUDP.bind_addr=10.7.7.1", "--listen", "100ms"];
-    let Some(ended) = in_network(&setup, &args) else { return };
+    let Some(ended) = in_namespace(&setup, &args) else { return };
     let found = [texts(&ended, "fail", "interface"), texts(&ended, "fail", "multicast")].concat();
     assert!(!found.is_empty(), "{ended:?}");
     assert_eq!(ended.code, Some(6));

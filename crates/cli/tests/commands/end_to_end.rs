@@ -4,7 +4,7 @@
 
 use crate::common;
 
-use common::{Ended, Net, Proc, TIMEOUT, names};
+use common::{CommandOutput, Net, Proc, TIMEOUT, names};
 use serde_json::Value;
 use std::fs::File;
 use std::io::Write;
@@ -13,7 +13,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// Settings with which the group excludes a stopped member, and merges it back, within seconds.
-const FAST: [&str; 4] = [
+const FAST_TIMERS: [&str; 4] = [
     "-DFD_ALL3.timeout=5s",
     "-DFD_ALL3.interval=500ms",
     "-DMERGE3.min_interval=500ms",
@@ -44,9 +44,9 @@ impl Drop for TempFile {
 }
 
 /// A `recv` named C with a standard output of the test's choice. Killed when dropped.
-struct Redirected(Child);
+struct RedirectedReceiver(Child);
 
-impl Redirected {
+impl RedirectedReceiver {
     fn recv(net: &Net, stdout: impl Into<Stdio>) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_rgroups"));
         command.args(["recv", "demo", "-n", "C"]).args(net.options());
@@ -54,7 +54,7 @@ impl Redirected {
     }
 
     /// Returns the exit code and the standard error.
-    fn end(&mut self) -> (Option<i32>, String) {
+    fn wait(&mut self) -> (Option<i32>, String) {
         let deadline = Instant::now() + TIMEOUT;
         while self.0.try_wait().unwrap().is_none() {
             assert!(Instant::now() < deadline, "recv is still running");
@@ -65,7 +65,7 @@ impl Redirected {
     }
 }
 
-impl Drop for Redirected {
+impl Drop for RedirectedReceiver {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -87,19 +87,19 @@ fn next_message(member: &mut Proc) -> Value {
     member.find(TIMEOUT, |v| v["type"] == "message").1
 }
 
-fn finish(mut sender: Proc) -> Ended {
+fn finish(mut sender: Proc) -> CommandOutput {
     sender.close_input();
-    sender.end(TIMEOUT)
+    sender.wait(TIMEOUT)
 }
 
-fn status_of(sender: &Ended, name: &str) -> Value {
+fn status_of(sender: &CommandOutput, name: &str) -> Value {
     let summary = sender.object("summary");
     let mut recipients = summary["recipients"].as_array().into_iter().flatten();
     recipients.find(|r| r["name"] == name).map_or(Value::Null, |r| r["status"].clone())
 }
 
 #[track_caller]
-fn assert_not_confirmed_by(sender: &Ended, name: &str, statuses: &[&str]) {
+fn assert_not_confirmed_by(sender: &CommandOutput, name: &str, statuses: &[&str]) {
     assert_eq!(sender.code, Some(5), "{sender:?}");
     assert_eq!(sender.object("summary")["confirmed"], false);
     assert!(statuses.iter().any(|status| status_of(sender, name) == *status), "{sender:?}");
@@ -126,9 +126,9 @@ fn a_receiver_that_is_excluded_during_the_transfer_is_named() {
 #[test]
 fn a_receiver_that_misses_messages_and_merges_back_is_named() {
     let net = Net::udp();
-    let mut b = recv(&net, "B", 1, &FAST);
-    let mut c = recv(&net, "C", 2, &FAST);
-    let mut a = net.start("send", "A", &[&["--members", "3"], &FAST[..]].concat());
+    let mut b = recv(&net, "B", 1, &FAST_TIMERS);
+    let mut c = recv(&net, "C", 2, &FAST_TIMERS);
+    let mut a = net.start("send", "A", &[&["--members", "3"], &FAST_TIMERS[..]].concat());
     a.write("first");
     next_message(&mut c);
     next_message(&mut b);
@@ -162,7 +162,7 @@ fn receiver_may_leave_after_the_last_message() {
     let b = recv(&net, "B", 1, &["--count", "2"]);
     let mut a = net.start("send", "A", &["--members", "2"]);
     a.write("one\ntwo");
-    assert_eq!(b.end(TIMEOUT).code, Some(0));
+    assert_eq!(b.wait(TIMEOUT).code, Some(0));
     let a = finish(a);
     assert_eq!((a.code, status_of(&a, "B")), (Some(0), "confirmed".into()), "{a:?}");
 }
@@ -171,8 +171,8 @@ fn receiver_may_leave_after_the_last_message() {
 fn messages_beyond_the_count_are_not_confirmed() {
     let net = Net::udp();
     let b = recv(&net, "B", 1, &["--count", "2"]);
-    let a = net.start("send", "A", &["--members", "2", "--count", "3"]).end(TIMEOUT);
-    assert_eq!(b.end(TIMEOUT).object("summary")["messages"], 2);
+    let a = net.start("send", "A", &["--members", "2", "--count", "3"]).wait(TIMEOUT);
+    assert_eq!(b.wait(TIMEOUT).object("summary")["messages"], 2);
     assert_not_confirmed_by(&a, "B", &["failed", "left"]);
 }
 
@@ -184,7 +184,7 @@ fn non_receiving_member_fails_only_unicasts() {
     first.write("from A1");
     next_message(&mut b);
 
-    let unicast = net.start("send", "U", &["--to", "A1", "--", "x"]).end(TIMEOUT);
+    let unicast = net.start("send", "U", &["--to", "A1", "--", "x"]).wait(TIMEOUT);
     assert_not_confirmed_by(&unicast, "A1", &["not_receiving"]);
 
     let mut second = net.start("send", "A2", &["--members", "3"]);
@@ -209,9 +209,9 @@ fn commands_that_discard_messages_do_not_confirm_them() {
     ];
     for (command, args) in commands {
         let net = Net::udp();
-        let mut member = net.start_words(command, "B", args);
+        let mut member = net.start_subcommand(command, "B", args);
         wait_for_size(&mut member, 1);
-        let sender = net.start("send", "A", &["--to", "B", "--", "x"]).end(TIMEOUT);
+        let sender = net.start("send", "A", &["--to", "B", "--", "x"]).wait(TIMEOUT);
         assert_not_confirmed_by(&sender, "B", &["not_receiving"]);
     }
 }
@@ -222,7 +222,7 @@ fn short_lived_senders_do_not_fail_each_other() {
     let _b = recv(&net, "B", 1, &["--summary"]);
     let send_repeatedly = || {
         for _ in 0..10 {
-            let a = net.start("send", "A", &["--count", "100"]).end(TIMEOUT);
+            let a = net.start("send", "A", &["--count", "100"]).wait(TIMEOUT);
             assert_eq!((a.code, status_of(&a, "B")), (Some(0), "confirmed".into()), "{a:?}");
         }
     };
@@ -238,7 +238,7 @@ fn confirmed_data_is_in_the_file_even_if_the_receiver_is_killed() {
     let (net, file) = (Net::udp(), TempFile::new("confirmed"));
     let mut b = recv(&net, "B", 1, &["--out", file.path()]);
     let a = net.start("send", "A", &["--members", "2", "--count", "50", "--size", "100"]);
-    assert_eq!(a.end(TIMEOUT).code, Some(0));
+    assert_eq!(a.wait(TIMEOUT).code, Some(0));
     b.kill();
     assert_eq!(file.read().len(), 5000);
 }
@@ -250,7 +250,7 @@ fn empty_lines_are_messages() {
     let mut a = net.start("send", "A", &["--members", "2"]);
     a.write("one\n\ntwo\n\nthree");
     assert_eq!(finish(a).code, Some(0));
-    let objects = b.end(TIMEOUT).objects();
+    let objects = b.wait(TIMEOUT).objects();
     let texts: Vec<&str> = objects.iter().filter_map(|v| v["text"].as_str()).collect();
     assert_eq!(texts, ["one", "", "two", "", "three"]);
 }
@@ -281,7 +281,7 @@ fn ambiguous_name_is_rejected_and_address_selects_one() {
         (&["request"], &["method", "--to", "worker"]),
         (&["state", "get"], &[file.path(), "--from", "worker"]),
     ] {
-        let ended = net.start_words(command, "A", args).end(TIMEOUT);
+        let ended = net.start_subcommand(command, "A", args).wait(TIMEOUT);
         assert_eq!(ended.code, Some(1), "{command:?}: {ended:?}");
         error = ended.objects()[0]["error"]["message"].as_str().unwrap().to_owned();
         assert!(
@@ -290,7 +290,7 @@ fn ambiguous_name_is_rejected_and_address_selects_one() {
         );
     }
     let address = error.rsplit(' ').next().unwrap();
-    let sent = net.start("send", "A", &["--to", address, "--", "for you"]).end(TIMEOUT);
+    let sent = net.start("send", "A", &["--to", address, "--", "for you"]).wait(TIMEOUT);
     assert_eq!(sent.code, Some(0), "{sent:?}");
     assert_eq!(next_message(&mut second)["text"], "for you");
 }
@@ -299,7 +299,7 @@ fn ambiguous_name_is_rejected_and_address_selects_one() {
 fn a_receiver_whose_output_blocks_leaves_on_the_first_signal() {
     let net = Net::udp();
     let mut b = recv(&net, "B", 1, &[]);
-    let mut c = Redirected::recv(&net, Stdio::piped());
+    let mut c = RedirectedReceiver::recv(&net, Stdio::piped());
     wait_for_size(&mut b, 2);
     // Send 1 MB: far more than a pipe holds, but less than the flow control credit, so the sender
     // does not block.
@@ -309,19 +309,19 @@ fn a_receiver_whose_output_blocks_leaves_on_the_first_signal() {
     }
     let pid = rustix::process::Pid::from_child(&c.0);
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
-    assert_eq!(c.end().0, Some(143));
-    assert_not_confirmed_by(&a.end(TIMEOUT), "C", &["left", "failed"]);
+    assert_eq!(c.wait().0, Some(143));
+    assert_not_confirmed_by(&a.wait(TIMEOUT), "C", &["left", "failed"]);
 }
 
 #[test]
 fn a_closed_pipe_ends_the_receiver_quietly_and_confirms_nothing() {
     let net = Net::udp();
     let mut b = recv(&net, "B", 1, &[]);
-    let mut c = Redirected::recv(&net, Stdio::piped());
+    let mut c = RedirectedReceiver::recv(&net, Stdio::piped());
     drop(c.0.stdout.take());
     wait_for_size(&mut b, 2);
-    let a = net.start("send", "A", &["--members", "3", "--", "x"]).end(TIMEOUT);
-    assert_eq!(c.end().0, Some(0));
+    let a = net.start("send", "A", &["--members", "3", "--", "x"]).wait(TIMEOUT);
+    assert_eq!(c.wait().0, Some(0));
     assert_not_confirmed_by(&a, "C", &["left"]);
 }
 
@@ -335,10 +335,10 @@ fn full_disk() -> File {
 fn a_write_error_fails_the_receiver_and_the_sender() {
     let net = Net::udp();
     let mut b = recv(&net, "B", 1, &[]);
-    let mut c = Redirected::recv(&net, full_disk());
+    let mut c = RedirectedReceiver::recv(&net, full_disk());
     wait_for_size(&mut b, 2);
-    let a = net.start("send", "A", &["--members", "3", "--", "x"]).end(TIMEOUT);
-    let (code, stderr) = c.end();
+    let a = net.start("send", "A", &["--members", "3", "--", "x"]).wait(TIMEOUT);
+    let (code, stderr) = c.wait();
     assert_eq!(code, Some(1), "{stderr}");
     assert!(stderr.contains("cannot write to standard output"), "{stderr}");
     assert_not_confirmed_by(&a, "C", &["left"]);

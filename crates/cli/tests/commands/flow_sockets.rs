@@ -7,7 +7,7 @@
 
 use crate::common;
 
-use common::{Ended, Net, Proc, TIMEOUT, names};
+use common::{CommandOutput, Net, Proc, TIMEOUT, names};
 use rgroups::{Channel, Config, Event, Message, block_on};
 use serde_json::Value;
 use std::net::{SocketAddr, TcpListener};
@@ -88,7 +88,7 @@ impl Load {
 
     /// Checks that every member transferred all bytes within its memory bound, and returns the
     /// summaries.
-    fn check(&self, net: &Net, members: u64, ended: Vec<(&str, Ended)>) -> Vec<Value> {
+    fn check(&self, net: &Net, members: u64, ended: Vec<(&str, CommandOutput)>) -> Vec<Value> {
         let memory_limit = self.memory_limit(members);
         let mut all = Vec::new();
         for (name, e) in ended {
@@ -121,8 +121,8 @@ fn one_receiver(net: &Net) {
     let mut b = load.receiver(net, "B", &["--summary", "--rate", &RATE.to_string()]);
     b.view(TIMEOUT, &["B"]);
     let a = load.sender(net, 2, &["--to", "B"]);
-    let a = a.end(load.timeout());
-    let all = load.check(net, 2, vec![("A", a), ("B", b.end(TIMEOUT))]);
+    let a = a.wait(load.timeout());
+    let all = load.check(net, 2, vec![("A", a), ("B", b.wait(TIMEOUT))]);
     assert!(seconds(&all[0]) >= load.min_seconds(), "A must be throttled to B's rate");
 }
 
@@ -144,8 +144,8 @@ fn slowest_of_group(net: &Net) {
     b.view(TIMEOUT, &["B"]);
     let c = load.receiver(net, "C", &["--summary"]);
     let d = load.receiver(net, "D", &["--summary", "--rate", &RATE.to_string()]);
-    let a = load.sender(net, 4, &[]).end(load.timeout());
-    let [b, c, d] = [b, c, d].map(|p| p.end(load.timeout()));
+    let a = load.sender(net, 4, &[]).wait(load.timeout());
+    let [b, c, d] = [b, c, d].map(|p| p.wait(load.timeout()));
     let all = load.check(net, 4, vec![("A", a), ("B", b), ("C", c), ("D", d)]);
     for (name, summary) in ["B", "C"].iter().zip(&all[1..]) {
         // Each member starts its clock at its first message, so the clocks differ slightly.
@@ -188,12 +188,12 @@ fn paused_member(net: &Net) {
     }
     assert!(a.is_running(), "the rest waits for D");
     d.signal("CONT");
-    let a = a.end(load.timeout());
-    let d = d.end(load.timeout());
+    let a = a.wait(load.timeout());
+    let d = d.wait(load.timeout());
     load.check(net, 4, vec![("A", a), ("D", d)]);
     for (name, p) in [("B", b), ("C", c)] {
         // These receivers print every message and no summary.
-        let got = p.end(load.timeout()).objects();
+        let got = p.wait(load.timeout()).objects();
         let read = got.iter().filter(|v| v["type"] == "message").count() as u64;
         assert_eq!(read, load.messages() - load.credits / MESSAGE, "{name} has the rest");
     }

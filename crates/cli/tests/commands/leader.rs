@@ -22,7 +22,7 @@ fn leader_failover_is_reported_to_all_members() {
     b.find(TIMEOUT, |v| leads(v, "B", true));
     c.find(TIMEOUT, |v| leads(v, "B", false));
     c.signal("TERM");
-    assert_eq!(c.end(TIMEOUT).code, Some(143));
+    assert_eq!(c.wait(TIMEOUT).code, Some(143));
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn once_prints_the_leader_and_exits() {
     a.find(TIMEOUT, |v| leads(v, "A", true));
     let mut args = vec!["leader", "demo", "--once", "-n", "B"];
     args.extend(net.options());
-    let ended = Proc::start(&args).end(TIMEOUT);
+    let ended = Proc::start(&args).wait(TIMEOUT);
     assert_eq!((ended.code, ended.stdout), (Some(0), vec!["A leads".to_owned()]));
 }
 
@@ -46,7 +46,7 @@ fn no_leader_without_a_quorum() {
     let primary = format!("[[stack]]\nprotocol = \"PRIMARY\"\nquorum = 2\n\n{above}");
     std::fs::write(&file, shown.join("\n").replacen(above, &primary, 1)).expect("writable");
     let file = file.to_str().expect("UTF-8");
-    let ended = net.start("leader", "A", &["--once", "-c", file]).end(TIMEOUT);
+    let ended = net.start("leader", "A", &["--once", "-c", file]).wait(TIMEOUT);
     assert_eq!(ended.code, Some(5), "{ended:?}");
     assert_eq!(ended.object("leader")["leader"], Value::Null);
     std::fs::remove_file(file).expect("removable");

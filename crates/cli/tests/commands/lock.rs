@@ -2,7 +2,7 @@
 
 use crate::common;
 
-use common::{Ended, Net, Proc, TIMEOUT};
+use common::{CommandOutput, Net, Proc, TIMEOUT};
 use serde_json::Value;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -23,8 +23,8 @@ fn lock(net: &Net, name: &str, words: &[&str], command: &[&str]) -> Proc {
     Proc::start(&args)
 }
 
-fn run_script_under_lock(net: &Net, name: &str, more: &[&str], script: &str) -> Proc {
-    lock(net, name, &[&["run", "l"], more].concat(), &["sh", "-c", script])
+fn run_script_under_lock(net: &Net, name: &str, extra_args: &[&str], script: &str) -> Proc {
+    lock(net, name, &[&["run", "l"], extra_args].concat(), &["sh", "-c", script])
 }
 
 /// Starts a member that joins the group and does not use the lock.
@@ -45,7 +45,7 @@ fn token(p: &mut Proc) -> u64 {
 fn await_lock_status(net: &Net, waiting: u64) -> Value {
     let end = Instant::now() + TIMEOUT;
     loop {
-        let ended = lock(net, "S", &["show", "l", "--members", "2"], &[]).end(TIMEOUT * 2);
+        let ended = lock(net, "S", &["show", "l", "--members", "2"], &[]).wait(TIMEOUT * 2);
         assert_eq!(ended.code, Some(0), "{ended:?}");
         let status = ended.object("lock");
         if status["waiting"] == waiting {
@@ -55,7 +55,7 @@ fn await_lock_status(net: &Net, waiting: u64) -> Value {
     }
 }
 
-fn error(ended: &Ended) -> String {
+fn error(ended: &CommandOutput) -> String {
     let object = ended.objects().into_iter().find(|o| o["error"].is_object());
     let object = object.unwrap_or_else(|| panic!("no error in {ended:?}"));
     object["error"]["message"].as_str().expect("a text").to_owned()
@@ -71,11 +71,11 @@ fn run_in_sequence(net: &Net) {
     assert!(holder["held_ms"].is_u64() && holder["at_least"] == false, "{status}");
     assert_eq!(b.lines(), [""; 0], "B must wait");
     a.write("7");
-    let ended = a.end(TIMEOUT);
+    let ended = a.wait(TIMEOUT);
     assert_eq!(ended.code, Some(7), "{ended:?}");
     assert!(token(&mut b) > first);
     b.write("0");
-    let ended = b.end(TIMEOUT);
+    let ended = b.wait(TIMEOUT);
     assert_eq!(ended.code, Some(0), "{ended:?}");
 }
 
@@ -99,7 +99,7 @@ fn waiter_acquires_the_lock_of_a_killed_holder() {
     a.kill();
     assert!(token(&mut b) > first);
     b.write("0");
-    assert_eq!(b.end(TIMEOUT).code, Some(0));
+    assert_eq!(b.wait(TIMEOUT).code, Some(0));
 }
 
 #[test]
@@ -108,8 +108,9 @@ fn failed_acquire_names_the_holder_and_runs_nothing() {
     let mut a = run_script_under_lock(&net, "A", &[], HOLD_LOCK_SCRIPT);
     let token = token(&mut a);
     for how in [&["--try"][..], &["--wait", "4s"]] {
-        let more = [how, &["--members", "2"]].concat();
-        let ended = run_script_under_lock(&net, "B", &more, "echo '{\"ran\": 1}'").end(TIMEOUT * 2);
+        let extra_args = [how, &["--members", "2"]].concat();
+        let ended =
+            run_script_under_lock(&net, "B", &extra_args, "echo '{\"ran\": 1}'").wait(TIMEOUT * 2);
         assert_eq!(ended.code, Some(121), "{ended:?}");
         let printed = error(&ended);
         assert!(printed.contains("could not acquire lock l"), "{printed}");
@@ -123,7 +124,7 @@ fn failed_acquire_names_the_holder_and_runs_nothing() {
         assert_eq!(reported, how[0] == "--wait", "{ended:?}");
     }
     a.write("0");
-    assert_eq!(a.end(TIMEOUT).code, Some(0));
+    assert_eq!(a.wait(TIMEOUT).code, Some(0));
 }
 
 #[test]
@@ -133,7 +134,7 @@ fn lost_lock_kills_the_process_group() {
         -DVERIFY_SUSPECT2.timeout=300ms -DMERGE3.min_interval=500ms -DMERGE3.max_interval=1s"
         .split_whitespace()
         .collect();
-    let with = |more: &[&'static str]| [more, &quick].concat();
+    let with = |extra_args: &[&'static str]| [extra_args, &quick].concat();
     // The script and its children ignore SIGTERM.
     let ignores_sigterm = r#"trap "" TERM; echo "{\"token\": $RGROUPS_LOCK_TOKEN, \"lock\": \"$RGROUPS_LOCK\",
         \"pid\": $$}" | tr -d '\n'; echo; sleep 300; true"#;
@@ -153,7 +154,7 @@ fn lost_lock_kills_the_process_group() {
     token(&mut b);
     assert!(is_running(), "the command runs on while A is paused");
     a.signal("CONT");
-    let ended = a.end(TIMEOUT * 2);
+    let ended = a.wait(TIMEOUT * 2);
     assert_eq!(ended.code, Some(122), "{ended:?}");
     let printed = error(&ended);
     assert!(printed.contains("lock l was lost: ") && printed.contains("was killed"), "{printed}");
@@ -174,10 +175,10 @@ fn signal_is_forwarded_and_the_lock_is_released() {
     let mut a = run_script_under_lock(&net, "A", &["--members", "2"], HOLD_LOCK_SCRIPT);
     token(&mut a);
     a.signal("TERM");
-    let ended = a.end(TIMEOUT);
+    let ended = a.wait(TIMEOUT);
     assert_eq!(ended.code, Some(143), "{ended:?}");
     let ended =
-        run_script_under_lock(&net, "B", &["--try", "--members", "2"], "exit 3").end(TIMEOUT);
+        run_script_under_lock(&net, "B", &["--try", "--members", "2"], "exit 3").wait(TIMEOUT);
     assert_eq!(ended.code, Some(3), "{ended:?}");
 }
 
@@ -185,7 +186,7 @@ fn signal_is_forwarded_and_the_lock_is_released() {
 fn spawn_and_connect_failures_have_distinct_exit_codes() {
     let net = Net::tcp();
     let code = |words: &[&str], command: &[&str]| {
-        let ended = lock(&net, "A", words, command).end(TIMEOUT);
+        let ended = lock(&net, "A", words, command).wait(TIMEOUT);
         (ended.code, ended.stderr)
     };
     let (not_found, printed) = code(&["run", "l"], &["no-such-program-anywhere"]);
@@ -207,10 +208,10 @@ fn show_prints_the_holder_as_text() {
     let token = token(&mut a);
     let mut args = vec!["lock", "show", "l", "--members", "2", "-n", "S"];
     args.extend(net.options());
-    let ended = Proc::start(&args).end(TIMEOUT);
+    let ended = Proc::start(&args).wait(TIMEOUT);
     let line = &ended.stdout[0];
     assert!(line.starts_with("l: held by A for "), "{line}");
     assert!(line.ends_with(&format!(" s (token {token}), 0 waiting")), "{line}");
     args[2] = "other";
-    assert_eq!(Proc::start(&args).end(TIMEOUT).stdout, ["other: free"]);
+    assert_eq!(Proc::start(&args).wait(TIMEOUT).stdout, ["other: free"]);
 }

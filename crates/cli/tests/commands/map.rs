@@ -2,15 +2,15 @@
 
 use crate::common;
 
-use common::{Ended, Net, TIMEOUT};
+use common::{CommandOutput, Net, TIMEOUT};
 use serde_json::{Value, json};
 
-fn run(net: &Net, words: &[&str]) -> Ended {
+fn run(net: &Net, words: &[&str]) -> CommandOutput {
     let members = ["--members", "2"];
-    net.start("map", "A", &[words, &members].concat()).end(TIMEOUT * 2)
+    net.start("map", "A", &[words, &members].concat()).wait(TIMEOUT * 2)
 }
 
-fn of_type(ended: &Ended, kind: &str) -> Vec<Value> {
+fn of_type(ended: &CommandOutput, kind: &str) -> Vec<Value> {
     ended.objects().iter().filter(|o| o["type"] == kind).cloned().collect()
 }
 
@@ -50,8 +50,8 @@ fn members_share_a_map_over_tcp() {
 fn invalid_map_arguments_are_rejected() {
     let net = Net::udp();
     for words in [&["get"][..], &["put", "k"], &["get", "int:x"], &["list", "k"]] {
-        assert_eq!(net.start("map", "A", words).end(TIMEOUT).code, Some(2), "{words:?}");
+        assert_eq!(net.start("map", "A", words).wait(TIMEOUT).code, Some(2), "{words:?}");
     }
-    let null = net.start("map", "A", &["put", "k", "null:"]).end(TIMEOUT);
+    let null = net.start("map", "A", &["put", "k", "null:"]).wait(TIMEOUT);
     assert_eq!(null.code, Some(1), "{null:?}");
 }

@@ -2,7 +2,7 @@
 
 use crate::common;
 
-use common::{Ended, Net, Proc, TIMEOUT, run};
+use common::{CommandOutput, Net, Proc, TIMEOUT, run};
 use serde_json::Value;
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
@@ -16,11 +16,11 @@ fn port() -> u16 {
 }
 
 /// Starts a member with diagnostics on `port`, and waits until it has joined.
-fn member(net: &Net, name: &str, port: u16, more: &[&str]) -> Proc {
+fn member(net: &Net, name: &str, port: u16, extra_args: &[&str]) -> Proc {
     let transport = net.transport.to_uppercase();
     let set = |setting: &str| format!("-D{transport}.diag.{setting}");
     let mut args = vec![set("enabled=true"), set(&format!("port={port}"))];
-    args.extend(more.iter().map(|m| set(m)));
+    args.extend(extra_args.iter().map(|m| set(m)));
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let mut member = net.start("chat", name, &args);
     member.find(TIMEOUT, |v| v["type"] == "view");
@@ -28,7 +28,7 @@ fn member(net: &Net, name: &str, port: u16, more: &[&str]) -> Proc {
 }
 
 /// Repeats the probe until a member responds, because a loaded machine may drop a datagram.
-fn probe(port: u16, args: &[&str]) -> Ended {
+fn probe(port: u16, args: &[&str]) -> CommandOutput {
     let port = port.to_string();
     let all = [&["--json", "probe", "--bind", "127.0.0.1", "--port", &port], args].concat();
     let end = Instant::now() + TIMEOUT;

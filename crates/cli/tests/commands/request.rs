@@ -2,24 +2,24 @@
 
 use crate::common;
 
-use common::{Ended, Net, Proc, TIMEOUT};
+use common::{CommandOutput, Net, Proc, TIMEOUT};
 use serde_json::Value;
 
 /// Returns the result rows of a request with their member names.
-fn rows(ended: &Ended) -> Vec<(String, Value)> {
+fn rows(ended: &CommandOutput) -> Vec<(String, Value)> {
     let objects = ended.objects();
     let rows = objects.iter().filter(|o| o["type"] == "row");
     rows.map(|o| (o["member"].as_str().unwrap_or_default().to_owned(), o.clone())).collect()
 }
 
-fn start_server(net: &Net, name: &str, view: &[&str], more: &[&str]) -> Proc {
-    let mut p = net.start("serve", name, more);
+fn start_server(net: &Net, name: &str, view: &[&str], extra_args: &[&str]) -> Proc {
+    let mut p = net.start("serve", name, extra_args);
     p.view(TIMEOUT, view);
     p
 }
 
-fn request(net: &Net, more: &[&str]) -> Ended {
-    net.start("request", "A", more).end(TIMEOUT * 2)
+fn request(net: &Net, extra_args: &[&str]) -> CommandOutput {
+    net.start("request", "A", extra_args).wait(TIMEOUT * 2)
 }
 
 fn serve_and_request(net: &Net) {

@@ -32,19 +32,20 @@ fn transfer_file(net: &Net, protocol: &str) {
     let with = ["--protocol", protocol];
     let content: Vec<u8> = (0..300_000u32).map(|n| (n >> 3) as u8).collect();
     std::fs::write(&source.0, &content).expect("written");
-    let mut put = net.start_words(
+    let mut put = net.start_subcommand(
         &["state", "put"],
         "A",
         &[&[source.path(), "--count", "1"], &with[..]].concat(),
     );
     put.view(TIMEOUT, &["A"]);
-    let get = net.start_words(&["state", "get"], "B", &[&[fetched.path()], &with[..]].concat());
-    let get = get.end(TIMEOUT);
+    let get =
+        net.start_subcommand(&["state", "get"], "B", &[&[fetched.path()], &with[..]].concat());
+    let get = get.wait(TIMEOUT);
     assert_eq!(get.code, Some(0), "{}", get.stderr);
     let report = get.object("state");
     assert_eq!((&report["from"], &report["bytes"]), (&"A".into(), &300_000.into()));
     assert!(std::fs::read(&fetched.0).expect("written") == content);
-    let put = put.end(TIMEOUT);
+    let put = put.wait(TIMEOUT);
     assert_eq!(put.code, Some(0), "{}", put.stderr);
     assert_eq!(put.object("state")["to"], "B");
 }
@@ -66,7 +67,7 @@ fn tcp_file_is_transferred_as_state() {
 #[test]
 fn state_get_fails_without_another_member() {
     let file = File::new("none");
-    let get = Net::udp().start_words(&["state", "get"], "A", &[file.path()]).end(TIMEOUT);
+    let get = Net::udp().start_subcommand(&["state", "get"], "A", &[file.path()]).wait(TIMEOUT);
     assert_eq!(get.code, Some(4), "{}", get.stderr);
     assert!(!file.0.exists());
 }
@@ -77,7 +78,7 @@ fn refusing_state_provider_is_named() {
     let file = File::new("refused");
     let mut a = net.start("recv", "A", &[]);
     a.view(TIMEOUT, &["A"]);
-    let get = net.start_words(&["state", "get"], "B", &[file.path()]).end(TIMEOUT);
+    let get = net.start_subcommand(&["state", "get"], "B", &[file.path()]).wait(TIMEOUT);
     assert_eq!(get.code, Some(4), "{}", get.stderr);
     assert!(get.stderr.contains("error[RG0602]") && get.stderr.contains("A: "), "{}", get.stderr);
 }

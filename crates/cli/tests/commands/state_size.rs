@@ -6,7 +6,7 @@
 
 use crate::common;
 
-use common::{Ended, Net, Proc, TIMEOUT};
+use common::{CommandOutput, Net, Proc, TIMEOUT};
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
@@ -121,7 +121,7 @@ fn path(p: &Path) -> &str {
 /// Starts a provider of the state in `file`, and waits for the view of the members `all`.
 fn put(net: &Net, protocol: &str, name: &str, file: &Path, all: &[&str]) -> Proc {
     let more = [path(file), "--protocol", protocol];
-    let mut put = net.start_words(&["state", "put"], name, &more);
+    let mut put = net.start_subcommand(&["state", "put"], name, &more);
     put.view(TIMEOUT, all);
     put
 }
@@ -130,10 +130,10 @@ fn put(net: &Net, protocol: &str, name: &str, file: &Path, all: &[&str]) -> Proc
 fn get(net: &Net, protocol: &str, file: &Path) -> Proc {
     let within = format!("{}s", transfer_timeout().as_secs());
     let more = [path(file), "--protocol", protocol, "--within", &within];
-    net.start_words(&["state", "get"], "C", &more)
+    net.start_subcommand(&["state", "get"], "C", &more)
 }
 
-fn assert_received_from(ended: &Ended, from: &str) {
+fn assert_received_from(ended: &CommandOutput, from: &str) {
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     let reported = ended.object("state");
     assert_eq!((&reported["from"], &reported["bytes"]), (&from.into(), &(size() / 8 * 8).into()));
@@ -156,7 +156,7 @@ fn needs_little_memory(protocol: &str) {
     // before memory sampling starts.
     let mut state = File::open(&original).expect("the file exists");
     thread::spawn(move || std::io::copy(&mut state, &mut open));
-    let ended = c.end(transfer_timeout());
+    let ended = c.wait(transfer_timeout());
     let took = began.elapsed();
     let more = [at_a.peak().saturating_sub(before), at_c.peak().saturating_sub(before_c)];
     assert_received_from(&ended, "A");
@@ -216,7 +216,7 @@ fn kill_provider_during_transfer(protocol: &str, percent: u64) {
     }
     let had = received();
     a.kill();
-    let ended = c.end(transfer_timeout());
+    let ended = c.wait(transfer_timeout());
     assert_received_from(&ended, "B");
     assert!(same_contents(&second, &fetched), "the file must equal B's state");
     println!("{protocol}: A was killed at {had} of {} bytes, B provided the state", size());

@@ -33,15 +33,15 @@ fn receivers(net: &Net, count: u64) -> Vec<Proc> {
 /// hashes.
 fn transfer(net: &Net, messages: u64, bytes: u64, options: &[&str]) {
     let receivers = receivers(net, messages);
-    let more = [&["--members", "3"], options].concat();
-    let sender = net.start("send", "A", &more);
-    let sent = sender.end(TIMEOUT * 2);
+    let extra_args = [&["--members", "3"], options].concat();
+    let sender = net.start("send", "A", &extra_args);
+    let sent = sender.wait(TIMEOUT * 2);
     assert_eq!(sent.code, Some(0), "{}", sent.stderr);
     let sent = sent.object("summary");
     assert_eq!((&sent["messages"], &sent["bytes"]), (&messages.into(), &bytes.into()));
     let mut all = vec![sent.clone()];
     for r in receivers {
-        let r = r.end(TIMEOUT);
+        let r = r.wait(TIMEOUT);
         assert_eq!(r.code, Some(0), "{}", r.stderr);
         let got = r.object("summary");
         for field in ["messages", "bytes", "sha256"] {
@@ -106,25 +106,25 @@ fn unicast_reaches_only_the_named_member() {
     let mut c = net.start("recv", "C", &[]);
     c.find(TIMEOUT, |v| names(v).len() == 2);
     let sent = net.start("send", "A", &["--members", "3", "--to", "C", "--", "just", "you"]);
-    assert_eq!(sent.end(TIMEOUT).code, Some(0));
+    assert_eq!(sent.wait(TIMEOUT).code, Some(0));
     let is_message = |v: &Value| v["type"] == "message";
     let (_, got) = c.find(TIMEOUT, is_message);
     assert_eq!((&got["from"], &got["text"]), (&"A".into(), &"just you".into()));
     let to_all = net.start("send", "A2", &["--members", "3", "--", "everybody"]);
-    assert_eq!(to_all.end(TIMEOUT).code, Some(0));
+    assert_eq!(to_all.wait(TIMEOUT).code, Some(0));
     assert_eq!(b.find(TIMEOUT, is_message).1["text"], "everybody");
 }
 
 #[test]
 fn recv_exits_with_5_when_messages_are_missing() {
     let r = Net::udp().start("recv", "B", &["--count", "1", "--for", "200ms"]);
-    assert_eq!(r.end(TIMEOUT).code, Some(5));
+    assert_eq!(r.wait(TIMEOUT).code, Some(5));
 }
 
 #[test]
 fn send_times_out_waiting_for_members() {
     let s = Net::udp().start("send", "A", &["--members", "2", "--timeout", "2s", "--", "x"]);
-    let ended = s.end(Duration::from_secs(20));
+    let ended = s.wait(Duration::from_secs(20));
     assert_eq!(ended.code, Some(4));
     assert!(ended.stderr.contains("1 of 2 members"), "{}", ended.stderr);
 }

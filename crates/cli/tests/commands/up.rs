@@ -2,7 +2,7 @@
 
 use crate::common;
 
-use common::{Ended, Net, Proc, TIMEOUT, names};
+use common::{CommandOutput, Net, Proc, TIMEOUT, names};
 use serde_json::Value;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -14,24 +14,24 @@ struct Up {
 }
 
 impl Up {
-    fn start(net: &Net, test: &str, more: &[&str]) -> Up {
+    fn start(net: &Net, test: &str, extra_args: &[&str]) -> Up {
         let folder = std::env::temp_dir().join(format!("rgroups-{}-{test}", std::process::id()));
         std::fs::create_dir_all(&folder).expect("created");
-        let proc = Self::spawn_up(&folder, net, more);
+        let proc = Self::spawn_up(&folder, net, extra_args);
         Up { proc, folder }
     }
 
-    fn spawn_up(folder: &std::path::Path, net: &Net, more: &[&str]) -> Proc {
+    fn spawn_up(folder: &std::path::Path, net: &Net, extra_args: &[&str]) -> Proc {
         let mut args = vec!["--json", "up", "--every", "20ms", "--transport", net.transport];
         args.extend(net.settings());
-        args.extend(more);
-        Proc::start_in(&args, &[("XDG_RUNTIME_DIR", folder.to_str().expect("a string"))])
+        args.extend(extra_args);
+        Proc::start_with_env(&args, &[("XDG_RUNTIME_DIR", folder.to_str().expect("a string"))])
     }
 
-    fn ctl(&self, args: &[&str]) -> Ended {
+    fn ctl(&self, args: &[&str]) -> CommandOutput {
         let folder = self.folder.to_str().expect("a string");
         let all = [&["--json", "up-ctl"], args].concat();
-        Proc::start_in(&all, &[("XDG_RUNTIME_DIR", folder)]).end(TIMEOUT * 2)
+        Proc::start_with_env(&all, &[("XDG_RUNTIME_DIR", folder)]).wait(TIMEOUT * 2)
     }
 
     fn ctl_ok(&self, args: &[&str]) -> Value {
@@ -56,8 +56,8 @@ impl Drop for Up {
 fn partition_and_heal(net: &Net, test: &str) {
     let mut up = Up::start(net, test, &[]);
     up.view("C", &["A", "B", "C"]);
-    let cut = up.ctl_ok(&["partition", "A,B", "/", "C"]);
-    assert_eq!(cut["data"]["views"].as_array().map(Vec::len), Some(2), "{cut}");
+    let partitioned = up.ctl_ok(&["partition", "A,B", "/", "C"]);
+    assert_eq!(partitioned["data"]["views"].as_array().map(Vec::len), Some(2), "{partitioned}");
     let mut alone = false;
     let mut pair = 0;
     while !alone || pair < 2 {
@@ -76,7 +76,7 @@ fn partition_and_heal(net: &Net, test: &str) {
     assert!(merged.windows(2).all(|w| w[0] == w[1]), "{merged:?}");
     up.ctl_ok(&["stop"]);
     let Up { proc, .. } = &mut up;
-    let ended = std::mem::replace(proc, Proc::start(&["version"])).end(TIMEOUT);
+    let ended = std::mem::replace(proc, Proc::start(&["version"])).wait(TIMEOUT);
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     let views = ended.objects().into_iter().filter(|o| o["type"] == "view" && o["merge"] == true);
     assert_eq!(views.count(), 0, "no member may merge twice");
@@ -118,13 +118,13 @@ fn killed_left_and_added_members_show_in_the_views() {
 fn a_second_cluster_under_the_same_control_name_is_refused() {
     let mut up = Up::start(&Net::udp(), "second", &["--nodes", "1"]);
     up.view("A", &["A"]);
-    let ended = Up::spawn_up(&up.folder, &Net::udp(), &["--nodes", "1"]).end(TIMEOUT);
+    let ended = Up::spawn_up(&up.folder, &Net::udp(), &["--nodes", "1"]).wait(TIMEOUT);
     assert_eq!(ended.code, Some(1));
     assert!(ended.stderr.contains("already up"), "{}", ended.stderr);
     let mut other = Up::spawn_up(&up.folder, &Net::udp(), &["--nodes", "1", "--control", "other"]);
     other.find(TIMEOUT, |v| v["type"] == "joined");
     up.ctl_ok(&["--control", "other", "stop"]);
-    assert_eq!(other.end(TIMEOUT).code, Some(0));
+    assert_eq!(other.wait(TIMEOUT).code, Some(0));
     assert_eq!(up.ctl_ok(&["status"])["ok"], true, "the first cluster keeps running");
 }
 
@@ -135,8 +135,8 @@ fn in_process_cluster_stops_after_its_duration() {
     let args = ["--json", "up", "--transport", "inproc", "--for", "3s", "--control", "for-test"];
     let folder = std::env::temp_dir().join(format!("rgroups-{}-for", std::process::id()));
     std::fs::create_dir_all(&folder).expect("created");
-    let p = Proc::start_in(&args, &[("XDG_RUNTIME_DIR", folder.to_str().expect("a string"))]);
-    let ended = p.end(TIMEOUT);
+    let p = Proc::start_with_env(&args, &[("XDG_RUNTIME_DIR", folder.to_str().expect("a string"))]);
+    let ended = p.wait(TIMEOUT);
     let _ = std::fs::remove_dir_all(&folder);
     assert_eq!(ended.code, Some(0), "{} {net:?}", ended.stderr);
     assert!(began.elapsed() >= Duration::from_secs(3));
@@ -150,7 +150,7 @@ fn a_signal_to_the_parent_makes_every_member_leave() {
     let mut up = Up::start(&Net::udp(), "signal", &["--nodes", "2"]);
     up.view("B", &["A", "B"]);
     up.proc.signal("TERM");
-    let ended = std::mem::replace(&mut up.proc, Proc::start(&["version"])).end(TIMEOUT);
+    let ended = std::mem::replace(&mut up.proc, Proc::start(&["version"])).wait(TIMEOUT);
     assert_eq!(ended.code, Some(143), "{}", ended.stderr);
     let clean = ended.objects().iter().filter(|o| o["clean"] == true).count();
     assert_eq!(clean, 2, "{ended:?}");
@@ -185,7 +185,7 @@ fn pause_shorter_than_the_timeout_causes_no_exclusion() {
     let status = up.ctl_ok(&["status"]);
     assert!(!status["data"].as_array().is_some_and(|l| l.iter().any(paused)), "{status}");
     up.ctl_ok(&["stop"]);
-    let ended = std::mem::replace(&mut up.proc, Proc::start(&["version"])).end(TIMEOUT);
+    let ended = std::mem::replace(&mut up.proc, Proc::start(&["version"])).wait(TIMEOUT);
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     assert!(!ended.objects().iter().any(|v| v["suspect"] == "C"), "{:?}", ended.stdout);
 }

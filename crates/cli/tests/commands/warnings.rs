@@ -30,7 +30,7 @@ fn incompatible_version_warns_once_per_peer() {
     a.write("after");
     a.find(TIMEOUT, |v| v["type"] == "message");
     a.close_input();
-    let ended = a.end(TIMEOUT);
+    let ended = a.wait(TIMEOUT);
     let lines: Vec<&str> = ended.stderr.lines().filter(|l| l.contains("RG0440")).collect();
     assert_eq!(lines.len(), 1, "{}", ended.stderr);
     assert!(lines[0].contains("dropped a packet from 127.0.0.1:"), "{lines:?}");
@@ -47,7 +47,7 @@ fn foreign_cluster_on_the_same_group_warns_once() {
     a.write("after");
     a.find(TIMEOUT, |v| v["type"] == "message");
     a.close_input();
-    let ended = a.end(TIMEOUT);
+    let ended = a.wait(TIMEOUT);
     let lines: Vec<&str> = ended.stderr.lines().filter(|l| l.contains("RG0441")).collect();
     assert_eq!(lines.len(), 1, "{}", ended.stderr);
 }

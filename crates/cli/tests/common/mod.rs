@@ -60,16 +60,21 @@ impl Net {
     }
 
     /// Starts a command that joins cluster `demo` on this network, with JSON output.
-    pub(crate) fn start(&self, command: &str, name: &str, more: &[&str]) -> Proc {
-        self.start_words(&[command], name, more)
+    pub(crate) fn start(&self, command: &str, name: &str, extra_args: &[&str]) -> Proc {
+        self.start_subcommand(&[command], name, extra_args)
     }
 
     /// Like `start`, for a subcommand of several words.
-    pub(crate) fn start_words(&self, command: &[&str], name: &str, more: &[&str]) -> Proc {
+    pub(crate) fn start_subcommand(
+        &self,
+        command: &[&str],
+        name: &str,
+        extra_args: &[&str],
+    ) -> Proc {
         let mut args = [&["--json"], command].concat();
         args.extend(["demo", "--transport", self.transport, "-n", name]);
         args.extend(self.args.iter().map(String::as_str));
-        args.extend(more);
+        args.extend(extra_args);
         Proc::start(&args)
     }
 
@@ -96,13 +101,13 @@ pub(crate) struct Proc {
 
 /// The exit code and remaining output of a finished command.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct CommandOutput {
     pub(crate) code: Option<i32>,
     pub(crate) stdout: Vec<String>,
     pub(crate) stderr: String,
 }
 
-impl Ended {
+impl CommandOutput {
     /// Returns standard error without the RG0302 notice that the member founded its group.
     pub(crate) fn warnings(&self) -> String {
         self.stderr.lines().filter(|l| !l.contains("RG0302")).collect()
@@ -111,18 +116,18 @@ impl Ended {
 
 impl Proc {
     pub(crate) fn start(args: &[&str]) -> Proc {
-        Self::start_in(args, &[])
+        Self::start_with_env(args, &[])
     }
 
     /// Starts the command with additional environment variables.
-    pub(crate) fn start_in(args: &[&str], env: &[(&str, &str)]) -> Proc {
+    pub(crate) fn start_with_env(args: &[&str], env: &[(&str, &str)]) -> Proc {
         let mut command = Command::new(env!("CARGO_BIN_EXE_rgroups"));
         command.args(args).envs(env.iter().copied());
-        Self::start_as(command)
+        Self::start_command(command)
     }
 
     /// Starts a prepared command, such as a wrapper that runs `rgroups`.
-    pub(crate) fn start_as(mut command: Command) -> Proc {
+    pub(crate) fn start_command(mut command: Command) -> Proc {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.env_remove("RGROUPS_LOG").env_remove("RGROUPS_TRANSPORT");
         let mut child = command.spawn().expect("starts");
@@ -212,7 +217,7 @@ impl Proc {
     }
 
     /// Waits for the process to exit.
-    pub(crate) fn end(mut self, timeout: Duration) -> Ended {
+    pub(crate) fn wait(mut self, timeout: Duration) -> CommandOutput {
         let deadline = Instant::now() + timeout;
         let status: ExitStatus = loop {
             match self.child.try_wait().expect("a child") {
@@ -223,7 +228,7 @@ impl Proc {
         };
         let stdout = self.lines.iter().map(|(_, line)| line).collect();
         let stderr = self.stderr.take().and_then(|t| t.join().ok()).unwrap_or_default();
-        Ended { code: status.code(), stdout, stderr }
+        CommandOutput { code: status.code(), stdout, stderr }
     }
 }
 
@@ -234,7 +239,7 @@ impl Drop for Proc {
     }
 }
 
-impl Ended {
+impl CommandOutput {
     /// Parses each output line as JSON. Panics on an invalid line.
     pub(crate) fn objects(&self) -> Vec<Value> {
         self.stdout.iter().map(|l| serde_json::from_str(l).expect(l)).collect()
@@ -248,10 +253,10 @@ impl Ended {
 }
 
 /// Runs a command to completion.
-pub(crate) fn run(args: &[&str]) -> Ended {
+pub(crate) fn run(args: &[&str]) -> CommandOutput {
     let mut p = Proc::start(args);
     p.close_input();
-    p.end(TIMEOUT)
+    p.wait(TIMEOUT)
 }
 
 /// Returns the member names of a view.

@@ -1,11 +1,11 @@
 //! The JGroups Chat demo and `rgroups chat` in one group.
 
 use crate::peer::Peer;
-use crate::world::World;
+use crate::test_group::TestGroup;
 
 #[test]
 fn chat_interoperates_with_the_jgroups_demo() {
-    let Some(world) = World::new("udp") else { return };
+    let Some(world) = TestGroup::new("udp") else { return };
     let mut java = world.jvm(&["-Dfile.encoding=UTF-8", "-Dsun.stdout.encoding=UTF-8"]);
     java.args(["org.jgroups.demos.Chat", "-props", "udp.xml", "-name", "J"]);
     let java = Peer::start("J", java);

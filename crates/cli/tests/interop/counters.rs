@@ -2,13 +2,13 @@
 //! as coordinator, and the value survives the coordinator's leave.
 
 use crate::peer::{Peer, TIMEOUT};
-use crate::table::{Table, versions};
-use crate::world::World;
+use crate::report::{Report, versions};
+use crate::test_group::TestGroup;
 use rgroups::{Channel, Config, block_on};
 
 const INCREMENTS: i64 = 10_000;
 
-fn rust_member(world: &World) -> Channel {
+fn rust_member(world: &TestGroup) -> Channel {
     let config =
         Config::from_xml(&world.plan("<COUNTER num_backups='1'/>")).expect("JGroups' file");
     let builder = Channel::builder(config).name("R");
@@ -17,8 +17,8 @@ fn rust_member(world: &World) -> Channel {
     channel
 }
 
-fn java(world: &World) -> Peer {
-    let java = world.java_counting("J", "<COUNTER num_backups='1'/>");
+fn java(world: &TestGroup) -> Peer {
+    let java = world.java_with_counters("J", "<COUNTER num_backups='1'/>");
     java.expect_any("^joined", TIMEOUT);
     java
 }
@@ -47,13 +47,13 @@ fn increment_on_both(java: &Peer, channel: &Channel) {
 
 #[test]
 fn mixed_counter_is_exact_and_survives_the_coordinator() {
-    let mut table = Table::new("counters");
+    let mut table = Report::new("counters");
     let mut member_versions = None;
     for transport in ["udp", "tcp"] {
-        let Some(world) = World::new(transport) else { return };
+        let Some(world) = TestGroup::new(transport) else { return };
         table.line(&format!("\n## {}.xml with COUNTER\n\n| | |\n|---|---|", world.stack));
         member_versions = Some(java_first(&world, &mut table));
-        let Some(world) = World::new(transport) else { return };
+        let Some(world) = TestGroup::new(transport) else { return };
         rust_first(&world, &mut table);
     }
     if let Some(mut member_versions) = member_versions {
@@ -62,7 +62,7 @@ fn mixed_counter_is_exact_and_survives_the_coordinator() {
     }
 }
 
-fn java_first(world: &World, table: &mut Table) -> Vec<String> {
+fn java_first(world: &TestGroup, table: &mut Report) -> Vec<String> {
     let java = java(world);
     let channel = rust_member(world);
     java.expect_line("^view 1 J,R");
@@ -84,7 +84,7 @@ fn java_first(world: &World, table: &mut Table) -> Vec<String> {
     versions(&[java])
 }
 
-fn rust_first(world: &World, table: &mut Table) {
+fn rust_first(world: &TestGroup, table: &mut Report) {
     let channel = rust_member(world);
     let java = java(world);
     java.expect_line("^view 1 R,J");

@@ -5,11 +5,9 @@
 //! which `--nocapture` shows. The soak test runs only if `RGROUPS_SOAK` gives its duration.
 #![cfg(unix)]
 
-mod calls;
-mod caps;
 mod chat;
 mod counters;
-mod cut;
+mod credit_limits;
 mod maps;
 mod matrix;
 mod member;
@@ -17,14 +15,16 @@ mod merges;
 mod non_members;
 mod order;
 mod pairs;
+mod partition_filter;
 mod peer;
-mod shipped;
-mod slow;
+mod report;
+mod rpc;
+mod slow_member;
 mod soak;
 mod states;
+mod stock_configs;
 mod sync;
-mod table;
-mod world;
+mod test_group;
 
 /// Entry point of the Rust member processes that the other tests spawn. Tests nothing by itself.
 #[test]

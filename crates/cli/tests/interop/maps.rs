@@ -2,8 +2,8 @@
 //! every operation, every value type, and concurrent writes to the same keys.
 
 use crate::peer::{Peer, TIMEOUT};
-use crate::table::{Table, versions};
-use crate::world::World;
+use crate::report::{Report, versions};
+use crate::test_group::TestGroup;
 use rgroups::map::{Map, ValueMap};
 use rgroups::{Channel, Config, ObjectValue, block_on};
 use std::thread;
@@ -50,7 +50,7 @@ struct MixedGroup {
 impl MixedGroup {
     /// Starts the members. `first` (`java` or `rust`) is the kind of the coordinator, which
     /// provides the initial state.
-    fn new(world: &World, first: &str) -> MixedGroup {
+    fn new(world: &TestGroup, first: &str) -> MixedGroup {
         let mut group = MixedGroup { java: Vec::new(), rust: Vec::new() };
         let others = if first == "java" { "rust" } else { "java" };
         for (i, kind) in [first, others, first, others].into_iter().enumerate() {
@@ -126,7 +126,7 @@ const VALUES: [fn() -> ObjectValue; 8] = [
 ];
 
 /// Operations of a Java member, the printed result, and the resulting value of `string:k`.
-const BY_JAVA: [(&str, &str, Option<&str>); 8] = [
+const JAVA_OPERATIONS: [(&str, &str, Option<&str>); 8] = [
     ("put string:k int:1", "null", Some("int:1")),
     ("putIfAbsent string:k int:2", "int:1", Some("int:1")),
     ("replaceIf string:k int:1 int:3", "bool:true", Some("int:3")),
@@ -137,9 +137,9 @@ const BY_JAVA: [(&str, &str, Option<&str>); 8] = [
     ("putAll string:k string:x string:l string:y", "", Some("string:x")),
 ];
 
-fn java_changes(group: &MixedGroup, table: &mut Table) {
+fn java_changes(group: &MixedGroup, table: &mut Report) {
     let key = ObjectValue::Str("k".into());
-    for (change, result, then) in BY_JAVA {
+    for (change, result, then) in JAVA_OPERATIONS {
         let output = group.java[1].request(change);
         let output: Vec<&String> = output.iter().filter(|l| l.starts_with("result")).collect();
         let expected: Vec<String> =
@@ -157,7 +157,7 @@ fn java_changes(group: &MixedGroup, table: &mut Table) {
     }
 }
 
-fn rust_changes(group: &MixedGroup, table: &mut Table) {
+fn rust_changes(group: &MixedGroup, table: &mut Report) {
     let map = &group.rust[1];
     let (k, n) = (|| ObjectValue::Str("k".into()), ObjectValue::Int);
     let shown = |v: Option<ObjectValue>| v.as_ref().map_or_else(|| "null".to_owned(), text);
@@ -186,7 +186,7 @@ fn rust_changes(group: &MixedGroup, table: &mut Table) {
 }
 
 /// All four members write the same ten keys concurrently.
-fn write_concurrently(group: &MixedGroup, table: &mut Table) {
+fn write_concurrently(group: &MixedGroup, table: &mut Report) {
     const TIMES: i32 = 100;
     let began = Instant::now();
     thread::scope(|scope| {
@@ -212,10 +212,10 @@ fn write_concurrently(group: &MixedGroup, table: &mut Table) {
 
 #[test]
 fn two_members_of_each_kind_share_a_map() {
-    let mut table = Table::new("map");
+    let mut table = Report::new("map");
     let mut of = None;
     for (transport, first) in [("udp", "rust"), ("tcp", "java")] {
-        let Some(world) = World::new(transport) else { return };
+        let Some(world) = TestGroup::new(transport) else { return };
         let world = world.with_total_order();
         let group = MixedGroup::new(&world, first);
         let entries = group.assert_replicas_equal();

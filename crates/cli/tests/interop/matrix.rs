@@ -3,8 +3,8 @@
 //! packets.
 
 use crate::peer::{Peer, TIMEOUT};
-use crate::table::{Table, versions, warnings};
-use crate::world::World;
+use crate::report::{Report, versions, warnings};
+use crate::test_group::TestGroup;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -66,14 +66,14 @@ fn tcp_new_with_a_rust_coordinator() {
 }
 
 fn run(stack: &'static str, names: [&str; 4]) {
-    let Some(world) = World::new(stack) else { return };
+    let Some(world) = TestGroup::new(stack) else { return };
     let first = if names[0] == "J1" { "java" } else { "rust" };
-    let mut table = Table::new(&format!("{stack}-{first}-coordinator"));
+    let mut table = Report::new(&format!("{stack}-{first}-coordinator"));
     table.line(&format!("{stack}.xml; members in the order of joining: {}\n", names.join(", ")));
     table.line("| step | took |\n|---|---|");
     let members = start_group(&world, names);
     table.timed("four members, one view everywhere");
-    for java in of_kind(&members, 'J') {
+    for java in members_with_prefix(&members, 'J') {
         java.request("lossy 0.01");
     }
     exchange_load(&members);
@@ -91,7 +91,7 @@ fn run(stack: &'static str, names: [&str; 4]) {
     await_purge(&members);
     table.timed("every member, Java and Rust, has purged its retransmission buffers");
     for (slow, sender) in [("R1", "J1"), ("J1", "R2")] {
-        stopped_consumer(&members, slow, sender);
+        assert_sender_blocks_on_stopped_consumer(&members, slow, sender);
         table
             .timed(&format!("{sender} waits for {slow}, which does not consume, until it resumes"));
     }
@@ -106,7 +106,7 @@ fn run(stack: &'static str, names: [&str; 4]) {
             (position..4).map(|id| format!("view {id} {}", names[..=id].join(","))).collect();
         assert_eq!(views, expected, "{}", m.name);
     }
-    let members = departures(members, names, &mut table);
+    let members = remove_members_one_by_one(members, names, &mut table);
     table.line("\n| warnings | |\n|---|---|");
     for (kind, count) in warnings(&members) {
         table.line(&format!("| {kind} | {count} |"));
@@ -118,7 +118,7 @@ fn run(stack: &'static str, names: [&str; 4]) {
 }
 
 /// Starts the four members in order and waits for the common view.
-fn start_group(world: &World, names: [&str; 4]) -> Vec<Peer> {
+fn start_group(world: &TestGroup, names: [&str; 4]) -> Vec<Peer> {
     let mut members: Vec<Peer> = Vec::new();
     let rounds: &[&str] = if world.stack.ends_with("-new") { &[] } else { &[STABLE_INTERVAL] };
     let lossy = [&["DISCARD.up=0.01", "DISCARD.down=0.01"], rounds].concat();
@@ -139,12 +139,12 @@ fn start_group(world: &World, names: [&str; 4]) -> Vec<Peer> {
     members
 }
 
-fn of_kind(members: &[Peer], kind: char) -> impl Iterator<Item = &Peer> {
+fn members_with_prefix(members: &[Peer], kind: char) -> impl Iterator<Item = &Peer> {
     members.iter().filter(move |m| m.name.starts_with(kind))
 }
 
 pub(crate) fn named<'a>(members: &'a [Peer], name: &str) -> &'a Peer {
-    members.iter().find(|m| m.name == name).expect("one of the four")
+    members.iter().find(|m| m.name == name).expect("no member has this name")
 }
 
 fn exchange_load(members: &[Peer]) {
@@ -185,8 +185,9 @@ fn exchange_large_messages(members: &[Peer]) {
 }
 
 fn state(provider: &Peer, requester: &Peer) {
-    let line = |answer: Vec<String>| answer.into_iter().find(|l| l.starts_with("state "));
-    let provided = line(provider.request("state 3000000")).expect("its own state");
+    let line = |reply: Vec<String>| reply.into_iter().find(|l| l.starts_with("state "));
+    let provided =
+        line(provider.request("state 3000000")).expect("the provider printed no state summary");
     requester.request(&format!("fetch {}", provider.name));
     assert_eq!(requester.expect_any("^state ", TIMEOUT), provided);
 }
@@ -196,24 +197,25 @@ fn state(provider: &Peer, requester: &Peer) {
 fn await_purge(members: &[Peer]) {
     let end = Instant::now() + 2 * TIMEOUT;
     loop {
-        let kept: Vec<(&str, u64)> = members.iter().map(|m| (m.name.as_str(), kept(m))).collect();
-        if kept.iter().all(|k| k.1 == 0) {
+        let retained_bytes: Vec<(&str, u64)> =
+            members.iter().map(|m| (m.name.as_str(), retained_bytes(m))).collect();
+        if retained_bytes.iter().all(|k| k.1 == 0) {
             return;
         }
-        assert!(Instant::now() < end, "bytes kept for retransmission: {kept:?}");
+        assert!(Instant::now() < end, "bytes kept for retransmission: {retained_bytes:?}");
         std::thread::sleep(Duration::from_millis(500));
     }
 }
 
-fn kept(m: &Peer) -> u64 {
-    let answer = m.request("kept");
-    let bytes = answer.iter().find_map(|l| l.strip_prefix("kept "));
+fn retained_bytes(m: &Peer) -> u64 {
+    let reply = m.request("kept");
+    let bytes = reply.iter().find_map(|l| l.strip_prefix("kept "));
     bytes.and_then(|b| b.parse().ok()).expect("a number of bytes")
 }
 
 /// Sends twice as much as the credits and buffers of both sides hold to a member that does not
 /// consume. The sender must block until the member resumes.
-fn stopped_consumer(members: &[Peer], slow: &str, sender: &str) {
+fn assert_sender_blocks_on_stopped_consumer(members: &[Peer], slow: &str, sender: &str) {
     const SENT: u64 = 30_000;
     let (slow, sender) = (named(members, slow), named(members, sender));
     slow.request("pause");
@@ -256,7 +258,11 @@ pub(crate) fn compare_streams(members: &[Peer], rows: &mut String) {
 }
 
 /// The coordinator leaves, its successor is killed, and the third member leaves.
-fn departures(members: Vec<Peer>, names: [&str; 4], table: &mut Table) -> Vec<Peer> {
+fn remove_members_one_by_one(
+    members: Vec<Peer>,
+    names: [&str; 4],
+    table: &mut Report,
+) -> Vec<Peer> {
     let agree = |from: usize, id: usize| {
         for m in &members[from..] {
             m.expect_line(&format!("^view {id} {}$", names[from..].join(",")));

@@ -3,8 +3,24 @@
 //!
 //! The member runs in its own process: this test binary, started again for the single test
 //! `member_process` with the member's arguments in an environment variable.
+//!
+//! | command | effect |
+//! |---|---|
+//! | `mcast TEXT`, `ucast TO TEXT` | sends one multicast or unicast |
+//! | `mcastn N SIZE`, `ucastn TO N SIZE` | sends N numbered messages |
+//! | `periodic_sender MS SIZE TO...`, `periodic_sender off` | starts or stops sending periodically |
+//! | `beyond TO TEXT` | sends a unicast to a member that may be outside the view |
+//! | `ignore NAME...` | drops all messages from these members |
+//! | `pause`, `resume` | stops or resumes consuming events |
+//! | `expect KIND FROM N` | prints a `got` line once N messages have arrived |
+//! | `state SIZE` | generates the state that this member provides |
+//! | `fetch FROM`, `tries FROM` | fetches a state; `tries` prints a failure instead of panicking |
+//! | `tally` | prints the statistics of sent and received messages |
+//! | `retained_bytes` | prints the bytes retained for retransmission |
+//! | `counter NAME`, `credits`, `memory` | prints a metric, the waits for credit, or memory usage |
+//! | `leave` | leaves the group and exits |
 
-use crate::cut::PartitionFilter;
+use crate::partition_filter::PartitionFilter;
 use rgroups::{Address, Channel, Config, ConfigLoader, Event, Events, Flags, Message, SendError};
 use rgroups_core::plan::ProtocolConfig;
 use rgroups_core::protocols::faults::DiscardConfig;
@@ -21,43 +37,43 @@ pub(crate) const MEMBER_ENV: &str = "RGROUPS_INTEROP_MEMBER";
 
 /// Payloads shorter than this are printed. Longer ones start with a sequence number and are
 /// checked.
-const SHOWN_BELOW: usize = 100;
+const PRINTED_SIZE_LIMIT: usize = 100;
 
 /// Statistics and content hash of the messages from one sender to one destination.
 #[derive(Default)]
-struct Stream {
+struct StreamStats {
     messages: u64,
     bytes: u64,
     /// How often a sequence number did not follow its predecessor.
-    disorder: u64,
+    out_of_order: u64,
     /// The sequence number expected next.
     next: Option<u64>,
     hash: Sha256,
 }
 
-impl Stream {
+impl StreamStats {
     fn add(&mut self, payload: &[u8]) {
         self.messages += 1;
         self.bytes += payload.len() as u64;
         self.hash.update(payload);
         let number = payload.first_chunk().map_or(0, |n| u64::from_be_bytes(*n));
-        self.disorder += u64::from(self.next.is_some_and(|next| next != number));
+        self.out_of_order += u64::from(self.next.is_some_and(|next| next != number));
         self.next = Some(number + 1);
     }
 
     fn show(&self) -> String {
         let hash = self.hash.clone().finalize();
         let hex: String = hash.iter().map(|b| format!("{b:02x}")).collect();
-        format!("{} {} {hex} {}", self.messages, self.bytes, self.disorder)
+        format!("{} {} {hex} {}", self.messages, self.bytes, self.out_of_order)
     }
 }
 
 /// The record of sent and received messages.
 #[derive(Default)]
-struct Ledger {
-    multicasts: BTreeMap<Address, Stream>,
-    unicasts: BTreeMap<Address, Stream>,
-    sent: BTreeMap<String, Stream>,
+struct TrafficLog {
+    multicasts: BTreeMap<Address, StreamStats>,
+    unicasts: BTreeMap<Address, StreamStats>,
+    sent: BTreeMap<String, StreamStats>,
     /// Pending `expect` commands: whether the stream is multicast, its sender and its length.
     expected: Vec<(bool, String, u64)>,
     /// The state that this member provides.
@@ -70,7 +86,7 @@ struct Ledger {
 #[derive(Clone)]
 struct Member {
     channel: Channel,
-    ledger: Arc<Mutex<Ledger>>,
+    traffic_log: Arc<Mutex<TrafficLog>>,
     /// Whether the member has stopped consuming events (the `pause` command).
     paused: Arc<watch::Sender<bool>>,
     partition_filter: PartitionFilter,
@@ -125,24 +141,24 @@ async fn run(words: &[&str]) {
     let (channel, events) = builder.connect(words[1]).await.expect("a group to join");
     emit("joined");
     let paused = Arc::new(watch::Sender::new(false));
-    let member = Member { channel, ledger: Arc::default(), paused, partition_filter };
+    let member = Member { channel, traffic_log: Arc::default(), paused, partition_filter };
     tokio::spawn(member.clone().read(events));
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
-    let mut steady = None;
+    let mut periodic_sender = None;
     while let Ok(Some(line)) = lines.next_line().await {
         let words: Vec<&str> = line.split(' ').collect();
         match words[..] {
-            ["steady", "off"] => steady = stop_steady_sender(steady).await,
+            ["steady", "off"] => periodic_sender = stop_periodic_sender(periodic_sender).await,
             ["steady", pause, size, ..] => {
                 let to: Vec<String> = words[3..].iter().map(|w| (*w).to_owned()).collect();
                 let (stop, stop_signal) = watch::channel(false);
-                let sender = member.clone().send_steadily(
+                let sender = member.clone().send_periodically(
                     number(pause),
                     number(size) as usize,
                     to,
                     stop_signal,
                 );
-                steady = Some((stop, tokio::spawn(sender)));
+                periodic_sender = Some((stop, tokio::spawn(sender)));
             }
             ["leave"] => {
                 member.channel.close().await.expect("the member leaves");
@@ -155,11 +171,11 @@ async fn run(words: &[&str]) {
     }
 }
 
-/// The task of the `steady` command, and its stop signal.
-type Steady = Option<(watch::Sender<bool>, tokio::task::JoinHandle<()>)>;
+/// The task of the `periodic_sender` command, and its stop signal.
+type PeriodicSender = Option<(watch::Sender<bool>, tokio::task::JoinHandle<()>)>;
 
-async fn stop_steady_sender(steady: Steady) -> Steady {
-    if let Some((stop, task)) = steady {
+async fn stop_periodic_sender(periodic_sender: PeriodicSender) -> PeriodicSender {
+    if let Some((stop, task)) = periodic_sender {
         stop.send_replace(true);
         task.await.expect("sending does not fail");
     }
@@ -179,7 +195,7 @@ fn emit(line: &str) {
 
 /// Returns a payload derived from the sequence number, the sender and the destination. If `size` is
 /// 0, the payload is the sequence number as text.
-pub(crate) fn contents(number: u64, size: usize, from: &str, to: &str) -> Vec<u8> {
+pub(crate) fn test_payload(number: u64, size: usize, from: &str, to: &str) -> Vec<u8> {
     if size == 0 {
         return format!("{number:08}").into_bytes();
     }
@@ -193,30 +209,30 @@ pub(crate) fn contents(number: u64, size: usize, from: &str, to: &str) -> Vec<u8
 
 /// Returns the summary line of a stream that consists of this one payload.
 pub(crate) fn single_payload_summary(payload: &[u8]) -> String {
-    let mut stream = Stream::default();
+    let mut stream = StreamStats::default();
     stream.add(payload);
     stream.show()
 }
 
 impl Member {
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    fn traffic_log(&self) -> MutexGuard<'_, TrafficLog> {
+        self.traffic_log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn execute(&self, words: &[&str]) {
         match *words {
-            ["mcast", text] => self.post(Message::multicast(text.to_owned())).await,
+            ["mcast", text] => self.send_message(Message::multicast(text.to_owned())).await,
             ["ucast", to, text] => {
-                let to = self.named(to).expect("a member of this name");
-                self.post(Message::unicast(to, text.to_owned())).await;
+                let to = self.address_of(to).expect("a member of this name");
+                self.send_message(Message::unicast(to, text.to_owned())).await;
             }
             ["ignore", ref names @ ..] => {
-                let ledger = self.ledger();
-                self.partition_filter.ignore(names.iter().map(|name| ledger.known[*name]));
+                let traffic_log = self.traffic_log();
+                self.partition_filter.ignore(names.iter().map(|name| traffic_log.known[*name]));
             }
             // Sends a unicast to a member that may be outside the current view.
             ["beyond", to, text] => {
-                let to = self.ledger().known[to];
+                let to = self.traffic_log().known[to];
                 if let Err(e) = self.channel.send(Message::unicast(to, text.to_owned())).await {
                     emit(&format!("refused {text}: {e}"));
                 }
@@ -227,44 +243,46 @@ impl Member {
             ["resume"] => drop(self.paused.send_replace(false)),
             ["expect", kind, from, count] => {
                 let expected = (kind == "multicast", from.to_owned(), number(count));
-                self.ledger().expected.push(expected);
-                self.check(kind == "multicast");
+                self.traffic_log().expected.push(expected);
+                self.report_complete_streams(kind == "multicast");
             }
             ["state", size] => {
-                let state = contents(0, number(size) as usize, self.channel.name(), "state");
+                let state = test_payload(0, number(size) as usize, self.channel.name(), "state");
                 emit(&format!("state {}", single_payload_summary(&state)));
-                self.ledger().state = state;
+                self.traffic_log().state = state;
             }
             ["fetch", from] => {
-                let fetched = self.channel.fetch_state(self.named(from), Duration::from_secs(60));
+                let fetched =
+                    self.channel.fetch_state(self.address_of(from), Duration::from_secs(60));
                 let state = fetched.await.expect("a state").expect("another member provides it");
                 emit(&format!("state {}", single_payload_summary(state.bytes())));
             }
             // Like `fetch`, but reports a failure instead of panicking.
             ["tries", from] => {
-                let request = self.channel.fetch_state(self.named(from), Duration::from_secs(60));
+                let request =
+                    self.channel.fetch_state(self.address_of(from), Duration::from_secs(60));
                 match request.await {
                     Ok(state) => emit(&format!("tried {}", state.map_or(0, |s| s.bytes().len()))),
                     Err(e) => emit(&format!("tried and failed: {e}")),
                 }
             }
             ["tally"] => self.report(),
-            ["kept"] => emit(&format!("kept {}", self.kept().await)),
+            ["kept"] => emit(&format!("kept {}", self.retained_bytes().await)),
             ["counter", name] => emit(&format!("counter {}", self.counter(name).await)),
             ["credits"] => self.credits().await,
-            ["memory"] => emit(&format!("memory {}", resident())),
+            ["memory"] => emit(&format!("memory {}", resident_bytes())),
             _ => emit(&format!("unknown command {}", words.join(" "))),
         }
     }
 
     /// Returns the address of the named member, or `None` if it is not in the current view.
-    fn named(&self, name: &str) -> Option<Address> {
+    fn address_of(&self, name: &str) -> Option<Address> {
         let view = self.channel.view();
         let is = |m: &Address| self.channel.name_of(*m).as_deref() == Some(name);
         view.members().iter().copied().find(is)
     }
 
-    async fn post(&self, m: Message) {
+    async fn send_message(&self, m: Message) {
         self.channel.send(m).await.expect("the channel is open");
     }
 
@@ -275,11 +293,11 @@ impl Member {
     }
 
     async fn send(&self, to: &str, size: usize) {
-        let next = self.ledger().sent.entry(to.to_owned()).or_default().messages;
-        let payload = contents(next, size, self.channel.name(), to);
+        let next = self.traffic_log().sent.entry(to.to_owned()).or_default().messages;
+        let payload = test_payload(next, size, self.channel.name(), to);
         let m = match to {
             "all" => Message::multicast(payload.clone()),
-            _ => match self.named(to) {
+            _ => match self.address_of(to) {
                 Some(to) => Message::unicast(to, payload.clone()),
                 None => return,
             },
@@ -289,11 +307,11 @@ impl Member {
             Err(SendError::NotMember(_)) => return,
             sent => sent.expect("the channel is open"),
         }
-        self.ledger().sent.entry(to.to_owned()).or_default().add(&payload);
+        self.traffic_log().sent.entry(to.to_owned()).or_default().add(&payload);
     }
 
     /// Repeatedly sends one multicast and one unicast to each member of `to`, `pause` ms apart.
-    async fn send_steadily(
+    async fn send_periodically(
         self,
         pause: u64,
         size: usize,
@@ -319,12 +337,12 @@ impl Member {
                     self.names_known(v.members()).await;
                     let names: Vec<String> = v.members().iter().map(|m| self.name(*m)).collect();
                     let pairs = names.iter().cloned().zip(v.members().iter().copied());
-                    self.ledger().known.extend(pairs);
+                    self.traffic_log().known.extend(pairs);
                     let kind = if v.is_merge() { "merge" } else { "view" };
                     emit(&format!("{kind} {} {}", v.id().id, names.join(",")));
                 }
                 Some(Event::StateRequested(r)) => {
-                    let state = self.ledger().state.clone();
+                    let state = self.traffic_log().state.clone();
                     tokio::spawn(async move {
                         if let Err(e) = r.send(state).await {
                             emit(&format!("failed to provide state: {e}"));
@@ -332,9 +350,9 @@ impl Member {
                     });
                 }
                 Some(Event::FlushIncomplete { of, .. }) => {
-                    let ledger = self.ledger();
-                    for (name, _) in ledger.known.iter().filter(|(_, m)| of.contains(m)) {
-                        emit(&format!("tail unknown {name}"));
+                    let traffic_log = self.traffic_log();
+                    for (name, _) in traffic_log.known.iter().filter(|(_, m)| of.contains(m)) {
+                        emit(&format!("flush incomplete {name}"));
                     }
                 }
                 Some(other) => emit(&format!("event {other:?}")),
@@ -364,30 +382,31 @@ impl Member {
         if payload.is_empty() {
             return;
         }
-        if payload.len() < SHOWN_BELOW {
+        if payload.len() < PRINTED_SIZE_LIMIT {
             let kind = if multicast { "multicast" } else { "unicast" };
             let oob = if m.flags().contains(Flags::OOB) { " (oob)" } else { "" };
             let text = m.text().unwrap_or("no text");
             return emit(&format!("{kind} {} {text}{oob}", self.name(from)));
         }
-        let mut ledger = self.ledger();
-        let streams = if multicast { &mut ledger.multicasts } else { &mut ledger.unicasts };
+        let mut traffic_log = self.traffic_log();
+        let streams =
+            if multicast { &mut traffic_log.multicasts } else { &mut traffic_log.unicasts };
         streams.entry(from).or_default().add(payload);
-        drop(ledger);
-        self.check(multicast);
+        drop(traffic_log);
+        self.report_complete_streams(multicast);
     }
 
     /// Reports the streams that have reached their expected length.
-    fn check(&self, multicast: bool) {
-        let mut ledger = self.ledger();
-        let Ledger { multicasts, unicasts, expected, .. } = &mut *ledger;
+    fn report_complete_streams(&self, multicast: bool) {
+        let mut traffic_log = self.traffic_log();
+        let TrafficLog { multicasts, unicasts, expected, .. } = &mut *traffic_log;
         if expected.is_empty() {
             return;
         }
         let (streams, kind) =
             if multicast { (multicasts, "multicast") } else { (unicasts, "unicast") };
         expected.retain(|(is_multicast, from, count)| {
-            let is_complete = |(m, s): &(&Address, &Stream)| {
+            let is_complete = |(m, s): &(&Address, &StreamStats)| {
                 s.messages >= *count && self.channel.name_of(**m).as_ref() == Some(from)
             };
             let found = streams.iter().find(is_complete).filter(|_| *is_multicast == multicast);
@@ -399,13 +418,15 @@ impl Member {
     }
 
     fn report(&self) {
-        let ledger = self.ledger();
-        for (kind, streams) in [("multicast", &ledger.multicasts), ("unicast", &ledger.unicasts)] {
+        let traffic_log = self.traffic_log();
+        for (kind, streams) in
+            [("multicast", &traffic_log.multicasts), ("unicast", &traffic_log.unicasts)]
+        {
             for (m, s) in streams {
                 emit(&format!("tally {kind} {} {}", self.name(*m), s.show()));
             }
         }
-        for (to, s) in &ledger.sent {
+        for (to, s) in &traffic_log.sent {
             emit(&format!("sent {to} {}", s.show()));
         }
     }
@@ -431,7 +452,7 @@ impl Member {
     }
 
     /// Returns the number of bytes retained for retransmission.
-    async fn kept(&self) -> u64 {
+    async fn retained_bytes(&self) -> u64 {
         let all = self.channel.inspect().await.expect("the channel is open").counters;
         let is =
             |c: &&(String, String, u64)| c.0.starts_with("NAKACK") && c.1 == "size_of_all_messages";
@@ -440,7 +461,7 @@ impl Member {
 }
 
 /// Returns the anonymous resident memory of this process, in bytes.
-fn resident() -> u64 {
+fn resident_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|l| l.strip_prefix("RssAnon:"));
     let kb = line.and_then(|l| l.split_whitespace().next()).map_or(0, number);

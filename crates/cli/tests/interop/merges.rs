@@ -6,13 +6,13 @@
 //! ```
 
 use crate::peer::{Peer, TIMEOUT};
-use crate::table::{Table, versions, warnings};
-use crate::world::World;
+use crate::report::{Report, versions, warnings};
+use crate::test_group::TestGroup;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Settings for fast suspicion and merging, in milliseconds as Java requires. Java derives
-/// `check_interval` (1.6 times `max_interval`) from its file before these apply, so `JAVA` sets it
+/// `check_interval` (1.6 times `max_interval`) from its file before these apply, so `JAVA_SETTINGS` sets it
 /// explicitly.
 const SETTINGS: [&str; 4] = [
     "FD_ALL3.timeout=3000",
@@ -21,11 +21,11 @@ const SETTINGS: [&str; 4] = [
     "MERGE3.max_interval=3000",
 ];
 
-const JAVA: [&str; 1] = ["MERGE3.check_interval=4800"];
+const JAVA_SETTINGS: [&str; 1] = ["MERGE3.check_interval=4800"];
 
 /// Join orders. The halves are {J1, R1} and {J2, R2}. The coordinator of a half is the member that
 /// joined first, and one of the two coordinators leads the merge.
-const ORDERS: [[&str; 4]; 4] = [
+const JOIN_ORDERS: [[&str; 4]; 4] = [
     ["J1", "J2", "R1", "R2"],
     ["R1", "R2", "J1", "J2"],
     ["J1", "R2", "R1", "J2"],
@@ -48,11 +48,11 @@ fn merges_of_halves_over_udp() {
 fn run(stack: &'static str) {
     let rounds = std::env::var("RGROUPS_MERGES").ok();
     let rounds: usize = rounds.map_or(2, |r| r.parse().expect("RGROUPS_MERGES is a number"));
-    let mut table = Table::new(&format!("merges-{stack}"));
+    let mut table = Report::new(&format!("merges-{stack}"));
     table.line(&format!(
         "{stack}.xml, FD_ALL3 timeout 3 s, MERGE3 1 to 3 s. Two halves, each with a Java and a \
          Rust member, drop each other's traffic (DISCARD) until each has its own view, and are \
-         then healed. Cut: time until each half has its view. Healed: time until all members \
+         then healed. Partitioned: time until each half has its view. Healed: time until all members \
          have the MergeView. Each member sends a multicast and three unicasts every 20 ms.\
          \n\n\
          Each round checks that all members install one MergeView and no other view, that no \
@@ -64,7 +64,7 @@ fn run(stack: &'static str) {
          delivered at Java and at Rust members, out of two each (decision 033).\n"
     ));
     table.line(
-        "| round | halves, coordinator first | cut | healed | led by | late at Java | at Rust |",
+        "| round | halves, coordinator first | partitioned | healed | led by | late at Java | at Rust |",
     );
     table.line("|---|---|---|---|---|---|---|");
     let mut healed = Vec::new();
@@ -72,8 +72,8 @@ fn run(stack: &'static str) {
     // Even a short run uses two groups, so that both Java and Rust lead a merge.
     let per_group = ROUNDS_PER_GROUP.min(rounds.div_ceil(2));
     for first in (0..rounds).step_by(per_group) {
-        let Some(world) = World::new(stack) else { return };
-        let members = group(&world, ORDERS[first / per_group % ORDERS.len()]);
+        let Some(world) = TestGroup::new(stack) else { return };
+        let members = group(&world, JOIN_ORDERS[first / per_group % JOIN_ORDERS.len()]);
         for round in first..rounds.min(first + per_group) {
             let took = Round::new(&members, round).run(&mut table);
             println!("{stack}: round {round} healed in {took:?}");
@@ -98,11 +98,13 @@ fn run(stack: &'static str) {
 }
 
 /// Starts the four members, which send numbered multicasts and unicasts continuously.
-fn group(world: &World, names: [&str; 4]) -> Vec<Peer> {
+fn group(world: &TestGroup, names: [&str; 4]) -> Vec<Peer> {
     let mut members: Vec<Peer> = Vec::new();
     for (position, name) in names.iter().enumerate() {
         members.push(match name.starts_with('J') {
-            true => world.stock_java(name, position as u16, &[&SETTINGS[..], &JAVA].concat()),
+            true => {
+                world.stock_java(name, position as u16, &[&SETTINGS[..], &JAVA_SETTINGS].concat())
+            }
             false => world.stock_rust(name, position as u16, &SETTINGS),
         });
         for m in &members {
@@ -123,41 +125,50 @@ type Seqnos<'a> = BTreeMap<(&'a str, &'a str), Vec<u64>>;
 struct Round<'a> {
     members: &'a [Peer],
     index: usize,
-    /// Each member's output line count before the partition (`began`) and at healing (`healed`).
+    /// The number of lines that each member had printed before the partition (`began`) and when the
+    /// partition was healed (`healed`).
     began: Vec<usize>,
     healed: Vec<usize>,
-    /// Each member's send counts at healing (`sent_apart`) and after the merge (`sent_together`).
-    sent_apart: Vec<BTreeMap<String, u64>>,
-    sent_together: Vec<BTreeMap<String, u64>>,
+    /// Each member's send counts, by destination, when the partition was healed and after the
+    /// merge.
+    sent_before_heal: Vec<BTreeMap<String, u64>>,
+    sent_after_merge: Vec<BTreeMap<String, u64>>,
 }
 
 impl<'a> Round<'a> {
     fn new(members: &'a [Peer], index: usize) -> Self {
-        let (healed, sent_apart, sent_together) = Default::default();
-        Round { members, index, began: line_counts(members), healed, sent_apart, sent_together }
+        let (healed, sent_before_heal, sent_after_merge) = Default::default();
+        Round {
+            members,
+            index,
+            began: line_counts(members),
+            healed,
+            sent_before_heal,
+            sent_after_merge,
+        }
     }
 
-    fn run(mut self, table: &mut Table) -> Duration {
-        let cut = Instant::now();
+    fn run(mut self, table: &mut Report) -> Duration {
+        let partition_time = Instant::now();
         for m in self.members {
             m.request(&format!("ignore {}", self.others(m, false).join(" ")));
         }
         for m in self.members {
             m.expect_line(&format!(" {}$", self.half(m).join(",")));
         }
-        let cut = cut.elapsed();
+        let partition_time = partition_time.elapsed();
         for m in self.members {
             for to in self.others(m, false) {
                 m.request(&format!("beyond {to} beyond-{}", self.index));
             }
         }
         self.healed = line_counts(self.members);
-        self.sent_apart = self.members.iter().map(sent).collect();
+        self.sent_before_heal = self.members.iter().map(sent).collect();
         let healed = Instant::now();
         self.members.iter().for_each(|m| m.send_line("ignore"));
         let merged: Vec<String> = self.members.iter().map(|m| m.expect_line("^merge ")).collect();
         let healed = healed.elapsed();
-        self.traffic_flows();
+        self.await_traffic();
         let [to_java, to_rust] = self.check(&merged);
         let halves: Vec<String> = self.halves().iter().map(|h| h.join(", ")).collect();
         let leader = merged[0].split([' ', ',']).nth(2).expect("a member");
@@ -166,7 +177,7 @@ impl<'a> Round<'a> {
             self.index + 1,
             halves[0],
             halves[1],
-            cut.as_secs_f64(),
+            partition_time.as_secs_f64(),
             healed.as_secs_f64(),
         ));
         healed
@@ -193,9 +204,9 @@ impl<'a> Round<'a> {
     }
 
     /// Waits until new messages arrive in all directions.
-    fn traffic_flows(&mut self) {
-        self.sent_together = self.members.iter().map(sent).collect();
-        for (from, sent) in self.members.iter().zip(&self.sent_together) {
+    fn await_traffic(&mut self) {
+        self.sent_after_merge = self.members.iter().map(sent).collect();
+        for (from, sent) in self.members.iter().zip(&self.sent_after_merge) {
             for to in self.members {
                 let later = format!("{} {:08}", from.name, sent["all"] + 10);
                 to.expect_any(&format!("^multicast {later}"), TIMEOUT);
@@ -217,11 +228,11 @@ impl<'a> Round<'a> {
         let (mut resume_seqnos, mut late) = (BTreeMap::new(), [0; 2]);
         for (i, m) in self.members.iter().enumerate() {
             let lines = m.lines();
-            let (apart, together) =
+            let (partitioned, after_heal) =
                 (&lines[self.began[i]..self.healed[i]], &lines[self.healed[i]..]);
-            let views: Vec<&String> = together.iter().filter(|l| is_view(l)).collect();
+            let views: Vec<&String> = after_heal.iter().filter(|l| is_view(l)).collect();
             assert_eq!(views, [&merged[0]], "{}: one MergeView and no other view", m.name);
-            let merges = apart.iter().filter(|l| l.starts_with("merge ")).count();
+            let merges = partitioned.iter().filter(|l| l.starts_with("merge ")).count();
             assert_eq!(merges, 0, "{}: merge during the partition", m.name);
             let delivered = lines[self.began[i]..].iter().filter(|l| l.starts_with("unicast "));
             for line in delivered.filter(|l| l.contains(" beyond-")) {
@@ -229,7 +240,7 @@ impl<'a> Round<'a> {
                 assert!(from_java, "{}: {line}: sent to a member outside the view", m.name);
                 late[usize::from(!m.name.starts_with('J'))] += 1;
             }
-            let (before, after) = (seqnos(apart), seqnos(together));
+            let (before, after) = (seqnos(partitioned), seqnos(after_heal));
             for (s, from) in self.members.iter().enumerate() {
                 let of = |kind, seqnos: &Seqnos| {
                     seqnos.get(&(kind, from.name.as_str())).cloned().unwrap_or_default()
@@ -246,17 +257,17 @@ impl<'a> Round<'a> {
                 }
                 assert_contiguous(&multicasts[0], &format!("multicasts to {context}, before"));
                 assert_contiguous(&multicasts[1], &format!("multicasts to {context}, after"));
-                let (first, apart) = (multicasts[1][0], self.sent_apart[s]["all"]);
+                let (first, partitioned) = (multicasts[1][0], self.sent_before_heal[s]["all"]);
                 assert!(
-                    first >= apart,
-                    "{context}: {first} was sent before {apart}, during the partition"
+                    first >= partitioned,
+                    "{context}: {first} was sent before {partitioned}, during the partition"
                 );
                 let same =
                     *resume_seqnos.entry((from.name.as_str(), &m.name[1..])).or_insert(first);
                 assert_eq!(first, same, "{context}: receivers resumed at different multicasts");
                 let ordered = unicasts.concat().windows(2).all(|w| w[0] < w[1]);
                 assert!(ordered, "unicasts to {context}: {unicasts:?}");
-                let later = self.sent_together[s][&m.name];
+                let later = self.sent_after_merge[s][&m.name];
                 let later = unicasts[1].iter().copied().filter(|n| *n >= later);
                 assert_contiguous(
                     &later.collect::<Vec<_>>(),
@@ -279,8 +290,8 @@ fn is_view(line: &str) -> bool {
 
 /// Returns the number of messages that `m` has sent, by destination (`all` for multicasts).
 fn sent(m: &Peer) -> BTreeMap<String, u64> {
-    let answer = m.request("tally");
-    let lines = answer.iter().filter_map(|l| l.strip_prefix("sent "));
+    let reply = m.request("tally");
+    let lines = reply.iter().filter_map(|l| l.strip_prefix("sent "));
     let words = lines.map(|l| l.split(' ').collect::<Vec<_>>());
     words.map(|w| (w[0].to_owned(), w[1].parse().expect("a number"))).collect()
 }

@@ -4,8 +4,8 @@
 //! exchange (docs/reference/wire-extensions.md).
 
 use crate::peer::{Peer, TIMEOUT};
-use crate::table::warnings;
-use crate::world::World;
+use crate::report::warnings;
+use crate::test_group::TestGroup;
 use std::time::Duration;
 
 #[test]
@@ -30,7 +30,7 @@ fn tcp_non_members_parse_wire_extensions() {
 
 /// Starts a member of another cluster, a member that never finishes joining, and a process that
 /// waits for a command before it binds the port of the crashed member.
-fn non_members(world: &World) -> [Peer; 3] {
+fn non_members(world: &TestGroup) -> [Peer; 3] {
     let other = world.stock_java_of("other", "JX", 3, &[], &[]);
     other.expect_line("^joined");
     let joining = world.stock_java_of(&world.cluster, "JY", 4, &[], &["-Dpeer.mute=true"]);
@@ -41,7 +41,7 @@ fn non_members(world: &World) -> [Peer; 3] {
 }
 
 /// Kills `dying` and waits until `successor` has bound its port.
-fn take_over_port(dying: &Peer, successor: &Peer, world: &World) {
+fn take_over_port(dying: &Peer, successor: &Peer, world: &TestGroup) {
     dying.signal("-KILL");
     successor.send_line("go");
     successor.expect_any(&format!("physical address=127.0.0.1:{}", world.port + 2), TIMEOUT);
@@ -51,7 +51,7 @@ fn take_over_port(dying: &Peer, successor: &Peer, world: &World) {
 /// The group uses reference digests (digests without member addresses) in STABLE, repairs the last
 /// multicasts of the crashed member, and transfers state in chunks.
 fn run_rust_only(transport: &'static str) {
-    let Some(world) = World::new(transport) else { return };
+    let Some(world) = TestGroup::new(transport) else { return };
     let often = ["STABLE.desired_avg_gossip=200", "STABLE.max_bytes=20000", "states=STATE"];
     let [first, second, dying] = [("R1", 0), ("R2", 1), ("R3", 2)].map(|(name, port_offset)| {
         let member = world.stock_rust(name, port_offset, &often);
@@ -88,7 +88,7 @@ fn run_rust_only(transport: &'static str) {
 }
 
 fn run(transport: &'static str) {
-    let Some(world) = World::new(transport) else { return };
+    let Some(world) = TestGroup::new(transport) else { return };
     let [java, rust, dying] = [("J", 0), ("R1", 1), ("R2", 2)].map(|(name, port_offset)| {
         let member = match name {
             "J" => world.stock_java(name, port_offset, &[]),

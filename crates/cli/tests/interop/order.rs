@@ -2,13 +2,13 @@
 //! The "tail" is the last multicasts that the sequencer sent before it died.
 
 use crate::peer::{Peer, TIMEOUT};
-use crate::table::{Table, versions, warnings};
-use crate::world::World;
+use crate::report::{Report, versions, warnings};
+use crate::test_group::TestGroup;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 /// Join orders. The first member is the sequencer, and the second is its successor.
-const ORDERS: [[&str; 4]; 4] = [
+const JOIN_ORDERS: [[&str; 4]; 4] = [
     ["J1", "R1", "J2", "R2"],
     ["R1", "J1", "J2", "R2"],
     ["J1", "J2", "R1", "R2"],
@@ -24,7 +24,7 @@ type Multicast = (String, u64);
 
 #[test]
 fn mixed_group_keeps_total_order_on_sequencer_crash() {
-    let mut table = Table::new("order");
+    let mut table = Report::new("order");
     table.line(
         "SEQUENCER above MFC and UFC. All four members multicast every millisecond or two. After 300 \
          messages of each, the sequencer is killed (SIGKILL), and the survivors send 300 more. No survivor \
@@ -41,8 +41,8 @@ fn mixed_group_keeps_total_order_on_sequencer_crash() {
     table.line("|---|---|---|---|---|---|---|---|");
     let (mut seen, mut member_versions) = (BTreeMap::<String, u64>::new(), BTreeSet::new());
     for stack in ["udp", "tcp"] {
-        for names in ORDERS {
-            let Some(world) = World::new(stack) else { return };
+        for names in JOIN_ORDERS {
+            let Some(world) = TestGroup::new(stack) else { return };
             let members = group(&world.with_total_order(), names);
             run(stack, &members, &mut table);
             for (kind, count) in warnings(&members) {
@@ -58,7 +58,7 @@ fn mixed_group_keeps_total_order_on_sequencer_crash() {
     table.print(&member_versions.into_iter().collect::<Vec<_>>());
 }
 
-fn group(world: &World, names: [&str; 4]) -> Vec<Peer> {
+fn group(world: &TestGroup, names: [&str; 4]) -> Vec<Peer> {
     let mut members: Vec<Peer> = Vec::new();
     for (position, name) in names.iter().enumerate() {
         members.push(match name.starts_with('J') {
@@ -72,7 +72,7 @@ fn group(world: &World, names: [&str; 4]) -> Vec<Peer> {
     members
 }
 
-fn run(stack: &str, members: &[Peer], table: &mut Table) {
+fn run(stack: &str, members: &[Peer], table: &mut Report) {
     for m in members {
         m.send_line("steady 1 0");
     }
@@ -81,18 +81,20 @@ fn run(stack: &str, members: &[Peer], table: &mut Table) {
     for from in members {
         await_delivery(survivors, from, LOAD);
     }
-    let settled = delivered_by_all(survivors);
+    let delivered_before_crash = delivered_by_all(survivors);
     members[0].signal("-KILL");
     let killed = Instant::now();
     for m in survivors {
         m.expect_line(&format!("^view 4 {}$", names[1..].join(",")));
     }
     let view = killed.elapsed();
-    // One more than `sent` reports: a send may be in progress.
+    // The first seqno that each survivor certainly sends after the new view. It is one more than
+    // `sent` reports, because a send may be in progress.
     let first_new: BTreeMap<&str, u64> =
         survivors.iter().map(|m| (m.name.as_str(), sent(m) + 1)).collect();
     let in_flight = |m: &Multicast| {
-        !settled.contains(m) && first_new.get(m.0.as_str()).is_some_and(|first| m.1 < *first)
+        !delivered_before_crash.contains(m)
+            && first_new.get(m.0.as_str()).is_some_and(|first| m.1 < *first)
     };
     for from in survivors {
         await_delivery(survivors, from, first_new[from.name.as_str()] + LOAD);
@@ -130,7 +132,7 @@ fn run(stack: &str, members: &[Peer], table: &mut Table) {
                         let java_alone =
                             !have.is_empty() && have.iter().all(|h| h.starts_with('J'));
                         assert!(
-                            java_alone && reported_unknown_tail(m, names[0]),
+                            java_alone && reported_flush_incomplete(m, names[0]),
                             "{context}: {name} lacks {lacking:?}, {have:?} have it"
                         );
                     }
@@ -140,12 +142,12 @@ fn run(stack: &str, members: &[Peer], table: &mut Table) {
         }
     }
     let mut rust = survivors.iter().filter(|m| m.name.starts_with('R'));
-    let reported = rust.all(|m| reported_unknown_tail(m, names[0]));
+    let reported = rust.all(|m| reported_flush_incomplete(m, names[0]));
     let mut differing = 0;
     for (i, (a, of_a)) in deliveries.iter().enumerate() {
         for (b, of_b) in &deliveries[i + 1..] {
-            let excused = reported && (a.starts_with('J') || b.starts_with('J'));
-            let difference = first_difference(of_a, of_b, |m| excused && in_flight(m));
+            let may_differ = reported && (a.starts_with('J') || b.starts_with('J'));
+            let difference = first_difference(of_a, of_b, |m| may_differ && in_flight(m));
             assert_eq!(difference, None, "{context}: the orders of {a} and {b}");
             differing += usize::from(first_difference(of_a, of_b, |_| false).is_some());
         }
@@ -173,8 +175,8 @@ fn run(stack: &str, members: &[Peer], table: &mut Table) {
 /// orders, and the Rust members must report this.
 #[test]
 fn tail_missed_by_java_is_reordered_and_reported() {
-    let Some(world) = World::new("tcp") else { return };
-    let members = group(&world.with_total_order(), ORDERS[0]);
+    let Some(world) = TestGroup::new("tcp") else { return };
+    let members = group(&world.with_total_order(), JOIN_ORDERS[0]);
     let [j1, r1, j2, r2] = &members[..] else { unreachable!("four members") };
     j2.request("ignore J1");
     // This send blocks until the sender delivers its own message.
@@ -193,8 +195,8 @@ fn tail_missed_by_java_is_reordered_and_reported() {
 /// cannot reproduce that order: they deliver in a different one and must report this.
 #[test]
 fn tail_only_at_java_is_reordered_and_reported() {
-    let Some(world) = World::new("tcp") else { return };
-    let members = group(&world.with_total_order(), ORDERS[0]);
+    let Some(world) = TestGroup::new("tcp") else { return };
+    let members = group(&world.with_total_order(), JOIN_ORDERS[0]);
     let [_, r1, j2, r2] = &members[..] else { unreachable!("four members") };
     for m in [r1, r2] {
         m.request("ignore J1");
@@ -218,14 +220,14 @@ fn assert_failover_orders(members: &[Peer], at_rust: [&str; 2], at_java: [&str; 
         let senders: Vec<String> = multicasts(m).into_iter().map(|(from, _)| from).collect();
         let java = m.name.starts_with('J');
         assert_eq!(senders, if java { at_java } else { at_rust }, "the order at {}", m.name);
-        assert!(java || reported_unknown_tail(m, &members[0].name), "{} has no event", m.name);
+        assert!(java || reported_flush_incomplete(m, &members[0].name), "{} has no event", m.name);
     }
 }
 
 /// Returns whether a Rust member reported `FlushIncomplete` for the sequencer before the view
 /// without it.
-fn reported_unknown_tail(m: &Peer, sequencer: &str) -> bool {
-    let event = format!("tail unknown {sequencer}");
+fn reported_flush_incomplete(m: &Peer, sequencer: &str) -> bool {
+    let event = format!("flush incomplete {sequencer}");
     m.lines().iter().take_while(|l| !l.starts_with("view 4 ")).any(|l| *l == event)
 }
 
@@ -255,8 +257,8 @@ fn first_difference<'a>(
 
 /// Returns the number of multicasts that `m` has sent.
 fn sent(m: &Peer) -> u64 {
-    let answer = m.request("tally");
-    let all = answer.iter().find_map(|l| l.strip_prefix("sent all "));
+    let reply = m.request("tally");
+    let all = reply.iter().find_map(|l| l.strip_prefix("sent all "));
     let count = all.and_then(|l| l.split(' ').next());
     count.expect("a count of sent multicasts").parse().expect("a number")
 }

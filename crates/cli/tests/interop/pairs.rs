@@ -1,7 +1,7 @@
 //! Groups of one Java and one Rust member.
 
 use crate::peer::Peer;
-use crate::world::World;
+use crate::test_group::TestGroup;
 use std::time::Duration;
 
 /// The member that founds the group.
@@ -14,7 +14,7 @@ enum First {
 const FIRSTS: [First; 2] = [First::Java, First::Rust];
 
 /// Starts a Java member "J" and a Rust member "R", and waits for the common view.
-fn pair(world: &World, first: First) -> (Peer, Peer) {
+fn pair(world: &TestGroup, first: First) -> (Peer, Peer) {
     let (java, rust) = match first {
         First::Java => {
             let java = world.java("J");
@@ -36,10 +36,10 @@ fn pair(world: &World, first: First) -> (Peer, Peer) {
     (java, rust)
 }
 
-fn on_every_pair(case: fn(&World, Peer, Peer)) {
+fn on_every_pair(case: fn(&TestGroup, Peer, Peer)) {
     for transport in ["udp", "tcp"] {
         for first in FIRSTS {
-            let Some(world) = World::new(transport) else { return };
+            let Some(world) = TestGroup::new(transport) else { return };
             let (java, rust) = pair(&world, first);
             case(&world, java, rust);
         }
@@ -71,7 +71,7 @@ fn messages_of_every_kind_arrive_both_ways() {
 #[test]
 fn twenty_thousand_messages_flow_each_way() {
     for transport in ["udp", "tcp"] {
-        let Some(world) = World::new(transport) else { return };
+        let Some(world) = TestGroup::new(transport) else { return };
         let java = world.java("J");
         java.expect_line("^joined");
         let receiver =
@@ -92,7 +92,7 @@ fn twenty_thousand_messages_flow_each_way() {
 
 #[test]
 fn a_stack_with_rsvp_confirms() {
-    let Some(world) = World::new("udp") else { return };
+    let Some(world) = TestGroup::new("udp") else { return };
     let java = world.java_with_rsvp("J");
     java.expect_line("^joined");
     let sender = world.command("send", &world.cluster, "S", &["--members", "2", "--", "sure"]);
@@ -131,7 +131,7 @@ fn a_killed_member_is_suspected_by_the_other_side() {
 #[test]
 fn a_partition_heals_with_one_merge_view() {
     for (transport, first) in [("udp", First::Java), ("tcp", First::Rust)] {
-        let Some(world) = World::new(transport) else { return };
+        let Some(world) = TestGroup::new(transport) else { return };
         let (java, rust) = pair(&world, first);
         java.send_line("discard on");
         java.expect_line("^view 2 J$");
@@ -148,7 +148,7 @@ fn a_partition_heals_with_one_merge_view() {
 #[test]
 fn member_joins_with_ten_percent_packet_loss() {
     for transport in ["udp", "tcp"] {
-        let Some(world) = World::new(transport) else { return };
+        let Some(world) = TestGroup::new(transport) else { return };
         let java = world.java("J");
         java.expect_line("^joined");
         java.request("lossy 0.1");

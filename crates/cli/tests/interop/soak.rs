@@ -10,8 +10,8 @@
 
 use crate::matrix::{compare_streams, named};
 use crate::peer::{Peer, TIMEOUT};
-use crate::table::{Table, versions, warnings};
-use crate::world::World;
+use crate::report::{Report, versions, warnings};
+use crate::test_group::TestGroup;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -27,8 +27,8 @@ const SIZE: u64 = 500;
 
 /// Interval between membership changes. The control run uses a shorter one to provoke its warnings
 /// sooner.
-const CHANGE: Duration = Duration::from_secs(5);
-const CONTROL_CHANGE: Duration = Duration::from_secs(2);
+const CHANGE_INTERVAL: Duration = Duration::from_secs(5);
+const CONTROL_CHANGE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Time before memory is sampled, to let the JIT compile and pools fill.
 const WARM_UP: Duration = Duration::from_secs(60);
@@ -49,18 +49,18 @@ fn soak() {
     let stacks: Vec<&str> =
         ["tcp", "udp"].into_iter().filter(|s| one.as_deref().is_none_or(|o| o == *s)).collect();
     for stack in &stacks {
-        let Some(world) = World::new(stack) else { return };
+        let Some(world) = TestGroup::new(stack) else { return };
         run(&world, Duration::from_secs(seconds) / stacks.len() as u32);
     }
 }
 
-fn run(world: &World, time: Duration) {
+fn run(world: &TestGroup, time: Duration) {
     let control = std::env::var_os("RGROUPS_SOAK_CONTROL").is_some_and(|v| v == "1");
     let (permanent, title, change) = match control {
-        true => (ALL_JAVA, "control", CONTROL_CHANGE),
-        false => (PERMANENT, "soak", CHANGE),
+        true => (ALL_JAVA, "control", CONTROL_CHANGE_INTERVAL),
+        false => (PERMANENT, "soak", CHANGE_INTERVAL),
     };
-    let mut table = Table::new(&format!("{title}-{}", world.transport));
+    let mut table = Report::new(&format!("{title}-{}", world.transport));
     let members: Vec<Peer> = (0u16..)
         .zip(permanent)
         .map(|(port_offset, name)| {
@@ -74,13 +74,18 @@ fn run(world: &World, time: Duration) {
         let others: Vec<&str> = permanent.into_iter().filter(|s| *s != m.name).collect();
         m.send_line(&format!("steady {PAUSE_MS} {SIZE} {}", others.join(" ")));
     }
-    let (mut visitors, mut memory) = (Vec::<Peer>::new(), BTreeMap::<String, Vec<u64>>::new());
+    let (mut transient_members, mut memory) =
+        (Vec::<Peer>::new(), BTreeMap::<String, Vec<u64>>::new());
     let (began, mut present) = (Instant::now(), false);
     while began.elapsed() < time {
         let next = Instant::now() + change;
-        match visitors.last().filter(|_| present) {
-            Some(visitor) => leaves(visitor),
-            None => visitors.push(start_short_lived_member(world, visitors.len(), control)),
+        match transient_members.last().filter(|_| present) {
+            Some(transient_member) => check_order_and_leave(transient_member),
+            None => transient_members.push(start_short_lived_member(
+                world,
+                transient_members.len(),
+                control,
+            )),
         }
         present = !present;
         for m in &members {
@@ -91,8 +96,8 @@ fn run(world: &World, time: Duration) {
         }
         std::thread::sleep(next.saturating_duration_since(Instant::now()));
     }
-    if let Some(visitor) = visitors.last().filter(|_| present) {
-        leaves(visitor);
+    if let Some(transient_member) = transient_members.last().filter(|_| present) {
+        check_order_and_leave(transient_member);
     }
     stop_and_drain(&members);
     let mut hashes = String::new();
@@ -104,7 +109,7 @@ fn run(world: &World, time: Duration) {
         world.transport,
         time.as_secs(),
         permanent.join(", "),
-        visitors.len(),
+        transient_members.len(),
         if control { "" } else { ", alternately Java and Rust," },
         change.as_secs(),
     ));
@@ -118,7 +123,7 @@ fn run(world: &World, time: Duration) {
     }
     table.line("\n| warnings | |\n|---|---|");
     let versions = versions(&members);
-    let all: Vec<Peer> = members.into_iter().chain(visitors).collect();
+    let all: Vec<Peer> = members.into_iter().chain(transient_members).collect();
     for (kind, count) in warnings(&all) {
         table.line(&format!("| {kind} | {count} |"));
     }
@@ -128,7 +133,7 @@ fn run(world: &World, time: Duration) {
     table.print(&versions);
 }
 
-fn start(world: &World, name: &str, port_offset: u16) -> Peer {
+fn start(world: &TestGroup, name: &str, port_offset: u16) -> Peer {
     match name.starts_with('J') {
         true => world.stock_java(name, port_offset, &[]),
         false => world.stock_rust(name, port_offset, &[]),
@@ -136,21 +141,21 @@ fn start(world: &World, name: &str, port_offset: u16) -> Peer {
 }
 
 /// Starts a short-lived member. These alternate between Java and Rust and rotate through six ports.
-fn start_short_lived_member(world: &World, n: usize, control: bool) -> Peer {
+fn start_short_lived_member(world: &TestGroup, n: usize, control: bool) -> Peer {
     let name = format!("{}V{n}", if control || n.is_multiple_of(2) { 'J' } else { 'R' });
-    let visitor = start(world, &name, 4 + n as u16 % 6);
-    visitor.expect_line("^joined");
-    visitor
+    let transient_member = start(world, &name, 4 + n as u16 % 6);
+    transient_member.expect_line("^joined");
+    transient_member
 }
 
-fn leaves(visitor: &Peer) {
-    for line in visitor.request("tally") {
+fn check_order_and_leave(transient_member: &Peer) {
+    for line in transient_member.request("tally") {
         if let Some(stream) = line.strip_prefix("tally ") {
-            assert!(stream.ends_with(" 0"), "{}: out of order: {stream}", visitor.name);
+            assert!(stream.ends_with(" 0"), "{}: out of order: {stream}", transient_member.name);
         }
     }
-    visitor.send_line("leave");
-    visitor.expect_line("^left");
+    transient_member.send_line("leave");
+    transient_member.expect_line("^left");
 }
 
 /// Stops all senders and waits until every member has received all messages.
@@ -182,7 +187,7 @@ fn parse_value(reply: &[String], start: &str) -> u64 {
 
 /// Asserts that median memory in the last third of the run is close to that in the first third. The
 /// margin allows for memory that the allocator retains.
-fn assert_flat_memory(name: &str, samples: &[u64], table: &mut Table) {
+fn assert_flat_memory(name: &str, samples: &[u64], table: &mut Report) {
     let third = (samples.len() / 3).max(1);
     let median = |part: &[u64]| {
         let mut part = part.to_vec();

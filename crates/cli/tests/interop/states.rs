@@ -1,18 +1,18 @@
 //! State transfer with STATE and STATE_SOCK between Java and Rust members, in both directions.
 
-use crate::member::{contents, single_payload_summary};
+use crate::member::{single_payload_summary, test_payload};
 use crate::peer::{Peer, TIMEOUT};
-use crate::world::World;
+use crate::test_group::TestGroup;
 use rgroups::{Address, Config, Event, StatePart, StateReader, StateResponder, block_on, blocking};
 use std::time::{Duration, Instant};
 
 const SIZE: usize = 9_000_000;
 
 /// Runs `test` for each protocol over each transport.
-fn for_each_stack(mut test: impl FnMut(World)) {
+fn for_each_stack(mut test: impl FnMut(TestGroup)) {
     for transport in ["udp", "tcp"] {
         for state in ["STATE", "STATE_SOCK"] {
-            let Some(world) = World::new(transport) else { return };
+            let Some(world) = TestGroup::new(transport) else { return };
             println!("{state} over {transport}");
             test(world.with_state(state));
         }
@@ -21,7 +21,7 @@ fn for_each_stack(mut test: impl FnMut(World)) {
 
 /// Connects an in-process Rust member that fetches the state when it joins.
 fn join_with_state(
-    world: &World,
+    world: &TestGroup,
     name: &str,
 ) -> (blocking::Channel, blocking::Events, StateReader) {
     let config = Config::from_xml(&world.plan("")).expect("JGroups' file");
@@ -56,7 +56,7 @@ fn java_provides_state_to_rust() {
         java.send_line("steady 5 200");
         let (_channel, mut events, mut reader) = join_with_state(&world, "R");
         let (_, state) = read(&mut reader);
-        assert!(state == contents(0, SIZE, "J", "state"), "{} bytes", state.len());
+        assert!(state == test_payload(0, SIZE, "J", "state"), "{} bytes", state.len());
         java.send_line("steady off");
         java.send_line("mcast after");
         let after = |ev: Event| match ev {
@@ -79,7 +79,7 @@ fn on_state_request(events: blocking::Events, provide: impl Fn(StateResponder) +
 
 /// Writes the state in chunks of varying size.
 fn provide(r: StateResponder) {
-    let state = contents(0, SIZE, "R", "state");
+    let state = test_payload(0, SIZE, "R", "state");
     let mut writer = r.stream();
     let (mut rest, mut size) = (&state[..], 1);
     while !rest.is_empty() {
@@ -100,7 +100,7 @@ fn rust_provides_state_to_java() {
         java.expect_line("^joined");
         java.send_line("fetch R");
         let expected =
-            format!("^state {}$", single_payload_summary(&contents(0, SIZE, "R", "state")));
+            format!("^state {}$", single_payload_summary(&test_payload(0, SIZE, "R", "state")));
         java.expect_any(&expected, TIMEOUT);
         java.expect_line("^done fetch R");
         let message = rgroups::Message::multicast("after");
@@ -126,7 +126,7 @@ fn transfer_fails_over_when_java_provider_is_killed() {
         let killed = Instant::now();
         let (provider, state) = read(&mut reader);
         assert_ne!(provider, Some(from));
-        assert!(state == contents(0, SIZE, "K", "state"), "{} bytes", state.len());
+        assert!(state == test_payload(0, SIZE, "K", "state"), "{} bytes", state.len());
         assert!(killed.elapsed() < Duration::from_secs(30));
     });
 }
@@ -143,6 +143,6 @@ fn java_provider_survives_a_cancelled_transfer() {
         let mut again =
             channel.fetch_state_stream(None, TIMEOUT).expect("the second request starts");
         let (_, state) = read(&mut again);
-        assert!(state == contents(0, SIZE, "J", "state"), "{} bytes", state.len());
+        assert!(state == test_payload(0, SIZE, "J", "state"), "{} bytes", state.len());
     });
 }

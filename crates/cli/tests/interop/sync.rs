@@ -1,7 +1,7 @@
 //! Synchronous sends between Java and Rust members.
 
 use crate::peer::Peer;
-use crate::world::World;
+use crate::test_group::TestGroup;
 use rgroups::{AckOptions, Config, Flags, Message, SyncEnd, SyncLevel, blocking};
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const RSVP: &str = "<RSVP timeout='3000' throw_exception_on_timeout='true'/>";
 
 /// Starts a Java member and two `rgroups chat` members.
-fn three(world: &World) -> (Peer, Peer, Peer) {
+fn start_three_members(world: &TestGroup) -> (Peer, Peer, Peer) {
     let java = world.java_with("J", RSVP, "50s");
     java.expect_line("^joined");
     let first = world.chat("R");
@@ -24,8 +24,8 @@ fn three(world: &World) -> (Peer, Peer, Peer) {
 #[test]
 fn java_sender_is_acknowledged_by_rust_members() {
     for transport in ["udp", "tcp"] {
-        let Some(world) = World::new(transport) else { return };
-        let (java, first, second) = three(&world);
+        let Some(world) = TestGroup::new(transport) else { return };
+        let (java, first, second) = start_three_members(&world);
         java.send_line("rsvp surely");
         java.expect_within("^done rsvp surely", SECOND * 3);
         first.expect_line("[J] surely");
@@ -36,8 +36,8 @@ fn java_sender_is_acknowledged_by_rust_members() {
 #[test]
 fn java_sender_times_out_on_a_paused_rust_member() {
     for transport in ["udp", "tcp"] {
-        let Some(world) = World::new(transport) else { return };
-        let (java, _first, second) = three(&world);
+        let Some(world) = TestGroup::new(transport) else { return };
+        let (java, _first, second) = start_three_members(&world);
         second.signal("-STOP");
         let began = Instant::now();
         java.send_line("rsvp hardly");
@@ -48,11 +48,11 @@ fn java_sender_times_out_on_a_paused_rust_member() {
 }
 
 /// Connects an in-process Rust member to the group of `java`.
-fn rust_member(world: &World, java: &Peer) -> blocking::Channel {
+fn rust_member(world: &TestGroup, java: &Peer) -> blocking::Channel {
     rust_member_with(Config::udp(), world, java)
 }
 
-fn rust_member_with(config: Config, world: &World, java: &Peer) -> blocking::Channel {
+fn rust_member_with(config: Config, world: &TestGroup, java: &Peer) -> blocking::Channel {
     let config = config
         .set("UDP", "bind_addr", "127.0.0.1")
         .and_then(|c| c.set("UDP", "mcast_port", &world.port.to_string()))
@@ -73,7 +73,7 @@ fn wait(channel: &blocking::Channel, level: SyncLevel, seconds: u32) -> rgroups:
 
 #[test]
 fn rust_sender_is_acknowledged_by_java_at_every_level() {
-    let Some(world) = World::new("udp") else { return };
+    let Some(world) = TestGroup::new("udp") else { return };
     let java = world.java_with("J", RSVP, "50s");
     java.expect_line("^joined");
     let channel = rust_member(&world, &java);
@@ -87,7 +87,7 @@ fn rust_sender_is_acknowledged_by_java_at_every_level() {
 
 #[test]
 fn rust_sender_times_out_on_a_paused_java_member() {
-    let Some(world) = World::new("udp") else { return };
+    let Some(world) = TestGroup::new("udp") else { return };
     let java = world.java_with("J", RSVP, "50s");
     java.expect_line("^joined");
     let channel = rust_member(&world, &java);
@@ -100,7 +100,7 @@ fn rust_sender_times_out_on_a_paused_java_member() {
 
 #[test]
 fn stability_stands_in_for_a_java_member_without_rsvp() {
-    let Some(world) = World::new("udp") else { return };
+    let Some(world) = TestGroup::new("udp") else { return };
     let java = world.java_with("J", "", "1s");
     java.expect_line("^joined");
     let channel = rust_member(&world, &java);
@@ -118,10 +118,11 @@ fn stability_stands_in_for_a_java_member_without_rsvp() {
 }
 
 /// Under total order, a sender has two streams of multicasts: ordered and unordered. Once it has
-/// used both, its synchronous multicasts carry an extra header with its stream positions.
+/// used both, its synchronous multicasts carry an extra header that states how far it has sent in
+/// each stream. A Java member must ignore that header.
 #[test]
 fn a_java_member_ignores_stream_positions_under_total_order() {
-    let Some(world) = World::new("udp") else { return };
+    let Some(world) = TestGroup::new("udp") else { return };
     let java = world.java_with("J", &format!("<SEQUENCER/>{RSVP}"), "50s");
     java.expect_line("^joined");
     let channel = rust_member_with(Config::udp().with_total_order().expect("valid"), &world, &java);

@@ -1,7 +1,7 @@
 //! A rolling restart of all members while all of them send.
 
 use crate::common::{Proc, names};
-use crate::world::{FORM_TIMEOUT, NAMES, World};
+use crate::topology::{GROUP_FORMATION_TIMEOUT, NAMES, Topology};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -23,19 +23,19 @@ struct Member {
     /// The number of messages sent, known once the member has stopped sending.
     sent: Option<u64>,
     /// By sender: the message count, the last sequence number and the number of discontinuities.
-    got: BTreeMap<String, [u64; 3]>,
+    received: BTreeMap<String, [u64; 3]>,
     /// The installed views: the member names, and whether the view results from a merge.
     views: Vec<(Vec<String>, bool)>,
     warnings: String,
 }
 
 impl Member {
-    fn start(world: &World, host: usize, name: String) -> Member {
+    fn start(world: &Topology, host: usize, name: String) -> Member {
         // Divide the rate among four members, because one of the five is down during each restart.
         let each = rate() as f64 / (NAMES.len() - 1) as f64;
-        let proc = Some(world.lean(host, &name, each));
-        let (got, views) = (BTreeMap::new(), Vec::new());
-        Member { name, host, proc, sent: None, got, views, warnings: String::new() }
+        let proc = Some(world.start_load_generator(host, &name, each));
+        let (received, views) = (BTreeMap::new(), Vec::new());
+        Member { name, host, proc, sent: None, received, views, warnings: String::new() }
     }
 
     fn command(&mut self, word: &str) {
@@ -61,7 +61,7 @@ impl Member {
                 Some("sent") => self.sent = Some(number("messages")),
                 Some("tally") => {
                     let from = v["from"].as_str().expect("a name").to_owned();
-                    self.got.insert(from, ["messages", "last", "breaks"].map(number));
+                    self.received.insert(from, ["messages", "last", "breaks"].map(number));
                 }
                 _ => panic!("{line}"),
             }
@@ -69,7 +69,7 @@ impl Member {
     }
 
     /// Returns whether the latest view consists of these members.
-    fn sees(&self, members: &[String]) -> bool {
+    fn has_view(&self, members: &[String]) -> bool {
         let same = |(v, _): &(Vec<String>, bool)| {
             v.len() == members.len() && members.iter().all(|m| v.contains(m))
         };
@@ -80,7 +80,7 @@ impl Member {
     fn leave(&mut self) {
         let mut p = self.proc.take().expect("the member is running");
         p.close_input();
-        let ended = p.end(FORM_TIMEOUT);
+        let ended = p.wait(GROUP_FORMATION_TIMEOUT);
         assert_eq!(ended.code, Some(0), "{} left: {}", self.name, ended.stderr);
         self.take(&ended.stdout);
         self.warnings = ended.warnings();
@@ -89,7 +89,7 @@ impl Member {
 
 /// Reads the output of all members until `done` returns true.
 fn run(all: &mut [Member], mut done: impl FnMut(&[Member]) -> bool) {
-    let end = Instant::now() + 2 * FORM_TIMEOUT;
+    let end = Instant::now() + 2 * GROUP_FORMATION_TIMEOUT;
     while !done(all) {
         assert!(Instant::now() < end, "timed out");
         all.iter_mut().for_each(Member::read);
@@ -98,7 +98,7 @@ fn run(all: &mut [Member], mut done: impl FnMut(&[Member]) -> bool) {
 }
 
 /// Lets the members run for a short, arbitrary time.
-fn for_a_while(all: &mut [Member]) {
+fn run_briefly(all: &mut [Member]) {
     let end = Instant::now() + Duration::from_secs(1);
     run(all, |_| Instant::now() >= end);
 }
@@ -109,13 +109,13 @@ fn running(all: &[Member]) -> Vec<String> {
 
 fn await_common_view(all: &mut [Member]) {
     let live = running(all);
-    run(all, |all| all.iter().filter(|m| m.proc.is_some()).all(|m| m.sees(&live)));
+    run(all, |all| all.iter().filter(|m| m.proc.is_some()).all(|m| m.has_view(&live)));
 }
 
 /// Checks that `m` received each sender's messages without gaps or duplicates and, if `m` is still
 /// running, up to the last one sent.
 fn check(m: &Member, all: &[Member]) {
-    for (from, [_, last, breaks]) in &m.got {
+    for (from, [_, last, breaks]) in &m.received {
         assert_eq!(*breaks, 0, "{}: of {from}", m.name);
         let sender = all.iter().find(|s| s.name == *from).expect("the sender is known");
         if m.proc.is_some() {
@@ -126,7 +126,7 @@ fn check(m: &Member, all: &[Member]) {
 
 fn all_members_are_restarted_one_by_one_under_load() {
     for transport in ["udp", "tcp"] {
-        let world = World::new(transport);
+        let world = Topology::new(transport);
         let mut all: Vec<Member> = Vec::new();
         for (i, name) in NAMES.iter().enumerate() {
             all.push(Member::start(&world, i + 1, (*name).into()));
@@ -135,7 +135,7 @@ fn all_members_are_restarted_one_by_one_under_load() {
         all.iter_mut().for_each(|m| m.command("go"));
         let began = Instant::now();
         for i in 0..NAMES.len() {
-            for_a_while(&mut all);
+            run_briefly(&mut all);
             let (host, name) = (all[i].host, format!("{}2", all[i].name));
             all[i].leave();
             await_common_view(&mut all);
@@ -144,7 +144,7 @@ fn all_members_are_restarted_one_by_one_under_load() {
             all.push(new);
             await_common_view(&mut all);
         }
-        for_a_while(&mut all);
+        run_briefly(&mut all);
         let took = began.elapsed().as_secs_f64();
         all.iter_mut().for_each(|m| m.command("quiet"));
         run(&mut all, |all| all.iter().all(|m| m.sent.is_some()));
@@ -153,9 +153,9 @@ fn all_members_are_restarted_one_by_one_under_load() {
             all.iter().map(|m| (m.name.clone(), m.sent.unwrap_or(0))).collect();
         let live = running(&all);
         let has_all = |m: &Member| {
-            live.iter().all(|s| m.got.get(s).is_some_and(|[_, last, _]| last + 1 == sent[s]))
+            live.iter().all(|s| m.received.get(s).is_some_and(|[_, last, _]| last + 1 == sent[s]))
         };
-        let end = Instant::now() + FORM_TIMEOUT;
+        let end = Instant::now() + GROUP_FORMATION_TIMEOUT;
         while !all.iter().filter(|m| m.proc.is_some()).all(has_all) && Instant::now() < end {
             all.iter_mut().for_each(|m| m.command("tally"));
             std::thread::sleep(Duration::from_millis(200));
@@ -165,7 +165,7 @@ fn all_members_are_restarted_one_by_one_under_load() {
             check(m, &all);
             assert!(m.views.iter().all(|(_, merge)| !merge), "{}: {:?}", m.name, m.views);
             assert_eq!(m.warnings, "", "{}", m.name);
-            assert!(m.proc.is_none() || has_all(m), "{}: {:?} of {sent:?}", m.name, m.got);
+            assert!(m.proc.is_none() || has_all(m), "{}: {:?} of {sent:?}", m.name, m.received);
         }
         for protocol in ["FD_SOCK2", "FD_ALL3"] {
             let suspicions = world.sum(5, &format!("{protocol}.num_suspect_events"));

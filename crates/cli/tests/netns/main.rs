@@ -8,11 +8,11 @@
 
 #[path = "../common/mod.rs"]
 mod common;
-mod cuts;
-mod lean;
 mod links;
 mod load;
-mod world;
+mod load_generator;
+mod partitions;
+mod topology;
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use std::process::ExitCode;
@@ -28,14 +28,14 @@ macro_rules! tests {
 pub(crate) use tests;
 
 fn main() -> ExitCode {
-    lean::run_if_requested();
+    load_generator::run_if_requested();
     let mut arguments = Arguments::from_args();
     arguments.test_threads = Some(1);
-    let missing = world::missing();
+    let missing = topology::missing();
     if let Some(why) = &missing {
         println!("skipped: {why}");
     }
-    let all = [links::tests(), cuts::tests(), load::tests()].concat();
+    let all = [links::tests(), partitions::tests(), load::tests()].concat();
     let trials = all.into_iter().filter(|_| missing.is_none()).map(|(name, run)| {
         Trial::test(name, move || {
             std::panic::catch_unwind(run).map_err(|panic| {

@@ -9,10 +9,11 @@
 //!
 //! One test checks that `docs/reference/requirements.md` matches the catalogue; with
 //! `RGROUPS_REWRITE=1` it regenerates the page. Tests that need many seeds or large amounts of data
-//! run at a reduced size ([`amount`]). `RGROUPS_REQUIREMENTS=whole` selects the full size and
+//! run at a reduced size ([`workload_size`]). `RGROUPS_REQUIREMENTS=whole` selects the full size and
 //! prints the amounts and run times.
 
 mod catalogue;
+mod helpers;
 mod s0;
 mod s0_stability;
 mod s0_tail;
@@ -23,7 +24,6 @@ mod s2;
 mod s4;
 mod scenarios;
 mod table;
-mod world;
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use std::cell::RefCell;
@@ -56,7 +56,7 @@ thread_local! {
 
 /// Returns `full_size` in a full-size run and `usual` otherwise, and records the amount with its
 /// `unit`.
-pub(crate) fn amount(usual: u64, full_size: u64, unit: &str) -> u64 {
+pub(crate) fn workload_size(usual: u64, full_size: u64, unit: &str) -> u64 {
     let n = if is_full_size() { full_size } else { usual };
     AMOUNTS.with_borrow_mut(|all| all.push(format!("{} {unit}", table::grouped(n))));
     n

@@ -1,8 +1,8 @@
 //! Stable messages are purged, stability rounds are triggered by time and by volume, and a lagging
 //! member is named (S0-22 to S0-25).
 
-use crate::s2::lone::{IsolatedMember, tagged, view_of};
-use crate::s2::{SECOND, cast, gauge, group, has_full_view, id, reporting_after};
+use crate::s2::isolated::{IsolatedMember, member_uuid, view_of};
+use crate::s2::{SECOND, gauge, group, has_full_view, id, multicast, plan_with_stable_max_bytes};
 use rgroups_core::protocols::stable::StableConfig;
 use rgroups_core::stack::query::{StabilityGauge, WindowKind};
 use rgroups_core::types::attributes::ByteSize;
@@ -26,8 +26,11 @@ fn retained_messages(c: &Cluster, at: &str) -> u64 {
 }
 
 fn request_for_a_purged_message_gets_the_stability_vector() {
-    let mut c = group(reporting_after(50_000).with("STABLE", "desired_avg_gossip", "5000"), &NAMES);
-    cast(&mut c, "A", 100, 1_000);
+    let mut c = group(
+        plan_with_stable_max_bytes(50_000).with("STABLE", "desired_avg_gossip", "5000"),
+        &NAMES,
+    );
+    multicast(&mut c, "A", 100, 1_000);
     c.run_for(SECOND / 10);
     assert!(c.run_until(60 * SECOND, |c| NAMES.iter().all(|n| retained_messages(c, n) == 0)));
 
@@ -38,13 +41,13 @@ fn request_for_a_purged_message_gets_the_stability_vector() {
     let (mut a, mut b) =
         (IsolatedMember::new(1, &view, config.clone()), IsolatedMember::new(2, &view, config));
     for _ in 0..100 {
-        a.cast(100);
+        a.multicast(100);
     }
     exchange(&mut a, &mut b);
     assert_eq!([a.gauge("num_kept_messages"), b.gauge("num_kept_messages")], [0, 0]);
     let mut responses = Vec::new();
     for _ in 0..100 {
-        a.arrive_xmit_request(tagged(2), tagged(1), 50);
+        a.inject_xmit_request(member_uuid(2), member_uuid(1), 50);
         a.run(Duration::from_millis(10));
         responses.extend(a.sent());
     }
@@ -62,10 +65,10 @@ fn kind(m: &Message) -> Option<StableKind> {
 fn exchange(a: &mut IsolatedMember, b: &mut IsolatedMember) {
     for _ in 0..10 {
         for m in a.sent() {
-            b.arrive(tagged(1), m);
+            b.inject(member_uuid(1), m);
         }
         for m in b.sent() {
-            a.arrive(tagged(2), m);
+            a.inject(member_uuid(2), m);
         }
     }
 }
@@ -100,15 +103,15 @@ fn timed_reports_keep_their_average_and_are_spread_out() {
 }
 
 fn max_bytes_triggers_one_report_and_resets_the_count() {
-    let mut c = group(reporting_after(400_000), &NAMES);
+    let mut c = group(plan_with_stable_max_bytes(400_000), &NAMES);
     let before: Vec<u64> = NAMES.iter().map(|n| gauge(&c, n, "stable_sent")).collect();
     let reports = |c: &Cluster| -> Vec<u64> {
         NAMES.iter().zip(&before).map(|(n, b)| gauge(c, n, "stable_sent") - b).collect()
     };
-    cast(&mut c, "A", 3, 100_000);
+    multicast(&mut c, "A", 3, 100_000);
     c.run_for(SECOND);
     assert_eq!(reports(&c), [0; 3], "no reports below max_bytes");
-    cast(&mut c, "A", 1, 110_000);
+    multicast(&mut c, "A", 1, 110_000);
     c.run_for(SECOND);
     assert_eq!(reports(&c), [1; 3]);
     assert!(NAMES.iter().all(|n| stability(&c, n).bytes == 0), "the byte counts are reset");
@@ -116,7 +119,7 @@ fn max_bytes_triggers_one_report_and_resets_the_count() {
 }
 
 fn sends_without_loopback_count_towards_max_bytes() {
-    let mut c = group(reporting_after(400_000), &NAMES);
+    let mut c = group(plan_with_stable_max_bytes(400_000), &NAMES);
     let before = gauge(&c, "B", "stable_sent");
     let own = Outgoing { loopback: false, ..Outgoing::new(None, 100_000) };
     for _ in 0..5 {
@@ -147,19 +150,20 @@ fn paused_member_is_reported_and_memory_stays_bounded() {
     const STABLE_MAX_BYTES: u64 = 50_000;
     const CREDITS: u64 = 50_000;
     let names = ["A", "B", "C", "D"];
-    let plan = reporting_after(STABLE_MAX_BYTES)
+    let plan = plan_with_stable_max_bytes(STABLE_MAX_BYTES)
         .with("MFC", "max_credits", &CREDITS.to_string())
         .with("FD_ALL3", "timeout", "600000");
     let mut c = group(plan, &names);
-    cast(&mut c, "A", 10, 1_000);
+    multicast(&mut c, "A", 10, 1_000);
     c.run_for(SECOND);
     c.freeze("D");
     let first = stability(&c, "A").oldest.expect("ten messages are not stable");
-    // The size limit of the retransmission buffers (invariant F1), for four members.
+    // The documented size limit of the retransmission buffers (invariant F1), computed for four
+    // members.
     let ceiling = 4 * STABLE_MAX_BYTES * 5 + CREDITS * 4;
     let mut peak = 0;
     for _ in 0..200 {
-        cast(&mut c, "A", 2, 1_000);
+        multicast(&mut c, "A", 2, 1_000);
         c.run_for(Duration::from_millis(100));
         peak = names[..3].iter().map(|n| retained(&c, n)).max().unwrap_or(0).max(peak);
     }

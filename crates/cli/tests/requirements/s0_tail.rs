@@ -95,7 +95,11 @@ impl Run {
     fn delivered(&self, name: &str) -> usize {
         let incarnation = self.cluster.incarnation(name).expect("a surviving member");
         let of_the_tail = |w: &EventKind| matches!(w, EventKind::Delivered { message, .. } if self.tail.contains(message));
-        self.cluster.history().facts_of(incarnation).filter(|(_, f)| of_the_tail(&f.event)).count()
+        self.cluster
+            .history()
+            .entries_of(incarnation)
+            .filter(|(_, f)| of_the_tail(&f.event))
+            .count()
     }
 
     fn repaired(&self) -> u64 {
@@ -106,7 +110,7 @@ impl Run {
 }
 
 fn tail_held_by_one_survivor_is_delivered_by_all() {
-    for seed in 0..crate::amount(10, 10_000, "seeds") {
+    for seed in 0..crate::workload_size(10, 10_000, "seeds") {
         let run = run(seed, false);
         for name in &run.survivors {
             assert_eq!(run.delivered(name), TAIL, "seed {seed}: {name} has the whole tail");
@@ -116,7 +120,7 @@ fn tail_held_by_one_survivor_is_delivered_by_all() {
 }
 
 fn tail_is_not_delivered_if_its_only_holder_crashes() {
-    for seed in 0..crate::amount(10, 10_000, "seeds") {
+    for seed in 0..crate::workload_size(10, 10_000, "seeds") {
         let run = run(seed, true);
         for name in &run.survivors {
             assert_eq!(run.delivered(name), 0, "seed {seed}: {name} delivered part of a lost tail");

@@ -1,7 +1,7 @@
 //! Synchronous sends: a sender waits until the receivers have acknowledged its message (requirement
 //! group S1).
 
-use crate::world::*;
+use crate::helpers::*;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::stack::app::SyncEnd;
 use rgroups_core::types::send;
@@ -27,13 +27,13 @@ crate::tests![
 ];
 
 fn no_timeout(level: SyncLevel) -> AckOptions {
-    AckOptions { timeout: None, ..sync(level) }
+    AckOptions { timeout: None, ..ack_options(level) }
 }
 
 /// A message with JGroups' RSVP flag and no `AckOptions` uses the configured level and timeout.
 fn rsvp_flag_waits_with_the_configured_defaults() {
     let mut c = group(2, 20);
-    busy(&mut c, "B", true);
+    set_consumer_stopped(&mut c, "B", true);
     let flagged = Message::multicast(Body::bytes("flagged")).with_flags(Flags::RSVP);
     for (op, message) in [(1, flagged), (2, Message::multicast(Body::bytes("plain")))] {
         let (op, try_only) = (Some(OpId(1_000_000 + op)), false);
@@ -43,12 +43,12 @@ fn rsvp_flag_waits_with_the_configured_defaults() {
     c.run_for(SECOND);
     let result = |c: &Cluster, op: u32| {
         let id = MessageId(1_000_000 + op);
-        ended(c, id).map(|(_, _, result)| result.clone())
+        completion(c, id).map(|(_, _, result)| result.clone())
     };
     assert_eq!(result(&c, 2), Some(OpResult::Sent), "no flag, no wait");
     assert_eq!(result(&c, 1), None, "the send waits for B's application");
     assert_eq!(gauge(&c, "A", "RSVP", "pending_rsvp_requests"), 1);
-    busy(&mut c, "B", false);
+    set_consumer_stopped(&mut c, "B", false);
     c.run_for(SECOND);
     let Some(OpResult::Synced(o)) = result(&c, 1) else { panic!("the wait has ended") };
     assert_eq!((o.end, o.acknowledged.len()), (SyncEnd::Complete, 2));
@@ -57,42 +57,42 @@ fn rsvp_flag_waits_with_the_configured_defaults() {
 /// With 60 % packet loss, every member has the message when the wait ends. A member that has
 /// acknowledged it gets a retransmission only on request.
 fn success_under_heavy_loss_means_all_members_received() {
-    let n = crate::amount(20, 50, "members") as usize;
+    let n = crate::workload_size(20, 50, "members") as usize;
     for level in [SyncLevel::OnReceive, SyncLevel::OnDeliver] {
         let mut c = group_of(n, 21, without_failure_detection());
         c.set_links(Link { loss: 0.6, ..Link::lan() });
-        let number = last_seqno(&c) + 1;
+        let target_seqno = last_seqno(&c) + 1;
         let m = send(&mut c, "A", &sync_multicast(no_timeout(level)));
-        complete(&mut c, m, SECOND * 300);
-        let end = ended(&c, m).expect("the wait has ended").0;
+        run_until_acked(&mut c, m, SECOND * 300);
+        let end = completion(&c, m).expect("the wait has ended").0;
         for i in 1..n {
             let at = delivered_at(&c, &name(i), m);
             assert!(at.is_some_and(|at| at < end), "{} lacks it", name(i));
         }
         c.run_for(SECOND * 30);
-        assert_eq!(unrequested_retransmissions(&c, number), 0);
+        assert_eq!(unrequested_retransmissions(&c, target_seqno), 0);
     }
 }
 
-/// Counts A's unrequested retransmissions of seqno `number` to members that had acknowledged it.
-fn unrequested_retransmissions(c: &Cluster, number: i64) -> usize {
+/// Counts A's unrequested retransmissions of seqno `target_seqno` to members that had acknowledged it.
+fn unrequested_retransmissions(c: &Cluster, target_seqno: i64) -> usize {
     let (h, a) = (c.history(), c.incarnation("A"));
     let mut acknowledged = Vec::new();
     let mut requests: Vec<(rgroups_core::Uuid, Time)> = Vec::new();
     let mut repeats = 0;
-    for f in &h.facts {
+    for f in &h.entries {
         match &f.event {
             EventKind::Trace(Trace::RsvpAcked { by, .. }) if f.incarnation == a => {
                 acknowledged.push(*by)
             }
             EventKind::Trace(Trace::XmitRequested { range: (first, last), .. }) => {
-                let covers = (*first..=*last).contains(&number);
+                let covers = (*first..=*last).contains(&target_seqno);
                 requests.extend(
                     f.incarnation.filter(|_| covers).map(|incarnation| (h.id(incarnation), f.at)),
                 );
             }
             EventKind::Trace(Trace::Retransmitted { to: Some(to), seqno, .. })
-                if f.incarnation == a && *seqno == number =>
+                if f.incarnation == a && *seqno == target_seqno =>
             {
                 let lately = |(m, at): &(_, Time)| m == to && f.at.since(*at) < SECOND;
                 let unrequested = !requests.iter().any(lately);
@@ -111,9 +111,9 @@ fn total_loss_never_reports_success() {
     c.partition(&[&["A"], &["B"]]);
     let m = send(&mut c, "A", &sync_multicast(no_timeout(SyncLevel::OnReceive)));
     c.run_for(SECOND * 600);
-    assert!(ended(&c, m).is_none());
+    assert!(completion(&c, m).is_none());
     c.heal();
-    complete(&mut c, m, SECOND * 10);
+    run_until_acked(&mut c, m, SECOND * 10);
     assert!(delivered_at(&c, "B", m).is_some());
 }
 
@@ -122,37 +122,37 @@ fn total_loss_never_reports_success() {
 /// (experiment X6 in `catalogue`).
 fn a_message_that_was_never_admitted_is_not_sent() {
     let mut c = group_of(2, 23, StackPlan::udp().with("MFC", "max_credits", "10000"));
-    busy(&mut c, "B", true);
+    set_consumer_stopped(&mut c, "B", true);
     for _ in 0..10 {
-        cast(&mut c, "A", 1000);
+        multicast(&mut c, "A", 1000);
     }
     c.run_for(SECOND);
-    let s = AckOptions { timeout: Some(SECOND * 3), ..sync(SyncLevel::OnDeliver) };
-    let how = Outgoing { sync: Some(s), ..Outgoing::new(None, 1000) };
-    let m = send(&mut c, "A", &how);
-    let took = wait(&mut c, m, SECOND * 6);
+    let s = AckOptions { timeout: Some(SECOND * 3), ..ack_options(SyncLevel::OnDeliver) };
+    let outgoing = Outgoing { sync: Some(s), ..Outgoing::new(None, 1000) };
+    let m = send(&mut c, "A", &outgoing);
+    let took = run_until_completed(&mut c, m, SECOND * 6);
     assert!(took >= SECOND * 3 && took <= SECOND * 3 + MS * 5, "{took:?}");
-    let result = ended(&c, m).expect("the wait has ended").2;
+    let result = completion(&c, m).expect("the wait has ended").2;
     let OpResult::Refused(SendRefusal::NotSent { by }) = result else { panic!("{result:?}") };
     assert_eq!(c.history().name_of(by[0]), "B");
-    busy(&mut c, "B", false);
+    set_consumer_stopped(&mut c, "B", false);
     c.run_for(SECOND * 10);
     assert_eq!(delivered_at(&c, "B", m), None, "the message must not be sent later");
 }
 
 fn a_crash_ends_the_wait_with_the_view_that_shows_it() {
     let mut c = group(3, 24);
-    busy(&mut c, "C", true);
+    set_consumer_stopped(&mut c, "C", true);
     let m = send(&mut c, "A", &sync_multicast(no_timeout(SyncLevel::OnDeliver)));
     c.run_for(SECOND);
     c.crash("C");
-    complete(&mut c, m, SECOND * 20);
-    let (_, at, _) = ended(&c, m).expect("the wait has ended");
+    run_until_acked(&mut c, m, SECOND * 20);
+    let (_, at, _) = completion(&c, m).expect("the wait has ended");
     let a = c.incarnation("A");
-    let smaller = |f: &&rgroups_sim::history::Fact| {
+    let smaller = |f: &&rgroups_sim::history::HistoryEntry| {
         f.incarnation == a && matches!(&f.event, EventKind::View(v) if v.members.len() == 2)
     };
-    let mut views = c.history().facts.iter().filter(smaller).map(|f| f.at);
+    let mut views = c.history().entries.iter().filter(smaller).map(|f| f.at);
     assert_eq!(views.next_back(), Some(at), "with the view, not with a timeout");
     let o = outcome(&c, m).expect("the wait has ended");
     assert_eq!((o.acknowledged.len(), o.left.len(), o.missing.len()), (2, 1, 0));
@@ -161,7 +161,7 @@ fn a_crash_ends_the_wait_with_the_view_that_shows_it() {
 /// C is suspected because its heartbeats are lost, and cleared because it responds to verification.
 fn suspicion_alone_does_not_end_the_wait() {
     let mut c = group(3, 25);
-    busy(&mut c, "C", true);
+    set_consumer_stopped(&mut c, "C", true);
     let m = send(&mut c, "A", &sync_multicast(no_timeout(SyncLevel::OnDeliver)));
     let pattern =
         Pattern { from: c.host("C"), protocol: Some("FD_ALL3".into()), ..Pattern::default() };
@@ -172,25 +172,26 @@ fn suspicion_alone_does_not_end_the_wait() {
         Action::Drop,
         None,
     ));
-    let accused =
-        |c: &Cluster| first_event_time(c, |w| matches!(w, EventKind::Trace(Trace::Accused { .. })));
-    assert!(c.run_until(SECOND * 120, |c| accused(c).is_some()), "C is suspected");
+    let suspected_at = |c: &Cluster| {
+        first_event_time(c, |w| matches!(w, EventKind::Trace(Trace::UnverifiedSuspicion { .. })))
+    };
+    assert!(c.run_until(SECOND * 120, |c| suspected_at(c).is_some()), "C is suspected");
     c.run_for(SECOND * 20);
     assert_eq!(c.view("A").expect("a view").members.len(), 3, "C is cleared");
-    assert!(ended(&c, m).is_none());
-    busy(&mut c, "C", false);
-    complete(&mut c, m, SECOND);
+    assert!(completion(&c, m).is_none());
+    set_consumer_stopped(&mut c, "C", false);
+    run_until_acked(&mut c, m, SECOND);
     assert_eq!(outcome(&c, m).expect("the wait has ended").acknowledged.len(), 3);
 }
 
 fn close_ends_the_wait_and_lists_missing_members() {
     let mut c = group(3, 26);
-    busy(&mut c, "B", true);
-    busy(&mut c, "C", true);
+    set_consumer_stopped(&mut c, "B", true);
+    set_consumer_stopped(&mut c, "C", true);
     let m = send(&mut c, "A", &sync_multicast(no_timeout(SyncLevel::OnDeliver)));
     c.run_for(SECOND);
     c.leave("A");
-    wait(&mut c, m, SECOND * 20);
+    run_until_completed(&mut c, m, SECOND * 20);
     let o = outcome(&c, m).expect("the wait has ended");
     let mut missing: Vec<String> = o.missing.iter().map(|m| c.history().name_of(*m)).collect();
     missing.sort();
@@ -202,8 +203,8 @@ fn duplicate_acknowledgements_are_harmless() {
     let mut c = group(3, 27);
     c.set_links(Link { duplication: 1.0, ..Link::lan() });
     for level in [SyncLevel::OnReceive, SyncLevel::OnContiguous, SyncLevel::OnDeliver] {
-        let m = send(&mut c, "A", &sync_multicast(sync(level)));
-        complete(&mut c, m, SECOND);
+        let m = send(&mut c, "A", &sync_multicast(ack_options(level)));
+        run_until_acked(&mut c, m, SECOND);
         assert_eq!(outcome(&c, m).expect("the wait has ended").acknowledged.len(), 3);
     }
     c.run_for(SECOND * 10);
@@ -214,9 +215,9 @@ fn duplicate_acknowledgements_are_harmless() {
 /// members have acknowledged the message. At most half of the 14-bit id space may be in use;
 /// further messages wait in the admission layer.
 fn ids_in_use_stay_below_half_of_the_space() {
-    let total = crate::amount(9_000, 70_000, "messages");
+    let total = crate::workload_size(9_000, 70_000, "messages");
     let mut c = group_of(2, 28, StackPlan::udp().with("RSVP", "timeout", "1000000"));
-    busy(&mut c, "B", true);
+    set_consumer_stopped(&mut c, "B", true);
     for n in 0..total {
         let message = Message::multicast(Body::bytes("x")).with_flags(Flags::RSVP_NB);
         let op = Some(OpId(10_000_000 + n));
@@ -230,7 +231,7 @@ fn ids_in_use_stay_below_half_of_the_space() {
     let pending = gauge(&c, "A", "RSVP", "pending_rsvp_requests");
     assert_eq!(pending, 0x2000, "half of 14 bits");
     assert_eq!(gauge(&c, "A", "ADMISSION", "waiting_messages"), total - 0x2000);
-    busy(&mut c, "B", false);
+    set_consumer_stopped(&mut c, "B", false);
     let done = |c: &Cluster| gauge(c, "A", "RSVP", "pending_rsvp_requests") == 0;
     assert!(c.run_until(SECOND * 60, done));
     assert_eq!(gauge(&c, "A", "ADMISSION", "waiting_messages"), 0);
@@ -239,15 +240,15 @@ fn ids_in_use_stay_below_half_of_the_space() {
 fn each_sync_send_has_its_own_timeout() {
     let mut c = group(3, 29);
     c.freeze("C");
-    let s = |t| AckOptions { timeout: Some(t), ..sync(SyncLevel::OnReceive) };
+    let s = |t| AckOptions { timeout: Some(t), ..ack_options(SyncLevel::OnReceive) };
     let short = send(&mut c, "A", &sync_multicast(s(MS * 200)));
     let long = send(&mut c, "A", &sync_multicast(s(SECOND * 10)));
-    let took = wait(&mut c, short, SECOND);
+    let took = run_until_completed(&mut c, short, SECOND);
     assert!(took >= MS * 200 && took <= MS * 205, "{took:?}");
     let o = outcome(&c, short).expect("the wait has ended");
     assert_eq!((o.end, c.history().name_of(o.missing[0])), (SyncEnd::TimedOut, "C".to_owned()));
     c.run_for(SECOND);
-    assert!(ended(&c, long).is_none());
+    assert!(completion(&c, long).is_none());
     c.resume("C");
-    complete(&mut c, long, SECOND * 5);
+    run_until_acked(&mut c, long, SECOND * 5);
 }

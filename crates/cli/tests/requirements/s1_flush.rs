@@ -1,7 +1,7 @@
 //! The guarantee and cost of a flush, which waits until every member has the earlier messages of
 //! all members (S1-1).
 
-use crate::world::*;
+use crate::helpers::*;
 use rgroups_core::stack::app::{SyncEnd, SyncOutcome};
 use rgroups_core::{Command, Duration, OpId, OpResult, SyncLevel};
 use rgroups_sim::Cluster;
@@ -22,7 +22,7 @@ fn flush(c: &mut Cluster, member: &str, number: u32, timeout: Option<Duration>) 
 }
 
 fn flush_outcome(c: &Cluster, op_id: MessageId) -> Option<(usize, SyncOutcome)> {
-    match ended(c, op_id)? {
+    match completion(c, op_id)? {
         (at, _, OpResult::Synced(o)) => Some((at, o.clone())),
         (_, _, other) => panic!("{other:?}"),
     }
@@ -32,23 +32,23 @@ fn flush_outcome(c: &Cluster, op_id: MessageId) -> Option<(usize, SyncOutcome)> 
 /// meanwhile.
 fn flush_returns_after_all_earlier_messages_are_consumed() {
     let names = ["A", "B", "C", "D"];
-    for seed in 0..crate::amount(15, 1_000, "seeds") {
+    for seed in 0..crate::workload_size(15, 1_000, "seeds") {
         let mut c = group(4, 6000 + seed);
         c.set_links(Link { loss: 0.2, ..Link::lan() });
         let mut sent = Vec::new();
         for _ in 0..5 {
             for member in names {
-                sent.push(cast(&mut c, member, 500));
-                let how =
+                sent.push(multicast(&mut c, member, 500));
+                let outgoing =
                     rgroups_sim::Outgoing { oob: true, ..rgroups_sim::Outgoing::new(None, 500) };
-                sent.push(send(&mut c, member, &how));
+                sent.push(send(&mut c, member, &outgoing));
             }
             c.run_for(MS);
         }
         let caller = names[(seed % 4) as usize];
         let op_id = flush(&mut c, caller, 0, None);
         // The flush does not wait for messages sent after this point.
-        cast(&mut c, "B", 500);
+        multicast(&mut c, "B", 500);
         assert!(c.run_until(SECOND * 60, |c| flush_outcome(c, op_id).is_some()), "seed {seed}");
         let (end, o) = flush_outcome(&c, op_id).expect("the wait has ended");
         assert_eq!((o.end, o.acknowledged.len()), (SyncEnd::Complete, 4));
@@ -67,8 +67,8 @@ fn flush_returns_after_all_earlier_messages_are_consumed() {
 
 fn flush_waits_for_and_reports_a_non_consuming_member() {
     let mut c = group(3, 61);
-    busy(&mut c, "C", true);
-    cast(&mut c, "B", 100);
+    set_consumer_stopped(&mut c, "C", true);
+    multicast(&mut c, "B", 100);
     c.run_for(SECOND);
     let short = flush(&mut c, "A", 0, Some(SECOND));
     let long = flush(&mut c, "A", 1, None);
@@ -77,7 +77,7 @@ fn flush_waits_for_and_reports_a_non_consuming_member() {
     assert_eq!((o.end, o.missing.len()), (SyncEnd::TimedOut, 1));
     assert_eq!(c.history().name_of(o.missing[0]), "C");
     assert!(flush_outcome(&c, long).is_none());
-    busy(&mut c, "C", false);
+    set_consumer_stopped(&mut c, "C", false);
     c.run_for(MS * 50);
     assert_eq!(flush_outcome(&c, long).expect("C has consumed").1.end, SyncEnd::Complete);
 }
@@ -94,17 +94,17 @@ fn flush_does_not_wait_for_departed_members() {
 /// Counts the messages that a quiet group exchanges for one flush, and for one synchronous send at
 /// level `OnDeliver`, which is the per-sender flush.
 fn a_flush_costs_four_messages_for_each_other_member() {
-    let largest = crate::amount(16, 64, "members");
+    let largest = crate::workload_size(16, 64, "members");
     for n in [4, 16, 64].into_iter().filter(|n| *n as u64 <= largest) {
         let mut c = group_of(n, 63, without_failure_detection().without("MERGE3"));
         for i in 0..n {
-            cast(&mut c, &name(i), 100);
+            multicast(&mut c, &name(i), 100);
         }
         c.run_for(SECOND * 10);
         let others = n as u64 - 1;
-        c.start_census();
-        let m = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnDeliver)));
-        complete(&mut c, m, SECOND);
+        c.start_counting_messages();
+        let m = send(&mut c, "A", &sync_multicast(ack_options(SyncLevel::OnDeliver)));
+        run_until_acked(&mut c, m, SECOND);
         let (before, per_sender) = (rsvp_message_count(&c), total_message_count(&c));
         assert_eq!(before, 2 * others, "one message and one acknowledgement per other member");
         c.run_for(SECOND * 10);
@@ -119,10 +119,10 @@ fn a_flush_costs_four_messages_for_each_other_member() {
 }
 
 fn rsvp_message_count(c: &Cluster) -> u64 {
-    let census = c.network().census().expect("started earlier");
-    census.iter().filter(|(label, _)| label.starts_with("RSVP")).map(|(_, n)| n).sum()
+    let message_counter = c.network().message_counter().expect("started earlier");
+    message_counter.iter().filter(|(label, _)| label.starts_with("RSVP")).map(|(_, n)| n).sum()
 }
 
 fn total_message_count(c: &Cluster) -> u64 {
-    c.network().census().expect("started earlier").iter().map(|(_, n)| n).sum()
+    c.network().message_counter().expect("started earlier").iter().map(|(_, n)| n).sum()
 }

@@ -3,7 +3,7 @@
 //!
 //! An "announcement" is NAKACK2's HIGHEST_SEQNO message, which carries the sender's last seqno.
 
-use crate::world::*;
+use crate::helpers::*;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::types::send::AckOptions;
 use rgroups_core::{Duration, SyncLevel, Trace};
@@ -81,11 +81,11 @@ fn all_delivered(c: &Cluster, m: MessageId) -> bool {
 fn a_lost_last_message_is_found_by_its_announcement() {
     let mut c = group(3, 42);
     let last = last_seqno(&c) + 1;
-    lose(&mut c, "B", last, Some(1));
-    lose(&mut c, "C", last, Some(1));
-    lose_kind(&mut c, Some("B"), "HIGHEST_SEQNO", None, Some(1));
-    lose_kind(&mut c, Some("C"), "HIGHEST_SEQNO", None, Some(1));
-    let m = cast(&mut c, "A", 100);
+    drop_multicast(&mut c, "B", last, Some(1));
+    drop_multicast(&mut c, "C", last, Some(1));
+    drop_nakack_packets(&mut c, Some("B"), "HIGHEST_SEQNO", None, Some(1));
+    drop_nakack_packets(&mut c, Some("C"), "HIGHEST_SEQNO", None, Some(1));
+    let m = multicast(&mut c, "A", 100);
     let limit = SECOND * 3 + ROUND_TRIP;
     assert!(c.run_until(limit, |c| all_delivered(c, m)), "three xmit_intervals");
 }
@@ -95,9 +95,9 @@ fn a_lost_last_message_is_found_by_its_announcement() {
 fn a_lost_last_message_is_found_by_stability() {
     let mut c = group_of(3, 43, plan(false, SECOND * 5));
     let last = last_seqno(&c) + 1;
-    lose(&mut c, "B", last, Some(1));
-    lose(&mut c, "C", last, Some(1));
-    let m = cast(&mut c, "A", 100);
+    drop_multicast(&mut c, "B", last, Some(1));
+    drop_multicast(&mut c, "C", last, Some(1));
+    let m = multicast(&mut c, "A", 100);
     c.run_for(MS * 500);
     assert!(!all_delivered(&c, m));
     assert!(c.run_until(SECOND * 40, |c| all_delivered(c, m)));
@@ -110,12 +110,13 @@ fn lost_last_sync_message_is_retransmitted() {
         let number = last_seqno(&c) + 1;
         // Drops all fragments of the large message.
         for n in number..number + if size > 1000 { 4 } else { 1 } {
-            lose(&mut c, "B", n, Some(1));
-            lose(&mut c, "C", n, Some(1));
+            drop_multicast(&mut c, "B", n, Some(1));
+            drop_multicast(&mut c, "C", n, Some(1));
         }
-        let how = Outgoing { sync: Some(sync(SyncLevel::OnDeliver)), ..Outgoing::new(None, size) };
-        let m = send(&mut c, "A", &how);
-        let took = complete(&mut c, m, SECOND * 10);
+        let outgoing =
+            Outgoing { sync: Some(ack_options(SyncLevel::OnDeliver)), ..Outgoing::new(None, size) };
+        let m = send(&mut c, "A", &outgoing);
+        let took = run_until_acked(&mut c, m, SECOND * 10);
         assert!(took <= SECOND * 2 + ROUND_TRIP * 2, "one resend_interval of RSVP: {took:?}");
     }
 }
@@ -123,13 +124,13 @@ fn lost_last_sync_message_is_retransmitted() {
 fn gap_before_a_sync_message_is_requested_promptly() {
     let mut c = group(3, 45);
     let next = last_seqno(&c) + 1;
-    lose(&mut c, "C", next + 1, Some(1));
-    lose(&mut c, "C", next + 2, Some(1));
+    drop_multicast(&mut c, "C", next + 1, Some(1));
+    drop_multicast(&mut c, "C", next + 2, Some(1));
     for _ in 0..3 {
-        cast(&mut c, "A", 100);
+        multicast(&mut c, "A", 100);
     }
-    let m = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnDeliver)));
-    let took = complete(&mut c, m, SECOND);
+    let m = send(&mut c, "A", &sync_multicast(ack_options(SyncLevel::OnDeliver)));
+    let took = run_until_acked(&mut c, m, SECOND);
     // The longest round trip on this network is 0.6 ms, and each end needs one event-loop
     // iteration. A message that was only reordered gets one millisecond to arrive.
     assert!(took <= MS * 4, "{took:?}");
@@ -150,19 +151,19 @@ fn gap_before_a_sync_message_is_requested_promptly() {
 fn lost_for_three_seconds(oob: bool) -> (Duration, Duration) {
     let mut c = group(2, 46);
     let missing = last_seqno(&c) + 1;
-    lose(&mut c, "B", missing, None);
-    lose_kind(&mut c, Some("B"), "XMIT_RSP", Some(missing), None);
-    cast(&mut c, "A", 100);
-    let how = |level| Outgoing { oob, ..sync_multicast(sync(level)) };
-    let received = send(&mut c, "A", &how(SyncLevel::OnReceive));
-    let contiguous = send(&mut c, "A", &how(SyncLevel::OnContiguous));
-    let delivered = send(&mut c, "A", &how(SyncLevel::OnDeliver));
+    drop_multicast(&mut c, "B", missing, None);
+    drop_nakack_packets(&mut c, Some("B"), "XMIT_RSP", Some(missing), None);
+    multicast(&mut c, "A", 100);
+    let outgoing = |level| Outgoing { oob, ..sync_multicast(ack_options(level)) };
+    let received = send(&mut c, "A", &outgoing(SyncLevel::OnReceive));
+    let contiguous = send(&mut c, "A", &outgoing(SyncLevel::OnContiguous));
+    let delivered = send(&mut c, "A", &outgoing(SyncLevel::OnDeliver));
     c.run_for(SECOND * 3);
     assert_eq!(delivered_at(&c, "B", delivered).is_some(), oob, "out of band overtakes");
     c.clear_rules();
-    let late = complete(&mut c, contiguous, SECOND * 5);
-    complete(&mut c, delivered, SECOND);
-    (complete(&mut c, received, SECOND), late)
+    let late = run_until_acked(&mut c, contiguous, SECOND * 5);
+    run_until_acked(&mut c, delivered, SECOND);
+    (run_until_acked(&mut c, received, SECOND), late)
 }
 
 fn contiguous_ack_waits_for_earlier_messages() {
@@ -178,16 +179,16 @@ fn contiguous_ack_of_oob_message_waits_for_earlier_ones() {
 }
 
 fn crash_after_a_contiguous_send_leaves_no_gap() {
-    for seed in 0..crate::amount(10, 1_000, "seeds") {
+    for seed in 0..crate::workload_size(10, 1_000, "seeds") {
         let mut c = group(4, 4700 + seed);
         c.set_links(Link { loss: 0.2, ..Link::lan() });
         let next = last_seqno(&c) + 1;
-        lose(&mut c, "D", next + 1, Some(1));
-        let mut all: Vec<MessageId> = (0..3).map(|_| cast(&mut c, "A", 100)).collect();
-        let s = AckOptions { timeout: None, ..sync(SyncLevel::OnContiguous) };
+        drop_multicast(&mut c, "D", next + 1, Some(1));
+        let mut all: Vec<MessageId> = (0..3).map(|_| multicast(&mut c, "A", 100)).collect();
+        let s = AckOptions { timeout: None, ..ack_options(SyncLevel::OnContiguous) };
         all.push(send(&mut c, "A", &sync_multicast(s)));
         let last = all[3];
-        while ended(&c, last).is_none() {
+        while completion(&c, last).is_none() {
             c.run_for(MS / 10);
         }
         c.power_off("A");
@@ -199,7 +200,7 @@ fn crash_after_a_contiguous_send_leaves_no_gap() {
 }
 
 fn unicast(to: &str, level: SyncLevel, timeout: Option<Duration>) -> Outgoing {
-    let s = AckOptions { timeout, ..sync(level) };
+    let s = AckOptions { timeout, ..ack_options(level) };
     Outgoing { sync: Some(s), ..Outgoing::new(Some(to), 100) }
 }
 
@@ -211,14 +212,14 @@ fn unicast_stacks() -> [StackPlan; 2] {
 fn a_unicast_waits_for_its_receiver() {
     for plan in unicast_stacks() {
         let mut c = group_of(3, 48, plan);
-        busy(&mut c, "B", true);
+        set_consumer_stopped(&mut c, "B", true);
         let received = send(&mut c, "A", &unicast("B", SyncLevel::OnReceive, None));
         let m = send(&mut c, "A", &unicast("B", SyncLevel::OnDeliver, None));
-        assert!(complete(&mut c, received, SECOND) <= ROUND_TRIP);
+        assert!(run_until_acked(&mut c, received, SECOND) <= ROUND_TRIP);
         c.run_for(SECOND * 3);
-        assert!(ended(&c, m).is_none());
-        busy(&mut c, "B", false);
-        complete(&mut c, m, SECOND);
+        assert!(completion(&c, m).is_none());
+        set_consumer_stopped(&mut c, "B", false);
+        run_until_acked(&mut c, m, SECOND);
         let o = outcome(&c, m).expect("the wait has ended");
         assert_eq!(o.acknowledged.len(), 1);
     }
@@ -229,7 +230,7 @@ fn a_unicast_whose_receiver_dies_ends_with_left() {
         let mut c = group_of(3, 49, plan);
         let m = send(&mut c, "A", &unicast("B", SyncLevel::OnReceive, None));
         c.power_off("B");
-        complete(&mut c, m, SECOND * 120);
+        run_until_acked(&mut c, m, SECOND * 120);
         let o = outcome(&c, m).expect("the wait has ended");
         assert_eq!((o.acknowledged.len(), o.left.len()), (0, 1));
     }
@@ -242,7 +243,7 @@ fn lost_sync_unicast_times_out() {
         let mut c = group_of(2, 50, plan);
         c.partition(&[&["A"], &["B"]]);
         let m = send(&mut c, "A", &unicast("B", SyncLevel::OnReceive, Some(SECOND * 5)));
-        assert!(wait(&mut c, m, SECOND * 10) >= SECOND * 5);
+        assert!(run_until_completed(&mut c, m, SECOND * 10) >= SECOND * 5);
         assert_eq!(outcome(&c, m).expect("the wait has ended").missing.len(), 1);
     }
 }
@@ -254,8 +255,9 @@ fn subset_send_waits_only_for_the_subset() {
         c.history().id(c.incarnation(member).expect("the member is running"))
     };
     let to = Some(vec![id(&c, "B"), id(&c, "D")]);
-    let m = send(&mut c, "A", &sync_multicast(AckOptions { to, ..sync(SyncLevel::OnDeliver) }));
-    assert!(complete(&mut c, m, SECOND) <= ROUND_TRIP);
+    let m =
+        send(&mut c, "A", &sync_multicast(AckOptions { to, ..ack_options(SyncLevel::OnDeliver) }));
+    assert!(run_until_acked(&mut c, m, SECOND) <= ROUND_TRIP);
     c.resume("C");
     c.run_for(SECOND * 5);
     assert_eq!(delivered_at(&c, "C", m), None, "C is not in the subset");

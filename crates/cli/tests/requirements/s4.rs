@@ -1,7 +1,7 @@
 //! Synchronous sends: how a wait ends, and what each acknowledgement level guarantees (requirement
 //! group S4).
 
-use crate::world::*;
+use crate::helpers::*;
 use rgroups_core::SyncLevel;
 use rgroups_core::stack::app::SyncEnd;
 use rgroups_core::types::send::AckOptions;
@@ -26,8 +26,8 @@ crate::tests![
 
 fn a_wait_ends_with_all_acknowledged() {
     let mut c = group(3, 1);
-    let m = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnDeliver)));
-    assert!(complete(&mut c, m, SECOND) <= ROUND_TRIP);
+    let m = send(&mut c, "A", &sync_multicast(ack_options(SyncLevel::OnDeliver)));
+    assert!(run_until_acked(&mut c, m, SECOND) <= ROUND_TRIP);
     assert_eq!(outcome(&c, m).expect("the wait has ended").acknowledged.len(), 3);
 }
 
@@ -37,9 +37,9 @@ fn sync_send_times_out_and_lists_missing_members() {
     let m = send(
         &mut c,
         "A",
-        &sync_multicast(AckOptions { timeout: Some(SECOND), ..sync(SyncLevel::OnReceive) }),
+        &sync_multicast(AckOptions { timeout: Some(SECOND), ..ack_options(SyncLevel::OnReceive) }),
     );
-    let took = wait(&mut c, m, SECOND * 2);
+    let took = run_until_completed(&mut c, m, SECOND * 2);
     assert!(took >= SECOND && took <= SECOND + MS * 5, "{took:?}");
     let o = outcome(&c, m).expect("the wait has ended");
     assert_eq!((o.end, o.acknowledged.len(), o.missing.len()), (SyncEnd::TimedOut, 2, 1));
@@ -52,11 +52,11 @@ fn a_wait_ends_when_the_channel_is_closed() {
     let m = send(
         &mut c,
         "A",
-        &sync_multicast(AckOptions { timeout: None, ..sync(SyncLevel::OnReceive) }),
+        &sync_multicast(AckOptions { timeout: None, ..ack_options(SyncLevel::OnReceive) }),
     );
     c.run_for(SECOND);
     c.leave("A");
-    wait(&mut c, m, SECOND * 20);
+    run_until_completed(&mut c, m, SECOND * 20);
     let o = outcome(&c, m).expect("the wait has ended");
     assert_eq!((o.end, o.missing.len()), (SyncEnd::Closed, 1));
 }
@@ -67,9 +67,9 @@ fn a_wait_ends_when_the_last_missing_member_leaves() {
     let m = send(
         &mut c,
         "A",
-        &sync_multicast(AckOptions { timeout: None, ..sync(SyncLevel::OnReceive) }),
+        &sync_multicast(AckOptions { timeout: None, ..ack_options(SyncLevel::OnReceive) }),
     );
-    complete(&mut c, m, SECOND * 120);
+    run_until_acked(&mut c, m, SECOND * 120);
     let o = outcome(&c, m).expect("the wait has ended");
     assert_eq!((o.acknowledged.len(), o.left.len()), (2, 1));
 }
@@ -78,7 +78,7 @@ fn a_wait_ends_when_the_last_missing_member_leaves() {
 /// wait, so later deliveries and consumption do not count. JGroups returned immediately with only
 /// the last, out-of-band message delivered (experiment X4 in `catalogue`).
 fn sync_send_covers_all_earlier_messages() {
-    for seed in 0..crate::amount(50, 1_000, "seeds") {
+    for seed in 0..crate::workload_size(50, 1_000, "seeds") {
         let mut c = group(4, seed);
         c.set_links(Link { loss: 0.2, ..Link::lan() });
         let level = match seed % 3 {
@@ -91,11 +91,11 @@ fn sync_send_covers_all_earlier_messages() {
         let oob = seed % 2 == 0;
         // Some seeds use a message that FRAG2 fragments.
         let size = if seed % 7 == 0 { 150_000 } else { 100 };
-        let s = AckOptions { timeout: None, ..sync(level) };
-        let how = Outgoing { oob, sync: Some(s), ..Outgoing::new(unicast, size) };
-        let last = send(&mut c, "A", &how);
-        complete(&mut c, last, SECOND * 60);
-        let end = ended(&c, last).expect("the wait has ended").0;
+        let s = AckOptions { timeout: None, ..ack_options(level) };
+        let outgoing = Outgoing { oob, sync: Some(s), ..Outgoing::new(unicast, size) };
+        let last = send(&mut c, "A", &outgoing);
+        run_until_acked(&mut c, last, SECOND * 60);
+        let end = completion(&c, last).expect("the wait has ended").0;
         for m in before.into_iter().chain([last]) {
             let receivers: &[&str] = if unicast.is_some() { &["C"] } else { &["B", "C", "D"] };
             for member in receivers {
@@ -111,43 +111,44 @@ fn sync_send_covers_all_earlier_messages() {
 
 fn each_message_waits_for_its_own_level() {
     let mut c = group(2, 5);
-    busy(&mut c, "B", true);
-    let early = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnReceive)));
-    let late = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnDeliver)));
-    assert!(complete(&mut c, early, SECOND) <= ROUND_TRIP);
+    set_consumer_stopped(&mut c, "B", true);
+    let early = send(&mut c, "A", &sync_multicast(ack_options(SyncLevel::OnReceive)));
+    let late = send(&mut c, "A", &sync_multicast(ack_options(SyncLevel::OnDeliver)));
+    assert!(run_until_acked(&mut c, early, SECOND) <= ROUND_TRIP);
     c.run_for(SECOND * 2);
     assert!(outcome(&c, late).is_none(), "nothing was consumed");
-    busy(&mut c, "B", false);
-    assert!(complete(&mut c, late, SECOND) >= SECOND * 2);
+    set_consumer_stopped(&mut c, "B", false);
+    assert!(run_until_acked(&mut c, late, SECOND) >= SECOND * 2);
 }
 
 /// If the callback of an earlier message takes 5 s, JGroups acknowledges the next message only
 /// after that callback.
 fn on_receive_does_not_wait_for_a_busy_application() {
     let mut c = group(2, 6);
-    busy(&mut c, "B", true);
-    cast(&mut c, "A", 100);
+    set_consumer_stopped(&mut c, "B", true);
+    multicast(&mut c, "A", 100);
     c.run_for(SECOND);
-    let m = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnReceive)));
-    assert!(complete(&mut c, m, SECOND) <= ROUND_TRIP);
+    let m = send(&mut c, "A", &sync_multicast(ack_options(SyncLevel::OnReceive)));
+    assert!(run_until_acked(&mut c, m, SECOND) <= ROUND_TRIP);
 }
 
 fn on_receive_does_not_wait_for_a_gap() {
     for size in [100, 200_000] {
         let mut c = group(2, 7);
         let missing = last_seqno(&c) + 1;
-        lose(&mut c, "B", missing, None);
-        lose_kind(&mut c, Some("B"), "XMIT_RSP", Some(missing), None);
-        let first = cast(&mut c, "A", 100);
-        let how = |level| Outgoing { sync: Some(sync(level)), ..Outgoing::new(None, size) };
-        let received = send(&mut c, "A", &how(SyncLevel::OnReceive));
-        let contiguous = send(&mut c, "A", &how(SyncLevel::OnContiguous));
-        assert!(complete(&mut c, received, SECOND) <= ROUND_TRIP, "{size} bytes");
+        drop_multicast(&mut c, "B", missing, None);
+        drop_nakack_packets(&mut c, Some("B"), "XMIT_RSP", Some(missing), None);
+        let first = multicast(&mut c, "A", 100);
+        let outgoing =
+            |level| Outgoing { sync: Some(ack_options(level)), ..Outgoing::new(None, size) };
+        let received = send(&mut c, "A", &outgoing(SyncLevel::OnReceive));
+        let contiguous = send(&mut c, "A", &outgoing(SyncLevel::OnContiguous));
+        assert!(run_until_acked(&mut c, received, SECOND) <= ROUND_TRIP, "{size} bytes");
         assert_eq!(delivered_at(&c, "B", received), None, "the gap delays delivery");
         c.run_for(SECOND * 3);
         assert!(outcome(&c, contiguous).is_none());
         c.clear_rules();
-        complete(&mut c, contiguous, SECOND * 3);
+        run_until_acked(&mut c, contiguous, SECOND * 3);
         assert!(delivered_at(&c, "B", first).is_some());
     }
 }
@@ -157,11 +158,11 @@ fn on_receive_does_not_wait_for_a_gap() {
 fn messages_in_a_batch_are_acknowledged_individually() {
     let mut c = group(2, 8);
     c.consumption("B", rgroups_sim::cluster::Consumption::Rate(10_000));
-    let m = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnDeliver)));
-    let rest: Vec<MessageId> = (0..99).map(|_| cast(&mut c, "A", 100)).collect();
-    let took = complete(&mut c, m, SECOND);
+    let m = send(&mut c, "A", &sync_multicast(ack_options(SyncLevel::OnDeliver)));
+    let rest: Vec<MessageId> = (0..99).map(|_| multicast(&mut c, "A", 100)).collect();
+    let took = run_until_acked(&mut c, m, SECOND);
     assert!(took <= MS * 10 + ROUND_TRIP, "{took:?}");
-    let end = ended(&c, m).expect("the wait has ended").0;
+    let end = completion(&c, m).expect("the wait has ended").0;
     assert!(consumed_at(&c, "B", m).is_some_and(|at| at < end));
     c.run_for(SECOND * 3);
     assert!(consumed_at(&c, "B", rest[0]).is_some_and(|at| at > end));
@@ -169,13 +170,13 @@ fn messages_in_a_batch_are_acknowledged_individually() {
 
 fn delivered_means_consumed_not_queued() {
     let mut c = group(2, 9);
-    busy(&mut c, "B", true);
-    let m = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnDeliver)));
+    set_consumer_stopped(&mut c, "B", true);
+    let m = send(&mut c, "A", &sync_multicast(ack_options(SyncLevel::OnDeliver)));
     c.run_for(SECOND * 3);
     assert!(delivered_at(&c, "B", m).is_some(), "the message is in the event queue");
     assert!(outcome(&c, m).is_none());
-    busy(&mut c, "B", false);
-    complete(&mut c, m, SECOND);
+    set_consumer_stopped(&mut c, "B", false);
+    run_until_acked(&mut c, m, SECOND);
 }
 
 /// JGroups acknowledges a message normally even if its callback threw an exception.
@@ -183,8 +184,8 @@ fn failed_callback_is_reported_to_the_sender() {
     let mut c = group(3, 11);
     c.failing("C", true);
     for level in [SyncLevel::OnDeliver, SyncLevel::OnContiguous] {
-        let m = send(&mut c, "A", &sync_multicast(sync(level)));
-        complete(&mut c, m, SECOND);
+        let m = send(&mut c, "A", &sync_multicast(ack_options(level)));
+        run_until_acked(&mut c, m, SECOND);
         let o = outcome(&c, m).expect("the wait has ended");
         let failed: Vec<String> = o.failed.iter().map(|m| c.history().name_of(*m)).collect();
         match level {
@@ -199,8 +200,8 @@ fn failed_callback_is_reported_to_the_sender() {
     // The next `OnDeliver` send covers all earlier messages and reports that failure; the one after
     // it succeeds at all members.
     for (failed, acknowledged) in [(1, 2), (0, 3)] {
-        let m = send(&mut c, "A", &sync_multicast(sync(SyncLevel::OnDeliver)));
-        complete(&mut c, m, SECOND);
+        let m = send(&mut c, "A", &sync_multicast(ack_options(SyncLevel::OnDeliver)));
+        run_until_acked(&mut c, m, SECOND);
         let o = outcome(&c, m).expect("the wait has ended");
         assert_eq!((o.failed.len(), o.acknowledged.len()), (failed, acknowledged));
     }
@@ -214,11 +215,11 @@ fn a_wait_without_timeout_outlasts_an_hour() {
     let m = send(
         &mut c,
         "A",
-        &sync_multicast(AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) }),
+        &sync_multicast(AckOptions { timeout: None, ..ack_options(SyncLevel::OnDeliver) }),
     );
     c.run_for(SECOND * 3600);
-    assert!(ended(&c, m).is_none());
+    assert!(completion(&c, m).is_none());
     c.resume("B");
-    let took = complete(&mut c, m, SECOND * 30);
+    let took = run_until_acked(&mut c, m, SECOND * 30);
     assert!(took >= SECOND * 3600);
 }

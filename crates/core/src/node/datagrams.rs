@@ -2,7 +2,7 @@
 
 use super::frames::{FrameBuffer, Packet};
 use super::out::Out;
-use super::{Cast, RawOp};
+use super::{DatagramDest, RawOp};
 use crate::stack::net::{NetEvent, Route, without_scope};
 use crate::wire::{Context, Frame, Message, RunStart, mping};
 use crate::{DropReason, Time};
@@ -17,17 +17,17 @@ pub(super) const MAX_DATAGRAM: usize = 65_507;
 #[derive(Debug)]
 pub(super) struct Datagrams {
     /// The source address of this member's datagrams.
-    own: SocketAddr,
+    local_addr: SocketAddr,
     /// The maximum datagram size, in bytes.
     max: usize,
     buffer: FrameBuffer,
 }
 
 impl Datagrams {
-    /// `own` is the source address of this member's datagrams, and `max` the maximum datagram size
+    /// `local_addr` is the source address of this member's datagrams, and `max` the maximum datagram size
     /// in bytes.
-    pub(super) fn new(own: SocketAddr, max: usize, wire: Context) -> Self {
-        Self { own, max, buffer: FrameBuffer::new(wire) }
+    pub(super) fn new(local_addr: SocketAddr, max: usize, wire: Context) -> Self {
+        Self { local_addr, max, buffer: FrameBuffer::new(wire) }
     }
 
     /// Sends a packet. An oversized packet indicates a bug in the layers above; it is dropped,
@@ -39,17 +39,17 @@ impl Datagrams {
             return out.unsent(now, None, DropReason::OverLimit);
         }
         match packet.route() {
-            Route::Multicast => out.raw.push_back(RawOp::datagram(Cast::Group, bytes)),
-            Route::Peer(to) => out.raw.push_back(RawOp::datagram(Cast::To(*to), bytes)),
-            Route::Peers(all) => {
-                out.raw.extend(all.iter().map(|to| RawOp::datagram(Cast::To(*to), bytes.clone())))
-            }
+            Route::Multicast => out.raw.push_back(RawOp::datagram(DatagramDest::Group, bytes)),
+            Route::Peer(to) => out.raw.push_back(RawOp::datagram(DatagramDest::To(*to), bytes)),
+            Route::Peers(all) => out
+                .raw
+                .extend(all.iter().map(|to| RawOp::datagram(DatagramDest::To(*to), bytes.clone()))),
         }
     }
 
     /// Decodes a datagram. Returns `None` if this member sent it and the network looped it back.
     pub(super) fn receive(&self, from: SocketAddr, bytes: Bytes) -> Option<NetEvent> {
-        (without_scope(from) != without_scope(self.own))
+        (without_scope(from) != without_scope(self.local_addr))
             .then(|| decode(self.buffer.wire, bytes, Some(from)))
     }
 }

@@ -25,17 +25,17 @@ impl<'a> Packet<'a> {
     /// Returns a generous estimate of the encoded size, in bytes.
     fn estimate(self) -> usize {
         let payloads: usize = match self {
-            Packet::Frame(f) => f.messages.iter().map(|m| PER_MESSAGE + payload_of(m)).sum(),
+            Packet::Frame(f) => f.messages.iter().map(|m| MESSAGE_OVERHEAD + payload_len(m)).sum(),
             Packet::Run(r) => {
                 let each = r.start.listed_len(i64::MAX, &[]) + size_of::<i64>();
                 r.payloads.iter().map(|p| each + p.len()).sum()
             }
         };
-        LENGTH + PER_MESSAGE + payloads
+        LENGTH_PREFIX + MESSAGE_OVERHEAD + payloads
     }
 }
 
-fn payload_of(m: &crate::Message) -> usize {
+fn payload_len(m: &crate::Message) -> usize {
     m.body.as_bytes().map_or(0, Bytes::len)
 }
 
@@ -48,11 +48,11 @@ pub(super) struct FrameBuffer {
 }
 
 /// The size of a chunk, in bytes.
-const CHUNK: usize = 256 << 10;
+const CHUNK_SIZE: usize = 256 << 10;
 /// A generous allowance for the addresses, flags and headers of a message, in bytes.
-const PER_MESSAGE: usize = 256;
+const MESSAGE_OVERHEAD: usize = 256;
 /// The size of the length prefix of a packet on a stream, in bytes.
-const LENGTH: usize = 4;
+const LENGTH_PREFIX: usize = 4;
 
 impl FrameBuffer {
     pub(super) fn new(wire: Context) -> Self {
@@ -67,19 +67,19 @@ impl FrameBuffer {
     }
 
     /// Encodes a packet for a stream, with a length prefix.
-    pub(super) fn streamed(&mut self, packet: Packet<'_>) -> Bytes {
+    pub(super) fn length_prefixed(&mut self, packet: Packet<'_>) -> Bytes {
         self.reserve_for(packet);
         encode_frame_length(0, &mut self.chunk);
         self.encode(packet);
-        let length = (self.chunk.len() - LENGTH) as u32;
-        self.chunk[..LENGTH].copy_from_slice(&length.to_be_bytes());
+        let length = (self.chunk.len() - LENGTH_PREFIX) as u32;
+        self.chunk[..LENGTH_PREFIX].copy_from_slice(&length.to_be_bytes());
         self.chunk.split().freeze()
     }
 
     fn reserve_for(&mut self, packet: Packet<'_>) {
         let estimate = packet.estimate();
         if self.chunk.capacity() < estimate {
-            self.chunk.reserve(estimate.max(CHUNK));
+            self.chunk.reserve(estimate.max(CHUNK_SIZE));
         }
     }
 

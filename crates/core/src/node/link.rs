@@ -60,11 +60,11 @@ impl LinkConfig {
     /// and on frames that wait for a connection.
     pub(super) const MAX_RESEND_BYTES: usize = 4 << 20;
     /// The time after an outgoing connection opens during which the peer may still reject it
-    /// ([`Phase::Young`]).
+    /// ([`Phase::Unconfirmed`]).
     pub(super) const REJECTION_WINDOW: Duration = Duration::from_secs(2);
     /// The time after which a competing incoming connection that is still open replaces the
-    /// outgoing one.
-    pub(super) const RIVAL_WATCH_TIME: Duration = Duration::from_millis(500);
+    /// outgoing connection to the same peer.
+    pub(super) const STANDBY_PROMOTION_DELAY: Duration = Duration::from_millis(500);
     /// The time to wait for the peer's connection after it has rejected the outgoing one.
     pub(super) const PEER_CONNECT_WAIT: Duration = Duration::from_millis(250);
     /// The backoff after the first failed attempt. Each further failure doubles it.
@@ -79,7 +79,7 @@ pub(super) enum LinkEvent {
     /// A frame arrived.
     Frame { peer: SocketAddr, bytes: Bytes },
     /// The handshake or framing was invalid, and the connection is closed.
-    Garbage { from: Option<SocketAddr>, error: crate::wire::DecodeError },
+    InvalidData { from: Option<SocketAddr>, error: crate::wire::DecodeError },
     /// An outgoing or accepted connection is ready for sending.
     Up { peer: SocketAddr, accepted: bool },
     /// The connection has ended, or could not be established.
@@ -127,7 +127,7 @@ pub(super) enum Phase {
     Connecting,
     /// An outgoing connection that is open. The peer may not have read the handshake yet, and may
     /// still reject it in favour of its own connection.
-    Young,
+    Unconfirmed,
     /// The peer has accepted the connection, or opened it.
     Established,
 }
@@ -190,7 +190,7 @@ impl Link {
     fn has_capacity(&self, len: usize, config: &LinkConfig) -> bool {
         let limit = match self.phase {
             Phase::Connecting => LinkConfig::MAX_RESEND_BYTES.min(config.max_send_queue),
-            Phase::Young | Phase::Established => config.max_send_queue,
+            Phase::Unconfirmed | Phase::Established => config.max_send_queue,
         };
         let limit = if len <= LinkConfig::SMALL { 2 * limit } else { limit };
         self.in_flight + len <= limit

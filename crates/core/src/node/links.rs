@@ -5,17 +5,17 @@
 //! address survives, and the frames written to the other one are retransmitted on it.
 //!
 //! With that rule alone, a dead connection to an old process could lock out its successor at the
-//! same address. An outgoing connection therefore wins automatically only while it is *young* (for
-//! two seconds after it opens, or until the peer sends on it). A peer that connects despite an
-//! older connection has probably lost it, so the new connection is kept alongside as a *rival*.
-//! Unless the peer closes it shortly, the rival replaces the outgoing connection.
+//! same address. An outgoing connection therefore wins automatically only while it is *unconfirmed*
+//! (for two seconds after it opens, or until the peer sends on it). A peer that connects despite an
+//! older connection has probably lost it, so the new connection is kept alongside as a *standby*.
+//! Unless the peer closes it shortly, the standby replaces the outgoing connection.
 //!
 //! Invalid data, silence or a stuck peer affect only that peer's connection, and use at most a
 //! bounded queue.
 
 use super::link::{Down, Link, LinkConfig, LinkEvent, Origin, Phase, ResendBuffer};
 use super::out::Out;
-use super::peer::{Peer, State, Unidentified, Verdict};
+use super::peer::{IncomingDecision, Peer, State, Unidentified};
 use super::{Port, RawEvent, RawOp};
 use crate::stack::net::{ConnId, without_scope as key};
 use crate::stack::timers::{TimerKey, Timers};
@@ -36,14 +36,14 @@ pub(super) type Sink<'a> = &'a mut dyn FnMut(LinkEvent);
 pub(super) struct Links {
     port: Port,
     /// The address of the listener.
-    own: SocketAddr,
+    local_addr: SocketAddr,
     /// The encoded handshake that starts every outgoing connection.
     handshake: Bytes,
     config: LinkConfig,
     /// The idle time after which a connection is closed.
     idle: Option<Duration>,
     peers: BTreeMap<SocketAddr, Peer>,
-    /// The peer of each connection. In [`State::Expecting`], the id of the rejected connection
+    /// The peer of each connection. In [`State::AwaitingPeerConnect`], the id of the rejected connection
     /// stays here as the key of the timer.
     conns: BTreeMap<ConnId, SocketAddr>,
     /// Incoming connections whose handshake is not complete.
@@ -59,16 +59,16 @@ pub(super) struct Links {
 }
 
 impl Links {
-    /// Creates an empty set. `own` is the address of the listener.
-    pub(super) fn new(port: Port, own: SocketAddr, config: LinkConfig) -> Self {
-        let peer = IpAddress::from(own);
+    /// Creates an empty set. `local_addr` is the address of the listener.
+    pub(super) fn new(port: Port, local_addr: SocketAddr, config: LinkConfig) -> Self {
+        let peer = IpAddress::from(local_addr);
         let (first, idle) = match port {
             Port::Transport => (0, Some(config.idle_timeout).filter(|t| !t.is_zero())),
             Port::Layer(_) => (1, None),
         };
         Self {
             port,
-            own: key(own),
+            local_addr: key(local_addr),
             handshake: Handshake { version: config.wire.version, peer }.to_bytes(),
             config,
             idle,
@@ -89,34 +89,34 @@ impl Links {
     }
 
     /// Returns whether the connection belongs to this listener.
-    pub(super) fn knows(&self, conn: ConnId) -> bool {
+    pub(super) fn owns_conn(&self, conn: ConnId) -> bool {
         self.conns.contains_key(&conn) || self.unidentified.contains_key(&conn)
     }
 
     /// Returns whether `at` is the address of this listener.
-    pub(super) fn is_own(&self, at: SocketAddr) -> bool {
-        key(at) == self.own
+    pub(super) fn is_local_addr(&self, at: SocketAddr) -> bool {
+        key(at) == self.local_addr
     }
 
     /// Returns whether frames can be sent to the peer immediately.
     pub(super) fn is_up(&self, peer: SocketAddr) -> bool {
         match self.peers.get(&key(peer)).map(|p| &p.state) {
-            Some(State::Linked { link, .. }) => link.phase != Phase::Connecting,
-            Some(State::Expecting { .. } | State::Backoff { .. }) | None => false,
+            Some(State::Active { link, .. }) => link.phase != Phase::Connecting,
+            Some(State::AwaitingPeerConnect { .. } | State::Backoff { .. }) | None => false,
         }
     }
 
     /// Returns whether a connection to the peer exists, is being opened or is expected.
-    pub(super) fn is_busy(&self, peer: SocketAddr) -> bool {
+    pub(super) fn is_open_or_pending(&self, peer: SocketAddr) -> bool {
         match self.peers.get(&key(peer)).map(|p| &p.state) {
-            Some(State::Linked { .. } | State::Expecting { .. }) => true,
+            Some(State::Active { .. } | State::AwaitingPeerConnect { .. }) => true,
             Some(State::Backoff { .. }) | None => false,
         }
     }
 
     /// Returns the peers that have a connection.
-    pub(super) fn linked(&self) -> impl Iterator<Item = SocketAddr> + '_ {
-        self.peers.iter().filter(|(_, p)| matches!(p.state, State::Linked { .. })).map(|(a, _)| *a)
+    pub(super) fn connected_peers(&self) -> impl Iterator<Item = SocketAddr> + '_ {
+        self.peers.iter().filter(|(_, p)| matches!(p.state, State::Active { .. })).map(|(a, _)| *a)
     }
 
     /// Sends a length-prefixed frame, connecting first if necessary. The frame may be lost.
@@ -125,8 +125,8 @@ impl Links {
             return out.unsent(now, Some(to), DropReason::NotConnected);
         }
         match self.peers.get_mut(&key(to)).map(|p| &mut p.state) {
-            Some(State::Linked { link, .. }) => link.write(now, to, frame, &self.config, out),
-            Some(State::Expecting { resend_buffer, .. }) => {
+            Some(State::Active { link, .. }) => link.write(now, to, frame, &self.config, out),
+            Some(State::AwaitingPeerConnect { resend_buffer, .. }) => {
                 if !resend_buffer.push(frame) {
                     out.unsent(now, Some(to), DropReason::OverLimit);
                 }
@@ -136,7 +136,7 @@ impl Links {
             }
             Some(State::Backoff { .. }) | None => {
                 self.connect(now, to, out);
-                if let Some(State::Linked { link, .. }) =
+                if let Some(State::Active { link, .. }) =
                     self.peers.get_mut(&key(to)).map(|p| &mut p.state)
                 {
                     link.write(now, to, frame, &self.config, out);
@@ -148,7 +148,7 @@ impl Links {
     /// Opens a connection unless one exists, ignoring any backoff.
     pub(super) fn connect(&mut self, now: Time, to: SocketAddr, out: &mut Out) {
         let peer = key(to);
-        if self.is_busy(to) || self.closed {
+        if self.is_open_or_pending(to) || self.closed {
             return;
         }
         let backoff = self.peers.get(&peer).map(|p| p.backoff);
@@ -164,7 +164,7 @@ impl Links {
         out.write(conn, self.handshake.clone());
         self.arm(conn, now + self.config.connect_timeout);
         self.conns.insert(conn, peer);
-        self.peers.insert(peer, Peer { state: State::Linked { link, rival: None }, backoff });
+        self.peers.insert(peer, Peer { state: State::Active { link, standby: None }, backoff });
     }
 
     /// Returns whether another peer can be added. At the limit, first removes the peers whose
@@ -208,9 +208,9 @@ impl Links {
     fn link_mut(&mut self, conn: ConnId) -> Option<&mut Link> {
         let peer = self.conns.get(&conn)?;
         match &mut self.peers.get_mut(peer)?.state {
-            State::Linked { link, .. } if link.conn == conn => Some(link),
-            State::Linked { rival, .. } => rival.as_mut().filter(|r| r.conn == conn),
-            State::Expecting { .. } | State::Backoff { .. } => None,
+            State::Active { link, .. } if link.conn == conn => Some(link),
+            State::Active { standby, .. } => standby.as_mut().filter(|r| r.conn == conn),
+            State::AwaitingPeerConnect { .. } | State::Backoff { .. } => None,
         }
     }
 
@@ -228,23 +228,23 @@ impl Links {
     fn on_connected(&mut self, now: Time, conn: ConnId, out: &mut Out, sink: Sink<'_>) {
         let Some(peer) = self.conns.get(&conn).copied() else { return };
         let reads_loser = self.reads_losing_connection();
-        let Some(State::Linked { link, rival }) = self.peers.get_mut(&peer).map(|p| &mut p.state)
+        let Some(State::Active { link, standby }) = self.peers.get_mut(&peer).map(|p| &mut p.state)
         else {
             return;
         };
         if link.conn != conn || link.phase != Phase::Connecting {
             return;
         }
-        link.phase = Phase::Young;
-        let rejected = if reads_loser { None } else { rival.take() };
+        link.phase = Phase::Unconfirmed;
+        let rejected = if reads_loser { None } else { standby.take() };
         self.arm(conn, now + LinkConfig::REJECTION_WINDOW);
-        if let Some(rival) = rejected {
-            // The outgoing connection and the rival are both new, so the one opened by the higher
+        if let Some(standby) = rejected {
+            // The outgoing connection and the standby are both new, so the one opened by the higher
             // address survives. That is the outgoing one: if the peer had the higher address, its
-            // connection would have been adopted instead of kept as a rival.
-            self.forget(rival.conn);
+            // connection would have been adopted instead of kept as a standby.
+            self.remove_conn(standby.conn);
             out.counters.rejected += 1;
-            out.close_gracefully(rival.conn);
+            out.close_gracefully(standby.conn);
         }
         out.counters.made += 1;
         out.link(now, peer, "connected");
@@ -259,25 +259,25 @@ impl Links {
         out: &mut Out,
         sink: Sink<'_>,
     ) {
-        if let Some(newcomer) = self.unidentified.get_mut(&conn) {
-            newcomer.decoder.push(bytes);
-            match newcomer.decoder.next_item() {
+        if let Some(pending) = self.unidentified.get_mut(&conn) {
+            pending.decoder.push(bytes);
+            match pending.decoder.next_item() {
                 Ok(None) => return,
                 Ok(Some(StreamItem::Handshake(h))) => {
-                    if !self.identify(now, conn, h, out, sink) {
+                    if !self.on_handshake(now, conn, h, out, sink) {
                         return;
                     }
                 }
                 Ok(Some(StreamItem::Frame(_) | StreamItem::GracefulClose)) => {
-                    unreachable!("a handshake comes first")
+                    unreachable!("the decoder returned a frame before the handshake")
                 }
                 Err(error) => {
-                    let from = Some(newcomer.from);
+                    let from = Some(pending.from);
                     self.unidentified.remove(&conn);
                     self.disarm(conn);
                     out.counters.garbage += 1;
                     out.abort(conn);
-                    return sink(LinkEvent::Garbage { from, error });
+                    return sink(LinkEvent::InvalidData { from, error });
                 }
             }
         } else if let Some(link) = self.link_mut(conn) {
@@ -294,7 +294,7 @@ impl Links {
             return;
         }
         let Some(link) = self.link_mut(conn) else { return };
-        let young = link.phase == Phase::Young;
+        let young = link.phase == Phase::Unconfirmed;
         let mut frames = false;
         let end = loop {
             match link.decoder.next_item() {
@@ -306,7 +306,7 @@ impl Links {
                 Ok(Some(StreamItem::Handshake(_)) | None) => break None,
                 Err(error) => {
                     out.counters.garbage += 1;
-                    sink(LinkEvent::Garbage { from: Some(peer), error });
+                    sink(LinkEvent::InvalidData { from: Some(peer), error });
                     break Some(Down::Lost);
                 }
             }
@@ -323,13 +323,13 @@ impl Links {
         }
     }
 
-    /// Returns whether `conn` is a rival that is rejected if the outgoing connection succeeds. Such
-    /// a connection must not be read yet: after a rejection the peer retransmits its frames, so
-    /// unreliable messages would be delivered twice.
+    /// Returns whether `conn` is a standby that is rejected if the outgoing connection succeeds.
+    /// Such a connection must not be read yet: after a rejection the peer retransmits its frames,
+    /// so unreliable messages would be delivered twice.
     fn may_be_rejected(&self, peer: SocketAddr, conn: ConnId) -> bool {
         let state = self.peers.get(&peer).map(|p| &p.state);
         !self.reads_losing_connection()
-            && matches!(state, Some(State::Linked { link, .. })
+            && matches!(state, Some(State::Active { link, .. })
                 if link.conn != conn && link.phase == Phase::Connecting)
     }
 
@@ -347,7 +347,7 @@ impl Links {
     }
 
     /// Processes the handshake of an incoming connection. Returns whether the connection is kept.
-    fn identify(
+    fn on_handshake(
         &mut self,
         now: Time,
         conn: ConnId,
@@ -355,29 +355,29 @@ impl Links {
         out: &mut Out,
         sink: Sink<'_>,
     ) -> bool {
-        let Some(newcomer) = self.unidentified.remove(&conn) else { return false };
+        let Some(pending) = self.unidentified.remove(&conn) else { return false };
         self.disarm(conn);
         let peer = handshake.peer.socket_addr().map(key);
-        let Some(peer) = peer
-            .filter(|p| *p != self.own && (self.peers.contains_key(p) || self.has_capacity(now)))
-        else {
+        let Some(peer) = peer.filter(|p| {
+            *p != self.local_addr && (self.peers.contains_key(p) || self.has_capacity(now))
+        }) else {
             out.counters.unidentified += 1;
             out.abort(conn);
             return false;
         };
-        let link = Link::accepted(conn, newcomer.order, newcomer.decoder, now);
-        match self.verdict(peer, &link) {
-            Verdict::Reject => {
+        let link = Link::accepted(conn, pending.order, pending.decoder, now);
+        match self.resolve_incoming(peer, &link) {
+            IncomingDecision::Reject => {
                 out.counters.rejected += 1;
                 out.link(now, peer, "rejected");
                 out.close_gracefully(conn);
                 false
             }
-            Verdict::Watch => {
-                self.watch(now, peer, link, out);
+            IncomingDecision::KeepAsStandby => {
+                self.keep_as_standby(now, peer, link, out);
                 true
             }
-            Verdict::Adopt => {
+            IncomingDecision::Adopt => {
                 out.link(now, peer, "accepted");
                 self.adopt(now, peer, link, out);
                 sink(LinkEvent::Up { peer, accepted: true });
@@ -387,20 +387,22 @@ impl Links {
     }
 
     /// Decides whether the incoming connection `new` replaces the current connection to `peer`.
-    fn verdict(&self, peer: SocketAddr, new: &Link) -> Verdict {
-        let Some(State::Linked { link, .. }) = self.peers.get(&peer).map(|p| &p.state) else {
-            return Verdict::Adopt;
+    fn resolve_incoming(&self, peer: SocketAddr, new: &Link) -> IncomingDecision {
+        let Some(State::Active { link, .. }) = self.peers.get(&peer).map(|p| &p.state) else {
+            return IncomingDecision::Adopt;
         };
-        let is_lower = IpAddress::from(self.own) < IpAddress::from(peer);
+        let is_lower = IpAddress::from(self.local_addr) < IpAddress::from(peer);
         match (link.origin, new.origin) {
             // The new connection was accepted before the current one, and only its handshake
             // arrived later. The current connection is the newer one, so it stays.
-            (Origin::Incoming(old), Origin::Incoming(new)) if new < old => Verdict::Reject,
-            (Origin::Incoming(_), _) => Verdict::Adopt,
-            (Origin::Outgoing, _) if is_lower => Verdict::Adopt,
+            (Origin::Incoming(old), Origin::Incoming(new)) if new < old => IncomingDecision::Reject,
+            (Origin::Incoming(_), _) => IncomingDecision::Adopt,
+            (Origin::Outgoing, _) if is_lower => IncomingDecision::Adopt,
             (Origin::Outgoing, _) => match link.phase {
-                Phase::Young if !self.reads_losing_connection() => Verdict::Reject,
-                Phase::Young | Phase::Connecting | Phase::Established => Verdict::Watch,
+                Phase::Unconfirmed if !self.reads_losing_connection() => IncomingDecision::Reject,
+                Phase::Unconfirmed | Phase::Connecting | Phase::Established => {
+                    IncomingDecision::KeepAsStandby
+                }
             },
         }
     }
@@ -418,18 +420,18 @@ impl Links {
         }
     }
 
-    /// Keeps an incoming connection as a rival until it is clear which connection survives.
-    fn watch(&mut self, now: Time, peer: SocketAddr, new: Link, out: &mut Out) {
+    /// Keeps an incoming connection as a standby until it is clear which connection survives.
+    fn keep_as_standby(&mut self, now: Time, peer: SocketAddr, new: Link, out: &mut Out) {
         let conn = new.conn;
-        let Some(State::Linked { rival, .. }) = self.peers.get_mut(&peer).map(|p| &mut p.state)
+        let Some(State::Active { standby, .. }) = self.peers.get_mut(&peer).map(|p| &mut p.state)
         else {
             return;
         };
-        let older = rival.replace(new);
+        let older = standby.replace(new);
         self.conns.insert(conn, peer);
-        self.arm(conn, now + LinkConfig::RIVAL_WATCH_TIME);
+        self.arm(conn, now + LinkConfig::STANDBY_PROMOTION_DELAY);
         if let Some(older) = older {
-            self.forget(older.conn);
+            self.remove_conn(older.conn);
             out.close_gracefully(older.conn);
         }
     }
@@ -439,19 +441,22 @@ impl Links {
     fn adopt(&mut self, now: Time, peer: SocketAddr, mut new: Link, out: &mut Out) {
         self.conns.insert(new.conn, peer);
         let resend_buffer = match self.peers.remove(&peer).map(|p| p.state) {
-            Some(State::Linked { link, rival }) => {
-                debug_assert!(rival.is_none(), "a rival is taken out before it is adopted");
-                self.forget(link.conn);
+            Some(State::Active { link, standby }) => {
+                debug_assert!(
+                    standby.is_none(),
+                    "the standby connection must be removed before it is adopted"
+                );
+                self.remove_conn(link.conn);
                 out.counters.rejected += 1;
                 out.link(now, peer, "replaced");
                 match link.phase {
                     Phase::Connecting => out.abort(link.conn),
-                    Phase::Young | Phase::Established => out.close_gracefully(link.conn),
+                    Phase::Unconfirmed | Phase::Established => out.close_gracefully(link.conn),
                 }
                 link.resend_buffer
             }
-            Some(State::Expecting { rejected_conn, resend_buffer }) => {
-                self.forget(rejected_conn);
+            Some(State::AwaitingPeerConnect { rejected_conn, resend_buffer }) => {
+                self.remove_conn(rejected_conn);
                 resend_buffer
             }
             Some(State::Backoff { .. }) | None => ResendBuffer::default(),
@@ -461,7 +466,7 @@ impl Links {
         }
         self.arm_idle(now, new.conn);
         out.counters.made += 1;
-        let state = State::Linked { link: new, rival: None };
+        let state = State::Active { link: new, standby: None };
         self.peers.insert(peer, Peer { state, backoff: Duration::ZERO });
     }
 
@@ -478,20 +483,20 @@ impl Links {
             // Ignore further events of a rejected connection, whose id remains only for the timer.
             return;
         }
-        let Some(peer) = self.forget(conn) else { return };
+        let Some(peer) = self.remove_conn(conn) else { return };
         let Some(entry) = self.peers.get_mut(&peer) else { return };
-        let State::Linked { link, rival } = &mut entry.state else { return };
+        let State::Active { link, standby } = &mut entry.state else { return };
         if link.conn != conn {
-            *rival = None;
+            *standby = None;
             return;
         }
-        if let Some(rival) = rival.take() {
-            return self.promote(now, peer, rival, out, sink);
+        if let Some(standby) = standby.take() {
+            return self.promote(now, peer, standby, out, sink);
         }
-        let is_lower = IpAddress::from(self.own) < IpAddress::from(peer);
-        if why == Down::Graceful && link.phase == Phase::Young && is_lower {
+        let is_lower = IpAddress::from(self.local_addr) < IpAddress::from(peer);
+        if why == Down::Graceful && link.phase == Phase::Unconfirmed && is_lower {
             let resend_buffer = core::mem::take(&mut link.resend_buffer);
-            entry.state = State::Expecting { rejected_conn: conn, resend_buffer };
+            entry.state = State::AwaitingPeerConnect { rejected_conn: conn, resend_buffer };
             self.conns.insert(conn, peer);
             self.arm(conn, now + LinkConfig::PEER_CONNECT_WAIT);
             return;
@@ -508,11 +513,18 @@ impl Links {
         sink(LinkEvent::Down { peer, why });
     }
 
-    /// Replaces the outgoing connection with its rival.
-    fn promote(&mut self, now: Time, peer: SocketAddr, rival: Link, out: &mut Out, sink: Sink<'_>) {
-        let conn = rival.conn;
+    /// Replaces the outgoing connection with its standby.
+    fn promote(
+        &mut self,
+        now: Time,
+        peer: SocketAddr,
+        standby: Link,
+        out: &mut Out,
+        sink: Sink<'_>,
+    ) {
+        let conn = standby.conn;
         self.disarm(conn);
-        self.adopt(now, peer, rival, out);
+        self.adopt(now, peer, standby, out);
         sink(LinkEvent::Up { peer, accepted: true });
         self.read(now, conn, out, sink);
     }
@@ -532,23 +544,23 @@ impl Links {
         }
         let Some(peer) = self.conns.get(&conn).copied() else { return };
         match self.peers.get_mut(&peer).map(|p| &mut p.state) {
-            Some(State::Linked { link, .. }) if link.conn == conn => match link.phase {
+            Some(State::Active { link, .. }) if link.conn == conn => match link.phase {
                 Phase::Connecting => {
                     out.abort(conn);
                     self.on_disconnected(now, conn, Down::Unreachable, out, sink);
                 }
-                Phase::Young => self.establish(now, conn),
+                Phase::Unconfirmed => self.establish(now, conn),
                 Phase::Established => self.close_if_idle(now, peer, conn, out, sink),
             },
-            Some(State::Linked { rival, .. }) => {
-                if let Some(rival) = rival.take() {
-                    self.promote(now, peer, rival, out, sink);
+            Some(State::Active { standby, .. }) => {
+                if let Some(standby) = standby.take() {
+                    self.promote(now, peer, standby, out, sink);
                 }
             }
-            Some(State::Expecting { resend_buffer, .. }) => {
+            Some(State::AwaitingPeerConnect { resend_buffer, .. }) => {
                 // The expected connection from the peer did not arrive.
                 let resend_buffer = core::mem::take(resend_buffer);
-                self.forget(conn);
+                self.remove_conn(conn);
                 self.peers.remove(&peer);
                 self.connect(now, peer, out);
                 for frame in resend_buffer.into_frames() {
@@ -567,8 +579,8 @@ impl Links {
             .iter()
             .filter(|(a, p)| {
                 let old = match &p.state {
-                    State::Linked { link, .. } => link.since + LinkConfig::REJECTION_WINDOW <= now,
-                    State::Expecting { .. } => false,
+                    State::Active { link, .. } => link.since + LinkConfig::REJECTION_WINDOW <= now,
+                    State::AwaitingPeerConnect { .. } => false,
                     State::Backoff { .. } => true,
                 };
                 old && !keep.iter().any(|k| key(*k) == **a)
@@ -584,10 +596,10 @@ impl Links {
     pub(super) fn close(&mut self, now: Time, peer: SocketAddr, out: &mut Out) {
         let Some(entry) = self.peers.remove(&key(peer)) else { return };
         match entry.state {
-            State::Linked { link, rival } => {
+            State::Active { link, standby } => {
                 out.link(now, peer, "closed");
-                for link in rival.into_iter().chain([link]) {
-                    self.forget(link.conn);
+                for link in standby.into_iter().chain([link]) {
+                    self.remove_conn(link.conn);
                     // Do not wait for a stuck peer to drain its queue. Wait for a pending connect
                     // only at shutdown, when it carries this member's final messages.
                     let abandon_connect = link.phase == Phase::Connecting && !self.closed;
@@ -598,8 +610,8 @@ impl Links {
                     }
                 }
             }
-            State::Expecting { rejected_conn, .. } => {
-                self.forget(rejected_conn);
+            State::AwaitingPeerConnect { rejected_conn, .. } => {
+                self.remove_conn(rejected_conn);
             }
             State::Backoff { .. } => {}
         }
@@ -632,7 +644,7 @@ impl Links {
     }
 
     /// Removes a connection's id and timer. Returns its peer.
-    fn forget(&mut self, conn: ConnId) -> Option<SocketAddr> {
+    fn remove_conn(&mut self, conn: ConnId) -> Option<SocketAddr> {
         self.disarm(conn);
         self.conns.remove(&conn)
     }

@@ -20,16 +20,16 @@ pub(super) struct Mesh {
 }
 
 impl Mesh {
-    /// `own` is the listening address of this member's transport.
-    pub(super) fn new(own: SocketAddr, config: LinkConfig) -> Self {
-        let links = Links::new(Port::Transport, own, config);
+    /// `local_addr` is the listening address of this member's transport.
+    pub(super) fn new(local_addr: SocketAddr, config: LinkConfig) -> Self {
+        let links = Links::new(Port::Transport, local_addr, config);
         Self { links, buffer: FrameBuffer::new(config.wire) }
     }
 
     /// Sends a packet, encoding it once for all recipients. The TCP transport lists the recipients
     /// explicitly; [`Route::Multicast`] sends to every connected peer.
     pub(super) fn send(&mut self, now: Time, packet: Packet<'_>, out: &mut Out) {
-        let bytes = self.buffer.streamed(packet);
+        let bytes = self.buffer.length_prefixed(packet);
         match packet.route() {
             Route::Peer(to) => self.links.send(now, *to, bytes, out),
             Route::Peers(all) => {
@@ -38,7 +38,7 @@ impl Mesh {
                 }
             }
             Route::Multicast => {
-                for to in self.links.linked().collect::<Vec<_>>() {
+                for to in self.links.connected_peers().collect::<Vec<_>>() {
                     self.links.send(now, to, bytes.clone(), out);
                 }
             }
@@ -74,7 +74,7 @@ impl Mesh {
 fn to_net_event(wire: crate::wire::Context, ev: LinkEvent) -> Option<NetEvent> {
     match ev {
         LinkEvent::Frame { peer, bytes } => Some(decode(wire, bytes, Some(peer))),
-        LinkEvent::Garbage { from, error } => Some(NetEvent::Undecodable { error, from }),
+        LinkEvent::InvalidData { from, error } => Some(NetEvent::Undecodable { error, from }),
         LinkEvent::Down { peer, why: Down::Refused } => {
             Some(NetEvent::ConnectionRefused(Some(peer)))
         }

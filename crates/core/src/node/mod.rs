@@ -19,7 +19,7 @@ mod streams;
 
 pub use crate::stack::net::TransportKind;
 pub use link::LinkConfig;
-pub use raw::{Bound, Cast, Closing, Port, RawEvent, RawOp};
+pub use raw::{Bound, Closing, DatagramDest, Port, RawEvent, RawOp};
 pub use send_windows::{QueueId, SendWindows, WindowUpdate, send_cost};
 
 use crate::stack::net::{NetEvent, NetOp, StreamEvent, StreamOp};
@@ -87,15 +87,15 @@ impl Node {
         config: LinkConfig,
         env: NodeEnv,
     ) -> Node {
-        let own = env.bound.transport;
+        let local_addr = env.bound.transport;
         let io = match kind {
             TransportKind::Udp => {
-                TransportIo::Datagrams(Datagrams::new(own, MAX_DATAGRAM, config.wire))
+                TransportIo::Datagrams(Datagrams::new(local_addr, MAX_DATAGRAM, config.wire))
             }
             TransportKind::InProcess => {
-                TransportIo::Datagrams(Datagrams::new(own, usize::MAX, config.wire))
+                TransportIo::Datagrams(Datagrams::new(local_addr, usize::MAX, config.wire))
             }
-            TransportKind::Tcp => TransportIo::Mesh(Mesh::new(own, config)),
+            TransportKind::Tcp => TransportIo::Mesh(Mesh::new(local_addr, config)),
         };
         let listeners = env.bound.listeners.iter().enumerate();
         let streams = listeners.map(|(i, (id, at))| Streams::new(*id, i, *at, config)).collect();
@@ -105,7 +105,7 @@ impl Node {
             Env {
                 local: env.local,
                 name: env.name,
-                physical: own,
+                physical: local_addr,
                 seed: env.seed,
                 tracing: env.tracing,
             },
@@ -159,12 +159,14 @@ impl Node {
             | RawEvent::Closed { conn, .. } => (*conn, None),
         };
         match io {
-            TransportIo::Mesh(mesh) if port == Some(Port::Transport) || mesh.links.knows(conn) => {
+            TransportIo::Mesh(mesh)
+                if port == Some(Port::Transport) || mesh.links.owns_conn(conn) =>
+            {
                 return mesh.receive(now, ev, out, &mut |ev| stack.receive(now, ev));
             }
             TransportIo::Mesh(_) | TransportIo::Datagrams(_) => {}
         }
-        let owns = |s: &&mut Streams| port == Some(Port::Layer(s.owner)) || s.links.knows(conn);
+        let owns = |s: &&mut Streams| port == Some(Port::Layer(s.owner)) || s.links.owns_conn(conn);
         match streams.iter_mut().find(owns) {
             Some(m) => {
                 m.receive(now, ev, out);
@@ -242,7 +244,7 @@ impl Node {
             }
             (NetOp::Discovery(request), _, _) => {
                 let bytes = datagrams::encode_discovery(&request);
-                out.raw.push_back(RawOp::datagram(Cast::Discovery, bytes));
+                out.raw.push_back(RawOp::datagram(DatagramDest::Discovery, bytes));
             }
             (NetOp::RetainPeers(keep), TransportIo::Mesh(mesh), _) => {
                 mesh.links.retain(now, &keep, out)
@@ -328,10 +330,10 @@ impl Node {
         self.stack.inspect(out);
         self.out.inspect(out);
         let mesh = match &self.io {
-            TransportIo::Mesh(mesh) => mesh.links.linked().count(),
+            TransportIo::Mesh(mesh) => mesh.links.connected_peers().count(),
             TransportIo::Datagrams(_) => 0,
         };
-        let streams: usize = self.streams.iter().map(|s| s.links.linked().count()).sum();
+        let streams: usize = self.streams.iter().map(|s| s.links.connected_peers().count()).sum();
         out("EDGE", "connections_open", (mesh + streams) as u64);
     }
 }

@@ -18,12 +18,12 @@ pub(super) struct Peer {
 /// The state of the connection to a peer.
 #[derive(Debug)]
 pub(super) enum State {
-    /// A connection exists or is being opened. `rival` is a newer, incoming connection from the
+    /// A connection exists or is being opened. `standby` is a newer, incoming connection from the
     /// same peer, which may replace `link`.
-    Linked { link: Link, rival: Option<Link> },
+    Active { link: Link, standby: Option<Link> },
     /// The peer rejected the outgoing connection, so its own connection is about to arrive. `resend_buffer`
     /// holds the frames to send on that connection.
-    Expecting { rejected_conn: ConnId, resend_buffer: ResendBuffer },
+    AwaitingPeerConnect { rejected_conn: ConnId, resend_buffer: ResendBuffer },
     /// A connection attempt failed. Frames are dropped until the backoff ends.
     Backoff { until: Time },
 }
@@ -39,12 +39,12 @@ pub(super) struct Unidentified {
 }
 
 /// The decision about an incoming connection.
-pub(super) enum Verdict {
+pub(super) enum IncomingDecision {
     /// It becomes the connection to this peer.
     Adopt,
     /// It is closed in favour of the outgoing connection or a newer incoming one.
     Reject,
     /// It is kept briefly alongside the outgoing connection, and replaces it unless the peer closes
     /// it.
-    Watch,
+    KeepAsStandby,
 }

@@ -34,7 +34,7 @@ pub struct Bound {
 
 /// The destination of a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cast {
+pub enum DatagramDest {
     /// To the group's multicast address.
     Group,
     /// To the discovery address of MPING, from a separate socket.
@@ -64,7 +64,7 @@ pub enum RawOp {
     /// Sends a datagram, which may be lost.
     Datagram {
         /// The destination.
-        to: Cast,
+        to: DatagramDest,
         /// The packet, or several packets of `segment_size` bytes back to back.
         bytes: Bytes,
         /// The size of each packet but the last, if `bytes` holds several (as for UDP generic
@@ -112,7 +112,7 @@ impl RawOp {
 
     /// Creates an operation that sends one datagram.
     #[must_use]
-    pub fn datagram(to: Cast, bytes: Bytes) -> Self {
+    pub fn datagram(to: DatagramDest, bytes: Bytes) -> Self {
         RawOp::Datagram { to, bytes, segment_size: None }
     }
 

@@ -10,7 +10,7 @@
 //! messages of its queue wait behind it, which preserves the order of submission.
 
 use super::Node;
-use crate::protocols::reliable::LEAST_COST;
+use crate::protocols::reliable::MIN_MESSAGE_COST;
 use crate::protocols::sequencer::MAX_WAITING_BYTES;
 use crate::stack::query::SendCapacity;
 use crate::{Pool, Query, Uuid};
@@ -20,11 +20,11 @@ use alloc::collections::BTreeMap;
 const UNLIMITED: u64 = 8_000_000;
 
 /// Returns the most credit, in bytes, that flow control charges for a payload of `len` bytes. Every
-/// message costs at least `LEAST_COST`, so that a window also limits the number of small messages.
+/// message costs at least `MIN_MESSAGE_COST`, so that a window also limits the number of small messages.
 #[inline]
 #[must_use]
 pub fn send_cost(len: usize) -> u64 {
-    (len as u64).max(LEAST_COST)
+    (len as u64).max(MIN_MESSAGE_COST)
 }
 
 /// Identifies messages that wait for the same credit.
@@ -231,7 +231,9 @@ impl Node {
             accounts.iter().filter(|a| to.is_none_or(|to| a.peer == to)).map(|a| a.max).min()
         };
         match self.ordered_first_hop().filter(|_| dest.is_none()) {
-            Some(next) => max_credit(next).map_or(u64::MAX, unwrapped).min(MAX_WAITING_BYTES),
+            Some(next) => {
+                max_credit(next).map_or(u64::MAX, ordered_payload_credit).min(MAX_WAITING_BYTES)
+            }
             None => max_credit(dest).unwrap_or(u64::MAX),
         }
     }
@@ -247,7 +249,7 @@ impl Node {
 /// Converts credit to the payload bytes that it is sure to cover with total order. SEQUENCER wraps
 /// each message in another one, which adds up to 50% to the cost of a small message, so only two
 /// thirds of the credit count.
-fn unwrapped(credit: u64) -> u64 {
+fn ordered_payload_credit(credit: u64) -> u64 {
     credit / 3 * 2
 }
 

@@ -36,11 +36,16 @@ struct Users {
 }
 
 impl Streams {
-    /// `own` is the address of the layer's listener, and `index` its position among the listeners.
-    pub(super) fn new(owner: ProtId, index: usize, own: SocketAddr, config: LinkConfig) -> Self {
+    /// `local_addr` is the address of the layer's listener, and `index` its position among the listeners.
+    pub(super) fn new(
+        owner: ProtId,
+        index: usize,
+        local_addr: SocketAddr,
+        config: LinkConfig,
+    ) -> Self {
         Self {
             owner,
-            links: Links::new(Port::Layer(owner), own, config).with_id_range(index as u64),
+            links: Links::new(Port::Layer(owner), local_addr, config).with_id_range(index as u64),
             users: BTreeMap::new(),
             handles: BTreeMap::new(),
             events: VecDeque::new(),
@@ -56,7 +61,7 @@ impl Streams {
                 }
             }
             StreamOp::Reply { peer, frame } => {
-                if self.links.is_busy(peer) {
+                if self.links.is_open_or_pending(peer) {
                     self.users.entry(peer).or_default().peer = true;
                 }
                 self.send(now, peer, &frame, out);
@@ -69,7 +74,7 @@ impl Streams {
         // FD_SOCK2 tries a range of ports to find a peer's listener. If the peer is on this host,
         // the range includes this member's own port, which is reported as refused so that the
         // search moves on.
-        if self.links.is_own(to) {
+        if self.links.is_local_addr(to) {
             return self.emit(StreamEvent::Failed { conn, refused: true });
         }
         let connected = self.links.is_up(to);
@@ -79,13 +84,13 @@ impl Streams {
             return self.emit(StreamEvent::Connected { conn });
         }
         self.links.connect(now, to, out);
-        if !self.links.is_busy(to) {
+        if !self.links.is_open_or_pending(to) {
             self.down(to, Down::Unreachable);
         }
     }
 
     fn send(&mut self, now: Time, peer: SocketAddr, frame: &Bytes, out: &mut Out) {
-        if self.links.is_busy(peer) {
+        if self.links.is_open_or_pending(peer) {
             let mut bytes = BytesMut::with_capacity(4 + frame.len());
             encode_frame_length(frame.len(), &mut bytes);
             bytes.extend_from_slice(frame);
@@ -132,7 +137,7 @@ impl Streams {
                 LinkEvent::Frame { peer, bytes } => {
                     self.emit(StreamEvent::Frame { peer, frame: bytes })
                 }
-                LinkEvent::Garbage { from, error } => {
+                LinkEvent::InvalidData { from, error } => {
                     self.events.push_back(NetEvent::Undecodable { error, from });
                 }
                 LinkEvent::Up { peer, accepted } => self.up(peer, accepted),

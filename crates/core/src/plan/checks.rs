@@ -36,20 +36,20 @@ pub(super) fn check(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     if specs.len() > 253 {
         problems.push(PlanProblem::TooManyLayers(specs.len()));
     }
-    check_pairs(&specs, problems);
-    check_needs(&specs, problems);
+    check_conflicts(&specs, problems);
+    check_dependencies(&specs, problems);
     check_flow_control_above_membership(&specs, problems);
     check_state_transfer_above(&specs, problems);
     check_total_order(&specs, problems);
     check_addresses(plan, problems);
     check_sizes(plan, problems);
-    check_times(plan, problems);
+    check_durations(plan, problems);
     plan.protocols.iter().for_each(|config| config.check(plan, problems));
     check_windows(plan, problems);
 }
 
 /// Checks that no two layers have the same name, header id or exclusive facility.
-fn check_pairs(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
+fn check_conflicts(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     for (i, b) in specs.iter().enumerate() {
         for a in &specs[..i] {
             if a.name == b.name {
@@ -65,7 +65,7 @@ fn check_pairs(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
             }
             let both = b.provides.iter().find(|s| a.provides.contains(s) && !may_share(**s));
             if let Some(service) = both {
-                problems.push(PlanProblem::Rivals { service: *service, first, second });
+                problems.push(PlanProblem::DuplicateFacility { service: *service, first, second });
             }
         }
     }
@@ -96,7 +96,7 @@ fn may_share(service: Facility) -> bool {
 }
 
 /// Checks that each required facility is provided, on the required side.
-fn check_needs(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
+fn check_dependencies(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     for (i, spec) in specs.iter().enumerate() {
         let sides = [
             (spec.needs_below, true, &specs[..i], &specs[i + 1..]),
@@ -112,7 +112,7 @@ fn check_needs(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
                 let is_absent = !wrong_side.iter().any(|s| offers(&s));
                 if *need == Facility::FailureDetection && is_absent {
                     let what = format!("{protocol} has no effect without a failure detector");
-                    problems.push(PlanProblem::Doubtful { what });
+                    problems.push(PlanProblem::Warning { what });
                     continue;
                 }
                 problems.push(match wrong_side.iter().find(offers) {
@@ -187,21 +187,21 @@ fn check_addresses(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     let (name, bind, external) = match plan.transport() {
         Some(TransportConfig::Udp(c)) => {
             let group = c.mcast_addr.filter(|_| c.ip_mcast);
-            check_group("UDP", group, problems);
-            check_version("UDP", c.bind_addr.as_ref(), "UDP.mcast_addr", group, problems);
+            check_multicast_addr("UDP", group, problems);
+            check_ip_version("UDP", c.bind_addr.as_ref(), "UDP.mcast_addr", group, problems);
             ("UDP", c.bind_addr, c.external_addr)
         }
         Some(TransportConfig::Tcp(c)) => ("TCP", c.bind_addr, c.external_addr),
         Some(TransportConfig::InProcess(_)) | None => return,
     };
     if let Some(c) = plan.config::<MpingConfig>() {
-        check_group("MPING", c.mcast_addr, problems);
+        check_multicast_addr("MPING", c.mcast_addr, problems);
         let own = c.bind_addr.as_ref().or(bind.as_ref());
-        check_version(name, own, "MPING.mcast_addr", c.mcast_addr, problems);
+        check_ip_version(name, own, "MPING.mcast_addr", c.mcast_addr, problems);
     }
     for host in plan.config::<TcpPingConfig>().iter().flat_map(|c| &c.initial_hosts) {
         let ip = host.addr().map(|at| at.ip());
-        check_version(name, bind.as_ref(), "TCPPING.initial_hosts", ip, problems);
+        check_ip_version(name, bind.as_ref(), "TCPPING.initial_hosts", ip, problems);
     }
     let own = external.or(bind.as_ref().and_then(BindAddr::literal));
     if let Some(addr) = own.filter(IpAddr::is_unspecified) {
@@ -213,7 +213,7 @@ fn check_addresses(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     }
 }
 
-fn check_group(protocol: &str, group: Option<IpAddr>, problems: &mut Vec<PlanProblem>) {
+fn check_multicast_addr(protocol: &str, group: Option<IpAddr>, problems: &mut Vec<PlanProblem>) {
     if let Some(addr) = group.filter(|g| !g.is_multicast()) {
         let what = format!(
             "{protocol}.mcast_addr={addr}: not a multicast address; use one in 239.0.0.0/8, or a \
@@ -225,7 +225,7 @@ fn check_group(protocol: &str, group: Option<IpAddr>, problems: &mut Vec<PlanPro
 
 /// Checks that two addresses have the same IP version. The driver checks a `bind_addr` that has to
 /// be resolved first.
-fn check_version(
+fn check_ip_version(
     transport: &str,
     bind: Option<&BindAddr>,
     attribute: &str,
@@ -252,7 +252,7 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
                     "FRAG2.frag_size={frag_size} is not below {fc}.max_credits={max}: each \
                      fragment must wait for the previous one's credit"
                 );
-                problems.push(PlanProblem::Doubtful { what });
+                problems.push(PlanProblem::Warning { what });
             }
         }
     }
@@ -283,7 +283,7 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
             "no FRAG2 below {name}: it stalls once the names of all locks or counters in use \
              exceed one datagram"
         );
-        problems.push(PlanProblem::Doubtful { what });
+        problems.push(PlanProblem::Warning { what });
     }
     match frag {
         Some(size) if udp && size + HEADROOM > limit => {
@@ -298,13 +298,13 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
             let what = format!(
                 "FRAG2.frag_size={size} leaves no space for headers in frames of max_size={max_size}"
             );
-            problems.push(PlanProblem::Doubtful { what });
+            problems.push(PlanProblem::Warning { what });
         }
         None if udp => {
             let what = String::from(
                 "no FRAG2 above UDP: messages that do not fit in a datagram are refused",
             );
-            problems.push(PlanProblem::Doubtful { what });
+            problems.push(PlanProblem::Warning { what });
         }
         Some(_) | None => {}
     }
@@ -328,7 +328,7 @@ pub(super) fn merge_detection(plan: &StackPlan, problems: &mut Vec<PlanProblem>)
 /// Reports attributes that another attribute overrides. They are only warnings, because JGroups'
 /// own files contain such combinations.
 pub(super) fn overrides(protocol: &str, overridden: Vec<String>, problems: &mut Vec<PlanProblem>) {
-    let warning = |what| PlanProblem::Doubtful { what: format!("{protocol}: {what}") };
+    let warning = |what| PlanProblem::Warning { what: format!("{protocol}: {what}") };
     problems.extend(overridden.into_iter().map(warning));
 }
 
@@ -347,22 +347,22 @@ fn check_windows(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
                 "{protocol}.ack_threshold={threshold} is above {protocol}.capacity={capacity}: \
                  acknowledgements are sent only once per xmit_interval"
             );
-            problems.push(PlanProblem::Doubtful { what });
+            problems.push(PlanProblem::Warning { what });
         }
     }
     if plan.find("NAKACK4").is_some() && plan.find("STABLE").is_some() {
         let what =
             "STABLE has no effect above NAKACK4, which purges acknowledged messages; remove it";
-        problems.push(PlanProblem::Doubtful { what: what.into() });
+        problems.push(PlanProblem::Warning { what: what.into() });
     }
     if value::<bool>(plan, "NAKACK4", "dynamic_buffers") == Some(true) && plan.find("MFC").is_none()
     {
         let what = "NAKACK4.dynamic_buffers=true without MFC: the send window is unbounded";
-        problems.push(PlanProblem::Doubtful { what: what.into() });
+        problems.push(PlanProblem::Warning { what: what.into() });
     }
 }
 
-fn check_times(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+fn check_durations(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     // With a zero interval, every turn (one event-loop iteration) would send a heartbeat and every
     // heartbeat would cause a turn.
     if value::<Duration>(plan, "FD_ALL3", "interval") == Some(Duration::ZERO) {

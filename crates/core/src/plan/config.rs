@@ -62,7 +62,7 @@ impl<F: ProtocolFactory + Clone> From<F> for ProtocolConfig {
 
 impl Clone for ProtocolConfig {
     fn clone(&self) -> Self {
-        (self.clone)(self).expect("`clone` was made for the type of `factory`")
+        (self.clone)(self).expect("`factory` should have the type that `clone` expects")
     }
 }
 
@@ -93,7 +93,7 @@ impl ProtocolConfig {
         name: &'static str,
         build: impl Fn() -> P + Send + Sync + 'static,
     ) -> Self {
-        Plain { name, build: Arc::new(move || Box::new(build())), provider: None }.into()
+        NoAttributes { name, build: Arc::new(move || Box::new(build())), provider: None }.into()
     }
 
     /// Creates the configuration of a discovery protocol without attributes. `id` is the protocol
@@ -105,7 +105,7 @@ impl ProtocolConfig {
         open: impl Fn() -> D + Send + Sync + 'static,
     ) -> Self {
         let build = Arc::new(move || Box::new(Discovery::with_provider(name, id)) as _);
-        Plain { name, build, provider: Some(Arc::new(move || Box::new(open()))) }.into()
+        NoAttributes { name, build, provider: Some(Arc::new(move || Box::new(open()))) }.into()
     }
 
     /// Returns the protocol's name.
@@ -136,7 +136,7 @@ impl ProtocolConfig {
 
 /// A protocol without attributes.
 #[derive(Clone)]
-struct Plain {
+struct NoAttributes {
     name: &'static str,
     build: Constructor<dyn Protocol>,
     provider: Option<Constructor<dyn DiscoveryProvider>>,
@@ -144,13 +144,13 @@ struct Plain {
 
 type Constructor<T> = Arc<dyn Fn() -> Box<T> + Send + Sync>;
 
-impl fmt::Debug for Plain {
+impl fmt::Debug for NoAttributes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name)
     }
 }
 
-impl Attributes for Plain {
+impl Attributes for NoAttributes {
     fn protocol(&self) -> &'static str {
         self.name
     }
@@ -172,7 +172,7 @@ impl Attributes for Plain {
     }
 }
 
-impl ProtocolFactory for Plain {
+impl ProtocolFactory for NoAttributes {
     fn build(&self) -> Box<dyn Protocol> {
         (self.build)()
     }

@@ -134,7 +134,7 @@ impl StackPlan {
                 PlanProblem::no_such_attribute(self.diag.protocol(), name, Some(&self.diag))
             });
         }
-        let settings = self.settings(protocol).ok_or_else(|| self.no_such(protocol))?;
+        let settings = self.settings(protocol).ok_or_else(|| self.no_such_protocol(protocol))?;
         settings.show(attribute).ok_or_else(|| {
             PlanProblem::no_such_attribute(settings.protocol(), attribute, Some(settings))
         })
@@ -147,7 +147,7 @@ impl StackPlan {
             let set = self.diag.set(name, value);
             return set.map_err(|error| PlanProblem::Attribute { protocol, error });
         }
-        let missing = self.no_such(protocol);
+        let missing = self.no_such_protocol(protocol);
         let settings: &mut dyn Attributes =
             if protocol.eq_ignore_ascii_case(self.admission.protocol()) {
                 &mut self.admission
@@ -173,7 +173,7 @@ impl StackPlan {
         let config = config.into();
         match self.find_mut(config.name()) {
             Some(old) => *old = config,
-            None => self.failed_edits.push(self.no_such(config.name())),
+            None => self.failed_edits.push(self.no_such_protocol(config.name())),
         }
         self
     }
@@ -183,7 +183,7 @@ impl StackPlan {
     pub fn without(mut self, protocol: &str) -> Self {
         match self.position(protocol) {
             Some(i) => drop(self.protocols.remove(i)),
-            None => self.failed_edits.push(self.no_such(protocol)),
+            None => self.failed_edits.push(self.no_such_protocol(protocol)),
         }
         self
     }
@@ -193,7 +193,7 @@ impl StackPlan {
     pub fn insert_above(mut self, protocol: &str, config: impl Into<ProtocolConfig>) -> Self {
         match self.position(protocol) {
             Some(i) => self.protocols.insert(i + 1, config.into()),
-            None => self.failed_edits.push(self.no_such(protocol)),
+            None => self.failed_edits.push(self.no_such_protocol(protocol)),
         }
         self
     }
@@ -203,7 +203,7 @@ impl StackPlan {
     pub fn insert_below(mut self, protocol: &str, config: impl Into<ProtocolConfig>) -> Self {
         match self.position(protocol) {
             Some(i) => self.protocols.insert(i, config.into()),
-            None => self.failed_edits.push(self.no_such(protocol)),
+            None => self.failed_edits.push(self.no_such_protocol(protocol)),
         }
         self
     }
@@ -229,7 +229,7 @@ impl StackPlan {
             return Err(errors);
         }
         let mut layers: Vec<Box<dyn Protocol>> =
-            self.protocols.iter().map(|p| self.completed(p).build()).collect();
+            self.protocols.iter().map(|p| self.with_derived_defaults(p).build()).collect();
         // Without membership there is no view to send to, and the plan's top layer receives the
         // application's commands.
         if layers.iter().any(|l| l.spec().provides.contains(&Facility::Membership)) {
@@ -240,7 +240,7 @@ impl StackPlan {
     }
 
     /// Returns `config` with the defaults that depend on other protocols filled in.
-    fn completed(&self, config: &ProtocolConfig) -> ProtocolConfig {
+    fn with_derived_defaults(&self, config: &ProtocolConfig) -> ProtocolConfig {
         match config.get::<Nakack2Config>() {
             Some(c) if c.own_limit.0 == 0 => {
                 let own_limit = ByteSize(self.own_limit());
@@ -268,7 +268,7 @@ impl StackPlan {
         self.protocols.iter().position(|p| p.name().eq_ignore_ascii_case(protocol))
     }
 
-    fn no_such(&self, protocol: &str) -> PlanProblem {
+    fn no_such_protocol(&self, protocol: &str) -> PlanProblem {
         let names = self.protocols.iter().map(ProtocolConfig::name);
         PlanProblem::NoSuchProtocol { name: protocol.into(), nearest: nearest(protocol, names) }
     }

@@ -31,7 +31,7 @@ impl StackPlan {
     #[must_use]
     pub fn udp() -> Self {
         let discovery = PingConfig { join_wait: Preset::UDP.join_timeout, ..PingConfig::default() };
-        Preset::UDP.over(UdpConfig::default(), discovery)
+        Preset::UDP.plan_with(UdpConfig::default(), discovery)
     }
 
     /// Like [`StackPlan::udp`], but with NAKACK4 and UNICAST4, whose windows replace STABLE and
@@ -40,20 +40,20 @@ impl StackPlan {
     pub fn udp_new() -> Self {
         let new = Preset::UDP_NEW;
         let discovery = PingConfig { join_wait: new.join_timeout, ..PingConfig::default() };
-        new.over(UdpConfig::default(), discovery)
+        new.plan_with(UdpConfig::default(), discovery)
     }
 
     /// Returns the TCP stack, which discovers members through `initial_hosts` (JGroups' tcp.xml).
     #[must_use]
     pub fn tcp(initial_hosts: impl IntoIterator<Item: Into<Endpoint>>) -> Self {
-        Preset::TCP.over_tcp(initial_hosts)
+        Preset::TCP.tcp_plan(initial_hosts)
     }
 
     /// Like [`StackPlan::tcp`], but with NAKACK4 and UNICAST4, whose windows replace STABLE and
     /// flow control (JGroups' tcp-new.xml).
     #[must_use]
     pub fn tcp_new(initial_hosts: impl IntoIterator<Item: Into<Endpoint>>) -> Self {
-        Preset::TCP_NEW.over_tcp(initial_hosts)
+        Preset::TCP_NEW.tcp_plan(initial_hosts)
     }
 
     /// Like [`StackPlan::tcp`], but discovers members by multicast (MPING).
@@ -61,7 +61,7 @@ impl StackPlan {
     pub fn tcp_mping() -> Self {
         let join_wait = Preset::TCP.join_timeout;
         let discovery = MpingConfig { join_wait, ..MpingConfig::default() };
-        Preset::TCP.over(TcpConfig::default(), discovery)
+        Preset::TCP.plan_with(TcpConfig::default(), discovery)
     }
 
     /// Returns the stack for members in one process. It is like [`StackPlan::udp`], but uses an
@@ -70,7 +70,7 @@ impl StackPlan {
     pub fn in_process() -> Self {
         let join_wait = Preset::UDP.join_timeout;
         Preset::UDP
-            .over(InProcessConfig::default(), LocalPingConfig { join_wait })
+            .plan_with(InProcessConfig::default(), LocalPingConfig { join_wait })
             .without("FD_SOCK2")
     }
 }
@@ -128,7 +128,7 @@ impl Preset {
     const HELD_BYTES: u64 = 4_000_000;
 
     /// Returns the plan of this preset over the given transport and discovery protocol.
-    fn over(
+    fn plan_with(
         &self,
         transport: impl Into<ProtocolConfig>,
         discovery: impl Into<ProtocolConfig>,
@@ -137,12 +137,12 @@ impl Preset {
         protocols.extend(self.detection());
         match self.in_flight_limit {
             InFlightLimit::Credits(max) => {
-                protocols.extend(self.kept_until_stable(max));
+                protocols.extend(self.stability_based_protocols(max));
                 protocols.push(self.membership(max));
                 protocols.extend(Self::credits(max));
             }
             InFlightLimit::Windows(capacity) => {
-                protocols.extend(self.kept_until_acknowledged(capacity));
+                protocols.extend(self.ack_based_protocols(capacity));
                 protocols.push(self.membership(Self::HELD_BYTES));
             }
         }
@@ -152,13 +152,13 @@ impl Preset {
         StackPlan::new(protocols)
     }
 
-    fn over_tcp(&self, initial_hosts: impl IntoIterator<Item: Into<Endpoint>>) -> StackPlan {
+    fn tcp_plan(&self, initial_hosts: impl IntoIterator<Item: Into<Endpoint>>) -> StackPlan {
         let discovery = TcpPingConfig {
             initial_hosts: initial_hosts.into_iter().map(Into::into).collect(),
             join_wait: self.join_timeout,
             ..TcpPingConfig::default()
         };
-        self.over(TcpConfig::default(), discovery)
+        self.plan_with(TcpConfig::default(), discovery)
     }
 
     /// Returns the protocols for merge and failure detection, and BARRIER.
@@ -179,7 +179,7 @@ impl Preset {
     }
 
     /// Returns NAKACK2, UNICAST3 and STABLE.
-    fn kept_until_stable(&self, max_credits: u64) -> [ProtocolConfig; 3] {
+    fn stability_based_protocols(&self, max_credits: u64) -> [ProtocolConfig; 3] {
         [
             Nakack2Config {
                 xmit_interval: self.multicast_xmit_interval,
@@ -198,7 +198,7 @@ impl Preset {
     }
 
     /// Returns NAKACK4 and UNICAST4.
-    fn kept_until_acknowledged(&self, capacity: u32) -> [ProtocolConfig; 2] {
+    fn ack_based_protocols(&self, capacity: u32) -> [ProtocolConfig; 2] {
         [
             Nakack4Config {
                 capacity,

@@ -33,7 +33,7 @@ pub enum PlanProblem {
         protocol: &'static str,
     },
     /// Two protocols provide the same facility.
-    Rivals {
+    DuplicateFacility {
         /// The facility.
         service: Facility,
         /// The lower protocol.
@@ -81,7 +81,7 @@ pub enum PlanProblem {
         what: String,
     },
     /// A warning: the configuration works, but probably not as intended.
-    Doubtful {
+    Warning {
         /// One sentence that describes the problem.
         what: String,
     },
@@ -91,7 +91,7 @@ impl PlanProblem {
     /// Returns whether the stack can be built despite this problem.
     #[must_use]
     pub fn is_warning(&self) -> bool {
-        matches!(self, PlanProblem::Doubtful { .. })
+        matches!(self, PlanProblem::Warning { .. })
     }
 
     pub(super) fn no_such_attribute(
@@ -126,7 +126,7 @@ impl fmt::Display for PlanProblem {
                 write!(f, "too many protocols: {n} (the maximum is 253)")
             }
             PlanProblem::Duplicate { protocol } => write!(f, "{protocol} is in the stack twice"),
-            PlanProblem::Rivals { service, first, second } => {
+            PlanProblem::DuplicateFacility { service, first, second } => {
                 write!(f, "{first} and {second} both provide {service:?}; remove one")
             }
             PlanProblem::SameHeaderId { id, first, second } => {
@@ -145,7 +145,7 @@ impl fmt::Display for PlanProblem {
             PlanProblem::NameDiffers { plan, spec } => {
                 write!(f, "protocol {plan} has a different name in its spec: {spec}")
             }
-            PlanProblem::BadSetting { what } | PlanProblem::Doubtful { what } => f.write_str(what),
+            PlanProblem::BadSetting { what } | PlanProblem::Warning { what } => f.write_str(what),
         }
     }
 }

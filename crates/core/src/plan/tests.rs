@@ -143,7 +143,7 @@ fn settings_that_conflict_with_windows_are_reported() {
         assert_eq!(plan.validate().len(), 1 + base().validate().len());
     }
     let conflict = base().insert_below("GMS", crate::protocols::reliable::Nakack2Config::default());
-    assert!(matches!(errors(&conflict)[..], [PlanProblem::Rivals { .. }]));
+    assert!(matches!(errors(&conflict)[..], [PlanProblem::DuplicateFacility { .. }]));
 }
 
 #[test]
@@ -249,7 +249,7 @@ fn the_bottom_must_be_a_transport() {
 fn second_transport_is_a_conflict() {
     let plan = StackPlan::new([bottom(), TcpConfig::default().into()]);
     let (first, second) = ("SHARED_LOOPBACK", "TCP");
-    let conflict = PlanProblem::Rivals { service: Facility::Transport, first, second };
+    let conflict = PlanProblem::DuplicateFacility { service: Facility::Transport, first, second };
     assert!(plan.validate().contains(&conflict));
 }
 

@@ -194,7 +194,7 @@ pub enum FlushEvent {
     },
     /// Down, from GMS: a view was installed and reported to the application. Releases the messages
     /// that were held back while the members agreed on a synchronous view change.
-    Thaw,
+    ReleaseHeldMessages,
     /// Down, from GMS: a further view change is waiting behind the frozen view (see `Freeze`). A
     /// view that results from a merge cannot be replaced by a later one, so reliable multicast
     /// shortens its wait for the agreement instead.
@@ -279,7 +279,7 @@ pub enum FlowEvent {
     Writable,
     /// Up, from reliable multicast: this member's send window became full of unstable multicasts,
     /// or has capacity again.
-    OwnWindow {
+    SendWindowStatus {
         /// Whether the window is full, so that no multicast may be admitted.
         full: bool,
     },

@@ -35,7 +35,7 @@ use stall_clock::StallClock;
 use crate::stack::net::{NetEvent, NetOp};
 use crate::stack::protocol::Interests;
 use crate::stack::timers::Timers;
-use crate::types::batch::Marks;
+use crate::types::batch::ProtIdSet;
 use crate::types::foreign_traffic::ForeignTrafficLog;
 use crate::types::message_run;
 use crate::{
@@ -84,7 +84,7 @@ pub(crate) struct LayerInfo {
     id: Option<crate::wire::ProtId>,
     interests: Interests,
     /// The protocol ids whose headers cause the layer to be called for an incoming batch.
-    marks: Marks,
+    header_ids: ProtIdSet,
 }
 
 /// The state that a layer accesses through [`crate::Cx`].
@@ -140,9 +140,9 @@ impl Stack {
             .iter()
             .map(|l| {
                 let s = l.spec();
-                let mut marks = s.id.map(Marks::of).unwrap_or_default();
-                marks.add(s.interests.up_with.map(Marks::of).unwrap_or_default());
-                LayerInfo { name: s.name, id: s.id, interests: s.interests, marks }
+                let mut header_ids = s.id.map(ProtIdSet::of).unwrap_or_default();
+                header_ids.add(s.interests.up_with.map(ProtIdSet::of).unwrap_or_default());
+                LayerInfo { name: s.name, id: s.id, interests: s.interests, header_ids }
             })
             .collect();
         let (mut admission, mut services) = (layers.len() - 1, Vec::new());

@@ -111,7 +111,7 @@ pub enum Query<'a> {
     /// The number of this member's synchronous sends that still wait for acknowledgements (RSVP).
     /// Admission uses it to limit the number of such sends. No reply means that the stack has no
     /// RSVP layer.
-    Syncs(&'a Reply<u64>),
+    PendingSyncSends(&'a Reply<u64>),
     /// How many more bytes of unicasts can be buffered for a sender that is not in the view (GMS).
     ///
     /// GMS holds such unicasts until a view includes their sender, up to a limit per sender and a
@@ -125,7 +125,7 @@ pub enum Query<'a> {
         coming: u64,
         /// The sum of `coming` over all senders that are not in the view. It counts against the
         /// total limit.
-        coming_in_all: u64,
+        total_buffered: u64,
         /// Receives the capacity in bytes.
         reply: &'a Reply<u64>,
     },

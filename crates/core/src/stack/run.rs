@@ -200,7 +200,9 @@ impl Stack {
                 return;
             }
             let info = &self.info[layer];
-            if info.interests.up.wants(batch.multicast) || batch.marks().meets(info.marks) {
+            if info.interests.up.wants(batch.multicast)
+                || batch.header_ids().intersects(info.header_ids)
+            {
                 self.inner.call(&mut self.layers, now, layer, |p, cx| p.up(&mut batch, cx));
             } else if info.interests.payloads.wants(batch.multicast) {
                 self.inner
@@ -274,15 +276,16 @@ impl Stack {
     fn walk_run_up(&mut self, now: Time, first: usize, mut run: MessageRun) {
         for layer in first..self.layers.len() {
             let info = &self.info[layer];
-            let flow = if info.interests.up.wants(true) || run.marks().meets(info.marks) {
-                self.inner.call(&mut self.layers, now, layer, |p, cx| p.run_up(&mut run, cx))
-            } else if info.interests.payloads.wants(true) {
-                self.inner.call(&mut self.layers, now, layer, |p, cx| {
-                    payloads::run(p, Dir::Up, &mut run, cx)
-                })
-            } else {
-                continue;
-            };
+            let flow =
+                if info.interests.up.wants(true) || run.header_ids().intersects(info.header_ids) {
+                    self.inner.call(&mut self.layers, now, layer, |p, cx| p.run_up(&mut run, cx))
+                } else if info.interests.payloads.wants(true) {
+                    self.inner.call(&mut self.layers, now, layer, |p, cx| {
+                        payloads::run(p, Dir::Up, &mut run, cx)
+                    })
+                } else {
+                    continue;
+                };
             match flow {
                 RunFlow::Split => {
                     debug_assert!(
@@ -319,7 +322,7 @@ impl Stack {
             if let (Dir::Up, Event::Membership(MembershipEvent::View(v)), true) =
                 (dir, &ev, self.inner.tracing)
             {
-                let trace = Trace::ViewPassed { layer: layer as u8, view: v.id };
+                let trace = Trace::ViewReachedLayer { layer: layer as u8, view: v.id };
                 self.inner.traces.push_back((now, trace));
             }
             if !self.info[layer].interests.events {

@@ -13,7 +13,7 @@ use core::time::Duration;
 #[non_exhaustive]
 pub enum Trace {
     /// A view passed a layer on its way up.
-    ViewPassed {
+    ViewReachedLayer {
         /// The index of the layer; 0 is the transport.
         layer: u8,
         /// The view.
@@ -78,7 +78,7 @@ pub enum Trace {
         view: ViewId,
     },
     /// A failure detector suspects a member. The suspicion is not verified yet.
-    Accused {
+    UnverifiedSuspicion {
         /// The suspect.
         member: Uuid,
         /// The member that raised the suspicion.
@@ -102,7 +102,7 @@ pub enum Trace {
         time: Duration,
     },
     /// A suspect that this member is verifying has responded to another member.
-    Vouched {
+    SuspectSeenAlive {
         /// The suspect.
         member: Uuid,
         /// The member that received the suspect's response and reported it to this member.
@@ -156,7 +156,7 @@ pub enum Trace {
         bytes: u64,
     },
     /// This member requested credit.
-    CreditAsked {
+    CreditRequested {
         /// The destination of the request.
         of: Uuid,
         /// The pool.
@@ -198,7 +198,7 @@ pub enum Trace {
     },
     /// A member that retains no delivered messages stopped delivering the multicasts of a member
     /// that is being removed. The surviving members compare this position.
-    TailPosition {
+    DeliveryStoppedAt {
         /// The pending view.
         view: ViewId,
         /// The member that it removes.
@@ -257,7 +257,7 @@ pub enum Trace {
         view: ViewId,
     },
     /// This member's send window became full of unstable multicasts, or has capacity again.
-    OwnWindow {
+    SendWindowStatus {
         /// Whether the window is full, so that no more multicasts may be sent.
         full: bool,
     },

@@ -25,7 +25,7 @@ use core::time::Duration;
 
 /// Returns the UUID of rgroups member `n`, tagged with the `REFERENCE_DIGESTS` capability. The
 /// UUIDs are ordered like `n`.
-pub(crate) fn tagged(n: u64) -> Uuid {
+pub(crate) fn rgroups_uuid(n: u64) -> Uuid {
     capabilities::tagged(n << 32, n, capabilities::REFERENCE_DIGESTS)
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Creates rgroups members 1 to `n` in one view.
     pub(crate) fn new(n: u64, mfc: &MfcConfig, ufc: &UfcConfig, frag_size: u64) -> Self {
-        Self::of((1..=n).map(tagged).collect(), mfc, ufc, frag_size)
+        Self::of((1..=n).map(rgroups_uuid).collect(), mfc, ufc, frag_size)
     }
 
     pub(crate) fn of(ids: Vec<Uuid>, mfc: &MfcConfig, ufc: &UfcConfig, frag_size: u64) -> Self {
@@ -68,8 +68,8 @@ impl Cluster {
         let sequencer = || -> Vec<Box<dyn Protocol>> {
             [Box::new(Sequencer::new(SequencerConfig::default())) as Box<dyn Protocol>].into()
         };
-        let ids = (1..=n).map(tagged).collect();
-        Self::around(&Vec::new, &sequencer, ids, mfc, ufc, frag_size)
+        let ids = (1..=n).map(rgroups_uuid).collect();
+        Self::with_layers(&Vec::new, &sequencer, ids, mfc, ufc, frag_size)
     }
 
     /// Creates a cluster with the layers from `below` under all others.
@@ -80,11 +80,11 @@ impl Cluster {
         ufc: &UfcConfig,
         frag_size: u64,
     ) -> Self {
-        Self::around(below, &Vec::new, ids, mfc, ufc, frag_size)
+        Self::with_layers(below, &Vec::new, ids, mfc, ufc, frag_size)
     }
 
     /// Like [`Cluster::over`], and adds the layers from `middle` above flow control.
-    fn around(
+    fn with_layers(
         below: &dyn Fn() -> Vec<Box<dyn Protocol>>,
         middle: &dyn Fn() -> Vec<Box<dyn Protocol>>,
         ids: Vec<Uuid>,
@@ -151,11 +151,11 @@ impl Cluster {
     }
 
     pub(crate) fn send(&mut self, i: usize, message: Message) -> OpId {
-        self.send_how(i, message, |_| {})
+        self.send_with(i, message, |_| {})
     }
 
     /// Like [`Cluster::send`], but lets `configure` set the send options.
-    pub(crate) fn send_how(
+    pub(crate) fn send_with(
         &mut self,
         i: usize,
         message: Message,
@@ -172,7 +172,7 @@ impl Cluster {
     }
 
     /// Multicasts `n` bytes of value `fill` from member `i`.
-    pub(crate) fn cast(&mut self, i: usize, n: usize, fill: u8) -> OpId {
+    pub(crate) fn multicast_filled(&mut self, i: usize, n: usize, fill: u8) -> OpId {
         self.send(i, Message::multicast(Body::bytes([fill].repeat(n))))
     }
 

@@ -7,32 +7,32 @@ use alloc::vec::Vec;
 
 /// A bit set of protocol ids, recording which layers have a header in a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Marks(u128);
+pub struct ProtIdSet(u128);
 
-impl Marks {
-    /// Returns the mark of one protocol. Ids outside `0..=126` share one bit.
+impl ProtIdSet {
+    /// Returns the set of one protocol. Ids outside `0..=126` share one bit.
     #[must_use]
-    pub fn of(id: ProtId) -> Marks {
+    pub fn of(id: ProtId) -> ProtIdSet {
         let bit = u32::try_from(id.0).unwrap_or(127).min(127);
-        Marks(1 << bit)
+        ProtIdSet(1 << bit)
     }
 
     /// Adds the ids of `other`.
-    pub fn add(&mut self, other: Marks) {
+    pub fn add(&mut self, other: ProtIdSet) {
         self.0 |= other.0;
     }
 
     /// Returns whether the two sets intersect.
     #[must_use]
-    pub fn meets(self, other: Marks) -> bool {
+    pub fn intersects(self, other: ProtIdSet) -> bool {
         self.0 & other.0 != 0
     }
 }
 
 /// Messages travelling up the stack.
 ///
-/// Adding a message always updates the header marks. Removing one may leave a stale mark, which
-/// only causes an unnecessary call of that layer.
+/// Adding a message always updates the set of header ids. Removing one may leave a stale id in the
+/// set, which only causes an unnecessary call of that layer.
 #[derive(Debug, Clone)]
 pub struct Batch {
     /// The sender of all messages.
@@ -42,14 +42,14 @@ pub struct Batch {
     /// Whether the messages are out of band.
     pub oob: bool,
     messages: Vec<Message>,
-    marks: Marks,
+    header_ids: ProtIdSet,
 }
 
 impl Batch {
     /// Creates an empty batch.
     #[must_use]
     pub fn new(src: Uuid, multicast: bool, oob: bool) -> Self {
-        Self { src, multicast, oob, messages: Vec::new(), marks: Marks::default() }
+        Self { src, multicast, oob, messages: Vec::new(), header_ids: ProtIdSet::default() }
     }
 
     /// Creates a batch of one message, whose destination and flags determine the class.
@@ -83,13 +83,13 @@ impl Batch {
 
     /// Appends a message.
     pub fn push(&mut self, m: Message) {
-        self.mark(&m);
+        self.record_header_ids(&m);
         self.messages.push(m);
     }
 
-    fn mark(&mut self, m: &Message) {
+    fn record_header_ids(&mut self, m: &Message) {
         for (id, _) in m.headers.iter() {
-            self.marks.add(Marks::of(id));
+            self.header_ids.add(ProtIdSet::of(id));
         }
     }
 
@@ -99,27 +99,27 @@ impl Batch {
         &self.messages
     }
 
-    /// Returns the messages for modification. Call [`Batch::remark`] after adding headers.
+    /// Returns the messages for modification. Call [`Batch::recompute_header_ids`] after adding headers.
     pub fn messages_mut(&mut self) -> &mut [Message] {
         &mut self.messages
     }
 
-    /// Recomputes the header marks.
-    pub fn remark(&mut self) {
-        self.marks = Marks::default();
-        let mut marks = Marks::default();
+    /// Recomputes the set of header ids.
+    pub fn recompute_header_ids(&mut self) {
+        self.header_ids = ProtIdSet::default();
+        let mut header_ids = ProtIdSet::default();
         for m in &self.messages {
             for (id, _) in m.headers.iter() {
-                marks.add(Marks::of(id));
+                header_ids.add(ProtIdSet::of(id));
             }
         }
-        self.marks = marks;
+        self.header_ids = header_ids;
     }
 
     /// Returns the protocols that have a header in this batch.
     #[must_use]
-    pub fn marks(&self) -> Marks {
-        self.marks
+    pub fn header_ids(&self) -> ProtIdSet {
+        self.header_ids
     }
 
     /// Keeps only the messages for which `keep` returns `true`. Upper layers never see the others,
@@ -130,14 +130,14 @@ impl Batch {
 
     /// Takes all messages, leaving the batch empty.
     pub fn take_all(&mut self) -> Vec<Message> {
-        self.marks = Marks::default();
+        self.header_ids = ProtIdSet::default();
         core::mem::take(&mut self.messages)
     }
 
-    /// Replaces the messages and recomputes the header marks.
+    /// Replaces the messages and recomputes the set of header ids.
     pub fn replace(&mut self, messages: Vec<Message>) {
         self.messages = messages;
-        self.remark();
+        self.recompute_header_ids();
     }
 
     /// Removes and returns the message at `i`. Deliver it later or pass it to
@@ -150,7 +150,7 @@ impl Batch {
     pub fn split_off(&mut self, i: usize) -> Batch {
         let mut tail = self.like();
         tail.messages = self.messages.split_off(i);
-        tail.marks = self.marks;
+        tail.header_ids = self.header_ids;
         tail
     }
 

@@ -59,7 +59,7 @@ pub fn repairs_tails(m: Uuid) -> bool {
 /// members. Members that retain messages repair the differences; members that retain none only
 /// detect them.
 #[must_use]
-pub fn share_tails(a: Uuid, b: Uuid) -> bool {
+pub fn exchange_tail_reports(a: Uuid, b: Uuid) -> bool {
     is_rgroups(a) && is_rgroups(b) && repairs_tails(a) == repairs_tails(b)
 }
 

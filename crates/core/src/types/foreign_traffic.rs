@@ -29,7 +29,7 @@ pub struct ForeignTrafficLog {
     /// Other wire versions, whether or not their packets could be decoded.
     pub versions: BTreeMap<Version, ForeignTraffic>,
     /// Senders that are not in the view.
-    pub outsiders: BTreeMap<Uuid, ForeignTraffic>,
+    pub non_member_senders: BTreeMap<Uuid, ForeignTraffic>,
     /// Destinations whose physical address was unknown when a message was to be sent.
     pub unresolved: BTreeMap<Uuid, ForeignTraffic>,
     /// Bytes that are not a packet of any version, with the last decode error.
@@ -64,7 +64,7 @@ impl ForeignTrafficLog {
 
     /// Records a message of a non-member.
     pub(crate) fn outsider(&mut self, member: Uuid, now: Time) {
-        self.overflow += add(&mut self.outsiders, member, now, None);
+        self.overflow += add(&mut self.non_member_senders, member, now, None);
     }
 
     /// Records a send to a member whose physical address is unknown.

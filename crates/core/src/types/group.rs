@@ -35,7 +35,7 @@ pub struct Group {
     /// The end of this member's lease on the last primary view that it knows of. No primary view
     /// without this member takes effect before then. The lease remains valid after that view has
     /// been replaced by another. Written by PRIMARY.
-    pub trusted_until: Time,
+    pub lease_expiry: Time,
     /// The wire format that this member uses.
     pub wire: crate::wire::Context,
     /// The position of each member in the installed view.
@@ -151,7 +151,7 @@ impl Group {
             addresses,
             calls_pending: false,
             primary: None,
-            trusted_until: Time::ZERO,
+            lease_expiry: Time::ZERO,
             wire: crate::wire::Context::default(),
             ranks: BTreeMap::new(),
         }
@@ -205,8 +205,8 @@ impl Group {
             GroupChange::CallsPending(p) => self.calls_pending = p,
             GroupChange::Primary(claim) => {
                 match claim.primary_status {
-                    PrimaryStatus::Yes => self.trusted_until = self.trusted_until.max(claim.until),
-                    PrimaryStatus::No => self.trusted_until = Time::ZERO,
+                    PrimaryStatus::Yes => self.lease_expiry = self.lease_expiry.max(claim.until),
+                    PrimaryStatus::No => self.lease_expiry = Time::ZERO,
                     PrimaryStatus::Unknown => {}
                 }
                 self.primary = Some(claim);

@@ -36,10 +36,10 @@ pub struct Ordered {
     /// The sequencer.
     pub by: Uuid,
     /// The sequence number of the sequencer's multicast that carried the message.
-    pub number: i64,
+    pub sequencer_seqno: i64,
     /// The original sender's sequence number, which does not change if the message is ordered
     /// again.
-    pub own: i64,
+    pub sender_seqno: i64,
 }
 
 impl Message {
@@ -49,8 +49,8 @@ impl Message {
     #[must_use]
     pub fn numbered(&self, src: Uuid) -> Option<(Uuid, i64)> {
         match &self.ordered {
-            Some(ordered) => Some((ordered.by, ordered.number)),
-            None => multicast_number(self).map(|n| (src, n)),
+            Some(ordered) => Some((ordered.by, ordered.sequencer_seqno)),
+            None => multicast_seqno(self).map(|n| (src, n)),
         }
     }
 }
@@ -81,13 +81,13 @@ impl DerefMut for Message {
 }
 
 /// The protocols that assign sequence numbers to multicasts.
-pub(crate) const NUMBERING: [ProtId; 2] = [ProtId::NAKACK2, ProtId::NAKACK4];
+pub(crate) const RELIABLE_MULTICAST_IDS: [ProtId; 2] = [ProtId::NAKACK2, ProtId::NAKACK4];
 
 /// Returns the sequence number of a multicast, or `None` if it was sent without one. A reassembled
 /// message has the sequence number of the fragment that completed it.
 #[must_use]
-pub fn multicast_number(m: &wire::Message) -> Option<i64> {
-    NUMBERING.iter().find_map(|id| match m.headers.get(*id)? {
+pub fn multicast_seqno(m: &wire::Message) -> Option<i64> {
+    RELIABLE_MULTICAST_IDS.iter().find_map(|id| match m.headers.get(*id)? {
         Header::NakAck(NakAckHeader::Msg(n)) => Some(*n),
         _ => None,
     })

@@ -7,7 +7,7 @@
 //! differently from its messages.
 
 use super::message_batch::plain_payload;
-use crate::types::batch::Marks;
+use crate::types::batch::ProtIdSet;
 use crate::types::send;
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Body, Header, ProtId};
@@ -48,7 +48,7 @@ pub enum Order {
         /// those multicasts.
         sequencer: Uuid,
         /// The original sender's sequence number of the first message.
-        own: i64,
+        sender_seqno: i64,
     },
 }
 
@@ -62,13 +62,13 @@ pub struct Account {
     /// sender. Messages counted in an earlier incarnation return no credit.
     pub epoch: u32,
     /// The minimum cost of a message, in bytes. A shorter payload is charged this amount of credit.
-    pub floor: u64,
+    pub min_cost: u64,
     /// The bytes per message that flow control counted, but that a layer has since removed by
     /// unwrapping the payload. Credit is returned for them too.
     pub wrapping: u32,
     /// The id of the counter with which RSVP tracks these messages until they are consumed, so that
     /// it can acknowledge synchronous sends that follow them; 0 if there is none.
-    pub place: u32,
+    pub segment_id: u32,
 }
 
 /// The result of offering a run to a layer.
@@ -91,12 +91,14 @@ impl Account {
 
     #[inline]
     pub(crate) fn receipt_for(&self, len: usize) -> Receipt {
-        let Account { pool, epoch, floor, wrapping, place } = *self;
+        let Account { pool, epoch, min_cost, wrapping, segment_id } = *self;
         let bytes = match pool {
             Pool::Exempt => 0,
-            _ => u32::try_from((len as u64 + u64::from(wrapping)).max(floor)).unwrap_or(u32::MAX),
+            _ => {
+                u32::try_from((len as u64 + u64::from(wrapping)).max(min_cost)).unwrap_or(u32::MAX)
+            }
         };
-        Receipt { pool, epoch, bytes, place, ..Receipt::default() }
+        Receipt { pool, epoch, bytes, segment_id, ..Receipt::default() }
     }
 }
 
@@ -151,15 +153,15 @@ impl MessageRun {
     /// Returns the original sender's sequence numbers of the first and last message, if the run is
     /// ordered.
     #[must_use]
-    pub fn own_span(&self) -> Option<(i64, i64)> {
-        let Order::By { own, .. } = self.order else { return None };
-        Some((own, own.wrapping_add(self.payloads.len() as i64 - 1)))
+    pub fn sender_seqno_range(&self) -> Option<(i64, i64)> {
+        let Order::By { sender_seqno, .. } = self.order else { return None };
+        Some((sender_seqno, sender_seqno.wrapping_add(self.payloads.len() as i64 - 1)))
     }
 
-    /// Returns the total cost in bytes, where each message costs at least `floor`.
+    /// Returns the total cost in bytes, where each message costs at least `min_cost`.
     #[must_use]
-    pub fn cost(&self, floor: u64) -> u64 {
-        self.payloads.iter().map(|p| (p.len() as u64).max(floor)).sum()
+    pub fn cost(&self, min_cost: u64) -> u64 {
+        self.payloads.iter().map(|p| (p.len() as u64).max(min_cost)).sum()
     }
 
     /// Returns the length of the longest payload.
@@ -170,12 +172,12 @@ impl MessageRun {
 
     /// Returns the protocols that have a header in the messages.
     #[must_use]
-    pub fn marks(&self) -> Marks {
-        let mut marks = self.numbers.map(|(id, _)| Marks::of(id)).unwrap_or_default();
+    pub fn header_ids(&self) -> ProtIdSet {
+        let mut header_ids = self.numbers.map(|(id, _)| ProtIdSet::of(id)).unwrap_or_default();
         if self.order == Order::Wrapped {
-            marks.add(Marks::of(ProtId::SEQUENCER));
+            header_ids.add(ProtIdSet::of(ProtId::SEQUENCER));
         }
-        marks
+        header_ids
     }
 
     /// Returns the report to submit once all messages are consumed, or `None` if the run is empty.
@@ -198,9 +200,10 @@ impl MessageRun {
             if let Some((id, first)) = numbers {
                 let number = first.wrapping_add(i as i64);
                 match order {
-                    Order::By { sequencer: by, own } => {
-                        let own = own.wrapping_add(i as i64);
-                        m.ordered = Some(Box::new(Ordered { by, number, own }));
+                    Order::By { sequencer: by, sender_seqno } => {
+                        let sender_seqno = sender_seqno.wrapping_add(i as i64);
+                        m.ordered =
+                            Some(Box::new(Ordered { by, sequencer_seqno: number, sender_seqno }));
                     }
                     Order::None | Order::Wrapped => {
                         m.headers.put(id, Header::NakAck(NakAckHeader::Msg(number)))

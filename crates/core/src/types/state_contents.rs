@@ -10,7 +10,7 @@ use crate::{Digest, Uuid, View, wire};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// The maximum number of senders that are remembered after they have left.
+/// The maximum number of senders that are remembered after they have left the view.
 const MAX_FORMER: usize = 64;
 /// The maximum number of gaps, not counting the first of each sender. The contents travel in a
 /// header, which must fit in a packet.
@@ -43,7 +43,7 @@ struct Stream {
     /// may lie above `highest`.
     gaps: Vec<Gap>,
     /// The number of consecutive views without the sender.
-    absent: u32,
+    views_absent: u32,
 }
 
 /// The sequence numbers above `after`, up to and including `last`.
@@ -166,8 +166,9 @@ impl Contents {
     pub(crate) fn enter(&mut self, view: &View) {
         let mut former = Vec::new();
         for (m, stream) in &mut self.streams {
-            stream.absent = if view.contains(*m) { 0 } else { stream.absent.saturating_add(1) };
-            former.extend((stream.absent > 0).then_some((stream.absent, *m)));
+            stream.views_absent =
+                if view.contains(*m) { 0 } else { stream.views_absent.saturating_add(1) };
+            former.extend((stream.views_absent > 0).then_some((stream.views_absent, *m)));
         }
         former.sort_unstable();
         for (_, m) in former.iter().skip(MAX_FORMER) {

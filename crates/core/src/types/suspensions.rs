@@ -31,11 +31,11 @@ impl Suspensions {
 
     /// Ends a suspension. Returns whether it was the last active one.
     pub(crate) fn end(&mut self, reason: Suspension, now: Time) -> bool {
-        self.0.remove(&reason).is_some() && !self.hold(now)
+        self.0.remove(&reason).is_some() && !self.is_active(now)
     }
 
     /// Returns whether any suspension is active at `now`.
-    pub(crate) fn hold(&self, now: Time) -> bool {
+    pub(crate) fn is_active(&self, now: Time) -> bool {
         self.0.values().any(|until| now < *until)
     }
 

@@ -117,7 +117,7 @@ pub struct Receipt {
     pub rsvp: Option<RsvpTag>,
     /// The id of the counter with which RSVP tracks the message until it is consumed, so that it
     /// can acknowledge synchronous sends that follow it; 0 if there is none.
-    pub place: u32,
+    pub segment_id: u32,
     /// The number that fragmentation gave the message, if it was reassembled. Fragmentation waits
     /// for the consumption of such messages.
     pub reassembled: Option<u32>,
@@ -156,8 +156,8 @@ pub struct Consumed {
     /// A synchronous send to acknowledge.
     pub rsvp: Option<RsvpTag>,
     /// The id of the counter with which RSVP tracks the unconsumed messages, copied from
-    /// [`Receipt::place`]; 0 if there is none.
-    pub place: u32,
+    /// [`Receipt::segment_id`]; 0 if there is none.
+    pub segment_id: u32,
     /// Reported to the synchronous sends and flushes that cover these messages.
     pub disposition: Disposition,
     /// The number that fragmentation gave the message, if it was reassembled.
@@ -175,7 +175,7 @@ impl Consumed {
             bytes: u64::from(r.bytes),
             messages: 1,
             rsvp: r.rsvp,
-            place: r.place,
+            segment_id: r.segment_id,
             disposition: Disposition::Handled,
             reassembled: r.reassembled,
         }
@@ -184,7 +184,7 @@ impl Consumed {
     /// Adds `other` to this report and returns `true`, unless it belongs to another account or must
     /// be reported individually.
     pub fn absorb(&mut self, other: &Consumed) -> bool {
-        let account = |c: &Consumed| (c.from, c.pool, c.epoch, c.place, c.disposition);
+        let account = |c: &Consumed| (c.from, c.pool, c.epoch, c.segment_id, c.disposition);
         let same = account(self) == account(other);
         if !same || other.rsvp.is_some() || other.reassembled.is_some() {
             return false;

@@ -62,8 +62,8 @@ impl View {
     /// Returns whether this view merges `a` and `b` from different views. If so, neither will
     /// receive the messages that the other sent before the merge.
     #[must_use]
-    pub fn reunites(&self, a: Uuid, b: Uuid) -> bool {
-        !self.together(a, b)
+    pub fn merges_from_different_views(&self, a: Uuid, b: Uuid) -> bool {
+        !self.from_same_view(a, b)
     }
 
     /// Returns whether this view is the result of a merge.
@@ -77,7 +77,7 @@ impl View {
     ///
     /// Two subgroups can have the same view id, if a member had only just installed that view.
     #[must_use]
-    pub fn together(&self, a: Uuid, b: Uuid) -> bool {
+    pub fn from_same_view(&self, a: Uuid, b: Uuid) -> bool {
         let comes_from = |m, id| self.subgroups.iter().any(|v| v.id == id && v.contains(m));
         self.subgroups.iter().all(|v| comes_from(a, v.id) == comes_from(b, v.id))
     }
@@ -90,7 +90,7 @@ impl View {
 
     /// Returns the member after `m` in view order, wrapping around at the end.
     #[must_use]
-    pub fn right_of(&self, m: Uuid) -> Option<Uuid> {
+    pub fn successor_of(&self, m: Uuid) -> Option<Uuid> {
         let r = self.rank(m)?;
         Some(self.members[(r + 1) % self.members.len()])
     }
@@ -183,9 +183,12 @@ mod tests {
         let one = ViewId { id: 5, creator: id(1) };
         let late = View { id: one, ..subgroup(5, &[3]) };
         let same = merged(&[View { id: one, ..subgroup(5, &[1, 2]) }, late]);
-        assert!(same.together(id(1), id(2)) && same.together(id(1), id(3)));
+        assert!(same.from_same_view(id(1), id(2)) && same.from_same_view(id(1), id(3)));
         let other = merged(&[subgroup(5, &[1, 2]), subgroup(6, &[3])]);
-        assert!(other.together(id(1), id(2)) && !other.together(id(1), id(3)));
-        assert!(other.reunites(id(1), id(3)) && !same.reunites(id(1), id(3)));
+        assert!(other.from_same_view(id(1), id(2)) && !other.from_same_view(id(1), id(3)));
+        assert!(
+            other.merges_from_different_views(id(1), id(3))
+                && !same.merges_from_different_views(id(1), id(3))
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! A single-threaded cluster on a lossless network, under steady load.
 
 use bytes::Bytes;
-use rgroups_core::node::{Bound, Cast, Node, NodeEnv, RawEvent, RawOp};
+use rgroups_core::node::{Bound, DatagramDest, Node, NodeEnv, RawEvent, RawOp};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::types::{capabilities, send};
@@ -104,7 +104,7 @@ impl Cluster {
             while let Some(op) = self.members[i].node.poll_raw() {
                 let RawOp::Datagram { to, bytes, .. } = op else { continue };
                 for (j, other) in self.members.iter_mut().enumerate() {
-                    if j != i && (to == Cast::Group || to == Cast::To(other.at)) {
+                    if j != i && (to == DatagramDest::Group || to == DatagramDest::To(other.at)) {
                         busy = true;
                         other.mailbox.push_back((from, bytes.clone()));
                     }

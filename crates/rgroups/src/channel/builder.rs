@@ -9,7 +9,7 @@ use crate::config::Config;
 use crate::diag::Diagnostics;
 use crate::driver::command_queue::{CommandQueue, Request};
 use crate::driver::event_queue::{EventQueue, reserved_per_sender};
-use crate::driver::shared::{Clock, Cuts, Ended, Shared};
+use crate::driver::shared::{ChannelStatus, Clock, LatestStateDigest, Shared};
 use crate::driver::size_limits::SizeLimits;
 use crate::driver::state::{State, StateReader, TransferMode};
 use crate::driver::{Budget, Member, Providers, thread};
@@ -295,14 +295,14 @@ impl ChannelBuilder {
             consumed_report_threshold: consumed_report_threshold(self.config.plan()),
             view: watch::Sender::default(),
             leader_state: watch::Sender::default(),
-            ended: watch::Sender::new(Ended::Running),
+            ended: watch::Sender::new(ChannelStatus::Running),
             undelivered: std::sync::OnceLock::new(),
             names: watch::Sender::default(),
             stats: Mutex::default(),
             blocked: Mutex::default(),
-            cuts: Cuts::default(),
+            latest_state_digest: LatestStateDigest::default(),
             claim: Mutex::default(),
-            sends_until: AtomicU64::new(u64::MAX),
+            primary_lease_expiry: AtomicU64::new(u64::MAX),
             transfer_mode,
             acceptor: Mutex::default(),
             services: crate::driver::Services::default(),
@@ -312,7 +312,9 @@ impl ChannelBuilder {
             Ok(Some(diagnostics)) => shared.services.insert(Arc::new(diagnostics)),
             Ok(None) => {}
             // Diagnostics are optional, so a failure does not prevent the join.
-            Err(e) => log!(warn, shared, code = "RG0203"; "failed to start diagnostics: {e}"),
+            Err(e) => log!(warn, shared, code = "RG0203";
+                "failed to start the diagnostics listener: {e}"
+            ),
         }
         let providers = Providers::start(self.config.plan(), &waker)
             .map_err(|e| ConnectError::system("start the discovery thread", &e))?;

@@ -7,7 +7,7 @@
 use crate::channel::Owner;
 use crate::driver::command_queue::Request;
 use crate::driver::event_queue::{Item, Refill, record_consumed, weight};
-use crate::driver::state::Cut;
+use crate::driver::state::StateDigest;
 use crate::{Address, Event, Message};
 use bytes::Bytes;
 use futures_core::Stream;
@@ -59,7 +59,7 @@ pub struct Events {
     held_weight: u64,
     /// Identifies the receipt of the last returned message, so that [`Events::fail`] can find it in
     /// `held`: the sender, and the id of the counter with which RSVP tracks the message
-    /// (`Receipt::place`). `None` once the message is consumed.
+    /// (`Receipt::segment_id`). `None` once the message is consumed.
     last: Option<(Uuid, u32)>,
     /// Whether any message has been returned.
     has_read: bool,
@@ -69,12 +69,12 @@ pub struct Events {
     unreported: Vec<Consumed>,
     /// The bytes that the messages in `unreported` count against the event queue.
     unreported_weight: u64,
-    /// The cut (the set of included multicasts) of a state that was fetched while earlier messages
-    /// were still unread.
-    cut: Option<Arc<Cut>>,
-    /// The generation (a count of the states fetched so far) of the last cut that this reader
-    /// loaded. If the shared generation differs, a newer state has been fetched.
-    cut_generation: u64,
+    /// The set of multicasts included in a state that was fetched while earlier messages were still
+    /// unread.
+    state_digest: Option<Arc<StateDigest>>,
+    /// The generation (a count of the states fetched so far) of the last state digest that this
+    /// reader loaded. If the shared generation differs, a newer state has been fetched.
+    digest_generation: u64,
 }
 
 /// A message run (consecutive multicasts delivered as a unit) that is being read.
@@ -131,8 +131,8 @@ impl Events {
             ignores_messages: false,
             unreported: Vec::new(),
             unreported_weight: 0,
-            cut: None,
-            cut_generation: 0,
+            state_digest: None,
+            digest_generation: 0,
         }
     }
 
@@ -171,7 +171,7 @@ impl Events {
 
     /// Takes up to `max` messages from the current run, under a single receipt.
     fn take_from_run(&mut self, buf: &mut Vec<Event>, max: usize) {
-        let Some(run) = self.run.as_mut().filter(|_| self.cut.is_none()) else { return };
+        let Some(run) = self.run.as_mut().filter(|_| self.state_digest.is_none()) else { return };
         let Some(taken) = &mut run.taken else { return };
         let n = run.payloads.len().min(max);
         for payload in &run.payloads.as_slice()[..n] {
@@ -207,7 +207,9 @@ impl Events {
     pub fn fail(&mut self) {
         self.hold_run();
         let last = self.last;
-        if let Some(held) = self.held.iter_mut().rev().find(|c| Some((c.from, c.place)) == last) {
+        if let Some(held) =
+            self.held.iter_mut().rev().find(|c| Some((c.from, c.segment_id)) == last)
+        {
             held.disposition = Disposition::Failed;
         }
     }
@@ -267,14 +269,14 @@ impl Events {
         }
     }
 
-    /// Checks whether a new state has been fetched, and if so loads its cut (the set of multicasts
-    /// that it includes). Unread multicasts in that set are then skipped, so that the application
-    /// does not apply them twice.
-    fn refresh_cut(&mut self) {
-        let cuts = &self.owner.shared.cuts;
-        if cuts.generation() != self.cut_generation {
-            self.cut = cuts.last();
-            self.cut_generation = self.cut.as_ref().map_or(0, |c| c.generation);
+    /// Checks whether a new state has been fetched, and if so loads its digest (the set of
+    /// multicasts that it includes). Unread multicasts in that set are then skipped, so that the
+    /// application does not apply them twice.
+    fn refresh_state_digest(&mut self) {
+        let latest_state_digest = &self.owner.shared.latest_state_digest;
+        if latest_state_digest.generation() != self.digest_generation {
+            self.state_digest = latest_state_digest.last();
+            self.digest_generation = self.state_digest.as_ref().map_or(0, |c| c.generation);
         }
     }
 
@@ -353,13 +355,13 @@ impl Events {
 
     /// Returns the next buffered event or state, skipping messages that a fetched state contains.
     fn dequeue(&mut self) -> Option<Delivery> {
-        self.refresh_cut();
+        self.refresh_state_digest();
         loop {
             if let Some(m) = self.batch.next() {
                 record_consumed(&mut self.held, self.from, m.receipt);
                 self.held_weight += weight(&m);
-                self.last = Some((self.from, m.receipt.place));
-                let seqno = self.cut.as_ref().and_then(|_| m.numbered(self.from));
+                self.last = Some((self.from, m.receipt.segment_id));
+                let seqno = self.state_digest.as_ref().and_then(|_| m.numbered(self.from));
                 let m = Message::from_wire(Address(self.from), m.wire);
                 match self.unless_in_state(self.from, seqno, m) {
                     Some(event) => return Some(Delivery::Event(event)),
@@ -371,10 +373,11 @@ impl Events {
             }
             match self.ready.pop_front()? {
                 Item::Event(event) => return Some(Delivery::Event(event)),
-                Item::State { cut, bytes } => {
-                    // The cut is needed only for messages queued before its state, because the
+                Item::State { generation, bytes } => {
+                    // The digest is needed only for messages queued before its state, because the
                     // stack itself filters later ones. Drop it, unless it belongs to a newer state.
-                    self.cut = self.cut.take().filter(|c| c.generation > cut);
+                    self.state_digest =
+                        self.state_digest.take().filter(|c| c.generation > generation);
                     if let Some(bytes) = bytes {
                         return Some(Delivery::State(bytes));
                     }
@@ -399,10 +402,19 @@ impl Events {
         seqno: Option<(Uuid, i64)>,
         message: Message,
     ) -> Option<Event> {
-        match self.cut.as_ref().zip(seqno).map(|(cut, seqno)| cut.inclusion(seqno)) {
+        match self
+            .state_digest
+            .as_ref()
+            .zip(seqno)
+            .map(|(state_digest, seqno)| state_digest.inclusion(seqno))
+        {
             None | Some(Inclusion::Later) => Some(Event::Message(message)),
             Some(Inclusion::Included) => {
-                if self.cut.as_ref().is_some_and(|cut| cut.is_discarded()) {
+                if self
+                    .state_digest
+                    .as_ref()
+                    .is_some_and(|state_digest| state_digest.is_discarded())
+                {
                     self.fail();
                 }
                 None
@@ -420,7 +432,7 @@ impl Events {
             let Some(payload) = run.next() else { break };
             let (from, seqno) = (run.from, (run.numbered_by, run.seqno));
             self.held_weight += rgroups_core::node::send_cost(payload.len());
-            self.last = Some((from, run.account.place));
+            self.last = Some((from, run.account.segment_id));
             let message = Message::received(Address(from), payload);
             if let Some(event) = self.unless_in_state(from, Some(seqno), message) {
                 return Some(event);
@@ -461,7 +473,7 @@ mod tests {
     use super::*;
     use crate::driver::command_queue::CommandQueue;
     use crate::driver::event_queue::EventQueue;
-    use crate::driver::shared::{Clock, Ended, Shared};
+    use crate::driver::shared::{ChannelStatus, Clock, Shared};
     use rgroups_core::{Pool, Receipt, RsvpTag, wire};
     use tokio::sync::watch;
 
@@ -481,14 +493,14 @@ mod tests {
             consumed_report_threshold,
             view: watch::Sender::default(),
             leader_state: watch::Sender::default(),
-            ended: watch::Sender::new(Ended::Running),
+            ended: watch::Sender::new(ChannelStatus::Running),
             undelivered: std::sync::OnceLock::new(),
             names: watch::Sender::default(),
             stats: std::sync::Mutex::default(),
             blocked: std::sync::Mutex::default(),
-            cuts: crate::driver::shared::Cuts::default(),
+            latest_state_digest: crate::driver::shared::LatestStateDigest::default(),
             claim: std::sync::Mutex::default(),
-            sends_until: std::sync::atomic::AtomicU64::new(u64::MAX),
+            primary_lease_expiry: std::sync::atomic::AtomicU64::new(u64::MAX),
             transfer_mode: crate::driver::state::TransferMode::Whole,
             acceptor: std::sync::Mutex::default(),
             services: crate::driver::Services::default(),
@@ -545,7 +557,7 @@ mod tests {
         ))]);
         let mut contents = rgroups_core::types::state_contents::Contents::up_to([(FROM, 2)]);
         contents.skip(FROM, 0, 1);
-        events.owner.shared.cuts.add(contents);
+        events.owner.shared.latest_state_digest.add(contents);
 
         assert!(matches!(events.try_next(), Some(Event::MessagesDropped { count: 1, .. })));
         assert!(matches!(events.try_next(), Some(Event::Message(_))));

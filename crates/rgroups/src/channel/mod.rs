@@ -16,7 +16,7 @@ pub use send::TrySend;
 pub use sync::{AckOptions, SyncEnd, SyncLevel, SyncOutcome};
 
 use crate::driver::command_queue::Request;
-use crate::driver::shared::{Ended, Shared, ViewState};
+use crate::driver::shared::{ChannelStatus, Shared, ViewState};
 use crate::types::error::CloseError;
 use crate::types::stats::{Gauges, Inspection, SendWindow, Stats};
 use crate::{Address, Config, PrimaryStatus, SendError, View};
@@ -273,13 +273,13 @@ impl Channel {
         self.shared().commands.close();
         let mut ended = self.shared().ended.subscribe();
         // `self` keeps the watch sender alive, so the wait always yields a value.
-        let how = ended.wait_for(|e| *e != Ended::Running).await.map(|e| *e);
+        let how = ended.wait_for(|e| *e != ChannelStatus::Running).await.map(|e| *e);
         if let Some(error) = self.shared().undelivered.get() {
             return Err(error.clone());
         }
         match how {
-            Ok(Ended::Unconfirmed) => Err(CloseError::Unconfirmed(began.elapsed())),
-            Ok(Ended::Confirmed | Ended::Running) | Err(_) => Ok(()),
+            Ok(ChannelStatus::Unconfirmed) => Err(CloseError::Unconfirmed(began.elapsed())),
+            Ok(ChannelStatus::Confirmed | ChannelStatus::Running) | Err(_) => Ok(()),
         }
     }
 

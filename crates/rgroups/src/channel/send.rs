@@ -5,7 +5,7 @@ use crate::driver::command_queue::Attempt;
 use crate::types::error::{SendError, TrySendError, refusal};
 use crate::{Address, Message, PrimaryStatus};
 use rgroups_core::node::{QueueId, send_cost};
-use rgroups_core::stack::size::bulk;
+use rgroups_core::stack::size::framed_payload_len;
 use rgroups_core::types::send;
 use rgroups_core::wire::Flags;
 use rgroups_core::{Command, OpResult};
@@ -70,7 +70,7 @@ impl Channel {
         // matters: the message needs acknowledgements, may be too large, or may be refused because
         // the view is not primary.
         if !message.has(Flags::RSVP)
-            && bulk(&message) <= self.shared().size_limits.of(queue)
+            && framed_payload_len(&message) <= self.shared().size_limits.of(queue)
             && !self.shared().is_refusing_sends()
         {
             match commands.attempt((queue, cost), message, false) {
@@ -126,7 +126,8 @@ impl Channel {
         }
         let original = message.clone();
         let message = message.into_sent()?;
-        let (size, limit) = (bulk(&message) as u64, self.shared().size_limits.of(queue) as u64);
+        let (size, limit) =
+            (framed_payload_len(&message) as u64, self.shared().size_limits.of(queue) as u64);
         if size > limit {
             return Err(SendError::TooLarge { size, limit }.into());
         }

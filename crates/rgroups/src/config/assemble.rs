@@ -4,7 +4,7 @@
 use super::ignored_attributes::Handling;
 use super::names::Resolution;
 use super::property::{Properties, Unclosed};
-use super::source::{Attribute, Element, Form, Session, Span, Text};
+use super::source::{Attribute, Element, Session, SourceFormat, Span, Text};
 use super::{bind_rule, ignored_attributes, names, nested, property, units};
 use rgroups_core::Endpoint;
 use rgroups_core::plan::{DIAG_PREFIX, ProtocolConfig, Registry, StackPlan};
@@ -52,9 +52,9 @@ pub(super) struct Assembly {
     /// The origin of each value, by protocol and attribute.
     pub(super) origins: BTreeMap<(String, String), String>,
     /// The location of each protocol, in file order.
-    pub(super) places: Vec<(&'static str, Span)>,
+    pub(super) protocol_spans: Vec<(&'static str, Span)>,
     /// The location of each explicitly set value.
-    pub(super) given: BTreeMap<(&'static str, String), Span>,
+    pub(super) value_spans: BTreeMap<(&'static str, String), Span>,
     /// Whether a protocol that the file requires is missing from the plan because of an earlier
     /// error.
     pub(super) incomplete: bool,
@@ -110,8 +110,8 @@ impl<'a> Assembler<'a> {
                 self.add(config, e);
             }
             Resolution::FlowControl => {
-                let message = "FC is replaced by MFC (multicast) and UFC (unicast), which both \
-                               use its attributes";
+                let message = "FC is replaced by MFC (multicast flow control) and UFC (unicast \
+                               flow control); the attributes configured for FC apply to both";
                 self.session.note("RG0112", at, message);
                 for name in ["MFC", "UFC"] {
                     if let Some(config) = Registry::default().get(name) {
@@ -120,7 +120,7 @@ impl<'a> Assembler<'a> {
                 }
             }
             Resolution::Passive { why } => {
-                let message = format!("{written} is ignored: it {why}");
+                let message = format!("configured protocol {written} is ignored: it {why}");
                 self.session.note("RG0112", at, message);
             }
             Resolution::Unimplemented { instead } => {
@@ -157,10 +157,13 @@ impl<'a> Assembler<'a> {
             self.attribute(&mut config, e.name.text.as_str(), attribute);
         }
         if let Some(child) = e.children.first() {
-            let message = format!("<{}> inside <{}> is ignored", child.name.text, e.name.text);
+            let message = format!(
+                "configuration element <{}> is ignored: protocol <{}> takes no nested elements",
+                child.name.text, e.name.text
+            );
             self.session.warn("RG0115", child.name.at, message);
         }
-        self.out.places.push((name, e.name.at));
+        self.out.protocol_spans.push((name, e.name.at));
         self.out.plan.protocols.push(config);
     }
 
@@ -225,7 +228,7 @@ impl<'a> Assembler<'a> {
             return;
         }
         self.out.origins.insert(key, self.session.origin(attribute.name.at));
-        self.out.given.insert((protocol, name.to_owned()), attribute.value.at);
+        self.out.value_spans.insert((protocol, name.to_owned()), attribute.value.at);
     }
 
     /// Substitutes the properties in a value. Returns `None` on an error, or if the substitution
@@ -236,14 +239,18 @@ impl<'a> Assembler<'a> {
         let expanded = match self.properties.expand(&raw.text) {
             Ok(e) => e,
             Err(Unclosed) => {
-                let message = format!("unclosed \"${{\" in the value of {}", attribute.name.text);
+                let message = format!(
+                    "invalid value of attribute {}: a \"${{\" placeholder has no closing brace",
+                    attribute.name.text
+                );
                 self.session.error("RG0107", raw.at, message).label = "missing }".into();
                 return None;
             }
         };
         for names in &expanded.missing {
             let message = format!(
-                "${{{names}}} is undefined and has no default, so {written}.{} keeps its default",
+                "property ${{{names}}} is undefined and has no fallback value, so attribute \
+                 {written}.{} keeps its default value",
                 attribute.name.text
             );
             let finding = self.session.warn("RG0107", raw.at, message);
@@ -289,9 +296,9 @@ impl<'a> Assembler<'a> {
         if let Some(ip) = units::resolved(info.kind, text) {
             return Some(ip);
         }
-        match self.session.sources[written.at.source].form {
-            Form::Toml | Form::Define => Some(text.to_owned()),
-            Form::Xml => {
+        match self.session.sources[written.at.source].source_format {
+            SourceFormat::Toml | SourceFormat::Define => Some(text.to_owned()),
+            SourceFormat::Xml => {
                 let Some(normalized) = units::as_jgroups(info.kind, text) else {
                     self.bad_value(protocol, written, info.name, value, info.kind);
                     return None;
@@ -371,7 +378,11 @@ impl<'a> Assembler<'a> {
                 finding.help.push("remove the attribute, unless other members depend on it".into());
             }
             Handling::Unimplemented(_) | Handling::Rejected(_) => {
-                let message = format!("{qualified_name} is redundant: {}", i.why);
+                let message = format!(
+                    "attribute {qualified_name} is ignored, but its value matches what rgroups \
+                     does anyway: {}",
+                    i.why
+                );
                 self.session.note("RG0111", at, message);
             }
         }
@@ -381,11 +392,11 @@ impl<'a> Assembler<'a> {
     pub(super) fn system_properties(&mut self) {
         for (property, protocol, attribute) in SYSTEM_PROPERTIES {
             let has = self.out.plan.get(protocol, attribute).is_ok();
-            let given = self.out.given.contains_key(&(protocol, attribute.to_owned()));
+            let is_explicit = self.out.value_spans.contains_key(&(protocol, attribute.to_owned()));
             // As in JGroups, the file takes precedence. The exception is the bind address: the
             // files shipped with JGroups set one, and users routinely override it with
             // `-Djgroups.bind_addr`.
-            if !has || (given && attribute != "bind_addr") {
+            if !has || (is_explicit && attribute != "bind_addr") {
                 continue;
             }
             self.referenced.insert(property.to_owned());
@@ -393,7 +404,7 @@ impl<'a> Assembler<'a> {
             let source = self.session.add(super::source::Source {
                 name: from,
                 text: value.clone(),
-                form: Form::Xml,
+                source_format: SourceFormat::Xml,
                 folder: None,
             });
             let at = Span { source, start: 0, end: value.len() };
@@ -427,8 +438,8 @@ impl<'a> Assembler<'a> {
             derived.push(("GMS", "max_held_bytes", credits.to_string()));
         }
         for (protocol, attribute, value) in derived {
-            let given = self.out.given.contains_key(&(protocol, attribute.to_owned()));
-            if !given && self.out.plan.get(protocol, attribute).is_ok() {
+            let is_explicit = self.out.value_spans.contains_key(&(protocol, attribute.to_owned()));
+            if !is_explicit && self.out.plan.get(protocol, attribute).is_ok() {
                 // Cannot fail: each value comes from an attribute of the same kind.
                 let _ = self.out.plan.set(protocol, attribute, &value);
                 let key = (protocol.to_owned(), attribute.to_owned());

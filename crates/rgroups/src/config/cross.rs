@@ -35,7 +35,7 @@ fn is_consequence(assembly: &Assembly, problem: &PlanProblem, all: &[PlanProblem
         |name: &str| assembly.plan.find(name).is_some_and(|p| p.transport().is_some());
     match problem {
         PlanProblem::SameHeaderId { first, second, .. } => all.iter().any(|p| {
-            matches!(p, PlanProblem::Rivals { first: f, second: s, .. } if f == first && s == second)
+            matches!(p, PlanProblem::DuplicateFacility { first: f, second: s, .. } if f == first && s == second)
         }),
         PlanProblem::WrongOrder { other, .. } => {
             all.contains(&PlanProblem::NoTransport) && is_transport(other)
@@ -61,7 +61,7 @@ fn report_missing(
         finding.label = format!("also required by {}", others.join(", "));
     }
     let provides = providers(service).join(" or ");
-    finding.help.push(format!("add {provides} {} <{protocol}>", line_side(*below)));
+    finding.help.push(format!("add {provides} {} <{protocol}>", file_order_word(*below)));
 }
 
 /// Reports one problem at the location of the protocol that causes it.
@@ -69,21 +69,22 @@ fn report(session: &mut Session, assembly: &Assembly, problem: &PlanProblem) {
     match problem {
         PlanProblem::NoTransport => no_transport(session, assembly),
         PlanProblem::Duplicate { protocol } => {
-            let mut places = assembly.places.iter().filter(|(n, _)| n == protocol).map(|(_, s)| *s);
-            let (first, second) = (places.next(), places.next());
+            let mut protocol_spans =
+                assembly.protocol_spans.iter().filter(|(n, _)| n == protocol).map(|(_, s)| *s);
+            let (first, second) = (protocol_spans.next(), protocol_spans.next());
             let message = problem.to_string();
             error_at(session, second.or(first), "RG0104", message, first.map(|f| (*protocol, f)))
                 .help
                 .push("remove one of them".into());
         }
-        PlanProblem::Rivals { service, first, second } => {
+        PlanProblem::DuplicateFacility { service, first, second } => {
             let message = format!("{first} and {second} both provide {}", describe(*service));
             error_at(
                 session,
                 location(assembly, second),
                 "RG0104",
                 message,
-                beside(assembly, first),
+                related_location(assembly, first),
             )
             .help
             .push("remove one of them".into());
@@ -94,7 +95,7 @@ fn report(session: &mut Session, assembly: &Assembly, problem: &PlanProblem) {
                 location(assembly, second),
                 "RG0104",
                 problem.to_string(),
-                beside(assembly, first),
+                related_location(assembly, first),
             );
         }
         PlanProblem::WrongOrder { protocol, other, below } => {
@@ -105,17 +106,17 @@ fn report(session: &mut Session, assembly: &Assembly, problem: &PlanProblem) {
                 location(assembly, other),
                 "RG0104",
                 message,
-                beside(assembly, protocol),
+                related_location(assembly, protocol),
             )
             .help
             .push(format!(
                 "protocols are listed from the bottom up: move <{other}> {} <{protocol}>",
-                line_side(*below)
+                file_order_word(*below)
             ));
         }
         PlanProblem::BadSetting { what } => report_setting(session, assembly, what, true),
         // Valid, but probably unintended, so only a warning.
-        PlanProblem::Doubtful { what } => report_setting(session, assembly, what, false),
+        PlanProblem::Warning { what } => report_setting(session, assembly, what, false),
         other => {
             error_at(session, None, "RG0104", other.to_string(), None);
         }
@@ -124,13 +125,13 @@ fn report(session: &mut Session, assembly: &Assembly, problem: &PlanProblem) {
 
 /// Returns the word for a position in the file. Files list protocols from the bottom of the stack
 /// up, so "below" in the stack is "before" in the file.
-fn line_side(below: bool) -> &'static str {
+fn file_order_word(below: bool) -> &'static str {
     if below { "before" } else { "after" }
 }
 
 fn no_transport(session: &mut Session, assembly: &Assembly) {
     let transport = assembly.plan.protocols.iter().find(|p| p.transport().is_some());
-    let first = assembly.places.first().copied();
+    let first = assembly.protocol_spans.first().copied();
     if assembly.incomplete && transport.is_none() {
         return;
     }
@@ -142,7 +143,7 @@ fn no_transport(session: &mut Session, assembly: &Assembly) {
                 location(assembly, t.name()),
                 "RG0104",
                 message.into(),
-                beside(assembly, other),
+                related_location(assembly, other),
             )
             .help
             .push(format!("move <{}> before all other protocols", t.name()));
@@ -163,21 +164,21 @@ fn error_at<'a>(
     message: String,
     other: Option<(&str, Span)>,
 ) -> &'a mut Diagnostic {
-    let beside = match (location, other) {
-        (Some(p), Some((name, o))) => session.beside(name, o, p),
+    let related_location = match (location, other) {
+        (Some(p), Some((name, o))) => session.related_location(name, o, p),
         _ => String::new(),
     };
     let finding = session.report(Severity::Error, code, location, message);
-    finding.beside = beside;
+    finding.related_location = related_location;
     finding
 }
 
 fn location(assembly: &Assembly, protocol: &str) -> Option<Span> {
-    assembly.places.iter().find(|(n, _)| *n == protocol).map(|(_, s)| *s)
+    assembly.protocol_spans.iter().find(|(n, _)| *n == protocol).map(|(_, s)| *s)
 }
 
 /// Returns a protocol and its location, for use as the related location of a diagnostic.
-fn beside<'a>(assembly: &Assembly, protocol: &'a str) -> Option<(&'a str, Span)> {
+fn related_location<'a>(assembly: &Assembly, protocol: &'a str) -> Option<(&'a str, Span)> {
     location(assembly, protocol).map(|s| (protocol, s))
 }
 
@@ -187,8 +188,8 @@ fn report_setting(session: &mut Session, assembly: &Assembly, message: &str, is_
     let mut named: Vec<(String, Span)> = Vec::new();
     for word in message.split(|c: char| !(c.is_ascii_alphanumeric() || matches!(c, '_' | '.'))) {
         let Some((protocol, attribute)) = word.trim_matches('.').split_once('.') else { continue };
-        let mut given = assembly.given.iter();
-        if let Some((_, span)) = given.find(|((p, a), _)| *p == protocol && a == attribute) {
+        let mut value_spans = assembly.value_spans.iter();
+        if let Some((_, span)) = value_spans.find(|((p, a), _)| *p == protocol && a == attribute) {
             named.push((format!("{protocol}.{attribute}"), *span));
         }
     }
@@ -202,13 +203,13 @@ fn report_setting(session: &mut Session, assembly: &Assembly, message: &str, is_
         words.find_map(|w| location(assembly, w))
     };
     let first = named.first().map(|(_, s)| *s).or_else(by_protocol);
-    let beside = match (named.first(), named.get(1)) {
-        (Some((_, a)), Some((name, b))) => session.beside(name, *b, *a),
+    let related_location = match (named.first(), named.get(1)) {
+        (Some((_, a)), Some((name, b))) => session.related_location(name, *b, *a),
         _ => String::new(),
     };
     let severity = if is_error { Severity::Error } else { Severity::Warning };
     let finding = session.report(severity, "RG0109", first, message.to_owned());
-    finding.beside = beside;
+    finding.related_location = related_location;
     if let [(a, _), (b, _)] = &named[..] {
         if message.contains(" is below ") {
             finding.help.push(format!("raise {a} or lower {b}"));

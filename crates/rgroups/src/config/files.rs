@@ -1,7 +1,7 @@
 //! Locates and reads configuration files and their includes.
 
 use super::property::{Properties, Unclosed};
-use super::source::{Attribute, Element, Form, Session, Source, Span, Text};
+use super::source::{Attribute, Element, Session, Source, SourceFormat, Span, Text};
 use super::{nested, presets, toml, xml};
 use rgroups_core::plan::Registry;
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ impl<'a> Files<'a> {
     }
 
     /// Returns the protocol elements of a file or preset.
-    pub(super) fn named(&mut self, name: &str) -> Option<Vec<Element>> {
+    pub(super) fn read_named(&mut self, name: &str) -> Option<Vec<Element>> {
         match find(name, None) {
             Ok(source) => {
                 let source = self.session.add(source);
@@ -41,7 +41,7 @@ impl<'a> Files<'a> {
                     crate::types::config_report::Severity::Error,
                     "RG0108",
                     None,
-                    format!("cannot read {name:?}: {why}"),
+                    format!("cannot read configuration file {name:?}: {why}"),
                 );
                 finding.jgrp = Some("JGRP000003");
                 finding.help.push(format!("available presets: {}", presets::names().join(", ")));
@@ -53,17 +53,17 @@ impl<'a> Files<'a> {
     /// Returns the protocol elements of a source.
     pub(super) fn source(&mut self, source: usize) -> Option<Vec<Element>> {
         self.open.push(self.session.sources[source].name.clone());
-        let root = match self.session.sources[source].form {
-            Form::Toml => toml::parse(self.session, source),
-            Form::Xml | Form::Define => xml::parse(self.session, source),
+        let root = match self.session.sources[source].source_format {
+            SourceFormat::Toml => toml::parse(self.session, source),
+            SourceFormat::Xml | SourceFormat::Define => xml::parse(self.session, source),
         };
         let all = match root {
             Some(root) if root.name.text.trim().eq_ignore_ascii_case("config") => {
-                Some(self.included(root.children))
+                Some(self.expand_includes(root.children))
             }
-            Some(root) => self.without_config(root),
+            Some(root) => self.handle_other_root(root),
             None => {
-                if !self.session.findings().iter().any(|f| f.rank.0 == source) {
+                if !self.session.findings().iter().any(|f| f.sort_key.0 == source) {
                     let at = Span { source, start: 0, end: 0 };
                     let finding = self.session.error("RG0106", at, "missing <config> root element");
                     finding.jgrp = Some("JGRP000004");
@@ -76,7 +76,7 @@ impl<'a> Files<'a> {
     }
 
     /// Handles a file whose root element is not `<config>`.
-    fn without_config(&mut self, root: Element) -> Option<Vec<Element>> {
+    fn handle_other_root(&mut self, root: Element) -> Option<Vec<Element>> {
         if let Some(description) = nested::root(self.session, &root) {
             let message = format!("<{}> is not a protocol stack: {description}", root.name.text);
             self.session.error("RG0115", root.name.at, message);
@@ -92,7 +92,7 @@ impl<'a> Files<'a> {
     }
 
     /// Replaces each `<include>` element with the elements of the file that it names.
-    fn included(&mut self, elements: Vec<Element>) -> Vec<Element> {
+    fn expand_includes(&mut self, elements: Vec<Element>) -> Vec<Element> {
         let mut all = Vec::new();
         for e in elements {
             if e.name.text == "include" {
@@ -146,7 +146,7 @@ impl<'a> Files<'a> {
         let source = self.session.add(source);
         let mut elements = self.source(source)?;
         for attribute in e.attributes.iter().filter(|a| a.name.text != "file") {
-            override_in(&mut elements, attribute);
+            apply_include_attribute(&mut elements, attribute);
         }
         Some(elements)
     }
@@ -154,7 +154,7 @@ impl<'a> Files<'a> {
 
 /// Applies an attribute of `<include>` to every included protocol that has this attribute. If none
 /// has it, adds it to the first protocol, where it is later reported as unknown.
-fn override_in(elements: &mut [Element], attribute: &Attribute) {
+fn apply_include_attribute(elements: &mut [Element], attribute: &Attribute) {
     let name = &attribute.name.text;
     let has_attribute = |e: &Element| {
         e.attribute(name).is_some() || {
@@ -182,8 +182,8 @@ fn override_in(elements: &mut [Element], attribute: &Attribute) {
 /// Looks for `name` next to the including file, then as given, then among the presets.
 fn find(name: &str, folder: Option<&Path>) -> Result<Source, String> {
     let path = Path::new(name);
-    let beside = folder.map(|f| f.join(path));
-    let candidates = beside.into_iter().chain([path.to_path_buf()]);
+    let sibling_path = folder.map(|f| f.join(path));
+    let candidates = sibling_path.into_iter().chain([path.to_path_buf()]);
     let mut why = None;
     // A directory of the same name does not shadow a preset.
     for path in candidates.filter(|p| !p.is_dir()) {
@@ -205,8 +205,12 @@ fn find(name: &str, folder: Option<&Path>) -> Result<Source, String> {
 }
 
 fn source(name: String, text: String, folder: Option<PathBuf>) -> Source {
-    let form = if name.to_ascii_lowercase().ends_with(".toml") { Form::Toml } else { Form::Xml };
-    Source { name, text, form, folder }
+    let source_format = if name.to_ascii_lowercase().ends_with(".toml") {
+        SourceFormat::Toml
+    } else {
+        SourceFormat::Xml
+    };
+    Source { name, text, source_format, folder }
 }
 
 fn read(path: &Path) -> Result<String, String> {
@@ -221,12 +225,12 @@ fn read(path: &Path) -> Result<String, String> {
 }
 
 /// Creates a source from in-memory text.
-pub(super) fn inline(text: &str, form: Form) -> Source {
-    let name = match form {
-        Form::Toml => "<toml>",
-        Form::Xml | Form::Define => "<xml>",
+pub(super) fn inline(text: &str, source_format: SourceFormat) -> Source {
+    let name = match source_format {
+        SourceFormat::Toml => "<toml>",
+        SourceFormat::Xml | SourceFormat::Define => "<xml>",
     };
-    Source { name: name.to_owned(), text: text.to_owned(), form, folder: None }
+    Source { name: name.to_owned(), text: text.to_owned(), source_format, folder: None }
 }
 
 /// Adds a command-line override as a source. Returns its name and value with their spans.
@@ -234,8 +238,12 @@ pub(super) fn definition(session: &mut Session, name: &str, value: &str) -> (Tex
     let text = format!("{name}={value}");
     let end = text.len();
     let split = name.len();
-    let source =
-        session.add(Source { name: "-D".to_owned(), text, form: Form::Define, folder: None });
+    let source = session.add(Source {
+        name: "-D".to_owned(),
+        text,
+        source_format: SourceFormat::Define,
+        folder: None,
+    });
     let piece = |t: &str, start, end| Text { text: t.to_owned(), at: Span { source, start, end } };
     (piece(name, 0, split), piece(value, split + 1, end))
 }

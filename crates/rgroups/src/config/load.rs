@@ -3,7 +3,7 @@
 use super::assemble::{Assembler, Assembly};
 use super::files::Files;
 use super::property::Properties;
-use super::source::{Attribute, Element, Form, Session};
+use super::source::{Attribute, Element, Session, SourceFormat};
 use super::{Config, cross, files};
 use crate::types::config_report::{ConfigReport, Severity};
 use crate::types::error::ConfigError;
@@ -26,7 +26,7 @@ pub struct ConfigLoader {
     properties: Properties,
     registry: Registry,
     /// The attribute overrides, as (protocol, attribute, value).
-    sets: Vec<(String, String, String)>,
+    overrides: Vec<(String, String, String)>,
 }
 
 impl Default for ConfigLoader {
@@ -39,7 +39,11 @@ impl ConfigLoader {
     /// Creates a loader that looks up undefined properties in the environment.
     #[must_use]
     pub fn new() -> Self {
-        Self { properties: Properties::new(true), registry: Registry::default(), sets: Vec::new() }
+        Self {
+            properties: Properties::new(true),
+            registry: Registry::default(),
+            overrides: Vec::new(),
+        }
     }
 
     /// Disables property lookups in the environment, so that a file yields the same configuration
@@ -70,7 +74,7 @@ impl ConfigLoader {
     /// `1KiB` is 1,024 bytes, not 1,000 as in JGroups XML.
     #[must_use]
     pub fn set(mut self, protocol: &str, attribute: &str, value: &str) -> Self {
-        self.sets.push((protocol.to_owned(), attribute.to_owned(), value.to_owned()));
+        self.overrides.push((protocol.to_owned(), attribute.to_owned(), value.to_owned()));
         self
     }
 
@@ -83,7 +87,7 @@ impl ConfigLoader {
     ///
     /// Returns [`ConfigError::File`] with all problems found.
     pub fn load(&self, name: &str) -> Result<Config, ConfigError> {
-        self.build(|files| files.named(name))
+        self.build(|files| files.read_named(name))
     }
 
     /// Like [`ConfigLoader::load`], but takes a path.
@@ -93,17 +97,17 @@ impl ConfigLoader {
 
     /// Loads a configuration from XML text.
     pub fn load_xml(&self, text: &str) -> Result<Config, ConfigError> {
-        self.load_text(text, Form::Xml)
+        self.load_text(text, SourceFormat::Xml)
     }
 
     /// Loads a configuration from TOML text.
     pub fn load_toml(&self, text: &str) -> Result<Config, ConfigError> {
-        self.load_text(text, Form::Toml)
+        self.load_text(text, SourceFormat::Toml)
     }
 
-    fn load_text(&self, text: &str, form: Form) -> Result<Config, ConfigError> {
+    fn load_text(&self, text: &str, source_format: SourceFormat) -> Result<Config, ConfigError> {
         self.build(|files| {
-            let source = files.session.add(files::inline(text, form));
+            let source = files.session.add(files::inline(text, source_format));
             files.source(source)
         })
     }
@@ -117,7 +121,7 @@ impl ConfigLoader {
         let mut assembler =
             Assembler::new(&mut session, &self.properties, &self.registry).onto(assembly);
         assembler.system_properties();
-        self.settings(&mut assembler);
+        self.apply_overrides(&mut assembler);
         let (assembly, referenced) = (assembler.out, assembler.referenced);
         for name in self.properties.defined().filter(|n| !referenced.contains(*n)) {
             warn_unused(&mut session, name);
@@ -130,7 +134,7 @@ impl ConfigLoader {
     /// Returns the elements of a file or preset, with includes expanded.
     pub(super) fn elements(&self, name: &str) -> Result<(Session, Vec<Element>), ConfigError> {
         let mut session = Session::default();
-        let elements = Files::new(&mut session, &self.properties).named(name);
+        let elements = Files::new(&mut session, &self.properties).read_named(name);
         let has_errors = session.findings().iter().any(|f| f.severity() == Severity::Error);
         match elements {
             Some(elements) if !has_errors => Ok((session, elements)),
@@ -157,7 +161,7 @@ impl ConfigLoader {
         assembler.out.incomplete = has_errors;
         elements.iter().for_each(|e| assembler.protocol(e));
         assembler.system_properties();
-        self.settings(&mut assembler);
+        self.apply_overrides(&mut assembler);
         assembler.derive();
         referenced.append(&mut assembler.referenced);
         let assembly = assembler.out;
@@ -170,8 +174,8 @@ impl ConfigLoader {
     }
 
     /// Applies the attribute overrides from [`ConfigLoader::set`].
-    fn settings(&self, assembler: &mut Assembler<'_>) {
-        for (protocol, attribute, value) in &self.sets {
+    fn apply_overrides(&self, assembler: &mut Assembler<'_>) {
+        for (protocol, attribute, value) in &self.overrides {
             let name = format!("{protocol}.{attribute}");
             let (name, value) = files::definition(assembler.session, &name, value);
             let (mut first, mut second) = (name.clone(), name);

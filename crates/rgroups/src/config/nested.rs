@@ -33,12 +33,12 @@ pub(super) fn root(session: &mut Session, e: &Element) -> Option<&'static str> {
     }
 }
 
-fn misplaced(session: &mut Session, inner: &Element, outer: &Element, expected: &str) {
+fn report_misplaced(session: &mut Session, inner: &Element, outer: &Element, expected: &str) {
     let message = format!("unexpected <{}> inside <{}>", inner.name.text, outer.name.text);
     session.error("RG0115", inner.name.at, message).label = format!("expected <{expected}>");
 }
 
-fn required(session: &mut Session, e: &Element, attribute: &str) {
+fn require_attribute(session: &mut Session, e: &Element, attribute: &str) {
     if e.attribute(attribute).is_none() {
         let message = format!("<{}> is missing the attribute {attribute:?}", e.name.text);
         session.error("RG0115", e.name.at, message);
@@ -48,7 +48,7 @@ fn required(session: &mut Session, e: &Element, attribute: &str) {
 /// Returns the children called `name`, and reports every other child as an error.
 fn children<'a>(session: &mut Session, e: &'a Element, name: &str) -> Vec<&'a Element> {
     for c in e.children.iter().filter(|c| c.name.text != name) {
-        misplaced(session, c, e, name);
+        report_misplaced(session, c, e, name);
     }
     e.children.iter().filter(|c| c.name.text == name).collect()
 }
@@ -61,7 +61,7 @@ fn forks(session: &mut Session, e: &Element) {
         return;
     }
     for stack in children(session, e, "fork-stack") {
-        required(session, stack, "id");
+        require_attribute(session, stack, "id");
         children(session, stack, "config");
     }
 }
@@ -75,21 +75,21 @@ fn sites(session: &mut Session, e: &Element) {
     }
     for sites in children(session, e, "sites") {
         for site in children(session, sites, "site") {
-            required(session, site, "name");
+            require_attribute(session, site, "name");
             for part in &site.children {
                 match part.name.text.as_str() {
                     "bridges" => {
                         for bridge in children(session, part, "bridge") {
-                            required(session, bridge, "config");
+                            require_attribute(session, bridge, "config");
                         }
                     }
                     "forwards" => {
                         for forward in children(session, part, "forward") {
-                            required(session, forward, "to");
-                            required(session, forward, "gateway");
+                            require_attribute(session, forward, "to");
+                            require_attribute(session, forward, "gateway");
                         }
                     }
-                    _ => misplaced(session, part, site, "bridges"),
+                    _ => report_misplaced(session, part, site, "bridges"),
                 }
             }
         }

@@ -9,7 +9,7 @@ const MAX_FINDINGS: usize = 500;
 /// The format of a source, which determines how units are interpreted. Exact units have their
 /// standard meaning (`1KiB` is 1,024 bytes), whereas JGroups reads `1KiB` as 1,000 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum SourceFormat {
     /// XML. Units are interpreted as in JGroups.
     Xml,
     /// TOML. Units are exact.
@@ -23,7 +23,7 @@ pub(super) enum Form {
 pub(super) struct Source {
     pub(super) name: String,
     pub(super) text: String,
-    pub(super) form: Form,
+    pub(super) source_format: SourceFormat,
     /// The directory that is searched first for included files.
     pub(super) folder: Option<PathBuf>,
 }
@@ -116,8 +116,8 @@ impl Session {
         message: String,
     ) -> &mut Diagnostic {
         // The sort key: diagnostics without a location come last.
-        let rank = at.map_or((usize::MAX, 0), |s| (s.source, s.start));
-        let (place, excerpt) = at.map_or((None, None), |s| self.locate(s));
+        let sort_key = at.map_or((usize::MAX, 0), |s| (s.source, s.start));
+        let (location, excerpt) = at.map_or((None, None), |s| self.locate(s));
         // At the limit, keep the earliest diagnostics and overwrite the last one.
         self.findings.truncate(MAX_FINDINGS - 1);
         self.findings.push(Diagnostic {
@@ -125,12 +125,12 @@ impl Session {
             code,
             jgrp: None,
             message,
-            place,
+            location,
             excerpt,
             label: String::new(),
-            beside: String::new(),
+            related_location: String::new(),
             help: Vec::new(),
-            rank,
+            sort_key,
         });
         let last = self.findings.len() - 1;
         &mut self.findings[last]
@@ -153,9 +153,9 @@ impl Session {
     /// Formats the origin of a span, such as `udp.xml:9`.
     pub(super) fn origin(&self, at: Span) -> String {
         let source = &self.sources[at.source];
-        match source.form {
-            Form::Xml | Form::Toml => format!("{}:{}", source.name, self.line(at)),
-            Form::Define => format!("{} {}", source.name, source.text),
+        match source.source_format {
+            SourceFormat::Xml | SourceFormat::Toml => format!("{}:{}", source.name, self.line(at)),
+            SourceFormat::Define => format!("{} {}", source.name, source.text),
         }
     }
 
@@ -163,7 +163,7 @@ impl Session {
     ///
     /// Includes the file name if `other` is in a different source than `at`. Returns an empty
     /// string if both are on the same line.
-    pub(super) fn beside(&self, subject: &str, other: Span, at: Span) -> String {
+    pub(super) fn related_location(&self, subject: &str, other: Span, at: Span) -> String {
         let line = self.line(other);
         if other.source == at.source && line == self.line(at) {
             String::new()
@@ -185,7 +185,7 @@ impl Session {
         let width = source.text[at.start..end].chars().count();
         let printable = |c: char| if c.is_control() { ' ' } else { c };
         let excerpt = Excerpt { line: line.chars().map(printable).collect(), width };
-        let place = Location { file: source.name.clone(), line: self.line(at), column };
-        (Some(place), Some(excerpt))
+        let location = Location { file: source.name.clone(), line: self.line(at), column };
+        (Some(location), Some(excerpt))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::assemble::with_jgroups_defaults;
 use super::load::ConfigLoader;
-use super::source::{Attribute, Element, Form, Session};
+use super::source::{Attribute, Element, Session, SourceFormat};
 use super::{Config, ignored_attributes, names, units};
 use crate::types::error::ConfigError;
 use rgroups_core::Endpoint;
@@ -52,8 +52,9 @@ fn entry(loader: &ConfigLoader, session: &Session, e: &Element, is_protocol: boo
     let written = |a: &Attribute| {
         let name =
             if is_protocol { ignored_attributes::jgroups_name(&a.name.text) } else { &a.name.text };
-        let form = session.sources[a.value.at.source].form;
-        let (xml, toml) = both_forms(loader, kind(protocol, name), form, &a.value.text);
+        let source_format = session.sources[a.value.at.source].source_format;
+        let (xml, toml) =
+            xml_and_toml_values(loader, kind(protocol, name), source_format, &a.value.text);
         Written { name: name.to_owned(), xml, toml }
     };
     Entry {
@@ -71,22 +72,22 @@ fn kind(protocol: &str, attribute: &str) -> Option<&'static str> {
 }
 
 /// Returns a value as it must be written in XML and in TOML to keep the meaning that `text` has in
-/// its source format `form`. The two can differ: `64KiB` is 64,000 bytes in XML, as in JGroups, but
+/// its `source_format`. The two can differ: `64KiB` is 64,000 bytes in XML, as in JGroups, but
 /// 65,536 bytes in TOML.
-fn both_forms(
+fn xml_and_toml_values(
     loader: &ConfigLoader,
     kind: Option<&str>,
-    form: Form,
+    source_format: SourceFormat,
     text: &str,
 ) -> (String, String) {
     let same = (text.to_owned(), text.to_owned());
     let (Some(kind), Some(value)) = (kind, loader.expand(text)) else { return same };
-    match form {
-        Form::Xml => match units::as_jgroups(kind, &value) {
+    match source_format {
+        SourceFormat::Xml => match units::as_jgroups(kind, &value) {
             Some(m) if m.quirk.is_some() => (text.to_owned(), m.text),
             Some(_) | None => same,
         },
-        Form::Toml | Form::Define => {
+        SourceFormat::Toml | SourceFormat::Define => {
             let exact = ByteSize::parse(&value).filter(|_| kind == <ByteSize as AttrValue>::KIND);
             match (exact, units::as_jgroups(kind, &value)) {
                 (Some(exact), Some(m)) if m.text != exact.show() => (exact.show(), text.to_owned()),
@@ -253,11 +254,11 @@ mod tests {
     fn conversion_preserves_unit_values() {
         let loader = ConfigLoader::new().without_environment();
         let size = Some(<ByteSize as AttrValue>::KIND);
-        let both = |form, text| both_forms(&loader, size, form, text);
-        assert_eq!(both(Form::Xml, "64KiB"), ("64KiB".into(), "64000".into()));
-        assert_eq!(both(Form::Xml, "64K"), ("64K".into(), "64K".into()));
-        assert_eq!(both(Form::Xml, "${a:64K}"), ("${a:64K}".into(), "${a:64K}".into()));
-        assert_eq!(both(Form::Toml, "64KiB"), ("65536".into(), "64KiB".into()));
+        let both = |source_format, text| xml_and_toml_values(&loader, size, source_format, text);
+        assert_eq!(both(SourceFormat::Xml, "64KiB"), ("64KiB".into(), "64000".into()));
+        assert_eq!(both(SourceFormat::Xml, "64K"), ("64K".into(), "64K".into()));
+        assert_eq!(both(SourceFormat::Xml, "${a:64K}"), ("${a:64K}".into(), "${a:64K}".into()));
+        assert_eq!(both(SourceFormat::Toml, "64KiB"), ("65536".into(), "64KiB".into()));
     }
 
     #[test]

@@ -167,10 +167,11 @@ impl<'a> Reader<'a> {
             None => format!("</{name}> has no matching start tag"),
         };
         let other = self.open.last().map(|e| (e.name.text.clone(), e.name.at));
-        let beside =
-            other.map_or_else(String::new, |(n, o)| self.session.beside(&format!("<{n}>"), o, at));
+        let related_location = other.map_or_else(String::new, |(n, o)| {
+            self.session.related_location(&format!("<{n}>"), o, at)
+        });
         let finding = self.session.error("RG0106", at, message);
-        finding.beside = beside;
+        finding.related_location = related_location;
         finding.jgrp = Some("JGRP000004");
         let inner = self.open.last().map(|e| e.name.text.as_str());
         if let Some(intended) = nearest(name, inner.into_iter()) {
@@ -286,10 +287,11 @@ impl<'a> Reader<'a> {
         }
         if let Some(first) = element.attribute(&name.text) {
             let first = first.name.at;
-            let beside = self.session.beside("the first occurrence", first, name.at);
+            let related_location =
+                self.session.related_location("the first occurrence", first, name.at);
             let message = format!("duplicate attribute {} in <{}>", name.text, element.name.text);
             let finding = self.session.error("RG0106", name.at, message);
-            finding.beside = beside;
+            finding.related_location = related_location;
             finding.label = "remove one of them".into();
             return;
         }
@@ -405,7 +407,7 @@ fn entity(name: &str) -> Option<char> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::source::{Form, Source};
+    use super::super::source::{Source, SourceFormat};
     use super::*;
 
     fn read(text: &str) -> (Option<Element>, Vec<String>) {
@@ -413,13 +415,13 @@ mod tests {
         let source = session.add(Source {
             name: "x.xml".into(),
             text: text.into(),
-            form: Form::Xml,
+            source_format: SourceFormat::Xml,
             folder: None,
         });
         let root = parse(&mut session, source);
         let findings = session.into_findings();
         let line = |f: &crate::Diagnostic| {
-            let p = f.place().expect("placed");
+            let p = f.location().expect("placed");
             format!("{}:{} {}", p.line, p.column, f.message())
         };
         (root, findings.iter().map(line).collect())

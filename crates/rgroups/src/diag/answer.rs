@@ -349,10 +349,10 @@ impl Snapshot<'_> {
         let all = |list: &[ForeignTraffic]| list.iter().map(one).collect::<Vec<_>>().join(", ");
         format!(
             "clusters_heard={}\nversions_heard={}\noutsiders_heard={}\ngarbage_heard={}",
-            all(&i.clusters_heard),
-            all(&i.versions_heard),
-            all(&i.outsiders_heard),
-            i.garbage_heard.as_ref().map(one).unwrap_or_default()
+            all(&i.foreign_clusters),
+            all(&i.foreign_versions),
+            all(&i.non_member_senders),
+            i.undecodable_input.as_ref().map(one).unwrap_or_default()
         )
     }
 }

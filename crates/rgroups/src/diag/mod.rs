@@ -12,7 +12,7 @@ mod sockets;
 
 use crate::config::Config;
 use crate::driver::command_queue::Request as DriverRequest;
-use crate::driver::shared::{Ended, Shared};
+use crate::driver::shared::{ChannelStatus, Shared};
 use crate::types::stats::Inspection;
 use answer::Snapshot;
 use mio::Waker;
@@ -41,7 +41,7 @@ pub(crate) struct Diagnostics {
 
 /// The member that the handler reports on.
 #[derive(Debug)]
-struct Subject {
+struct RequestHandler {
     member: Weak<Shared>,
     config: Config,
     physical: SocketAddr,
@@ -67,7 +67,7 @@ impl Diagnostics {
         let mut sockets = Sockets::open(plan, local_ip)?;
         let waker = sockets.waker()?;
         let stop = Arc::new(AtomicBool::new(false));
-        let subject = Subject {
+        let handler = RequestHandler {
             member: Arc::downgrade(shared),
             config: config.clone(),
             physical,
@@ -75,7 +75,7 @@ impl Diagnostics {
         };
         let thread = std::thread::Builder::new()
             .name("rgroups-diag".into())
-            .spawn(move || sockets.serve(&subject.stop, |bytes| subject.answer(bytes)))?;
+            .spawn(move || sockets.serve(&handler.stop, |bytes| handler.answer(bytes)))?;
         Ok(Some(Diagnostics { stop, waker, thread: Some(thread) }))
     }
 }
@@ -94,12 +94,12 @@ impl Drop for Diagnostics {
     }
 }
 
-impl Subject {
+impl RequestHandler {
     /// Returns the response to a request, or `None` if the request is malformed, unauthorized or
     /// for another cluster, or if the member cannot respond.
     fn answer(&self, bytes: &[u8]) -> Option<String> {
         let shared = self.member.upgrade()?;
-        if *shared.ended.borrow() != Ended::Running {
+        if *shared.ended.borrow() != ChannelStatus::Running {
             return None;
         }
         let passcode = self.config.plan().diag.passcode.as_ref().map(|s| s.reveal());

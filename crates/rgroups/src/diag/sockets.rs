@@ -25,26 +25,26 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Sockets {
     poll: Poll,
-    group: Option<Group>,
+    group: Option<MulticastSockets>,
     listener: Option<TcpListener>,
-    sources: Sources,
+    allowed_clients: AllowedClients,
     rate_limiter: RateLimiter,
 }
 
 /// The UDP sockets: one receives multicast requests, the other sends responses.
 #[derive(Debug)]
-struct Group {
+struct MulticastSockets {
     requests: UdpSocket,
     responses: std::net::UdpSocket,
 }
 
 /// The clients that may send requests.
 #[derive(Debug)]
-enum Sources {
+enum AllowedClients {
     /// Any client, because requests are authenticated by the passcode.
     Any,
     /// Clients on loopback or in the subnets of these interfaces.
-    Of(Vec<Interface>),
+    InSubnetsOf(Vec<Interface>),
 }
 
 /// The rate limiter: the number of requests still allowed in the current second.
@@ -60,7 +60,7 @@ impl Sockets {
         let poll = Poll::new()?;
         let interfaces = selected_interfaces(plan, local_ip)?;
         let group = match plan.enable_udp {
-            true => Some(Group::join(plan, local_ip, &interfaces)?),
+            true => Some(MulticastSockets::join(plan, local_ip, &interfaces)?),
             false => None,
         };
         let listener = match plan.enable_tcp {
@@ -71,9 +71,9 @@ impl Sockets {
             poll,
             group,
             listener,
-            sources: match plan.passcode {
-                Some(_) => Sources::Any,
-                None => Sources::Of(interfaces),
+            allowed_clients: match plan.passcode {
+                Some(_) => AllowedClients::Any,
+                None => AllowedClients::InSubnetsOf(interfaces),
             },
             rate_limiter: RateLimiter { since: Instant::now(), left: MAX_REQUESTS_PER_SECOND },
         };
@@ -115,7 +115,7 @@ impl Sockets {
                 Err(e) if e.kind() == ErrorKind::Interrupted => continue,
                 Err(_) => return,
             };
-            if !self.sources.allow(from.ip()) || !self.rate_limiter.take() {
+            if !self.allowed_clients.allow(from.ip()) || !self.rate_limiter.take() {
                 continue;
             }
             if let Some(text) = respond(&request[..n]) {
@@ -133,7 +133,7 @@ impl Sockets {
                 Err(e) if e.kind() == ErrorKind::Interrupted => continue,
                 Err(_) => return,
             };
-            if self.sources.allow(from.ip()) && self.rate_limiter.take() {
+            if self.allowed_clients.allow(from.ip()) && self.rate_limiter.take() {
                 // A slow or disconnected client gets no response.
                 let _ = serve_connection(stream.into(), respond);
             }
@@ -170,8 +170,12 @@ fn serve_connection(
     }
 }
 
-impl Group {
-    fn join(plan: &DiagConfig, local_ip: IpAddr, interfaces: &[Interface]) -> io::Result<Group> {
+impl MulticastSockets {
+    fn join(
+        plan: &DiagConfig,
+        local_ip: IpAddr,
+        interfaces: &[Interface],
+    ) -> io::Result<MulticastSockets> {
         let group = SocketAddr::new(plan.mcast_addr.unwrap_or(default_group(local_ip)), plan.port);
         let s = Socket::new(Domain::for_address(group), Type::DGRAM, Some(Protocol::UDP))?;
         s.set_nonblocking(true)?;
@@ -210,7 +214,7 @@ impl Group {
         let responses = std::net::UdpSocket::bind((any, 0))?;
         // If the send buffer is full, the response is dropped.
         responses.set_nonblocking(true)?;
-        Ok(Group { requests: UdpSocket::from_std(s.into()), responses })
+        Ok(MulticastSockets { requests: UdpSocket::from_std(s.into()), responses })
     }
 }
 
@@ -246,11 +250,11 @@ fn listen(plan: &DiagConfig, local_ip: IpAddr) -> io::Result<TcpListener> {
     Err(last_error)
 }
 
-impl Sources {
+impl AllowedClients {
     fn allow(&self, from: IpAddr) -> bool {
         match self {
-            Sources::Any => true,
-            Sources::Of(interfaces) => {
+            AllowedClients::Any => true,
+            AllowedClients::InSubnetsOf(interfaces) => {
                 from.is_loopback() || interfaces.iter().any(|i| in_subnet(i, from))
             }
         }

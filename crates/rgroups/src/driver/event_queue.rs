@@ -41,10 +41,10 @@ pub(crate) enum Item {
     Messages(MessageBatch),
     /// Any event other than a message.
     Event(Event),
-    /// The position of a fetched state in the event stream, with the generation of its cut (the set
-    /// of multicasts that the state includes) and, if it was requested in one piece, its bytes.
+    /// The position of a fetched state in the event stream. `generation` is the number of states
+    /// fetched so far, including this one. `bytes` is set if the state was requested in one piece.
     State {
-        cut: u64,
+        generation: u64,
         bytes: Option<Bytes>,
     },
 }

@@ -13,7 +13,7 @@ use super::timer_deferral::TimerDeferral;
 use super::transfers::StateTransfers;
 use super::warnings::Warnings;
 use crate::driver::event_queue::Item;
-use crate::driver::shared::{Blocked, Ended, Shared};
+use crate::driver::shared::{Blocked, ChannelStatus, Shared};
 use crate::driver::state::StateResponder;
 use crate::log::log;
 use crate::net::Net;
@@ -65,7 +65,7 @@ enum Phase {
     /// The stack has left, and the sockets are being flushed.
     Flushing {
         deadline: Time,
-        how: Ended,
+        how: ChannelStatus,
     },
     Stopped,
 }
@@ -106,7 +106,7 @@ pub(crate) struct Member {
     warnings: Warnings,
     blocked_warnings: BlockedWarnings,
     /// Whether the last turn left work, so that the next one starts without waiting.
-    busy: bool,
+    work_remaining: bool,
     /// The counts of requests accepted into the command queue and submitted to the stack, as last
     /// reported to the stack.
     backlog: Backlog,
@@ -148,7 +148,7 @@ impl Member {
             warnings: Warnings::default(),
             blocked_warnings: BlockedWarnings::default(),
             backlog: Backlog::default(),
-            busy: false,
+            work_remaining: false,
             transfers: StateTransfers::default(),
             claim: None,
         }
@@ -186,7 +186,7 @@ impl Member {
             Phase::Stopped => return Step::Ended,
         };
         let clock = &self.shared.clock;
-        if self.busy || self.net.has_input() || !self.shared.commands.may_sleep() {
+        if self.work_remaining || self.net.has_input() || !self.shared.commands.may_sleep() {
             return Step::Wait(Some(clock.instant(Time::ZERO)));
         }
         let timers = self.node.poll_deadline().into_iter().chain(phase_ends).min();
@@ -243,7 +243,7 @@ impl Member {
         // already skips the multicasts that the state includes.
         self.transfers.reply();
         self.update_stats(now);
-        self.busy = taken.left > 0 || !self.released.is_empty();
+        self.work_remaining = taken.left > 0 || !self.released.is_empty();
         self.advance_phase(now);
     }
 
@@ -308,7 +308,7 @@ impl Member {
                 return drop(reply.send(report::inspect(&self.node, &self.shared, now)));
             }
             Request::Faults(peers) => return self.net.set_faults(Faults::new(peers)),
-            Request::Abort => return self.end(Ended::Unconfirmed),
+            Request::Abort => return self.end(ChannelStatus::Unconfirmed),
         };
         match command {
             Command::Send(send) => self.send(send),
@@ -351,13 +351,14 @@ impl Member {
                 if let Some(join) = self.join.take() {
                     let _ = join.send(Err(reason.to_string()));
                 }
-                self.flush_and_end(now, Ended::Unconfirmed);
+                self.flush_and_end(now, ChannelStatus::Unconfirmed);
             }
             AppEvent::Founded { how } => {
                 report::founded(&self.shared, &self.node, self.net.bound().transport, &how);
             }
             AppEvent::Disconnected { confirmed } => {
-                let how = if confirmed { Ended::Confirmed } else { Ended::Unconfirmed };
+                let how =
+                    if confirmed { ChannelStatus::Confirmed } else { ChannelStatus::Unconfirmed };
                 self.flush_and_end(now, how);
             }
             AppEvent::Undelivered { by } => report::undelivered(&self.shared, &by),
@@ -591,7 +592,7 @@ impl Member {
         *self.shared.stats.lock().unwrap_or_else(PoisonError::into_inner) = self.stats;
     }
 
-    fn flush_and_end(&mut self, now: Time, how: Ended) {
+    fn flush_and_end(&mut self, now: Time, how: ChannelStatus) {
         match self.phase {
             Phase::Running | Phase::Leaving { .. } => {
                 self.phase = Phase::Flushing { deadline: now + FLUSH_TIMEOUT, how };
@@ -610,7 +611,7 @@ impl Member {
     fn advance_phase(&mut self, now: Time) {
         match self.phase {
             Phase::Leaving { deadline } if now >= deadline => {
-                self.flush_and_end(now, Ended::Unconfirmed)
+                self.flush_and_end(now, ChannelStatus::Unconfirmed)
             }
             Phase::Flushing { deadline, how }
                 if now >= deadline || self.net.is_flushed() && self.providers.is_idle() =>
@@ -622,7 +623,7 @@ impl Member {
     }
 
     /// Closes all sockets, then notifies all handles and pending operations.
-    fn end(&mut self, how: Ended) {
+    fn end(&mut self, how: ChannelStatus) {
         self.phase = Phase::Stopped;
         self.net.close();
         self.providers = Providers::default();
@@ -661,7 +662,7 @@ impl std::os::fd::AsRawFd for Member {
 impl Drop for Member {
     fn drop(&mut self) {
         if !matches!(self.phase, Phase::Stopped) {
-            self.end(Ended::Unconfirmed);
+            self.end(ChannelStatus::Unconfirmed);
         }
     }
 }

@@ -78,14 +78,18 @@ pub(crate) fn inspect(node: &Node, shared: &Shared, now: Time) -> Inspection {
             .map(|why| (why.as_str().to_owned(), stack.dropped(why)))
             .filter(|(_, times)| *times > 0)
             .collect(),
-        clusters_heard: traffic.clusters.iter().map(|(c, h)| summarize(escaped(c), h)).collect(),
-        versions_heard: traffic.versions.iter().map(|(v, h)| summarize(v.to_string(), h)).collect(),
-        outsiders_heard: traffic
-            .outsiders
+        foreign_clusters: traffic.clusters.iter().map(|(c, h)| summarize(escaped(c), h)).collect(),
+        foreign_versions: traffic
+            .versions
+            .iter()
+            .map(|(v, h)| summarize(v.to_string(), h))
+            .collect(),
+        non_member_senders: traffic
+            .non_member_senders
             .iter()
             .map(|(member, h)| summarize(shared.label(Address(*member)), h))
             .collect(),
-        garbage_heard: traffic.garbage.as_ref().map(|(e, h)| summarize(e.to_string(), h)),
+        undecodable_input: traffic.garbage.as_ref().map(|(e, h)| summarize(e.to_string(), h)),
     }
 }
 

@@ -4,7 +4,7 @@ use super::Services;
 use crate::driver::command_queue::CommandQueue;
 use crate::driver::event_queue::EventQueue;
 use crate::driver::size_limits::SizeLimits;
-use crate::driver::state::{Acceptor, Cut, TransferMode};
+use crate::driver::state::{Acceptor, StateDigest, TransferMode};
 use crate::types::error::CloseError;
 use crate::types::stats::{Gauges, Stats};
 use crate::{Address, View};
@@ -19,9 +19,9 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Whether and how a channel has ended.
+/// Whether the channel is running, and if not, how it stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum ChannelStatus {
     /// The channel is still running.
     Running,
     /// The member left, and either the coordinator confirmed it or the member was alone.
@@ -109,7 +109,7 @@ pub(crate) struct Shared {
     pub(crate) discovery_targets: String,
     pub(crate) view: watch::Sender<ViewState>,
     pub(crate) leader_state: watch::Sender<LeaderState>,
-    pub(crate) ended: watch::Sender<Ended>,
+    pub(crate) ended: watch::Sender<ChannelStatus>,
     /// Set if the leave abandoned undelivered messages.
     pub(crate) undelivered: OnceLock<CloseError>,
     /// The logical names of members, updated as they become known.
@@ -117,14 +117,14 @@ pub(crate) struct Shared {
     pub(crate) stats: Mutex<Stats>,
     /// The members that block a send, set once it has been blocked for a second.
     pub(crate) blocked: Mutex<Option<Blocked>>,
-    pub(crate) cuts: Cuts,
+    pub(crate) latest_state_digest: LatestStateDigest,
     /// The primary status of this member's view and its expiry time, if the stack has PRIMARY.
     pub(crate) claim: Mutex<Option<PrimaryClaim>>,
     /// The [`Clock`] time, in nanoseconds, at which this member's primary status expires. Until
     /// then, a send can be accepted without asking the stack whether the view is primary. It is
     /// `u64::MAX` if sends never depend on the primary status, and 0 if they do and the view is not
     /// known to be primary.
-    pub(crate) sends_until: AtomicU64,
+    pub(crate) primary_lease_expiry: AtomicU64,
     /// How states are transferred. With STATE_SOCK, requesters connect to `acceptor`.
     pub(crate) transfer_mode: TransferMode,
     pub(crate) acceptor: Mutex<ListenerState>,
@@ -142,20 +142,20 @@ pub(crate) enum ListenerState {
     Ended,
 }
 
-/// The cut (the set of included multicasts) of the most recently fetched state. The event reader
-/// checks only `generation` until it changes, which avoids taking the lock.
+/// The set of multicasts that the most recently fetched state includes. The event reader checks
+/// only `generation` until it changes, which avoids taking the lock.
 #[derive(Debug, Default)]
-pub(crate) struct Cuts {
+pub(crate) struct LatestStateDigest {
     generation: AtomicU64,
-    last: Mutex<Option<Arc<Cut>>>,
+    last: Mutex<Option<Arc<StateDigest>>>,
 }
 
-impl Cuts {
-    /// Records the contents of a fetched state, and returns the generation of the new cut.
+impl LatestStateDigest {
+    /// Records the contents of a fetched state, and returns its generation.
     pub(crate) fn add(&self, contains: Contents) -> u64 {
         let generation = self.generation() + 1;
-        let cut = Arc::new(Cut::new(generation, contains));
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(cut);
+        let digest = Arc::new(StateDigest::new(generation, contains));
+        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(digest);
         self.generation.store(generation, Ordering::Release);
         generation
     }
@@ -165,7 +165,7 @@ impl Cuts {
         self.generation.load(Ordering::Acquire)
     }
 
-    pub(crate) fn last(&self) -> Option<Arc<Cut>> {
+    pub(crate) fn last(&self) -> Option<Arc<StateDigest>> {
         self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
@@ -180,7 +180,7 @@ pub(crate) struct Blocked {
 impl Shared {
     /// Returns whether sends are refused because the view is not known to be primary.
     pub(crate) fn is_refusing_sends(&self) -> bool {
-        let until = self.sends_until.load(Ordering::Relaxed);
+        let until = self.primary_lease_expiry.load(Ordering::Relaxed);
         until != u64::MAX && until <= self.clock.now().0
     }
 
@@ -198,7 +198,7 @@ impl Shared {
                 u64::MAX
             }
         };
-        self.sends_until.store(until, Ordering::Relaxed);
+        self.primary_lease_expiry.store(until, Ordering::Relaxed);
         *self.claim.lock().unwrap_or_else(PoisonError::into_inner) = claim;
     }
 

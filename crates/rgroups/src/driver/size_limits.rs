@@ -14,7 +14,7 @@ use rgroups_core::{Query, Stack};
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SizeLimits {
     /// The limit for messages without flow control.
-    free: u64,
+    without_flow_control: u64,
     multicast: u64,
     unicast: u64,
 }
@@ -25,26 +25,29 @@ impl SizeLimits {
     pub(crate) fn new(stack: &Stack, plan: &StackPlan, cluster: &str) -> Self {
         // The cluster name takes up space in every packet. The stack does not know the name yet, so
         // subtract its length here.
-        let free = stack
+        let without_flow_control = stack
             .ask(|reply| Query::MaxPayload(reply))
-            .unwrap_or(size::LARGEST)
+            .unwrap_or(size::MAX_PAYLOAD_LEN)
             .saturating_sub(cluster.len() as u64);
         let mut multicast = plan.config::<MfcConfig>().map_or(u64::MAX, |c| c.max_credits.0);
         let unicast = plan.config::<UfcConfig>().map_or(u64::MAX, |c| c.max_credits.0);
         if plan.config::<SequencerConfig>().is_some() {
             // In total order, a multicast is first forwarded to the sequencer as a unicast. It must
             // therefore also fit the unicast credit, including the bytes added by wrapping it.
-            multicast = multicast.min(unicast).saturating_sub(size::WRAPPING);
+            multicast = multicast.min(unicast).saturating_sub(size::TOTAL_ORDER_OVERHEAD);
         }
-        let fragment = stack.ask(|reply| Query::FragmentSize(reply)).unwrap_or(size::LARGEST);
-        let within = |credit: u64| if fragment <= credit { free } else { free.min(credit) };
-        Self { free, multicast: within(multicast), unicast: within(unicast) }
+        let fragment =
+            stack.ask(|reply| Query::FragmentSize(reply)).unwrap_or(size::MAX_PAYLOAD_LEN);
+        let within = |credit: u64| {
+            if fragment <= credit { without_flow_control } else { without_flow_control.min(credit) }
+        };
+        Self { without_flow_control, multicast: within(multicast), unicast: within(unicast) }
     }
 
     #[inline]
     pub(crate) fn of(&self, queue: QueueId) -> usize {
         (match queue {
-            QueueId::Free => self.free,
+            QueueId::Free => self.without_flow_control,
             QueueId::Multicast => self.multicast,
             QueueId::Unicast(_) => self.unicast,
         }) as usize

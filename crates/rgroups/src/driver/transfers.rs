@@ -71,16 +71,16 @@ impl StateTransfers {
         self.send_progress.get(&request)?.upgrade()
     }
 
-    /// Completes a fetch. On success, records the cut (the multicasts that the state includes), so
-    /// that the event reader skips those that are still unread.
+    /// Completes a fetch. On success, records which multicasts the state includes, so that the
+    /// event reader skips those that are still unread.
     fn fetched(&mut self, shared: &Shared, op: OpId, result: Fetched) -> Option<Item> {
         let reassembled = self.assembled.remove(&op);
         let item = match &result {
             Ok(Some(f)) => {
-                let cut = shared.cuts.add(f.contains.clone());
+                let generation = shared.latest_state_digest.add(f.contains.clone());
                 let in_one_message = matches!(shared.transfer_mode, TransferMode::Whole);
                 let unchunked = in_one_message.then(|| f.state.clone().unwrap_or_default());
-                Some(Item::State { cut, bytes: reassembled.or(unchunked) })
+                Some(Item::State { generation, bytes: reassembled.or(unchunked) })
             }
             Ok(None) | Err(_) => None,
         };

@@ -57,7 +57,7 @@ enum State {
 
 /// A warning to log.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Line {
+pub(super) struct Warning {
     pub(super) code: &'static str,
     pub(super) jgrp: Option<&'static str>,
     pub(super) text: String,
@@ -70,7 +70,7 @@ impl Warnings {
         now: Time,
         log: &ForeignTrafficLog,
         name: impl Fn(Uuid) -> String,
-    ) -> Vec<Line> {
+    ) -> Vec<Warning> {
         let mut lines = Vec::new();
         // Packets of compatible versions are processed normally and need no warning.
         for (v, traffic) in log.versions.iter().filter(|(v, _)| !v.compatible()) {
@@ -79,7 +79,7 @@ impl Warnings {
         for (cluster, traffic) in &log.clusters {
             lines.extend(self.update(now, Cause::Cluster(cluster.clone()), traffic, &name));
         }
-        for (member, traffic) in &log.outsiders {
+        for (member, traffic) in &log.non_member_senders {
             lines.extend(self.update(now, Cause::NonMember(*member), traffic, &name));
         }
         for (member, traffic) in &log.unresolved {
@@ -97,7 +97,7 @@ impl Warnings {
         cause: Cause,
         traffic: &ForeignTraffic,
         name: impl Fn(Uuid) -> String,
-    ) -> Option<Line> {
+    ) -> Option<Warning> {
         let pending = State::Pending { since: now };
         let tracker = self.trackers.entry(cause.clone()).or_insert(Tracker {
             seen: 0,
@@ -142,7 +142,7 @@ impl Warnings {
             tracker.suppressed = new - 1;
         }
         let code = code(&cause);
-        Some(Line { code, jgrp: codes::find(code).and_then(|c| c.jgrp), text })
+        Some(Warning { code, jgrp: codes::find(code).and_then(|c| c.jgrp), text })
     }
 }
 
@@ -207,7 +207,7 @@ mod tests {
 
     fn non_member(times: u64) -> ForeignTrafficLog {
         ForeignTrafficLog {
-            outsiders: [(Uuid::new(1, 2), traffic(times))].into(),
+            non_member_senders: [(Uuid::new(1, 2), traffic(times))].into(),
             ..ForeignTrafficLog::default()
         }
     }
@@ -225,7 +225,7 @@ mod tests {
         assert!(lines[0].text.starts_with("no physical address known for B"), "{lines:?}");
     }
 
-    fn logged(c: &mut Warnings, seconds: u64, s: &ForeignTrafficLog) -> Vec<Line> {
+    fn logged(c: &mut Warnings, seconds: u64, s: &ForeignTrafficLog) -> Vec<Warning> {
         c.lines(Time(seconds * 1_000_000_000), s, |_| "B".to_owned())
     }
 

@@ -7,7 +7,7 @@ use super::NetCounters;
 use super::faults::Faults;
 use bytes::Bytes;
 use mio::Waker;
-use rgroups_core::node::{Cast, RawEvent};
+use rgroups_core::node::{DatagramDest, RawEvent};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::io::ErrorKind;
@@ -66,7 +66,7 @@ pub(crate) struct Port {
     mailbox: Arc<Mailbox>,
     /// Whether a multicast found no other member in the hub. The next `receive` reports this to the
     /// stack as `RawEvent::NoHubPeers` and clears the flag.
-    alone: bool,
+    found_no_peers: bool,
     /// The mailboxes whose owners the next `flush` wakes.
     to_wake: Vec<Arc<Mailbox>>,
 }
@@ -87,13 +87,13 @@ impl Port {
         let mut ports = hub.ports.write().unwrap_or_else(PoisonError::into_inner);
         let number = (1..=u16::MAX).find(|n| !ports.contains_key(n));
         let number = number.ok_or_else(|| {
-            io::Error::new(ErrorKind::AddrInUse, "the limit of 65535 members is reached")
+            io::Error::new(ErrorKind::AddrInUse, "in-process network is full (65535 members)")
         })?;
         ports.insert(number, Arc::clone(&mailbox));
         drop(ports);
         drop(hubs);
         let (name, to_wake) = (name.to_owned(), Vec::new());
-        Ok(Port { name, hub, number, mailbox, alone: false, to_wake })
+        Ok(Port { name, hub, number, mailbox, found_no_peers: false, to_wake })
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
@@ -105,23 +105,23 @@ impl Port {
     }
 
     pub(crate) fn has_input(&self) -> bool {
-        self.alone || self.mailbox.filled.load(Ordering::Acquire)
+        self.found_no_peers || self.mailbox.filled.load(Ordering::Acquire)
     }
 
     /// Adds a datagram to the destination mailboxes. [`Port::flush`] wakes their owners.
-    pub(crate) fn send(&mut self, to: Cast, bytes: &Bytes, counters: &mut NetCounters) {
+    pub(crate) fn send(&mut self, to: DatagramDest, bytes: &Bytes, counters: &mut NetCounters) {
         let from = self.address();
         let ports = self.hub.ports.read().unwrap_or_else(PoisonError::into_inner);
         let targets: Vec<&Arc<Mailbox>> = match to {
-            Cast::Group => {
+            DatagramDest::Group => {
                 ports.iter().filter(|(n, _)| **n != self.number).map(|(_, m)| m).collect()
             }
-            Cast::Discovery => Vec::new(),
-            Cast::To(a) => {
+            DatagramDest::Discovery => Vec::new(),
+            DatagramDest::To(a) => {
                 ports.get(&a.port()).filter(|_| a.ip().is_loopback()).into_iter().collect()
             }
         };
-        self.alone |= to == Cast::Group && targets.is_empty();
+        self.found_no_peers |= to == DatagramDest::Group && targets.is_empty();
         for m in targets {
             match m.put(from, bytes.clone()) {
                 PutOutcome::First => self.to_wake.push(Arc::clone(m)),
@@ -146,7 +146,7 @@ impl Port {
         counters: &mut NetCounters,
         out: &mut Vec<RawEvent>,
     ) {
-        if std::mem::take(&mut self.alone) {
+        if std::mem::take(&mut self.found_no_peers) {
             out.push(RawEvent::NoHubPeers);
         }
         let mut queue = self.mailbox.queue.lock().unwrap_or_else(PoisonError::into_inner);

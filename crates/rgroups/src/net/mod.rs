@@ -19,7 +19,7 @@ use bind::LocalIp;
 use faults::Faults;
 use mio::{Events, Poll, Token, Waker};
 use mping::{MpingPlan, MpingSocket};
-use rgroups_core::node::{Bound, Cast, RawEvent, RawOp};
+use rgroups_core::node::{Bound, DatagramDest, RawEvent, RawOp};
 use rgroups_core::stack::net::Listener;
 use rgroups_core::wire::ProtId;
 use std::io;
@@ -286,11 +286,11 @@ impl Net {
         }
     }
 
-    fn send(&mut self, to: Cast, bytes: bytes::Bytes) {
+    fn send(&mut self, to: DatagramDest, bytes: bytes::Bytes) {
         match (to, &mut self.datagrams, &self.mping) {
-            (Cast::To(peer), _, _) if self.faults.blocks(peer) => {}
-            (Cast::Discovery, _, Some(mping)) => mping.send(&bytes, &mut self.counters),
-            (Cast::Discovery, _, None) | (_, Datagrams::None, _) => {
+            (DatagramDest::To(peer), _, _) if self.faults.blocks(peer) => {}
+            (DatagramDest::Discovery, _, Some(mping)) => mping.send(&bytes, &mut self.counters),
+            (DatagramDest::Discovery, _, None) | (_, Datagrams::None, _) => {
                 self.counters.datagrams_dropped += 1
             }
             (_, Datagrams::Udp(udp), _) => udp.queue(to, bytes, &mut self.counters),

@@ -5,7 +5,7 @@
 
 use super::bind::LocalIp;
 use super::mmsg::Slots;
-use super::udp::{bind_multicast, on_link, open_sender};
+use super::udp::{bind_multicast, open_sender, with_interface_scope};
 use super::{BindFailure, MPING, NetCounters, mmsg};
 use crate::log::log;
 use bytes::Bytes;
@@ -51,7 +51,7 @@ impl MpingSocket {
         Ok(MpingSocket {
             sender: UdpSocket::from_std(sender.into()),
             local: without_scope(local),
-            group: on_link(plan.local_ip, plan.group),
+            group: with_interface_scope(plan.local_ip, plan.group),
             receiver,
             readable: true,
             slots: Slots::new(),

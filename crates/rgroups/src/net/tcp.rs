@@ -313,7 +313,7 @@ impl Streams {
                 match l.socket.accept() {
                     Ok((stream, from)) => {
                         let port = l.port;
-                        self.adopt(stream, from, port, counters);
+                        self.register_accepted(stream, from, port, counters);
                     }
                     Err(e) if e.kind() == ErrorKind::WouldBlock => l.readable = false,
                     Err(e) if e.kind() == ErrorKind::Interrupted => {}
@@ -330,7 +330,7 @@ impl Streams {
     }
 
     /// Registers an accepted connection, or closes it if there are too many.
-    fn adopt(
+    fn register_accepted(
         &mut self,
         mut stream: TcpStream,
         from: SocketAddr,
@@ -421,12 +421,12 @@ impl Streams {
         let until = Instant::now() + DRAIN_TIMEOUT;
         match (conn.phase, how) {
             (Phase::Open, Closing::Orderly) => {
-                conn.phase = Phase::Draining { until, ended: false };
+                conn.phase = Phase::Draining { until, write_closed: false };
                 self.dirty.insert(id);
             }
             (Phase::Open, Closing::AfterPeer) => {
                 conn.drop_queue();
-                conn.phase = Phase::Draining { until, ended: true };
+                conn.phase = Phase::Draining { until, write_closed: true };
             }
             (Phase::Draining { .. }, Closing::Orderly | Closing::AfterPeer) => {}
             (Phase::Open | Phase::Draining { .. }, Closing::Abort)

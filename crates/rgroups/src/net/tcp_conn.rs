@@ -33,8 +33,8 @@ pub(crate) enum Phase {
     /// flight, so the queue is flushed, EOF is sent, and the peer's EOF is awaited up to the
     /// deadline `until`.
     ///
-    /// `ended` is set once EOF was sent, or from the start if the peer is to close first.
-    Draining { until: Instant, ended: bool },
+    /// `write_closed` is set once EOF was sent, or from the start if the peer is to close first.
+    Draining { until: Instant, write_closed: bool },
 }
 
 /// A TCP connection.
@@ -147,10 +147,11 @@ impl Conn {
                 Err(e) => return Err(e),
             }
         }
-        if let (Phase::Draining { ended, .. }, true) = (&mut self.phase, self.queue.is_empty())
-            && !*ended
+        if let (Phase::Draining { write_closed, .. }, true) =
+            (&mut self.phase, self.queue.is_empty())
+            && !*write_closed
         {
-            *ended = true;
+            *write_closed = true;
             // An error means that the peer is already gone.
             let _ = stream.shutdown(Shutdown::Write);
         }

@@ -72,7 +72,7 @@ fn run(a: &mut Net, b: &mut Net, mut done: impl FnMut(&[RawEvent], &[RawEvent]) 
     false
 }
 
-fn datagram(to: Cast, bytes: impl Into<Bytes>) -> RawOp {
+fn datagram(to: DatagramDest, bytes: impl Into<Bytes>) -> RawOp {
     RawOp::datagram(to, bytes.into())
 }
 
@@ -93,7 +93,7 @@ fn datagrams_of_all_sizes_arrive_intact() {
     // Send small batches that fit in the receive buffer of any system.
     for some in sizes.chunks(10) {
         for s in some {
-            a.apply(datagram(Cast::To(b.bound().transport), vec![*s as u8; *s]));
+            a.apply(datagram(DatagramDest::To(b.bound().transport), vec![*s as u8; *s]));
         }
         a.flush();
         let mut batch = Vec::new();
@@ -110,7 +110,7 @@ fn datagrams_of_all_sizes_arrive_intact() {
 fn multicast_reaches_peers_but_not_sender() {
     let group = SocketAddr::from(([239, 8, 8, 8], 45_901));
     let (mut a, mut b) = (udp(Some(group)), udp(Some(group)));
-    a.apply(datagram(Cast::Group, "to all"));
+    a.apply(datagram(DatagramDest::Group, "to all"));
     a.flush();
     let mut own = 0;
     assert!(run(&mut a, &mut b, |events_a, events_b| {
@@ -129,7 +129,7 @@ fn sending_a_datagram_does_not_wake_sender() {
     while a.has_input() {
         a.receive(&mut Vec::new());
     }
-    a.apply(datagram(Cast::To(b.bound().transport), "one"));
+    a.apply(datagram(DatagramDest::To(b.bound().transport), "one"));
     a.flush();
     let (began, pause) = (Instant::now(), Duration::from_millis(50));
     a.wait(Some(pause));
@@ -139,7 +139,7 @@ fn sending_a_datagram_does_not_wake_sender() {
 #[test]
 fn oversized_datagram_does_not_block_queue() {
     let (mut a, mut b) = (udp(None), udp(None));
-    let to = Cast::To(b.bound().transport);
+    let to = DatagramDest::To(b.bound().transport);
     a.apply(datagram(to, vec![0; 70_000]));
     a.apply(datagram(to, "next"));
     a.flush();
@@ -152,8 +152,8 @@ fn dead_destination_does_not_block_socket() {
     let (mut a, mut b) = (udp(None), udp(None));
     let gone = udp(None).bound().transport;
     for _ in 0..10 {
-        a.apply(datagram(Cast::To(gone), "nobody"));
-        a.apply(datagram(Cast::To(b.bound().transport), "somebody"));
+        a.apply(datagram(DatagramDest::To(gone), "nobody"));
+        a.apply(datagram(DatagramDest::To(b.bound().transport), "somebody"));
         a.flush();
     }
     assert!(run(&mut a, &mut b, |_, events_b| data(events_b).len() == 10));
@@ -164,13 +164,13 @@ fn faults_drop_datagrams_in_both_directions() {
     let (mut a, mut b) = (udp(None), udp(None));
     let (at_a, at_b) = (a.bound().transport, b.bound().transport);
     a.set_faults(Faults::new([at_b]));
-    a.apply(datagram(Cast::To(at_b), "x"));
-    b.apply(datagram(Cast::To(at_a), "y"));
+    a.apply(datagram(DatagramDest::To(at_b), "x"));
+    b.apply(datagram(DatagramDest::To(at_a), "y"));
     b.flush();
     assert!(!run(&mut a, &mut b, |events_a, events_b| !data(events_a).is_empty()
         || !data(events_b).is_empty()));
     a.set_faults(Faults::default());
-    a.apply(datagram(Cast::To(at_b), "z"));
+    a.apply(datagram(DatagramDest::To(at_b), "z"));
     assert!(run(&mut a, &mut b, |_, events_b| data(events_b) == ["z"]));
 }
 
@@ -178,9 +178,9 @@ fn faults_drop_datagrams_in_both_directions() {
 fn hub_delivers_multicasts_and_unicasts() {
     let (mut a, mut b) = (hub("deliver"), hub("deliver"));
     let _other_hub = hub("another");
-    a.apply(datagram(Cast::Group, "all"));
-    a.apply(datagram(Cast::To(b.bound().transport), "one"));
-    a.apply(datagram(Cast::To(a.bound().transport), "self"));
+    a.apply(datagram(DatagramDest::Group, "all"));
+    a.apply(datagram(DatagramDest::To(b.bound().transport), "one"));
+    a.apply(datagram(DatagramDest::To(a.bound().transport), "self"));
     a.flush();
     assert!(run(&mut a, &mut b, |events_a, events_b| {
         data(events_a) == ["self"] && data(events_b) == ["all", "one"]

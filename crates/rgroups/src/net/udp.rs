@@ -13,7 +13,7 @@ use crate::log::log;
 use bytes::Bytes;
 use mio::net::UdpSocket;
 use mio::{Interest, Registry};
-use rgroups_core::node::{Cast, RawEvent};
+use rgroups_core::node::{DatagramDest, RawEvent};
 use rgroups_core::stack::net::without_scope;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
@@ -58,7 +58,7 @@ pub(crate) struct Udp {
     queue: Vec<(SocketAddr, Bytes)>,
     /// The total size of `queue`, in bytes.
     queued: usize,
-    output: Output,
+    send_buffer: SendBufferState,
     /// The receive buffers that both sockets share.
     slots: Slots,
 }
@@ -68,12 +68,12 @@ pub(crate) struct Udp {
 /// The socket is registered for write readiness only while the buffer is full. If it were always
 /// registered, a writable event would wake the member after every datagram that it sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Output {
+enum SendBufferState {
     Free,
     /// The buffer is full, and the socket waits for a writable event.
     Congested,
     /// The writable event has arrived.
-    Freed,
+    BecameWritable,
 }
 
 #[derive(Debug)]
@@ -111,18 +111,18 @@ impl Udp {
             multicast,
             local_ip: plan.local_ip,
             local,
-            group: plan.group.map(|g| on_link(plan.local_ip, g)),
+            group: plan.group.map(|g| with_interface_scope(plan.local_ip, g)),
             queue: Vec::new(),
             queued: 0,
-            output: Output::Free,
+            send_buffer: SendBufferState::Free,
             slots: Slots::new(),
         };
         Ok((udp, plan.external.announced(local)))
     }
 
     pub(crate) fn ready(&mut self, multicast: bool, readable: bool, writable: bool) {
-        if writable && !multicast && self.output == Output::Congested {
-            self.output = Output::Freed;
+        if writable && !multicast && self.send_buffer == SendBufferState::Congested {
+            self.send_buffer = SendBufferState::BecameWritable;
         }
         let state = if multicast { self.multicast.as_mut() } else { Some(&mut self.unicast) };
         if let (true, Some(state)) = (readable, state) {
@@ -151,11 +151,11 @@ impl Udp {
         }
     }
 
-    pub(crate) fn queue(&mut self, to: Cast, bytes: Bytes, counters: &mut NetCounters) {
+    pub(crate) fn queue(&mut self, to: DatagramDest, bytes: Bytes, counters: &mut NetCounters) {
         let to = match to {
-            Cast::To(a) => Some(self.local_ip.with_local_scope(a)),
-            Cast::Group => self.group,
-            Cast::Discovery => None,
+            DatagramDest::To(a) => Some(self.local_ip.with_local_scope(a)),
+            DatagramDest::Group => self.group,
+            DatagramDest::Discovery => None,
         };
         match to {
             Some(to) if self.queued + bytes.len() <= QUEUE_LIMIT => {
@@ -169,7 +169,7 @@ impl Udp {
     pub(crate) fn flush(&mut self, registry: &Registry, counters: &mut NetCounters) {
         let mut done = 0;
         let mut retried = false;
-        while done < self.queue.len() && self.output != Output::Congested {
+        while done < self.queue.len() && self.send_buffer != SendBufferState::Congested {
             counters.system_calls += 1;
             match mmsg::send(&self.unicast.socket, &self.queue[done..], self.unicast.gso) {
                 Ok(n) => {
@@ -180,8 +180,8 @@ impl Udp {
                     retried = false;
                 }
                 Err(e) if e.kind() == ErrorKind::WouldBlock => {
-                    self.output = Output::Congested;
-                    self.watch(registry, Interest::READABLE | Interest::WRITABLE, counters);
+                    self.send_buffer = SendBufferState::Congested;
+                    self.set_interest(registry, Interest::READABLE | Interest::WRITABLE, counters);
                 }
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 // The error refers to an earlier datagram that was sent to a closed port, not to
@@ -201,20 +201,25 @@ impl Udp {
                 }
             }
         }
-        if self.output == Output::Freed {
-            self.output = Output::Free;
-            self.watch(registry, Interest::READABLE, counters);
+        if self.send_buffer == SendBufferState::BecameWritable {
+            self.send_buffer = SendBufferState::Free;
+            self.set_interest(registry, Interest::READABLE, counters);
         }
         self.queue.drain(..done);
         self.queued = self.queue.iter().map(|(_, b)| b.len()).sum();
     }
 
     /// Changes the readiness events for which the unicast socket is registered.
-    fn watch(&mut self, registry: &Registry, interest: Interest, counters: &mut NetCounters) {
+    fn set_interest(
+        &mut self,
+        registry: &Registry,
+        interest: Interest,
+        counters: &mut NetCounters,
+    ) {
         if registry.reregister(&mut self.unicast.socket, UDP_UNICAST, interest).is_err() {
             // No writable event may arrive now, so mark the buffer as free to make the next flush
             // try again.
-            self.output = Output::Free;
+            self.send_buffer = SendBufferState::Free;
             counters.errors += 1;
         }
     }
@@ -226,7 +231,7 @@ impl Udp {
 
 impl SocketState {
     /// Records the kernel's new cumulative count of receive buffer drops.
-    fn overrun(&mut self, overflowed: u32, counters: &mut NetCounters) {
+    fn record_overflow(&mut self, overflowed: u32, counters: &mut NetCounters) {
         counters.datagrams_overflowed += u64::from(overflowed.wrapping_sub(self.overflowed));
         self.overflowed = overflowed;
         // The reported buffer size includes kernel overhead: a 1,400-byte datagram takes about
@@ -259,7 +264,7 @@ impl SocketState {
                     // A short batch means the socket is drained; the next datagram raises an event.
                     self.readable = slots == BATCH / 4;
                     if let Some(now) = overflowed.filter(|n| *n != self.overflowed) {
-                        self.overrun(now, counters);
+                        self.record_overflow(now, counters);
                     }
                 }
                 Err(e) if e.kind() == ErrorKind::WouldBlock => self.readable = false,
@@ -352,7 +357,7 @@ fn check_route(local_ip: LocalIp, group: SocketAddr) -> io::Result<()> {
         return Err(io::Error::new(ErrorKind::InvalidInput, description));
     }
     let (probe, _) = open_sender(local_ip, 0, 0)?;
-    probe.connect(&on_link(local_ip, group).into())
+    probe.connect(&with_interface_scope(local_ip, group).into())
 }
 
 fn open_multicast(local_ip: LocalIp, group: SocketAddr, recv_buf: usize) -> io::Result<Socket> {
@@ -365,7 +370,7 @@ fn open_multicast(local_ip: LocalIp, group: SocketAddr, recv_buf: usize) -> io::
         SocketAddr::V4(g) if cfg!(windows) => (Ipv4Addr::UNSPECIFIED, g.port()).into(),
         SocketAddr::V6(g) if cfg!(windows) => (Ipv6Addr::UNSPECIFIED, g.port()).into(),
         // A link-local group needs a scope id.
-        SocketAddr::V4(_) | SocketAddr::V6(_) => on_link(local_ip, group),
+        SocketAddr::V4(_) | SocketAddr::V6(_) => with_interface_scope(local_ip, group),
     };
     s.bind(&at.into())?;
     match (group.ip(), local_ip.ip) {
@@ -386,7 +391,7 @@ fn open_multicast(local_ip: LocalIp, group: SocketAddr, recv_buf: usize) -> io::
 }
 
 /// Adds the interface's scope id to a link-local group address.
-pub(super) fn on_link(local_ip: LocalIp, group: SocketAddr) -> SocketAddr {
+pub(super) fn with_interface_scope(local_ip: LocalIp, group: SocketAddr) -> SocketAddr {
     match group.ip() {
         IpAddr::V4(_) => group,
         IpAddr::V6(_) => {

@@ -51,10 +51,13 @@ pub enum CounterError {
     #[error("counter operation failed: the COUNTER protocol is not in the channel's stack")]
     NotInStack,
     /// The channel is closed. An operation in flight may have been applied.
-    #[error("the channel is closed")]
+    #[error("counter operation failed: the connection to the cluster is closed")]
     Closed,
     /// This member's view is not primary. The operation had no effect.
-    #[error("counter operation was refused: this member is not in the primary partition")]
+    #[error(
+        "counter operation was refused: this member is not in the primary partition (the members \
+         allowed to keep working after a network split)"
+    )]
     NotPrimary,
     /// No response arrived in time. If the request was sent, it may still be applied.
     #[error("counter operation timed out{}", match asked {
@@ -80,13 +83,13 @@ pub enum CounterError {
         why: String,
     },
     /// This member has too many pending counter operations. The operation had no effect.
-    #[error("too many pending counter operations (limit {limit})")]
+    #[error("counter operation was refused: too many operations are pending (limit {limit})")]
     TooMany {
         /// The maximum number of pending operations.
         limit: u64,
     },
     /// The counter name is too long. The operation had no effect.
-    #[error("the counter name is longer than {limit} bytes")]
+    #[error("counter operation was refused: the counter name is longer than {limit} bytes")]
     NameTooLong {
         /// The maximum length in bytes.
         limit: u64,

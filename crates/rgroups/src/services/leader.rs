@@ -26,7 +26,7 @@ use tokio::sync::watch;
 ///     match leader {
 ///         Leader::Me => println!("this member is the leader"),
 ///         Leader::Other(member) => println!("{member} is the leader"),
-///         Leader::Nobody => println!("there is no leader"),
+///         Leader::None => println!("there is no leader"),
 ///     }
 /// #   break;
 /// }
@@ -51,7 +51,7 @@ pub enum Leader {
     /// Another member is the leader.
     Other(Address),
     /// There is no leader: the view is not known to be primary, or the channel is closed.
-    Nobody,
+    None,
 }
 
 impl Channel {
@@ -86,7 +86,7 @@ impl Leaders {
         let claim = *self.shared.claim.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.shared.clock.now();
         if leader_state.closed || claim.is_some_and(|c| c.at(now) != PrimaryStatus::Yes) {
-            return Leader::Nobody;
+            return Leader::None;
         }
         self.to_leader(leader_state)
     }
@@ -111,7 +111,7 @@ impl Leaders {
 
     fn to_leader(&self, leader_state: LeaderState) -> Leader {
         match leader_state.leader {
-            None => Leader::Nobody,
+            None => Leader::None,
             Some(member) if member == self.shared.local => Leader::Me,
             Some(member) => Leader::Other(member),
         }

@@ -73,7 +73,7 @@ pub const ALL: &[Code] = &[
     code(
         "RG0105",
         None,
-        "the protocol is not implemented in rgroups",
+        "the configuration names a JGroups protocol that rgroups does not implement",
         "use the alternative that the message suggests",
     ),
     code("RG0106", None, "malformed configuration file", "fix the syntax at the reported location"),
@@ -99,8 +99,8 @@ pub const ALL: &[Code] = &[
     code(
         "RG0110",
         None,
-        "a configuration value is read as JGroups reads it, which may not be what you meant (for \
-         example, 1KiB is 1000 bytes)",
+        "a value in an XML configuration is parsed by JGroups' rules, which differ from its \
+         usual meaning (for example, 1KiB is parsed as 1000 bytes)",
         "rewrite the value as the message suggests",
     ),
     code(
@@ -125,7 +125,8 @@ pub const ALL: &[Code] = &[
     code(
         "RG0115",
         None,
-        "an element of the configuration file is in a place where it is not allowed",
+        "an element of the configuration file is nested inside an element that does not allow \
+         it",
         "move or remove the reported element",
     ),
     code(
@@ -151,7 +152,8 @@ pub const ALL: &[Code] = &[
     code(
         "RG0302",
         None,
-        "no other member was found, so this member started a new group",
+        "no existing member of the cluster was found while joining, so this member started a \
+         new cluster as its only member",
         "if other members should exist, run `rgroups doctor`",
     ),
     code(
@@ -235,8 +237,8 @@ pub const ALL: &[Code] = &[
     code(
         "RG0414",
         None,
-        "flow control lets other members queue more unread data at this member than its memory \
-         budget",
+        "incoming messages may exceed this member's memory_budget because the flow control \
+         limits allow the other members to send more unread data than that",
         "lower MFC.max_credits and UFC.max_credits on every member, or raise memory_budget",
     ),
     code(
@@ -250,8 +252,9 @@ pub const ALL: &[Code] = &[
     code(
         "RG0416",
         None,
-        "the retransmission buffer was full, so this member discarded messages that others still \
-         lack and cannot resend them if their sender crashes",
+        "this member's retransmission buffer was full, so it discarded messages that some \
+         members have not received; if the original sender crashes, this member cannot \
+         retransmit them",
         "a member reads too slowly; raise STABLE.max_bytes to retain more messages",
     ),
     code(
@@ -272,8 +275,8 @@ pub const ALL: &[Code] = &[
     code(
         "RG0419",
         None,
-        "the membership changed without confirmation that all members had delivered the same \
-         messages",
+        "failed to confirm that all members had delivered the same messages before a change of \
+         the cluster membership, so their data may differ",
         "set GMS.view_synchrony=true on every member; if it is set, a member was paused or \
          unreachable",
     ),
@@ -315,8 +318,8 @@ pub const ALL: &[Code] = &[
     code(
         "RG0434",
         None,
-        "dropped incoming messages that bypass flow control because unread messages reached \
-         inbound_limit",
+        "dropped incoming messages that were sent without flow control, because the application \
+         has not read earlier ones and their total size reached inbound_limit",
         "read events faster, raise inbound_limit, or send with flow control",
     ),
     code(
@@ -328,7 +331,8 @@ pub const ALL: &[Code] = &[
     code(
         "RG0436",
         None,
-        "a custom protocol dropped a message, or no protocol provides the requested service",
+        "a message or request was not sent: a user-defined protocol in the stack dropped it, or \
+         no configured protocol handles that kind of request",
         "check the custom protocols of the stack, or add the one that provides the service",
     ),
     code(
@@ -413,15 +417,15 @@ pub const ALL: &[Code] = &[
     code(
         "RG0610",
         None,
-        "fetching the application state failed because the multicasts buffered meanwhile, sent \
-         without flow control, exceeded max_held_bytes",
+        "failed to fetch the application state from another member: the multicast messages that \
+         arrived during the transfer and had to be buffered exceeded max_held_bytes",
         "retry, or raise max_held_bytes",
     ),
     code(
         "RG0801",
         None,
-        "a request was not sent because this member has too many unfinished RPCs or service \
-         requests",
+        "a request was not sent because this member has reached its limit of RPCs or other \
+         requests that are waiting for a response",
         "wait for some of them to complete",
     ),
     code(
@@ -485,8 +489,8 @@ pub const ALL: &[Code] = &[
     code(
         "RG0811",
         None,
-        "the called member did not execute an RPC because the application state that it just \
-         copied from another member already includes the RPC's effect",
+        "the called member did not execute an RPC because that would apply it twice: it had \
+         just copied the data of another member that had already executed the RPC",
         "no action needed: the called member has just joined or rejoined and is up to date",
     ),
     code(
@@ -498,14 +502,15 @@ pub const ALL: &[Code] = &[
     code(
         "RG0813",
         None,
-        "the called member skipped an RPC: a state transfer had already applied later \
-         messages from the caller, so the RPC would have run out of order",
-        "repeat the RPC for that member; the first request had no effect there",
+        "the called member did not execute an RPC because that would break the sending order: \
+         it had just copied another member's data, which reflects the caller's later messages \
+         but not this RPC",
+        "send the RPC to that member again; this is safe because the member did not execute it",
     ),
     code(
         "RG0901",
         None,
-        "a counter was used, but the COUNTER protocol is not in the stack",
+        "a distributed counter operation failed because the COUNTER protocol is not configured",
         "add it with config.on_top(\"COUNTER\")",
     ),
     code(
@@ -532,13 +537,15 @@ pub const ALL: &[Code] = &[
     code(
         "RG0905",
         None,
-        "too many counter operations are pending, or the counter name is too long",
+        "a distributed counter operation was refused: this member has too many pending counter \
+         operations, or the counter name is too long",
         "wait for pending operations to complete, or use a shorter name",
     ),
     code(
         "RG0911",
         None,
-        "a lock or semaphore was used, but the LOCK protocol is not in the stack",
+        "a distributed lock or semaphore operation failed because the LOCK protocol is not \
+         configured",
         "add it with config.on_top(\"LOCK\")",
     ),
     code(
@@ -564,15 +571,18 @@ pub const ALL: &[Code] = &[
     code(
         "RG0915",
         None,
-        "this member lost a lock before releasing it, for example in a network split, so another \
-         member may have acquired it",
-        "stop work when `LockGuard::lost` reports the loss, and have the protected resource \
-         reject outdated fencing tokens (numbers that increase with each grant)",
+        "a distributed lock was revoked while this member was still using it (for example, \
+         after a network failure cut this member off from the cluster), so another member may \
+         now hold the lock",
+        "stop using the protected resource as soon as `LockGuard::lost` returns; also pass \
+         `LockGuard::token` (a number that increases with each acquisition) to the resource, \
+         and make it reject numbers below the highest that it has seen",
     ),
     code(
         "RG0916",
         None,
-        "timed out waiting for the member that manages the locks to report a lock's status",
+        "failed to query who holds a lock: the member that manages the locks did not respond \
+         before the timeout",
         "retry: the membership has changed, the network may be split, or a member is slow",
     ),
     code(
@@ -593,7 +603,8 @@ pub const ALL: &[Code] = &[
     code(
         "RG1003",
         None,
-        "a map key or value is unsupported or has the wrong type",
+        "a replicated map operation failed because a key or value has an unsupported or \
+         unexpected type",
         "use supported key and value types, and the same types on all members",
     ),
     code(

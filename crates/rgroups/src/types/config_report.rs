@@ -61,15 +61,15 @@ pub struct Diagnostic {
     /// The equivalent JGroups message code.
     pub(crate) jgrp: Option<&'static str>,
     pub(crate) message: String,
-    pub(crate) place: Option<Location>,
+    pub(crate) location: Option<Location>,
     pub(crate) excerpt: Option<Excerpt>,
     /// The text printed after the underlined part of the excerpt.
     pub(crate) label: String,
     /// The text printed after the location.
-    pub(crate) beside: String,
+    pub(crate) related_location: String,
     pub(crate) help: Vec<String>,
     /// The sort key among diagnostics of the same severity.
-    pub(crate) rank: (usize, usize),
+    pub(crate) sort_key: (usize, usize),
 }
 
 impl Diagnostic {
@@ -99,8 +99,8 @@ impl Diagnostic {
 
     /// Returns the source location, if there is one.
     #[must_use]
-    pub fn place(&self) -> Option<&Location> {
-        self.place.as_ref()
+    pub fn location(&self) -> Option<&Location> {
+        self.location.as_ref()
     }
 
     /// Returns suggested fixes and pointers to further information.
@@ -113,8 +113,8 @@ impl Diagnostic {
     /// Formats the message and its location on one line, for logging.
     #[must_use]
     pub fn one_line(&self) -> String {
-        match &self.place {
-            Some(place) => format!("{} ({place})", self.message),
+        match &self.location {
+            Some(location) => format!("{} ({location})", self.message),
             None => self.message.clone(),
         }
     }
@@ -122,19 +122,19 @@ impl Diagnostic {
     /// Writes an error or warning with its source line, or a note on a single line.
     fn write(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let head = format!("{}[{}]: {}", self.severity.name(), self.code, self.message);
-        let Some(place) = &self.place else {
+        let Some(location) = &self.location else {
             writeln!(f, "{head}")?;
             return self.write_help(f, 2);
         };
         if self.severity == Severity::Note {
-            return writeln!(f, "{head} ({place})");
+            return writeln!(f, "{head} ({location})");
         }
         writeln!(f, "{head}")?;
-        let number = place.line.to_string();
+        let number = location.line.to_string();
         let w = number.len().max(2);
-        writeln!(f, "{:w$}--> {place}{}", "", self.beside)?;
+        writeln!(f, "{:w$}--> {location}{}", "", self.related_location)?;
         if let Some(e) = &self.excerpt {
-            let (indent, marks) = (" ".repeat(place.column - 1), "^".repeat(e.width.max(1)));
+            let (indent, marks) = (" ".repeat(location.column - 1), "^".repeat(e.width.max(1)));
             writeln!(f, "{:w$} |", "")?;
             writeln!(f, "{number:>w$} | {}", e.line)?;
             writeln!(f, "{:w$} | {}", "", format!("{indent}{marks} {}", self.label).trim_end())?;
@@ -171,7 +171,7 @@ pub struct ConfigReport {
 
 impl ConfigReport {
     pub(crate) fn new(mut findings: Vec<Diagnostic>) -> Self {
-        findings.sort_by_key(|f| (f.severity, f.rank));
+        findings.sort_by_key(|f| (f.severity, f.sort_key));
         findings.dedup();
         Self { findings }
     }

@@ -42,7 +42,7 @@ pub enum ConfigError {
         suggestion: Option<String>,
     },
     /// The value is invalid for the attribute.
-    #[error("{protocol}.{attribute}={value:?}: expected {expected}")]
+    #[error("invalid value {protocol}.{attribute}={value:?}: expected {expected}")]
     BadValue {
         /// The protocol name.
         protocol: String,
@@ -54,7 +54,7 @@ pub enum ConfigError {
         expected: String,
     },
     /// The protocols do not form a valid stack. Contains one message per problem.
-    #[error("invalid stack: {}", .0.join("; "))]
+    #[error("invalid protocol stack configuration: {}", .0.join("; "))]
     Stack(Vec<String>),
     /// A configuration file or its property definitions are invalid. The report lists every problem
     /// with its location.
@@ -137,7 +137,7 @@ pub enum ConnectError {
     #[error(transparent)]
     State(#[from] crate::StateError),
     /// The channel was closed during the join.
-    #[error("the channel was closed while joining")]
+    #[error("failed to join the cluster: the channel was closed before the join completed")]
     Closed,
 }
 
@@ -168,7 +168,7 @@ impl Diagnose for ConnectError {
             ConnectError::Bind { source, .. }
                 if source.kind() == io::ErrorKind::AddrNotAvailable =>
             {
-                Some(own_addresses(&interfaces()))
+                Some(bind_address_hint(&interfaces()))
             }
             ConnectError::Bind { .. } => {
                 Some("set RGROUPS_BIND_ADDR, or change bind_port or port_range".into())
@@ -192,7 +192,7 @@ impl ConnectError {
 }
 
 /// Lists the host's addresses and suggests one to bind to.
-fn own_addresses(all: &[NetInterface]) -> String {
+fn bind_address_hint(all: &[NetInterface]) -> String {
     let list: Vec<String> = all.iter().map(|i| format!("{} {}", i.name, i.ip)).collect();
     let non_loopback = all.iter().find(|i| !i.ip.is_loopback());
     let name = non_loopback.or(all.first()).map_or("lo", |i| i.name.as_str());
@@ -206,13 +206,13 @@ fn own_addresses(all: &[NetInterface]) -> String {
 #[non_exhaustive]
 pub enum SendError {
     /// The channel is closed.
-    #[error("the channel is closed")]
+    #[error("failed to send: the connection to the cluster is closed")]
     Closed,
     /// The destination is not in the view.
     #[error("message was not sent: {0} is not a current member of the cluster")]
     NotMember(Address),
     /// The message exceeds the size limit of the stack.
-    #[error("message of {size} bytes exceeds the limit of {limit} bytes")]
+    #[error("message was not sent: its size of {size} bytes exceeds the limit of {limit} bytes")]
     TooLarge {
         /// The message size in bytes.
         size: u64,
@@ -228,32 +228,42 @@ pub enum SendError {
     },
     /// The message cannot be represented in the wire format.
     #[error("failed to encode the message: {why}")]
-    Unwritable {
+    Encode {
         /// A description of the part that cannot be encoded.
         why: String,
     },
     /// The operation needs acknowledgements, but the stack has no RSVP.
-    #[error("waiting for acknowledgements requires RSVP in the stack")]
+    #[error(
+        "cannot wait for acknowledgements: the RSVP protocol, which collects them, is not \
+         configured"
+    )]
     NoRsvp,
     /// A custom protocol layer dropped the message.
     #[error("message was not sent: a custom protocol layer dropped it")]
     Dropped,
     /// No layer of the stack provides the requested service. Contains the service name.
-    #[error("the stack has no {0} service")]
+    #[error("request was not sent: no configured protocol provides the {0} service")]
     NoService(&'static str),
     /// The service refused the request because too many of this member's requests are pending.
-    #[error("too many pending requests (limit {limit})")]
+    #[error("request was not sent: this member has too many pending requests (limit {limit})")]
     TooManyRequests {
         /// The maximum number of pending requests.
         limit: u64,
     },
     /// This member's view is not the primary one, and PRIMARY is configured with
     /// `minority="refuse"`.
-    #[error("message was not sent: this member is not in the primary partition")]
+    #[error(
+        "message was not sent: this member is not in the primary partition (the members allowed \
+         to keep working after a network split)"
+    )]
     NotPrimary,
     /// The send waited `slow_member_timeout` for credit, and flow control is configured with
     /// `slow_member="fail"`. No part of the message was sent.
-    #[error("message was not sent: timed out waiting for flow control credit from {}", list(by))]
+    #[error(
+        "message was not sent: timed out in flow control waiting for {} to process earlier \
+         messages",
+        list(by)
+    )]
     SlowMember {
         /// The members whose credit is exhausted. May include this member.
         by: Vec<Address>,
@@ -270,7 +280,7 @@ impl Diagnose for SendError {
             SendError::Closed => "RG0411",
             SendError::NotMember(_) => "RG0412",
             SendError::TooLarge { .. } => "RG0413",
-            SendError::Unwritable { .. } => "RG0421",
+            SendError::Encode { .. } => "RG0421",
             SendError::Unacknowledged { .. } => "RG0433",
             SendError::NoRsvp => "RG0431",
             SendError::Dropped | SendError::NoService(_) => "RG0436",
@@ -285,7 +295,7 @@ impl Diagnose for SendError {
             SendError::TooLarge { .. } => {
                 Some("add FRAG2 to the stack to fragment messages".into())
             }
-            SendError::Unwritable { .. } => Some("send the payload as bytes".into()),
+            SendError::Encode { .. } => Some("send the payload as bytes".into()),
             SendError::Unacknowledged { .. } => {
                 Some("use send_and_wait to set a timeout and get a result per member".into())
             }
@@ -312,8 +322,9 @@ impl Diagnose for SendError {
 pub enum TrySendError {
     /// The send would have to wait.
     #[error("send would block: {}", .blocked_on.map_or(
-        "waiting for credit, queue capacity or a primary view".to_owned(),
-        |a| format!("waiting for credit from {a}"),
+        "a receiver is slow, the send queue is full, or this member may be cut off by a network \
+         split".to_owned(),
+        |a| format!("flow control is waiting for {a} to process earlier messages"),
     ))]
     NoCredits {
         /// The member whose credit is exhausted, if known.
@@ -355,8 +366,8 @@ pub enum CloseError {
     /// Accepted messages may be lost. Either a member granted no credit or sent no acknowledgement
     /// for 2 s, or draining took 10 s in total.
     #[error(
-        "left, but the last messages may not have been delivered: blocked on \
-                 {blocked_on}"
+        "this member left the cluster, but its last messages may not have been delivered: timed \
+         out waiting for {blocked_on} to accept or acknowledge them"
     )]
     Undelivered {
         /// The names of the members that blocked delivery.

@@ -189,7 +189,7 @@ impl Message {
     /// sender.
     pub(crate) fn into_sent(self) -> Result<wire::Message, SendError> {
         let m = Self { src: None, flags: self.sent_flags(), ..self }.into_wire();
-        m.body.check().map_err(|why| SendError::Unwritable { why: why.to_string() })?;
+        m.body.check().map_err(|why| SendError::Encode { why: why.to_string() })?;
         Ok(m)
     }
 

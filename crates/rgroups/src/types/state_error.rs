@@ -28,7 +28,7 @@ impl fmt::Display for StateAttempt {
 #[non_exhaustive]
 pub enum StateError {
     /// Every provider that was tried left or refused.
-    #[error("no member provided the state (view {view}): {}", listed(.tried))]
+    #[error("failed to fetch the application state: no member provided it (membership {view}): {}", listed(.tried))]
     NoProvider {
         /// The view, formatted with logical names.
         view: String,
@@ -50,7 +50,10 @@ pub enum StateError {
     #[error("failed to fetch the state: this member's previous fetch is still running")]
     Busy,
     /// The stack has no state transfer protocol.
-    #[error("state transfer requires STATE, STATE_SOCK or STATE_TRANSFER in the stack")]
+    #[error(
+        "cannot fetch the application state: no state transfer protocol (STATE, STATE_SOCK or \
+         STATE_TRANSFER) is configured"
+    )]
     NotInStack,
     /// Too many multicasts without flow control arrived during the transfer. They are still
     /// delivered.
@@ -64,7 +67,7 @@ pub enum StateError {
     },
     /// The local application stopped reading a streamed state.
     #[error("state transfer failed: the application did not read the state for {after:?}: {}", listed(.tried))]
-    NotTaken {
+    ReaderStalled {
         /// The time since the application last read from the state.
         after: Duration,
         /// The attempts that were made.
@@ -73,20 +76,20 @@ pub enum StateError {
     /// The requester has left, has obtained the state from another provider, or has cancelled the
     /// transfer.
     #[error("state transfer to {by} was aborted: {why}")]
-    NotWanted {
+    Aborted {
         /// The requester's logical name, if known.
         by: String,
         /// A human-readable reason.
         why: String,
     },
     /// The channel is closed.
-    #[error("the channel is closed")]
+    #[error("state transfer failed: the connection to the cluster is closed")]
     Closed,
 }
 
 fn listed(tried: &[StateAttempt]) -> String {
     match tried {
-        [] => "no provider was tried".to_owned(),
+        [] => "no member was asked for the state".to_owned(),
         _ => tried.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "),
     }
 }
@@ -100,8 +103,8 @@ impl Diagnose for StateError {
             StateError::Busy => "RG0605",
             StateError::NotInStack => "RG0606",
             StateError::Closed => "RG0607",
-            StateError::NotTaken { .. } => "RG0608",
-            StateError::NotWanted { .. } => "RG0609",
+            StateError::ReaderStalled { .. } => "RG0608",
+            StateError::Aborted { .. } => "RG0609",
             StateError::Overflow { .. } => "RG0610",
         }
     }
@@ -122,13 +125,13 @@ impl Diagnose for StateError {
                 Some("add STATE_TRANSFER to the stack; the presets include it".into())
             }
             StateError::Overflow { .. } => Some("retry, or raise max_held_bytes".into()),
-            StateError::NotTaken { .. } => {
+            StateError::ReaderStalled { .. } => {
                 Some("call StateReader::next until it returns None, or drop the reader".into())
             }
             StateError::NotMember(_)
             | StateError::Busy
             | StateError::Closed
-            | StateError::NotWanted { .. } => None,
+            | StateError::Aborted { .. } => None,
         }
     }
 }

@@ -147,13 +147,13 @@ pub struct Inspection {
     /// Discarded network input as `(reason, count)`. Reasons with a count of zero are omitted.
     pub dropped: Vec<(String, u64)>,
     /// Other clusters whose messages arrived at this member's address, by cluster name.
-    pub clusters_heard: Vec<ForeignTraffic>,
+    pub foreign_clusters: Vec<ForeignTraffic>,
     /// Other protocol versions seen in received packets, such as "5.4.3".
-    pub versions_heard: Vec<ForeignTraffic>,
+    pub foreign_versions: Vec<ForeignTraffic>,
     /// Non-members from which messages were received.
-    pub outsiders_heard: Vec<ForeignTraffic>,
+    pub non_member_senders: Vec<ForeignTraffic>,
     /// The decoding error of the most recent input that was not a valid packet.
-    pub garbage_heard: Option<ForeignTraffic>,
+    pub undecodable_input: Option<ForeignTraffic>,
 }
 
 /// A suspicion raised by failure detection.

@@ -76,7 +76,7 @@ fn stalled_reader_blocks_senders_without_loss(kind: Kind) {
     let mut members = cluster(&config(kind), 2);
     let ch = members[0].ch.clone();
     let (progress, sent) = mpsc::channel();
-    let own = thread::spawn({
+    let sender_event_reader = thread::spawn({
         let a = members.remove(0);
         // The sender reads its own events.
         move || {
@@ -101,7 +101,7 @@ fn stalled_reader_blocks_senders_without_loss(kind: Kind) {
         numbers(&mut members[0], COUNT as usize).into_iter().map(|(_, n)| n).collect();
     assert_eq!(received, (0..COUNT).collect::<Vec<_>>());
     sender.join().expect("all sent");
-    assert_eq!(own.join().expect("all received"), COUNT as usize);
+    assert_eq!(sender_event_reader.join().expect("all received"), COUNT as usize);
 }
 
 /// Each member reads one message for every one it sends, while two arrive. The unread backlog
@@ -139,7 +139,8 @@ fn a_message_of_100_mb_arrives(kind: Kind) {
     let mut b = members.pop().expect("two");
     let a = members.pop().expect("one");
     let Member { ch, mut events } = a;
-    let own = thread::spawn(move || block_on(async { while events.next().await.is_some() {} }));
+    let sender_event_reader =
+        thread::spawn(move || block_on(async { while events.next().await.is_some() {} }));
     let sent = big.clone();
     let sender = ch.clone();
     let sending = thread::spawn(move || {
@@ -150,7 +151,7 @@ fn a_message_of_100_mb_arrives(kind: Kind) {
     assert_eq!(message(&mut b).text(), Some("behind it"));
     sending.join().expect("both sent");
     block_on(ch.close()).expect("leaves");
-    own.join().expect("ends with the channel");
+    sender_event_reader.join().expect("ends with the channel");
 }
 
 fn cancelled_send_is_never_delivered(kind: Kind) {
@@ -179,13 +180,13 @@ fn cancelled_send_is_never_delivered(kind: Kind) {
     }
     let mut b = members.pop().expect("two");
     let mut a = members.pop().expect("one");
-    let own = thread::spawn(move || numbers(&mut a, sent as usize + 1).len());
+    let sender_event_reader = thread::spawn(move || numbers(&mut a, sent as usize + 1).len());
     let last = thread::spawn(move || block_on(ch.send(Message::multicast(numbered(sent, 4)))));
     let received: Vec<u32> =
         numbers(&mut b, sent as usize + 1).into_iter().map(|(_, n)| n).collect();
     assert_eq!(received, (0..=sent).collect::<Vec<_>>());
     last.join().expect("ends").expect("sent");
-    own.join().expect("all received");
+    sender_event_reader.join().expect("all received");
 }
 
 fn synchronous_send_waits_for_consumption(kind: Kind) {

@@ -171,7 +171,7 @@ fn command_line_overrides_apply_and_errors_are_located() {
 fn overrides_are_validated_against_the_preset() {
     let wrong = loader().set("FD_ALL3", "timeout", "1s").apply(Config::udp());
     let Err(ConfigError::File(report)) = wrong else { panic!("{wrong:?}") };
-    let place = report.findings()[0].place().expect("has a location");
+    let place = report.findings()[0].location().expect("has a location");
     assert_eq!((place.file.as_str(), place.column), ("-D", 17), "{report}");
     let dubious = loader().set("FRAG2", "frag_size", "5M").apply(Config::tcp([]));
     assert!(messages(&dubious.expect("only warnings"), Severity::Warning).len() >= 2);
@@ -211,7 +211,7 @@ fn ignored_and_replaced_protocols_produce_notes() {
     assert_eq!(protocols(&config)[..2], ["TCP", "TCPPING"]);
     let notes = messages(&config, Severity::Note);
     assert!(notes[0].starts_with("TCP_NIO2 is replaced by TCP"), "{notes:?}");
-    assert!(notes[1].starts_with("RED is ignored"), "{notes:?}");
+    assert!(notes[1].starts_with("configured protocol RED is ignored"), "{notes:?}");
 }
 
 #[test]

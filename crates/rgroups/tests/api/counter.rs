@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 /// Returns a test configuration with COUNTER.
-fn counting(kind: Kind) -> rgroups::Config {
+fn counter_config(kind: Kind) -> rgroups::Config {
     config(kind).on_top("COUNTER").expect("valid position")
 }
 
@@ -30,17 +30,17 @@ fn increment_concurrently(members: &[Member], times: i64) {
 
 #[test]
 fn concurrent_increments_add_up_over_udp() {
-    increment_concurrently(&cluster(&counting(Kind::Udp), 3), 200);
+    increment_concurrently(&cluster(&counter_config(Kind::Udp), 3), 200);
 }
 
 #[test]
 fn concurrent_increments_add_up_over_tcp() {
-    increment_concurrently(&cluster(&counting(Kind::Tcp), 3), 200);
+    increment_concurrently(&cluster(&counter_config(Kind::Tcp), 3), 200);
 }
 
 #[test]
 fn counter_value_survives_a_killed_coordinator() {
-    let members = cluster(&counting(Kind::InProcess), 3);
+    let members = cluster(&counter_config(Kind::InProcess), 3);
     for m in &members {
         block_on(m.ch.counter("sum").add_and_get(5)).expect("applied");
     }
@@ -51,7 +51,7 @@ fn counter_value_survives_a_killed_coordinator() {
 
 #[test]
 fn a_counter_can_be_set_swapped_and_deleted() {
-    let members = cluster(&counting(Kind::InProcess), 2);
+    let members = cluster(&counter_config(Kind::InProcess), 2);
     let c = members[1].ch.counter("c").initially(7);
     block_on(async {
         assert_eq!(c.get().await, Ok(7));

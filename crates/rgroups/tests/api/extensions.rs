@@ -99,9 +99,9 @@ fn custom_discovery_from_xml_runs_in_the_simulator() {
 }
 
 /// A discovery provider whose lookup blocks for a long time (`true`) or panics (`false`).
-struct Broken(bool);
+struct FaultyProvider(bool);
 
-impl DiscoveryProvider for Broken {
+impl DiscoveryProvider for FaultyProvider {
     fn lookup(&mut self, _cluster: &str) -> Result<Vec<Endpoint>, ProviderError> {
         assert!(self.0, "a faulty provider");
         std::thread::sleep(TIMEOUT * 10);
@@ -114,7 +114,7 @@ fn stuck_or_panicking_provider_does_not_stop_its_member() {
     for blocks in [true, false] {
         let mut plan = config(Kind::Tcp).plan().clone();
         plan.protocols[1] =
-            ProtocolConfig::discovery("BROKEN", ProtId(902), move || Broken(blocks));
+            ProtocolConfig::discovery("BROKEN", ProtId(902), move || FaultyProvider(blocks));
         let mut member = join(&Config::from_plan(plan), "A");
         block_on(member.ch.send(Message::multicast(numbered(7, 4)))).expect("sent");
         assert_eq!(number(&message(&mut member)).1, 7);

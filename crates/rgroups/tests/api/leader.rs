@@ -36,7 +36,7 @@ fn leadership_passes_to_the_next_oldest_member() {
     let last = members.pop().expect("three");
     block_on(last.ch.close()).expect("leaves");
     assert_eq!(next(&mut leaders[2]), None, "closed");
-    assert_eq!(leaders[2].latest(), Leader::Nobody);
+    assert_eq!(leaders[2].latest(), Leader::None);
     let first = members.remove(0);
     block_on(first.ch.close()).expect("leaves");
     assert_eq!(next(&mut leaders[1]), Some(Leader::Me));
@@ -57,7 +57,7 @@ fn only_the_primary_partition_has_a_leader() {
         .expect("valid");
     let first = join(&config, "A");
     let mut alone = first.ch.leader();
-    assert_eq!((next(&mut alone), alone.latest()), (Some(Leader::Nobody), Leader::Nobody));
+    assert_eq!((next(&mut alone), alone.latest()), (Some(Leader::None), Leader::None));
     let all: Vec<Member> =
         std::iter::once(first).chain(["B", "C"].map(|n| join(&config, n))).collect();
     let address = |i: usize| all[i].ch.address();
@@ -84,13 +84,13 @@ fn only_the_primary_partition_has_a_leader() {
         assert!(Instant::now() < end, "B did not become leader: {:?}", leaders_at_b.latest());
         std::thread::sleep(Duration::from_millis(1));
     }
-    assert_eq!(all[0].ch.leader().latest(), Leader::Nobody);
+    assert_eq!(all[0].ch.leader().latest(), Leader::None);
     while next(&mut leaders_at_b) != Some(Leader::Me) {}
     await_leader(2, Leader::Other(address(1)));
 
     all.iter().for_each(|m| m.ch.admin().heal());
     let merged = all[0].ch.leader();
-    while merged.latest() == Leader::Nobody {
+    while merged.latest() == Leader::None {
         assert!(Instant::now() < end + TIMEOUT * 2, "the partitions merge");
         std::thread::sleep(Duration::from_millis(1));
     }

@@ -329,7 +329,7 @@ fn foreign_clusters_on_the_same_address_are_reported() {
     let (_b, _events) = block_on(builder.connect("stag\x1b[2Jing")).expect("joins");
     eventually("the foreign cluster is reported", || {
         let inspection = block_on(a.ch.inspect()).expect("open");
-        let seen = inspection.clusters_heard.iter().find(|h| h.what == "stag\\u{1b}[2Jing");
+        let seen = inspection.foreign_clusters.iter().find(|h| h.what == "stag\\u{1b}[2Jing");
         let counted = inspection.dropped.iter().any(|(why, n)| why == "wrong_cluster" && *n > 0);
         counted && seen.is_some_and(|h| h.times > 0 && h.from.is_some())
     });

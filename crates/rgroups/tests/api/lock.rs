@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 /// Returns a test configuration with LOCK.
-fn locking(kind: Kind) -> rgroups::Config {
+fn lock_config(kind: Kind) -> rgroups::Config {
     config(kind).on_top("LOCK").expect("valid position")
 }
 
@@ -39,17 +39,17 @@ fn contend(members: &[Member], times: usize) {
 
 #[test]
 fn lock_is_exclusive_over_udp() {
-    contend(&cluster(&locking(Kind::Udp), 3), 100);
+    contend(&cluster(&lock_config(Kind::Udp), 3), 100);
 }
 
 #[test]
 fn lock_is_exclusive_over_tcp() {
-    contend(&cluster(&locking(Kind::Tcp), 3), 100);
+    contend(&cluster(&lock_config(Kind::Tcp), 3), 100);
 }
 
 #[test]
 fn dropping_a_guard_or_acquire_releases_the_lock() {
-    let members = cluster(&locking(Kind::InProcess), 2);
+    let members = cluster(&lock_config(Kind::InProcess), 2);
     let (a, b) = (members[0].ch.lock("l"), members[1].ch.lock("l"));
     block_on(async {
         let guard = a.lock().await.expect("acquired");
@@ -70,7 +70,7 @@ fn dropping_a_guard_or_acquire_releases_the_lock() {
 
 #[test]
 fn lock_of_killed_holder_can_be_reacquired() {
-    let members = cluster(&locking(Kind::Tcp), 3);
+    let members = cluster(&lock_config(Kind::Tcp), 3);
     let first = block_on(members[0].ch.lock("l").lock()).expect("acquired");
     let before = first.token();
     members[0].ch.kill();
@@ -81,7 +81,7 @@ fn lock_of_killed_holder_can_be_reacquired() {
 
 #[test]
 fn semaphore_enforces_its_permit_count() {
-    let members = cluster(&locking(Kind::InProcess), 2);
+    let members = cluster(&lock_config(Kind::InProcess), 2);
     let of = |i: usize, permits| members[i].ch.semaphore("s", permits);
     block_on(async {
         let _one = of(0, 2).acquire().await.expect("acquired");
@@ -89,7 +89,7 @@ fn semaphore_enforces_its_permit_count() {
         let three = of(0, 2).try_acquire(Duration::ZERO).await;
         assert_eq!(three.err(), Some(LockError::Taken));
         let other = of(0, 3).acquire().await;
-        assert_eq!(other.err(), Some(LockError::OtherPermits { permits: 2 }));
+        assert_eq!(other.err(), Some(LockError::PermitMismatch { permits: 2 }));
         assert_eq!(two.unlock().await, Ok(()));
         assert!(of(0, 2).acquire().await.is_ok());
     });
@@ -110,7 +110,7 @@ fn lock_fails_without_protocol_or_after_close() {
 }
 
 fn lock_status_reports_the_holder(kind: Kind) {
-    let members = cluster(&locking(kind), 3);
+    let members = cluster(&lock_config(kind), 3);
     let of = |i: usize| members[i].ch.lock("l");
     block_on(async {
         let free = of(2).status(TIMEOUT).await;

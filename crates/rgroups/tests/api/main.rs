@@ -15,7 +15,7 @@ mod counter;
 mod drivers;
 mod examples;
 mod extensions;
-mod goodbye;
+mod graceful_close;
 mod leader;
 mod lifecycle;
 mod lock;

@@ -11,7 +11,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-fn ordered(kind: Kind) -> Config {
+fn total_order_config(kind: Kind) -> Config {
     config(kind).with_total_order().expect("valid position")
 }
 
@@ -24,12 +24,12 @@ fn open<K: Item, V: Item>(config: &Config, name: &str) -> Map<K, V> {
 fn group(config: &Config, n: usize) -> Vec<Map<String, u64>> {
     let maps: Vec<Map<String, u64>> =
         ["A", "B", "C", "D"][..n].iter().map(|name| open(config, name)).collect();
-    until(|| maps.iter().all(|m| m.channel().view().members().len() == n));
+    wait_until(|| maps.iter().all(|m| m.channel().view().members().len() == n));
     maps
 }
 
 /// Polls until `done` holds. Panics on timeout.
-fn until(mut done: impl FnMut() -> bool) {
+fn wait_until(mut done: impl FnMut() -> bool) {
     let end = Instant::now() + TIMEOUT;
     while !done() {
         assert!(Instant::now() < end, "timed out waiting for the condition");
@@ -53,7 +53,7 @@ fn watch<K: Item + Send + 'static, V: Item + Send + 'static>(
 }
 
 /// Asserts that all replicas are equal, and returns their entries.
-fn all_equal(maps: &[Map<String, u64>]) -> Vec<(String, u64)> {
+fn assert_replicas_equal(maps: &[Map<String, u64>]) -> Vec<(String, u64)> {
     let first = maps[0].entries().expect("decodes");
     for m in maps {
         assert_eq!(m.entries().expect("decodes"), first);
@@ -63,7 +63,7 @@ fn all_equal(maps: &[Map<String, u64>]) -> Vec<(String, u64)> {
 
 #[test]
 fn update_is_on_all_replicas_when_it_returns() {
-    let maps = group(&ordered(Kind::InProcess), 3);
+    let maps = group(&total_order_config(Kind::InProcess), 3);
     let key = || "k".to_owned();
     assert_eq!(block_on(maps[0].put(key(), 1)).expect("applied"), None);
     for m in &maps {
@@ -78,14 +78,14 @@ fn update_is_on_all_replicas_when_it_returns() {
     assert!(block_on(maps[1].remove_if(key(), 3)).expect("applied"));
     block_on(maps[1].put_all([("a".to_owned(), 1), ("b".to_owned(), 2)])).expect("applied");
     assert_eq!(block_on(maps[2].remove("a".into())).expect("applied"), Some(1));
-    assert_eq!(all_equal(&maps), [("b".to_owned(), 2)]);
+    assert_eq!(assert_replicas_equal(&maps), [("b".to_owned(), 2)]);
     block_on(maps[0].clear()).expect("applied");
     assert!(maps.iter().all(Map::is_empty));
 }
 
 fn update_concurrently(kind: Kind) {
     const TIMES: u64 = 60;
-    let maps = group(&ordered(kind), 3);
+    let maps = group(&total_order_config(kind), 3);
     thread::scope(|scope| {
         for m in &maps {
             scope.spawn(move || {
@@ -104,7 +104,7 @@ fn update_concurrently(kind: Kind) {
             });
         }
     });
-    assert_eq!(all_equal(&maps), [("sum".to_owned(), 3 * TIMES)]);
+    assert_eq!(assert_replicas_equal(&maps), [("sum".to_owned(), 3 * TIMES)]);
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn concurrent_map_updates_are_serialized_over_tcp() {
 
 #[test]
 fn replica_opened_during_updates_converges() {
-    let config = ordered(Kind::InProcess);
+    let config = total_order_config(Kind::InProcess);
     let mut maps = group(&config, 2);
     let stop = std::sync::atomic::AtomicBool::new(false);
     let joined = thread::scope(|scope| {
@@ -142,22 +142,22 @@ fn replica_opened_during_updates_converges() {
         joined
     });
     maps.push(joined);
-    all_equal(&maps);
+    assert_replicas_equal(&maps);
 }
 
 #[test]
 fn map_survives_a_killed_sequencer() {
-    let maps = group(&ordered(Kind::Tcp), 3);
+    let maps = group(&total_order_config(Kind::Tcp), 3);
     block_on(maps[0].put("k".into(), 1)).expect("applied");
     maps[0].channel().kill();
-    until(|| maps[1..].iter().all(|m| m.channel().view().members().len() == 2));
+    wait_until(|| maps[1..].iter().all(|m| m.channel().view().members().len() == 2));
     assert_eq!(block_on(maps[2].put("k".into(), 2)).expect("applied"), Some(1));
-    assert_eq!(all_equal(&maps[1..]), [("k".to_owned(), 2)]);
+    assert_eq!(assert_replicas_equal(&maps[1..]), [("k".to_owned(), 2)]);
 }
 
 #[test]
 fn map_changes_are_emitted_in_order() {
-    let maps = group(&ordered(Kind::InProcess), 2);
+    let maps = group(&total_order_config(Kind::InProcess), 2);
     let rx = watch(maps[1].changes());
     block_on(maps[0].put("k".into(), 1)).expect("applied");
     block_on(maps[0].put("k".into(), 1)).expect("applied");
@@ -183,7 +183,7 @@ fn addresses(maps: &[Map<String, u64>]) -> Vec<SocketAddr> {
 
 #[test]
 fn merge_keeps_larger_partition_and_reports_lost_entries() {
-    let config = ordered(Kind::InProcess)
+    let config = total_order_config(Kind::InProcess)
         .set("FD_ALL3", "timeout", "1s")
         .and_then(|c| c.set("FD_ALL3", "interval", "200ms"))
         .and_then(|c| c.set("VERIFY_SUSPECT2", "timeout", "300ms"))
@@ -197,8 +197,8 @@ fn merge_keeps_larger_partition_and_reports_lost_entries() {
     let at = addresses(&maps);
     maps[..2].iter().for_each(|m| m.channel().admin().block([at[2]]));
     maps[2].channel().admin().block([at[0], at[1]]);
-    until(|| maps[2].channel().view().members().len() == 1);
-    until(|| maps[0].channel().view().members().len() == 2);
+    wait_until(|| maps[2].channel().view().members().len() == 1);
+    wait_until(|| maps[0].channel().view().members().len() == 2);
     let (majority, minority) = (watch(maps[0].changes()), watch(maps[2].changes()));
     block_on(maps[0].put("other".into(), 2)).expect("applied");
     block_on(maps[1].remove("mine".into())).expect("applied");
@@ -224,14 +224,14 @@ fn merge_keeps_larger_partition_and_reports_lost_entries() {
     let expected =
         [one("alone", Some(3), None), one("mine", Some(1), None), one("other", Some(3), Some(2))];
     assert_eq!(lost, expected);
-    until(|| maps[2].entries().expect("decodes") == maps[0].entries().expect("decodes"));
+    wait_until(|| maps[2].entries().expect("decodes") == maps[0].entries().expect("decodes"));
     block_on(maps[2].put("together".into(), 4)).expect("applied");
-    assert_eq!(all_equal(&maps).len(), 3);
+    assert_eq!(assert_replicas_equal(&maps).len(), 3);
 }
 
 #[test]
 fn jgroups_values_keep_their_types() {
-    let config = ordered(Kind::InProcess);
+    let config = total_order_config(Kind::InProcess);
     let maps: Vec<ValueMap> = ["A", "B"].iter().map(|n| open(&config, n)).collect();
     let values = [
         ObjectValue::Bool(true),
@@ -252,7 +252,7 @@ fn jgroups_values_keep_their_types() {
 
 #[test]
 fn unsupported_keys_and_values_are_refused() {
-    let config = ordered(Kind::InProcess);
+    let config = total_order_config(Kind::InProcess);
     let map: ValueMap = open(&config, "A");
     let (key, null) = (|| ObjectValue::Str("k".into()), ObjectValue::Null);
     for (k, v) in [
@@ -283,12 +283,12 @@ fn map_without_total_order_requires_opt_in() {
 
 #[test]
 fn closed_map_refuses_updates() {
-    let maps = group(&ordered(Kind::InProcess), 2);
+    let maps = group(&total_order_config(Kind::InProcess), 2);
     let rx = watch(maps[0].changes());
     block_on(maps[0].clone().close()).expect("leaves");
     let refused = block_on(maps[0].put("k".into(), 1)).expect_err("the map is closed");
     assert!(matches!(refused, MapError::Call(_)), "{refused}");
-    until(|| maps[1].channel().view().members().len() == 1);
+    wait_until(|| maps[1].channel().view().members().len() == 1);
     assert_eq!(block_on(maps[1].put("k".into(), 1)).expect("applied"), None);
     drop(maps);
     assert!(rx.recv_timeout(TIMEOUT).is_err(), "the stream ends without events");
@@ -298,7 +298,7 @@ fn closed_map_refuses_updates() {
 fn two_maps_and_a_dispatcher_share_a_channel() {
     use rgroups::rpc::{CallOptions, Dispatcher};
 
-    let config = ordered(Kind::Udp);
+    let config = total_order_config(Kind::Udp);
     let maps = group(&config, 2);
     let users = maps[0].named::<u32, String>("users");
     let events = watch(maps[1].named::<u32, String>("users").changes());

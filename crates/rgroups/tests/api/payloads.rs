@@ -101,7 +101,7 @@ fn wire_format_limits_are_enforced_exactly() {
         let ch = members[1].ch.clone();
         for payload in &over_limits {
             let refused = block_on(ch.send(Message::multicast(payload.clone())));
-            assert!(matches!(refused, Err(SendError::Unwritable { .. })), "{refused:?}");
+            assert!(matches!(refused, Err(SendError::Encode { .. })), "{refused:?}");
         }
         let sent = within_limits.clone().map(Message::multicast);
         sent.iter().for_each(|m| block_on(ch.send(m.clone())).expect("sent"));

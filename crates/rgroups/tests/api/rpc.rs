@@ -151,12 +151,12 @@ fn nested_rpcs_complete_with_one_thread_per_member() {
 fn rpcs_from_one_client_run_concurrently() {
     const CALLS: usize = 5;
     let group = members(2);
-    let together = Arc::new(tokio::sync::Barrier::new(CALLS));
+    let barrier = Arc::new(tokio::sync::Barrier::new(CALLS));
     // No handler finishes before all have started.
     let handler = move |_: Caller, n: u32| {
-        let together = Arc::clone(&together);
+        let barrier = Arc::clone(&barrier);
         async move {
-            together.wait().await;
+            barrier.wait().await;
             Ok(n)
         }
     };
@@ -340,8 +340,8 @@ fn dropping_the_last_dispatcher_leaves_the_group() {
     let mut group = members(2);
     let b = recursive_dispatcher(&group[1]);
     drop(group.pop());
-    let alone = |m: &mut Member| m.ch.view().members().len();
-    assert_eq!(alone(&mut group[0]), 2, "the dispatcher holds the channel");
+    let view_size = |m: &mut Member| m.ch.view().members().len();
+    assert_eq!(view_size(&mut group[0]), 2, "the dispatcher holds the channel");
     drop(b);
     await_view(&mut group[0], |v| v.members().len() == 1);
 }

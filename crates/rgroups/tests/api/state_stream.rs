@@ -18,7 +18,7 @@ const STATE_TIMEOUT: Duration = Duration::from_secs(30);
 const CHUNK_SIZE: usize = 10_000;
 
 /// Returns a test configuration that uses the given state transfer protocol.
-fn with(kind: Kind, protocol: &str) -> Config {
+fn state_config(kind: Kind, protocol: &str) -> Config {
     config(kind).with_state_protocol(protocol).expect("a known protocol")
 }
 
@@ -65,7 +65,7 @@ fn expected(tag: u8, chunks: usize) -> Vec<u8> {
 }
 
 fn stream_state(kind: Kind, protocol: &str) {
-    let config = with(kind, protocol);
+    let config = state_config(kind, protocol);
     let a = join(&config, "A");
     let ch = a.ch.clone();
     let served = serve(a, 7, 1000);
@@ -117,7 +117,7 @@ fn state_transfer_joins_chunks_into_one_message() {
 fn fetch_state_works_with_every_protocol() {
     for protocol in ["STATE", "STATE_SOCK", "STATE_TRANSFER"] {
         let [mut a, b]: [Member; 2] =
-            cluster(&with(Kind::Tcp, protocol), 2).try_into().expect("two");
+            cluster(&state_config(Kind::Tcp, protocol), 2).try_into().expect("two");
         let large = Bytes::from(expected(3, 300));
         let given = large.clone();
         let provider = thread::spawn(move || {
@@ -141,7 +141,7 @@ fn fetch_state_works_with_every_protocol() {
 #[test]
 fn first_member_reads_an_empty_state_stream() {
     for protocol in ["STATE", "STATE_SOCK", "STATE_TRANSFER"] {
-        let builder = Channel::builder(with(Kind::InProcess, protocol)).name("A");
+        let builder = Channel::builder(state_config(Kind::InProcess, protocol)).name("A");
         let joins = builder.connect_with_state_stream("test", STATE_TIMEOUT);
         let (_a, _events, mut reader) = block_on(joins).expect("joins");
         assert_eq!(read(&mut reader), Ok((None, Vec::new())), "{protocol}");
@@ -150,7 +150,7 @@ fn first_member_reads_an_empty_state_stream() {
 
 /// Kills the provider during the transfer. The reader must restart with the next provider.
 fn fail_over(protocol: &str) {
-    let config = with(Kind::Tcp, protocol);
+    let config = state_config(Kind::Tcp, protocol);
     let mut members = cluster(&config, 3);
     let (c, b, mut a) = (members.remove(2), members.remove(1), members.remove(0));
     let dying = a.ch.clone();
@@ -178,7 +178,7 @@ fn fail_over(protocol: &str) {
     let (provider, state) = read(&mut reader).expect("a state");
     assert_eq!(provider, Some(second.address()));
     assert!(state == expected(2, 100), "{protocol}: {} bytes", state.len());
-    assert!(reader.bytes_in_all() > reader.bytes());
+    assert!(reader.total_bytes() > reader.bytes());
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn state_stream_fails_over_to_the_next_provider() {
 #[test]
 fn dropped_state_writer_aborts_the_transfer() {
     for protocol in ["STATE", "STATE_SOCK"] {
-        let mut members = cluster(&with(Kind::Tcp, protocol), 2);
+        let mut members = cluster(&state_config(Kind::Tcp, protocol), 2);
         let (b, mut a) = (members.remove(1), members.remove(0));
         let aborting = thread::spawn(move || {
             while let Some(ev) = next(&mut a.events, STATE_TIMEOUT) {
@@ -214,7 +214,7 @@ fn dropped_state_writer_aborts_the_transfer() {
 #[test]
 fn state_writer_blocks_and_fails_if_reader_is_dropped() {
     for protocol in ["STATE", "STATE_SOCK"] {
-        let mut members = cluster(&with(Kind::Tcp, protocol), 2);
+        let mut members = cluster(&state_config(Kind::Tcp, protocol), 2);
         let (b, mut a) = (members.remove(1), members.remove(0));
         let mut reader = b.ch.fetch_state_stream(None, STATE_TIMEOUT).expect("requested");
         let written = thread::spawn(move || {
@@ -232,7 +232,7 @@ fn state_writer_blocks_and_fails_if_reader_is_dropped() {
         assert!(matches!(block_on(reader.next()), Ok(Some(StatePart::Bytes(_)))));
         drop(reader);
         let (failed, bytes) = written.join().expect("the thread finishes");
-        assert!(matches!(failed, StateError::NotWanted { .. }), "{failed}");
+        assert!(matches!(failed, StateError::Aborted { .. }), "{failed}");
         assert!(bytes < 100_000_000, "{protocol}: {bytes} bytes written without a reader");
     }
 }
@@ -240,7 +240,7 @@ fn state_writer_blocks_and_fails_if_reader_is_dropped() {
 #[test]
 fn close_ends_state_reader_and_writer() {
     for protocol in ["STATE", "STATE_SOCK"] {
-        let mut members = cluster(&with(Kind::Tcp, protocol), 2);
+        let mut members = cluster(&state_config(Kind::Tcp, protocol), 2);
         let (b, mut a) = (members.remove(1), members.remove(0));
         let mut reader = b.ch.fetch_state_stream(None, STATE_TIMEOUT).expect("requested");
         let closing = a.ch.clone();
@@ -264,10 +264,7 @@ fn close_ends_state_reader_and_writer() {
         };
         assert_eq!(ended, Err(StateError::Closed), "{protocol}");
         closes.join().expect("no panic").expect("left");
-        assert!(matches!(
-            written.join().expect("the thread finishes"),
-            StateError::NotWanted { .. }
-        ));
+        assert!(matches!(written.join().expect("the thread finishes"), StateError::Aborted { .. }));
         block_on(closing.close()).expect("left");
     }
 }

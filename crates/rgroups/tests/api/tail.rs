@@ -1,4 +1,5 @@
-//! Repair of the tail (the last multicasts) of a crashed member, through the public API.
+//! Tests that the application receives `FlushIncomplete` if the surviving members cannot agree on
+//! the last multicasts of a crashed member.
 
 use crate::common;
 
@@ -9,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// Joins a member that runs only while the test calls [`Pump::pump`], so that it can be paused.
-fn pumped(config: &Config, name: &str) -> (Pump, Events) {
+fn join_manually_driven(config: &Config, name: &str) -> (Pump, Events) {
     let builder = Channel::builder(config.clone()).name(name);
     let (mut pump, events) = builder.connect_pumped("test").expect("prepared");
     let end = Instant::now() + TIMEOUT;
@@ -30,7 +31,7 @@ fn unresponsive_survivor_causes_flush_incomplete() {
 /// Crashes A while C is paused. Returns whether B receives `FlushIncomplete` for A.
 fn crash_with_paused_survivor() -> bool {
     let config = config(Kind::Tcp);
-    let (mut a, a_events) = pumped(&config, "A");
+    let (mut a, a_events) = join_manually_driven(&config, "A");
     let departed = a.channel().expect("joined").address();
     let crash = Arc::new(AtomicBool::new(false));
     let crashed = Arc::clone(&crash);
@@ -40,7 +41,7 @@ fn crash_with_paused_survivor() -> bool {
         }
     });
     let mut b = join(&config, "B");
-    let (paused, c_events) = pumped(&config, "C");
+    let (paused, c_events) = join_manually_driven(&config, "C");
     // C is not pumped from here on. D monitors A, which is dropped without leaving.
     let d = join(&config, "D");
     let complete = |v: &View| v.members().len() == 4;

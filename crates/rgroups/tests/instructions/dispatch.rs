@@ -15,13 +15,13 @@ const BATCH: u64 = 32;
 /// A no-op layer. The top one sends a message per command; the bottom one delivers a batch per
 /// turn (event-loop iteration).
 #[derive(Debug)]
-struct Idle {
+struct NoOpLayer {
     interests: Interests,
     bottom: bool,
     batches: Vec<Batch>,
 }
 
-impl Protocol for Idle {
+impl Protocol for NoOpLayer {
     fn spec(&self) -> Spec {
         let interests = Interests { end_turn: self.bottom, ..self.interests };
         Spec {
@@ -60,7 +60,7 @@ pub(crate) fn udp() -> Vec<Interests> {
 
 fn stack(interests: &[Interests], mut batches: Vec<Batch>) -> Stack {
     let layer = |(i, interests): (usize, &Interests)| -> Box<dyn Protocol> {
-        Box::new(Idle {
+        Box::new(NoOpLayer {
             interests: *interests,
             bottom: i == 0,
             batches: std::mem::take(&mut batches),

@@ -31,23 +31,29 @@ const CLUSTER: Bytes = Bytes::from_static(b"steady");
 
 /// A named workload. The function sets it up, runs the measured part through [`measured`], and
 /// returns the number of operations performed.
-type Load = (&'static str, fn() -> u64);
+type Workload = (&'static str, fn() -> u64);
 
 /// The workloads. A message run is a series of consecutive multicasts processed as a unit, and a
 /// turn is one event-loop iteration.
-const LOADS: [Load; 16] = [
+const WORKLOADS: [Workload; 16] = [
     ("encode 64 B: in a message run", write_run),
     ("decode 64 B: in a message run", read_run),
     ("encode 64 B: individually", write_list),
     ("decode 64 B: individually", read_list),
-    (IN_RUNS, || steady(64, 500, false)),
+    (IN_RUNS, || measure_steady_state(64, 500, false)),
     (WITH_NO_OP, with_no_op_layer),
-    ("deliver 1000 B: four members, all layers, in message runs", || steady(1000, 200, false)),
-    ("deliver 64 B: four members, all layers, individually", || steady(64, 500, true)),
-    ("deliver 64 B: four members, one message per turn", || steady(64, 1, false)),
-    ("deliver 1000 B: four members, total order", || flow(Cluster::formed(4, true), 1000, 200)),
-    (WINDOWS, || steady(64, 500, true)),
-    (CREDITS, || steady(64, 500, true)),
+    ("deliver 1000 B: four members, all layers, in message runs", || {
+        measure_steady_state(1000, 200, false)
+    }),
+    ("deliver 64 B: four members, all layers, individually", || {
+        measure_steady_state(64, 500, true)
+    }),
+    ("deliver 64 B: four members, one message per turn", || measure_steady_state(64, 1, false)),
+    ("deliver 1000 B: four members, total order", || {
+        measure_bursts(Cluster::formed(4, true), 1000, 200)
+    }),
+    (WINDOWS, || measure_steady_state(64, 500, true)),
+    (CREDITS, || measure_steady_state(64, 500, true)),
     ("pass 64 B to the application, in batches", deliver_to_application),
     ("dispatch: down 16 no-op layers", || dispatch::down(&dispatch::sixteen_layers()).0),
     ("dispatch: down no-op layers with the interests of udp.xml", || {
@@ -137,10 +143,10 @@ fn read_list() -> u64 {
 
 /// Has four members each send `messages` multicasts per turn (event-loop iteration), measured after
 /// a warm-up that grows the buffers.
-fn steady(size: usize, messages: usize, separate_commands: bool) -> u64 {
+fn measure_steady_state(size: usize, messages: usize, separate_commands: bool) -> u64 {
     let mut cluster = Cluster::formed(4, false);
     cluster.separate_commands = separate_commands;
-    flow(cluster, size, messages)
+    measure_bursts(cluster, size, messages)
 }
 
 /// A custom layer that sees every payload and does nothing.
@@ -157,11 +163,11 @@ impl Protocol for NoOp {
 fn with_no_op_layer() -> u64 {
     let mut plan = StackPlan::in_process();
     plan.protocols.push(ProtocolConfig::custom("NO_OP", || NoOp));
-    flow(Cluster::with_plan(4, &plan), 64, 500)
+    measure_bursts(Cluster::with_plan(4, &plan), 64, 500)
 }
 
 /// Measures bursts of `messages` multicasts of `size` bytes. Returns the number of deliveries.
-fn flow(mut cluster: Cluster, size: usize, messages: usize) -> u64 {
+fn measure_bursts(mut cluster: Cluster, size: usize, messages: usize) -> u64 {
     let payload = Bytes::from(vec![7; size]);
     let turns = (2_000 / messages).clamp(10, 200);
     (0..turns).for_each(|_| cluster.burst(messages, &payload));
@@ -216,7 +222,7 @@ fn recorded() -> BTreeMap<String, f64> {
 }
 
 /// Returns the reason why a count fails the test, if it does.
-fn verdict(before: Option<f64>, now: f64) -> Option<&'static str> {
+fn regression(before: Option<f64>, now: f64) -> Option<&'static str> {
     match before {
         None => Some("not recorded: run with RGROUPS_RECORD=1"),
         Some(before) if now > before * (1.0 + TOLERANCE) => {
@@ -232,12 +238,12 @@ fn compare() -> Result<bool, String> {
     let record = std::env::var_os("RGROUPS_RECORD").is_some();
     let (mut lines, mut good) = (String::new(), true);
     let mut without_layer = None;
-    for (name, _) in LOADS {
+    for (name, _) in WORKLOADS {
         let now = count(name)?;
         // The custom layer is compared with the same load without it, in this run.
         let was = if name == WITH_NO_OP { without_layer } else { before.get(name).copied() };
         without_layer = without_layer.or((name == IN_RUNS).then_some(now));
-        let failure = verdict(was, now).filter(|_| !record);
+        let failure = regression(was, now).filter(|_| !record);
         good &= failure.is_none();
         let was = was.map_or("-".to_owned(), |n| format!("{n:.0}"));
         println!(
@@ -256,13 +262,13 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().collect();
     if let Some(at) = args.iter().position(|a| a == "--load") {
         let load =
-            LOADS.iter().find(|(name, _)| Some(*name) == args.get(at + 1).map(String::as_str));
+            WORKLOADS.iter().find(|(name, _)| Some(*name) == args.get(at + 1).map(String::as_str));
         let Some((_, load)) = load else { return ExitCode::from(2) };
         println!("{}", load());
         return ExitCode::SUCCESS;
     }
-    assert_eq!(verdict(Some(100.0), 104.0), None);
-    assert!(verdict(Some(100.0), 106.0).is_some() && verdict(None, 1.0).is_some());
+    assert_eq!(regression(Some(100.0), 104.0), None);
+    assert!(regression(Some(100.0), 106.0).is_some() && regression(None, 1.0).is_some());
     if cfg!(debug_assertions) {
         println!("instructions: skipped, because this build is not optimized (use --release)");
         return ExitCode::SUCCESS;

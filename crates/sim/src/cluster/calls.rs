@@ -15,7 +15,7 @@ use rgroups_core::{Duration, OpId, OpResult, ServiceRequest, Time, Uuid};
 
 /// How an application handles RPC requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Handling {
+pub enum RpcHandlerMode {
     /// Behaves as the request specifies.
     #[default]
     Responds,
@@ -57,26 +57,26 @@ pub struct OutgoingRpc {
 }
 
 /// Size in bytes of the encoded arguments, without padding.
-const SMALLEST: usize = 13;
+const MIN_ARGS_LEN: usize = 13;
 
 /// The first operation id of RPCs. Each kind of operation has its own id range.
-const CALLS: u64 = 1 << 41;
+const RPC_OP_BASE: u64 = 1 << 41;
 
 /// Returns whether `op` is an RPC.
 pub(super) fn is_rpc(op: OpId) -> bool {
-    op.0 >= CALLS
+    op.0 >= RPC_OP_BASE
 }
 
 /// Returns the zero-based index of the RPC `op` within the run.
 #[must_use]
 pub fn rpc_index(op: OpId) -> u64 {
-    op.0 - CALLS
+    op.0 - RPC_OP_BASE
 }
 
 /// Returns the operation id of the RPC with this index.
 #[must_use]
 pub fn rpc_op(index: usize) -> OpId {
-    OpId(CALLS + index as u64)
+    OpId(RPC_OP_BASE + index as u64)
 }
 
 /// Returns the value with which `member` responds to the RPC `op`.
@@ -108,7 +108,7 @@ impl RpcBehaviour {
         let mut args = op.0.to_be_bytes().to_vec();
         args.push(kind);
         args.extend_from_slice(&parameter.to_be_bytes());
-        args.resize(size.max(SMALLEST), 0);
+        args.resize(size.max(MIN_ARGS_LEN), 0);
         args.into()
     }
 
@@ -137,9 +137,9 @@ pub(super) struct IncomingRpc {
     /// The stack's id of the request, which the response must repeat.
     request: u64,
     /// The operation id of the RPC at its caller.
-    of: OpId,
+    caller_op: OpId,
     /// The caller.
-    by: Uuid,
+    caller: Uuid,
 }
 
 /// Timeout of a nested RPC if the outer RPC has no deadline.
@@ -184,13 +184,14 @@ impl Cluster {
     ) -> OpId {
         let op = rpc_op(self.history.calls.len());
         let (wait, within, behaviour) = (call.wait, call.within, call.behaviour);
-        let made =
+        let rpc_record =
             RpcRecord { caller: incarnation, to: to.clone(), wait, within, behaviour, nested_in };
-        self.history.calls.push(made);
+        self.history.calls.push(rpc_record);
         let method = if behaviour == RpcBehaviour::Unknown { "nothing" } else { "call" };
-        let ask = Invocation::Bytes { method: method.into(), args: behaviour.write(op, call.size) };
+        let invocation =
+            Invocation::Bytes { method: method.into(), args: behaviour.write(op, call.size) };
         let flags = Flags::empty();
-        let command = Call { to, ask, wait, flags, filter: None };
+        let command = Call { to, invocation, wait, flags, filter: None };
         if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
             process.commands.push_back(command.command(op, Some(within)));
             process.calls.insert(op);
@@ -212,7 +213,7 @@ impl Cluster {
     }
 
     /// Sets how the application of `name` handles RPC requests.
-    pub fn handle(&mut self, name: &str, handling: Handling) {
+    pub fn handle(&mut self, name: &str, handling: RpcHandlerMode) {
         if let Some(m) = self.member_mut(name) {
             m.handling = handling;
         }
@@ -229,14 +230,15 @@ impl Cluster {
 
     /// Executes an incoming RPC. `local` is the time on the receiving node's clock.
     pub(super) fn requested(&mut self, incarnation: Incarnation, local: Time, request: &Requested) {
-        let Invocation::Bytes { args, .. } = &request.ask else { return };
+        let Invocation::Bytes { args, .. } = &request.invocation else { return };
         let Some((op, behaviour)) = RpcBehaviour::read(args) else { return };
         self.record(Some(incarnation), EventKind::RpcExecuted(op, request.from));
         let Some(member) = self.member_of(incarnation) else { return };
-        if member.handling == Handling::Hangs {
+        if member.handling == RpcHandlerMode::Hangs {
             return;
         }
-        let incoming = IncomingRpc { request: request.request, of: op, by: request.from };
+        let incoming =
+            IncomingRpc { request: request.request, caller_op: op, caller: request.from };
         match behaviour {
             RpcBehaviour::Respond => {
                 self.respond_to_rpc(incarnation, incoming, ResponseKind::Value)
@@ -247,16 +249,22 @@ impl Cluster {
             }
             RpcBehaviour::Hang => {}
             RpcBehaviour::After(how_long) => {
-                self.agenda.plan(self.now + how_long, SimEvent::Respond(incarnation, incoming));
+                self.event_queue
+                    .schedule(self.now + how_long, SimEvent::Respond(incarnation, incoming));
             }
             RpcBehaviour::Nest(depth) => {
                 let behaviour = match depth {
                     0 | 1 => RpcBehaviour::Respond,
                     deeper => RpcBehaviour::Nest(deeper - 1),
                 };
-                let left = request.until.map_or(NESTED_TIMEOUT, |until| until.since(local));
-                let call =
-                    OutgoingRpc { to: None, wait: Wait::All, within: left, size: 0, behaviour };
+                let remaining = request.until.map_or(NESTED_TIMEOUT, |until| until.since(local));
+                let call = OutgoingRpc {
+                    to: None,
+                    wait: Wait::All,
+                    within: remaining,
+                    size: 0,
+                    behaviour,
+                };
                 let inner = self.issue_rpc(incarnation, None, &call, Some(op));
                 if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut())
                 {
@@ -270,7 +278,7 @@ impl Cluster {
     pub(super) fn rpc_ended(&mut self, incarnation: Incarnation, op: OpId, result: OpResult) {
         let result = result.output::<Call>();
         let complete =
-            result.as_ref().is_ok_and(|o| o.rows.iter().all(|r| has_taken_effect(&r.status)));
+            result.as_ref().is_ok_and(|o| o.responses.iter().all(|r| has_taken_effect(&r.status)));
         self.record(Some(incarnation), EventKind::RpcEnded(op, result));
         let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) else {
             return;
@@ -288,10 +296,10 @@ impl Cluster {
         incoming: IncomingRpc,
         response_kind: ResponseKind,
     ) {
-        let own = self.history.id(incarnation);
-        let IncomingRpc { request, of, by } = incoming;
+        let responder = self.history.id(incarnation);
+        let IncomingRpc { request, caller_op, caller } = incoming;
         let answer = match response_kind {
-            ResponseKind::Value => CallAnswer::Done(value(of, own)),
+            ResponseKind::Value => CallAnswer::Done(value(caller_op, responder)),
             ResponseKind::Error => {
                 CallAnswer::Failed(Failure::Error { class: None, message: "asked for".into() })
             }
@@ -301,7 +309,7 @@ impl Cluster {
             return;
         };
         process.commands.push_back(Respond { request, answer }.detached());
-        self.record(Some(incarnation), EventKind::RpcResponded(of, by, response_kind));
+        self.record(Some(incarnation), EventKind::RpcResponded(caller_op, caller, response_kind));
         let delay = self.settings.turn_delay;
         self.wake(incarnation, delay);
     }
@@ -324,10 +332,10 @@ mod tests {
         for behaviour in all.into_iter().chain([RpcBehaviour::Nest(3)]) {
             for size in [0, 100] {
                 let args = behaviour.write(rpc_op(5), size);
-                assert_eq!(args.len(), size.max(SMALLEST));
+                assert_eq!(args.len(), size.max(MIN_ARGS_LEN));
                 assert_eq!(RpcBehaviour::read(&args), Some((rpc_op(5), behaviour)));
             }
         }
-        assert_eq!(RpcBehaviour::read(&[0; SMALLEST - 1]), None);
+        assert_eq!(RpcBehaviour::read(&[0; MIN_ARGS_LEN - 1]), None);
     }
 }

@@ -1,7 +1,7 @@
 //! Collects traffic and coverage counters during a run.
 
 use super::{Cluster, InFlight};
-use crate::coverage::Fate;
+use crate::coverage::MessageFault;
 use crate::network::Host;
 use bytes::Bytes;
 use rgroups_core::{Time, View, ViewId};
@@ -29,21 +29,21 @@ impl Cluster {
             return None;
         }
         let fate = match arrivals.len() {
-            0 if self.network.reaches(from, to) => Some(Fate::Dropped),
-            0 => Some(Fate::Cut),
+            0 if self.network.reaches(from, to) => Some(MessageFault::Dropped),
+            0 => Some(MessageFault::Partitioned),
             1 => None,
-            _ => Some(Fate::Duplicated),
+            _ => Some(MessageFault::Duplicated),
         };
         if let Some(fate) = fate {
             self.coverage.packet(fate, packet);
         }
         if let Some(first) = arrivals.iter().min() {
-            // This datagram arrives before one that was sent earlier. It is counted as `Overtaken`
+            // This datagram arrives before one that was sent earlier. It is counted as `Reordered`
             // although it is the overtaking one, because the receiver sees the same reordering
             // either way.
             let newest = self.newest_arrival.entry((from, to)).or_insert(*first);
             if *first < *newest {
-                self.coverage.packet(Fate::Overtaken, packet);
+                self.coverage.packet(MessageFault::Reordered, packet);
             }
             *newest = (*newest).max(*first);
         }
@@ -56,15 +56,15 @@ impl Cluster {
     pub(super) fn count_arrival(&mut self, to: Host, in_flight: &InFlight) {
         let Some(view) = self.view_at(to) else { return };
         let sender = &self.history.incarnations[in_flight.sender.0];
-        let gone = self.members[sender.host.0]
+        let sender_departed = self.members[sender.host.0]
             .process
             .as_ref()
             .is_none_or(|p| p.incarnation != in_flight.sender);
         let late = |before: ViewId| before != view.id;
         for (applies, fate) in [
-            (in_flight.view.is_some_and(late), Fate::Late),
-            (!view.contains(sender.id), Fate::FromNonMember),
-            (gone, Fate::FromDeparted),
+            (in_flight.view.is_some_and(late), MessageFault::ViewChangedInFlight),
+            (!view.contains(sender.id), MessageFault::FromNonMember),
+            (sender_departed, MessageFault::FromDeparted),
         ] {
             if applies {
                 self.coverage.packet(fate, &in_flight.packet);

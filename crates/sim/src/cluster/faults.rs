@@ -5,8 +5,8 @@ use super::maps::{STATE_TIMEOUT, SharedMap};
 use super::member::{Consumption, Member, Process};
 use super::state::StatePolicy;
 use crate::addresses;
-use crate::agenda::Drift;
 use crate::connections::{Exit, Incarnation};
+use crate::event_queue::ClockDrift;
 use crate::history::EventKind;
 use crate::network::{Host, Link};
 use bytes::Bytes;
@@ -143,11 +143,11 @@ impl Cluster {
         self.members.push(Member {
             name: name.to_owned(),
             incarnations: 0,
-            drift: Drift { origin, ppm: 0 },
-            slowness: Duration::ZERO,
+            drift: ClockDrift { origin, ppm: 0 },
+            processing_delay: Duration::ZERO,
             consumption: Consumption::Unlimited,
             state_policy: StatePolicy::default(),
-            handling: super::Handling::default(),
+            handling: super::RpcHandlerMode::default(),
             failing: false,
             process: None,
         });
@@ -161,7 +161,7 @@ impl Cluster {
             member.failing = failing;
         }
         if let Some(incarnation) = self.incarnation(name) {
-            self.record(Some(incarnation), EventKind::Failing(failing));
+            self.record(Some(incarnation), EventKind::ProcessingFails(failing));
         }
     }
 
@@ -218,7 +218,7 @@ impl Cluster {
         let process = self.member_of(incarnation).and_then(|m| m.process.as_mut());
         let Some(p) = process.filter(|p| p.frozen != frozen) else { return };
         p.frozen = frozen;
-        self.record(Some(incarnation), EventKind::Frozen(frozen));
+        self.record(Some(incarnation), EventKind::Paused(frozen));
         self.wake(incarnation, Duration::ZERO);
         self.consume(incarnation);
     }
@@ -226,8 +226,8 @@ impl Cluster {
     /// Delays every turn (event-loop iteration) of the node by `by`.
     pub fn slow(&mut self, name: &str, by: Duration) {
         let Some(member) = self.member_mut(name) else { return };
-        if member.slowness != by {
-            member.slowness = by;
+        if member.processing_delay != by {
+            member.processing_delay = by;
             let incarnation = self.incarnation(name);
             self.record(incarnation, EventKind::Slowed(by));
         }
@@ -255,7 +255,7 @@ impl Cluster {
             Consumption::Rate(rate) => Some(rate),
             Consumption::Stopped => Some(0),
         };
-        self.record(Some(incarnation), EventKind::Consumes(rate));
+        self.record(Some(incarnation), EventKind::ConsumptionRate(rate));
         self.consume(incarnation);
     }
 
@@ -266,32 +266,32 @@ impl Cluster {
         self.network.partition(hosts);
         let groups: Vec<String> = groups.iter().map(|g| g.join(" ")).collect();
         self.record(None, EventKind::Network(format!("cut {}", groups.join(" | "))));
-        self.record_split();
+        self.record_blocked_links();
     }
 
     /// Blocks traffic from `from` to `to`.
-    pub fn cut(&mut self, from: &str, to: &str) {
+    pub fn block_link(&mut self, from: &str, to: &str) {
         if let (Some(a), Some(b)) = (self.host(from), self.host(to)) {
-            self.network.cut(a, b);
+            self.network.block_link(a, b);
             self.record(None, EventKind::Network(format!("cut {from} > {to}")));
-            self.record_split();
+            self.record_blocked_links();
         }
     }
 
-    /// Ends all partitions and cuts.
+    /// Ends all partitions and unblocks all links.
     pub fn heal(&mut self) {
         self.network.heal();
         self.record(None, EventKind::Network("heal".into()));
-        self.record_split();
+        self.record_blocked_links();
         self.with_streams(|s, cx| s.healed(cx));
     }
 
     /// Records the directions that are currently blocked.
-    fn record_split(&mut self) {
+    fn record_blocked_links(&mut self) {
         let hosts = || (0..self.members.len()).map(Host);
         let directions = hosts().flat_map(|a| hosts().map(move |b| (a, b)));
-        let cut = directions.filter(|(a, b)| !self.network.reaches(*a, *b)).collect();
-        self.record(None, EventKind::Split(cut));
+        let blocked = directions.filter(|(a, b)| !self.network.reaches(*a, *b)).collect();
+        self.record(None, EventKind::Partitioned(blocked));
     }
 
     /// Resets all connections of the node, as a network failure would.
@@ -340,7 +340,7 @@ impl Cluster {
     /// Ends all partitions, rules, pauses, delays and consumption limits, and resets every link to
     /// `link`. Crashed nodes are not restarted.
     pub fn end_all_faults(&mut self, link: Link) {
-        self.network.repair(link);
+        self.network.reset_faults(link);
         self.heal();
         let names: Vec<String> = self.names().map(str::to_owned).collect();
         for name in &names {

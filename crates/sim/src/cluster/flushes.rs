@@ -6,19 +6,19 @@ use rgroups_core::{Command, Duration, OpId};
 use std::ops::Range;
 
 /// The operation ids of flushes.
-const FLUSHES: Range<u64> = 1 << 39..1 << 40;
+const FLUSH_OP_IDS: Range<u64> = 1 << 39..1 << 40;
 
 pub(super) fn is_flush(op: OpId) -> bool {
-    FLUSHES.contains(&op.0)
+    FLUSH_OP_IDS.contains(&op.0)
 }
 
 impl Cluster {
     /// Calls `flush` on the named member. Returns `None` if it is not running.
     pub fn flush(&mut self, name: &str, timeout: Option<Duration>) -> Option<OpId> {
         let incarnation = self.incarnation(name)?;
-        let op = OpId(FLUSHES.start + self.flushes);
+        let op = OpId(FLUSH_OP_IDS.start + self.flushes);
         self.flushes += 1;
-        self.record(Some(incarnation), EventKind::Flushes(op, timeout));
+        self.record(Some(incarnation), EventKind::FlushStarted(op, timeout));
         self.command(name, Command::Flush { op, timeout });
         Some(op)
     }

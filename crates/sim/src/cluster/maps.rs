@@ -3,7 +3,7 @@
 
 use super::Cluster;
 use crate::connections::Incarnation;
-use crate::history::{EventKind, MapEnd, MapFact};
+use crate::history::{EventKind, MapChangeResult, MapHistoryEvent};
 use rgroups_core::services::map::{
     Change, Commit, CommitFailure, Next, Replica, Replicator, ReplicatorAction,
 };
@@ -14,7 +14,7 @@ use rgroups_core::{AppEvent, Command, Duration, OpId, OpResult, ServiceRequest, 
 use std::collections::BTreeMap;
 
 /// The base operation id of map RPCs. Each kind of operation has its own id range.
-const CALLS: u64 = 1 << 43;
+const MAP_RPC_OP_BASE: u64 = 1 << 43;
 /// Timeout of the map's state transfers.
 pub(super) const STATE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -38,7 +38,7 @@ pub(super) struct PendingChange {
     /// The state machine that decides whether the change has ended or needs another RPC.
     commit: Commit,
     /// The deadline.
-    until: Time,
+    deadline: Time,
 }
 
 impl SharedMap {
@@ -46,24 +46,27 @@ impl SharedMap {
         Self { replicator, open: false, changes: BTreeMap::new(), calls: 0 }
     }
 
-    fn next_call(&mut self) -> OpId {
+    fn next_rpc_op(&mut self) -> OpId {
         self.calls += 1;
-        OpId(CALLS + self.calls)
+        OpId(MAP_RPC_OP_BASE + self.calls)
     }
 }
 
 impl Cluster {
-    /// Starts a map change at `name` and returns its id, which [`MapFact::Changed`] repeats.
+    /// Starts a map change at `name` and returns its id, which [`MapHistoryEvent::ChangeEnded`] repeats.
     /// Returns `None` if the map is not open or the change is invalid.
     pub fn change(&mut self, name: &str, change: &Change, within: Duration) -> Option<usize> {
         let incarnation = self.incarnation(name)?;
-        let sync_status = self.map_of(incarnation).filter(|m| m.open)?.replicator.standing();
+        let sync_status = self.map_of(incarnation).filter(|m| m.open)?.replicator.sync_status();
         let commit = Commit::new(self.history.id(incarnation), change, sync_status).ok()?;
-        let change_id = self.history.facts.len();
-        self.record(Some(incarnation), EventKind::Map(MapFact::Changes(change_id, change.clone())));
+        let change_id = self.history.entries.len();
+        self.record(
+            Some(incarnation),
+            EventKind::Map(MapHistoryEvent::ChangeStarted(change_id, change.clone())),
+        );
         self.send_change_rpc(
             incarnation,
-            PendingChange { change_id, commit, until: self.now + within },
+            PendingChange { change_id, commit, deadline: self.now + within },
         );
         Some(change_id)
     }
@@ -77,7 +80,10 @@ impl Cluster {
     /// Records the map replica of `name` in the history.
     pub fn sample_replica(&mut self, name: &str) {
         if let Some(replica) = self.replica(name).cloned() {
-            self.record(self.incarnation(name), EventKind::Map(MapFact::Copy(replica)));
+            self.record(
+                self.incarnation(name),
+                EventKind::Map(MapHistoryEvent::ReplicaSampled(replica)),
+            );
         }
     }
 
@@ -87,21 +93,28 @@ impl Cluster {
 
     /// Passes an event to the map, if there is one. Returns whether the event concerns only the
     /// map.
-    pub(super) fn offer_to_map(&mut self, incarnation: Incarnation, event: &AppEvent) -> bool {
+    pub(super) fn dispatch_to_map(&mut self, incarnation: Incarnation, event: &AppEvent) -> bool {
         match event {
-            AppEvent::View(view) => self.update_map(incarnation, |k| k.installed(view)),
-            AppEvent::Primary { view, primary_status } => {
-                self.update_map(incarnation, |k| k.primary_status(*view, *primary_status))
+            AppEvent::View(view) => {
+                self.update_map(incarnation, |replicator| replicator.installed(view))
             }
+            AppEvent::Primary { view, primary_status } => self
+                .update_map(incarnation, |replicator| {
+                    replicator.primary_status(*view, *primary_status)
+                }),
             AppEvent::Rejoining { .. } => self.update_map(incarnation, Replicator::excluded),
             AppEvent::Notice(notice) => {
                 let request = notice.body.get::<Requested>();
-                if let Some(request) = request.filter(|r| matches!(r.ask, Invocation::Values(_))) {
-                    self.update_map(incarnation, |k| k.requested(request.clone()));
+                if let Some(request) =
+                    request.filter(|r| matches!(r.invocation, Invocation::Values(_)))
+                {
+                    self.update_map(incarnation, |replicator| {
+                        replicator.requested(request.clone())
+                    });
                     return true;
                 }
             }
-            AppEvent::Resolved { op, result } if op.0 >= CALLS => {
+            AppEvent::Resolved { op, result } if op.0 >= MAP_RPC_OP_BASE => {
                 self.map_call_ended(incarnation, *op, result);
                 return true;
             }
@@ -112,7 +125,7 @@ impl Cluster {
 
     /// Handles the result of a state transfer: a snapshot, `None` if there is no other member, or
     /// an error.
-    pub(super) fn map_fetched(
+    pub(super) fn on_map_state_fetched(
         &mut self,
         incarnation: Incarnation,
         state: Result<Option<bytes::Bytes>, StateEnd>,
@@ -126,9 +139,9 @@ impl Cluster {
             return self.request_state(incarnation, None, STATE_TIMEOUT);
         }
         map.open = true;
-        self.update_map(incarnation, |k| {
-            if !state.is_ok_and(|s| s.is_some_and(|s| k.take(&s).is_ok())) {
-                k.not_fetched("no state".into());
+        self.update_map(incarnation, |replicator| {
+            if !state.is_ok_and(|s| s.is_some_and(|s| replicator.take(&s).is_ok())) {
+                replicator.fetch_failed("no state".into());
             }
         });
     }
@@ -136,10 +149,11 @@ impl Cluster {
     /// Applies `input` to the replicator, and performs the actions that it requests.
     fn update_map(&mut self, incarnation: Incarnation, input: impl FnOnce(&mut Replicator)) {
         let Some(map) = self.map_of(incarnation) else { return };
-        let before = map.replicator.standing().in_step;
+        let before = map.replicator.sync_status().in_sync_view;
         input(&mut map.replicator);
-        if let Some(view) = map.replicator.standing().in_step.filter(|v| Some(*v) != before) {
-            self.record(Some(incarnation), EventKind::Map(MapFact::InStep(view)));
+        if let Some(view) = map.replicator.sync_status().in_sync_view.filter(|v| Some(*v) != before)
+        {
+            self.record(Some(incarnation), EventKind::Map(MapHistoryEvent::InSync(view)));
         }
         while let Some(map) = self.map_of(incarnation)
             && let Some(action) = map.replicator.poll()
@@ -149,7 +163,7 @@ impl Cluster {
                     self.submit(incarnation, Respond { request, answer }.detached())
                 }
                 ReplicatorAction::Call(call) => {
-                    let command = call.command(map.next_call(), None);
+                    let command = call.command(map.next_rpc_op(), None);
                     self.submit(incarnation, command);
                 }
                 ReplicatorAction::Fetch(from) => {
@@ -163,11 +177,17 @@ impl Cluster {
     }
 
     fn send_change_rpc(&mut self, incarnation: Incarnation, pending: PendingChange) {
-        let timeout = pending.until.since(self.now);
+        let timeout = pending.deadline.since(self.now);
         let Some(map) = self.map_of(incarnation) else { return };
-        let (op, ask) = (map.next_call(), Invocation::Values(pending.commit.call()));
+        let (op, invocation) = (map.next_rpc_op(), Invocation::Values(pending.commit.call()));
         map.changes.insert(op, pending);
-        let call = Call { to: None, ask, wait: Wait::All, flags: Flags::empty(), filter: None };
+        let call = Call {
+            to: None,
+            invocation: invocation,
+            wait: Wait::All,
+            flags: Flags::empty(),
+            filter: None,
+        };
         self.submit(incarnation, call.command(op, Some(timeout)));
     }
 
@@ -175,17 +195,22 @@ impl Cluster {
         let Some(map) = self.map_of(incarnation) else { return };
         let Some(mut pending) = map.changes.remove(&op) else { return };
         let end = match result.clone().output::<Call>() {
-            Ok(outcome) => match pending.commit.ended(&outcome.rows, map.replicator.standing()) {
-                Next::Call => return self.send_change_rpc(incarnation, pending),
-                Next::End(Ok(answer)) => MapEnd::Done(answer),
-                Next::End(Err(CommitFailure::NotInStep)) => MapEnd::NotDone,
-                Next::End(Err(_)) => MapEnd::Unknown,
-            },
-            Err(rgroups_core::SendRefusal::Closed) => MapEnd::Unknown,
-            _ if pending.commit.was_applied() => MapEnd::Unknown,
-            _ => MapEnd::NotDone,
+            Ok(outcome) => {
+                match pending.commit.ended(&outcome.responses, map.replicator.sync_status()) {
+                    Next::Call => return self.send_change_rpc(incarnation, pending),
+                    Next::End(Ok(answer)) => MapChangeResult::Done(answer),
+                    Next::End(Err(CommitFailure::NotInStep)) => MapChangeResult::NotDone,
+                    Next::End(Err(_)) => MapChangeResult::Unknown,
+                }
+            }
+            Err(rgroups_core::SendRefusal::Closed) => MapChangeResult::Unknown,
+            _ if pending.commit.was_applied() => MapChangeResult::Unknown,
+            _ => MapChangeResult::NotDone,
         };
-        self.record(Some(incarnation), EventKind::Map(MapFact::Changed(pending.change_id, end)));
+        self.record(
+            Some(incarnation),
+            EventKind::Map(MapHistoryEvent::ChangeEnded(pending.change_id, end)),
+        );
     }
 
     fn submit(&mut self, incarnation: Incarnation, command: Command) {

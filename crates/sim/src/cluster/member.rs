@@ -1,12 +1,12 @@
 //! A simulated node: its host, and the process currently running there.
 
 use super::admission::Admission;
-use super::calls::{Handling, IncomingRpc};
+use super::calls::{IncomingRpc, RpcHandlerMode};
 use super::maps::SharedMap;
 use super::providers::Providers;
 use super::state::{PartialState, StateChunk, StatePolicy, StateRequest};
-use crate::agenda::Drift;
 use crate::connections::Incarnation;
+use crate::event_queue::ClockDrift;
 use crate::history::MessageId;
 use rgroups_core::node::{Node, RawEvent};
 use rgroups_core::{Command, Consumed, Duration, OpId, Time, Uuid};
@@ -19,13 +19,13 @@ pub(super) struct Member {
     /// Number of processes started on this host.
     pub(super) incarnations: u32,
     /// The offset and rate error of the host's clock.
-    pub(super) drift: Drift,
+    pub(super) drift: ClockDrift,
     /// Minimum delay between an input and the turn (event-loop iteration) that processes it.
-    pub(super) slowness: Duration,
+    pub(super) processing_delay: Duration,
     pub(super) consumption: Consumption,
     pub(super) state_policy: StatePolicy,
     /// How the application handles RPC requests.
-    pub(super) handling: Handling,
+    pub(super) handling: RpcHandlerMode,
     /// Whether the application fails to process the messages it consumes.
     pub(super) failing: bool,
     pub(super) process: Option<Process>,
@@ -60,7 +60,7 @@ pub(super) struct Process {
     /// Items delivered to the application but not yet consumed.
     pub(super) unread: VecDeque<Unread>,
     /// Whether the consumption of the next unread item is already scheduled.
-    pub(super) consumption_planned: bool,
+    pub(super) consumption_scheduled: bool,
     /// Receipts of consumed items, which the stack receives in the next turn.
     pub(super) consumed: Vec<Consumed>,
     /// The multicasts in the application's state, in order.
@@ -121,7 +121,7 @@ impl Process {
             admission: Admission::default(),
             providers: Providers::default(),
             unread: VecDeque::new(),
-            consumption_planned: false,
+            consumption_scheduled: false,
             consumed: Vec::new(),
             contents: Vec::new(),
             map: None,

@@ -13,8 +13,8 @@
 
 mod admission;
 mod calls;
-mod copies;
 mod counting;
+mod duplicate_sends;
 mod faults;
 mod flushes;
 mod foreign;
@@ -28,19 +28,19 @@ mod state;
 mod turn;
 
 use crate::addresses;
-use crate::agenda::Agenda;
 use crate::connections::{ConnectionEvent, Context, Effect, Incarnation, Kernel, Streams};
 use crate::coverage::Coverage;
+use crate::event_queue::EventQueue;
 use crate::filter::Rule;
-use crate::history::{EventKind, Fact, History, MessageId, ResponseKind, SentMessage};
+use crate::history::{EventKind, History, HistoryEntry, MessageId, ResponseKind, SentMessage};
 use crate::network::{Host, Link, Network};
 use crate::payload::Kind;
 use crate::traffic::Traffic;
 use crate::transcript::Transcript;
 use bytes::Bytes;
 pub(crate) use calls::has_taken_effect;
-pub use calls::{Handling, OutgoingRpc, RpcBehaviour, rpc_index, rpc_op, value};
-use copies::UnreliableCopies;
+pub use calls::{OutgoingRpc, RpcBehaviour, RpcHandlerMode, rpc_index, rpc_op, value};
+use duplicate_sends::DuplicateSendDetector;
 pub use member::Consumption;
 use member::{Member, Process};
 pub use objects::object_op_index;
@@ -52,7 +52,7 @@ use rgroups_core::protocols::rsvp::RsvpConfig;
 use rgroups_core::types::send;
 use rgroups_core::wire::{Flags, Hints};
 use rgroups_core::{Command, Duration, OpId, Rng, SyncLevel, Time, Trace, View, ViewId, wire};
-pub use state::{StateEnded, StatePolicy};
+pub use state::{StatePolicy, StateTransferResult};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -201,7 +201,7 @@ pub struct Cluster {
     now: Time,
     rng: Rng,
     /// The scheduled events.
-    agenda: Agenda<SimEvent>,
+    event_queue: EventQueue<SimEvent>,
     members: Vec<Member>,
     network: Network,
     /// The simulated TCP connections.
@@ -211,7 +211,7 @@ pub struct Cluster {
     payloads: Payloads,
     /// Messages whose send has not completed.
     pending_sends: BTreeSet<MessageId>,
-    unreliable: UnreliableCopies,
+    unreliable: DuplicateSendDetector,
     traffic: Option<Traffic>,
     coverage: Coverage,
     /// The latest scheduled datagram arrival for each (from, to) pair.
@@ -232,19 +232,19 @@ pub struct Cluster {
     /// Number of counter and lock operations started.
     object_ops: u64,
     /// The hold time of each pending lock acquisition.
-    holds: BTreeMap<OpId, Duration>,
+    lock_hold_times: BTreeMap<OpId, Duration>,
 }
 
 /// Maximum number of events at one instant. Exceeding it counts as a livelock.
-const LIVELOCK: u32 = 100_000;
+const MAX_EVENTS_PER_INSTANT: u32 = 100_000;
 
 impl Cluster {
     /// Creates a cluster without nodes.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
-        let mut agenda = Agenda::default();
+        let mut event_queue = EventQueue::default();
         if settings.sampling.is_some() {
-            agenda.plan(Time::ZERO, SimEvent::Sample);
+            event_queue.schedule(Time::ZERO, SimEvent::Sample);
         }
         let mut history = History::default();
         if let Some(primary) = settings.plan.config::<PrimaryConfig>() {
@@ -253,7 +253,7 @@ impl Cluster {
         Self {
             now: Time::ZERO,
             rng: Rng::new(settings.seed),
-            agenda,
+            event_queue,
             members: Vec::new(),
             network: Network::new(settings.link),
             streams: Streams::new(settings.kernel),
@@ -261,7 +261,7 @@ impl Cluster {
             transcript: Transcript::new(settings.keep_lines),
             payloads: Payloads::default(),
             pending_sends: BTreeSet::new(),
-            unreliable: UnreliableCopies::default(),
+            unreliable: DuplicateSendDetector::default(),
             traffic: None,
             coverage: Coverage::default(),
             newest_arrival: BTreeMap::new(),
@@ -273,7 +273,7 @@ impl Cluster {
             fetches: 0,
             flushes: 0,
             object_ops: 0,
-            holds: BTreeMap::new(),
+            lock_hold_times: BTreeMap::new(),
             settings,
         }
     }
@@ -364,9 +364,9 @@ impl Cluster {
         self.network.clear_rules();
     }
 
-    /// Starts counting the messages between hosts; see [`Network::census`].
-    pub fn start_census(&mut self) {
-        self.network.start_census(&[]);
+    /// Starts counting the messages between hosts; see [`Network::message_counter`].
+    pub fn start_counting_messages(&mut self) {
+        self.network.start_counting_messages(&[]);
     }
 
     /// Starts or restarts counting sent traffic. Returns the traffic since the previous call.
@@ -380,10 +380,10 @@ impl Cluster {
         running.map(|p| p.node.stack().group().view.as_ref())
     }
 
-    /// Like [`Cluster::start_census`], and also captures the messages of `protocols`, given by
+    /// Like [`Cluster::start_counting_messages`], and also captures the messages of `protocols`, given by
     /// their JGroups names.
-    pub fn start_census_keeping(&mut self, protocols: &[&str]) {
-        self.network.start_census(protocols);
+    pub fn start_capturing_messages(&mut self, protocols: &[&str]) {
+        self.network.start_counting_messages(protocols);
     }
 
     /// Sends a message from the application of `from`. Returns `None` if the sender or the
@@ -479,7 +479,7 @@ impl Cluster {
         self.wake(incarnation, Duration::ZERO);
     }
 
-    /// Records a fact about the run as a whole.
+    /// Records an event that concerns the run as a whole.
     pub fn note(&mut self, event: EventKind) {
         self.record(None, event);
     }
@@ -512,13 +512,13 @@ impl Cluster {
         if self.halted {
             return false;
         }
-        let Some((at, due)) = self.agenda.take_until(end) else { return false };
+        let Some((at, due)) = self.event_queue.pop_due(end) else { return false };
         if at > self.now {
             self.now = at;
             self.events_this_instant = 0;
         }
         self.events_this_instant += 1;
-        if self.events_this_instant > LIVELOCK {
+        if self.events_this_instant > MAX_EVENTS_PER_INSTANT {
             self.halted = true;
             self.record(None, EventKind::Livelock);
             return false;
@@ -538,7 +538,7 @@ impl Cluster {
             }
             SimEvent::Lookup(incarnation, result) => self.finish_lookup(incarnation, result),
             SimEvent::ReleaseLock(incarnation, hold) => self.release_lock(incarnation, hold),
-            SimEvent::Sample => self.sample_and_plan_next(),
+            SimEvent::Sample => self.sample_and_reschedule(),
         }
         true
     }
@@ -550,14 +550,14 @@ impl Cluster {
         if !self.settings.history {
             return;
         }
-        let fact = Fact { at: self.now, incarnation, event };
-        if matches!(fact.event, EventKind::Trace(Trace::Admitted(_) | Trace::Counted { .. })) {
-            return self.history.metered.push(fact);
+        let entry = HistoryEntry { at: self.now, incarnation, event };
+        if matches!(entry.event, EventKind::Trace(Trace::Admitted(_) | Trace::Counted { .. })) {
+            return self.history.flow_control_entries.push(entry);
         }
-        if !fact.event.is_sample() {
-            self.transcript.add(&fact, &self.history);
+        if !entry.event.is_sample() {
+            self.transcript.add(&entry, &self.history);
         }
-        self.history.facts.push(fact);
+        self.history.entries.push(entry);
     }
 
     fn datagram_arrives(&mut self, to: Host, event: RawEvent) {
@@ -575,7 +575,7 @@ impl Cluster {
         f(&mut self.streams, &mut Context { now: self.now, net, rng, out: &mut out });
         for effect in out {
             match effect {
-                Effect::Plan(at, step) => self.agenda.plan(at, SimEvent::Stream(step)),
+                Effect::Schedule(at, step) => self.event_queue.schedule(at, SimEvent::Stream(step)),
                 Effect::Notify(incarnation, event) => {
                     let host = self.history.incarnations[incarnation.0].host;
                     let process = self.members[host.0].process.as_mut();
@@ -592,13 +592,13 @@ impl Cluster {
     fn wake(&mut self, incarnation: Incarnation, delay: Duration) {
         let host = self.history.incarnations[incarnation.0].host;
         let member = &mut self.members[host.0];
-        let at = self.now + delay.max(member.slowness);
+        let at = self.now + delay.max(member.processing_delay);
         let Some(process) = member.process.as_mut().filter(|p| p.incarnation == incarnation) else {
             return;
         };
         if process.turn_at.is_none_or(|t| t > at) {
             process.turn_at = Some(at);
-            self.agenda.plan(at, SimEvent::Turn(incarnation));
+            self.event_queue.schedule(at, SimEvent::Turn(incarnation));
         }
     }
 
@@ -616,11 +616,11 @@ impl EventKind {
             self,
             EventKind::Credits(..)
                 | EventKind::Windows(_)
-                | EventKind::Unread(_)
-                | EventKind::Split(_)
-                | EventKind::Taken(_)
+                | EventKind::UnreadBytes(_)
+                | EventKind::Partitioned(_)
+                | EventKind::Consumed(_)
                 | EventKind::SeqnosNotFound(_)
-                | EventKind::Assembling(_)
+                | EventKind::ReassemblyBytes(_)
                 | EventKind::Handles { .. }
                 | EventKind::RequestsPending(_)
                 | EventKind::SuspectNotified(_)

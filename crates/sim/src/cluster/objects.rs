@@ -2,24 +2,24 @@
 
 use super::{Cluster, SimEvent};
 use crate::connections::Incarnation;
-use crate::history::{EventKind, ObjectCall, ObjectRequest, ObjectResult};
+use crate::history::{EventKind, ObjectOperation, ObjectRequest, ObjectResult};
 use rgroups_core::services::counter::{CounterAction, CounterCall};
 use rgroups_core::services::lock::{Acquire, LockName, Release};
 use rgroups_core::{Duration, OpId, OpResult, ServiceRequest};
 
 /// The first operation id of counter and lock operations. Each kind of operation has its own id
 /// range.
-const OBJECT_OPS: u64 = 1 << 42;
+const OBJECT_OP_BASE: u64 = 1 << 42;
 
 /// Returns whether `op` is a counter or lock operation.
 pub(super) fn is_object_op(op: OpId) -> bool {
-    op.0 >= OBJECT_OPS
+    op.0 >= OBJECT_OP_BASE
 }
 
 /// Returns the zero-based index of the counter or lock operation `op` within the run.
 #[must_use]
 pub fn object_op_index(op: OpId) -> u64 {
-    op.0 - OBJECT_OPS
+    op.0 - OBJECT_OP_BASE
 }
 
 impl Cluster {
@@ -48,7 +48,7 @@ impl Cluster {
         hold: Duration,
     ) -> Option<OpId> {
         let op = self.begin_object_op(name, lock, ObjectRequest::Lock { hold }, within)?;
-        self.holds.insert(op, hold);
+        self.lock_hold_times.insert(op, hold);
         let name_of_lock = LockName { name: lock.into(), permits: None };
         let acquire = Acquire { name: name_of_lock, wait: !within.is_zero() };
         self.command(name, acquire.command(op, Some(within)));
@@ -63,9 +63,9 @@ impl Cluster {
         within: Duration,
     ) -> Option<OpId> {
         let incarnation = self.incarnation(name)?;
-        let op = OpId(OBJECT_OPS + self.object_ops);
+        let op = OpId(OBJECT_OP_BASE + self.object_ops);
         self.object_ops += 1;
-        let call = ObjectCall { op, object: object.into(), request, within };
+        let call = ObjectOperation { op, object: object.into(), request, within };
         self.record(Some(incarnation), EventKind::ObjectOpStarted(call));
         if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
             process.object_ops.insert(op);
@@ -78,7 +78,7 @@ impl Cluster {
         if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
             process.object_ops.remove(&op);
         }
-        let hold = self.holds.remove(&op);
+        let hold = self.lock_hold_times.remove(&op);
         let result = match hold {
             Some(_) => {
                 ObjectResult::Locked(result.output::<Acquire>().unwrap_or_else(|e| Err(e.into())))
@@ -89,7 +89,7 @@ impl Cluster {
         };
         if let (ObjectResult::Locked(Ok(_)), Some(hold)) = (&result, hold) {
             let at = self.now + hold;
-            self.agenda.plan(at, SimEvent::ReleaseLock(incarnation, op));
+            self.event_queue.schedule(at, SimEvent::ReleaseLock(incarnation, op));
         }
         self.record(Some(incarnation), EventKind::ObjectOpEnded(op, result));
     }

@@ -2,14 +2,14 @@
 
 use crate::history::MessageId;
 use crate::payload;
-use crate::payload::{Kind, SMALLEST};
+use crate::payload::{Kind, MIN_LEN};
 use rgroups_core::Uuid;
 use rgroups_core::wire::{Body, Encode, Message};
 use std::collections::BTreeMap;
 
 /// The properties that identify a short message: its sender, whether it is a multicast, its kind
 /// and its size.
-type Shape = (Uuid, bool, Kind, usize);
+type ShortMessageKey = (Uuid, bool, Kind, usize);
 
 /// Returns the size in bytes that the history records for `message`. For objects and composites it
 /// is an upper bound on the encoded size; see
@@ -28,12 +28,12 @@ pub(super) fn size(message: &Message) -> usize {
 pub(super) struct Payloads {
     sent: BTreeMap<MessageId, (Kind, usize)>,
     /// Messages that are too short to contain their id are recognised by their shape.
-    short: BTreeMap<Shape, MessageId>,
+    short: BTreeMap<ShortMessageKey, MessageId>,
 }
 
 impl Payloads {
     /// Creates the body of message `id`. A second short message of the same shape would be
-    /// indistinguishable from the first, so it is extended to [`SMALLEST`] bytes.
+    /// indistinguishable from the first, so it is extended to [`MIN_LEN`] bytes.
     pub(super) fn make(
         &mut self,
         id: MessageId,
@@ -43,7 +43,7 @@ impl Payloads {
         size: usize,
     ) -> Body {
         let size = if kind == Kind::Empty { 0 } else { size };
-        if size < SMALLEST && *self.short.entry((from, multicast, kind, size)).or_insert(id) == id {
+        if size < MIN_LEN && *self.short.entry((from, multicast, kind, size)).or_insert(id) == id {
             return kind.wrap(vec![0; size].into());
         }
         let kind = if kind == Kind::Empty { Kind::Bytes } else { kind };
@@ -62,7 +62,7 @@ impl Payloads {
         const UNKNOWN: &str = "the message was never sent";
         let (kind, content) =
             Kind::unwrap(body).ok_or("its payload type differs from the type sent")?;
-        if content.len() < SMALLEST && content.iter().all(|b| *b == 0) {
+        if content.len() < MIN_LEN && content.iter().all(|b| *b == 0) {
             return self.short.get(&(from, multicast, kind, content.len())).copied().ok_or(UNKNOWN);
         }
         let id = payload::read(&content).ok_or("its content is corrupted")?;

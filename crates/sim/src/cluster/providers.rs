@@ -33,7 +33,7 @@ impl Cluster {
         let outcome = request.run(provider.as_mut(), |name| discovery::resolve(name, hosts));
         if let ProviderRequest::Refresh(_) = request {
             let result = SimEvent::Lookup(incarnation, RawEvent::Lookup(owner, outcome.addresses));
-            self.agenda.plan(self.now + self.settings.lookup_delay, result);
+            self.event_queue.schedule(self.now + self.settings.lookup_delay, result);
         }
     }
 

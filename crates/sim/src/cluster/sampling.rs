@@ -8,11 +8,11 @@ use rgroups_core::stack::query::WindowGauge;
 use rgroups_core::{Pool, Query, Stack, Trace, Uuid};
 
 impl Cluster {
-    pub(super) fn sample_and_plan_next(&mut self) {
+    pub(super) fn sample_and_reschedule(&mut self) {
         let Some(interval) = self.settings.sampling else { return };
         self.sample();
         let at = self.now + interval;
-        self.agenda.plan(at, SimEvent::Sample);
+        self.event_queue.schedule(at, SimEvent::Sample);
     }
 
     /// Records the gauges of every running node.
@@ -27,8 +27,8 @@ impl Cluster {
                     samples.push(EventKind::Credits(pool, list));
                 }
             }
-            samples.push(EventKind::Assembling(assembling(stack)));
-            samples.push(EventKind::Unread(process.unread_bytes()));
+            samples.push(EventKind::ReassemblyBytes(reassembly_bytes(stack)));
+            samples.push(EventKind::UnreadBytes(process.unread_bytes()));
             let chunks = process.unread.iter().filter(|u| u.chunk.is_some());
             let bytes = chunks.map(|u| u.bytes).sum();
             if let Some(c) = self.settings.plan.config::<StateConfig>() {
@@ -45,11 +45,11 @@ impl Cluster {
     /// Records the gauges that are checked at rest (after all faults have ended and all messages
     /// have had time to arrive), such as each running node's unresolved sends and the requested
     /// seqnos that it could not find.
-    pub fn sample_rest(&mut self) {
+    pub fn sample_quiescent(&mut self) {
         for i in 0..self.members.len() {
             let Some(process) = self.members[i].process.as_ref() else { continue };
             let (incarnation, stack) = (process.incarnation, process.node.stack());
-            let (tokens, unserved) = (stack.tokens_outstanding(), unserved(stack));
+            let (tokens, seqnos_not_found) = (stack.tokens_outstanding(), seqnos_not_found(stack));
             let pending =
                 gauge(stack, &["view_handler_size", "merge_in_progress", "pending_rsvp_requests"]);
             let addresses = stack.group().addresses.known().map(|(m, _)| m);
@@ -59,8 +59,8 @@ impl Cluster {
                 Some(incarnation),
                 EventKind::ConnectedTo(self.streams.peers_of(incarnation)),
             );
-            self.record(Some(incarnation), EventKind::TokensOutstanding(tokens));
-            self.record(Some(incarnation), EventKind::SeqnosNotFound(unserved));
+            self.record(Some(incarnation), EventKind::SendsPending(tokens));
+            self.record(Some(incarnation), EventKind::SeqnosNotFound(seqnos_not_found));
             self.record(Some(incarnation), EventKind::RequestsPending(pending));
         }
     }
@@ -90,33 +90,33 @@ impl Cluster {
         // been installed after the purge, in the same turn. A member that this view merges back in
         // was not a member at the time of the purge, and therefore does not count as lagging.
         let precedes_view = || {
-            !self.history.facts_of(incarnation).any(|(_, f)| {
-                matches!(f.event, EventKind::Trace(Trace::ViewPassed { view: id, .. }) if id == view.id)
+            !self.history.entries_of(incarnation).any(|(_, f)| {
+                matches!(f.event, EventKind::Trace(Trace::ViewReachedLayer { view: id, .. }) if id == view.id)
             })
         };
-        let returns_later = |m: Uuid| view.reunites(local, m) && precedes_view();
+        let returns_later = |m: Uuid| view.merges_from_different_views(local, m) && precedes_view();
         let others = running.filter(|p| p.incarnation != incarnation);
         others
             .filter_map(|p| {
                 let stack = p.node.stack();
-                let theirs = stack.group().view.as_ref()?;
-                let common = view.contains(stack.local())
-                    && theirs.contains(local)
-                    && theirs.contains(of)
-                    && theirs.id.id <= view.id.id;
-                let has = match stack.ask(|reply| Query::DigestOf(of, reply)) {
+                let peer_view = stack.group().view.as_ref()?;
+                let in_same_group = view.contains(stack.local())
+                    && peer_view.contains(local)
+                    && peer_view.contains(of)
+                    && peer_view.id.id <= view.id.id;
+                let delivered_seqno = match stack.ask(|reply| Query::DigestOf(of, reply)) {
                     Some(d) => d.get(of)?.delivered,
                     _ => return None,
                 };
-                (common && has < upto && !returns_later(stack.local()))
-                    .then(|| (stack.local(), has))
+                (in_same_group && delivered_seqno < upto && !returns_later(stack.local()))
+                    .then(|| (stack.local(), delivered_seqno))
             })
             .collect()
     }
 }
 
 /// Returns the number of multicast seqnos that were requested for retransmission but not found.
-pub(super) fn unserved(stack: &Stack) -> u64 {
+pub(super) fn seqnos_not_found(stack: &Stack) -> u64 {
     gauge(stack, &["not_found"])
 }
 
@@ -132,7 +132,7 @@ fn gauge(stack: &Stack, names: &[&str]) -> u64 {
 }
 
 /// Returns the bytes of partially reassembled messages.
-fn assembling(stack: &Stack) -> u64 {
+fn reassembly_bytes(stack: &Stack) -> u64 {
     let of = |m: &Uuid| stack.ask(|reply| Query::Reassembling(*m, reply)).unwrap_or_default();
     stack.group().members().iter().map(of).sum()
 }

@@ -27,7 +27,7 @@ pub enum StatePolicy {
 
 /// The result of a state transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StateEnded {
+pub enum StateTransferResult {
     /// This member provided a state that contains this many messages.
     Received(Uuid, usize),
     /// No other member existed to provide a state.
@@ -64,7 +64,7 @@ pub(super) struct PartialState {
 }
 
 /// The base operation id of state transfers. Each kind of operation has its own id range.
-const FETCHES: u64 = 1 << 40;
+const STATE_OP_BASE: u64 = 1 << 40;
 
 impl Cluster {
     /// Starts a node that fetches another member's state before any message is delivered to it.
@@ -88,7 +88,7 @@ impl Cluster {
         within: Duration,
     ) {
         self.fetches += 1;
-        let op = OpId(FETCHES + self.fetches);
+        let op = OpId(STATE_OP_BASE + self.fetches);
         let call = FetchState { op, from, timeout: within };
         if let Some(p) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
             p.fetches.insert(op);
@@ -171,8 +171,8 @@ impl Cluster {
     ) {
         let mut map = result.as_ref().map(|_| None).map_err(|f| f.end.clone());
         let ended = match result {
-            Err(failure) => StateEnded::Failed(failure),
-            Ok(None) => StateEnded::NoOtherMember,
+            Err(failure) => StateTransferResult::Failed(failure),
+            Ok(None) => StateTransferResult::NoOtherMember,
             Ok(Some(f)) => {
                 let mut n = 0;
                 if let Some(p) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
@@ -181,17 +181,17 @@ impl Cluster {
                     p.contents = contents(&state);
                     n = p.contents.len();
                     map = Ok(Some(state.slice(state.len().min(4 + 4 * n)..)));
-                    let taken = EventKind::StateTaken(p.contents.as_slice().into());
+                    let taken = EventKind::StateApplied(p.contents.as_slice().into());
                     self.record(Some(incarnation), taken);
                 }
-                StateEnded::Received(f.provider, n)
+                StateTransferResult::Received(f.provider, n)
             }
         };
         if let Some(p) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
             p.fetches.remove(&op);
         }
         self.record(Some(incarnation), EventKind::StateFetched(op, ended));
-        self.map_fetched(incarnation, map);
+        self.on_map_state_fetched(incarnation, map);
     }
 }
 

@@ -45,9 +45,10 @@ fn three_nodes(seed: u64, plan: StackPlan, link: Link) -> Cluster {
 
 fn delivered(cluster: &Cluster, name: &str) -> usize {
     let incarnation = cluster.incarnation(name);
-    let delivered =
-        |f: &&Fact| f.incarnation == incarnation && matches!(f.event, EventKind::Delivered { .. });
-    cluster.history().facts.iter().filter(delivered).count()
+    let delivered = |f: &&HistoryEntry| {
+        f.incarnation == incarnation && matches!(f.event, EventKind::Delivered { .. })
+    };
+    cluster.history().entries.iter().filter(delivered).count()
 }
 
 fn multicast_ten_times(cluster: &mut Cluster) {

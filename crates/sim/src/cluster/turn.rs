@@ -2,7 +2,7 @@
 //! outputs.
 
 use super::calls::is_rpc;
-use super::copies::Route;
+use super::duplicate_sends::Route;
 use super::member::{Consumption, Unread};
 use super::objects::is_object_op;
 use super::{Cluster, SimEvent, admission};
@@ -11,7 +11,7 @@ use crate::history::{EventKind, MessageId};
 use crate::network::Host;
 use crate::{addresses, panics};
 use bytes::Bytes;
-use rgroups_core::node::{Cast, Node, RawEvent, RawOp};
+use rgroups_core::node::{DatagramDest, Node, RawEvent, RawOp};
 use rgroups_core::services::lock::LockLost;
 use rgroups_core::services::rpc;
 use rgroups_core::{
@@ -55,7 +55,7 @@ impl Cluster {
                     self.rpc_started(incarnation, *op);
                 }
                 Command::FetchState(f) => {
-                    self.record(Some(incarnation), EventKind::FetchesState(f.op, f.timeout));
+                    self.record(Some(incarnation), EventKind::StateFetchStarted(f.op, f.timeout));
                 }
                 _ => {}
             }
@@ -63,7 +63,7 @@ impl Cluster {
         for event in &inputs {
             self.with_streams(|s, cx| s.on_read(incarnation, event, cx));
         }
-        let completed = self.guarded(incarnation, |node| {
+        let completed = self.catch_panic(incarnation, |node| {
             if !consumed.is_empty() {
                 node.submit(local, Command::Consumed(consumed));
             }
@@ -78,17 +78,17 @@ impl Cluster {
         if completed {
             self.drain(incarnation, local);
         }
-        self.plan_next_turn(incarnation);
+        self.schedule_next_turn(incarnation);
     }
 
     /// Runs `f` on the node. A panic is recorded and halts the simulation. Returns whether `f`
     /// completed.
-    fn guarded(&mut self, incarnation: Incarnation, f: impl FnOnce(&mut Node)) -> bool {
+    fn catch_panic(&mut self, incarnation: Incarnation, f: impl FnOnce(&mut Node)) -> bool {
         let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) else {
             return false;
         };
         let node = &mut process.node;
-        match panics::guarded(|| f(node)) {
+        match panics::catch_panic(|| f(node)) {
             Ok(()) => true,
             Err(text) => {
                 self.record(Some(incarnation), EventKind::Panicked(text));
@@ -102,7 +102,7 @@ impl Cluster {
     fn drain(&mut self, incarnation: Incarnation, local: Time) {
         let mut ending = self.drain_polls(incarnation, local);
         if ending.is_some() {
-            let stopped = self.guarded(incarnation, |node| {
+            let stopped = self.catch_panic(incarnation, |node| {
                 node.stack_mut().stop(local);
                 node.end_turn(local);
             });
@@ -119,14 +119,14 @@ impl Cluster {
             return;
         };
         let unresolved = process.node.stack().tokens_outstanding();
-        let unserved = super::sampling::unserved(process.node.stack());
+        let seqnos_not_found = super::sampling::seqnos_not_found(process.node.stack());
         let timer = process.node.poll_deadline().is_some();
         let connections = self.streams.open_at(incarnation);
         if ending != ProcessEnd::Failed {
             self.record(Some(incarnation), EventKind::Handles { connections, timer });
         }
-        self.record(Some(incarnation), EventKind::SeqnosNotFound(unserved));
-        self.record(Some(incarnation), EventKind::TokensOutstanding(unresolved));
+        self.record(Some(incarnation), EventKind::SeqnosNotFound(seqnos_not_found));
+        self.record(Some(incarnation), EventKind::SendsPending(unresolved));
         let confirmed = ending == ProcessEnd::Left { confirmed: true };
         self.record(Some(incarnation), EventKind::Left { confirmed });
         self.end_process(incarnation, Exit::Orderly);
@@ -136,8 +136,8 @@ impl Cluster {
     fn drain_polls(&mut self, incarnation: Incarnation, local: Time) -> Option<ProcessEnd> {
         let mut ending = None;
         let host = self.history.incarnations[incarnation.0].host;
-        while let Some((_, fact)) = self.node_of(incarnation)?.poll_trace() {
-            self.record_trace(incarnation, fact);
+        while let Some((_, trace)) = self.node_of(incarnation)?.poll_trace() {
+            self.record_trace(incarnation, trace);
         }
         while let Some(event) = self.node_of(incarnation)?.poll_app() {
             ending = self.notify_application(incarnation, local, event).or(ending);
@@ -147,11 +147,11 @@ impl Cluster {
                 RawOp::Provider(owner, request) => self.run_provider(incarnation, owner, &request),
                 RawOp::Datagram { to, bytes, segment_size } => {
                     let address = match to {
-                        Cast::Group | Cast::Discovery => None,
-                        Cast::To(address) => Some(address),
+                        DatagramDest::Group | DatagramDest::Discovery => None,
+                        DatagramDest::To(address) => Some(address),
                     };
                     for bytes in RawOp::segments(bytes, segment_size) {
-                        self.watch_packet(incarnation, Route::Datagram(address), &bytes);
+                        self.check_packet(incarnation, Route::Datagram(address), &bytes);
                         self.count_packet(&bytes);
                         self.send_datagram(host, to, &bytes);
                     }
@@ -160,7 +160,7 @@ impl Cluster {
                 op @ (RawOp::Connect { .. } | RawOp::Write { .. } | RawOp::Close { .. }) => {
                     if let RawOp::Write { conn, bytes } = &op {
                         let length = bytes.len().min(LENGTH_PREFIX);
-                        self.watch_packet(incarnation, Route::Connection(*conn), &bytes[length..]);
+                        self.check_packet(incarnation, Route::Connection(*conn), &bytes[length..]);
                         self.count_packet(&bytes.slice(length..));
                     }
                     self.with_streams(|s, cx| s.op(host, incarnation, op, cx));
@@ -174,14 +174,14 @@ impl Cluster {
         Some(&mut self.member_of(incarnation)?.process.as_mut()?.node)
     }
 
-    fn record_trace(&mut self, incarnation: Incarnation, fact: Trace) {
-        if let Trace::Purged { of, upto } = fact {
+    fn record_trace(&mut self, incarnation: Incarnation, trace: Trace) {
+        if let Trace::Purged { of, upto } = trace {
             let behind = self.lagging_members(incarnation, of, upto);
             if !behind.is_empty() {
                 self.record(Some(incarnation), EventKind::PurgedTooEarly { of, upto, behind });
             }
         }
-        self.record(Some(incarnation), EventKind::Trace(fact));
+        self.record(Some(incarnation), EventKind::Trace(trace));
     }
 
     fn notify_application(
@@ -190,7 +190,7 @@ impl Cluster {
         local: Time,
         event: AppEvent,
     ) -> Option<ProcessEnd> {
-        if self.offer_to_map(incarnation, &event) {
+        if self.dispatch_to_map(incarnation, &event) {
             return None;
         }
         let recorded = match event {
@@ -206,7 +206,7 @@ impl Cluster {
                 return None;
             }
             AppEvent::Resolved { op, result } if super::flushes::is_flush(op) => {
-                EventKind::Flushed(op, result)
+                EventKind::FlushEnded(op, result)
             }
             AppEvent::Resolved { op, result } if is_rpc(op) => {
                 self.rpc_ended(incarnation, op, result);
@@ -259,7 +259,7 @@ impl Cluster {
             let identified = self.payloads.identify(from, multicast, &m.body);
             let recorded = match identified {
                 Ok(message) => EventKind::Delivered { message, from, multicast },
-                Err(why) => EventKind::Garbled { from, why },
+                Err(why) => EventKind::CorruptMessage { from, why },
             };
             self.record(Some(incarnation), recorded);
             let single = MessageList { from, multicast, messages: vec![m] };
@@ -293,19 +293,21 @@ impl Cluster {
                 let all = std::mem::take(&mut process.unread);
                 let taken: Vec<MessageId> = all.iter().filter_map(|u| u.message).collect();
                 all.into_iter().for_each(|u| member.take(u));
-                taken.into_iter().for_each(|m| self.record(Some(incarnation), EventKind::Taken(m)));
+                taken
+                    .into_iter()
+                    .for_each(|m| self.record(Some(incarnation), EventKind::Consumed(m)));
                 let delay = self.settings.turn_delay;
                 self.wake(incarnation, delay);
             }
             Consumption::Rate(rate) => {
-                if process.consumption_planned {
+                if process.consumption_scheduled {
                     return;
                 }
                 let Some(next) = process.unread.front() else { return };
                 let takes = Duration::from_nanos(next.bytes * 1_000_000_000 / rate.max(1));
-                process.consumption_planned = true;
+                process.consumption_scheduled = true;
                 let at = self.now + takes;
-                self.agenda.plan(at, SimEvent::Consume(incarnation));
+                self.event_queue.schedule(at, SimEvent::Consume(incarnation));
             }
         }
     }
@@ -316,21 +318,21 @@ impl Cluster {
         let Some(member) = self.member_of(incarnation) else { return };
         let consumption = member.consumption;
         let Some(process) = member.process.as_mut() else { return };
-        process.consumption_planned = false;
+        process.consumption_scheduled = false;
         if consumption == Consumption::Stopped || process.frozen {
             return;
         }
         if let Some(u) = process.unread.pop_front() {
             let taken = u.message;
             member.take(u);
-            taken.into_iter().for_each(|m| self.record(Some(incarnation), EventKind::Taken(m)));
+            taken.into_iter().for_each(|m| self.record(Some(incarnation), EventKind::Consumed(m)));
             self.wake(incarnation, delay);
         }
         self.consume(incarnation);
     }
 
     /// Records a violation if a packet is oversized or repeats an unreliable message.
-    fn watch_packet(&mut self, incarnation: Incarnation, route: Route, packet: &[u8]) {
+    fn check_packet(&mut self, incarnation: Incarnation, route: Route, packet: &[u8]) {
         if packet.len() > self.packet_limit {
             self.record(Some(incarnation), EventKind::OversizedPacket(packet.len()));
         }
@@ -339,14 +341,14 @@ impl Cluster {
         }
     }
 
-    fn send_datagram(&mut self, from: Host, to: Cast, packet: &Bytes) {
+    fn send_datagram(&mut self, from: Host, to: DatagramDest, packet: &Bytes) {
         match to {
-            Cast::Group | Cast::Discovery => {
+            DatagramDest::Group | DatagramDest::Discovery => {
                 for i in 0..self.members.len() {
                     self.send_datagram_to(from, Host(i), to, packet.clone());
                 }
             }
-            Cast::To(at) => {
+            DatagramDest::To(at) => {
                 let host = self.streams.host_at(at.ip());
                 if let Some(host) = host.filter(|h| addresses::transport(*h) == at) {
                     self.send_datagram_to(from, host, to, packet.clone());
@@ -355,7 +357,7 @@ impl Cluster {
         }
     }
 
-    fn send_datagram_to(&mut self, from: Host, to: Host, cast: Cast, packet: Bytes) {
+    fn send_datagram_to(&mut self, from: Host, to: Host, cast: DatagramDest, packet: Bytes) {
         let filtered = if self.network.inspects_packets() {
             self.network.filter(from, to, packet)
         } else {
@@ -369,17 +371,17 @@ impl Cluster {
             let in_flight = in_flight.clone();
             let bytes = filtered.packet.clone();
             let event = match cast {
-                Cast::Discovery => RawEvent::Discovery { bytes },
-                Cast::Group | Cast::To(_) => {
+                DatagramDest::Discovery => RawEvent::Discovery { bytes },
+                DatagramDest::Group | DatagramDest::To(_) => {
                     RawEvent::Datagram { from: addresses::transport(from), bytes }
                 }
             };
-            self.agenda
-                .plan(at + filtered.extra_delay, SimEvent::Datagram { to, event, in_flight });
+            self.event_queue
+                .schedule(at + filtered.extra_delay, SimEvent::Datagram { to, event, in_flight });
         }
     }
 
-    fn plan_next_turn(&mut self, incarnation: Incarnation) {
+    fn schedule_next_turn(&mut self, incarnation: Incarnation) {
         let now = self.now;
         let Some(member) = self.member_of(incarnation) else { return };
         let drift = member.drift;

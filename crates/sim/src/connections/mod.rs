@@ -32,7 +32,7 @@ pub struct Kernel {
     /// How long unacknowledged data is retransmitted before the connection is aborted.
     pub retransmit_timeout: Duration,
     /// Minimum delay between a heal and the first successful retransmission.
-    pub repeat: Duration,
+    pub retransmit_delay: Duration,
     /// Whether writes are split into chunks of random size.
     pub chunking: bool,
     /// Maximum number of connections waiting for the process to accept them.
@@ -45,7 +45,7 @@ impl Default for Kernel {
             window: 256 * 1024,
             connect_timeout: Duration::from_secs(2),
             retransmit_timeout: Duration::from_secs(60),
-            repeat: Duration::from_millis(200),
+            retransmit_delay: Duration::from_millis(200),
             chunking: true,
             backlog: 50,
         }
@@ -93,14 +93,14 @@ pub enum ConnectionEvent {
         /// The sending end.
         from: End,
     },
-    /// The connection is aborted if it has been stalled since `stuck_since`.
-    GiveUp {
+    /// The connection is aborted if it has been stalled since `stalled_since`.
+    RetransmitTimeout {
         /// The connection.
         stream: u64,
         /// The sending end.
         from: End,
         /// The time at which the stall began.
-        stuck_since: Time,
+        stalled_since: Time,
     },
 }
 
@@ -108,7 +108,7 @@ pub enum ConnectionEvent {
 #[derive(Debug)]
 pub enum Effect {
     /// Call [`Streams::step`] at this time.
-    Plan(Time, ConnectionEvent),
+    Schedule(Time, ConnectionEvent),
     /// Deliver this event to the process.
     Notify(Incarnation, RawEvent),
 }
@@ -240,10 +240,11 @@ impl Streams {
         self.streams.insert(id, Stream::opening((host, incarnation), conn, port, to, target));
         self.ends.insert((incarnation, conn), (id, End::Opener));
         let limit = cx.now + self.kernel.connect_timeout;
-        cx.out.push(Effect::Plan(limit, ConnectionEvent::Failed { stream: id, refused: false }));
+        cx.out
+            .push(Effect::Schedule(limit, ConnectionEvent::Failed { stream: id, refused: false }));
         if let Some(target) = target {
             let at = cx.now + cx.segment_latency(host, target);
-            cx.out.push(Effect::Plan(at, ConnectionEvent::Request(id)));
+            cx.out.push(Effect::Schedule(at, ConnectionEvent::Request(id)));
         }
     }
 
@@ -263,7 +264,7 @@ impl Streams {
             _ => bytes,
         };
         stream.side(end).queued.push_back(bytes);
-        stream.pump(id, end, &self.kernel, cx);
+        stream.flush_queued(id, end, &self.kernel, cx);
     }
 
     /// Runs a scheduled step.
@@ -275,7 +276,7 @@ impl Streams {
                 if let Some((incarnation, conn)) = stream.establish() {
                     cx.out.push(Effect::Notify(incarnation, RawEvent::Connected { conn }));
                 }
-                stream.pump(id, End::Opener, &self.kernel, cx);
+                stream.flush_queued(id, End::Opener, &self.kernel, cx);
             }
             ConnectionEvent::Failed { stream: id, refused } => {
                 let Some(stream) = self.streams.get_mut(&id) else { return };
@@ -284,7 +285,7 @@ impl Streams {
                     let event = RawEvent::ConnectFailed { conn, refused };
                     cx.out.push(Effect::Notify(incarnation, event));
                 }
-                self.remove_if_over(id);
+                self.remove_if_closed(id);
             }
             ConnectionEvent::Arrive { stream: id, from, segment } => {
                 let Some(stream) = self.streams.get_mut(&id) else { return };
@@ -292,19 +293,23 @@ impl Streams {
                 if blocked || stream.has_held(from) {
                     let since = stream.hold(from, segment, cx.now);
                     let at = since + self.kernel.retransmit_timeout;
-                    let step = ConnectionEvent::GiveUp { stream: id, from, stuck_since: since };
-                    cx.out.push(Effect::Plan(at, step));
+                    let step = ConnectionEvent::RetransmitTimeout {
+                        stream: id,
+                        from,
+                        stalled_since: since,
+                    };
+                    cx.out.push(Effect::Schedule(at, step));
                 } else {
                     self.arrive(id, from, segment, cx);
                 }
             }
             ConnectionEvent::Retry { stream: id, from } => self.retry(id, from, cx),
-            ConnectionEvent::GiveUp { stream: id, from, stuck_since } => {
+            ConnectionEvent::RetransmitTimeout { stream: id, from, stalled_since } => {
                 let Some(stream) = self.streams.get_mut(&id) else { return };
-                if stream.stuck_since(from) == Some(stuck_since) {
-                    let to_notify = stream.shut(from);
+                if stream.stalled_since(from) == Some(stalled_since) {
+                    let to_notify = stream.tear_down(from);
                     self.notify_closed(to_notify, true, cx);
-                    self.remove_if_over(id);
+                    self.remove_if_closed(id);
                 }
             }
         }
@@ -331,11 +336,11 @@ impl Streams {
                 self.ends.insert((l.incarnation, conn), (id, End::Acceptor));
                 let event = RawEvent::Accepted { conn, port: l.port, from };
                 cx.out.push(Effect::Notify(l.incarnation, event));
-                cx.out.push(Effect::Plan(reply_at, ConnectionEvent::Established(id)));
+                cx.out.push(Effect::Schedule(reply_at, ConnectionEvent::Established(id)));
             }
             None => {
                 let step = ConnectionEvent::Failed { stream: id, refused: true };
-                cx.out.push(Effect::Plan(reply_at, step));
+                cx.out.push(Effect::Schedule(reply_at, step));
             }
         }
     }
@@ -350,16 +355,16 @@ impl Streams {
             // The receiving end is closed.
             (Segment::Data(_), None) => stream.send_reset(id, at, cx),
             (Segment::Fin, _) => {
-                let to_notify = stream.shut(at);
+                let to_notify = stream.tear_down(at);
                 self.notify_closed(to_notify, false, cx);
             }
             (Segment::Reset, _) => {
-                let to_notify = [stream.shut(at), stream.shut(from)];
+                let to_notify = [stream.tear_down(at), stream.tear_down(from)];
                 self.notify_closed(to_notify[0], true, cx);
                 self.notify_closed(to_notify[1], true, cx);
             }
         }
-        self.remove_if_over(id);
+        self.remove_if_closed(id);
     }
 
     fn retry(&mut self, id: u64, from: End, cx: &mut Context<'_>) {
@@ -379,7 +384,7 @@ impl Streams {
                 let Some(&(id, end)) = self.ends.get(&(incarnation, *conn)) else { return };
                 let Some(stream) = self.streams.get_mut(&id) else { return };
                 stream.acknowledge(end.other(), bytes.len());
-                stream.pump(id, end.other(), &self.kernel, cx);
+                stream.flush_queued(id, end.other(), &self.kernel, cx);
             }
             RawEvent::Accepted { port, .. } => {
                 let taken = self
@@ -407,16 +412,16 @@ impl Streams {
         if how == Exit::PowerOff {
             self.powered_off.insert(host);
         }
-        let mine: Vec<(u64, End)> = self
+        let owned: Vec<(u64, End)> = self
             .ends
             .range((incarnation, ConnId(0))..=(incarnation, ConnId(u64::MAX)))
             .map(|(_, at)| *at)
             .collect();
-        for (id, end) in mine {
+        for (id, end) in owned {
             let closing = match how {
                 Exit::Orderly => Closing::Orderly,
                 Exit::Killed if cx.rng.chance(0.5) => Closing::Abort,
-                Exit::Killed => Closing::Lost,
+                Exit::Killed => Closing::DiscardThenFin,
                 Exit::PowerOff => Closing::Silent,
             };
             self.close(id, end, closing, cx);
@@ -425,12 +430,12 @@ impl Streams {
 
     /// Resets all connections of `incarnation`, as a network failure would. Both ends see the reset.
     pub fn reset_all(&mut self, incarnation: Incarnation, cx: &mut Context<'_>) {
-        let mine: Vec<u64> = self
+        let owned: Vec<u64> = self
             .ends
             .range((incarnation, ConnId(0))..=(incarnation, ConnId(u64::MAX)))
             .map(|(_, (id, _))| *id)
             .collect();
-        for id in mine {
+        for id in owned {
             self.arrive(id, End::Opener, Segment::Reset, cx);
         }
     }
@@ -440,9 +445,9 @@ impl Streams {
         for (&id, stream) in &self.streams {
             for from in [End::Opener, End::Acceptor] {
                 if stream.has_held(from) {
-                    let jitter = cx.rng.duration(Duration::ZERO, self.kernel.repeat);
-                    let at = cx.now + self.kernel.repeat + jitter;
-                    cx.out.push(Effect::Plan(at, ConnectionEvent::Retry { stream: id, from }));
+                    let jitter = cx.rng.duration(Duration::ZERO, self.kernel.retransmit_delay);
+                    let at = cx.now + self.kernel.retransmit_delay + jitter;
+                    cx.out.push(Effect::Schedule(at, ConnectionEvent::Retry { stream: id, from }));
                 }
             }
         }
@@ -453,7 +458,7 @@ impl Streams {
         if let Some((incarnation, conn)) = stream.close(id, end, how, &self.kernel, cx) {
             self.ends.remove(&(incarnation, conn));
         }
-        self.remove_if_over(id);
+        self.remove_if_closed(id);
     }
 
     fn notify_closed(
@@ -468,8 +473,8 @@ impl Streams {
         }
     }
 
-    fn remove_if_over(&mut self, id: u64) {
-        if self.streams.get(&id).is_some_and(Stream::is_over) {
+    fn remove_if_closed(&mut self, id: u64) {
+        if self.streams.get(&id).is_some_and(Stream::is_closed) {
             self.remove(id);
         }
     }

@@ -46,7 +46,7 @@ pub(super) enum Closing {
     /// Discards the queued data and sends a reset.
     Abort,
     /// Discards the queued data and sends a FIN.
-    Lost,
+    DiscardThenFin,
     /// Discards the queued data and sends nothing.
     Silent,
 }
@@ -60,11 +60,11 @@ enum EndState {
     Opening(Incarnation, ConnId),
     /// Closed during the connection attempt. Queued data is sent once the connection is
     /// established.
-    ClosedOpening,
+    ClosedWhileConnecting,
     /// Connected.
     Open(Incarnation, ConnId),
     /// Closed by its process, or the process has exited.
-    Gone,
+    Released,
 }
 
 /// One end and its outgoing direction.
@@ -75,7 +75,7 @@ pub(super) struct Side {
     /// Data written by the process but not yet accepted by the kernel.
     pub(super) queued: VecDeque<Bytes>,
     /// Whether a FIN follows the queued data.
-    fin_wanted: bool,
+    fin_pending: bool,
     /// Whether a FIN or reset has been sent. No segment follows it.
     ended: bool,
     /// Bytes in the kernel, in flight, or unread at the other end.
@@ -85,7 +85,7 @@ pub(super) struct Side {
     /// Segments that cannot reach the other end yet.
     held: VecDeque<Segment>,
     /// The time at which the oldest segment in `held` was held back.
-    stuck_since: Option<Time>,
+    stalled_since: Option<Time>,
 }
 
 impl Side {
@@ -94,23 +94,23 @@ impl Side {
             host,
             state,
             queued: VecDeque::new(),
-            fin_wanted: false,
+            fin_pending: false,
             ended: false,
             in_window: 0,
             last_arrival: Time::ZERO,
             held: VecDeque::new(),
-            stuck_since: None,
+            stalled_since: None,
         }
     }
 
     /// Returns whether this end is still connecting.
     fn is_opening(&self) -> bool {
-        matches!(self.state, EndState::Opening(..) | EndState::ClosedOpening)
+        matches!(self.state, EndState::Opening(..) | EndState::ClosedWhileConnecting)
     }
 
     /// Returns whether no process holds this end.
-    fn is_unheld(&self) -> bool {
-        matches!(self.state, EndState::Gone | EndState::Unaccepted)
+    fn has_no_owner(&self) -> bool {
+        matches!(self.state, EndState::Released | EndState::Unaccepted)
     }
 }
 
@@ -183,20 +183,20 @@ impl Stream {
                 self.opener.state = EndState::Open(incarnation, conn);
                 Some((incarnation, conn))
             }
-            EndState::ClosedOpening => {
-                self.opener.state = EndState::Gone;
+            EndState::ClosedWhileConnecting => {
+                self.opener.state = EndState::Released;
                 None
             }
-            EndState::Unaccepted | EndState::Open(..) | EndState::Gone => None,
+            EndState::Unaccepted | EndState::Open(..) | EndState::Released => None,
         }
     }
 
     /// Fails the connection attempt. An acceptor that was already notified sees a reset on its
     /// first write.
     pub(super) fn fail(&mut self) -> Option<(Incarnation, ConnId)> {
-        match std::mem::replace(&mut self.opener.state, EndState::Gone) {
+        match std::mem::replace(&mut self.opener.state, EndState::Released) {
             EndState::Opening(incarnation, conn) => Some((incarnation, conn)),
-            EndState::ClosedOpening | EndState::Unaccepted | EndState::Gone => None,
+            EndState::ClosedWhileConnecting | EndState::Unaccepted | EndState::Released => None,
             open @ EndState::Open(..) => {
                 self.opener.state = open;
                 None
@@ -210,8 +210,8 @@ impl Stream {
             EndState::Open(incarnation, conn) => Some((incarnation, conn)),
             EndState::Unaccepted
             | EndState::Opening(..)
-            | EndState::ClosedOpening
-            | EndState::Gone => None,
+            | EndState::ClosedWhileConnecting
+            | EndState::Released => None,
         }
     }
 
@@ -232,21 +232,21 @@ impl Stream {
         !self.at(from).held.is_empty()
     }
 
-    pub(super) fn stuck_since(&self, from: End) -> Option<Time> {
-        self.at(from).stuck_since
+    pub(super) fn stalled_since(&self, from: End) -> Option<Time> {
+        self.at(from).stalled_since
     }
 
     /// Holds a segment that cannot be delivered. Returns the time at which the stall began.
     pub(super) fn hold(&mut self, from: End, segment: Segment, now: Time) -> Time {
         let side = self.side(from);
         side.held.push_back(segment);
-        *side.stuck_since.get_or_insert(now)
+        *side.stalled_since.get_or_insert(now)
     }
 
     /// Ends a stall and returns the held segments.
     pub(super) fn release(&mut self, from: End) -> VecDeque<Segment> {
         let side = self.side(from);
-        side.stuck_since = None;
+        side.stalled_since = None;
         std::mem::take(&mut side.held)
     }
 
@@ -257,7 +257,13 @@ impl Stream {
     }
 
     /// Moves queued data into the kernel, as far as the window allows.
-    pub(super) fn pump(&mut self, id: u64, from: End, kernel: &Kernel, cx: &mut Context<'_>) {
+    pub(super) fn flush_queued(
+        &mut self,
+        id: u64,
+        from: End,
+        kernel: &Kernel,
+        cx: &mut Context<'_>,
+    ) {
         if self.at(from).ended || self.at(from).is_opening() {
             return;
         }
@@ -290,7 +296,7 @@ impl Stream {
         {
             cx.out.push(Effect::Notify(incarnation, RawEvent::Written { conn, bytes: moved }));
         }
-        if self.at(from).fin_wanted && self.at(from).queued.is_empty() {
+        if self.at(from).fin_pending && self.at(from).queued.is_empty() {
             self.side(from).ended = true;
             self.transmit(id, from, Segment::Fin, cx);
         }
@@ -305,7 +311,7 @@ impl Stream {
         let sent = cx.net.transmission_end(a, b, length, cx.now);
         let at = (sent + cx.segment_latency(a, b)).max(self.at(from).last_arrival);
         self.side(from).last_arrival = at;
-        cx.out.push(Effect::Plan(at, ConnectionEvent::Arrive { stream: id, from, segment }));
+        cx.out.push(Effect::Schedule(at, ConnectionEvent::Arrive { stream: id, from, segment }));
     }
 
     /// Sends a reset from `from` to the other end.
@@ -328,30 +334,32 @@ impl Stream {
         let held_by = match self.at(end).state {
             EndState::Open(incarnation, conn) => (incarnation, conn),
             EndState::Opening(incarnation, conn) if how == Closing::Orderly => {
-                self.side(end).state = EndState::ClosedOpening;
-                self.side(end).fin_wanted = true;
+                self.side(end).state = EndState::ClosedWhileConnecting;
+                self.side(end).fin_pending = true;
                 return Some((incarnation, conn));
             }
             EndState::Opening(incarnation, conn) => {
-                self.side(end).state = EndState::Gone;
+                self.side(end).state = EndState::Released;
                 self.side(end).queued.clear();
                 if self.open_at(end.other()).is_some() {
                     self.send_reset(id, end, cx);
                 }
                 return Some((incarnation, conn));
             }
-            EndState::Unaccepted | EndState::ClosedOpening | EndState::Gone => return None,
+            EndState::Unaccepted | EndState::ClosedWhileConnecting | EndState::Released => {
+                return None;
+            }
         };
-        self.side(end).state = EndState::Gone;
+        self.side(end).state = EndState::Released;
         match how {
             Closing::Orderly => {
-                self.side(end).fin_wanted = true;
-                self.pump(id, end, kernel, cx);
+                self.side(end).fin_pending = true;
+                self.flush_queued(id, end, kernel, cx);
             }
-            Closing::Lost => {
+            Closing::DiscardThenFin => {
                 self.side(end).queued.clear();
-                self.side(end).fin_wanted = true;
-                self.pump(id, end, kernel, cx);
+                self.side(end).fin_pending = true;
+                self.flush_queued(id, end, kernel, cx);
             }
             Closing::Abort => {
                 self.side(end).queued.clear();
@@ -363,26 +371,26 @@ impl Stream {
     }
 
     /// Tears down `end`. Returns the process to notify.
-    pub(super) fn shut(&mut self, end: End) -> Option<(Incarnation, ConnId)> {
+    pub(super) fn tear_down(&mut self, end: End) -> Option<(Incarnation, ConnId)> {
         let to_notify = match self.at(end).state {
             EndState::Open(incarnation, conn) => Some((incarnation, conn)),
             EndState::Unaccepted
             | EndState::Opening(..)
-            | EndState::ClosedOpening
-            | EndState::Gone => None,
+            | EndState::ClosedWhileConnecting
+            | EndState::Released => None,
         };
         let side = self.side(end);
-        side.state = EndState::Gone;
+        side.state = EndState::Released;
         side.queued.clear();
         side.held.clear();
-        side.stuck_since = None;
-        side.fin_wanted = false;
+        side.stalled_since = None;
+        side.fin_pending = false;
         to_notify
     }
 
     /// Returns whether no process holds either end, so that the connection can no longer be
     /// observed.
-    pub(super) fn is_over(&self) -> bool {
-        self.opener.is_unheld() && self.acceptor.is_unheld()
+    pub(super) fn is_closed(&self) -> bool {
+        self.opener.has_no_owner() && self.acceptor.has_no_owner()
     }
 }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::addresses;
-use crate::agenda::Agenda;
+use crate::event_queue::EventQueue;
 use crate::network::Link;
 
 const A: Host = Host(0);
@@ -14,7 +14,7 @@ struct Pair {
     streams: Streams,
     net: Network,
     rng: Rng,
-    agenda: Agenda<ConnectionEvent>,
+    event_queue: EventQueue<ConnectionEvent>,
     now: Time,
     events: Vec<(Incarnation, RawEvent)>,
     /// Whether B's process has stopped reading from its kernel.
@@ -32,7 +32,7 @@ impl Pair {
             streams,
             net: Network::new(Link::lan()),
             rng: Rng::new(5),
-            agenda: Agenda::default(),
+            event_queue: EventQueue::default(),
             now: Time::ZERO,
             events: Vec::new(),
             frozen: false,
@@ -46,7 +46,7 @@ impl Pair {
         while !out.is_empty() {
             for effect in std::mem::take(&mut out) {
                 match effect {
-                    Effect::Plan(at, step) => self.agenda.plan(at, step),
+                    Effect::Schedule(at, step) => self.event_queue.schedule(at, step),
                     Effect::Notify(incarnation, event) => {
                         if !(self.frozen && incarnation == PROCESS_B) {
                             let (net, rng) = (&mut self.net, &mut self.rng);
@@ -75,7 +75,7 @@ impl Pair {
 
     fn run(&mut self, how_long: Duration) {
         let end = self.now + how_long;
-        while let Some((at, step)) = self.agenda.take_until(end) {
+        while let Some((at, step)) = self.event_queue.pop_due(end) {
             self.now = at;
             self.with(|s, cx| s.step(step, cx));
         }
@@ -214,7 +214,7 @@ fn held_data_arrives_in_order_after_heal() {
     let mut t = Pair::new();
     t.connect();
     t.run(SECOND);
-    t.net.cut(A, B);
+    t.net.block_link(A, B);
     t.write(b"one ");
     t.run(SECOND * 5);
     t.write(b"two");

@@ -58,9 +58,9 @@ impl Change {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Order {
     /// The second change followed after more than 20 ms, and within 10 s.
-    Then,
+    Sequential,
     /// The second change followed within 20 ms, before all members can have learned of the first.
-    AtOnce,
+    Concurrent,
 }
 
 impl Order {
@@ -68,8 +68,8 @@ impl Order {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Order::Then => "then",
-            Order::AtOnce => "at once with",
+            Order::Sequential => "then",
+            Order::Concurrent => "at once with",
         }
     }
 }
@@ -85,12 +85,15 @@ pub(super) fn count(h: &History, counts: &mut BTreeMap<(Change, Change, Order), 
         for (then, second) in
             changes[i + 1..].iter().take_while(|(t, _)| t.since(*at) <= SEQUENTIAL_WINDOW)
         {
-            let order =
-                if then.since(*at) <= CONCURRENT_WINDOW { Order::AtOnce } else { Order::Then };
+            let order = if then.since(*at) <= CONCURRENT_WINDOW {
+                Order::Concurrent
+            } else {
+                Order::Sequential
+            };
             let cell = &mut seen[order as usize][*second as usize];
             if !std::mem::replace(cell, true) {
                 *counts.entry((*first, *second, order)).or_default() += 1;
-                if order == Order::AtOnce && first != second {
+                if order == Order::Concurrent && first != second {
                     // Concurrent changes are unordered, so count both orders.
                     *counts.entry((*second, *first, order)).or_default() += 1;
                 }
@@ -102,7 +105,7 @@ pub(super) fn count(h: &History, counts: &mut BTreeMap<(Change, Change, Order), 
 fn changes(h: &History) -> Vec<(Time, Change)> {
     let mut last_coordinator = BTreeMap::new();
     let mut changes = Vec::new();
-    for f in &h.facts {
+    for f in &h.entries {
         let change = match &f.event {
             EventKind::Started => Change::Join,
             EventKind::LeaveRequested => Change::Leave,
@@ -130,11 +133,11 @@ fn changes(h: &History) -> Vec<(Time, Change)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::oracle::fixtures::{A, B, C, push_at, trio};
+    use crate::oracle::fixtures::{A, B, C, push_at, three_started_nodes};
 
     fn counted(events: &[(u64, EventKind)]) -> BTreeMap<(Change, Change, Order), u64> {
-        let mut h = trio();
-        h.facts.clear();
+        let mut h = three_started_nodes();
+        h.entries.clear();
         for ((at, event), incarnation) in events.iter().cloned().zip([A, B, C]) {
             push_at(&mut h, Time(at * 1_000_000), Some(incarnation), event);
         }
@@ -148,13 +151,13 @@ mod tests {
         let crash = EventKind::Died { power_off: false };
         let c =
             counted(&[(0, EventKind::Started), (500, crash), (60_000, EventKind::LeaveRequested)]);
-        assert_eq!(c, [((Change::Join, Change::Crash, Order::Then), 1)].into());
+        assert_eq!(c, [((Change::Join, Change::Crash, Order::Sequential), 1)].into());
     }
 
     #[test]
     fn concurrent_changes_count_in_both_orders() {
         let c = counted(&[(0, EventKind::Started), (5, EventKind::LeaveRequested)]);
         let both = [(Change::Join, Change::Leave), (Change::Leave, Change::Join)];
-        assert_eq!(c, both.map(|(a, b)| ((a, b, Order::AtOnce), 1)).into());
+        assert_eq!(c, both.map(|(a, b)| ((a, b, Order::Concurrent), 1)).into());
     }
 }

@@ -10,8 +10,8 @@ mod waits;
 pub use events::{Change, Order};
 pub use waits::Wait;
 
-use crate::census::label;
 use crate::history::History;
+use crate::message_counter::label;
 use bytes::Bytes;
 use rgroups_core::wire::Frame;
 use std::collections::BTreeMap;
@@ -19,53 +19,53 @@ use std::collections::BTreeMap;
 /// A network fault or a race with a membership change that affected a message between its sending
 /// and its arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Fate {
+pub enum MessageFault {
     /// The network lost the message.
     Dropped,
     /// A partition or a one-way cut blocked the message.
-    Cut,
+    Partitioned,
     /// The network duplicated the message.
     Duplicated,
     /// The message was reordered with another one on the same link.
-    Overtaken,
+    Reordered,
     /// The receiver installed another view while the message was in flight.
-    Late,
+    ViewChangedInFlight,
     /// On arrival, the sender was not in the receiver's view.
     FromNonMember,
     /// On arrival, the sender had left or crashed.
     FromDeparted,
 }
 
-impl Fate {
+impl MessageFault {
     /// All variants.
-    pub const ALL: [Fate; 7] = [
-        Fate::Dropped,
-        Fate::Cut,
-        Fate::Duplicated,
-        Fate::Overtaken,
-        Fate::Late,
-        Fate::FromNonMember,
-        Fate::FromDeparted,
+    pub const ALL: [MessageFault; 7] = [
+        MessageFault::Dropped,
+        MessageFault::Partitioned,
+        MessageFault::Duplicated,
+        MessageFault::Reordered,
+        MessageFault::ViewChangedInFlight,
+        MessageFault::FromNonMember,
+        MessageFault::FromDeparted,
     ];
 
     /// Returns the name used in tables.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Fate::Dropped => "dropped",
-            Fate::Cut => "cut",
-            Fate::Duplicated => "duplicated",
-            Fate::Overtaken => "overtaken",
-            Fate::Late => "late",
-            Fate::FromNonMember => "of-stranger",
-            Fate::FromDeparted => "of-gone",
+            MessageFault::Dropped => "dropped",
+            MessageFault::Partitioned => "cut",
+            MessageFault::Duplicated => "duplicated",
+            MessageFault::Reordered => "overtaken",
+            MessageFault::ViewChangedInFlight => "late",
+            MessageFault::FromNonMember => "of-stranger",
+            MessageFault::FromDeparted => "of-gone",
         }
     }
 }
 
 /// The kinds of message, as protocol and header type, that a swarm should expose to every fault and
-/// race in [`Fate`]. They always have a row in the table, so that untested cases show as empty
-/// cells. Any other kind gets a row only once a message of that kind has been counted.
+/// race in [`MessageFault`]. They always have a row in the table, so that untested cases show as
+/// empty cells. Any other kind gets a row only once a message of that kind has been counted.
 const KINDS: &str = "FD_ALL3 HEARTBEAT, FRAG2 FRAG, GMS GET_DIGEST_REQ, GMS GET_DIGEST_RSP, \
     GMS INSTALL_MERGE_VIEW, GMS JOIN_REQ, GMS JOIN_RSP, GMS LEAVE_REQ, GMS LEAVE_RSP, \
     GMS MERGE_REQ, GMS MERGE_RSP, GMS CANCEL_MERGE, GMS VIEW, GMS VIEW_ACK, MERGE3 INFO, \
@@ -77,7 +77,7 @@ const KINDS: &str = "FD_ALL3 HEARTBEAT, FRAG2 FRAG, GMS GET_DIGEST_REQ, GMS GET_
 /// The coverage counters of one or more runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
-    messages: BTreeMap<String, BTreeMap<Fate, u64>>,
+    messages: BTreeMap<String, BTreeMap<MessageFault, u64>>,
     waits: BTreeMap<Wait, u64>,
     changes: BTreeMap<(Change, Change, Order), u64>,
 }
@@ -86,11 +86,11 @@ pub struct Coverage {
 pub type Row = (String, Vec<u64>);
 
 impl Coverage {
-    /// Counts every message in `packet` as affected by the fault or race `fate`.
-    pub(crate) fn packet(&mut self, fate: Fate, packet: &Bytes) {
+    /// Counts every message in `packet` as affected by the fault or race `fault`.
+    pub(crate) fn packet(&mut self, fault: MessageFault, packet: &Bytes) {
         let Ok(frame) = Frame::decode(packet.clone()) else { return };
         for m in frame.messages() {
-            *self.messages.entry(label(m)).or_default().entry(fate).or_default() += 1;
+            *self.messages.entry(label(m)).or_default().entry(fault).or_default() += 1;
         }
     }
 
@@ -102,9 +102,9 @@ impl Coverage {
 
     /// Adds the counters of another run.
     pub fn add(&mut self, other: Coverage) {
-        for (kind, fates) in other.messages {
-            let mine = self.messages.entry(kind).or_default();
-            fates.into_iter().for_each(|(fate, n)| *mine.entry(fate).or_default() += n);
+        for (kind, faults) in other.messages {
+            let totals = self.messages.entry(kind).or_default();
+            faults.into_iter().for_each(|(fault, n)| *totals.entry(fault).or_default() += n);
         }
         for (wait, n) in other.waits {
             *self.waits.entry(wait).or_default() += n;
@@ -114,7 +114,7 @@ impl Coverage {
         }
     }
 
-    /// Returns one row per message kind, with a column for each of [`Fate::ALL`].
+    /// Returns one row per message kind, with a column for each of [`MessageFault::ALL`].
     #[must_use]
     pub fn messages(&self) -> Vec<Row> {
         let listed = KINDS.split(',').map(|k| k.trim().to_owned());
@@ -123,8 +123,8 @@ impl Coverage {
         kinds.dedup();
         let none = BTreeMap::new();
         let counts = |kind: &str| {
-            let fates = self.messages.get(kind).unwrap_or(&none);
-            Fate::ALL.iter().map(|f| fates.get(f).copied().unwrap_or(0)).collect()
+            let faults = self.messages.get(kind).unwrap_or(&none);
+            MessageFault::ALL.iter().map(|f| faults.get(f).copied().unwrap_or(0)).collect()
         };
         kinds.into_iter().map(|k| (k.clone(), counts(&k))).collect()
     }
@@ -150,12 +150,12 @@ impl Coverage {
     pub fn missing(&self) -> Vec<String> {
         let mut missing = Vec::new();
         for (kind, counts) in self.messages() {
-            let cells = Fate::ALL.iter().zip(counts).filter(|(_, n)| *n == 0);
-            missing.extend(cells.map(|(fate, _)| format!("{kind}: {}", fate.name())));
+            let cells = MessageFault::ALL.iter().zip(counts).filter(|(_, n)| *n == 0);
+            missing.extend(cells.map(|(fault, _)| format!("{kind}: {}", fault.name())));
         }
         let waits = self.waits().into_iter().filter(|(_, n)| *n == 0);
         missing.extend(waits.map(|(wait, _)| format!("wait: {wait}")));
-        for order in [Order::Then, Order::AtOnce] {
+        for order in [Order::Sequential, Order::Concurrent] {
             for (first, counts) in self.changes(order) {
                 let cells = Change::ALL.iter().zip(counts).filter(|(_, n)| *n == 0);
                 let cell = |b: &Change| format!("{first} {} {}", order.name(), b.name());
@@ -179,10 +179,10 @@ mod tests {
     }
 
     #[test]
-    fn fate_is_counted_in_its_cell_only() {
+    fn fault_is_counted_in_its_cell_only() {
         let mut c = Coverage::default();
-        c.packet(Fate::Late, &packet());
-        c.packet(Fate::Late, &packet());
+        c.packet(MessageFault::ViewChangedInFlight, &packet());
+        c.packet(MessageFault::ViewChangedInFlight, &packet());
         let row = c.messages().into_iter().find(|(k, _)| k == "NAKACK2 MSG").unwrap();
         assert_eq!(row.1, [0, 0, 0, 0, 2, 0, 0]);
         let missing = c.missing();
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn counts_of_runs_add_up() {
         let mut a = Coverage::default();
-        a.packet(Fate::Cut, &packet());
+        a.packet(MessageFault::Partitioned, &packet());
         let mut sum = a.clone();
         sum.add(a);
         let row = sum.messages().into_iter().find(|(k, _)| k == "NAKACK2 MSG").unwrap();

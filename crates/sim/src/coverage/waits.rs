@@ -1,7 +1,7 @@
 //! Counts how waits in the stack ended, such as a send that waits for credit. A swarm (a batch of
 //! randomized runs) should cover every outcome.
 
-use crate::cluster::StateEnded;
+use crate::cluster::StateTransferResult;
 use crate::history::{EventKind, History, MessageId};
 use rgroups_core::stack::app::{StateEnd, SyncEnd};
 use rgroups_core::{OpResult, SendRefusal};
@@ -117,7 +117,7 @@ impl Wait {
 pub(super) fn count(h: &History, counts: &mut BTreeMap<Wait, u64>) {
     let mut blocked: BTreeSet<MessageId> = BTreeSet::new();
     let mut joined = BTreeSet::new();
-    for f in &h.facts {
+    for f in &h.entries {
         let wait = match &f.event {
             EventKind::Blocked(Some(m), _) => {
                 blocked.insert(*m);
@@ -155,11 +155,11 @@ fn end_of_send(how: &OpResult, waited: bool) -> Option<Wait> {
     }
 }
 
-fn end_of_state(end: &StateEnded) -> Option<Wait> {
+fn end_of_state(end: &StateTransferResult) -> Option<Wait> {
     match end {
-        StateEnded::Received(..) => Some(Wait::StateReceived),
-        StateEnded::NoOtherMember => Some(Wait::StateNoneAvailable),
-        StateEnded::Failed(f) => match f.end {
+        StateTransferResult::Received(..) => Some(Wait::StateReceived),
+        StateTransferResult::NoOtherMember => Some(Wait::StateNoneAvailable),
+        StateTransferResult::Failed(f) => match f.end {
             StateEnd::NoProvider => Some(Wait::StateNoProvider),
             StateEnd::TimedOut { .. } => Some(Wait::StateTimedOut),
             _ => None,

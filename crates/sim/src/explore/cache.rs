@@ -3,12 +3,12 @@
 //! A node's response to an input is computed once per state and time, regardless of the path that
 //! led to that state.
 
-use super::input::{Input, feed};
+use super::input::{Input, process_input};
 use crate::addresses;
 use crate::history::EventKind;
 use crate::network::Host;
 use bytes::Bytes;
-use rgroups_core::node::{Cast, Node, NodeEnv};
+use rgroups_core::node::{DatagramDest, Node, NodeEnv};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Time, Trace, Uuid, View};
 use std::collections::{BTreeMap, HashMap};
@@ -34,9 +34,9 @@ struct NodeState {
     deadline: Option<Time>,
     /// The view that the node has installed.
     view: Option<Arc<View>>,
-    /// Hash of the sequence of facts (views, deliveries and other events) that the node has
-    /// reported so far. The oracles (invariant checkers) base their verdict on these facts.
-    facts_hash: u64,
+    /// Hash of the sequence of events (views, deliveries and other events) that the node has
+    /// reported so far. The oracles (invariant checkers) base their verdict on these events.
+    events_hash: u64,
 }
 
 /// A node's response to an input.
@@ -45,7 +45,7 @@ pub(super) struct Transition {
     /// The node's state after the input.
     pub(super) to: StateId,
     /// The events that the node reported, for the oracles (invariant checkers).
-    pub(super) facts: Vec<EventKind>,
+    pub(super) events: Vec<EventKind>,
     /// The packets sent, one per receiver.
     pub(super) packets: Vec<InputId>,
 }
@@ -59,7 +59,7 @@ pub(super) struct StateCache {
     envs: Vec<NodeEnv>,
     /// All distinct node states, indexed by `StateId`.
     states: Vec<NodeState>,
-    /// States keyed by the hash of the node's serialized state and the hash of its observed facts.
+    /// States keyed by the hash of the node's serialized state and the hash of its reported events.
     state_ids: HashMap<(u64, u64), StateId>,
     /// All distinct inputs, indexed by `InputId`.
     inputs: Vec<Input>,
@@ -68,14 +68,14 @@ pub(super) struct StateCache {
     /// The memoized transitions, by state, input and time.
     steps: HashMap<(StateId, InputId, Time), Rc<Transition>>,
     /// Cache of node instances by their current state. The newest states are kept.
-    live: BTreeMap<StateId, Node>,
+    cached_nodes: BTreeMap<StateId, Node>,
     /// Transitions that reached a known state by a different path, as (state reached, previous
     /// state, input, time).
     alternative_paths: Vec<(StateId, StateId, InputId, Time)>,
 }
 
 /// Maximum number of cached node instances.
-const MAX_LIVE: usize = 256;
+const MAX_CACHED_NODES: usize = 256;
 
 impl StateCache {
     pub(super) fn new(plan: StackPlan) -> Self {
@@ -87,7 +87,7 @@ impl StateCache {
             inputs: Vec::new(),
             input_ids: HashMap::new(),
             steps: HashMap::new(),
-            live: BTreeMap::new(),
+            cached_nodes: BTreeMap::new(),
             alternative_paths: Vec::new(),
         }
     }
@@ -120,7 +120,7 @@ impl StateCache {
         if let Some(step) = self.steps.get(&(state, input, now)) {
             return Rc::clone(step);
         }
-        let node = self.live.remove(&state).unwrap_or_else(|| self.replay(state));
+        let node = self.cached_nodes.remove(&state).unwrap_or_else(|| self.replay(state));
         let step = Rc::new(self.execute(node, state, input, now));
         self.steps.insert((state, input, now), Rc::clone(&step));
         step
@@ -136,9 +136,9 @@ impl StateCache {
         self.states[state as usize].view.as_ref()
     }
 
-    /// Returns the hash of the facts observed up to a state.
-    pub(super) fn facts_hash(&self, state: StateId) -> u64 {
-        self.states[state as usize].facts_hash
+    /// Returns the hash of the events reported up to a state.
+    pub(super) fn events_hash(&self, state: StateId) -> u64 {
+        self.states[state as usize].events_hash
     }
 
     /// Returns the UUID of a node.
@@ -158,26 +158,26 @@ impl StateCache {
 
     /// Applies an input to a real node that is in state `from`, and returns the transition.
     fn execute(&mut self, mut node: Node, from: StateId, input: InputId, now: Time) -> Transition {
-        let (facts, sent) = feed(&mut node, &self.inputs[input as usize], now);
-        let NodeState { node_index, facts_hash, .. } = self.states[from as usize];
-        let facts_hash = facts
-            .iter()
-            .fold(facts_hash, |facts_hash, fact| extend_facts_hash(facts_hash, fact, now));
-        let to = self.state_of(node_index, node, Some((from, input, now)), facts_hash);
+        let (events, sent) = process_input(&mut node, &self.inputs[input as usize], now);
+        let NodeState { node_index, events_hash, .. } = self.states[from as usize];
+        let events_hash = events.iter().fold(events_hash, |events_hash, reported| {
+            extend_events_hash(events_hash, reported, now)
+        });
+        let to = self.state_of(node_index, node, Some((from, input, now)), events_hash);
         let packets =
             sent.into_iter().flat_map(|(cast, bytes)| self.packets(node_index, cast, &bytes));
         let packets = packets.collect();
-        Transition { to, facts, packets }
+        Transition { to, events, packets }
     }
 
     /// Expands a sent datagram into one packet per receiver.
-    fn packets(&mut self, from: usize, cast: Cast, bytes: &Bytes) -> Vec<InputId> {
+    fn packets(&mut self, from: usize, cast: DatagramDest, bytes: &Bytes) -> Vec<InputId> {
         let is_receiver = |to: &usize| match cast {
-            Cast::Group | Cast::Discovery => *to != from,
-            Cast::To(address) => address == addresses::transport(Host(*to)),
+            DatagramDest::Group | DatagramDest::Discovery => *to != from,
+            DatagramDest::To(address) => address == addresses::transport(Host(*to)),
         };
         let receivers: Vec<usize> = (0..self.envs.len()).filter(is_receiver).collect();
-        let discovery = matches!(cast, Cast::Discovery);
+        let discovery = matches!(cast, DatagramDest::Discovery);
         let packet = |to| {
             let (from, to, bytes) = (from as u8, to as u8, bytes.clone());
             self.id(Input::Packet { from, to, discovery, bytes })
@@ -191,9 +191,9 @@ impl StateCache {
         node_index: usize,
         node: Node,
         origin: Option<(StateId, InputId, Time)>,
-        facts_hash: u64,
+        events_hash: u64,
     ) -> StateId {
-        let key = (state_hash(&node), facts_hash);
+        let key = (state_hash(&node), events_hash);
         let id = match self.state_ids.get(&key) {
             Some(id) => {
                 self.alternative_paths
@@ -208,15 +208,15 @@ impl StateCache {
                     origin,
                     deadline: node.poll_deadline(),
                     view,
-                    facts_hash,
+                    events_hash,
                 });
                 self.state_ids.insert(key, id);
                 id
             }
         };
-        self.live.insert(id, node);
-        if self.live.len() > MAX_LIVE {
-            self.live.pop_first();
+        self.cached_nodes.insert(id, node);
+        if self.cached_nodes.len() > MAX_CACHED_NODES {
+            self.cached_nodes.pop_first();
         }
         id
     }
@@ -238,7 +238,7 @@ impl StateCache {
         }
         let mut node = self.build(at.node_index);
         for (input, now) in path.into_iter().rev() {
-            feed(&mut node, &self.inputs[input as usize], now);
+            process_input(&mut node, &self.inputs[input as usize], now);
         }
         node
     }
@@ -260,15 +260,16 @@ impl StateCache {
         for (reached, from, last_input, at) in alternative_paths {
             for first in transitions.get(&reached).into_iter().flatten() {
                 let mut node = self.replay(from);
-                feed(&mut node, &self.inputs[last_input as usize], at);
+                process_input(&mut node, &self.inputs[last_input as usize], at);
                 let mut next = Some(first);
                 while let Some((input, now, step)) = next {
-                    let (facts, sent) = feed(&mut node, &self.inputs[*input as usize], *now);
+                    let (events, sent) =
+                        process_input(&mut node, &self.inputs[*input as usize], *now);
                     let node_index = self.states[step.to as usize].node_index;
                     let sent = sent.into_iter().flat_map(|(c, b)| self.packets(node_index, c, &b));
                     let sent: Vec<InputId> = sent.collect();
                     assert_eq!(sent, step.packets, "{:?}", self.input(*input));
-                    assert_eq!(format!("{facts:?}"), format!("{:?}", step.facts));
+                    assert_eq!(format!("{events:?}"), format!("{:?}", step.events));
                     compared += 1;
                     next = transitions.get(&step.to).and_then(|all| all.get(compared % all.len()));
                 }
@@ -278,13 +279,13 @@ impl StateCache {
     }
 }
 
-/// Returns the hash `facts_hash` extended by `fact`. The hash must distinguish all histories that the
-/// oracles could judge differently, so it covers the order of the facts and, for a
+/// Returns the hash `events_hash` extended by `reported`. The hash must distinguish all histories that the
+/// oracles could judge differently, so it covers the order of the events and, for a
 /// `FlushIncomplete`, also its time.
-fn extend_facts_hash(facts_hash: u64, fact: &EventKind, now: Time) -> u64 {
+fn extend_events_hash(events_hash: u64, reported: &EventKind, now: Time) -> u64 {
     let mut h = DefaultHasher::new();
-    (facts_hash, format!("{fact:?}")).hash(&mut h);
-    if matches!(fact, EventKind::Trace(Trace::FlushIncomplete { .. })) {
+    (events_hash, format!("{reported:?}")).hash(&mut h);
+    if matches!(reported, EventKind::Trace(Trace::FlushIncomplete { .. })) {
         now.0.hash(&mut h);
     }
     h.finish()

@@ -4,7 +4,7 @@
 use super::cache::{InputId, StateCache, StateId, Transition};
 use super::input::Input;
 use crate::connections::Incarnation;
-use crate::history::{EventKind, Fact, History};
+use crate::history::{EventKind, History, HistoryEntry};
 use rgroups_core::{Duration, Time};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
@@ -201,26 +201,26 @@ impl GlobalState {
 
     /// Returns the hash by which the search recognises a state that it has already visited. Two
     /// states have the same hash if they will behave identically and their nodes have reported the
-    /// same facts to the oracles (invariant checkers).
+    /// same events to the oracles (invariant checkers).
     pub(super) fn identity(&self, cache: &StateCache) -> u64 {
         let mut h = DefaultHasher::new();
         for s in &self.nodes {
             match s.alive {
                 true => (s.state, &s.unseen_crashes).hash(&mut h),
                 // A crashed node takes no more steps, so its internal state is irrelevant. Only the
-                // facts that it reported before the crash can affect the verdict.
-                false => (u32::MAX, cache.facts_hash(s.state)).hash(&mut h),
+                // events that it reported before the crash can affect the verdict.
+                false => (u32::MAX, cache.events_hash(s.state)).hash(&mut h),
             }
         }
         (&self.packets, self.now.0).hash(&mut h);
         h.finish()
     }
 
-    /// Returns a hash of the facts that the oracles have observed.
+    /// Returns a hash of the events that the oracles have observed.
     pub(super) fn outcome(&self, cache: &StateCache) -> u64 {
         let mut h = DefaultHasher::new();
         for s in &self.nodes {
-            (s.alive, cache.facts_hash(s.state)).hash(&mut h);
+            (s.alive, cache.events_hash(s.state)).hash(&mut h);
         }
         h.finish()
     }
@@ -250,12 +250,12 @@ impl GlobalState {
 
     /// Returns whether the surviving nodes share one view of exactly themselves.
     pub(super) fn has_converged(&self, cache: &StateCache) -> bool {
-        let living = || self.nodes.iter().enumerate().filter(|(_, s)| s.alive);
-        let views = || living().map(|(_, s)| cache.view(s.state));
+        let running = || self.nodes.iter().enumerate().filter(|(_, s)| s.alive);
+        let views = || running().map(|(_, s)| cache.view(s.state));
         let Some(Some(first)) = views().next() else { return false };
-        first.members.len() == living().count()
+        first.members.len() == running().count()
             && views().all(|v| v.is_some_and(|v| v.id == first.id))
-            && living().all(|(i, _)| first.contains(cache.identity(i)))
+            && running().all(|(i, _)| first.contains(cache.identity(i)))
     }
 
     /// Applies an interned input to a node, and puts the packets that it sends in flight.
@@ -273,17 +273,17 @@ impl GlobalState {
 
     /// Returns the earliest timer deadline of any running node.
     fn next_timer(&self, cache: &StateCache) -> Option<Time> {
-        let living = self.nodes.iter().filter(|s| s.alive);
-        living.filter_map(|s| cache.deadline(s.state)).min()
+        let running = self.nodes.iter().filter(|s| s.alive);
+        running.filter_map(|s| cache.deadline(s.state)).min()
     }
 }
 
 /// Appends a node's event to a history.
 pub(super) fn record(h: &mut History, at: Time, node_index: usize, event: &NodeEvent) {
     let incarnation = Some(Incarnation(node_index));
-    let mut push = |event| h.facts.push(Fact { at, incarnation, event });
+    let mut push = |event| h.entries.push(HistoryEntry { at, incarnation, event });
     match event {
-        NodeEvent::Stepped(step) => step.facts.iter().for_each(|fact| push(fact.clone())),
+        NodeEvent::Stepped(step) => step.events.iter().for_each(|event| push(event.clone())),
         NodeEvent::Died => push(EventKind::Died { power_off: false }),
     }
 }

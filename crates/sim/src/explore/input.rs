@@ -5,7 +5,7 @@ use crate::history::{EventKind, MessageId};
 use crate::network::Host;
 use crate::{addresses, payload};
 use bytes::Bytes;
-use rgroups_core::node::{Cast, Node, RawEvent, RawOp};
+use rgroups_core::node::{DatagramDest, Node, RawEvent, RawOp};
 use rgroups_core::types::send;
 use rgroups_core::wire::{Body, Flags, Frame, Message};
 use rgroups_core::{
@@ -42,19 +42,19 @@ impl Input {
     }
 }
 
-/// Applies an input to a node. Returns the facts (views, deliveries and other events) that the
+/// Applies an input to a node. Returns the events (views, deliveries and others) that the
 /// oracles (invariant checkers) examine, and the datagrams sent.
-pub(super) fn feed(
+pub(super) fn process_input(
     node: &mut Node,
     input: &Input,
     now: Time,
-) -> (Vec<EventKind>, Vec<(Cast, Bytes)>) {
+) -> (Vec<EventKind>, Vec<(DatagramDest, Bytes)>) {
     match input.clone() {
         Input::Connect => {
             node.submit(now, Command::Connect { cluster: Bytes::from_static(b"explore") });
         }
         Input::Send { id, oob } => {
-            let mut message = Message::multicast(Body::bytes(payload::make(id, payload::SMALLEST)));
+            let mut message = Message::multicast(Body::bytes(payload::make(id, payload::MIN_LEN)));
             if oob {
                 message.flags |= Flags::OOB;
             }
@@ -86,14 +86,14 @@ pub(super) fn feed(
     }
     node.advance(now, false);
     node.end_turn(now);
-    let (mut facts, mut sent) = (Vec::new(), Vec::new());
-    while let Some((_, fact)) = node.poll_trace() {
-        if matches!(fact, Trace::ViewPassed { .. } | Trace::FlushIncomplete { .. }) {
-            facts.push(EventKind::Trace(fact));
+    let (mut events, mut sent) = (Vec::new(), Vec::new());
+    while let Some((_, reported)) = node.poll_trace() {
+        if matches!(reported, Trace::ViewReachedLayer { .. } | Trace::FlushIncomplete { .. }) {
+            events.push(EventKind::Trace(reported));
         }
     }
     while let Some(event) = node.poll_app() {
-        facts.extend(facts_of_event(event));
+        events.extend(to_history_events(event));
     }
     while let Some(op) = node.poll_raw() {
         if let RawOp::Datagram { to, bytes, .. } = op {
@@ -101,14 +101,14 @@ pub(super) fn feed(
             sent.push((to, Bytes::copy_from_slice(&bytes)));
         }
     }
-    (facts, sent)
+    (events, sent)
 }
 
-/// Converts an application event into the facts that the oracles examine.
-fn facts_of_event(event: AppEvent) -> Vec<EventKind> {
+/// Converts an application event into the events that the oracles examine.
+fn to_history_events(event: AppEvent) -> Vec<EventKind> {
     match event {
         AppEvent::View(v) => vec![EventKind::View(v)],
-        AppEvent::Deliver(MessageBatch::Run(run)) => facts_of_event(AppEvent::Deliver(
+        AppEvent::Deliver(MessageBatch::Run(run)) => to_history_events(AppEvent::Deliver(
             MessageBatch::List(MessageBatch::Run(run).into_list()),
         )),
         AppEvent::Deliver(MessageBatch::List(d)) => {
@@ -117,7 +117,7 @@ fn facts_of_event(event: AppEvent) -> Vec<EventKind> {
                 d.messages.iter().map(|m| m.body.as_bytes().cloned().unwrap_or_default());
             let classify = |content: Bytes| match payload::read(&content) {
                 Some(message) => EventKind::Delivered { message, from, multicast },
-                None => EventKind::Garbled { from, why: "its content is corrupted" },
+                None => EventKind::CorruptMessage { from, why: "its content is corrupted" },
             };
             contents.map(classify).collect()
         }

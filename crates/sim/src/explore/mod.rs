@@ -30,7 +30,7 @@ mod search;
 
 pub use global::{CONVERGENCE_TIMEOUT, Choice};
 pub use scenario::{Scenario, Victim};
-pub use search::{Exploration, Finding, explore};
+pub use search::{Counterexample, Exploration, explore};
 
 /// The fault budget of one run, and the size limit of the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

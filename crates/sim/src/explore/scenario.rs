@@ -6,7 +6,7 @@
 use super::cache::StateCache;
 use super::global::{GlobalState, record};
 use super::input::Input;
-use crate::history::{EventKind, Fact, History, MessageId, SentMessage};
+use crate::history::{EventKind, History, HistoryEntry, MessageId, SentMessage};
 use crate::network::Host;
 use crate::{addresses, payload};
 use rgroups_core::node::{Bound, NodeEnv};
@@ -136,7 +136,7 @@ impl InitialState {
         let seed = rng.next_u64();
         let env = NodeEnv { local: id, name: name.into(), bound, seed, tracing: true };
         let incarnation = self.history.add_incarnation(host, name.to_owned(), id);
-        self.history.facts.push(Fact {
+        self.history.entries.push(HistoryEntry {
             at: self.global.now,
             incarnation: Some(incarnation),
             event: EventKind::Started,
@@ -178,12 +178,15 @@ impl InitialState {
             reliable: true,
             no_fc: false,
             loopback: true,
-            size: payload::SMALLEST,
+            size: payload::MIN_LEN,
             sync: None,
         });
-        let sent =
-            Fact { at: self.global.now, incarnation: Some(sender), event: EventKind::Sent(id) };
-        self.history.facts.push(sent);
+        let sent = HistoryEntry {
+            at: self.global.now,
+            incarnation: Some(sender),
+            event: EventKind::Sent(id),
+        };
+        self.history.entries.push(sent);
         self.apply_input(at, Input::Send { id, oob });
     }
 }

@@ -16,14 +16,14 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// A run that violated an invariant.
 #[derive(Clone, Debug)]
-pub struct Finding {
+pub struct Counterexample {
     /// The violations.
     pub violations: Vec<Violation>,
     /// A description of each choice made in the run.
     pub path_description: Vec<String>,
 }
 
-/// The statistics and findings of an exploration.
+/// The statistics and counterexamples of an exploration.
 #[derive(Clone, Debug, Default)]
 pub struct Exploration {
     /// Number of distinct states.
@@ -50,11 +50,11 @@ pub struct Exploration {
     /// Whether the state space was exhausted.
     pub complete: bool,
     /// The first few runs that violated an invariant.
-    pub findings: Vec<Finding>,
+    pub counterexamples: Vec<Counterexample>,
 }
 
-/// Number of findings after which the search stops.
-const MAX_FINDINGS: usize = 5;
+/// Number of counterexamples after which the search stops.
+const MAX_COUNTEREXAMPLES: usize = 5;
 /// Number of steps between progress reports.
 const PROGRESS_STEPS: u64 = 1 << 14;
 
@@ -109,7 +109,7 @@ pub(super) struct Search {
     path: Vec<SearchFrame>,
     /// Cached verdicts, by the hash of the outcome.
     verdicts: HashMap<u64, Verdict>,
-    /// The statistics and findings so far.
+    /// The statistics and counterexamples so far.
     pub(super) found: Exploration,
 }
 
@@ -129,7 +129,7 @@ impl Search {
     }
 
     pub(super) fn run(&mut self, progress: &mut dyn FnMut(&Exploration)) {
-        while self.found.findings.len() < MAX_FINDINGS
+        while self.found.counterexamples.len() < MAX_COUNTEREXAMPLES
             && self.limits.max_states.is_none_or(|most| self.found.states < most)
         {
             let Some(frame) = self.path.last_mut() else {
@@ -184,7 +184,7 @@ impl Search {
     /// Delivers the packets still in flight, then checks the run with the oracles.
     fn finish_run(&mut self, mut global: GlobalState) {
         let converged = global.has_converged(&self.initial.cache);
-        settle(&mut global, &mut self.initial, &mut |_, _, _| {});
+        deliver_in_flight(&mut global, &mut self.initial, &mut |_, _, _| {});
         let outcome = hash(&(global.outcome(&self.initial.cache), converged));
         let verdict = match self.verdicts.get(&outcome) {
             Some(verdict) => *verdict,
@@ -212,8 +212,8 @@ impl Search {
         }
         let agreement_unknown = oracle::tails::any_flush_incomplete(&history);
         let passed = violations.is_empty();
-        if !passed && self.found.findings.len() < MAX_FINDINGS {
-            self.found.findings.push(Finding { violations, path_description });
+        if !passed && self.found.counterexamples.len() < MAX_COUNTEREXAMPLES {
+            self.found.counterexamples.push(Counterexample { violations, path_description });
         }
         Verdict { passed, agreement_unknown }
     }
@@ -229,13 +229,13 @@ impl Search {
             path_description.push(global.describe(choice, &self.initial.cache));
             global.apply(choice, &mut self.initial.cache, &mut observer);
         }
-        settle(&mut global, &mut self.initial, &mut observer);
+        deliver_in_flight(&mut global, &mut self.initial, &mut observer);
         path_description
     }
 }
 
 /// Delivers everything in flight.
-fn settle(
+fn deliver_in_flight(
     global: &mut GlobalState,
     initial: &mut InitialState,
     observer: &mut dyn FnMut(Time, usize, NodeEvent),

@@ -20,7 +20,7 @@ fn run_search(scenario: &Scenario, limits: &Limits) -> Exploration {
 /// Asserts that the search completes without a violation.
 fn assert_no_violations(victim: Victim, limits: &Limits) -> Exploration {
     let found = run_search(&Scenario::new(victim), limits);
-    assert!(found.violating_runs == 0, "{:?}", found.findings[0]);
+    assert!(found.violating_runs == 0, "{:?}", found.counterexamples[0]);
     assert!(found.complete);
     found
 }
@@ -59,7 +59,7 @@ const TAIL_AGREEMENT: &str = "C11a";
 #[cfg(feature = "mutants")]
 fn violated_invariants(scenario: &Scenario, limits: &Limits) -> Vec<&'static str> {
     let found = run_search(scenario, limits);
-    found.findings.iter().flat_map(|f| f.violations.iter().map(|v| v.invariant)).collect()
+    found.counterexamples.iter().flat_map(|f| f.violations.iter().map(|v| v.invariant)).collect()
 }
 
 #[cfg(feature = "mutants")]

@@ -1,11 +1,12 @@
-//! The record of a run, which the oracles (invariant checkers) read: every fact once, in
-//! chronological order.
+//! The history of a simulated run: a chronological list of timestamped entries, one per event. The
+//! oracles (invariant checkers) read it. An event is identified by its *history index*, which is
+//! its index in that list.
 //!
 //! "At rest" means after all faults have ended and all messages have had time to arrive.
 
-mod facts;
+mod entries;
 
-pub use facts::Facts;
+pub use entries::HistoryEntries;
 
 use crate::cluster::RpcBehaviour;
 use crate::connections::Incarnation;
@@ -26,7 +27,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The result of an RPC.
-pub type CallEnd = Result<CallOutcome, SendRefusal>;
+pub type RpcResult = Result<CallOutcome, SendRefusal>;
 
 /// The result of an operation on a counter or a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,11 +51,11 @@ pub struct History {
     pub messages: Vec<SentMessage>,
     /// All RPCs, indexed by [`rpc_index`](crate::cluster::rpc_index).
     pub calls: Vec<RpcRecord>,
-    /// The facts, in chronological order.
-    pub facts: Facts,
-    /// Every [`Trace::Admitted`] and [`Trace::Counted`]. They are kept apart from the facts because they
-    /// are numerous and only the credit oracle reads them.
-    pub metered: Vec<Fact>,
+    /// The history entries, in chronological order.
+    pub entries: HistoryEntries,
+    /// Every [`Trace::Admitted`] and [`Trace::Counted`]. They are kept apart from the history
+    /// entries because they are numerous and only the credit oracle reads them.
+    pub flow_control_entries: Vec<HistoryEntry>,
     /// The configuration of PRIMARY, or the defaults if the stack has no PRIMARY.
     pub primary: PrimaryConfig,
     by_identity: BTreeMap<Uuid, Incarnation>,
@@ -124,7 +125,7 @@ pub enum ResponseKind {
 
 /// An operation on a counter or a lock.
 #[derive(Clone, Debug)]
-pub struct ObjectCall {
+pub struct ObjectOperation {
     /// The operation id, repeated in [`EventKind::ObjectOpEnded`].
     pub op: OpId,
     /// The name of the counter or lock.
@@ -135,7 +136,7 @@ pub struct ObjectCall {
     pub within: Duration,
 }
 
-/// The request of an [`ObjectCall`].
+/// The request of an [`ObjectOperation`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectRequest {
     /// A counter operation.
@@ -149,21 +150,21 @@ pub enum ObjectRequest {
 
 /// An event of an application's replicated map.
 #[derive(Clone, Debug)]
-pub enum MapFact {
+pub enum MapHistoryEvent {
     /// The application started a change with this id.
-    Changes(usize, Change),
+    ChangeStarted(usize, Change),
     /// The change with this id ended.
-    Changed(usize, MapEnd),
+    ChangeEnded(usize, MapChangeResult),
     /// The replica is known to be current in this view.
-    InStep(ViewId),
+    InSync(ViewId),
     /// The content of the replica, sampled after all faults have ended and all messages have had
     /// time to arrive.
-    Copy(Replica),
+    ReplicaSampled(Replica),
 }
 
 /// The result of a map change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MapEnd {
+pub enum MapChangeResult {
     /// The change was applied and returned this value.
     Done(Value),
     /// The change was not applied and never will be.
@@ -174,7 +175,7 @@ pub enum MapEnd {
 
 /// A timestamped event in a run.
 #[derive(Clone, Debug)]
-pub struct Fact {
+pub struct HistoryEntry {
     /// The simulated time.
     pub at: Time,
     /// The incarnation concerned, or `None` for the network or the run as a whole.
@@ -183,7 +184,7 @@ pub struct Fact {
     pub event: EventKind,
 }
 
-/// The event that a [`Fact`] records.
+/// The event that a [`HistoryEntry`] records.
 #[derive(Clone, Debug)]
 pub enum EventKind {
     /// The process started and began to connect.
@@ -203,13 +204,13 @@ pub enum EventKind {
         confirmed: bool,
     },
     /// The process was paused (`true`) or resumed.
-    Frozen(bool),
-    /// The minimum delay between an input and the turn (event-loop iteration) that processes it was
-    /// set to this duration.
+    Paused(bool),
+    /// The minimum delay between an input and the event-loop iteration that processes it was set to
+    /// this duration.
     Slowed(Duration),
     /// The application's consumption rate changed, in bytes per second. `Some(0)` means stopped and
     /// `None` unlimited.
-    Consumes(Option<u64>),
+    ConsumptionRate(Option<u64>),
     /// The join failed for this reason.
     ConnectFailed(Arc<str>),
     /// The member was excluded and is rejoining.
@@ -221,11 +222,11 @@ pub enum EventKind {
     /// The send completed with this result.
     Resolved(MessageId, OpResult),
     /// The application called `flush` with this timeout.
-    Flushes(OpId, Option<Duration>),
+    FlushStarted(OpId, Option<Duration>),
     /// The flush completed with this result.
-    Flushed(OpId, OpResult),
+    FlushEnded(OpId, OpResult),
     /// The application began to fail to process the messages it consumes (`true`), or recovered.
-    Failing(bool),
+    ProcessingFails(bool),
     /// The message is waiting for credit from these members.
     Blocked(Option<MessageId>, Vec<Uuid>),
     /// A message was delivered.
@@ -240,22 +241,22 @@ pub enum EventKind {
     /// The application submitted an RPC to its stack.
     RpcStarted(OpId),
     /// The RPC completed with this result.
-    RpcEnded(OpId, CallEnd),
+    RpcEnded(OpId, RpcResult),
     /// The application executed this RPC from this caller.
     RpcExecuted(OpId, Uuid),
     /// The application responded to this RPC from this caller.
     RpcResponded(OpId, Uuid, ResponseKind),
     /// An event of the replicated map.
-    Map(MapFact),
+    Map(MapHistoryEvent),
     /// The application was notified that the remaining deliveries in this view are not guaranteed
     /// to be uniform (received by all members before any member delivers them).
     NotUniform,
     /// The application started an operation on a counter or a lock.
-    ObjectOpStarted(ObjectCall),
+    ObjectOpStarted(ObjectOperation),
     /// The counter or lock operation completed. An acquired lock is held from this point.
     ObjectOpEnded(OpId, ObjectResult),
     /// The application requested a state transfer with this timeout.
-    FetchesState(OpId, Duration),
+    StateFetchStarted(OpId, Duration),
     /// The application released the lock that this operation acquired.
     LockReleased(OpId),
     /// The application was notified that it lost the lock that this operation acquired.
@@ -263,11 +264,11 @@ pub enum EventKind {
     /// This member requested the application's state.
     StateRequested(Uuid),
     /// The application replaced its state with a transferred one, which contains these messages.
-    StateTaken(Arc<[MessageId]>),
+    StateApplied(Arc<[MessageId]>),
     /// A state transfer completed with this result.
-    StateFetched(OpId, crate::cluster::StateEnded),
+    StateFetched(OpId, crate::cluster::StateTransferResult),
     /// A delivered message matches no sent message.
-    Garbled {
+    CorruptMessage {
         /// The sender, as reported by the stack.
         from: Uuid,
         /// A description of the mismatch.
@@ -279,13 +280,13 @@ pub enum EventKind {
     Network(String),
     /// Connectivity changed. Each pair is a blocked direction (from, to); an empty list means full
     /// connectivity.
-    Split(Arc<[(Host, Host)]>),
+    Partitioned(Arc<[(Host, Host)]>),
     /// Sample: the flow control accounts.
     Credits(Pool, Vec<CreditAccount>),
     /// Sample: the send and receive windows.
     Windows(Vec<WindowGauge>),
     /// Sample: bytes delivered to the application but not consumed, by sender.
-    Unread(Vec<(Uuid, u64)>),
+    UnreadBytes(Vec<(Uuid, u64)>),
     /// Messages were purged before some members had delivered them.
     PurgedTooEarly {
         /// The sender of the purged messages.
@@ -296,7 +297,7 @@ pub enum EventKind {
         behind: Vec<(Uuid, i64)>,
     },
     /// Sample: bytes of partially reassembled messages.
-    Assembling(u64),
+    ReassemblyBytes(u64),
     /// Sample: open connections. When a process reports that it has finished, also whether a timer
     /// is still armed.
     Handles {
@@ -321,13 +322,13 @@ pub enum EventKind {
     /// Sample at rest: unfinished joins, leaves, suspicions and merges, and RSVP ids in use.
     RequestsPending(u64),
     /// Sample at rest: sends that were neither admitted nor refused.
-    TokensOutstanding(u64),
+    SendsPending(u64),
     /// A packet larger than the configured maximum was sent.
     OversizedPacket(usize),
     /// An unreliable message was sent to the same destination a second time.
     UnreliableRepeated(MessageId),
     /// The application consumed this message.
-    Taken(MessageId),
+    Consumed(MessageId),
     /// Sample at rest and at process exit: seqnos that were requested for retransmission but not
     /// found.
     SeqnosNotFound(u64),
@@ -361,7 +362,7 @@ pub enum Phase {
 impl SentMessage {
     /// Returns whether `m` is a unicast destination of this message.
     #[must_use]
-    pub fn names(&self, m: Uuid) -> bool {
+    pub fn is_addressed_to(&self, m: Uuid) -> bool {
         self.to.as_ref().is_some_and(|to| to.contains(&m))
     }
 }
@@ -419,21 +420,24 @@ impl History {
         (0..self.incarnations.len()).map(Incarnation)
     }
 
-    /// Returns the facts of one incarnation, with their positions.
-    pub fn facts_of(&self, incarnation: Incarnation) -> impl Iterator<Item = (usize, &Fact)> {
-        self.facts.of(incarnation)
+    /// Returns the history entries of one incarnation, with their history indices.
+    pub fn entries_of(
+        &self,
+        incarnation: Incarnation,
+    ) -> impl Iterator<Item = (usize, &HistoryEntry)> {
+        self.entries.of(incarnation)
     }
 
-    /// Returns the position at which a phase begins.
+    /// Returns the history index at which a phase begins.
     #[must_use]
     pub fn phase(&self, phase: Phase) -> Option<usize> {
-        self.facts.phase(phase)
+        self.entries.phase(phase)
     }
 
-    /// Returns the views of one incarnation, with the positions at which they were installed.
+    /// Returns the views of one incarnation, with the history indices at which they were installed.
     #[must_use]
     pub fn views_of(&self, incarnation: Incarnation) -> Vec<(usize, Arc<View>)> {
-        self.facts
+        self.entries
             .lifecycle_of(incarnation)
             .filter_map(|(i, f)| match &f.event {
                 EventKind::View(v) => Some((i, v.clone())),
@@ -442,21 +446,21 @@ impl History {
             .collect()
     }
 
-    /// Returns the position at which the incarnation died or left, if it did.
+    /// Returns the history index at which the incarnation died or left, if it did.
     #[must_use]
     pub fn end_of(&self, incarnation: Incarnation) -> Option<usize> {
-        self.facts
+        self.entries
             .lifecycle_of(incarnation)
             .find(|(_, f)| matches!(f.event, EventKind::Died { .. } | EventKind::Left { .. }))
             .map(|(i, _)| i)
     }
 
-    /// Returns the position at which the incarnation began to leave, either at the application's
-    /// request or because its view is not primary and `PRIMARY.minority` is `leave`.
+    /// Returns the history index at which the incarnation began to leave, either at the
+    /// application's request or because its view is not primary and `PRIMARY.minority` is `leave`.
     #[must_use]
     pub fn leave_of(&self, incarnation: Incarnation) -> Option<usize> {
         let automatic = self.primary.minority == Minority::Leave;
-        self.facts
+        self.entries
             .lifecycle_of(incarnation)
             .find(|(_, f)| match f.event {
                 EventKind::LeaveRequested => true,
@@ -466,12 +470,12 @@ impl History {
             .map(|(i, _)| i)
     }
 
-    /// Returns the position at which the incarnation was asked to leave, left or died, whichever
-    /// came first. The oracles do not require the group's guarantees to hold for it after that
-    /// position.
+    /// Returns the history index at which the incarnation was asked to leave, left or died,
+    /// whichever came first. The oracles do not require the group's guarantees to hold for it after
+    /// that history index.
     #[must_use]
     pub fn departure_of(&self, incarnation: Incarnation) -> Option<usize> {
-        self.facts
+        self.entries
             .lifecycle_of(incarnation)
             .find(|(_, f)| {
                 matches!(

@@ -5,8 +5,8 @@
 //! other runs this holds for every member that had time to respond, because a suspicion is passed
 //! on only after verification, and a response withdraws it.
 
-use super::bounds::Bounds;
 use super::faults::{FaultKind, FaultSpan, Faults};
+use super::time_bounds::TimeBounds;
 use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
@@ -19,8 +19,8 @@ struct Suspicion {
     /// The suspected member.
     of: Uuid,
     at: Time,
-    /// The position in the history.
-    position: usize,
+    /// The index of the suspicion in the history.
+    history_index: usize,
 }
 
 /// Checks that no live, reachable member is suspected (A12).
@@ -35,10 +35,15 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
         }
         let Some(bounds) = &c.bounds else { return false };
         let is_present =
-            |process: &Incarnation| h.departure_of(*process).is_none_or(|i| i > s.position);
+            |process: &Incarnation| h.departure_of(*process).is_none_or(|i| i > s.history_index);
         let alive = h.incarnation_of(s.of).filter(is_present);
-        let hindered = alive.is_some_and(|suspect| !could_respond(s, suspect, &faults, bounds));
-        tally::violates("A12", alive.is_none(), hindered.then_some(Exemption::UnresponsiveMember))
+        let delayed_by_fault =
+            alive.is_some_and(|suspect| !could_respond(s, suspect, &faults, bounds));
+        tally::violates(
+            "A12",
+            alive.is_none(),
+            delayed_by_fault.then_some(Exemption::UnresponsiveMember),
+        )
     });
     unjustified
         .map(|s| {
@@ -50,9 +55,9 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
 }
 
 fn suspicions(h: &History) -> impl Iterator<Item = Suspicion> {
-    h.facts.iter().enumerate().filter_map(|(position, f)| match (&f.event, f.incarnation) {
+    h.entries.iter().enumerate().filter_map(|(history_index, f)| match (&f.event, f.incarnation) {
         (EventKind::Trace(Trace::Suspected { member, .. }), Some(by)) => {
-            Some(Suspicion { by, of: *member, at: f.at, position })
+            Some(Suspicion { by, of: *member, at: f.at, history_index })
         }
         _ => None,
     })
@@ -60,7 +65,7 @@ fn suspicions(h: &History) -> impl Iterator<Item = Suspicion> {
 
 fn ever_died(h: &History, member: Uuid) -> bool {
     h.incarnation_of(member).is_some_and(|process| {
-        h.facts_of(process).any(|(_, f)| matches!(f.event, EventKind::Died { .. }))
+        h.entries_of(process).any(|(_, f)| matches!(f.event, EventKind::Died { .. }))
     })
 }
 
@@ -68,8 +73,8 @@ fn ever_died(h: &History, member: Uuid) -> bool {
 /// group.
 fn unannounced_leave(h: &History, s: &Suspicion) -> Option<Exemption> {
     let suspect = h.incarnation_of(s.of)?;
-    let ended = |process: Incarnation| h.end_of(process).filter(|i| *i < s.position);
-    let EventKind::Left { confirmed } = h.facts[ended(suspect)?].event else { return None };
+    let ended = |process: Incarnation| h.end_of(process).filter(|i| *i < s.history_index);
+    let EventKind::Left { confirmed } = h.entries[ended(suspect)?].event else { return None };
     if !confirmed {
         return Some(Exemption::UnconfirmedLeave);
     }
@@ -78,10 +83,11 @@ fn unannounced_leave(h: &History, s: &Suspicion) -> Option<Exemption> {
     // Find the departed members that may have coordinated the leave: a member can have done so only
     // if all members ahead of it in the view have departed too. If one of them crashed after the
     // leave began, the others may never have learned of the leave.
-    let departed = |process: &Incarnation| h.departure_of(*process).is_some_and(|i| i < s.position);
+    let departed =
+        |process: &Incarnation| h.departure_of(*process).is_some_and(|i| i < s.history_index);
     let mut coordinators =
         view.members.iter().filter_map(|m| h.incarnation_of(*m)).take_while(departed);
-    let crashed = |i: usize| i > began && matches!(h.facts[i].event, EventKind::Died { .. });
+    let crashed = |i: usize| i > began && matches!(h.entries[i].event, EventKind::Died { .. });
     coordinators
         .any(|process| ended(process).is_some_and(crashed))
         .then_some(Exemption::CrashDuringLeave)
@@ -91,15 +97,20 @@ fn unannounced_leave(h: &History, s: &Suspicion) -> Option<Exemption> {
 ///
 /// Verification sends several probes and one response suffices, so a fault in the first tenth of
 /// the period does not count.
-fn could_respond(s: &Suspicion, suspect: Incarnation, faults: &Faults, bounds: &Bounds) -> bool {
+fn could_respond(
+    s: &Suspicion,
+    suspect: Incarnation,
+    faults: &Faults,
+    bounds: &TimeBounds,
+) -> bool {
     let period = bounds.verification - bounds.verification / 10;
     let from = Time(s.at.0.saturating_sub(period.as_nanos() as u64));
     let affects_pair = |f: &FaultSpan| f.of == Some(suspect) || f.of == Some(s.by);
     let hinders = |f: &FaultSpan| match f.kind {
-        FaultKind::Split => f.to + bounds.reconnection >= from,
+        FaultKind::Partitioned => f.to + bounds.reconnection >= from,
         FaultKind::Reset => affects_pair(f) && f.to + bounds.reconnection >= from,
-        FaultKind::Frozen | FaultKind::Slow => affects_pair(f) && f.to >= from,
-        FaultKind::Death => false,
+        FaultKind::Paused | FaultKind::Slow => affects_pair(f) && f.to >= from,
+        FaultKind::Crash => false,
     };
     !faults.spans().iter().any(|f| f.from <= s.at && hinders(f))
 }
@@ -129,7 +140,7 @@ mod tests {
 
     #[test]
     fn suspected_live_member_violates_a12() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::Trace(suspected()));
         assert_eq!(found(&h, true), ["A12"]);
     }
@@ -137,7 +148,7 @@ mod tests {
     #[test]
     fn suspicion_after_a_visible_leave_violates_a12() {
         let after_leave = |confirmed, crashed: Option<Incarnation>| {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             push(&mut h, B, EventKind::LeaveRequested);
             push(&mut h, B, EventKind::Left { confirmed });
             if let Some(incarnation) = crashed {
@@ -155,9 +166,9 @@ mod tests {
 
     #[test]
     fn suspected_responsive_member_violates_a12() {
-        let mut h = together();
-        push_at(&mut h, Time(10 * SECOND), Some(B), EventKind::Frozen(true));
-        push_at(&mut h, Time(20 * SECOND), Some(B), EventKind::Frozen(false));
+        let mut h = three_members_in_one_view();
+        push_at(&mut h, Time(10 * SECOND), Some(B), EventKind::Paused(true));
+        push_at(&mut h, Time(20 * SECOND), Some(B), EventKind::Paused(false));
         suspect(&mut h, 22 * SECOND);
         assert_eq!(found(&h, false), ["A12"]);
     }
@@ -166,10 +177,10 @@ mod tests {
     fn dead_paused_or_unreachable_member_may_be_suspected() {
         for fault in [
             (Some(B), EventKind::Died { power_off: true }),
-            (Some(B), EventKind::Frozen(true)),
-            (None, EventKind::Split([(Host(0), Host(1))].into())),
+            (Some(B), EventKind::Paused(true)),
+            (None, EventKind::Partitioned([(Host(0), Host(1))].into())),
         ] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             push_at(&mut h, Time(10 * SECOND), fault.0, fault.1);
             suspect(&mut h, 20 * SECOND);
             assert!(found(&h, false).is_empty());

@@ -43,28 +43,29 @@ fn leaves_ended(h: &History) -> Vec<Violation> {
         .collect()
 }
 
-/// Returns the incarnations that are running at `position` and have not been asked to leave.
+/// Returns the incarnations that are running at `history_index` and have not been asked to leave.
 #[must_use]
-pub fn alive_at(h: &History, position: usize) -> Vec<Incarnation> {
+pub fn alive_at(h: &History, history_index: usize) -> Vec<Incarnation> {
     h.all_incarnations()
         .filter(|member| {
-            let started = h.facts_of(*member).find(|(_, f)| matches!(f.event, EventKind::Started));
-            started.is_some_and(|(i, _)| i < position)
-                && h.departure_of(*member).is_none_or(|i| i > position)
+            let started =
+                h.entries_of(*member).find(|(_, f)| matches!(f.event, EventKind::Started));
+            started.is_some_and(|(i, _)| i < history_index)
+                && h.departure_of(*member).is_none_or(|i| i > history_index)
         })
         .collect()
 }
 
-/// B1: at `position`, all live members share one view that contains exactly them.
-fn one_view(h: &History, position: usize) -> Vec<Violation> {
-    let alive = alive_at(h, position);
+/// B1: at `history_index`, all live members share one view that contains exactly them.
+fn one_view(h: &History, history_index: usize) -> Vec<Violation> {
+    let alive = alive_at(h, history_index);
     let expected: BTreeSet<Uuid> = alive.iter().map(|member| h.id(*member)).collect();
     let mut found = Vec::new();
     let mut first = None;
     ["B1", "B2"].into_iter().for_each(|i| tally::checked(i, alive.len()));
     for incarnation in alive {
         let views = h.views_of(incarnation);
-        let last = views.iter().rev().find(|(i, _)| *i < position).map(|(_, v)| v);
+        let last = views.iter().rev().find(|(i, _)| *i < history_index).map(|(_, v)| v);
         let Some(v) = last else {
             found.push(Violation::new(
                 "B1",
@@ -94,17 +95,17 @@ fn one_view(h: &History, position: usize) -> Vec<Violation> {
     found
 }
 
-/// A10: at `position`, which is after all faults have ended, no view contains a process that has
-/// ended.
-fn no_departed_members(h: &History, position: usize) -> Vec<Violation> {
+/// A10: at `history_index`, which is after all faults have ended, no view contains a process that
+/// has ended.
+fn no_departed_members(h: &History, history_index: usize) -> Vec<Violation> {
     let has_departed = |m: &Uuid| match h.incarnation_of(*m) {
-        Some(incarnation) => h.end_of(incarnation).is_some_and(|end| end < position),
+        Some(incarnation) => h.end_of(incarnation).is_some_and(|end| end < history_index),
         None => true,
     };
     let mut found = Vec::new();
-    for incarnation in alive_at(h, position) {
+    for incarnation in alive_at(h, history_index) {
         let views = h.views_of(incarnation);
-        let Some((_, v)) = views.iter().rev().find(|(i, _)| *i < position) else { continue };
+        let Some((_, v)) = views.iter().rev().find(|(i, _)| *i < history_index) else { continue };
         tally::checked("A10", 1);
         if let Some(departed) = v.members.iter().find(|m| has_departed(m)) {
             let (name, shown) = (h.name(incarnation), transcript::view(v, h));
@@ -118,17 +119,18 @@ fn no_departed_members(h: &History, position: usize) -> Vec<Violation> {
     found
 }
 
-/// B2: at `position`, no live member is joining, leaving, merging or suspended.
-fn no_transient_state(h: &History, position: usize) -> Vec<Violation> {
+/// B2: at `history_index`, no live member is joining, leaving, merging or suspended.
+fn no_transient_state(h: &History, history_index: usize) -> Vec<Violation> {
     const TRANSIENT: [&str; 4] = ["joining", "leaving", "merging", "suspended"];
     let mut found = Vec::new();
-    for incarnation in alive_at(h, position) {
-        let state = h.facts_of(incarnation).filter(|(i, _)| *i < position).filter_map(|(_, f)| {
-            match f.event {
-                EventKind::Trace(Trace::Membership { state }) => Some(state),
-                _ => None,
-            }
-        });
+    for incarnation in alive_at(h, history_index) {
+        let state =
+            h.entries_of(incarnation).filter(|(i, _)| *i < history_index).filter_map(|(_, f)| {
+                match f.event {
+                    EventKind::Trace(Trace::Membership { state }) => Some(state),
+                    _ => None,
+                }
+            });
         if let Some(state) = state.last().filter(|s| TRANSIENT.contains(s)) {
             let text = format!("{} is still {state}", h.name(incarnation));
             found.push(Violation::new("B2", text));
@@ -140,7 +142,7 @@ fn no_transient_state(h: &History, position: usize) -> Vec<Violation> {
 /// B2: at rest (after faults and sends have ended, with no message in flight), no member has a
 /// pending membership request.
 fn no_requests(h: &History) -> Vec<Violation> {
-    let pending = h.facts.iter().filter_map(|f| match f.event {
+    let pending = h.entries.iter().filter_map(|f| match f.event {
         EventKind::RequestsPending(n) if n > 0 => Some((f.incarnation?, n)),
         _ => None,
     });
@@ -154,7 +156,7 @@ fn sends_ended(h: &History) -> Vec<Violation> {
     let Some(rest) = h.phase(Phase::AtRest) else { return Vec::new() };
     let mut open = BTreeSet::new();
     let mut found = Vec::new();
-    for (i, f) in h.facts.iter().enumerate() {
+    for (i, f) in h.entries.iter().enumerate() {
         match &f.event {
             EventKind::Sent(m) if i < rest => {
                 tally::checked("E8", 1);
@@ -163,7 +165,7 @@ fn sends_ended(h: &History) -> Vec<Violation> {
             EventKind::Resolved(m, _) if i < rest => {
                 open.remove(m);
             }
-            EventKind::TokensOutstanding(n) if tally::violates("F6", *n == 0, None) => {
+            EventKind::SendsPending(n) if tally::violates("F6", *n == 0, None) => {
                 let name = f.incarnation.map_or("-", |member| h.name(member));
                 let text = format!("{n} sends of {name} were neither admitted nor refused");
                 found.push(Violation::new("F6", text));
@@ -189,14 +191,14 @@ mod tests {
 
     #[test]
     fn one_view_of_all_live_members_passes() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         phase(&mut h, Phase::Converged);
         assert!(check(&h).is_empty());
     }
 
     #[test]
     fn partitioned_group_violates_b1() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         install(&mut h, C, 4, C, &[C]);
         phase(&mut h, Phase::Converged);
         assert_eq!(names(&check(&h)), ["B1"]);
@@ -204,7 +206,7 @@ mod tests {
 
     #[test]
     fn departed_member_in_view_violates_a10() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, C, EventKind::Died { power_off: true });
         phase(&mut h, Phase::Converged);
         assert_eq!(names(&check(&h)), ["B1", "A10"]);
@@ -212,7 +214,7 @@ mod tests {
 
     #[test]
     fn unfinished_merge_violates_b2() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::Trace(Trace::Membership { state: "merging" }));
         phase(&mut h, Phase::Converged);
         assert_eq!(names(&check(&h)), ["B2"]);
@@ -220,23 +222,23 @@ mod tests {
 
     #[test]
     fn pending_request_violates_b2() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::RequestsPending(1));
         assert_eq!(names(&check(&h)), ["B2"]);
     }
 
     #[test]
     fn pending_send_violates_e8() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         send(&mut h, A, None);
-        h.facts.pop();
+        h.entries.pop();
         phase(&mut h, Phase::AtRest);
         assert_eq!(names(&check(&h)), ["E8"]);
     }
 
     #[test]
     fn unfinished_leave_violates_a14() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::LeaveRequested);
         phase(&mut h, Phase::Closed);
         assert_eq!(names(&check(&h)), ["A14"]);
@@ -244,9 +246,9 @@ mod tests {
 
     #[test]
     fn unresolved_token_violates_f6() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         phase(&mut h, Phase::AtRest);
-        push(&mut h, A, EventKind::TokensOutstanding(1));
+        push(&mut h, A, EventKind::SendsPending(1));
         assert_eq!(names(&check(&h)), ["F6"]);
     }
 }

@@ -10,10 +10,10 @@
 use super::objects::{Availability, Timeouts, not_linearizable};
 use super::{Exemption, Violation, primary};
 use crate::connections::Incarnation;
-use crate::history::{EventKind, History, ObjectCall, ObjectRequest, ObjectResult};
-use crate::linear;
-use crate::linear::Call;
-use crate::linear::models::{Counter, CounterOp};
+use crate::history::{EventKind, History, ObjectOperation, ObjectRequest, ObjectResult};
+use crate::linearizability;
+use crate::linearizability::Call;
+use crate::linearizability::models::{Counter, CounterOp};
 use rgroups_core::Time;
 use rgroups_core::services::counter::{CounterAction, CounterFailure};
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 struct CounterOperation<'a> {
     /// The member that started the operation.
     by: Incarnation,
-    call: &'a ObjectCall,
+    call: &'a ObjectOperation,
     begun: Time,
     ended: Option<(Time, &'a Result<i64, CounterFailure>)>,
 }
@@ -44,7 +44,7 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
         let why = not_linearizable("K5", reset, |end| {
             let before = operations.iter().filter(|operation| operation.begun < end);
             let calls: Vec<_> = before.filter_map(|operation| as_call(operation, end)).collect();
-            linear::check(&Counter(0), &calls)
+            linearizability::check(&Counter(0), &calls)
         });
         found.extend(why.map(|why| Violation::new("K5", format!("counter {counter} {why}"))));
     }
@@ -55,7 +55,7 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
 fn operations(h: &History) -> Vec<CounterOperation<'_>> {
     let mut operations = Vec::new();
     let mut index_by_op = BTreeMap::new();
-    for f in &h.facts {
+    for f in &h.entries {
         match (&f.event, f.incarnation) {
             (EventKind::ObjectOpStarted(call), Some(by))
                 if matches!(call.request, ObjectRequest::Counter(_)) =>
@@ -161,7 +161,7 @@ mod tests {
 
     fn begin(h: &mut History, by: Incarnation, n: u64, action: CounterAction) {
         let within = Duration::from_secs(1);
-        let call = ObjectCall {
+        let call = ObjectOperation {
             op: OpId(n),
             object: "c".into(),
             request: ObjectRequest::Counter(action),
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn lost_increment_violates_k5() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         add(&mut h, A, 1, 1);
         add(&mut h, B, 2, 2);
         assert_eq!(check(&h, 3), []);
@@ -197,7 +197,7 @@ mod tests {
             (CounterFailure::TimedOut { asked: None }, false),
             (CounterFailure::NotPrimary, false),
         ] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             begin(&mut h, B, 1, CounterAction::AddAndGet(1));
             end(&mut h, B, 1, Err(why));
             add(&mut h, A, 2, 2);
@@ -208,10 +208,10 @@ mod tests {
     #[test]
     fn late_counter_operation_violates_j1_unless_paused() {
         for frozen in [false, true] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             begin(&mut h, A, 1, CounterAction::Get);
             if frozen {
-                push(&mut h, A, EventKind::Frozen(true));
+                push(&mut h, A, EventKind::Paused(true));
             }
             let late = now(&h) + Duration::from_secs(2);
             let end = EventKind::ObjectOpEnded(OpId(1), ObjectResult::Counted(Ok(0)));
@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn unavailable_counter_at_rest_violates_k5() {
         for has_majority in [true, false] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             for incarnation in [A, C].into_iter().filter(|_| !has_majority) {
                 push(&mut h, incarnation, EventKind::Died { power_off: false });
             }
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn new_primary_chain_resets_counters() {
-        let mut h = trio();
+        let mut h = three_started_nodes();
         install(&mut h, A, 3, A, &[A]);
         let formed = |n, member| {
             EventKind::Trace(Trace::PrimaryFormed { view: ViewId { id: n, creator: id(member) } })

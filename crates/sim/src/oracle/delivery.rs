@@ -5,7 +5,7 @@
 //! applications have no callbacks and take their messages from one stream, so the oracle checks
 //! that they take them in delivery order.
 
-use super::transfers::{Views, in_stack_order};
+use super::transfers::{ViewFilter, in_stack_order};
 use super::validity::Obligations;
 use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
@@ -25,17 +25,17 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
         found.extend(fifo(h, log));
         found.extend(from_members_only(h, log));
         found.extend(unreliable_once(h, log, c));
-        found.extend(one_at_a_time(h, log));
+        found.extend(consumed_in_order(h, log));
     }
     found.extend(never_retransmitted(h));
     // The addressees of a message depend on the views that the stacks installed, not on those that
     // the applications have seen.
-    let h = &in_stack_order(h, Views::Installed);
+    let h = &in_stack_order(h, ViewFilter::Installed);
     let (logs, accepted) = (member_logs(h), accepted(h));
     let obligations = Obligations::new(h, &logs, &accepted, c);
     found.extend(logs.iter().flat_map(|log| no_gap(h, log, &obligations)));
     found.extend(obligations.check(c));
-    found.extend(super::coverage::check(h, &obligations));
+    found.extend(super::cumulative_acks::check(h, &obligations));
     found
 }
 
@@ -53,7 +53,7 @@ pub(super) struct MemberLog {
 
 /// The delivery of one message to one member.
 pub(super) struct Delivered {
-    /// The position of the delivery: its index in `History::facts`.
+    /// The history index of the delivery.
     pub(super) at: usize,
     pub(super) message: MessageId,
     from: Uuid,
@@ -62,7 +62,7 @@ pub(super) struct Delivered {
 
 impl MemberLog {
     fn of(h: &History, incarnation: Incarnation) -> Self {
-        let deliveries = h.facts_of(incarnation).filter_map(|(at, f)| match f.event {
+        let deliveries = h.entries_of(incarnation).filter_map(|(at, f)| match f.event {
             EventKind::Delivered { message, from, multicast } => {
                 Some(Delivered { at, message, from, multicast })
             }
@@ -98,20 +98,21 @@ impl MemberLog {
         self.views.partition_point(|(i, _)| *i < position)
     }
 
-    /// Returns whether `other` was in every view from position `from` to `to`, with no merge in
-    /// between.
-    pub(super) fn one_epoch(&self, other: Uuid, from: usize, to: usize) -> bool {
+    /// Returns whether `other` was in every view from history index `from` to `to`, with no merge
+    /// in between.
+    pub(super) fn stays_in_view_without_merge(&self, other: Uuid, from: usize, to: usize) -> bool {
         self.view_at(from).is_some_and(|v| v.contains(other))
             && self.views_between(from, to).iter().all(|(_, v)| v.contains(other) && !v.is_merge())
     }
 }
 
-/// Returns the messages that flow control admitted, with the position of each admission. A
-/// synchronous send returns later than its admission, so the position of its start is used instead.
+/// Returns the messages that flow control admitted, with the history index of each admission. A
+/// synchronous send returns later than its admission, so the history index of its start is used
+/// instead.
 fn accepted(h: &History) -> BTreeMap<MessageId, usize> {
     let mut sent = BTreeMap::new();
     let mut accepted = BTreeMap::new();
-    for (i, f) in h.facts.iter().enumerate() {
+    for (i, f) in h.entries.iter().enumerate() {
         match &f.event {
             EventKind::Sent(m) => {
                 sent.insert(*m, i);
@@ -143,8 +144,8 @@ pub(super) fn violation(
 /// exclusion.
 fn integrity(h: &History, log: &MemberLog) -> Vec<Violation> {
     let mut found = Vec::new();
-    for (_, f) in h.facts_of(log.incarnation) {
-        if let EventKind::Garbled { from, why } = &f.event {
+    for (_, f) in h.entries_of(log.incarnation) {
+        if let EventKind::CorruptMessage { from, why } = &f.event {
             let text = format!(
                 "{} received a corrupt message from {}: {why}",
                 h.name(log.incarnation),
@@ -161,7 +162,7 @@ fn integrity(h: &History, log: &MemberLog) -> Vec<Violation> {
         if h.id(sent.sender) != d.from {
             report("delivered with the wrong sender");
         }
-        if d.multicast != sent.to.is_none() || sent.to.is_some() && !sent.names(log.id) {
+        if d.multicast != sent.to.is_none() || sent.to.is_some() && !sent.is_addressed_to(log.id) {
             report("delivered to the wrong destination");
         }
         if sent.sender == log.incarnation && sent.to.is_none() && !sent.loopback {
@@ -207,7 +208,7 @@ fn no_gap(h: &History, log: &MemberLog, obligations: &Obligations<'_>) -> Vec<Vi
     let mut found = Vec::new();
     for d in log.deliveries.iter().filter(|d| h.message(d.message).ordered) {
         let Some(before) = last.insert((d.from, d.multicast), d) else { continue };
-        let separated = !log.one_epoch(d.from, before.at, d.at);
+        let separated = !log.stays_in_view_without_merge(d.from, before.at, d.at);
         tally::checked("C3", usize::from(!separated));
         // Look for a message with an id between the two deliveries that belongs to the same
         // ordered stream and was accepted for sending. It was skipped, unless a transferred state
@@ -216,7 +217,7 @@ fn no_gap(h: &History, log: &MemberLog, obligations: &Obligations<'_>) -> Vec<Vi
             let sent = h.message(*m);
             sent.ordered
                 && h.id(sent.sender) == d.from
-                && if d.multicast { sent.to.is_none() } else { sent.names(log.id) }
+                && if d.multicast { sent.to.is_none() } else { sent.is_addressed_to(log.id) }
                 && (sent.sender != log.incarnation || sent.loopback || sent.to.is_some())
                 && obligations.accepted.get(m).is_some_and(|at| {
                     let exemption = separated.then_some(Exemption::SeparatedMembers);
@@ -253,7 +254,7 @@ fn unreliable_once(h: &History, log: &MemberLog, c: &Conditions) -> Vec<Violatio
 
 /// C9: an unreliable message is never retransmitted.
 fn never_retransmitted(h: &History) -> Vec<Violation> {
-    let repeated = h.facts.iter().filter_map(|f| match f.event {
+    let repeated = h.entries.iter().filter_map(|f| match f.event {
         EventKind::UnreliableRepeated(m) => Some((f.incarnation?, m)),
         _ => None,
     });
@@ -266,15 +267,15 @@ fn never_retransmitted(h: &History) -> Vec<Violation> {
 
 /// C10: the application takes the ordered multicasts of one sender, and its ordered unicasts, each
 /// in delivery order.
-fn one_at_a_time(h: &History, log: &MemberLog) -> Vec<Violation> {
+fn consumed_in_order(h: &History, log: &MemberLog) -> Vec<Violation> {
     let mut waiting: BTreeMap<(Uuid, bool), VecDeque<MessageId>> = BTreeMap::new();
     let mut found = Vec::new();
-    for (_, f) in h.facts_of(log.incarnation) {
+    for (_, f) in h.entries_of(log.incarnation) {
         match f.event {
             EventKind::Delivered { message, from, multicast } if h.message(message).ordered => {
                 waiting.entry((from, multicast)).or_default().push_back(message);
             }
-            EventKind::Taken(m) if h.message(m).ordered => {
+            EventKind::Consumed(m) if h.message(m).ordered => {
                 let sent = h.message(m);
                 let queue = waiting.get_mut(&(h.id(sent.sender), sent.to.is_none()));
                 if tally::violates("C10", queue.and_then(VecDeque::pop_front) == Some(m), None) {
@@ -305,7 +306,7 @@ mod tests {
 
     #[test]
     fn message_delivered_everywhere_passes() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = send(&mut h, A, None);
         for incarnation in [A, B, C] {
             deliver(&mut h, incarnation, m);
@@ -316,7 +317,7 @@ mod tests {
 
     #[test]
     fn duplicate_delivery_violates_c1() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = send(&mut h, A, Some(B));
         deliver(&mut h, B, m);
         deliver(&mut h, B, m);
@@ -325,7 +326,7 @@ mod tests {
 
     #[test]
     fn delivery_to_wrong_member_violates_c1() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = send(&mut h, A, Some(B));
         deliver(&mut h, C, m);
         assert_eq!(found(&h), ["C1"]);
@@ -333,7 +334,7 @@ mod tests {
 
     #[test]
     fn reordered_delivery_violates_c2() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let (m1, m2) = (send(&mut h, A, None), send(&mut h, A, None));
         deliver(&mut h, B, m2);
         deliver(&mut h, B, m1);
@@ -342,7 +343,7 @@ mod tests {
 
     #[test]
     fn out_of_band_messages_have_no_order() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let (m1, m2) = (send(&mut h, A, None), send(&mut h, A, None));
         h.messages.iter_mut().for_each(|m| m.ordered = false);
         deliver(&mut h, B, m2);
@@ -352,7 +353,7 @@ mod tests {
 
     #[test]
     fn skipped_message_violates_c3() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let (m1, _, m3) = (send(&mut h, A, None), send(&mut h, A, None), send(&mut h, A, None));
         deliver(&mut h, B, m1);
         deliver(&mut h, B, m3);
@@ -361,7 +362,7 @@ mod tests {
 
     #[test]
     fn message_sent_while_excluded_may_be_skipped() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let held = send(&mut h, A, Some(B));
         install(&mut h, B, 4, B, &[B, C]);
         let lost = send(&mut h, A, Some(B));
@@ -379,7 +380,7 @@ mod tests {
 
     #[test]
     fn delivery_from_excluded_member_violates_c4() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = send(&mut h, C, None);
         install(&mut h, A, 4, A, &[A, B]);
         deliver(&mut h, A, m);
@@ -388,7 +389,7 @@ mod tests {
 
     #[test]
     fn duplicate_unreliable_delivery_violates_c9() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = send(&mut h, A, Some(B));
         (h.messages[0].ordered, h.messages[0].reliable) = (false, false);
         deliver(&mut h, B, m);
@@ -398,7 +399,7 @@ mod tests {
 
     #[test]
     fn retransmitted_unreliable_message_violates_c9() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = send(&mut h, A, Some(B));
         push(&mut h, A, EventKind::UnreliableRepeated(m));
         assert_eq!(found(&h), ["C9"]);
@@ -406,11 +407,11 @@ mod tests {
 
     #[test]
     fn out_of_order_consumption_violates_c10() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let (m1, m2) = (send(&mut h, A, Some(B)), send(&mut h, A, Some(B)));
         deliver(&mut h, B, m1);
         deliver(&mut h, B, m2);
-        push(&mut h, B, EventKind::Taken(m2));
+        push(&mut h, B, EventKind::Consumed(m2));
         assert_eq!(found(&h), ["C10"]);
     }
 }

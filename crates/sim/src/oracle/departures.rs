@@ -1,8 +1,8 @@
 //! Checks that crashes and leaves are handled by the fast paths, not by the fallback timeouts (A13
 //! and A14).
 
-use super::bounds::Bounds;
 use super::faults::{FaultKind, Faults, member_violation};
+use super::time_bounds::TimeBounds;
 use super::{Conditions, Exemption, Violation, tally};
 use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Evidence, Time, Trace};
@@ -28,9 +28,9 @@ fn before(at: Time, by: Duration) -> Time {
 }
 
 /// A14: neither packet loss nor concurrent leaves prevent the confirmation of a leave.
-fn leaves_are_confirmed(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
+fn leaves_are_confirmed(h: &History, faults: &Faults, bounds: &TimeBounds) -> Vec<Violation> {
     let mut found = Vec::new();
-    for f in &h.facts {
+    for f in &h.entries {
         let (EventKind::Left { confirmed }, Some(incarnation)) = (&f.event, f.incarnation) else {
             continue;
         };
@@ -55,12 +55,12 @@ fn witnessed_crashes_are_detected_promptly(
     h: &History,
     faults: &Faults,
     c: &Conditions,
-    bounds: &Bounds,
+    bounds: &TimeBounds,
 ) -> Vec<Violation> {
     let (mut killed, mut witnessed) = (BTreeSet::new(), BTreeSet::new());
     let (mut last_departure, mut last_power_off) = (Time::ZERO, None);
     let mut found = Vec::new();
-    for f in &h.facts {
+    for f in &h.entries {
         let Some(incarnation) = f.incarnation else { continue };
         match &f.event {
             EventKind::Died { power_off: true } => last_power_off = Some(f.at),
@@ -69,8 +69,10 @@ fn witnessed_crashes_are_detected_promptly(
                 last_departure = f.at;
             }
             EventKind::LeaveRequested | EventKind::Left { .. } => last_departure = f.at,
-            EventKind::Trace(Trace::Accused {
-                member, why: Evidence::ConnectionClosed, ..
+            EventKind::Trace(Trace::UnverifiedSuspicion {
+                member,
+                why: Evidence::ConnectionClosed,
+                ..
             }) if killed.remove(member) => {
                 witnessed.insert(*member);
             }
@@ -86,7 +88,7 @@ fn witnessed_crashes_are_detected_promptly(
                 // power-off, or while the ring is still reconnecting after a departure.
                 let mut spans = faults.spans().iter();
                 let disturbed = spans
-                    .any(|s| s.kind != FaultKind::Death && s.from <= f.at && s.to >= since)
+                    .any(|s| s.kind != FaultKind::Crash && s.from <= f.at && s.to >= since)
                     || last_power_off.is_some_and(|at| at >= since)
                     || !prompt && f.at.since(last_departure) < RING_REPAIR;
                 let exemption = match (c.loss > 0.0, disturbed) {
@@ -119,7 +121,7 @@ mod tests {
     #[test]
     fn unconfirmed_leave_without_a_crash_violates_a14() {
         for (crash, expected) in [(false, &["A14"][..]), (true, &[])] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             if crash {
                 push_at(&mut h, at(1), Some(A), EventKind::Died { power_off: true });
             }
@@ -132,10 +134,11 @@ mod tests {
     fn suspicion_lost_with_its_accuser_violates_a13() {
         let silence = Evidence::Silence(Duration::from_secs(8));
         for (why, expected) in [(silence, &["A13"][..]), (Evidence::ReportedByPeer, &[])] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             let member = id(B);
             push_at(&mut h, at(1), Some(B), EventKind::Died { power_off: false });
-            let accused = Trace::Accused { member, by: id(A), why: Evidence::ConnectionClosed };
+            let accused =
+                Trace::UnverifiedSuspicion { member, by: id(A), why: Evidence::ConnectionClosed };
             push_at(&mut h, at(1), Some(A), EventKind::Trace(accused));
             push_at(&mut h, at(1), Some(A), EventKind::Died { power_off: false });
             push_at(

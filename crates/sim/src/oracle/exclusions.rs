@@ -7,7 +7,7 @@ use rgroups_core::stack::query::WindowKind;
 use rgroups_core::{Uuid, View};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns every sample of unread bytes as (position, receiver, sender, bytes, exemption).
+/// Returns every sample of unread bytes as (history index, receiver, sender, bytes, exemption).
 ///
 /// `exemption` is the documented exemption from the memory bound, if one applies.
 ///
@@ -19,7 +19,7 @@ pub(super) fn unread(h: &History) -> Vec<(usize, Incarnation, Uuid, u64, Option<
     // Those pairs, plus earlier ones whose receiver still has unread bytes from the sender.
     let mut backlog: BTreeSet<(Incarnation, Uuid)> = BTreeSet::new();
     let mut samples = Vec::new();
-    for (i, f) in h.facts.iter().enumerate() {
+    for (i, f) in h.entries.iter().enumerate() {
         let Some(incarnation) = f.incarnation else { continue };
         match &f.event {
             EventKind::View(v) => {
@@ -28,7 +28,7 @@ pub(super) fn unread(h: &History) -> Vec<(usize, Incarnation, Uuid, u64, Option<
                 outside.extend(absent.map(|member| (member, h.id(incarnation))));
                 backlog.extend(&outside);
             }
-            EventKind::Unread(list) => {
+            EventKind::UnreadBytes(list) => {
                 let is_unread = |s: Uuid| list.iter().any(|(from, bytes)| *from == s && *bytes > 0);
                 backlog.retain(|p| p.0 != incarnation || outside.contains(p) || is_unread(p.1));
                 samples.extend(list.iter().map(|(from, bytes)| {
@@ -44,15 +44,15 @@ pub(super) fn unread(h: &History) -> Vec<(usize, Incarnation, Uuid, u64, Option<
     samples
 }
 
-/// Returns, by the position of each window sample, the bytes of multicasts that the member retains
-/// for senders that have excluded it.
+/// Returns, by the history index of each window sample, the bytes of multicasts that the member
+/// retains for senders that have excluded it.
 ///
 /// These bytes count until the member is back in the sender's view and has purged some of them.
 pub(super) fn retained_while_excluded(h: &History) -> BTreeMap<usize, u64> {
     let mut views: BTreeMap<Uuid, &View> = BTreeMap::new();
     let mut purged_at_exclusion: BTreeMap<(Incarnation, Uuid), i64> = BTreeMap::new();
     let mut samples = BTreeMap::new();
-    for (i, f) in h.facts.iter().enumerate() {
+    for (i, f) in h.entries.iter().enumerate() {
         let Some(incarnation) = f.incarnation else { continue };
         match &f.event {
             EventKind::View(view) => drop(views.insert(h.id(incarnation), view)),

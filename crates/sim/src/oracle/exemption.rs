@@ -44,7 +44,7 @@ exemptions! {
     /// The network dropped the announcement of a crash.
     LostSuspicion = "lost-suspicion",
     /// A survivor raised `FlushIncomplete`: it may lack the last multicasts of a departed member.
-    UnknownTail = "unknown-tail",
+    FlushIncompleteReported = "unknown-tail",
     /// NAKACK4 receivers keep no copies, so survivors cannot repair a tail (the last multicasts of
     /// a departed member).
     NoTailRepair = "no-tail-repair-with-nakack4",
@@ -60,7 +60,7 @@ exemptions! {
     TailWithoutCommonStart = "tail-without-a-common-start",
     /// A multicast was ordered by the sequencer of one partition before a merge, and ordered again
     /// after the merge.
-    OrderedOnBothSides = "ordered-on-both-sides-of-a-merge",
+    OrderedTwiceAcrossMerge = "ordered-on-both-sides-of-a-merge",
     /// The member skipped the view in which a multicast was ordered.
     OrderedInSkippedView = "ordered-in-a-skipped-view",
     /// The view contains a JGroups member.
@@ -97,7 +97,7 @@ exemptions! {
     IncompleteProvider = "incomplete-state-provider",
     /// The member was waiting for a state transfer, during which multicasts and views are withheld
     /// from its application.
-    HeldBackByState = "delivery-during-a-state-transfer",
+    DelayedByStateTransfer = "delivery-during-a-state-transfer",
     /// The response to a failed state request was taken as the response to the next one.
     LateStateResponse = "late-state-response",
     /// With `minority="leave"`, the member closed its channel outside the primary view.

@@ -23,15 +23,15 @@ pub(crate) struct FaultSpan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FaultKind {
     /// The process was killed.
-    Death,
+    Crash,
     /// The process was paused.
-    Frozen,
-    /// The turns (event-loop iterations) of the process were delayed.
+    Paused,
+    /// The event-loop iterations of the process were delayed.
     Slow,
     /// The connections of the process were reset.
     Reset,
     /// Some nodes could not reach others.
-    Split,
+    Partitioned,
 }
 
 /// All faults of a run.
@@ -44,24 +44,24 @@ impl Faults {
     /// Collects the faults of a history. A fault that never ends lasts until `Time(u64::MAX)`.
     pub(crate) fn of(h: &History) -> Self {
         let mut faults = Self::default();
-        for f in &h.facts {
+        for f in &h.entries {
             let (kind, begins) = match &f.event {
-                EventKind::Died { .. } => (FaultKind::Death, true),
-                EventKind::Frozen(on) => (FaultKind::Frozen, *on),
+                EventKind::Died { .. } => (FaultKind::Crash, true),
+                EventKind::Paused(on) => (FaultKind::Paused, *on),
                 EventKind::Slowed(by) => (FaultKind::Slow, !by.is_zero()),
-                EventKind::Split(cut) => (FaultKind::Split, !cut.is_empty()),
+                EventKind::Partitioned(cut) => (FaultKind::Partitioned, !cut.is_empty()),
                 EventKind::Network(_) if f.incarnation.is_some() => (FaultKind::Reset, true),
                 _ => continue,
             };
             match kind {
                 // A crash ends any pause or slowdown of the process.
-                FaultKind::Death => {
-                    faults.end(f.incarnation, FaultKind::Frozen, f.at);
+                FaultKind::Crash => {
+                    faults.end(f.incarnation, FaultKind::Paused, f.at);
                     faults.end(f.incarnation, FaultKind::Slow, f.at);
                     faults.add_instant(f.at, f.incarnation, kind);
                 }
                 FaultKind::Reset => faults.add_instant(f.at, f.incarnation, kind),
-                FaultKind::Frozen | FaultKind::Slow | FaultKind::Split => {
+                FaultKind::Paused | FaultKind::Slow | FaultKind::Partitioned => {
                     // A change of the partition counts as a new fault.
                     faults.end(f.incarnation, kind, f.at);
                     if begins {
@@ -125,28 +125,31 @@ impl Faults {
     /// Returns the latest time at which `of` may end an operation that started at `began` with the
     /// timeout `within`.
     ///
-    /// The result allows for clock drift and delayed turns, and for pauses, during which the
-    /// process cannot notice that the timeout has expired.
-    pub(crate) fn latest_end(
+    /// The result allows for clock drift and delayed event-loop iterations, and for pauses, during
+    /// which the process cannot notice that the timeout has expired.
+    pub(crate) fn latest_allowed_end(
         &self,
         h: &History,
         of: Incarnation,
         began: Time,
         within: Duration,
     ) -> Time {
-        let turn = imprecision(within) + slowest(h, of) * 2;
-        let mut latest_end = began + within + turn;
-        for s in self.spans.iter().filter(|s| s.kind == FaultKind::Frozen && s.of == Some(of)) {
+        let tolerance = timing_tolerance(within) + max_processing_delay(h, of) * 2;
+        let mut latest_allowed_end = began + within + tolerance;
+        for s in self.spans.iter().filter(|s| s.kind == FaultKind::Paused && s.of == Some(of)) {
             // An operation that is submitted during a pause begins when the process resumes.
-            if s.from <= began + slowest(h, of) && s.to >= began {
-                latest_end = latest_end.max(s.to + within + turn);
+            if s.from <= began + max_processing_delay(h, of) && s.to >= began {
+                latest_allowed_end = latest_allowed_end.max(s.to + within + tolerance);
             }
-            if s.from <= latest_end && s.to >= began {
-                latest_end =
-                    latest_end.max(if s.to == Time(u64::MAX) { s.to } else { s.to + turn });
+            if s.from <= latest_allowed_end && s.to >= began {
+                latest_allowed_end = latest_allowed_end.max(if s.to == Time(u64::MAX) {
+                    s.to
+                } else {
+                    s.to + tolerance
+                });
             }
         }
-        latest_end
+        latest_allowed_end
     }
 
     /// Returns whether an operation that ran `during` this period violates its timeout. A process
@@ -159,25 +162,26 @@ impl Faults {
         during: Range<Time>,
         within: Duration,
     ) -> bool {
-        let on_time = during.end <= during.start + within + imprecision(within);
-        let excused = !on_time && during.end <= self.latest_end(h, of, during.start, within);
+        let on_time = during.end <= during.start + within + timing_tolerance(within);
+        let excused =
+            !on_time && during.end <= self.latest_allowed_end(h, of, during.start, within);
         tally::violates(invariant, on_time, excused.then_some(Exemption::PausedProcess))
     }
 }
 
 /// Returns the timing tolerance for a period of length `of`: the maximum clock drift plus the
-/// duration of a turn.
-pub(crate) fn imprecision(of: Duration) -> Duration {
+/// duration of an event-loop iteration.
+pub(crate) fn timing_tolerance(of: Duration) -> Duration {
     of / 40 + Duration::from_millis(10)
 }
 
-/// Returns the longest delay that a slowdown fault added to each turn on the host of this
-/// incarnation. A slowdown applies to the host, so it also affects processes that start there
-/// later.
-pub(crate) fn slowest(h: &History, incarnation: Incarnation) -> Duration {
+/// Returns the longest delay that a slowdown fault added to each event-loop iteration on the host
+/// of this incarnation. A slowdown applies to the host, so it also affects processes that start
+/// there later.
+pub(crate) fn max_processing_delay(h: &History, incarnation: Incarnation) -> Duration {
     let host = |process: Incarnation| h.incarnations[process.0].host;
-    let slowed = h.facts.iter().filter_map(|f| match f.event {
-        // The fact has no incarnation if nothing was running on the host at that time.
+    let slowed = h.entries.iter().filter_map(|f| match f.event {
+        // The history entry has no incarnation if nothing was running on the host at that time.
         EventKind::Slowed(by)
             if f.incarnation.is_none_or(|process| host(process) == host(incarnation)) =>
         {
@@ -188,14 +192,14 @@ pub(crate) fn slowest(h: &History, incarnation: Incarnation) -> Duration {
     slowed.max().unwrap_or_default()
 }
 
-/// Returns the position of the first fact after `at`.
-pub(crate) fn position_after(h: &History, at: Time) -> usize {
-    h.facts.partition_point(|f| f.at <= at)
+/// Returns the index of the first history entry after `at`.
+pub(crate) fn index_after(h: &History, at: Time) -> usize {
+    h.entries.partition_point(|f| f.at <= at)
 }
 
 /// Returns whether the run lasted at least until `at`.
 pub(crate) fn run_lasted_until(h: &History, at: Time) -> bool {
-    h.facts.last().is_some_and(|f| f.at >= at)
+    h.entries.last().is_some_and(|f| f.at >= at)
 }
 
 /// Creates a violation whose text starts with the name of `member`.
@@ -222,9 +226,9 @@ mod tests {
 
     #[test]
     fn period_is_fault_free_only_without_overlap() {
-        let mut h = trio();
-        push_at(&mut h, at(10), Some(A), EventKind::Frozen(true));
-        push_at(&mut h, at(12), Some(A), EventKind::Frozen(false));
+        let mut h = three_started_nodes();
+        push_at(&mut h, at(10), Some(A), EventKind::Paused(true));
+        push_at(&mut h, at(12), Some(A), EventKind::Paused(false));
         let faults = Faults::of(&h);
         assert!(faults.none_in(at(0), at(9)) && faults.none_in(at(13), at(20)));
         assert!(!faults.none_in(at(11), at(11)) && !faults.none_in(at(5), at(15)));
@@ -232,10 +236,10 @@ mod tests {
 
     #[test]
     fn only_faults_before_a_deadline_extend_it() {
-        let mut h = trio();
+        let mut h = three_started_nodes();
         push_at(&mut h, at(10), Some(A), EventKind::Died { power_off: false });
-        push_at(&mut h, at(11), None, EventKind::Split([(Host(0), Host(1))].into()));
-        push_at(&mut h, at(15), None, EventKind::Split([].into()));
+        push_at(&mut h, at(11), None, EventKind::Partitioned([(Host(0), Host(1))].into()));
+        push_at(&mut h, at(15), None, EventKind::Partitioned([].into()));
         push_at(&mut h, at(60), Some(B), EventKind::Died { power_off: false });
         let faults = Faults::of(&h);
         assert_eq!(faults.deadline(at(10), Some(A), SECOND * 4), at(19));

@@ -10,12 +10,12 @@
 //! process that was paused or slow loses the lock when that lease expires, although it learns of
 //! the loss later.
 
-use super::faults::{FaultKind, FaultSpan, Faults, slowest};
+use super::faults::{FaultKind, FaultSpan, Faults, max_processing_delay};
 use super::objects::{Availability, Timeouts};
 use super::primary::Chains;
 use super::{Exemption, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::{EventKind, History, ObjectCall, ObjectRequest, ObjectResult};
+use crate::history::{EventKind, History, ObjectOperation, ObjectRequest, ObjectResult};
 use rgroups_core::services::lock::LockFailure;
 use rgroups_core::{Duration, PrimaryStatus, Time, Trace};
 use std::collections::BTreeMap;
@@ -25,10 +25,10 @@ const DRIFT_TOLERANCE: Duration = Duration::from_millis(100);
 const FOREVER: Time = Time(u64::MAX);
 
 /// An attempt to acquire a lock.
-struct Attempt<'a> {
+struct LockAttempt<'a> {
     /// The member that made the attempt.
     by: Incarnation,
-    call: &'a ObjectCall,
+    call: &'a ObjectOperation,
     begun: Time,
     /// The time at which the attempt ended, and the fencing token or the failure.
     ended: Option<(Time, &'a Result<u64, LockFailure>)>,
@@ -41,13 +41,13 @@ struct Attempt<'a> {
 }
 
 /// A lock that was granted.
-struct Hold<'a> {
+struct LockGrant<'a> {
     /// The time of the grant.
     from: Time,
     token: u64,
     /// The chain of primary views that the holder was in at the grant.
     chain: Option<usize>,
-    attempt: &'a Attempt<'a>,
+    attempt: &'a LockAttempt<'a>,
 }
 
 /// Checks mutual exclusion (K1), increasing fencing tokens (K2), availability once faults have
@@ -58,21 +58,22 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
     if attempts.is_empty() {
         return Vec::new();
     }
-    let mut found = late(h, &attempts);
+    let mut found = timeout_violations(h, &attempts);
     let chains = Chains::of(h);
-    let mut holds: BTreeMap<&str, Vec<Hold<'_>>> = BTreeMap::new();
+    let mut grants: BTreeMap<&str, Vec<LockGrant<'_>>> = BTreeMap::new();
     for attempt in &attempts {
         if let Some((from, Ok(token))) = attempt.ended {
             found.extend(outlives_lease(h, attempt));
-            let hold = Hold { from, token: *token, chain: chains.at(attempt.by, from), attempt };
-            holds.entry(&attempt.call.object).or_default().push(hold);
+            let hold =
+                LockGrant { from, token: *token, chain: chains.at(attempt.by, from), attempt };
+            grants.entry(&attempt.call.object).or_default().push(hold);
         }
     }
-    for (lock, holds) in &mut holds {
-        holds.sort_by_key(|hold| (hold.from, hold.token));
-        for (i, next) in holds.iter().enumerate() {
+    for (lock, grants) in &mut grants {
+        grants.sort_by_key(|hold| (hold.from, hold.token));
+        for (i, next) in grants.iter().enumerate() {
             // The previous grant, and the previous one in the same chain.
-            let earlier = || holds[..i].iter().rev();
+            let earlier = || grants[..i].iter().rev();
             let other_chain = earlier().next().filter(|hold| hold.chain != next.chain);
             for before in
                 earlier().find(|hold| hold.chain == next.chain).into_iter().chain(other_chain)
@@ -86,16 +87,16 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
     found
 }
 
-fn attempts(h: &History) -> Vec<Attempt<'_>> {
-    let mut attempts: Vec<Attempt<'_>> = Vec::new();
+fn attempts(h: &History) -> Vec<LockAttempt<'_>> {
+    let mut attempts: Vec<LockAttempt<'_>> = Vec::new();
     let mut index_by_op = BTreeMap::new();
     let mut lease_ends: BTreeMap<Incarnation, Time> = BTreeMap::new();
-    for f in &h.facts {
+    for f in &h.entries {
         let Some(by) = f.incarnation else { continue };
-        let open = |lock_attempt: &&mut Attempt<'_>| {
+        let open = |lock_attempt: &&mut LockAttempt<'_>| {
             lock_attempt.by == by && lock_attempt.held_until == FOREVER
         };
-        // Apply a lease that has expired before processing the current fact.
+        // Apply a lease that has expired before processing the current history entry.
         if let Some(until) = lease_ends.get(&by).filter(|t| **t <= f.at) {
             let open = attempts.iter_mut().filter(open);
             open.for_each(|lock_attempt| {
@@ -108,7 +109,7 @@ fn attempts(h: &History) -> Vec<Attempt<'_>> {
             {
                 index_by_op.insert(call.op, attempts.len());
                 let (held_until, lease_end) = (Time::ZERO, FOREVER);
-                attempts.push(Attempt {
+                attempts.push(LockAttempt {
                     by,
                     call,
                     begun: f.at,
@@ -142,7 +143,7 @@ fn attempts(h: &History) -> Vec<Attempt<'_>> {
                 *until = (*until).max(f.at + *lasts);
                 // A renewal that is late by no more than the clock drift was in time according to
                 // the member's own clock, so the lease does not count as expired.
-                let in_time = |lock_attempt: &&mut Attempt<'_>| {
+                let in_time = |lock_attempt: &&mut LockAttempt<'_>| {
                     f.at.since(lock_attempt.lease_end) <= DRIFT_TOLERANCE
                 };
                 attempts
@@ -159,28 +160,28 @@ fn attempts(h: &History) -> Vec<Attempt<'_>> {
     }
     let faults = Faults::of(h);
     for lock_attempt in &mut attempts {
-        // The loop above notices an expired lease only at the member's next fact. Apply the expiry
-        // here for a member that has no further facts.
+        // The loop above notices an expired lease only at the member's next history entry. Apply
+        // the expiry here for a member that has no further history entries.
         let last = lease_ends.get(&lock_attempt.by).copied().unwrap_or(FOREVER);
         if lock_attempt.held_until > last && lock_attempt.ended.is_some() {
             lock_attempt.lease_end = lock_attempt.lease_end.min(last);
         }
-        let late =
+        let timeout_violations =
             |s: &FaultSpan| s.from <= lock_attempt.held_until && s.to >= lock_attempt.lease_end;
         let stopped = faults.spans().iter().any(|s| {
             s.of == Some(lock_attempt.by)
-                && matches!(s.kind, FaultKind::Frozen | FaultKind::Slow)
-                && late(s)
+                && matches!(s.kind, FaultKind::Paused | FaultKind::Slow)
+                && timeout_violations(s)
         });
-        lock_attempt.paused = stopped || !slowest(h, lock_attempt.by).is_zero();
+        lock_attempt.paused = stopped || !max_processing_delay(h, lock_attempt.by).is_zero();
     }
     attempts
 }
 
 /// K1: a holder whose lease has expired is notified at once, whether or not another member acquires
 /// the lock.
-fn outlives_lease(h: &History, lock_attempt: &Attempt<'_>) -> Option<Violation> {
-    let until = lock_attempt.held_until.min(h.facts.last()?.at);
+fn outlives_lease(h: &History, lock_attempt: &LockAttempt<'_>) -> Option<Violation> {
+    let until = lock_attempt.held_until.min(h.entries.last()?.at);
     let notified = until.since(lock_attempt.lease_end) <= DRIFT_TOLERANCE;
     tally::violates(
         "K1",
@@ -198,7 +199,12 @@ fn outlives_lease(h: &History, lock_attempt: &Attempt<'_>) -> Option<Violation> 
 }
 
 /// K1: holds of one lock do not overlap.
-fn overlap(h: &History, lock: &str, before: &Hold<'_>, next: &Hold<'_>) -> Option<Violation> {
+fn overlap(
+    h: &History,
+    lock: &str,
+    before: &LockGrant<'_>,
+    next: &LockGrant<'_>,
+) -> Option<Violation> {
     let (a, b) = (before.attempt, next.attempt);
     let exclusive = a.held_until <= next.from;
     // A paused holder whose lease expired before the next grant could not notice the loss in time.
@@ -220,7 +226,12 @@ fn overlap(h: &History, lock: &str, before: &Hold<'_>, next: &Hold<'_>) -> Optio
 }
 
 /// K2: each grant has a higher fencing token than the previous one.
-fn token(h: &History, lock: &str, before: &Hold<'_>, next: &Hold<'_>) -> Option<Violation> {
+fn token(
+    h: &History,
+    lock: &str,
+    before: &LockGrant<'_>,
+    next: &LockGrant<'_>,
+) -> Option<Violation> {
     let exemption = (before.chain != next.chain).then_some(Exemption::FencingTokenReset);
     tally::violates("K2", next.token > before.token, exemption).then(|| {
         let (a, b) = (h.name(before.attempt.by), h.name(next.attempt.by));
@@ -232,13 +243,13 @@ fn token(h: &History, lock: &str, before: &Hold<'_>, next: &Hold<'_>) -> Option<
 
 /// K4: an attempt ends by its timeout, unless its process is paused. An attempt with a zero timeout
 /// does not wait for the lock, but may wait up to ten seconds for the response to its request.
-fn late(h: &History, attempts: &[Attempt<'_>]) -> Vec<Violation> {
+fn timeout_violations(h: &History, attempts: &[LockAttempt<'_>]) -> Vec<Violation> {
     const TRY_LOCK_TIMEOUT: rgroups_core::Duration = rgroups_core::Duration::from_secs(10);
     let timeouts = Timeouts::of(h);
-    let within = |lock_attempt: &Attempt<'_>| {
+    let within = |lock_attempt: &LockAttempt<'_>| {
         if lock_attempt.call.within.is_zero() { TRY_LOCK_TIMEOUT } else { lock_attempt.call.within }
     };
-    let late = attempts.iter().filter(|lock_attempt| {
+    let timeout_violations = attempts.iter().filter(|lock_attempt| {
         timeouts.is_late(
             "K4",
             lock_attempt.by,
@@ -246,19 +257,20 @@ fn late(h: &History, attempts: &[Attempt<'_>]) -> Vec<Violation> {
             within(lock_attempt),
         )
     });
-    late.map(|lock_attempt| {
-        let (name, within) = (h.name(lock_attempt.by), within(lock_attempt));
-        let text = format!(
-            "{name} exceeded the timeout of {within:?} on lock {}",
-            lock_attempt.call.object
-        );
-        Violation::new("K4", text)
-    })
-    .collect()
+    timeout_violations
+        .map(|lock_attempt| {
+            let (name, within) = (h.name(lock_attempt.by), within(lock_attempt));
+            let text = format!(
+                "{name} exceeded the timeout of {within:?} on lock {}",
+                lock_attempt.call.object
+            );
+            Violation::new("K4", text)
+        })
+        .collect()
 }
 
 /// K3: after convergence, a member of the primary view acquires every lock that it waits for.
-fn unavailable(h: &History, members: u64, attempts: &[Attempt<'_>]) -> Vec<Violation> {
+fn unavailable(h: &History, members: u64, attempts: &[LockAttempt<'_>]) -> Vec<Violation> {
     let availability = Availability::of(h, members);
     let refused = attempts.iter().filter_map(|lock_attempt| {
         let (_, result) = lock_attempt.ended?;
@@ -292,7 +304,7 @@ mod tests {
         push(
             h,
             by,
-            EventKind::ObjectOpStarted(ObjectCall {
+            EventKind::ObjectOpStarted(ObjectOperation {
                 op: OpId(n),
                 object: "l".into(),
                 request,
@@ -321,7 +333,7 @@ mod tests {
 
     #[test]
     fn two_lock_holders_violate_k1() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         acquire(&mut h, A, 1, 1);
         acquire(&mut h, B, 2, 2);
         assert_eq!(names(&check(&h, 3)), ["K1"]);
@@ -334,12 +346,12 @@ mod tests {
             |h| push(h, A, EventKind::LockLost(OpId(1), LockLoss::NotPrimary)),
             |h| push(h, A, EventKind::Died { power_off: false }),
             |h| {
-                push(h, A, EventKind::Frozen(true));
+                push(h, A, EventKind::Paused(true));
                 (0..9).for_each(|_| push(h, B, EventKind::Livelock));
             },
         ];
         for end in ends {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             grant_lease(&mut h, A, 8);
             acquire(&mut h, A, 1, 1);
             end(&mut h);
@@ -350,7 +362,7 @@ mod tests {
 
     #[test]
     fn unreported_lease_expiry_violates_k1() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         grant_lease(&mut h, A, 8);
         acquire(&mut h, A, 1, 1);
         (0..9).for_each(|_| push(&mut h, B, EventKind::Livelock));
@@ -360,7 +372,7 @@ mod tests {
 
     #[test]
     fn repeated_fencing_token_violates_k2() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         acquire(&mut h, A, 1, 7);
         push(&mut h, A, EventKind::LockReleased(OpId(1)));
         acquire(&mut h, B, 2, 7);
@@ -370,7 +382,7 @@ mod tests {
     #[test]
     fn unavailable_lock_at_rest_violates_k3() {
         for has_majority in [true, false] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             for incarnation in [A, C].into_iter().filter(|_| !has_majority) {
                 push(&mut h, incarnation, EventKind::Died { power_off: false });
             }
@@ -384,12 +396,12 @@ mod tests {
 
     #[test]
     fn late_lock_timeout_violates_k4() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         begin(&mut h, A, 1);
-        let late = now(&h) + Duration::from_secs(2);
+        let timeout_violations = now(&h) + Duration::from_secs(2);
         let end =
             EventKind::ObjectOpEnded(OpId(1), ObjectResult::Locked(Err(LockFailure::TimedOut)));
-        push_at(&mut h, late, Some(A), end);
+        push_at(&mut h, timeout_violations, Some(A), end);
         assert_eq!(names(&check(&h, 3)), ["K4"]);
     }
 }

@@ -10,10 +10,10 @@
 use super::objects::{Availability, not_linearizable};
 use super::{Exemption, Violation, primary};
 use crate::connections::Incarnation;
-use crate::history::{EventKind, History, MapEnd, MapFact};
-use crate::linear;
-use crate::linear::Call;
-use crate::linear::models::{Map, MapOp, MapResponse};
+use crate::history::{EventKind, History, MapChangeResult, MapHistoryEvent};
+use crate::linearizability;
+use crate::linearizability::Call;
+use crate::linearizability::models::{Map, MapOp, MapResponse};
 use rgroups_core::services::map::{Change, Replica};
 use rgroups_core::wire::Value;
 use rgroups_core::{Time, ViewId};
@@ -24,7 +24,7 @@ type Calls = Vec<Call<MapOp, MapResponse>>;
 /// Checks that map changes are linearizable and that all replicas are equal at rest (K6).
 #[must_use]
 pub fn check(h: &History, members: u64) -> Vec<Violation> {
-    if facts(h).next().is_none() {
+    if entries(h).next().is_none() {
         return Vec::new();
     }
     let restart = primary::new_chain_start(h).map(|at| (at, Exemption::QuorumRestart));
@@ -37,26 +37,30 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
     let mut problems = Vec::new();
     let mut calls = BTreeMap::new();
     let mut replicas = Vec::new();
-    for (at, incarnation, fact) in facts(h) {
-        match fact {
-            MapFact::Changes(n, change) => {
+    for (at, incarnation, entry) in entries(h) {
+        match entry {
+            MapHistoryEvent::ChangeStarted(n, change) => {
                 calls.extend(op(change).map(|op| (n, Call { op, begun: at.0, ended: None })))
             }
-            MapFact::Changed(n, outcome) => {
+            MapHistoryEvent::ChangeEnded(n, outcome) => {
                 let Some(call) = calls.get_mut(n) else { continue };
-                let done = matches!(outcome, MapEnd::Done(_));
+                let done = matches!(outcome, MapChangeResult::Done(_));
                 if availability.violates("K6/available", Time(call.begun), done) {
                     let name = h.name(incarnation);
                     problems.push(format!("{name} failed to make change {n} after convergence"));
                 }
                 match outcome {
-                    MapEnd::Done(response) => call.ended = Some((at.0, to_response(response))),
-                    MapEnd::NotDone => drop(calls.remove(n)),
-                    MapEnd::Unknown => {}
+                    MapChangeResult::Done(response) => {
+                        call.ended = Some((at.0, to_response(response)))
+                    }
+                    MapChangeResult::NotDone => drop(calls.remove(n)),
+                    MapChangeResult::Unknown => {}
                 }
             }
-            MapFact::Copy(replica) if is_primary => replicas.push((at, incarnation, replica)),
-            MapFact::Copy(_) | MapFact::InStep(_) => {}
+            MapHistoryEvent::ReplicaSampled(replica) if is_primary => {
+                replicas.push((at, incarnation, replica))
+            }
+            MapHistoryEvent::ReplicaSampled(_) | MapHistoryEvent::InSync(_) => {}
         }
     }
     if let Some([(_, a, _), (_, b, _)]) = replicas.windows(2).find(|pair| pair[0].2 != pair[1].2) {
@@ -73,16 +77,16 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
             for call in &mut before {
                 call.ended.take_if(|(at, _)| *at >= end.0);
             }
-            linear::check(&Map, &before)
+            linearizability::check(&Map, &before)
         });
         problems.extend(why.map(|why| format!("key {key} {why}")));
     }
     problems.into_iter().map(|text| Violation::new("K6", text)).collect()
 }
 
-fn facts(h: &History) -> impl Iterator<Item = (Time, Incarnation, &MapFact)> {
-    h.facts.iter().filter_map(|f| match &f.event {
-        EventKind::Map(fact) => Some((f.at, f.incarnation?, fact)),
+fn entries(h: &History) -> impl Iterator<Item = (Time, Incarnation, &MapHistoryEvent)> {
+    h.entries.iter().filter_map(|f| match &f.event {
+        EventKind::Map(entry) => Some((f.at, f.incarnation?, entry)),
         _ => None,
     })
 }
@@ -93,12 +97,12 @@ fn facts(h: &History) -> impl Iterator<Item = (Time, Incarnation, &MapFact)> {
 pub fn replicas_lost_at(h: &History) -> Option<Time> {
     let mut in_sync: BTreeMap<Incarnation, ViewId> = BTreeMap::new();
     let mut acknowledged_in = None;
-    for (at, incarnation, fact) in facts(h) {
-        match fact {
-            MapFact::Changed(_, MapEnd::Done(_)) => {
+    for (at, incarnation, entry) in entries(h) {
+        match entry {
+            MapHistoryEvent::ChangeEnded(_, MapChangeResult::Done(_)) => {
                 acknowledged_in = acknowledged_in.max(in_sync.get(&incarnation).copied())
             }
-            MapFact::InStep(id) => {
+            MapHistoryEvent::InSync(id) => {
                 let (_, view) = h.views_of(incarnation).into_iter().find(|(_, v)| v.id == *id)?;
                 let latest =
                     view.members.iter().filter_map(|m| in_sync.get(&h.incarnation_of(*m)?)).max();
@@ -152,27 +156,27 @@ mod tests {
         Change::Put { key: Value::Int(0), value: Value::Int(n) }
     }
 
-    fn change(h: &mut History, by: Incarnation, n: i32, end: MapEnd) {
-        push(h, by, EventKind::Map(MapFact::Changes(n as usize, put(n))));
-        push(h, by, EventKind::Map(MapFact::Changed(n as usize, end)));
+    fn change(h: &mut History, by: Incarnation, n: i32, end: MapChangeResult) {
+        push(h, by, EventKind::Map(MapHistoryEvent::ChangeStarted(n as usize, put(n))));
+        push(h, by, EventKind::Map(MapHistoryEvent::ChangeEnded(n as usize, end)));
     }
 
     #[test]
     fn lost_map_change_violates_k6() {
-        let mut h = together();
-        change(&mut h, A, 1, MapEnd::Done(Value::Null));
-        change(&mut h, B, 2, MapEnd::Done(Value::Int(1)));
+        let mut h = three_members_in_one_view();
+        change(&mut h, A, 1, MapChangeResult::Done(Value::Null));
+        change(&mut h, B, 2, MapChangeResult::Done(Value::Int(1)));
         assert_eq!(check(&h, 3), []);
-        change(&mut h, C, 3, MapEnd::Done(Value::Int(1)));
+        change(&mut h, C, 3, MapChangeResult::Done(Value::Int(1)));
         assert_eq!(names(&check(&h, 3)), ["K6"]);
     }
 
     #[test]
     fn unknown_change_may_apply_but_refused_may_not() {
-        for (end, valid) in [(MapEnd::Unknown, true), (MapEnd::NotDone, false)] {
-            let mut h = together();
+        for (end, valid) in [(MapChangeResult::Unknown, true), (MapChangeResult::NotDone, false)] {
+            let mut h = three_members_in_one_view();
             change(&mut h, A, 1, end);
-            change(&mut h, B, 2, MapEnd::Done(Value::Int(1)));
+            change(&mut h, B, 2, MapChangeResult::Done(Value::Int(1)));
             assert_eq!(check(&h, 3).is_empty(), valid);
         }
     }
@@ -180,8 +184,8 @@ mod tests {
     #[test]
     fn replicas_at_rest_must_match_the_changes() {
         for (values, valid) in [([1, 1], true), ([1, 2], false), ([2, 2], false)] {
-            let mut h = together();
-            change(&mut h, A, 1, MapEnd::Done(Value::Null));
+            let mut h = three_members_in_one_view();
+            change(&mut h, A, 1, MapChangeResult::Done(Value::Null));
             phase(&mut h, Phase::Converged);
             for (incarnation, value) in [A, B].into_iter().zip(values) {
                 let (view, lasts) = (ViewId { id: 3, creator: id(A) }, Duration::from_secs(9));
@@ -196,7 +200,7 @@ mod tests {
                 );
                 let mut replica = Replica::default();
                 replica.apply(put(value));
-                push(&mut h, incarnation, EventKind::Map(MapFact::Copy(replica)));
+                push(&mut h, incarnation, EventKind::Map(MapHistoryEvent::ReplicaSampled(replica)));
             }
             assert_eq!(check(&h, 3).is_empty(), valid, "{values:?}");
         }

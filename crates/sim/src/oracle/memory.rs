@@ -30,7 +30,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let excluded = exclusions::retained_while_excluded(h);
     // The bytes in each member's latest sample that it retains for senders that have excluded it.
     let mut exempt: BTreeMap<Incarnation, u64> = BTreeMap::new();
-    for (i, f) in h.facts.iter().enumerate() {
+    for (i, f) in h.entries.iter().enumerate() {
         let Some(incarnation) = f.incarnation else { continue };
         match &f.event {
             EventKind::Windows(list) => {
@@ -41,14 +41,15 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
                 }
                 buffered.insert(incarnation, list.iter().map(|g| g.bytes).sum());
             }
-            EventKind::Assembling(bytes) => {
+            EventKind::ReassemblyBytes(bytes) => {
                 *buffered.entry(incarnation).or_default() += bytes;
                 if end.is_some_and(|e| i < e) {
                     assembling.insert(incarnation, *bytes);
                 }
             }
-            // `Unread` is the last fact of a sample, so the member's total is now complete.
-            EventKind::Unread(list) => {
+            // `UnreadBytes` is the last history entry of a sample, so the member's total is now
+            // complete.
+            EventKind::UnreadBytes(list) => {
                 let unread: u64 = list.iter().map(|(_, bytes)| bytes).sum();
                 let sum = buffered.remove(&incarnation).unwrap_or_default() + unread;
                 found.extend(all_buffers(
@@ -147,7 +148,7 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut at_rest: BTreeMap<Incarnation, usize> = BTreeMap::new();
     let mut last: BTreeMap<Incarnation, (usize, bool)> = BTreeMap::new();
-    for (i, f) in h.facts.iter().enumerate() {
+    for (i, f) in h.entries.iter().enumerate() {
         let Some(incarnation) = f.incarnation else { continue };
         match f.event {
             EventKind::Handles { connections, timer } => {
@@ -253,7 +254,7 @@ mod tests {
 
     #[test]
     fn buffer_above_its_ceiling_violates_f1() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::Windows(vec![gauge(B, 25_000, 9)]));
         assert!(found(&h).is_empty());
         push(&mut h, A, EventKind::Windows(vec![gauge(B, 25_001, 9)]));
@@ -262,7 +263,7 @@ mod tests {
 
     #[test]
     fn non_empty_buffer_at_the_end_violates_f3() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::Windows(vec![gauge(B, 10, 1)]));
         phase(&mut h, Phase::End);
         assert_eq!(found(&h), ["F3"]);
@@ -270,15 +271,15 @@ mod tests {
 
     #[test]
     fn orphaned_fragments_violate_f3() {
-        let mut h = together();
-        push(&mut h, A, EventKind::Assembling(100));
+        let mut h = three_members_in_one_view();
+        push(&mut h, A, EventKind::ReassemblyBytes(100));
         phase(&mut h, Phase::End);
         assert_eq!(found(&h), ["F3"]);
     }
 
     #[test]
     fn window_for_non_member_violates_f4() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         install(&mut h, A, 4, A, &[A, C]);
         push(&mut h, A, EventKind::Windows(vec![gauge(B, 0, 0)]));
         phase(&mut h, Phase::End);
@@ -290,10 +291,10 @@ mod tests {
         // The ceiling of F1, and 3 peers with 2 pools of 3 times 1,500 bytes.
         let ceiling = 25_000 + 3 * 2 * 3 * 1_500;
         for (unread, expected) in [(ceiling - 20_100, [].as_slice()), (ceiling - 20_099, &["F2"])] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             push(&mut h, A, EventKind::Windows(vec![gauge(B, 20_000, 9)]));
-            push(&mut h, A, EventKind::Assembling(100));
-            push(&mut h, A, EventKind::Unread(vec![(id(B), unread)]));
+            push(&mut h, A, EventKind::ReassemblyBytes(100));
+            push(&mut h, A, EventKind::UnreadBytes(vec![(id(B), unread)]));
             assert_eq!(found(&h), expected);
         }
     }
@@ -303,7 +304,7 @@ mod tests {
         for (connections, timer, expected) in
             [(0, false, [].as_slice()), (1, false, &["F5"]), (0, true, &["F5"])]
         {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             push(&mut h, A, EventKind::Handles { connections: 3, timer: true });
             push(&mut h, A, EventKind::Handles { connections, timer });
             push(&mut h, A, EventKind::Left { confirmed: true });
@@ -314,7 +315,7 @@ mod tests {
     #[test]
     fn accumulated_connections_violate_f5() {
         for (connections, expected) in [(8, [].as_slice()), (9, &["F5"])] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             push(&mut h, A, EventKind::Handles { connections, timer: true });
             phase(&mut h, Phase::End);
             assert_eq!(found(&h), expected);

@@ -6,24 +6,23 @@
 //! RPC, K shared objects, M transport, N reporting to the application, O the simulator itself, P
 //! primary views.
 //!
-//! A *fact* is one recorded event, and its *position* is its index in `History::facts`. A run is
+//! A *history index* is the index of a recorded event in `History::entries`. A run is
 //! *at rest* once faults and sends have ended and no message is in flight.
 //!
 #![doc = include_str!("invariants.md")]
 
 pub mod accuracy;
-pub mod bounds;
 pub mod calls;
 pub mod convergence;
 pub mod counters;
-mod coverage;
 pub mod credits;
+mod cumulative_acks;
 pub mod delivery;
 pub mod departures;
+pub mod determinism;
 mod exclusions;
 mod exemption;
 mod faults;
-pub mod floors;
 pub mod locks;
 pub mod maps;
 pub mod memory;
@@ -40,10 +39,11 @@ pub mod sync;
 pub mod synchrony;
 pub mod tails;
 pub mod tally;
+pub mod thresholds;
+pub mod time_bounds;
 pub mod timeliness;
 mod transfers;
 pub mod transport;
-pub mod twins;
 pub mod uniform;
 mod validity;
 pub mod views;
@@ -53,9 +53,9 @@ pub mod wire;
 pub use exemption::Exemption;
 
 use crate::history::{EventKind, History, Phase};
-use bounds::Bounds;
 use std::fmt;
-use transfers::{Views, in_stack_order};
+use time_bounds::TimeBounds;
+use transfers::{ViewFilter, in_stack_order};
 
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,14 +107,14 @@ pub struct Conditions {
     /// The size of every state beyond its list of messages, in bytes.
     pub state_padding: u64,
     /// The window sizes that bound the data in flight, if the stack has such windows.
-    pub windows: Option<Windows>,
+    pub windows: Option<WindowCapacity>,
     /// The time bounds of the run. If `None`, the checks that need them are skipped.
-    pub bounds: Option<Bounds>,
+    pub bounds: Option<TimeBounds>,
 }
 
 /// The capacity of a NAKACK4 or UNICAST4 window.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Windows {
+pub struct WindowCapacity {
     /// `capacity`, in messages.
     pub messages: u64,
     /// `capacity_bytes`.
@@ -125,9 +125,10 @@ pub struct Windows {
 #[must_use]
 pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
     // A state transfer withholds views from the application. These two histories have each such
-    // view at the position at which the stack installed it; `installed` also has the views that the
-    // application never saw. Without state transfers, both are `h` itself.
-    let (seen, installed) = (&in_stack_order(h, Views::Seen), &in_stack_order(h, Views::Installed));
+    // view at the history index at which the stack installed it; `installed` also has the views
+    // that the application never saw. Without state transfers, both are `h` itself.
+    let (seen, installed) =
+        (&in_stack_order(h, ViewFilter::Seen), &in_stack_order(h, ViewFilter::Installed));
     let mut found = Vec::new();
     found.extend(livelocks_and_panics(h));
     found.extend(views::check(h));
@@ -167,7 +168,7 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
     limit_per_invariant(found)
 }
 
-/// Reports the facts that are violations in themselves: livelocks and panics.
+/// Reports the history entries that are violations in themselves: livelocks and panics.
 fn livelocks_and_panics(h: &History) -> Vec<Violation> {
     tally::checked("F7", 1);
     let of = |event: &EventKind| match event {
@@ -175,7 +176,7 @@ fn livelocks_and_panics(h: &History) -> Vec<Violation> {
         EventKind::Panicked(why) => Some(("PANIC", why.clone())),
         _ => None,
     };
-    let found = h.facts.iter().filter_map(|f| {
+    let found = h.entries.iter().filter_map(|f| {
         let (invariant, text) = of(&f.event)?;
         let name = f.incarnation.map_or("-", |member| h.name(member));
         Some(Violation::new(invariant, format!("{name} at {}: {text}", f.at)))
@@ -195,7 +196,7 @@ fn limit_per_invariant(found: Vec<Violation>) -> Vec<Violation> {
     kept
 }
 
-/// Returns whether the fact at `index` comes after the start of `phase`.
+/// Returns whether the history entry at `index` comes after the start of `phase`.
 pub(crate) fn is_after(h: &History, phase: Phase, index: usize) -> bool {
     h.phase(phase).is_some_and(|start| index > start)
 }
@@ -207,9 +208,9 @@ mod catalogue;
 pub(crate) mod fixtures {
     //! Helpers that build histories for tests.
 
-    use super::{Bounds, Conditions};
+    use super::{Conditions, TimeBounds};
     use crate::connections::Incarnation;
-    use crate::history::{EventKind, Fact, History, MessageId, Phase, SentMessage};
+    use crate::history::{EventKind, History, HistoryEntry, MessageId, Phase, SentMessage};
     use crate::network::Host;
     use rgroups_core::types::capabilities;
     use rgroups_core::{Duration, OpResult, Time, Uuid, View};
@@ -234,23 +235,23 @@ pub(crate) mod fixtures {
             states: false,
             state_padding: 0,
             windows: None,
-            bounds: Some(Bounds {
-                one_way: Duration::from_millis(1),
+            bounds: Some(TimeBounds {
+                one_way_latency: Duration::from_millis(1),
                 detection: Duration::from_secs(10),
                 verification: Duration::from_secs(1),
                 reconnection: Duration::from_secs(1),
-                view_acks: Duration::from_secs(2),
+                view_ack_timeout: Duration::from_secs(2),
                 join: Duration::from_secs(1),
                 merge_interval: Duration::from_secs(6),
                 merge_timeout: Duration::from_secs(5),
                 retransmission: Duration::from_secs(1),
-                view_hold: Duration::ZERO,
+                max_multicast_hold: Duration::ZERO,
             }),
         }
     }
 
     /// Returns a history in which three nodes have started and installed no view.
-    pub(crate) fn trio() -> History {
+    pub(crate) fn three_started_nodes() -> History {
         let mut h = History::default();
         for (i, name) in ["A", "B", "C"].into_iter().enumerate() {
             add(&mut h, Incarnation(i), name);
@@ -265,8 +266,8 @@ pub(crate) mod fixtures {
     }
 
     /// Returns a history in which three nodes have installed the same view.
-    pub(crate) fn together() -> History {
-        let mut h = trio();
+    pub(crate) fn three_members_in_one_view() -> History {
+        let mut h = three_started_nodes();
         for incarnation in [A, B, C] {
             install(&mut h, incarnation, 3, A, &[A, B, C]);
         }
@@ -278,9 +279,9 @@ pub(crate) mod fixtures {
         capabilities::tagged((incarnation.0 as u64 + 1) << 32, 7, capabilities::TAIL_REPAIR)
     }
 
-    /// Returns the time of the next fact: one millisecond after the last one.
+    /// Returns the time of the next history entry: one millisecond after the last one.
     pub(crate) fn now(h: &History) -> Time {
-        h.facts.last().map_or(Time::ZERO, |f| f.at + Duration::from_millis(1))
+        h.entries.last().map_or(Time::ZERO, |f| f.at + Duration::from_millis(1))
     }
 
     pub(crate) fn push(h: &mut History, incarnation: Incarnation, event: EventKind) {
@@ -293,7 +294,7 @@ pub(crate) mod fixtures {
         incarnation: Option<Incarnation>,
         event: EventKind,
     ) {
-        h.facts.push(Fact { at, incarnation, event });
+        h.entries.push(HistoryEntry { at, incarnation, event });
     }
 
     pub(crate) fn phase(h: &mut History, p: Phase) {
@@ -354,7 +355,7 @@ mod tests {
 
     #[test]
     fn livelock_is_f7_and_panic_keeps_its_message() {
-        let mut h = trio();
+        let mut h = three_started_nodes();
         push(&mut h, A, EventKind::Livelock);
         push(&mut h, B, EventKind::Panicked("boom".into()));
         let found = livelocks_and_panics(&h);

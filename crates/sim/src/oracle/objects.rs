@@ -5,7 +5,7 @@ use super::faults::Faults;
 use super::{Exemption, primary, tally};
 use crate::connections::Incarnation;
 use crate::history::{History, Phase};
-use crate::linear::Verdict;
+use crate::linearizability::Verdict;
 use rgroups_core::{Duration, Time};
 
 /// Checks the timeouts of operations.
@@ -17,7 +17,7 @@ pub(super) struct Timeouts<'a> {
 
 impl<'a> Timeouts<'a> {
     pub(super) fn of(history: &'a History) -> Self {
-        let run_end = history.facts.last().map_or(Time::ZERO, |f| f.at);
+        let run_end = history.entries.last().map_or(Time::ZERO, |f| f.at);
         Self { history, faults: Faults::of(history), run_end }
     }
 
@@ -30,7 +30,7 @@ impl<'a> Timeouts<'a> {
         within: Duration,
     ) -> bool {
         let h = self.history;
-        let ended = ended.unwrap_or_else(|| h.end_of(by).map_or(self.run_end, |i| h.facts[i].at));
+        let ended = ended.unwrap_or_else(|| h.end_of(by).map_or(self.run_end, |i| h.entries[i].at));
         self.faults.is_late(h, invariant, by, begun..ended, within)
     }
 }
@@ -45,7 +45,7 @@ pub(super) struct Availability {
 
 impl Availability {
     pub(super) fn of(h: &History, members: u64) -> Self {
-        let since = h.phase(Phase::Converged).map(|i| h.facts[i].at);
+        let since = h.phase(Phase::Converged).map(|i| h.entries[i].at);
         Self { since, exemption: primary::lost_majority(h, members) }
     }
 
@@ -80,7 +80,7 @@ pub(super) fn not_linearizable(
     tally::checked(invariant, 1);
     match verdict {
         Verdict::Linearizable => None,
-        Verdict::Not { stuck } => Some(format!("is not linearizable: {stuck}")),
+        Verdict::NotLinearizable { stuck } => Some(format!("is not linearizable: {stuck}")),
         Verdict::Undecided { steps } => {
             Some(format!("could not be linearized within {steps} steps"))
         }

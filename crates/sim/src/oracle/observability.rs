@@ -31,7 +31,7 @@ fn unexplained_exclusion(h: &History, incarnation: Incarnation) -> Option<Violat
         let leaves =
             h.incarnation_of(m).and_then(|member| h.leave_of(member)).is_some_and(|i| i < until);
         leaves
-            || h.facts.iter().enumerate().any(|(i, f)| match f.event {
+            || h.entries.iter().enumerate().any(|(i, f)| match f.event {
                 EventKind::SuspectNotified(suspect) => suspect == m && i < until,
                 EventKind::Rejoining(_) => f.incarnation == h.incarnation_of(m),
                 _ => false,
@@ -48,9 +48,9 @@ fn unexplained_exclusion(h: &History, incarnation: Incarnation) -> Option<Violat
         // A new coordinator that missed the view in which a member joined never knew of that
         // member. Its next view omits the member without any suspicion, so the case is exempt.
         let of_creator = h.views_of(h.incarnation_of(view.id.creator)?);
-        let is_rival_merge =
+        let is_competing_merge =
             |v: &rgroups_core::View| v.is_merge() && v.id.id == before.id.id && v.id != before.id;
-        let follows = follows && !of_creator.iter().any(|(_, v)| is_rival_merge(v));
+        let follows = follows && !of_creator.iter().any(|(_, v)| is_competing_merge(v));
         let creator_knew =
             |m: Uuid| of_creator.iter().any(|(_, v)| v.id.id < view.id.id && v.contains(m));
         let removed = before.without(view).into_iter().find(|m| {
@@ -92,9 +92,9 @@ fn hidden_merge(h: &History, incarnation: Incarnation) -> Option<Violation> {
 /// Checks that a blocked send queue receives credit or is unblocked, or that the application is
 /// notified.
 fn unreported_block(h: &History, incarnation: Incarnation) -> Option<Violation> {
-    h.facts_of(incarnation).find_map(|(i, f)| {
+    h.entries_of(incarnation).find_map(|(i, f)| {
         let EventKind::Trace(Trace::Blocked { pool, .. }) = f.event else { return None };
-        let soon = h.facts[i..].iter().take_while(|g| g.at <= f.at + MAX_SILENT_WAIT);
+        let soon = h.entries[i..].iter().take_while(|g| g.at <= f.at + MAX_SILENT_WAIT);
         // The wait is accounted for if, within `MAX_SILENT_WAIT`, an event names the blocking
         // members, the queue is unblocked, credit arrives in the second half of that time, or the
         // member stops.
@@ -105,7 +105,7 @@ fn unreported_block(h: &History, incarnation: Incarnation) -> Option<Violation> 
                 EventKind::Trace(Trace::Credited { pool: p, .. }) => {
                     *p == pool && g.at > f.at + MAX_SILENT_WAIT / 2
                 }
-                EventKind::Died { .. } | EventKind::LeaveRequested | EventKind::Frozen(true) => {
+                EventKind::Died { .. } | EventKind::LeaveRequested | EventKind::Paused(true) => {
                     true
                 }
                 _ => false,
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn unrequested_leave_violates_n1_unless_minority_leaves() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, C, EventKind::Trace(Trace::Membership { state: "leaving" }));
         install(&mut h, A, 4, A, &[A, B]);
         assert_eq!(names(&check(&h)), ["N1"]);
@@ -136,14 +136,14 @@ mod tests {
 
     #[test]
     fn unreported_exclusion_violates_n1() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         install(&mut h, A, 4, A, &[A, B]);
         assert_eq!(names(&check(&h)), ["N1"]);
     }
 
     #[test]
     fn return_without_a_merge_violates_n1() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::SuspectNotified(id(C)));
         install(&mut h, A, 4, A, &[A, B]);
         assert_eq!(check(&h), []);
@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn late_blocked_event_violates_n1() {
         let notified_after = |delay| {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             let at = now(&h);
             push(
                 &mut h,

@@ -52,7 +52,7 @@ pub fn check(h: &History) -> Vec<Violation> {
 
 fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
     let mut periods: Vec<ViewPeriod> = Vec::new();
-    for (_, f) in h.facts_of(incarnation) {
+    for (_, f) in h.entries_of(incarnation) {
         match &f.event {
             EventKind::View(v) => {
                 periods.push(ViewPeriod { view: v.id, delivered: Vec::new(), unrepaired: false })
@@ -93,9 +93,9 @@ fn common_spans(a: &[ViewPeriod], b: &[ViewPeriod]) -> Vec<(Vec<MessageId>, Vec<
             i += 1;
             continue;
         };
-        let together = a[i..].iter().zip(&b[j..]).take_while(|(x, y)| x.view == y.view).count();
-        common_spans.push((all(&a[i..i + together]), all(&b[j..j + together])));
-        i += together;
+        let shared = a[i..].iter().zip(&b[j..]).take_while(|(x, y)| x.view == y.view).count();
+        common_spans.push((all(&a[i..i + shared]), all(&b[j..j + shared])));
+        i += shared;
     }
     common_spans
 }
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn different_delivery_orders_violate_d1() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let (m1, m2) = (send(&mut h, A, None), send(&mut h, B, None));
         for (incarnation, order) in [(A, [m1, m2]), (B, [m1, m2]), (C, [m2, m1])] {
             order.into_iter().for_each(|m| deliver(&mut h, incarnation, m));
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn same_order_with_gaps_passes() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let all: Vec<MessageId> = [A, B, C].map(|member| send(&mut h, member, None)).into();
         all.iter().for_each(|m| deliver(&mut h, A, *m));
         [all[0], all[2]].into_iter().for_each(|m| deliver(&mut h, B, m));
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn order_is_compared_only_across_common_views() {
         for same in [true, false] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             let (m1, m2) = (send(&mut h, A, None), send(&mut h, B, None));
             deliver(&mut h, A, m1);
             deliver(&mut h, B, m2);

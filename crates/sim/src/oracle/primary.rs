@@ -39,7 +39,7 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
 fn leases(h: &History) -> Vec<Lease> {
     let mut all: Vec<Lease> = Vec::new();
     let mut open: BTreeMap<Incarnation, usize> = BTreeMap::new();
-    for f in &h.facts {
+    for f in &h.entries {
         let Some(incarnation) = f.incarnation else { continue };
         let lease = match &f.event {
             EventKind::Trace(Trace::Primary {
@@ -64,8 +64,8 @@ fn leases(h: &History) -> Vec<Lease> {
     all
 }
 
-/// The chains of primary views. Restarted processes can begin a new one; see [`parent`]. A view
-/// with members from two different chains also counts as the start of a new chain.
+/// The chains of primary views. Restarted processes can begin a new one; see [`predecessor`]. A
+/// view with members from two different chains also counts as the start of a new chain.
 pub(super) struct Chains {
     by_view: BTreeMap<ViewId, usize>,
     leases: Vec<Lease>,
@@ -73,11 +73,11 @@ pub(super) struct Chains {
 
 impl Chains {
     pub(super) fn of(h: &History) -> Self {
-        let formed = formed(h);
+        let primary_views = primary_views(h);
         let mut by_view = BTreeMap::new();
-        for (i, (_, view)) in formed.iter().enumerate() {
-            let latest = |m: &Uuid| formed[..i].iter().rfind(|(_, v)| v.contains(*m));
-            let chain = parent(h, &formed, i).map(|v| by_view[&v.id]);
+        for (i, (_, view)) in primary_views.iter().enumerate() {
+            let latest = |m: &Uuid| primary_views[..i].iter().rfind(|(_, v)| v.contains(*m));
+            let chain = predecessor(h, &primary_views, i).map(|v| by_view[&v.id]);
             let mut of_members =
                 view.members.iter().filter_map(latest).map(|(_, v)| by_view[&v.id]);
             let joins_chains = of_members.any(|other| Some(other) != chain);
@@ -96,15 +96,15 @@ impl Chains {
     }
 }
 
-/// Returns the primary view that `formed[i]` continues: the latest earlier one with which it shares
-/// a member.
+/// Returns the primary view that `primary_views[i]` continues: the latest earlier one with which it
+/// shares a member.
 ///
 /// Returns `None` if the view begins a new chain. That is the case if it shares no member with an
 /// earlier primary view. With a static quorum, it is also the case if the view reaches the quorum
 /// only by counting restarted processes, and a newer primary view has formed without any of its
 /// members.
-fn parent<'a>(h: &History, formed: &[(usize, &'a View)], i: usize) -> Option<&'a View> {
-    let (earlier, view) = (&formed[..i], formed[i].1);
+fn predecessor<'a>(h: &History, primary_views: &[(usize, &'a View)], i: usize) -> Option<&'a View> {
+    let (earlier, view) = (&primary_views[..i], primary_views[i].1);
     let at = earlier.iter().rposition(|(_, v)| v.members.iter().any(|m| view.contains(*m)))?;
     let known_voters = voters(view, |m| earlier.iter().any(|(_, v)| v.contains(m)));
     let forks = h.primary.policy == PrimaryPolicy::StaticQuorum
@@ -115,40 +115,40 @@ fn parent<'a>(h: &History, formed: &[(usize, &'a View)], i: usize) -> Option<&'a
 
 /// Returns the time at which restarted processes first began a new chain of primary views.
 pub(super) fn new_chain_start(h: &History) -> Option<Time> {
-    let formed = formed(h);
-    let new = (1..formed.len()).find(|i| parent(h, &formed, *i).is_none())?;
-    Some(h.facts[formed[new].0].at)
+    let primary_views = primary_views(h);
+    let new = (1..primary_views.len()).find(|i| predecessor(h, &primary_views, *i).is_none())?;
+    Some(h.entries[primary_views[new].0].at)
 }
 
-/// Returns the primary views, each with the position (index in `History::facts`) at which its
-/// formation was first reported.
+/// Returns the primary views, each with the history index at which its formation was first
+/// reported.
 ///
 /// A view forms when all members have agreed, but a paused leader may report that only after a
 /// successor has formed. Such a view is listed before its successor, provided that no member ever
 /// trusted it.
-fn formed(h: &History) -> Vec<(usize, &View)> {
+fn primary_views(h: &History) -> Vec<(usize, &View)> {
     let views: BTreeMap<ViewId, &View> = h
-        .facts
+        .entries
         .iter()
         .filter_map(|f| match &f.event {
             EventKind::View(v) => Some((v.id, &**v)),
             _ => None,
         })
         .collect();
-    let mut formed: Vec<(usize, &View)> = Vec::new();
-    for (i, f) in h.facts.iter().enumerate() {
+    let mut primary_views: Vec<(usize, &View)> = Vec::new();
+    for (i, f) in h.entries.iter().enumerate() {
         if let EventKind::Trace(Trace::PrimaryFormed { view }) = &f.event
             && let Some(view) = views.get(view)
-            && formed.iter().all(|(_, v)| v.id != view.id)
+            && primary_views.iter().all(|(_, v)| v.id != view.id)
         {
             let follows = |v: &View| v.id > view.id && v.members.iter().any(|m| view.contains(*m));
-            let successor = formed.iter().position(|(_, v)| follows(v));
-            let place =
+            let successor = primary_views.iter().position(|(_, v)| follows(v));
+            let insert_index =
                 successor.filter(|_| leases(h).iter().all(|held_lease| held_lease.view != view.id));
-            formed.insert(place.unwrap_or(formed.len()), (i, view));
+            primary_views.insert(insert_index.unwrap_or(primary_views.len()), (i, view));
         }
     }
-    formed
+    primary_views
 }
 
 /// P1: members never trust two different views at the same time.
@@ -216,7 +216,7 @@ fn voters(view: &View, counts: impl Fn(Uuid) -> bool) -> Vec<Uuid> {
 
 /// Returns the periods in which a member accepts no sends, because it does not know its view to be
 /// primary.
-pub(super) fn refusals(h: &History) -> Vec<(Incarnation, Time, Time)> {
+pub(super) fn non_primary_periods(h: &History) -> Vec<(Incarnation, Time, Time)> {
     let mut since: BTreeMap<Incarnation, Time> = BTreeMap::new();
     let mut periods = Vec::new();
     for held_lease in leases(h).iter().filter(|_| h.primary.minority != Minority::Report) {
@@ -234,20 +234,20 @@ pub(super) fn refusals(h: &History) -> Vec<(Incarnation, Time, Time)> {
 /// predecessor's members to satisfy the policy. Members that left are not counted. The first view
 /// of a new chain has no predecessor.
 fn broken_chain(h: &History) -> Vec<Violation> {
-    let formed = formed(h);
+    let primary_views = primary_views(h);
     let left_before = |m: &Uuid, i: usize| {
         h.incarnation_of(*m).is_some_and(|member| has_asked_to_leave(h, member, i))
     };
     let mut found = Vec::new();
-    for (i, pair) in formed.windows(2).enumerate() {
+    for (i, pair) in primary_views.windows(2).enumerate() {
         let [(last_at, last), (at, next)] = pair else { continue };
-        let Some(related) = parent(h, &formed, i + 1) else {
+        let Some(related) = predecessor(h, &primary_views, i + 1) else {
             tally::violates("P2", false, Some(Exemption::QuorumRestart));
             continue;
         };
         // After a restart has begun a new chain, the old chain may continue alongside it. The
         // predecessor is then the view that shares a member with `next`, not the latest one.
-        let two_chains = new_chain_start(h).is_some_and(|since| since <= h.facts[*last_at].at);
+        let two_chains = new_chain_start(h).is_some_and(|since| since <= h.entries[*last_at].at);
         let before = if two_chains { related } else { last };
         // A member of `next` voted for it, so it counts unless it had given up its vote before the
         // view was first installed. It counts even if it left before the last member voted.
@@ -277,7 +277,7 @@ fn broken_chain(h: &History) -> Vec<Violation> {
 }
 
 fn first_installed(h: &History, view: ViewId) -> Option<usize> {
-    h.facts.iter().position(|f| matches!(&f.event, EventKind::View(v) if v.id == view))
+    h.entries.iter().position(|f| matches!(&f.event, EventKind::View(v) if v.id == view))
 }
 
 /// Returns the exemption that applies if the members that are alive at rest cannot form a primary
@@ -287,8 +287,8 @@ fn first_installed(h: &History, view: ViewId) -> Option<usize> {
 /// they must succeed. They must succeed the last primary view that one of them trusted, and each
 /// later view that may have become primary.
 pub(super) fn lost_majority(h: &History, members: u64) -> Option<Exemption> {
-    let rest = h.phase(Phase::AtRest)?;
-    let alive = alive_at(h, rest);
+    let at_rest_index = h.phase(Phase::AtRest)?;
+    let alive = alive_at(h, at_rest_index);
     let survivors: Vec<Uuid> = alive.iter().map(|member| h.id(*member)).collect();
     let quorum = members as usize / 2 + 1;
     let last = leases(h)
@@ -307,7 +307,7 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Exemption> {
     let faults = Faults::of(h);
     // A member that left is removed from the majority calculation only if the survivors learned of
     // its leave.
-    let left_visibly = |m: Uuid| {
+    let leave_was_announced = |m: Uuid| {
         let Some(incarnation) = h.incarnation_of(m) else { return false };
         let (Some(leave_began), Some(end)) = (h.departure_of(incarnation), h.end_of(incarnation))
         else {
@@ -322,27 +322,28 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Exemption> {
         };
         let was_notified =
             |s: &Uuid| survivors.contains(s) && !h.incarnation_of(*s).iter().any(has_excluded);
-        end < rest
-            && matches!(h.facts[end].event, EventKind::Left { confirmed: true })
+        end < at_rest_index
+            && matches!(h.entries[end].event, EventKind::Left { confirmed: true })
             && last_view.is_some_and(|(_, v)| v.members.iter().any(was_notified))
-            && faults.none_in(h.facts[leave_began].at, h.facts[end].at)
+            && faults.none_in(h.entries[leave_began].at, h.entries[end].at)
     };
-    let is_lost = |v: &View| !may_succeed(h, &voters(v, |m| !left_visibly(m)), &survivors);
+    let is_lost = |v: &View| !may_succeed(h, &voters(v, |m| !leave_was_announced(m)), &survivors);
     // A later view that did not retain enough members of the last primary view cannot have become
     // primary, so the survivors need not succeed it.
     let base = views.iter().find(|v| Some(v.id) == last);
-    let left =
-        |m: Uuid| h.incarnation_of(m).is_some_and(|member| has_asked_to_leave(h, member, rest));
+    let left = |m: Uuid| {
+        h.incarnation_of(m).is_some_and(|member| has_asked_to_leave(h, member, at_rest_index))
+    };
     let succeeds =
         |b: &View, v: &View| may_succeed(h, &voters(b, |m| v.contains(m) || !left(m)), &v.members);
-    let formed = formed(h);
+    let primary_views = primary_views(h);
     let prevents_primary = |v: &View| {
         if base.is_none_or(|b| succeeds(b, v)) && is_lost(v) {
             return true;
         }
         // A survivor that agreed to `v` must also succeed the primary view before `v`, even if no
         // survivor trusted that view, and even if it belongs to another chain.
-        let earlier = formed.iter().map(|(_, f)| *f).filter(|f| f.id < v.id);
+        let earlier = primary_views.iter().map(|(_, f)| *f).filter(|f| f.id < v.id);
         match earlier.filter(|f| f.members.iter().any(|m| v.contains(*m))).max_by_key(|f| f.id) {
             Some(f) => succeeds(f, v) && (is_lost(v) || Some(f.id) > last && is_lost(f)),
             None => v.members.len() >= quorum && is_lost(v),
@@ -355,17 +356,17 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Exemption> {
     // impossible, so the case is exempt.
     let chains = Chains::of(h);
     let of_survivors: Vec<usize> =
-        alive.iter().filter_map(|member| chains.at(*member, h.facts[rest].at)).collect();
+        alive.iter().filter_map(|member| chains.at(*member, h.entries[at_rest_index].at)).collect();
     of_survivors.windows(2).any(|pair| pair[0] != pair[1]).then_some(Exemption::QuorumRestart)
 }
 
-/// Returns whether the member gave up its vote before position `end`. A closing member keeps its
-/// vote until the messages that it accepted for sending have reached their receivers and it starts
-/// to leave.
+/// Returns whether the member gave up its vote before history index `end`. A closing member keeps
+/// its vote until the messages that it accepted for sending have reached their receivers and it
+/// starts to leave.
 fn has_given_up_vote(h: &History, incarnation: Incarnation, end: usize) -> bool {
     let leaving =
         |w: &EventKind| matches!(w, EventKind::Trace(Trace::Membership { state: "leaving" }));
-    h.facts_of(incarnation).any(|(i, f)| i < end && leaving(&f.event))
+    h.entries_of(incarnation).any(|(i, f)| i < end && leaving(&f.event))
 }
 
 fn has_asked_to_leave(h: &History, incarnation: Incarnation, end: usize) -> bool {
@@ -375,19 +376,23 @@ fn has_asked_to_leave(h: &History, incarnation: Incarnation, end: usize) -> bool
 /// P3: at rest every member trusts its view to be primary, unless the majority was lost.
 fn not_primary_at_rest(h: &History, members: u64, leases: &[Lease]) -> Vec<Violation> {
     let has_primary =
-        h.facts.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::Primary { .. })));
-    let Some(rest) = h.phase(Phase::AtRest).filter(|_| has_primary) else { return Vec::new() };
-    let (at, exemption) = (h.facts[rest].at, lost_majority(h, members));
-    let is_present = |member: &Incarnation| {
-        h.departure_of(*member).is_none_or(|i| i > rest) && !h.views_of(*member).is_empty()
+        h.entries.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::Primary { .. })));
+    let Some(at_rest_index) = h.phase(Phase::AtRest).filter(|_| has_primary) else {
+        return Vec::new();
     };
-    let trusts = |member: &Incarnation| {
+    let (at, exemption) = (h.entries[at_rest_index].at, lost_majority(h, members));
+    let is_present = |member: &Incarnation| {
+        h.departure_of(*member).is_none_or(|i| i > at_rest_index) && !h.views_of(*member).is_empty()
+    };
+    let holds_lease = |member: &Incarnation| {
         leases.iter().any(|held_lease| {
             held_lease.incarnation == *member && held_lease.from <= at && at < held_lease.to
         })
     };
     h.all_incarnations()
-        .filter(|member| is_present(member) && tally::violates("P3", trusts(member), exemption))
+        .filter(|member| {
+            is_present(member) && tally::violates("P3", holds_lease(member), exemption)
+        })
         .map(|member| {
             let text = format!("{} does not consider its view primary at rest", h.name(member));
             Violation::new("P3", text)
@@ -420,7 +425,7 @@ mod tests {
 
     #[test]
     fn consecutive_primary_views_pass() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         report_primary(&mut h, A, 3, A, 2);
         report_primary(&mut h, B, 3, A, 2);
         install(&mut h, B, 4, B, &[B, C]);
@@ -430,7 +435,7 @@ mod tests {
 
     #[test]
     fn overlapping_primary_views_violate_p1() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         report_primary(&mut h, A, 3, A, 100);
         install(&mut h, B, 4, B, &[B, C]);
         report_primary(&mut h, B, 4, B, 100);
@@ -439,7 +444,7 @@ mod tests {
 
     #[test]
     fn primary_view_without_majority_violates_p2() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         report_primary(&mut h, A, 3, A, 1);
         install(&mut h, C, 4, C, &[C]);
         report_primary(&mut h, C, 4, C, 1);
@@ -449,7 +454,7 @@ mod tests {
     #[test]
     fn late_reported_view_violates_p2_only_if_trusted() {
         for (trusted, expected) in [(false, vec![]), (true, vec!["P2"])] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             report_primary(&mut h, A, 3, A, 0);
             install(&mut h, A, 4, A, &[A, B, C]);
             install(&mut h, B, 5, B, &[B, C]);
@@ -473,7 +478,7 @@ mod tests {
             (KeepOldest, 2, &[A], false),
             (KeepOldest, 2, &[B], false),
         ] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             (h.primary.policy, h.primary.quorum) = (policy, quorum);
             report_primary(&mut h, A, 3, A, 1);
             install(&mut h, next[0], 4, next[0], next);
@@ -484,7 +489,7 @@ mod tests {
 
     #[test]
     fn restarted_processes_may_begin_a_new_chain() {
-        let mut h = trio();
+        let mut h = three_started_nodes();
         install(&mut h, A, 3, A, &[A]);
         report_primary(&mut h, A, 3, A, 1);
         install(&mut h, B, 0, B, &[B, C]);
@@ -499,20 +504,20 @@ mod tests {
         let first = view(3, A, &[A, B, C]);
         let second = view(4, A, &[A, B]);
         let stale = View::new(4, id(C), [id(C), restarted]);
-        let formed = [(0, &first), (1, &second), (2, &stale)];
+        let primary_views = [(0, &first), (1, &second), (2, &stale)];
         for (policy, quorum, begins) in
             [(StaticQuorum, 2, true), (StaticQuorum, 1, false), (KeepMajority, 2, false)]
         {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             (h.primary.policy, h.primary.quorum) = (policy, quorum);
-            assert_eq!(parent(&h, &formed, 2).is_none(), begins, "{policy:?} {quorum}");
-            assert!(parent(&h, &[formed[0], formed[2]], 1).is_some());
+            assert_eq!(predecessor(&h, &primary_views, 2).is_none(), begins, "{policy:?} {quorum}");
+            assert!(predecessor(&h, &[primary_views[0], primary_views[2]], 1).is_some());
         }
     }
 
     #[test]
     fn members_that_left_do_not_count_towards_majority() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         report_primary(&mut h, A, 3, A, 1);
         push(&mut h, A, EventKind::LeaveRequested);
         push(&mut h, B, EventKind::LeaveRequested);
@@ -523,7 +528,7 @@ mod tests {
 
     #[test]
     fn member_that_left_after_agreeing_keeps_its_vote() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         report_primary(&mut h, A, 3, A, 1);
         install(&mut h, A, 4, A, &[A, B]);
         push(&mut h, B, EventKind::LeaveRequested);
@@ -533,7 +538,7 @@ mod tests {
 
     #[test]
     fn member_leaving_before_the_view_has_no_vote() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         report_primary(&mut h, A, 3, A, 1);
         push(&mut h, B, EventKind::LeaveRequested);
         push(&mut h, B, EventKind::Trace(Trace::Membership { state: "leaving" }));
@@ -544,7 +549,7 @@ mod tests {
 
     #[test]
     fn closing_member_votes_until_it_starts_leaving() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         report_primary(&mut h, A, 3, A, 1);
         push(&mut h, B, EventKind::LeaveRequested);
         install(&mut h, A, 4, A, &[A, B]);
@@ -554,7 +559,7 @@ mod tests {
 
     #[test]
     fn new_chain_may_overlap_the_old_one() {
-        let mut h = trio();
+        let mut h = three_started_nodes();
         install(&mut h, A, 3, A, &[A]);
         report_primary(&mut h, A, 3, A, 100);
         install(&mut h, B, 0, B, &[B, C]);
@@ -565,7 +570,7 @@ mod tests {
     #[test]
     fn group_must_regain_primary_unless_majority_crashed() {
         for (crashed, expected) in [(&[C][..], vec!["P3"]), (&[B, C], vec![])] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             report_primary(&mut h, A, 3, A, 1);
             crashed
                 .iter()
@@ -579,7 +584,7 @@ mod tests {
     fn only_a_possibly_primary_view_can_lose_the_majority() {
         let [d, e, f, g] = [3, 4, 5, 6].map(Incarnation);
         for (lost, excused) in [(&[A, B, d][..], true), (&[A, g, d], false)] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             for (incarnation, name) in [(d, "D"), (e, "E"), (f, "F"), (g, "G")] {
                 add(&mut h, incarnation, name);
             }
@@ -599,7 +604,7 @@ mod tests {
     fn joiners_need_majority_of_earlier_primary_view() {
         let [d, e, f] = [3, 4, 5].map(Incarnation);
         for (crashed, excused) in [(&[A, B][..], true), (&[], false)] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             report_primary(&mut h, A, 3, A, 1);
             push(&mut h, C, EventKind::Died { power_off: false });
             for (incarnation, name) in [(d, "D"), (e, "E"), (f, "F")] {
@@ -617,7 +622,7 @@ mod tests {
     #[test]
     fn sole_survivor_must_be_primary_if_it_was_before() {
         for (was_primary, expected) in [(true, vec!["P3"]), (false, vec![])] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             let (view, lasts) = (view(3, A, &[A]).id, Duration::ZERO);
             let primary_status = if was_primary { PrimaryStatus::Yes } else { PrimaryStatus::No };
             push(&mut h, A, EventKind::Trace(Trace::Primary { view, primary_status, lasts }));
@@ -632,7 +637,7 @@ mod tests {
 
     #[test]
     fn member_without_primary_status_violates_p3() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         report_primary(&mut h, A, 3, A, 100);
         report_primary(&mut h, B, 3, A, 100);
         phase(&mut h, Phase::AtRest);

@@ -1,13 +1,13 @@
 //! Checks that each side of a partition converges on its own (B3), and that no fault causes a storm
 //! of views (B4).
 
-use super::bounds::Bounds;
 use super::convergence::alive_at;
-use super::faults::{FaultKind, Faults, member_violation, position_after, run_lasted_until};
+use super::faults::{FaultKind, Faults, index_after, member_violation, run_lasted_until};
+use super::time_bounds::TimeBounds;
 use super::timeliness::view_at;
 use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::{EventKind, Fact, History};
+use crate::history::{EventKind, History, HistoryEntry};
 use crate::network::Host;
 use rgroups_core::{Time, Uuid};
 use std::collections::BTreeSet;
@@ -17,17 +17,17 @@ use std::collections::BTreeSet;
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
-    let changes: Vec<&Fact> = h.facts.iter().filter(|f| is_change(&f.event)).collect();
+    let changes: Vec<&HistoryEntry> = h.entries.iter().filter(|f| is_change(&f.event)).collect();
     let mut found = excessive_views(h, &changes, bounds);
     let faults = Faults::of(h);
     let mut down_links: &[(Host, Host)] = &[];
     for (i, change) in changes.iter().enumerate() {
-        if let EventKind::Split(links) = &change.event {
+        if let EventKind::Partitioned(links) = &change.event {
             down_links = links;
         }
         let deadline = change.at + bounds.view_change() + bounds.merge();
         let partition_lasts = changes.get(i + 1).is_none_or(|next| next.at > deadline);
-        let mut others = faults.spans().iter().filter(|s| s.kind != FaultKind::Split);
+        let mut others = faults.spans().iter().filter(|s| s.kind != FaultKind::Partitioned);
         let other_fault = others.any(|s| s.from <= deadline && s.to > change.at);
         if !down_links.is_empty() && partition_lasts && run_lasted_until(h, deadline) {
             found.extend(sides_converge(h, down_links, deadline, other_fault));
@@ -43,8 +43,8 @@ fn is_change(event: &EventKind) -> bool {
         EventKind::Started
             | EventKind::LeaveRequested
             | EventKind::Died { .. }
-            | EventKind::Frozen(_)
-            | EventKind::Split(_)
+            | EventKind::Paused(_)
+            | EventKind::Partitioned(_)
     )
 }
 
@@ -55,7 +55,7 @@ fn sides_converge(
     at: Time,
     other_fault: bool,
 ) -> Vec<Violation> {
-    let alive = alive_at(h, position_after(h, at));
+    let alive = alive_at(h, index_after(h, at));
     let reaches = |a: Incarnation, b: Incarnation| {
         !down_links.contains(&(h.incarnations[a.0].host, h.incarnations[b.0].host))
     };
@@ -81,13 +81,13 @@ fn sides_converge(
 
 /// B4: a member installs at most five views, plus four per change and four per elapsed failure
 /// detection period.
-fn excessive_views(h: &History, changes: &[&Fact], bounds: &Bounds) -> Vec<Violation> {
+fn excessive_views(h: &History, changes: &[&HistoryEntry], bounds: &TimeBounds) -> Vec<Violation> {
     let max_views = |at: Time| {
         let rounds = at.since(Time::ZERO).div_duration_f64(bounds.detection) as usize;
         5 + 4 * (changes.partition_point(|f| f.at <= at) + rounds)
     };
     let check_member = |incarnation| {
-        let times = h.views_of(incarnation).into_iter().map(|(i, _)| h.facts[i].at);
+        let times = h.views_of(incarnation).into_iter().map(|(i, _)| h.entries[i].at);
         let (views, at) = (1..)
             .zip(times)
             .find(|(views, at)| tally::violates("B4", *views <= max_views(*at), None))?;
@@ -110,14 +110,14 @@ mod tests {
     /// Isolates C for `seconds`. A and B install a view without it, and C installs a view of
     /// `of_c`.
     fn split(seconds: u64, of_c: &[Incarnation]) -> Vec<Violation> {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let links = [(0, 2), (2, 0), (1, 2), (2, 1)].map(|(a, b)| (Host(a), Host(b)));
         let at = now(&h);
-        push_at(&mut h, at, None, EventKind::Split(links.into()));
+        push_at(&mut h, at, None, EventKind::Partitioned(links.into()));
         install(&mut h, A, 4, A, &[A, B]);
         install(&mut h, B, 4, A, &[A, B]);
         install(&mut h, C, 4, C, of_c);
-        push_at(&mut h, at + Duration::from_secs(seconds), None, EventKind::Split([].into()));
+        push_at(&mut h, at + Duration::from_secs(seconds), None, EventKind::Partitioned([].into()));
         check(&h, &conditions())
     }
 
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn too_many_views_violate_b4() {
-        let mut h = trio();
+        let mut h = three_started_nodes();
         (0..17).for_each(|n| install(&mut h, A, n, A, &[A]));
         assert_eq!(check(&h, &conditions()), []);
         install(&mut h, A, 17, A, &[A]);

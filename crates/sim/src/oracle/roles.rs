@@ -1,9 +1,9 @@
 //! Checks the coordinator role: a coordinator has only one successor (A7), and there is exactly one
 //! coordinator once faults have ended and the group has converged (A16).
 
-use super::bounds::Bounds;
 use super::convergence::alive_at;
 use super::faults::{Faults, member_violation};
+use super::time_bounds::TimeBounds;
 use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
@@ -37,9 +37,9 @@ struct Installed {
 ///
 /// A fault can take as long as a view change to affect the views, so members count as connected
 /// only if there was no fault for that long.
-fn single_successor(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
+fn single_successor(h: &History, faults: &Faults, bounds: &TimeBounds) -> Vec<Violation> {
     let suspicions: Vec<Time> = h
-        .facts
+        .entries
         .iter()
         .filter(|f| matches!(f.event, EventKind::Trace(Trace::Suspected { .. })))
         .map(|f| f.at)
@@ -69,7 +69,7 @@ fn views_by_number(h: &History) -> BTreeMap<u64, BTreeMap<ViewId, Installed>> {
             let entry = same_number
                 .entry(view.id)
                 .or_insert_with(|| Installed { view: view.clone(), by: Vec::new() });
-            entry.by.push((incarnation, h.facts[i].at));
+            entry.by.push((incarnation, h.entries[i].at));
         }
     }
     all
@@ -101,13 +101,15 @@ fn divergence(
 }
 
 /// A16: a member acts as coordinator if and only if it is the first member of its view.
-fn one_coordinator(h: &History, position: usize) -> Vec<Violation> {
+fn one_coordinator(h: &History, history_index: usize) -> Vec<Violation> {
     let mut found = Vec::new();
-    for incarnation in alive_at(h, position) {
+    for incarnation in alive_at(h, history_index) {
         let views = h.views_of(incarnation);
-        let Some((_, view)) = views.iter().rev().find(|(i, _)| *i < position) else { continue };
+        let Some((_, view)) = views.iter().rev().find(|(i, _)| *i < history_index) else {
+            continue;
+        };
         let first = view.coordinator() == h.id(incarnation);
-        let acts_as_coordinator = role_at(h, incarnation, position) == Some("coordinator");
+        let acts_as_coordinator = role_at(h, incarnation, history_index) == Some("coordinator");
         if tally::violates("A16", first == acts_as_coordinator, None) {
             let shown = transcript::view(view, h);
             let role = if acts_as_coordinator {
@@ -121,14 +123,14 @@ fn one_coordinator(h: &History, position: usize) -> Vec<Violation> {
     found
 }
 
-/// Returns the last role that GMS reported for this member before `position`.
+/// Returns the last role that GMS reported for this member before `history_index`.
 pub(crate) fn role_at(
     h: &History,
     incarnation: Incarnation,
-    position: usize,
+    history_index: usize,
 ) -> Option<&'static str> {
-    let roles = h.facts_of(incarnation).filter_map(|(i, f)| match f.event {
-        EventKind::Trace(Trace::Membership { state }) if i < position => Some(state),
+    let roles = h.entries_of(incarnation).filter_map(|(i, f)| match f.event {
+        EventKind::Trace(Trace::Membership { state }) if i < history_index => Some(state),
         _ => None,
     });
     roles.last()
@@ -150,7 +152,7 @@ mod tests {
 
     #[test]
     fn two_successors_violate_a7() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         install(&mut h, B, 4, B, &[B, C]);
         install(&mut h, C, 4, C, &[C, B]);
         assert_eq!(found(&h), ["A7"]);
@@ -158,9 +160,9 @@ mod tests {
 
     #[test]
     fn two_successors_after_a_partition_pass() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let at = now(&h);
-        push_at(&mut h, at, None, EventKind::Split([(Host(0), Host(1))].into()));
+        push_at(&mut h, at, None, EventKind::Partitioned([(Host(0), Host(1))].into()));
         install(&mut h, B, 4, B, &[B, C]);
         install(&mut h, C, 4, C, &[C, B]);
         assert!(found(&h).is_empty());
@@ -168,7 +170,7 @@ mod tests {
 
     #[test]
     fn second_coordinator_violates_a16() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         role(&mut h, A, "coordinator");
         role(&mut h, B, "coordinator");
         phase(&mut h, Phase::Converged);
@@ -177,7 +179,7 @@ mod tests {
 
     #[test]
     fn missing_coordinator_violates_a16() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         role(&mut h, A, "member");
         phase(&mut h, Phase::Converged);
         assert_eq!(found(&h), ["A16"]);

@@ -8,7 +8,7 @@
 //!   old sequencer's stream, regardless of which members sent the messages.
 
 use super::faults::{Faults, run_lasted_until};
-use super::synchrony::sent_in;
+use super::synchrony::sending_views;
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
 use super::{Conditions, Exemption, Violation, delivery, tally};
@@ -22,16 +22,16 @@ use std::sync::Arc;
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found: Vec<Violation> =
-        h.all_incarnations().flat_map(|member| repeated(h, member)).collect();
-    let mut together: BTreeMap<(ViewId, ViewId), Vec<Transition>> = BTreeMap::new();
+        h.all_incarnations().flat_map(|member| duplicate_deliveries(h, member)).collect();
+    let mut by_views: BTreeMap<(ViewId, ViewId), Vec<Transition>> = BTreeMap::new();
     for p in h.all_incarnations().flat_map(|member| transitions(h, member)) {
-        together.entry((p.view.id, p.next.id)).or_default().push(p);
+        by_views.entry((p.view.id, p.next.id)).or_default().push(p);
     }
-    let sent_in = sent_in(h);
+    let sending_views = sending_views(h);
     let transfers = Transfers::of(h);
-    for group in together.values() {
+    for group in by_views.values() {
         for (i, a) in group.iter().enumerate() {
-            let differs = |b| difference(h, c, a, b, &sent_in, &transfers);
+            let differs = |b| difference(h, c, a, b, &sending_views, &transfers);
             found.extend(group[i + 1..].iter().find_map(differs));
         }
     }
@@ -44,9 +44,9 @@ fn is_ordered(h: &History, m: MessageId) -> bool {
     sent.to.is_none() && sent.ordered && sent.reliable
 }
 
-fn repeated(h: &History, incarnation: Incarnation) -> Vec<Violation> {
+fn duplicate_deliveries(h: &History, incarnation: Incarnation) -> Vec<Violation> {
     let mut seen = BTreeSet::new();
-    let delivered = h.facts_of(incarnation).filter_map(|(_, f)| match f.event {
+    let delivered = h.entries_of(incarnation).filter_map(|(_, f)| match f.event {
         EventKind::Delivered { message, multicast: true, .. } => Some(message),
         _ => None,
     });
@@ -61,13 +61,13 @@ fn repeated(h: &History, incarnation: Incarnation) -> Vec<Violation> {
 struct Transition {
     incarnation: Incarnation,
     /// The view before `view`.
-    came_from: Option<ViewId>,
+    previous_view: Option<ViewId>,
     view: Arc<View>,
     next: Arc<View>,
     /// The messages delivered before `next`.
     before: BTreeSet<MessageId>,
     /// The messages delivered in `view`.
-    within: BTreeSet<MessageId>,
+    delivered_in_view: BTreeSet<MessageId>,
     /// The documented exemption, if any, under which this member's deliveries may differ from the
     /// others'.
     exemption: Option<Exemption>,
@@ -81,33 +81,33 @@ fn transitions(h: &History, incarnation: Incarnation) -> Vec<Transition> {
         if next.contains(view.coordinator()) || next.is_merge() {
             continue;
         }
-        let (mut before, mut within) = (BTreeSet::new(), BTreeSet::new());
+        let (mut before, mut delivered_in_view) = (BTreeSet::new(), BTreeSet::new());
         let mut exemption = None;
-        for (i, f) in h.facts_of(incarnation).take_while(|(i, _)| *i < pair[1].0) {
+        for (i, f) in h.entries_of(incarnation).take_while(|(i, _)| *i < pair[1].0) {
             match &f.event {
                 EventKind::Delivered { message, multicast: true, .. }
                     if is_ordered(h, *message) =>
                 {
                     before.insert(*message);
                     if i > pair[0].0 {
-                        within.insert(*message);
+                        delivered_in_view.insert(*message);
                     }
                 }
                 EventKind::Trace(Trace::FlushIncomplete { .. }) if i > pair[0].0 => {
-                    exemption = Some(Exemption::UnknownTail);
+                    exemption = Some(Exemption::FlushIncompleteReported);
                 }
                 _ => {}
             }
         }
-        let came_from = n.checked_sub(1).map(|before| views[before].1.id);
+        let previous_view = n.checked_sub(1).map(|before| views[before].1.id);
         let (view, next) = (Arc::clone(view), Arc::clone(next));
         transitions.push(Transition {
             incarnation,
-            came_from,
+            previous_view,
             view,
             next,
             before,
-            within,
+            delivered_in_view,
             exemption,
         });
     }
@@ -121,22 +121,25 @@ fn difference(
     c: &Conditions,
     a: &Transition,
     b: &Transition,
-    sent_in: &BTreeMap<MessageId, ViewId>,
+    sending_views: &BTreeMap<MessageId, ViewId>,
     transfers: &Transfers,
 ) -> Option<Violation> {
-    let same_origin = a.came_from.is_some() && a.came_from == b.came_from;
+    let same_origin = a.previous_view.is_some() && a.previous_view == b.previous_view;
     let find_missing = |deliverer: &Transition, lacking_member: &Transition| {
         let violates = |m: &&MessageId| {
             let message = h.message(**m);
             let unfragmented = message.size as u64 <= c.frag_size;
-            let sent_in_view = sent_in.get(*m) == Some(&lacking_member.view.id);
+            let sent_in_view = sending_views.get(*m) == Some(&lacking_member.view.id);
             // Without view synchrony, a lagging member can deliver in this view a message that the
-            // others delivered before `lacking_member` joined. `lacking_member` need not deliver such a message.
+            // others delivered before `lacking_member` joined. `lacking_member` need not deliver
+            // such a message.
             let joined = h.views_of(lacking_member.incarnation).first().map(|(_, v)| v.id.id);
-            let sent_before_join = c.windows.is_some() && sent_in.get(*m).map(|v| v.id) < joined;
-            let merged = lacking_member
-                .view
-                .reunites(h.id(lacking_member.incarnation), h.id(message.sender));
+            let sent_before_join =
+                c.windows.is_some() && sending_views.get(*m).map(|v| v.id) < joined;
+            let merged = lacking_member.view.merges_from_different_views(
+                h.id(lacking_member.incarnation),
+                h.id(message.sender),
+            );
             let same_origin = same_origin && !sent_before_join && !merged;
             // The difference is exempt if either member raised `FlushIncomplete`, if the message
             // may predate the join of the member that lacks it, or if that member reported it as
@@ -151,7 +154,7 @@ fn difference(
             (message.loopback || message.sender != lacking_member.incarnation)
                 && tally::violates("D2", holds, exemption)
         };
-        let m = deliverer.within.iter().find(violates)?;
+        let m = deliverer.delivered_in_view.iter().find(violates)?;
         Some(Violation::new(
             "D2",
             format!(
@@ -179,15 +182,15 @@ fn delayed_sends(h: &History, c: &Conditions) -> Vec<Violation> {
     let slow_reads = slow_reads(h);
     let mut found = Vec::new();
     for incarnation in h.all_incarnations() {
-        let changes = changes(h, incarnation);
-        if changes.is_empty() {
+        let sequencer_changes = sequencer_changes(h, incarnation);
+        if sequencer_changes.is_empty() {
             continue;
         }
-        let end = h.departure_of(incarnation).map_or(Time(u64::MAX), |i| h.facts[i].at);
+        let end = h.departure_of(incarnation).map_or(Time(u64::MAX), |i| h.entries[i].at);
         for (m, from, to) in sends(h, incarnation) {
             let deadline = faults.deadline(from, None, allowed);
             let since = Time(from.0.saturating_sub(bounds.merge().as_nanos() as u64));
-            let overlaps = changes.iter().any(|t| *t >= from && *t <= deadline);
+            let overlaps = sequencer_changes.iter().any(|t| *t >= from && *t <= deadline);
             if !overlaps || end <= deadline || !run_lasted_until(h, deadline) {
                 continue;
             }
@@ -203,10 +206,10 @@ fn delayed_sends(h: &History, c: &Conditions) -> Vec<Violation> {
 }
 
 /// Returns the times at which the member's sequencer changed.
-fn changes(h: &History, incarnation: Incarnation) -> Vec<Time> {
+fn sequencer_changes(h: &History, incarnation: Incarnation) -> Vec<Time> {
     let views = h.views_of(incarnation);
     let change = |w: &[(usize, Arc<View>)]| {
-        (w[0].1.coordinator() != w[1].1.coordinator()).then(|| h.facts[w[1].0].at)
+        (w[0].1.coordinator() != w[1].1.coordinator()).then(|| h.entries[w[1].0].at)
     };
     views.windows(2).filter_map(change).collect()
 }
@@ -215,7 +218,7 @@ fn changes(h: &History, incarnation: Incarnation) -> Vec<Time> {
 /// sends. These sends complete as soon as flow control admits the message.
 fn sends(h: &History, incarnation: Incarnation) -> Vec<(MessageId, Time, Time)> {
     let mut sends: BTreeMap<MessageId, (Time, Time)> = BTreeMap::new();
-    for (_, f) in h.facts_of(incarnation) {
+    for (_, f) in h.entries_of(incarnation) {
         match f.event {
             EventKind::Sent(m) if is_ordered(h, m) && h.message(m).sync.is_none() => {
                 sends.insert(m, (f.at, Time(u64::MAX)));
@@ -232,8 +235,8 @@ fn sends(h: &History, incarnation: Incarnation) -> Vec<(MessageId, Time, Time)> 
 /// Returns the periods in which an application read slowly or not at all.
 fn slow_reads(h: &History) -> Vec<(Time, Time)> {
     let mut spans: Vec<(Option<Incarnation>, Time, Time)> = Vec::new();
-    for f in &h.facts {
-        if let EventKind::Consumes(rate) = f.event {
+    for f in &h.entries {
+        if let EventKind::ConsumptionRate(rate) = f.event {
             let open = spans.iter_mut().filter(|s| s.0 == f.incarnation && s.2 == Time(u64::MAX));
             open.for_each(|s| s.2 = f.at);
             if rate.is_some() {
@@ -255,15 +258,15 @@ mod tests {
     }
 
     /// C sends a message in a view whose sequencer, A, then departs. B delivers it in that view,
-    /// and so does C if `both`. C raises `FlushIncomplete` if `unknown`.
-    fn after_sequencer_departs(both: bool, unknown: bool) -> History {
-        let mut h = together();
+    /// and so does C if `both`. C raises `FlushIncomplete` if `reports_incomplete`.
+    fn after_sequencer_departs(both: bool, reports_incomplete: bool) -> History {
+        let mut h = three_members_in_one_view();
         let m = send(&mut h, C, None);
         deliver(&mut h, B, m);
         if both {
             deliver(&mut h, C, m);
         }
-        if unknown {
+        if reports_incomplete {
             push(&mut h, C, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
         }
         [B, C].into_iter().for_each(|member| install(&mut h, member, 4, B, &[B, C]));
@@ -286,7 +289,7 @@ mod tests {
 
     #[test]
     fn view_keeping_the_sequencer_is_not_compared() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = send(&mut h, A, None);
         deliver(&mut h, A, m);
         [A, B].into_iter().for_each(|member| install(&mut h, member, 4, A, &[A, B]));
@@ -297,7 +300,7 @@ mod tests {
     #[test]
     fn joining_member_may_lack_earlier_messages() {
         for sent_before in [true, false] {
-            let mut h = trio();
+            let mut h = three_started_nodes();
             let old = send(&mut h, A, None);
             [A, B].into_iter().for_each(|member| install(&mut h, member, 2, A, &[A, B]));
             [A, B, C].into_iter().for_each(|member| install(&mut h, member, 3, A, &[A, B, C]));
@@ -310,7 +313,7 @@ mod tests {
 
     #[test]
     fn redelivery_after_sender_returns_violates_d2() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = send(&mut h, C, None);
         deliver(&mut h, B, m);
         install(&mut h, B, 4, A, &[A, B]);
@@ -321,16 +324,16 @@ mod tests {
     }
 
     /// A crashes, B sends and installs a new view, and the send ends `seconds` later.
-    fn send_ending_after(seconds: u64, and: impl Fn(&mut History)) -> Vec<&'static str> {
-        let mut h = together();
+    fn send_ending_after(seconds: u64, inject_fault: impl Fn(&mut History)) -> Vec<&'static str> {
+        let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::Died { power_off: false });
-        and(&mut h);
+        inject_fault(&mut h);
         let m = send(&mut h, B, None);
-        h.facts.pop();
+        h.entries.pop();
         install(&mut h, B, 4, B, &[B, C]);
         let later = now(&h) + Duration::from_secs(seconds);
         push_at(&mut h, later, Some(B), EventKind::Resolved(m, OpResult::Sent));
-        push_at(&mut h, later + Duration::from_secs(60), Some(B), EventKind::Consumes(None));
+        push_at(&mut h, later + Duration::from_secs(60), Some(B), EventKind::ConsumptionRate(None));
         found(&h)
     }
 
@@ -342,9 +345,9 @@ mod tests {
 
     #[test]
     fn slow_reader_or_paused_process_may_delay_a_send() {
-        let stops_reading = |h: &mut History| push(h, C, EventKind::Consumes(Some(0)));
+        let stops_reading = |h: &mut History| push(h, C, EventKind::ConsumptionRate(Some(0)));
         assert!(send_ending_after(40, stops_reading).is_empty());
-        let frozen = |h: &mut History| push(h, C, EventKind::Frozen(true));
+        let frozen = |h: &mut History| push(h, C, EventKind::Paused(true));
         assert!(send_ending_after(40, frozen).is_empty());
     }
 }

@@ -16,7 +16,7 @@ pub fn check(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut purged: BTreeMap<(Incarnation, Uuid), i64> = BTreeMap::new();
     let mut delivered: BTreeMap<(Incarnation, Uuid), i64> = BTreeMap::new();
-    for f in &h.facts {
+    for f in &h.entries {
         let Some(incarnation) = f.incarnation else { continue };
         match &f.event {
             EventKind::PurgedTooEarly { .. } => {
@@ -94,14 +94,14 @@ mod tests {
 
     #[test]
     fn premature_purge_violates_g1() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::PurgedTooEarly { of: id(B), upto: 5, behind: vec![(id(C), 4)] });
         assert_eq!(found(&h), ["G1"]);
     }
 
     #[test]
     fn delivered_above_received_seqno_violates_g2() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, A, window(1, 3, 3));
         assert!(found(&h).is_empty());
         push(&mut h, A, window(1, 4, 3));
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn decreasing_delivered_seqno_violates_g2() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, A, window(1, 3, 3));
         push(&mut h, A, window(1, 2, 3));
         assert_eq!(found(&h), ["G2"]);
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn regressing_stability_violates_g3() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         for upto in [5, 4] {
             push(&mut h, A, EventKind::Trace(Trace::Purged { of: id(B), upto }));
         }

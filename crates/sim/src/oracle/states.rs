@@ -5,24 +5,24 @@
 
 use super::faults::{Faults, member_violation};
 use super::{Exemption, Violation, tally};
-use crate::cluster::StateEnded;
+use crate::cluster::StateTransferResult;
 use crate::connections::Incarnation;
-use crate::history::{EventKind, Fact, History, MessageId, Phase};
+use crate::history::{EventKind, History, HistoryEntry, MessageId, Phase};
 use rgroups_core::{Duration, OpId, Trace};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A state request.
-struct Fetch<'a> {
+struct StateRequest<'a> {
     /// The requester.
-    by: Incarnation,
-    /// The position (index in `History::facts`) at which the request began.
+    requester_id: Incarnation,
+    /// The history index at which the request began.
     began: usize,
     /// The timeout of the request.
-    within: Duration,
-    /// The position at which the request ended, and its result.
-    ended: Option<(usize, &'a StateEnded)>,
+    timeout: Duration,
+    /// The history index at which the request ended, and its result.
+    ended: Option<(usize, &'a StateTransferResult)>,
     /// The multicasts contained in the state that the application received.
-    taken: Option<&'a [MessageId]>,
+    received_state: Option<&'a [MessageId]>,
 }
 
 /// Checks that state requests end in time (I1), that states match their providers' deliveries (I2),
@@ -30,68 +30,78 @@ struct Fetch<'a> {
 /// order.
 #[must_use]
 pub fn check(h: &History, ordered: bool) -> Vec<Violation> {
-    let fetches = fetches(h);
+    let state_requests = state_requests(h);
     let faults = Faults::of(h);
     let mut found: Vec<Violation> =
         h.all_incarnations().filter_map(|member| duplicate(h, member)).collect();
-    for f in &fetches {
+    for f in &state_requests {
         found.extend(in_time(h, f, &faults));
         found.extend(succeeds_at_rest(h, f));
-        found.extend(wrong_contents(h, f, &fetches));
+        found.extend(wrong_contents(h, f, &state_requests));
     }
-    let last: BTreeMap<Incarnation, &Fetch<'_>> =
-        fetches.iter().filter(|f| f.taken.is_some()).map(|f| (f.by, f)).collect();
-    found.extend(last.values().filter_map(|f| gap(h, f, &fetches, ordered)));
-    found.extend(h.facts.iter().find_map(|f| beyond_window(h, f)));
-    found.extend((0..h.facts.len()).find_map(|i| false_report(h, i, &fetches, ordered)));
+    let last: BTreeMap<Incarnation, &StateRequest<'_>> = state_requests
+        .iter()
+        .filter(|f| f.received_state.is_some())
+        .map(|f| (f.requester_id, f))
+        .collect();
+    found.extend(last.values().filter_map(|f| gap(h, f, &state_requests, ordered)));
+    found.extend(h.entries.iter().find_map(|f| beyond_window(h, f)));
+    found.extend(
+        (0..h.entries.len()).find_map(|i| false_missing_report(h, i, &state_requests, ordered)),
+    );
     found
 }
 
 /// I2: if a member reports that `count` messages of a sender are missing from a transferred state,
 /// the state lacks at least that many. The history does not record which RPCs a state contains, so
 /// every RPC of the sender is assumed to be missing.
-fn false_report(
+fn false_missing_report(
     h: &History,
-    position: usize,
-    fetches: &[Fetch<'_>],
+    history_index: usize,
+    state_requests: &[StateRequest<'_>],
     ordered: bool,
 ) -> Option<Violation> {
-    let fact = &h.facts[position];
-    let EventKind::Trace(Trace::MissingFromState { from, count }) = fact.event else { return None };
-    let (incarnation, sender) = (fact.incarnation?, h.incarnation_of(from)?);
-    let own = fetches.iter().filter(|f| f.by == incarnation && f.began < position);
-    let states: Vec<&[MessageId]> = own.filter_map(|f| f.taken).collect();
-    let is_lacking = |(_, f): &(usize, &Fact)| match f.event {
+    let entry = &h.entries[history_index];
+    let EventKind::Trace(Trace::MissingFromState { from, count }) = entry.event else {
+        return None;
+    };
+    let (incarnation, sender) = (entry.incarnation?, h.incarnation_of(from)?);
+    let own =
+        state_requests.iter().filter(|f| f.requester_id == incarnation && f.began < history_index);
+    let states: Vec<&[MessageId]> = own.filter_map(|f| f.received_state).collect();
+    let is_lacking = |(_, f): &(usize, &HistoryEntry)| match f.event {
         EventKind::Sent(m) => h.message(m).to.is_none() && states.iter().any(|s| !s.contains(&m)),
         EventKind::RpcStarted(_) => !states.is_empty(),
         _ => false,
     };
-    let lacking = h.facts_of(sender).take_while(|(i, _)| *i < position).filter(is_lacking).count();
+    let lacking =
+        h.entries_of(sender).take_while(|(i, _)| *i < history_index).filter(is_lacking).count();
     let text = || {
         format!(
             "wrongly reported at {} that its state lacks messages of {}",
-            fact.at,
+            entry.at,
             h.name(sender)
         )
     };
     let holds = lacking as u64 >= count;
-    let latest =
-        fetches.iter().rfind(|f| f.by == incarnation && f.began < position && f.taken.is_some());
+    let latest = state_requests.iter().rfind(|f| {
+        f.requester_id == incarnation && f.began < history_index && f.received_state.is_some()
+    });
     // With total order, a merge during the latest transfer can order a message a second time. The
     // member may then report it as missing although the state contains it.
-    let merge_is_held = |(i, f): (usize, &Fact)| {
-        let during = |f: &Fetch<'_>| f.began < i && f.ended.is_none_or(|e| i < e.0);
-        matches!(&f.event, EventKind::Trace(Trace::ViewHeld(v)) if v.is_merge() && i < position)
+    let merge_during_transfer = |(i, f): (usize, &HistoryEntry)| {
+        let during = |f: &StateRequest<'_>| f.began < i && f.ended.is_none_or(|e| i < e.0);
+        matches!(&f.event, EventKind::Trace(Trace::ViewHeld(v)) if v.is_merge() && i < history_index)
             && latest.is_some_and(during)
     };
-    let duplicate = !holds && ordered && h.facts_of(incarnation).any(merge_is_held);
-    tally::violates("I2", holds, duplicate.then_some(Exemption::OrderedOnBothSides))
+    let duplicate = !holds && ordered && h.entries_of(incarnation).any(merge_during_transfer);
+    tally::violates("I2", holds, duplicate.then_some(Exemption::OrderedTwiceAcrossMerge))
         .then(|| member_violation(h, "I2", incarnation, &text()))
 }
 
 /// I3: the unread bytes of a streamed state never exceed the window. The other oracles check that
 /// views and other transfers make progress meanwhile.
-fn beyond_window(h: &History, f: &Fact) -> Option<Violation> {
+fn beyond_window(h: &History, f: &HistoryEntry) -> Option<Violation> {
     let EventKind::StateUnread { bytes, window } = f.event else { return None };
     let incarnation = f.incarnation.filter(|_| tally::violates("I3", bytes <= window, None))?;
     Some(member_violation(
@@ -102,142 +112,163 @@ fn beyond_window(h: &History, f: &Fact) -> Option<Violation> {
     ))
 }
 
-fn fetches(h: &History) -> Vec<Fetch<'_>> {
-    let mut fetches: BTreeMap<(Incarnation, OpId), Fetch<'_>> = BTreeMap::new();
-    let mut taken: BTreeMap<Incarnation, &[MessageId]> = BTreeMap::new();
-    for (i, f) in h.facts.iter().enumerate() {
+fn state_requests(h: &History) -> Vec<StateRequest<'_>> {
+    let mut state_requests: BTreeMap<(Incarnation, OpId), StateRequest<'_>> = BTreeMap::new();
+    let mut received_state: BTreeMap<Incarnation, &[MessageId]> = BTreeMap::new();
+    for (i, f) in h.entries.iter().enumerate() {
         let Some(incarnation) = f.incarnation else { continue };
         match &f.event {
-            EventKind::FetchesState(op, within) => {
-                let (began, within) = (i, *within);
-                let fetch = Fetch { by: incarnation, began, within, ended: None, taken: None };
-                fetches.insert((incarnation, *op), fetch);
+            EventKind::StateFetchStarted(op, timeout) => {
+                let (began, timeout) = (i, *timeout);
+                let request = StateRequest {
+                    requester_id: incarnation,
+                    began,
+                    timeout,
+                    ended: None,
+                    received_state: None,
+                };
+                state_requests.insert((incarnation, *op), request);
             }
-            EventKind::StateTaken(known) => {
-                taken.insert(incarnation, known);
+            EventKind::StateApplied(known_multicasts) => {
+                received_state.insert(incarnation, known_multicasts);
             }
             EventKind::StateFetched(op, end) => {
-                if let Some(fetch) = fetches.get_mut(&(incarnation, *op)) {
-                    fetch.ended = Some((i, end));
-                    fetch.taken = taken.remove(&incarnation);
+                if let Some(request) = state_requests.get_mut(&(incarnation, *op)) {
+                    request.ended = Some((i, end));
+                    request.received_state = received_state.remove(&incarnation);
                 }
             }
             _ => {}
         }
     }
-    fetches.into_values().collect()
+    state_requests.into_values().collect()
 }
 
-impl Fetch<'_> {
+impl StateRequest<'_> {
     fn violation(&self, h: &History, invariant: &'static str, text: &str) -> Violation {
         member_violation(
             h,
             invariant,
-            self.by,
-            &format!("requested a state at {}: {text}", h.facts[self.began].at),
+            self.requester_id,
+            &format!("requested a state at {}: {text}", h.entries[self.began].at),
         )
     }
 
     /// Returns the provider of the state, if the request succeeded.
     fn provider(&self, h: &History) -> Option<Incarnation> {
         match self.ended? {
-            (_, StateEnded::Received(provider, _)) => h.incarnation_of(*provider),
+            (_, StateTransferResult::Received(provider, _)) => h.incarnation_of(*provider),
             _ => None,
         }
     }
 
-    /// Returns the positions between `since` and the end of the request at which `provider`
+    /// Returns the history indices between `since` and the end of the request at which `provider`
     /// received a state request from this requester.
     fn requests(&self, h: &History, provider: Incarnation, since: usize) -> Vec<usize> {
         let end = self.ended.map_or(usize::MAX, |(i, _)| i);
-        let requester = h.id(self.by);
-        let requests = h.facts_of(provider).filter(|(i, f)| {
+        let requester = h.id(self.requester_id);
+        let requests = h.entries_of(provider).filter(|(i, f)| {
             (since..end).contains(i)
-                && matches!(f.event, EventKind::StateRequested(by) if by == requester)
+                && matches!(f.event, EventKind::StateRequested(requester_id) if requester_id == requester)
         });
         requests.map(|(i, _)| i).collect()
     }
 
-    /// Returns the first position from `since` on at which the provider received a request and had
-    /// exactly this state.
-    fn snapshot_position(&self, h: &History, since: usize) -> Option<usize> {
-        let (provider, taken) = (self.provider(h)?, self.taken?);
-        self.requests(h, provider, since).into_iter().find(|i| known(h, provider, *i) == taken)
+    /// Returns the first history index from `since` on at which the provider received a request and
+    /// had exactly this state.
+    fn snapshot_index(&self, h: &History, since: usize) -> Option<usize> {
+        let (provider, received_state) = (self.provider(h)?, self.received_state?);
+        self.requests(h, provider, since)
+            .into_iter()
+            .find(|i| known_multicasts(h, provider, *i) == received_state)
     }
 
-    /// Returns the position at which the first of the requester's consecutive failed requests
+    /// Returns the history index at which the first of the requester's consecutive failed requests
     /// before this one began. Returns this request's own start if it does not follow a failed
     /// request.
-    fn first_attempt(&self, fetches: &[Fetch<'_>]) -> usize {
-        let earlier = fetches.iter().filter(|f| f.by == self.by && f.began < self.began);
-        earlier.rev().take_while(|f| f.taken.is_none()).last().map_or(self.began, |f| f.began)
+    fn first_attempt(&self, state_requests: &[StateRequest<'_>]) -> usize {
+        let earlier = state_requests
+            .iter()
+            .filter(|f| f.requester_id == self.requester_id && f.began < self.began);
+        earlier
+            .rev()
+            .take_while(|f| f.received_state.is_none())
+            .last()
+            .map_or(self.began, |f| f.began)
     }
 }
 
 /// I1: a state request ends by its timeout, unless the requester is paused.
-fn in_time(h: &History, fetch: &Fetch<'_>, faults: &Faults) -> Option<Violation> {
+fn in_time(h: &History, request: &StateRequest<'_>, faults: &Faults) -> Option<Violation> {
     // The timeout starts no earlier than the first view.
-    let first_view = h.facts_of(fetch.by).find(|(_, f)| matches!(f.event, EventKind::View(_)))?.0;
-    let began = h.facts[fetch.began.max(first_view)].at;
-    let ended = match (fetch.ended, h.departure_of(fetch.by)) {
-        (Some((i, _)), _) | (None, Some(i)) => h.facts[i].at,
-        (None, None) => h.facts.last()?.at,
+    let first_view =
+        h.entries_of(request.requester_id).find(|(_, f)| matches!(f.event, EventKind::View(_)))?.0;
+    let began = h.entries[request.began.max(first_view)].at;
+    let ended = match (request.ended, h.departure_of(request.requester_id)) {
+        (Some((i, _)), _) | (None, Some(i)) => h.entries[i].at,
+        (None, None) => h.entries.last()?.at,
     };
-    let text = || format!("still pending at {ended}, timeout {:?}", fetch.within);
-    let late = faults.is_late(h, "I1", fetch.by, began..ended, fetch.within);
-    late.then(|| fetch.violation(h, "I1", &text()))
+    let text = || format!("still pending at {ended}, timeout {:?}", request.timeout);
+    let late = faults.is_late(h, "I1", request.requester_id, began..ended, request.timeout);
+    late.then(|| request.violation(h, "I1", &text()))
 }
 
 /// I1: without faults, a request yields a state. A sole member is notified that there is no
 /// provider.
-fn succeeds_at_rest(h: &History, fetch: &Fetch<'_>) -> Option<Violation> {
-    if fetch.began < h.phase(Phase::FinalRound)? {
+fn succeeds_at_rest(h: &History, request: &StateRequest<'_>) -> Option<Violation> {
+    if request.began < h.phase(Phase::FinalRound)? {
         return None;
     }
-    let view = h.views_of(fetch.by).into_iter().rfind(|(i, _)| *i < fetch.began);
+    let view = h.views_of(request.requester_id).into_iter().rfind(|(i, _)| *i < request.began);
     let correct = match view.is_some_and(|(_, v)| v.members.len() == 1) {
-        true => matches!(fetch.ended, Some((_, StateEnded::NoOtherMember))),
-        false => fetch.provider(h).is_some(),
+        true => matches!(request.ended, Some((_, StateTransferResult::NoOtherMember))),
+        false => request.provider(h).is_some(),
     };
-    let outcome = fetch.ended.map_or_else(|| "nothing".to_owned(), |(_, e)| format!("{e:?}"));
+    let outcome = request.ended.map_or_else(|| "nothing".to_owned(), |(_, e)| format!("{e:?}"));
     let text = format!("ended with {outcome} although no fault was active");
-    tally::violates("I1", correct, None).then(|| fetch.violation(h, "I1", &text))
+    tally::violates("I1", correct, None).then(|| request.violation(h, "I1", &text))
 }
 
-/// Returns the multicasts that a member's application had before position `until`: its last state
-/// and the deliveries since.
-fn known(h: &History, member: Incarnation, until: usize) -> Vec<MessageId> {
-    let mut known = Vec::new();
-    for (_, f) in h.facts_of(member).take_while(|(i, _)| *i < until) {
+/// Returns the multicasts that a member's application had before history index `until`: its last
+/// state and the deliveries since.
+fn known_multicasts(h: &History, member: Incarnation, until: usize) -> Vec<MessageId> {
+    let mut known_multicasts = Vec::new();
+    for (_, f) in h.entries_of(member).take_while(|(i, _)| *i < until) {
         match &f.event {
-            EventKind::Delivered { message, multicast: true, .. } => known.push(*message),
-            EventKind::StateTaken(state) => known = state.to_vec(),
+            EventKind::Delivered { message, multicast: true, .. } => {
+                known_multicasts.push(*message)
+            }
+            EventKind::StateApplied(state) => known_multicasts = state.to_vec(),
             _ => {}
         }
     }
-    known
+    known_multicasts
 }
 
 /// I2: the state equals the provider's multicasts at the time it received the request.
-fn wrong_contents(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>]) -> Option<Violation> {
-    let provider = fetch.provider(h).filter(|_| fetch.taken.is_some())?;
-    let holds = fetch.snapshot_position(h, fetch.began).is_some();
-    let late = !holds && fetch.snapshot_position(h, fetch.first_attempt(fetches)).is_some();
+fn wrong_contents(
+    h: &History,
+    request: &StateRequest<'_>,
+    state_requests: &[StateRequest<'_>],
+) -> Option<Violation> {
+    let provider = request.provider(h).filter(|_| request.received_state.is_some())?;
+    let holds = request.snapshot_index(h, request.began).is_some();
+    let late = !holds && request.snapshot_index(h, request.first_attempt(state_requests)).is_some();
     if !tally::violates("I2", holds, late.then_some(Exemption::LateStateResponse)) {
         return None;
     }
     let text = format!("the state does not match the deliveries of provider {}", h.name(provider));
-    Some(fetch.violation(h, "I2", &text))
+    Some(request.violation(h, "I2", &text))
 }
 
 /// I2: no message is both in a state and delivered after it.
 fn duplicate(h: &History, member: Incarnation) -> Option<Violation> {
-    let mut known: BTreeSet<MessageId> = BTreeSet::new();
-    for (_, f) in h.facts_of(member) {
+    let mut known_multicasts: BTreeSet<MessageId> = BTreeSet::new();
+    for (_, f) in h.entries_of(member) {
         match &f.event {
-            EventKind::StateTaken(state) => known = state.iter().copied().collect(),
+            EventKind::StateApplied(state) => known_multicasts = state.iter().copied().collect(),
             EventKind::Delivered { message, multicast: true, .. }
-                if h.message(*message).reliable && !known.insert(*message) =>
+                if h.message(*message).reliable && !known_multicasts.insert(*message) =>
             {
                 return Some(member_violation(
                     h,
@@ -254,43 +285,52 @@ fn duplicate(h: &History, member: Incarnation) -> Option<Violation> {
 
 /// I2: the requester also has every multicast that the provider delivered after taking the
 /// snapshot, if both stayed in one group.
-fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>], ordered: bool) -> Option<Violation> {
-    let rest = h.phase(Phase::AtRest)?;
-    let provider = fetch.provider(h)?;
-    let snapshot_position = fetch
-        .snapshot_position(h, fetch.began)
-        .or_else(|| fetch.snapshot_position(h, fetch.first_attempt(fetches)))?;
-    let both = [fetch.by, provider];
-    if both.iter().any(|member| h.departure_of(*member).is_some_and(|i| i < rest)) {
+fn gap(
+    h: &History,
+    request: &StateRequest<'_>,
+    state_requests: &[StateRequest<'_>],
+    ordered: bool,
+) -> Option<Violation> {
+    let at_rest_index = h.phase(Phase::AtRest)?;
+    let provider = request.provider(h)?;
+    let snapshot_index = request
+        .snapshot_index(h, request.began)
+        .or_else(|| request.snapshot_index(h, request.first_attempt(state_requests)))?;
+    let both = [request.requester_id, provider];
+    if both.iter().any(|member| h.departure_of(*member).is_some_and(|i| i < at_rest_index)) {
         return None;
     }
-    let exemption = both.iter().find_map(|member| disturbance(h, *member, snapshot_position..rest));
-    let requester_messages: BTreeSet<MessageId> = known(h, fetch.by, rest).into_iter().collect();
+    let exemption = both
+        .iter()
+        .find_map(|member| divergence_exemption(h, *member, snapshot_index..at_rest_index));
+    let requester_messages: BTreeSet<MessageId> =
+        known_multicasts(h, request.requester_id, at_rest_index).into_iter().collect();
     let later = h
-        .facts_of(provider)
-        .skip_while(|(i, _)| *i < snapshot_position)
-        .take_while(|(i, _)| *i < rest);
+        .entries_of(provider)
+        .skip_while(|(i, _)| *i < snapshot_index)
+        .take_while(|(i, _)| *i < at_rest_index);
     let lacking = later.filter_map(|(_, f)| match &f.event {
         EventKind::Delivered { message, multicast: true, .. } => Some(*message),
         _ => None,
     });
     // The requester need not receive its own multicasts, so they are not checked.
-    let is_required = |m: &MessageId| h.message(*m).reliable && h.message(*m).sender != fetch.by;
+    let is_required =
+        |m: &MessageId| h.message(*m).reliable && h.message(*m).sender != request.requester_id;
     // Exempts a message that was ordered on both sides of a merge. The requester delivered it
     // before the transfer, which then replaced its state. When the message was ordered again, the
     // requester did not deliver it a second time, and reported it as missing instead.
     let reordering_exemption = |m: &MessageId| {
-        let own = || h.facts_of(fetch.by).take_while(|(i, _)| *i < rest);
+        let own = || h.entries_of(request.requester_id).take_while(|(i, _)| *i < at_rest_index);
         let delivered = own().any(|(i, f)| {
-            i < fetch.began
+            i < request.began
                 && matches!(f.event, EventKind::Delivered { message, .. } if message == *m)
         });
         let sender = h.id(h.message(*m).sender);
         let reported = own().any(|(i, f)| {
-            i > snapshot_position
+            i > snapshot_index
                 && matches!(f.event, EventKind::Trace(Trace::MissingFromState { from, .. }) if from == sender)
         });
-        (ordered && delivered && reported).then_some(Exemption::OrderedOnBothSides)
+        (ordered && delivered && reported).then_some(Exemption::OrderedTwiceAcrossMerge)
     };
     let is_lost = |m: &MessageId| {
         let exemption = if requester_messages.contains(m) {
@@ -302,20 +342,20 @@ fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>], ordered: bool) -> 
     };
     let m = { lacking }.find(|m| is_required(m) && is_lost(m))?;
     let text = format!("#{} is neither in the state nor delivered after it", m.0);
-    Some(fetch.violation(h, "I2", &text))
+    Some(request.violation(h, "I2", &text))
 }
 
 /// Returns the exemption under which a member may deliver different multicasts than the others
-/// `during` these positions.
-fn disturbance(
+/// `during` these history indices.
+fn divergence_exemption(
     h: &History,
     member: Incarnation,
     during: std::ops::Range<usize>,
 ) -> Option<Exemption> {
-    h.facts_of(member).filter(|(i, _)| during.contains(i)).find_map(|(_, f)| match &f.event {
+    h.entries_of(member).filter(|(i, _)| during.contains(i)).find_map(|(_, f)| match &f.event {
         EventKind::View(v) if v.is_merge() => Some(Exemption::SeparatedMembers),
         EventKind::Rejoining(_) => Some(Exemption::SeparatedMembers),
-        EventKind::Trace(Trace::FlushIncomplete { .. }) => Some(Exemption::UnknownTail),
+        EventKind::Trace(Trace::FlushIncomplete { .. }) => Some(Exemption::FlushIncompleteReported),
         EventKind::Trace(Trace::OrderedTailDiscarded { .. }) => {
             Some(super::tails::discard_exemption(h, member))
         }
@@ -325,13 +365,15 @@ fn disturbance(
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{A, B, deliver, id, names, phase, push, push_at, send, together};
+    use super::super::fixtures::{
+        A, B, deliver, id, names, phase, push, push_at, send, three_members_in_one_view,
+    };
     use super::*;
     use rgroups_core::Time;
 
     #[test]
     fn state_bytes_beyond_the_window_violate_i3() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, B, EventKind::StateUnread { bytes: 100, window: 100 });
         assert_eq!(check(&h, false), []);
         push(&mut h, B, EventKind::StateUnread { bytes: 101, window: 100 });
@@ -340,17 +382,17 @@ mod tests {
 
     /// B requests the state of A, which has delivered one message, and receives `state`. Then
     /// `happens` runs, and the run comes to rest.
-    fn given(
+    fn after_state_transfer(
         state: impl Fn(MessageId) -> Vec<MessageId>,
         happens: impl FnOnce(&mut History, MessageId),
     ) -> Vec<Violation> {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = send(&mut h, A, None);
         deliver(&mut h, A, m);
-        push(&mut h, B, EventKind::FetchesState(OpId(1), Duration::from_secs(1)));
+        push(&mut h, B, EventKind::StateFetchStarted(OpId(1), Duration::from_secs(1)));
         push(&mut h, A, EventKind::StateRequested(id(B)));
-        push(&mut h, B, EventKind::StateTaken(state(m).into()));
-        push(&mut h, B, EventKind::StateFetched(OpId(1), StateEnded::Received(id(A), 1)));
+        push(&mut h, B, EventKind::StateApplied(state(m).into()));
+        push(&mut h, B, EventKind::StateFetched(OpId(1), StateTransferResult::Received(id(A), 1)));
         happens(&mut h, m);
         phase(&mut h, Phase::AtRest);
         check(&h, false)
@@ -358,7 +400,7 @@ mod tests {
 
     #[test]
     fn state_followed_by_later_messages_passes() {
-        let found = given(
+        let found = after_state_transfer(
             |m| vec![m],
             |h, _| {
                 let later = send(h, A, None);
@@ -371,23 +413,23 @@ mod tests {
 
     #[test]
     fn state_differing_from_provider_violates_i2() {
-        assert_eq!(names(&given(|_| Vec::new(), |_, _| {})), ["I2"]);
+        assert_eq!(names(&after_state_transfer(|_| Vec::new(), |_, _| {})), ["I2"]);
     }
 
     #[test]
     fn redelivery_of_state_contents_violates_i2() {
-        assert_eq!(names(&given(|m| vec![m], |h, m| deliver(h, B, m))), ["I2"]);
+        assert_eq!(names(&after_state_transfer(|m| vec![m], |h, m| deliver(h, B, m))), ["I2"]);
     }
 
     #[test]
     fn false_missing_report_violates_i2() {
         let report = EventKind::Trace(Trace::MissingFromState { from: id(A), count: 1 });
-        assert_eq!(names(&given(|m| vec![m], |h, _| push(h, B, report))), ["I2"]);
+        assert_eq!(names(&after_state_transfer(|m| vec![m], |h, _| push(h, B, report))), ["I2"]);
     }
 
     /// A delivers one more message than B receives.
     fn lacks_one(between: impl FnOnce(&mut History)) -> Vec<Violation> {
-        given(
+        after_state_transfer(
             |m| vec![m],
             |h, _| {
                 let later = send(h, A, None);
@@ -407,25 +449,25 @@ mod tests {
 
     /// B requests a state with a timeout of one second. The request ends after `millis`, or never.
     fn ends_after(millis: Option<u64>, frozen: bool) -> Vec<Violation> {
-        let mut h = together();
-        push(&mut h, B, EventKind::FetchesState(OpId(1), Duration::from_secs(1)));
+        let mut h = three_members_in_one_view();
+        push(&mut h, B, EventKind::StateFetchStarted(OpId(1), Duration::from_secs(1)));
         if frozen {
-            push(&mut h, B, EventKind::Frozen(true));
+            push(&mut h, B, EventKind::Paused(true));
         }
-        let began = h.facts.last().map_or(Time::ZERO, |f| f.at);
+        let began = h.entries.last().map_or(Time::ZERO, |f| f.at);
         if let Some(ms) = millis {
             let at = began + Duration::from_millis(ms);
             if frozen {
-                push_at(&mut h, at, Some(B), EventKind::Frozen(false));
+                push_at(&mut h, at, Some(B), EventKind::Paused(false));
             }
             push_at(
                 &mut h,
                 at,
                 Some(B),
-                EventKind::StateFetched(OpId(1), StateEnded::NoOtherMember),
+                EventKind::StateFetched(OpId(1), StateTransferResult::NoOtherMember),
             );
         }
-        push_at(&mut h, began + Duration::from_secs(60), Some(A), EventKind::Consumes(None));
+        push_at(&mut h, began + Duration::from_secs(60), Some(A), EventKind::ConsumptionRate(None));
         check(&h, false)
     }
 
@@ -439,10 +481,10 @@ mod tests {
 
     #[test]
     fn failed_state_request_without_faults_violates_i1() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         phase(&mut h, Phase::FinalRound);
-        push(&mut h, B, EventKind::FetchesState(OpId(1), Duration::from_secs(1)));
-        push(&mut h, B, EventKind::StateFetched(OpId(1), StateEnded::NoOtherMember));
+        push(&mut h, B, EventKind::StateFetchStarted(OpId(1), Duration::from_secs(1)));
+        push(&mut h, B, EventKind::StateFetched(OpId(1), StateTransferResult::NoOtherMember));
         assert_eq!(names(&check(&h, false)), ["I1"]);
     }
 }

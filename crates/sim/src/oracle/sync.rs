@@ -1,8 +1,8 @@
 //! Checks synchronous sends (H1 to H4): they end in time, and their outcome states accurately which
 //! members have the message.
 
-use super::bounds::Bounds;
 use super::faults::{Faults, run_lasted_until};
+use super::time_bounds::TimeBounds;
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
 use super::{Conditions, Exemption, Violation, tally};
@@ -19,9 +19,9 @@ struct SyncSend {
     sender: Incarnation,
     level: SyncLevel,
     timeout: Option<Duration>,
-    /// The position (index in `History::facts`) at which the send began.
+    /// The history index at which the send began.
     from: usize,
-    /// The position at which the send ended.
+    /// The history index at which the send ended.
     ended: Option<usize>,
 }
 
@@ -31,9 +31,9 @@ struct EndedSend<'a> {
     sender: Incarnation,
     level: SyncLevel,
     outcome: &'a SyncOutcome,
-    /// The position at which the send began.
+    /// The history index at which the send began.
     from: usize,
-    /// The position at which the send ended.
+    /// The history index at which the send ended.
     to: usize,
 }
 
@@ -49,7 +49,7 @@ impl EndedSend<'_> {
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let faults = Faults::of(h);
-    let taken = progress(h);
+    let consumed = progress(h);
     let arrived = first_deliveries(h);
     let mut found = Vec::new();
     for wait in sync_sends(h) {
@@ -58,10 +58,10 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
         let Some(lossless) = lossless_from(h, c) else { continue };
         let inputs = DeadlineInputs { faults: &faults, bounds, lossless };
         let until = arrived.get(&wait.message).copied();
-        found.extend(outlives_receivers(h, &wait, &taken, until, &inputs));
+        found.extend(pending_without_receivers(h, &wait, &consumed, until, &inputs));
     }
     for ended_send in ended_sends(h) {
-        found.extend(acks_are_accurate(h, &ended_send, &taken));
+        found.extend(acks_are_accurate(h, &ended_send, &consumed));
         tally::checked("H3", 1);
         found.extend(lists_addressees(h, &ended_send, arrived.get(&ended_send.message).copied()));
     }
@@ -70,12 +70,12 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
 
 fn sync_sends(h: &History) -> Vec<SyncSend> {
     let mut ends = BTreeMap::new();
-    for (i, f) in h.facts.iter().enumerate() {
+    for (i, f) in h.entries.iter().enumerate() {
         if let EventKind::Resolved(m, _) = &f.event {
             ends.entry(*m).or_insert(i);
         }
     }
-    let begun = h.facts.iter().enumerate().filter_map(|(from, f)| {
+    let begun = h.entries.iter().enumerate().filter_map(|(from, f)| {
         let EventKind::Sent(message) = f.event else { return None };
         let sent = h.message(message);
         let (level, timeout) = sent.sync?;
@@ -88,7 +88,7 @@ fn sync_sends(h: &History) -> Vec<SyncSend> {
 fn ended_sends(h: &History) -> Vec<EndedSend<'_>> {
     let mut began = BTreeMap::new();
     let mut ended_sends = Vec::new();
-    for (i, f) in h.facts.iter().enumerate() {
+    for (i, f) in h.entries.iter().enumerate() {
         match &f.event {
             EventKind::Sent(m) => {
                 began.insert(*m, i);
@@ -107,30 +107,30 @@ fn ended_sends(h: &History) -> Vec<EndedSend<'_>> {
     ended_sends
 }
 
-/// The positions at which each member delivered and consumed each message.
+/// The history indices at which each member delivered and consumed each message.
 #[derive(Default)]
-struct Progress {
+struct DeliveryIndices {
     delivered: BTreeMap<(Uuid, MessageId), usize>,
-    /// The position at which the application consumed the message.
-    taken: BTreeMap<(Uuid, MessageId), usize>,
+    /// The history index at which the application consumed the message.
+    consumed: BTreeMap<(Uuid, MessageId), usize>,
     transfers: Transfers,
 }
 
-fn progress(h: &History) -> Progress {
-    let mut p = Progress { transfers: Transfers::of(h), ..Progress::default() };
-    for (i, f) in h.facts.iter().enumerate() {
+fn progress(h: &History) -> DeliveryIndices {
+    let mut p = DeliveryIndices { transfers: Transfers::of(h), ..DeliveryIndices::default() };
+    for (i, f) in h.entries.iter().enumerate() {
         let Some(incarnation) = f.incarnation else { continue };
         match &f.event {
             EventKind::Delivered { message, .. } => {
                 p.delivered.entry((h.id(incarnation), *message)).or_insert(i);
             }
-            EventKind::Taken(message) => {
-                p.taken.entry((h.id(incarnation), *message)).or_insert(i);
+            EventKind::Consumed(message) => {
+                p.consumed.entry((h.id(incarnation), *message)).or_insert(i);
             }
-            EventKind::StateTaken(state) => {
+            EventKind::StateApplied(state) => {
                 for message in state.iter() {
                     p.delivered.entry((h.id(incarnation), *message)).or_insert(i);
-                    p.taken.entry((h.id(incarnation), *message)).or_insert(i);
+                    p.consumed.entry((h.id(incarnation), *message)).or_insert(i);
                 }
             }
             _ => {}
@@ -143,7 +143,7 @@ fn progress(h: &History) -> Progress {
 /// its transmission.
 fn first_deliveries(h: &History) -> BTreeMap<MessageId, Time> {
     let mut first = BTreeMap::new();
-    for f in &h.facts {
+    for f in &h.entries {
         if let EventKind::Delivered { message, .. } = f.event {
             first.entry(message).or_insert(f.at);
         }
@@ -154,10 +154,10 @@ fn first_deliveries(h: &History) -> BTreeMap<MessageId, Time> {
 /// H1: a synchronous send ends by its timeout.
 fn in_time(h: &History, wait: &SyncSend, faults: &Faults) -> Option<Violation> {
     let timeout = wait.timeout?;
-    let began = h.facts[wait.from].at;
+    let began = h.entries[wait.from].at;
     let ended = match (wait.ended, h.end_of(wait.sender)) {
-        (Some(i), _) | (None, Some(i)) => h.facts[i].at,
-        (None, None) => h.facts.last()?.at,
+        (Some(i), _) | (None, Some(i)) => h.entries[i].at,
+        (None, None) => h.entries.last()?.at,
     };
     let late = faults.is_late(h, "H1", wait.sender, began..ended, timeout);
     late.then(|| violation(h, (wait.message, wait.sender), "H1", "exceeded its timeout".into()))
@@ -166,7 +166,7 @@ fn in_time(h: &History, wait: &SyncSend, faults: &Faults) -> Option<Violation> {
 /// The inputs to the deadline for a send that has no member left to wait for (H4).
 struct DeadlineInputs<'a> {
     faults: &'a Faults,
-    bounds: &'a Bounds,
+    bounds: &'a TimeBounds,
     /// The time from which the network drops no packets.
     lossless: Time,
 }
@@ -174,7 +174,7 @@ struct DeadlineInputs<'a> {
 /// Returns the time from which the network drops no packets, or `None` if the loss never ends.
 fn lossless_from(h: &History, c: &Conditions) -> Option<Time> {
     match c.loss > 0.0 {
-        true => h.phase(Phase::Healed).map(|i| h.facts[i].at),
+        true => h.phase(Phase::Healed).map(|i| h.entries[i].at),
         false => Some(Time::ZERO),
     }
 }
@@ -182,29 +182,29 @@ fn lossless_from(h: &History, c: &Conditions) -> Option<Time> {
 /// H4: once every receiver has the message or has departed, or the sender is leaving, the send ends
 /// within the time of a view change, extended by faults. No send is pending after its sender has
 /// left.
-fn outlives_receivers(
+fn pending_without_receivers(
     h: &History,
     wait: &SyncSend,
-    p: &Progress,
+    p: &DeliveryIndices,
     arrived: Option<Time>,
     inputs: &DeadlineInputs<'_>,
 ) -> Option<Violation> {
     let h4_violation = |text: String| Some(violation(h, (wait.message, wait.sender), "H4", text));
-    let left = h.facts_of(wait.sender).find(|(_, f)| matches!(f.event, EventKind::Left { .. }));
+    let left = h.entries_of(wait.sender).find(|(_, f)| matches!(f.event, EventKind::Left { .. }));
     if left.is_some_and(|(i, _)| i > wait.from && wait.ended.is_none_or(|e| e > i)) {
         return h4_violation("still pending when its sender left".into());
     }
     let leaves =
-        h.facts_of(wait.sender).find(|(_, f)| matches!(f.event, EventKind::LeaveRequested));
+        h.entries_of(wait.sender).find(|(_, f)| matches!(f.event, EventKind::LeaveRequested));
     let leaves = leaves.map(|(i, _)| i.max(wait.from));
     let since = nothing_awaited_since(h, wait, p, arrived).into_iter().chain(leaves).min()?;
-    let since = h.facts[since].at;
+    let since = h.entries[since].at;
     // Allow the time needed to exclude a failed member, because the send may end only with the view
     // that excludes it.
     let allowed = inputs.bounds.view_change() + inputs.bounds.merge_timeout + TAIL_REPAIR;
     let deadline = inputs.faults.deadline(since.max(inputs.lossless), None, allowed);
-    let departed = h.end_of(wait.sender).is_some_and(|i| h.facts[i].at <= deadline);
-    let ended = wait.ended.is_some_and(|i| h.facts[i].at <= deadline);
+    let departed = h.end_of(wait.sender).is_some_and(|i| h.entries[i].at <= deadline);
+    let ended = wait.ended.is_some_and(|i| h.entries[i].at <= deadline);
     // A pending send is not a violation if its sender or the run ended before the deadline.
     if !ended && (departed || !run_lasted_until(h, deadline)) || !tally::violates("H4", ended, None)
     {
@@ -213,59 +213,65 @@ fn outlives_receivers(
     h4_violation(format!("still pending at {deadline}, with no member to wait for since {since}"))
 }
 
-/// Returns the position from which every member that the send may wait for has departed or has the
-/// message, as the level requires.
+/// Returns the history index from which every member that the send may wait for has departed or has
+/// the message, as the level requires.
 fn nothing_awaited_since(
     h: &History,
     wait: &SyncSend,
-    p: &Progress,
+    p: &DeliveryIndices,
     arrived: Option<Time>,
 ) -> Option<usize> {
     let until = arrived.unwrap_or(Time(u64::MAX));
     let views = views_from(h, wait.sender, wait.from, Time(u64::MAX));
-    let (own, sent) = (h.id(wait.sender), h.message(wait.message));
+    let (sender_id, sent) = (h.id(wait.sender), h.message(wait.message));
     let mut last = wait.from;
-    let possible = views.iter().take_while(|(i, _)| *i < wait.from || h.facts[*i].at <= until);
+    let possible = views.iter().take_while(|(i, _)| *i < wait.from || h.entries[*i].at <= until);
     let awaited: BTreeSet<Uuid> =
         possible.flat_map(|(_, v)| addressees(h, wait.message, v)).collect();
     for m in awaited {
         let key = (m, wait.message);
         // The sender's own copy counts as soon as it is delivered. The send waits for the sender's
         // application to consume it only if the sender is an explicit destination.
-        let consumes = wait.level == SyncLevel::OnDeliver && (m != own || sent.to.is_some());
-        let has_message = if consumes { p.taken.get(&key) } else { p.delivered.get(&key) };
+        let consumes = wait.level == SyncLevel::OnDeliver && (m != sender_id || sent.to.is_some());
+        let has_message = if consumes { p.consumed.get(&key) } else { p.delivered.get(&key) };
         let end = h.incarnation_of(m).and_then(|process| h.end_of(process));
         let member = views.iter().skip_while(|(_, v)| !v.contains(m)).skip(1);
-        let mut removal = member.filter(|(_, v)| !v.contains(m) || v.reunites(own, m));
+        let mut removal =
+            member.filter(|(_, v)| !v.contains(m) || v.merges_from_different_views(sender_id, m));
         let removal = removal.next().map(|(i, _)| *i);
         last = last.max([has_message.copied(), end, removal].into_iter().flatten().min()?);
     }
     Some(last)
 }
 
-/// Returns the view in which a send began at position `began`, and the later views up to `until`.
+/// Returns the view in which a send began at history index `began`, and the later views up to
+/// `until`.
 fn views_from(h: &History, of: Incarnation, began: usize, until: Time) -> Vec<(usize, Arc<View>)> {
     let mut views = h.views_of(of);
     let before = views.iter().filter(|(i, _)| *i < began).count();
     views.drain(..before.saturating_sub(1));
-    views.retain(|(i, _)| *i < began || h.facts[*i].at <= until);
+    views.retain(|(i, _)| *i < began || h.entries[*i].at <= until);
     views
 }
 
 /// Returns the members that the send waits for if its message is transmitted in `view`.
 fn addressees(h: &History, message: MessageId, view: &View) -> BTreeSet<Uuid> {
     let sent = h.message(message);
-    let own = h.id(sent.sender);
+    let sender_id = h.id(sent.sender);
     let members = view.members.iter().copied();
     match &sent.to {
         Some(to) => members.filter(|m| to.contains(m)).collect(),
-        None => members.filter(|m| sent.loopback || *m != own).collect(),
+        None => members.filter(|m| sent.loopback || *m != sender_id).collect(),
     }
 }
 
 /// H2: every member listed as having acknowledged has the message, as the level requires. A send is
 /// complete if and only if no member is missing.
-fn acks_are_accurate(h: &History, ended_send: &EndedSend<'_>, p: &Progress) -> Option<Violation> {
+fn acks_are_accurate(
+    h: &History,
+    ended_send: &EndedSend<'_>,
+    p: &DeliveryIndices,
+) -> Option<Violation> {
     let complete = ended_send.outcome.end == SyncEnd::Complete;
     if complete != ended_send.outcome.missing.is_empty() {
         let end = ended_send.outcome.end;
@@ -284,14 +290,14 @@ fn acks_are_accurate(h: &History, ended_send: &EndedSend<'_>, p: &Progress) -> O
         }
         SyncLevel::OnDeliver => {
             **m == h.id(ended_send.sender)
-                || p.taken.get(&(**m, ended_send.message)).is_some_and(|i| *i < ended_send.to)
+                || p.consumed.get(&(**m, ended_send.message)).is_some_and(|i| *i < ended_send.to)
         }
     };
     let exemption = |m: Uuid| {
         let incarnation =
             h.incarnation_of(m).filter(|_| ended_send.level == SyncLevel::OnContiguous)?;
         let held = p.transfers.is_fetching(incarnation, ended_send.from..ended_send.to);
-        held.then_some(Exemption::HeldBackByState).or(p.transfers.exemption(
+        held.then_some(Exemption::DelayedByStateTransfer).or(p.transfers.exemption(
             incarnation,
             ended_send.message,
             ended_send.to,
@@ -317,13 +323,13 @@ fn lists_addressees(
     arrived: Option<Time>,
 ) -> Option<Violation> {
     // The application receives the outcome just before the view that ended the send, so views are
-    // selected by time, not by position, in order to include that view.
-    let ended = h.facts[ended_send.to].at;
+    // selected by time, not by history index, in order to include that view.
+    let ended = h.entries[ended_send.to].at;
     let views = views_from(h, ended_send.sender, ended_send.from, ended);
     let sent_by = arrived.map_or(ended, |at| at.min(ended));
     let mut wrong = None;
     for (k, (i, _)) in views.iter().enumerate() {
-        if *i > ended_send.from && h.facts[*i].at > sent_by {
+        if *i > ended_send.from && h.entries[*i].at > sent_by {
             break;
         }
         let why = listing_error(h, ended_send, &views[k..])?;
@@ -341,7 +347,7 @@ fn listing_error(
     views: &[(usize, Arc<View>)],
 ) -> Option<String> {
     let ((_, first), later) = views.split_first()?;
-    let (o, own) = (ended_send.outcome, h.id(ended_send.sender));
+    let (o, sender_id) = (ended_send.outcome, h.id(ended_send.sender));
     let lists = [&o.acknowledged, &o.failed, &o.not_receiving, &o.left, &o.missing];
     let listed: BTreeSet<Uuid> = lists.into_iter().flatten().copied().collect();
     if listed.len() < lists.into_iter().map(Vec::len).sum() {
@@ -360,7 +366,8 @@ fn listing_error(
     // A member that returns through a merge counts as having left.
     let stayed = |m: &Uuid, before: usize| {
         let mut known = later.iter().filter(|(i, _)| *i < before);
-        first.contains(*m) && known.all(|(_, v)| v.contains(*m) && !v.reunites(own, *m))
+        first.contains(*m)
+            && known.all(|(_, v)| v.contains(*m) && !v.merges_from_different_views(sender_id, *m))
     };
     if let Some(m) = o.left.iter().find(|m| stayed(m, usize::MAX)) {
         return Some(format!("{} is listed as having left, but did not leave", h.name_of(*m)));
@@ -410,7 +417,7 @@ mod tests {
         push(h, A, EventKind::Sent(m));
         for process in [A, B] {
             deliver(h, process, m);
-            push(h, process, EventKind::Taken(m));
+            push(h, process, EventKind::Consumed(m));
         }
         m
     }
@@ -434,7 +441,7 @@ mod tests {
     }
 
     fn ended(timeout: Option<Duration>, lists: [&[Incarnation]; 3]) -> Vec<Violation> {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = begin(&mut h, timeout);
         end(&mut h, m, lists);
         found(&h)
@@ -443,7 +450,7 @@ mod tests {
     #[test]
     fn accurate_sync_outcome_passes() {
         let c_gone = |h: &mut History| install(h, A, 4, A, &[A, B]);
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = begin(&mut h, None);
         c_gone(&mut h);
         end(&mut h, m, [&[A, B], &[C], &[]]);
@@ -455,7 +462,7 @@ mod tests {
     fn late_sync_send_violates_h1() {
         let early = ended(Some(Duration::from_nanos(1)), [&[A, B], &[], &[C]]);
         assert!(early.is_empty(), "within the clock tolerance");
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = begin(&mut h, Some(Duration::from_millis(1)));
         for _ in 0..20 {
             push(&mut h, B, EventKind::Slowed(Duration::ZERO));
@@ -483,7 +490,7 @@ mod tests {
     fn listing_a_later_joiner_violates_h3() {
         const D: Incarnation = Incarnation(3);
         for (joins_first, expected) in [(false, ["H3"].as_slice()), (true, &[])] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             add(&mut h, D, "D");
             let mut m = MessageId(0);
             if !joins_first {
@@ -500,7 +507,7 @@ mod tests {
 
     #[test]
     fn departed_member_listed_as_missing_violates_h3() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = begin(&mut h, None);
         install(&mut h, A, 4, A, &[A, B]);
         end(&mut h, m, [&[A, B], &[], &[C]]);
@@ -526,16 +533,16 @@ mod tests {
 
     #[test]
     fn waiting_only_for_a_dead_member_violates_h4() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         c_dies(&mut h);
         assert_eq!(a_minute_later(&mut h), ["H4"]);
     }
 
     #[test]
     fn sync_send_ended_by_exclusion_passes() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = c_dies(&mut h);
-        push_at(&mut h, at(12), Some(B), EventKind::Consumes(None));
+        push_at(&mut h, at(12), Some(B), EventKind::ConsumptionRate(None));
         install(&mut h, A, 4, A, &[A, B]);
         end(&mut h, m, [&[A, B], &[C], &[]]);
         assert!(a_minute_later(&mut h).is_empty());
@@ -543,7 +550,7 @@ mod tests {
 
     #[test]
     fn sync_send_may_wait_for_a_live_member() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         begin(&mut h, None);
         assert!(a_minute_later(&mut h).is_empty());
     }
@@ -551,12 +558,12 @@ mod tests {
     #[test]
     fn sync_send_deadline_starts_after_faults_and_loss() {
         use crate::network::Host;
-        let mut h = together();
-        push(&mut h, A, EventKind::Split([(Host(0), Host(2))].into()));
-        h.facts.last_mut().unwrap().incarnation = None;
+        let mut h = three_members_in_one_view();
+        push(&mut h, A, EventKind::Partitioned([(Host(0), Host(2))].into()));
+        h.entries.last_mut().unwrap().incarnation = None;
         c_dies(&mut h);
         assert!(a_minute_later(&mut h).is_empty());
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         c_dies(&mut h);
         push_at(&mut h, at(60), None, EventKind::Phase(Phase::Healed));
         let lossy = Conditions { loss: 0.1, ..conditions() };
@@ -567,11 +574,11 @@ mod tests {
 
     #[test]
     fn sync_send_pending_after_leave_violates_h4() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         begin(&mut h, None);
         push(&mut h, A, EventKind::Left { confirmed: true });
         assert_eq!(names(&found(&h)), ["H4"]);
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         begin(&mut h, None);
         push(&mut h, A, EventKind::LeaveRequested);
         assert_eq!(a_minute_later(&mut h), ["H4"]);
@@ -579,7 +586,7 @@ mod tests {
 
     #[test]
     fn pending_sync_send_with_timeout_violates_h1() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         begin(&mut h, Some(Duration::from_secs(5)));
         assert_eq!(a_minute_later(&mut h), ["H1"]);
     }

@@ -1,13 +1,18 @@
-//! Checks view synchrony (C11b): members that install the same two consecutive views deliver the
-//! same reliable multicasts between them, even if the first is a merged view, or raise
-//! `NotSynchronous`.
+//! Checks view synchrony (invariant C11b) in the history of a simulated run.
 //!
-//! False alarms are checked too, as `C11b/event`: raising `NotSynchronous` is a violation unless
-//! deliveries differed or a documented exemption applied. The statistics count every synchronous
-//! view change as a case, with or without the event.
+//! If two members install the same view and then the same next view, they must deliver the same set
+//! of reliable multicasts between the two installations. This also applies if the first view
+//! results from a merge. A member that cannot guarantee this must notify its application with a
+//! `NotSynchronous` event.
 //!
-//! A *tail* is the last multicasts of a member that has left the view. A *position* is an index
-//! into the recorded history of the run, whose entries are called facts.
+//! There are two checks:
+//! - `check` compares the deliveries of every such pair of members.
+//! - `check_events` looks for false alarms, that is, `NotSynchronous` events that were raised
+//!   although the deliveries were equal and no documented exemption applied.
+//!
+//! The history is a chronological list of entries, so comparing two history indices tells which
+//! event happened first. An `Incarnation` is one lifetime of a member's process, from its start
+//! until it crashes or leaves.
 
 use super::convergence::alive_at;
 use super::faults::Faults;
@@ -15,24 +20,27 @@ use super::tails::{MIN_REPORT_WAIT, waited_since, was_unreachable};
 use super::transfers::Transfers;
 use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::{EventKind, Fact, History, MessageId, Phase};
+use crate::history::{EventKind, History, HistoryEntry, MessageId, Phase};
 use rgroups_core::types::capabilities;
 use rgroups_core::{Trace, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The period that one member spent in one view.
+/// The period that one member spent in one view, with the multicasts that it delivered meanwhile.
 struct ViewPeriod {
     incarnation: Incarnation,
-    /// The positions at which the member installed `view` and `next`.
+    /// The history indices from the installation of `view` to that of `next`, or to the end of the
+    /// run.
     span: Range<usize>,
     view: Arc<View>,
     /// The following view, or `None` for the last view of a member.
     next: Option<Arc<View>>,
-    /// Whether `next` is not synchronous, or the member raised `NotSynchronous` for `view` or
-    /// `next`.
+    /// Whether the member's deliveries may differ from those of other members. That is the case if
+    /// `next` contains a member that does not support view synchrony, or if the member raised
+    /// `NotSynchronous` for `view` or `next`.
     exempt: bool,
+    /// The multicasts that the member delivered in `view`.
     delivered: BTreeSet<MessageId>,
 }
 
@@ -48,116 +56,149 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     // last views can be compared too.
     let alive = h.phase(Phase::End).map(|end| alive_at(h, end)).unwrap_or_default();
     let mut by_views: BTreeMap<(ViewId, Option<ViewId>), Vec<&ViewPeriod>> = BTreeMap::new();
-    for period in periods.iter().filter(|s| s.next.is_some() || alive.contains(&s.incarnation)) {
+    for period in periods.iter().filter(|view_period| {
+        view_period.next.is_some() || alive.contains(&view_period.incarnation)
+    }) {
         let next = period.next.as_ref().map(|v| v.id);
         by_views.entry((period.view.id, next)).or_default().push(period);
     }
-    let (sent_in, transfers) = (sent_in(h), Transfers::of(h));
+    let (sending_views, transfers) = (sending_views(h), Transfers::of(h));
     let mut found = Vec::new();
-    for together in by_views.values() {
-        for (i, a) in together.iter().enumerate() {
-            let others = together[..i].iter();
-            found.extend(others.filter_map(|b| difference(h, c, a, b, &sent_in, &transfers)));
+    for same_views in by_views.values() {
+        for (i, a) in same_views.iter().enumerate() {
+            let others = same_views[..i].iter();
+            found.extend(
+                others.filter_map(|b| delivery_mismatch(h, c, a, b, &sending_views, &transfers)),
+            );
         }
     }
     found
 }
 
-/// Checks that no `NotSynchronous` event was raised without cause. In `h`, each view must be at the
-/// position at which the stack installed it, not where the application saw it.
+/// Checks that no `NotSynchronous` event was raised without cause.
+///
+/// A state transfer can delay the application's notification of a view. In `h`, each view must be
+/// recorded where the protocol stack installed it, not where the application was notified.
 pub(super) fn check_events(h: &History, c: &Conditions) -> Vec<Violation> {
     let periods: Vec<ViewPeriod> =
         h.all_incarnations().flat_map(|member| periods(h, member)).collect();
     let faults = Faults::of(h);
-    periods.iter().filter_map(|period| false_event(h, c, &faults, period, &periods)).collect()
+    periods.iter().filter_map(|period| false_alarm(h, c, &faults, period, &periods)).collect()
 }
 
-fn is_synchronous(v: &View) -> bool {
+/// Returns whether every member of the view supports view synchrony.
+fn supports_view_synchrony(v: &View) -> bool {
     v.members.iter().all(|m| capabilities::synchronizes(*m))
 }
 
-/// Returns the position at which `incarnation` raised `NotSynchronous` for `view`.
-fn event(h: &History, incarnation: Incarnation, view: ViewId) -> Option<usize> {
+/// Returns the history index at which `incarnation` raised `NotSynchronous` for `view`, if it did.
+fn not_synchronous_index(h: &History, incarnation: Incarnation, view: ViewId) -> Option<usize> {
     let is_event_for_view = |kind: &EventKind| matches!(kind, EventKind::Trace(Trace::NotSynchronous { view: v }) if *v == view);
-    h.facts_of(incarnation).find(|(_, f)| is_event_for_view(&f.event)).map(|(i, _)| i)
+    h.entries_of(incarnation).find(|(_, f)| is_event_for_view(&f.event)).map(|(i, _)| i)
 }
 
-/// Checks that a `NotSynchronous` event for the view of `period` had a cause. If there was no
-/// event, only records in the statistics whether an exemption would have excused one.
-fn false_event(
+/// Returns a violation if the member raised `NotSynchronous` for the view of `period` without
+/// cause.
+///
+/// A view change without the event is never a violation. It is still counted in the oracle
+/// statistics, under `C11b/event`, so that they show how often an exemption would hide a false
+/// alarm.
+fn false_alarm(
     h: &History,
     c: &Conditions,
     faults: &Faults,
     period: &ViewPeriod,
-    all: &[ViewPeriod],
+    all_periods: &[ViewPeriod],
 ) -> Option<Violation> {
     let (incarnation, view) = (period.incarnation, &period.view);
     let views = h.views_of(incarnation);
-    let (entered, previous) = views.iter().rfind(|(i, _)| *i < period.span.start)?;
-    let raised = event(h, incarnation, view.id);
-    let peers = || all.iter().filter(|s| s.view.id == view.id && s.incarnation != incarnation);
-    let before = |s: &&ViewPeriod| {
-        s.next.as_ref().is_some_and(|v| v.id == view.id) && s.view.id == previous.id
+    let (previous_index, previous) = views.iter().rfind(|(i, _)| *i < period.span.start)?;
+    let event_index = not_synchronous_index(h, incarnation, view.id);
+    let peers = || {
+        all_periods.iter().filter(|view_period| {
+            view_period.view.id == view.id && view_period.incarnation != incarnation
+        })
     };
-    let own_before = all.iter().filter(before).find(|s| s.incarnation == incarnation);
-    let differed = |own: &ViewPeriod| {
-        all.iter().filter(before).any(|s| {
-            own.delivered
-                .symmetric_difference(&s.delivered)
+    let is_previous_period = |view_period: &&ViewPeriod| {
+        view_period.next.as_ref().is_some_and(|v| v.id == view.id)
+            && view_period.view.id == previous.id
+    };
+    let local_previous_period = all_periods
+        .iter()
+        .filter(is_previous_period)
+        .find(|view_period| view_period.incarnation == incarnation);
+    let deliveries_differed = |local_period: &ViewPeriod| {
+        all_periods.iter().filter(is_previous_period).any(|view_period| {
+            local_period
+                .delivered
+                .symmetric_difference(&view_period.delivered)
                 .any(|m| h.message(*m).reliable && h.message(*m).loopback)
         })
     };
-    let earlier = |m: &MessageId| delivered_before(h, incarnation, *m, period.span.start);
-    // The event is justified if deliveries in the previous view differed, or if a peer delivered
-    // in this view a message that this member had delivered before it.
-    let holds = raised.is_none()
-        || own_before.is_some_and(differed)
-        || peers().any(|s| s.delivered.iter().any(earlier));
+    let already_delivered = |m: &MessageId| delivered_before(h, incarnation, *m, period.span.start);
+    // The event is justified if the members delivered different multicasts in the previous view, or
+    // if a peer delivered in this view a message that this member had delivered in an earlier view.
+    let holds = event_index.is_none()
+        || local_previous_period.is_some_and(deliveries_differed)
+        || peers().any(|view_period| view_period.delivered.iter().any(already_delivered));
 
-    let at = raised.unwrap_or(period.span.start).min(period.span.start);
+    let at = event_index.unwrap_or(period.span.start).min(period.span.start);
     let members: Vec<Incarnation> =
         view.members.iter().filter_map(|m| h.incarnation_of(*m)).collect();
-    let (since, until) = (waited_since(h, incarnation, view.id, *entered, at), h.facts[at].at);
+    let (since, until) =
+        (waited_since(h, incarnation, view.id, *previous_index, at), h.entries[at].at);
     let previous_of = |member: Incarnation| {
         let views = h.views_of(member).into_iter().map(|(_, v)| v.id);
         views.take_while(|id| id.id < view.id.id).last()
     };
-    let own = h.id(incarnation);
+    let local_id = h.id(incarnation);
     let peer_had_other_previous_view = || {
-        let same_side = members.iter().filter(|member| view.together(own, h.id(**member)));
-        same_side.filter_map(|member| previous_of(*member)).any(|id| id != previous.id)
+        let same_subgroup =
+            members.iter().filter(|member| view.from_same_view(local_id, h.id(**member)));
+        same_subgroup.filter_map(|member| previous_of(*member)).any(|id| id != previous.id)
     };
     let peer_never_installed_view =
         || members.iter().any(|member| h.views_of(*member).iter().all(|(_, v)| v.id != view.id));
     let flush_incomplete = || {
         let is_event =
-            |f: &Fact| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. }));
-        h.facts
-            .get(*entered..at)
+            |f: &HistoryEntry| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. }));
+        h.entries
+            .get(*previous_index..at)
             .unwrap_or_default()
             .iter()
             .any(|f| f.incarnation == Some(incarnation) && is_event(f))
     };
     let timed_out = until >= since + MIN_REPORT_WAIT;
     let follows_merge = || views.iter().any(|(i, v)| *i <= period.span.start && v.is_merge());
-    // Determine whether the event followed the view's installation. Within a turn (one event-loop
-    // iteration), traces are recorded before view events, so the installation's position is taken
-    // from the `ViewPassed` trace.
-    let passes = |w: &EventKind| matches!(w, EventKind::Trace(Trace::ViewPassed { view: v, .. }) if *v == view.id);
-    let is_in_turn = |f: &Fact| f.at == h.facts[period.span.start].at;
-    let passed = h.facts_of(incarnation).filter(|(_, f)| passes(&f.event) && is_in_turn(f)).last();
-    let installed = passed.map_or(period.span.start, |(i, _)| i.min(period.span.start));
-    let exemption = if raised.is_some_and(|i| i > installed) {
-        // An event after the installation reports a message that was ordered again after a merge.
-        // The history may not show a second delivery: the sender may have disabled loopback, or may
-        // depart first.
-        (c.ordered && follows_merge()).then_some(Exemption::OrderedOnBothSides)
+    // Determine whether the event was raised before or after the view was installed. Within one
+    // event-loop iteration, the simulator records the stack's traces (including `NotSynchronous`)
+    // before the application's view event. The installation is therefore located by the trace that
+    // a protocol layer emits when it receives the view.
+    let is_view_trace = |w: &EventKind| matches!(w, EventKind::Trace(Trace::ViewReachedLayer { view: v, .. }) if *v == view.id);
+    let is_same_iteration = |f: &HistoryEntry| f.at == h.entries[period.span.start].at;
+    let view_trace = h
+        .entries_of(incarnation)
+        .filter(|(_, f)| is_view_trace(&f.event) && is_same_iteration(f))
+        .last();
+    let installed = view_trace.map_or(period.span.start, |(i, _)| i.min(period.span.start));
+    // Find the documented exemption, if any, that allows the event despite equal deliveries.
+    let exemption = if event_index.is_some_and(|i| i > installed) {
+        // With total order, the sequencer of one partition may order a message, and the sequencer
+        // of the merged group may order it again. A member that receives it again raises the event
+        // after it has installed the view. The history may not show a second delivery that
+        // justifies the event, because the sender may have disabled loopback or may depart first.
+        (c.ordered && follows_merge()).then_some(Exemption::OrderedTwiceAcrossMerge)
     } else if timed_out && was_unreachable(h, faults, &members, since, until) {
+        // The view change timed out because a member had departed, was paused or was unreachable.
         Some(Exemption::UnsynchronizedView)
     } else if timed_out && peer_never_installed_view() || peer_had_other_previous_view() {
+        // A peer followed a different sequence of views, so it could not synchronize with this
+        // member.
         Some(Exemption::ConcurrentViews)
     } else if flush_incomplete() {
-        Some(Exemption::UnknownTail)
+        // The member had already reported that it may lack the last multicasts of a departed
+        // member.
+        Some(Exemption::FlushIncompleteReported)
     } else {
         None
     };
@@ -170,27 +211,32 @@ fn false_event(
     })
 }
 
+/// Returns whether `incarnation` delivered `m` before the history index `end`.
 fn delivered_before(h: &History, incarnation: Incarnation, m: MessageId, end: usize) -> bool {
-    let mut before = h.facts_of(incarnation).take_while(|(i, _)| *i < end);
+    let mut before = h.entries_of(incarnation).take_while(|(i, _)| *i < end);
     before.any(|(_, f)| matches!(f.event, EventKind::Delivered { message, .. } if message == m))
 }
 
-/// Returns the periods that a member spent in synchronous views.
+/// Returns the periods that a member spent in views whose members all support view synchrony.
 fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
     let views = h.views_of(incarnation);
     let mut periods = Vec::new();
-    for (n, (start, view)) in views.iter().enumerate().filter(|(_, (_, v))| is_synchronous(v)) {
+    for (n, (start, view)) in
+        views.iter().enumerate().filter(|(_, (_, v))| supports_view_synchrony(v))
+    {
         let next = views.get(n + 1);
-        let span = *start..next.map_or(h.facts.len(), |(i, _)| *i);
-        let within = h.facts_of(incarnation).filter(|(i, _)| span.contains(i));
+        let span = *start..next.map_or(h.entries.len(), |(i, _)| *i);
+        let within = h.entries_of(incarnation).filter(|(i, _)| span.contains(i));
         let delivered = within.filter_map(|(_, f)| match f.event {
             EventKind::Delivered { message, multicast: true, .. } => Some(message),
             _ => None,
         });
         let delivered = delivered.collect();
         let next = next.map(|(_, v)| Arc::clone(v));
-        let reported = |v: &Arc<View>| !is_synchronous(v) || event(h, incarnation, v.id).is_some();
-        let exempt = reported(view) || next.as_ref().is_some_and(reported);
+        let is_unsynchronized = |v: &Arc<View>| {
+            !supports_view_synchrony(v) || not_synchronous_index(h, incarnation, v.id).is_some()
+        };
+        let exempt = is_unsynchronized(view) || next.as_ref().is_some_and(is_unsynchronized);
         periods.push(ViewPeriod {
             incarnation,
             span,
@@ -203,11 +249,11 @@ fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
     periods
 }
 
-/// Returns the view in which each message was handed to the stack.
-pub(super) fn sent_in(h: &History) -> BTreeMap<MessageId, ViewId> {
+/// Returns, for each message, the view that its sender was in when the application sent it.
+pub(super) fn sending_views(h: &History) -> BTreeMap<MessageId, ViewId> {
     let mut current: BTreeMap<Incarnation, ViewId> = BTreeMap::new();
     let mut sent = BTreeMap::new();
-    for f in &h.facts {
+    for f in &h.entries {
         match (&f.event, f.incarnation) {
             (EventKind::View(v), Some(incarnation)) => {
                 current.insert(incarnation, v.id);
@@ -222,25 +268,25 @@ pub(super) fn sent_in(h: &History) -> BTreeMap<MessageId, ViewId> {
 }
 
 /// Reports a multicast that only one of two members delivered between the same two views.
-fn difference(
+fn delivery_mismatch(
     h: &History,
     c: &Conditions,
     a: &ViewPeriod,
     b: &ViewPeriod,
-    sent_in: &BTreeMap<MessageId, ViewId>,
+    sending_views: &BTreeMap<MessageId, ViewId>,
     transfers: &Transfers,
 ) -> Option<Violation> {
-    // Returns the exemption under which `lacking_member` need not have delivered `m` in the view. Returns
-    // `Err` if the difference is irrelevant: `m` is unreliable, is not addressed to `lacking_member`, or
-    // reached it by state transfer.
+    // Returns the exemption, if any, under which `lacking_member` need not have delivered `m` in
+    // the view. Returns `Err` if the difference is irrelevant: `m` is unreliable, is not addressed
+    // to `lacking_member`, or reached it by state transfer.
     let exemption_for = |m: &MessageId, lacking_member: &ViewPeriod| {
         let message = h.message(*m);
-        let in_a_state = || {
-            let taken = |f: &Fact| matches!(&f.event, EventKind::StateTaken(s) if s.contains(m));
-            h.facts_of(lacking_member.incarnation).any(|(_, f)| taken(f))
+        let received_by_state_transfer = || {
+            let state_contains_message = |f: &HistoryEntry| matches!(&f.event, EventKind::StateApplied(view_period) if view_period.contains(m));
+            h.entries_of(lacking_member.incarnation).any(|(_, f)| state_contains_message(f))
         };
         let no_loopback = !message.loopback && lacking_member.incarnation == message.sender;
-        if !message.reliable || no_loopback || in_a_state() {
+        if !message.reliable || no_loopback || received_by_state_transfer() {
             return Err(());
         }
         let joined = h.views_of(lacking_member.incarnation).first().map(|(_, v)| Arc::clone(v));
@@ -249,14 +295,14 @@ fn difference(
                 let views = h.views_of(lacking_member.incarnation);
                 views.iter().any(|(i, v)| *i <= lacking_member.span.start && v.is_merge())
             };
-            sent_in.get(m).is_none_or(|sent| sent.id < first.id.id) && !merged_since()
+            sending_views.get(m).is_none_or(|sent| sent.id < first.id.id) && !merged_since()
         });
         // A member that joins the sender's partition (not by a merge) while a fragmented message is
         // being sent never receives the first fragments, so it cannot deliver the message.
-        let joined_midway = || {
+        let joined_between_fragments = || {
             let views = h.views_of(message.sender);
             let since_sent =
-                views.iter().filter(|(_, v)| sent_in.get(m).is_none_or(|sent| v.id >= *sent));
+                views.iter().filter(|(_, v)| sending_views.get(m).is_none_or(|sent| v.id >= *sent));
             let since_sent: Vec<&Arc<View>> = since_sent
                 .map(|(_, v)| v)
                 .filter(|v| v.id.id <= lacking_member.view.id.id)
@@ -269,31 +315,36 @@ fn difference(
         let incomplete_state = transfers.exemption(lacking_member.incarnation, *m, usize::MAX);
         // The message was in flight when the member merged with the sender and raised
         // `NotSynchronous` for that merge, so the member may lack its first fragments.
-        let began_unsynchronized = || {
-            let is_sent = |f: &Fact| matches!(f.event, EventKind::Sent(sent) if sent == *m);
-            let sent = h.facts_of(message.sender).find(|(_, f)| is_sent(f)).map(|(i, _)| i);
+        let in_flight_during_unsynchronized_merge = || {
+            let is_sent = |f: &HistoryEntry| matches!(f.event, EventKind::Sent(sent) if sent == *m);
+            let sent = h.entries_of(message.sender).find(|(_, f)| is_sent(f)).map(|(i, _)| i);
             h.views_of(lacking_member.incarnation).iter().any(|(i, v)| {
                 sent.is_some_and(|sent| (sent..lacking_member.span.start).contains(i))
-                    && v.reunites(h.id(lacking_member.incarnation), h.id(message.sender))
-                    && event(h, lacking_member.incarnation, v.id).is_some()
+                    && v.merges_from_different_views(
+                        h.id(lacking_member.incarnation),
+                        h.id(message.sender),
+                    )
+                    && not_synchronous_index(h, lacking_member.incarnation, v.id).is_some()
             })
         };
-        Ok(if a.exempt || b.exempt || (fragmented && began_unsynchronized()) {
+        Ok(if a.exempt || b.exempt || (fragmented && in_flight_during_unsynchronized_merge()) {
             Some(Exemption::UnsynchronizedView)
         } else if incomplete_state.is_some() {
             incomplete_state
-        } else if fragmented && (sent_before_join || joined_midway()) {
+        } else if fragmented && (sent_before_join || joined_between_fragments()) {
             Some(Exemption::SentBeforeJoin)
         } else if c.ordered
             && delivered_before(h, lacking_member.incarnation, *m, lacking_member.span.start)
         {
-            // The member delivered the message in an earlier view. It raises `NotSynchronous` for
-            // the view in which it received the message again, which may differ from this one, so
-            // an event for any view is accepted.
+            // The member had delivered the message in an earlier view, and discarded it as a
+            // duplicate when it was ordered again after a merge. It raises `NotSynchronous` for the
+            // view in which the duplicate arrived, which may differ from this one, so an event for
+            // any view is accepted.
             let views = h.views_of(lacking_member.incarnation);
-            let exempt =
-                views.iter().any(|(_, v)| event(h, lacking_member.incarnation, v.id).is_some());
-            exempt.then_some(Exemption::OrderedOnBothSides)
+            let exempt = views
+                .iter()
+                .any(|(_, v)| not_synchronous_index(h, lacking_member.incarnation, v.id).is_some());
+            exempt.then_some(Exemption::OrderedTwiceAcrossMerge)
         } else {
             None
         })
@@ -302,12 +353,14 @@ fn difference(
         let (deliverer, lacking_member) = if a.delivered.contains(m) { (a, b) } else { (b, a) };
         Some((*m, deliverer, lacking_member, exemption_for(m, lacking_member).ok()?))
     });
-    // Each pair of members counts as one case. Prefer a difference that has no exemption.
+    // The statistics count one check per pair of members, so select one difference to represent the
+    // pair. Prefer a difference that has no exemption, because that one is a violation.
     let first = differences.next();
-    let decisive = first.iter().copied().chain(differences).find(|d| d.3.is_none()).or(first);
+    let representative = first.iter().copied().chain(differences).find(|d| d.3.is_none()).or(first);
     let exempt = (a.exempt || b.exempt).then_some(Exemption::UnsynchronizedView);
-    let violated = tally::violates("C11b", decisive.is_none(), decisive.map_or(exempt, |d| d.3));
-    let (m, deliverer, lacking_member, _) = decisive.filter(|_| violated)?;
+    let violated =
+        tally::violates("C11b", representative.is_none(), representative.map_or(exempt, |d| d.3));
+    let (m, deliverer, lacking_member, _) = representative.filter(|_| violated)?;
     let (deliverer, lacking_member) =
         (h.name(deliverer.incarnation), h.name(lacking_member.incarnation));
     let (view, sender) = (a.view.id.id, h.name(h.message(m).sender));
@@ -330,11 +383,11 @@ mod tests {
     const C: Incarnation = Incarnation(2);
 
     /// Returns a history in which A, B and C have view synchrony and are in view 3.
-    fn trio() -> History {
+    fn three_synchronous_members() -> History {
         let mut h = History::default();
         for (i, name) in ["A", "B", "C"].into_iter().enumerate() {
-            let caps = capabilities::TAIL_REPAIR | capabilities::VIEW_SYNCHRONY;
-            let id = capabilities::tagged((i as u64 + 1) << 32, 7, caps);
+            let flags = capabilities::TAIL_REPAIR | capabilities::VIEW_SYNCHRONY;
+            let id = capabilities::tagged((i as u64 + 1) << 32, 7, flags);
             h.add_incarnation(Host(i), name.into(), id);
         }
         for n in [2, 3] {
@@ -358,7 +411,7 @@ mod tests {
 
     #[test]
     fn different_deliveries_in_a_view_violate_c11b() {
-        let mut h = trio();
+        let mut h = three_synchronous_members();
         let m = send(&mut h, A, None);
         [A, B].into_iter().for_each(|member| deliver(&mut h, member, m));
         all_install(&mut h, 4);
@@ -369,7 +422,7 @@ mod tests {
 
     #[test]
     fn equal_deliveries_between_views_pass() {
-        let mut h = trio();
+        let mut h = three_synchronous_members();
         let m = send(&mut h, A, None);
         [A, B, C].into_iter().for_each(|member| deliver(&mut h, member, m));
         all_install(&mut h, 4);
@@ -379,7 +432,7 @@ mod tests {
     #[test]
     fn not_synchronous_event_requires_different_deliveries() {
         for (receivers, expected) in [(&[A, B][..], &[][..]), (&[A, B, C], &["C11b"])] {
-            let mut h = trio();
+            let mut h = three_synchronous_members();
             let m = send(&mut h, A, None);
             receivers.iter().for_each(|member| deliver(&mut h, *member, m));
             let view = ViewId { id: 4, creator: h.id(A) };
@@ -392,11 +445,11 @@ mod tests {
     /// A sends a message of `size` bytes, and C joins in the next view. A and B deliver the message
     /// one view later.
     fn sent_before_c_joined(size: usize) -> History {
-        let mut h = trio();
+        let mut h = three_synchronous_members();
         let m = send(&mut h, A, None);
         h.messages[m.0 as usize].size = size;
-        let before_c = |f: &crate::history::Fact| f.incarnation == Some(C);
-        h.facts.retain(|f| !before_c(f));
+        let before_c = |f: &crate::history::HistoryEntry| f.incarnation == Some(C);
+        h.entries.retain(|f| !before_c(f));
         all_install(&mut h, 4);
         all_install(&mut h, 5);
         [A, B].into_iter().for_each(|member| deliver(&mut h, member, m));
@@ -417,7 +470,7 @@ mod tests {
 
     #[test]
     fn message_counts_in_the_view_of_its_delivery() {
-        let mut h = trio();
+        let mut h = three_synchronous_members();
         let old = send(&mut h, A, None);
         [A, B].into_iter().for_each(|member| install(&mut h, member, 4));
         all_install(&mut h, 6);

@@ -1,11 +1,11 @@
 //! Checks the time bounds of membership changes: a failed member is excluded from all views (A13),
 //! and a joining member is admitted (A15).
 
-use super::bounds::Bounds;
 use super::faults::{
-    FaultKind, FaultSpan, Faults, member_violation, position_after, run_lasted_until,
+    FaultKind, FaultSpan, Faults, index_after, member_violation, run_lasted_until,
 };
 use super::roles::role_at;
+use super::time_bounds::TimeBounds;
 use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
@@ -20,8 +20,8 @@ use std::sync::Arc;
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
     let faults = Faults::of(h);
-    let mut found = completeness(h, &faults, bounds);
-    found.extend(joins(h, &faults, c, bounds));
+    let mut found = late_exclusions(h, &faults, bounds);
+    found.extend(late_joins(h, &faults, c, bounds));
     found.extend(cold_start(h, &faults, bounds));
     found
 }
@@ -35,13 +35,14 @@ pub(super) const TAIL_REPAIR: Duration = Duration::from_secs(3);
 /// Every other intervening fault restarts the period, so the bound scales with the number of
 /// simultaneous crashes. The period includes the merge timeout, because a merge in progress may
 /// have to be abandoned first.
-fn completeness(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
+fn late_exclusions(h: &History, faults: &Faults, bounds: &TimeBounds) -> Vec<Violation> {
     let mut found = Vec::new();
-    let allowed = bounds.view_change() + bounds.merge_timeout + TAIL_REPAIR.max(bounds.view_hold);
+    let allowed =
+        bounds.view_change() + bounds.merge_timeout + TAIL_REPAIR.max(bounds.max_multicast_hold);
     for span in faults.spans() {
-        let Some(failed) = span.of.filter(|_| fails(span)) else { continue };
+        let Some(failed) = span.of.filter(|_| stops_process(span)) else { continue };
         let deadline = faults.deadline(span.from, Some(failed), allowed);
-        let resumes_in_time = span.kind == FaultKind::Frozen && span.to < deadline;
+        let resumes_in_time = span.kind == FaultKind::Paused && span.to < deadline;
         if resumes_in_time || !run_lasted_until(h, deadline) {
             continue;
         }
@@ -63,10 +64,10 @@ fn completeness(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation>
 }
 
 /// Returns whether the fault stops a process (a crash or a pause).
-fn fails(span: &FaultSpan) -> bool {
+fn stops_process(span: &FaultSpan) -> bool {
     match span.kind {
-        FaultKind::Death | FaultKind::Frozen => true,
-        FaultKind::Slow | FaultKind::Reset | FaultKind::Split => false,
+        FaultKind::Crash | FaultKind::Paused => true,
+        FaultKind::Slow | FaultKind::Reset | FaultKind::Partitioned => false,
     }
 }
 
@@ -74,7 +75,7 @@ fn fails(span: &FaultSpan) -> bool {
 ///
 /// The bound is one join timeout in a run without loss, delays or paused processes. Otherwise it is
 /// three, because the process may first discover a coordinator that has departed.
-fn joins(h: &History, faults: &Faults, c: &Conditions, bounds: &Bounds) -> Vec<Violation> {
+fn late_joins(h: &History, faults: &Faults, c: &Conditions, bounds: &TimeBounds) -> Vec<Violation> {
     let allowed = match c.lossless_and_timely {
         true => bounds.joining(),
         false => bounds.joining() * 3,
@@ -100,23 +101,23 @@ fn joins(h: &History, faults: &Faults, c: &Conditions, bounds: &Bounds) -> Vec<V
 
 /// Returns whether a member other than `joiner` is coordinator at both `from` and `to`.
 fn has_coordinator(h: &History, joiner: Incarnation, from: Time, to: Time) -> bool {
-    let position = position_after(h, from);
+    let history_index = index_after(h, from);
     h.all_incarnations().filter(|member| *member != joiner).any(|member| {
-        role_at(h, member, position) == Some("coordinator")
+        role_at(h, member, history_index) == Some("coordinator")
             && !leaves_before(h, member, to)
-            && role_at(h, member, position_after(h, to)) == Some("coordinator")
+            && role_at(h, member, index_after(h, to)) == Some("coordinator")
     })
 }
 
 /// A15: processes that start simultaneously form one view in time, provided that no other process
 /// starts meanwhile.
-fn cold_start(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
+fn cold_start(h: &History, faults: &Faults, bounds: &TimeBounds) -> Vec<Violation> {
     const START_WINDOW: Duration = Duration::from_secs(1);
     let all = starts(h);
     let Some((_, first)) = all.iter().min_by_key(|(_, at)| *at) else { return Vec::new() };
-    let together: Vec<(Incarnation, Time)> =
+    let initial_members: Vec<(Incarnation, Time)> =
         all.iter().copied().filter(|(_, at)| at.since(*first) <= START_WINDOW).collect();
-    let last = together.iter().map(|(_, at)| *at).max().unwrap_or(*first);
+    let last = initial_members.iter().map(|(_, at)| *at).max().unwrap_or(*first);
     let deadline = last + bounds.merge();
     // The check does not apply if another process starts, or any process departs, before the
     // deadline.
@@ -124,11 +125,12 @@ fn cold_start(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
     let left = h.all_incarnations().any(|member| leaves_before(h, member, deadline));
     let exemption =
         (!faults.none_in(Time::ZERO, deadline)).then_some(Exemption::DeadlinesDuringFaults);
-    if together.len() < 2 || others || left || !run_lasted_until(h, deadline) {
+    if initial_members.len() < 2 || others || left || !run_lasted_until(h, deadline) {
         return Vec::new();
     }
-    let expected: BTreeSet<Uuid> = together.iter().map(|(member, _)| h.id(*member)).collect();
-    let unjoined = together.iter().filter(|(member, _)| {
+    let expected: BTreeSet<Uuid> =
+        initial_members.iter().map(|(member, _)| h.id(*member)).collect();
+    let unjoined = initial_members.iter().filter(|(member, _)| {
         let view = view_at(h, *member, deadline);
         let formed = view.is_some_and(|v| expected == v.members.iter().copied().collect());
         tally::violates("A15", formed, exemption)
@@ -142,12 +144,12 @@ fn earlier(at: Time, by: Duration) -> Time {
 }
 
 fn starts(h: &History) -> Vec<(Incarnation, Time)> {
-    let started = h.facts.iter().filter(|f| matches!(f.event, EventKind::Started));
+    let started = h.entries.iter().filter(|f| matches!(f.event, EventKind::Started));
     started.filter_map(|f| Some((f.incarnation?, f.at))).collect()
 }
 
 fn leaves_before(h: &History, incarnation: Incarnation, at: Time) -> bool {
-    h.departure_of(incarnation).is_some_and(|i| h.facts[i].at <= at)
+    h.departure_of(incarnation).is_some_and(|i| h.entries[i].at <= at)
 }
 
 /// Returns the incarnations other than `except` that started before `from` and have not departed by
@@ -159,7 +161,7 @@ fn survivors(h: &History, from: Time, to: Time, except: Incarnation) -> Vec<Inca
 
 pub(super) fn view_at(h: &History, incarnation: Incarnation, at: Time) -> Option<Arc<View>> {
     let views = h.views_of(incarnation);
-    views.into_iter().rev().find(|(i, _)| h.facts[*i].at <= at).map(|(_, v)| v)
+    views.into_iter().rev().find(|(i, _)| h.entries[*i].at <= at).map(|(_, v)| v)
 }
 
 #[cfg(test)]
@@ -177,16 +179,16 @@ mod tests {
     }
 
     /// Extends the run to `seconds` without a relevant event.
-    fn until(h: &mut History, seconds: u64) {
+    fn extend_run_to(h: &mut History, seconds: u64) {
         push_at(h, at(seconds), None, EventKind::Network("on".into()));
     }
 
     #[test]
     fn dead_member_left_in_view_violates_a13() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push_at(&mut h, at(1), Some(C), EventKind::Died { power_off: true });
         install(&mut h, A, 4, A, &[A, B]);
-        until(&mut h, 90);
+        extend_run_to(&mut h, 90);
         let violations = check(&h, &conditions());
         assert_eq!(names(&violations), ["A13"]);
         assert!(violations[0].text.starts_with("B "));
@@ -194,14 +196,14 @@ mod tests {
 
     #[test]
     fn long_paused_member_left_in_view_violates_a13() {
-        let mut h = together();
-        push_at(&mut h, at(1), Some(C), EventKind::Frozen(true));
-        until(&mut h, 90);
+        let mut h = three_members_in_one_view();
+        push_at(&mut h, at(1), Some(C), EventKind::Paused(true));
+        extend_run_to(&mut h, 90);
         assert_eq!(found(&h), ["A13"]);
-        let mut h = together();
-        push_at(&mut h, at(1), Some(C), EventKind::Frozen(true));
-        push_at(&mut h, at(5), Some(C), EventKind::Frozen(false));
-        until(&mut h, 90);
+        let mut h = three_members_in_one_view();
+        push_at(&mut h, at(1), Some(C), EventKind::Paused(true));
+        push_at(&mut h, at(5), Some(C), EventKind::Paused(false));
+        extend_run_to(&mut h, 90);
         assert!(found(&h).is_empty());
     }
 
@@ -218,7 +220,7 @@ mod tests {
     fn unfinished_join_violates_a15() {
         let mut h = led_by_a();
         add(&mut h, B, "B");
-        until(&mut h, 90);
+        extend_run_to(&mut h, 90);
         assert_eq!(found(&h), ["A15"]);
     }
 
@@ -227,17 +229,17 @@ mod tests {
         let mut h = led_by_a();
         add(&mut h, B, "B");
         install(&mut h, B, 2, A, &[A, B]);
-        until(&mut h, 90);
+        extend_run_to(&mut h, 90);
         assert!(found(&h).is_empty());
     }
 
     #[test]
     fn cold_start_into_two_groups_violates_a15() {
-        let mut h = trio();
+        let mut h = three_started_nodes();
         install(&mut h, A, 1, A, &[A, B]);
         install(&mut h, B, 1, A, &[A, B]);
         install(&mut h, C, 0, C, &[C]);
-        until(&mut h, 90);
+        extend_run_to(&mut h, 90);
         assert_eq!(found(&h), ["A15"]);
     }
 }

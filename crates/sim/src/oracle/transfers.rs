@@ -5,32 +5,32 @@
 //! only sees when the transfer ends.
 
 use super::Exemption;
-use crate::cluster::StateEnded;
+use crate::cluster::StateTransferResult;
 use crate::connections::Incarnation;
-use crate::history::{EventKind, Fact, History, MessageId};
+use crate::history::{EventKind, History, HistoryEntry, MessageId};
 use rgroups_core::{OpId, Trace, Uuid, View, ViewId};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The state transfers of a run. Positions are indices into [`History::facts`].
+/// The state transfers of a run. Events are identified by their index in the history.
 #[derive(Default)]
 pub(super) struct Transfers {
     /// The range of each request, which ends at `usize::MAX` if the request never ended.
     fetches: Vec<(Incarnation, Range<usize>)>,
-    /// The position at which a member first took a state that contained a message.
+    /// The history index at which a member first received a state that contained a message.
     covered: BTreeMap<(Incarnation, MessageId), usize>,
-    /// The position at which a member reported the loss of a message that the provider of its state
-    /// had missed.
+    /// The history index at which a member reported the loss of a message that the provider of its
+    /// state had missed.
     missed: BTreeMap<(Incarnation, MessageId), usize>,
-    /// The positions at which a member reported that its state lacks messages of a sender.
+    /// The history indices at which a member reported that its state lacks messages of a sender.
     reports: Vec<(Incarnation, Uuid, usize)>,
 }
 
 impl Transfers {
     pub(super) fn of(h: &History) -> Self {
-        let reports = h.facts.iter().enumerate().filter_map(|(i, f)| match f.event {
+        let reports = h.entries.iter().enumerate().filter_map(|(i, f)| match f.event {
             EventKind::Trace(Trace::MissingFromState { from, .. }) => {
                 Some((f.incarnation?, from, i))
             }
@@ -39,11 +39,11 @@ impl Transfers {
         let mut transfers = Self { reports: reports.collect(), ..Self::default() };
         let mut open: BTreeMap<(Incarnation, OpId), usize> = BTreeMap::new();
         let mut state: &[MessageId] = &[];
-        for (i, f) in h.facts.iter().enumerate() {
+        for (i, f) in h.entries.iter().enumerate() {
             let Some(incarnation) = f.incarnation else { continue };
             match &f.event {
-                EventKind::FetchesState(op, _) => drop(open.insert((incarnation, *op), i)),
-                EventKind::StateTaken(contents) => {
+                EventKind::StateFetchStarted(op, _) => drop(open.insert((incarnation, *op), i)),
+                EventKind::StateApplied(contents) => {
                     state = contents;
                     for m in state {
                         transfers.covered.entry((incarnation, *m)).or_insert(i);
@@ -52,7 +52,7 @@ impl Transfers {
                 EventKind::StateFetched(op, end) => {
                     let began = open.remove(&(incarnation, *op)).unwrap_or(i);
                     transfers.fetches.push((incarnation, began..i));
-                    if let StateEnded::Received(provider, _) = end
+                    if let StateTransferResult::Received(provider, _) = end
                         && let Some(provider) = h.incarnation_of(*provider)
                         && !transfers.reports.is_empty()
                     {
@@ -60,7 +60,7 @@ impl Transfers {
                             h,
                             provider,
                             state,
-                            snapshot_position(h, incarnation, provider, began..i)..i,
+                            snapshot_index(h, incarnation, provider, began..i)..i,
                         ) {
                             let sender = h.id(h.message(m).sender);
                             if let Some(at) = transfers.report(incarnation, sender, began) {
@@ -78,17 +78,17 @@ impl Transfers {
         transfers
     }
 
-    /// Returns the position at which `incarnation` first took a state that contains `m`.
+    /// Returns the history index at which `incarnation` first received a state that contains `m`.
     pub(super) fn covered_at(&self, incarnation: Incarnation, m: MessageId) -> Option<usize> {
         self.covered.get(&(incarnation, m)).copied()
     }
 
-    /// Returns whether `incarnation` took a state that contains `m` before position `end`.
+    /// Returns whether `incarnation` received a state that contains `m` before history index `end`.
     pub(super) fn covers(&self, incarnation: Incarnation, m: MessageId, end: usize) -> bool {
         self.covered_at(incarnation, m).is_some_and(|at| at < end)
     }
 
-    /// Returns the first position after `start` at which `incarnation` reported that its state
+    /// Returns the first history index after `start` at which `incarnation` reported that its state
     /// lacks messages of `sender`.
     pub(super) fn report(
         &self,
@@ -102,15 +102,17 @@ impl Transfers {
             .map(|r| r.2)
     }
 
-    /// Returns the position at which the application of `incarnation` saw a multicast that
-    /// [`in_stack_order`] has put at `position`. If a state transfer was in progress there, the
-    /// application saw the multicast only when the transfer ended.
-    pub(super) fn seen_at(&self, incarnation: Incarnation, position: usize) -> usize {
-        self.fetches_of(incarnation).find(|f| f.contains(&position)).map_or(position, |f| f.end)
+    /// Returns the history index at which the application of `incarnation` saw a multicast that
+    /// [`in_stack_order`] has put at `history_index`. If a state transfer was in progress there,
+    /// the application saw the multicast only when the transfer ended.
+    pub(super) fn seen_at(&self, incarnation: Incarnation, history_index: usize) -> usize {
+        self.fetches_of(incarnation)
+            .find(|f| f.contains(&history_index))
+            .map_or(history_index, |f| f.end)
     }
 
-    /// Returns the exemption that applies if `incarnation` took the state of a provider that missed
-    /// `m`, and reported a loss before `end`.
+    /// Returns the exemption that applies if `incarnation` received the state of a provider that
+    /// missed `m`, and reported a loss before `end`.
     pub(super) fn exemption(
         &self,
         incarnation: Incarnation,
@@ -140,25 +142,24 @@ impl Transfers {
             .map(|(_, during)| during)
     }
 
-    /// Returns whether `incarnation` was waiting for a state at some position in `during`.
+    /// Returns whether `incarnation` was waiting for a state at some history index in `during`.
     pub(super) fn is_fetching(&self, incarnation: Incarnation, during: Range<usize>) -> bool {
         self.fetches_of(incarnation).any(|f| f.start < during.end && during.start < f.end)
     }
 }
 
-/// Returns the position at which `provider` last received a state request from `requester` during a
-/// transfer.
-fn snapshot_position(
+/// Returns the history index at which `provider` last received a state request from `requester`
+/// during a transfer.
+fn snapshot_index(
     h: &History,
     requester: Incarnation,
     provider: Incarnation,
     transfer: Range<usize>,
 ) -> usize {
-    let asked =
-        |f: &Fact| matches!(f.event, EventKind::StateRequested(by) if by == h.id(requester));
+    let asked = |f: &HistoryEntry| matches!(f.event, EventKind::StateRequested(by) if by == h.id(requester));
     let last = transfer
         .clone()
-        .rfind(|i| h.facts[*i].incarnation == Some(provider) && asked(&h.facts[*i]));
+        .rfind(|i| h.entries[*i].incarnation == Some(provider) && asked(&h.entries[*i]));
     last.unwrap_or(transfer.start)
 }
 
@@ -170,12 +171,12 @@ fn missed_by(
     state: &[MessageId],
     transfer: Range<usize>,
 ) -> Vec<MessageId> {
-    let later = h.facts[transfer.start..].iter().filter_map(|f| match f.event {
+    let later = h.entries[transfer.start..].iter().filter_map(|f| match f.event {
         EventKind::Delivered { message, .. } if f.incarnation == Some(provider) => Some(message),
         _ => None,
     });
     let has: BTreeSet<MessageId> = later.chain(state.iter().copied()).collect();
-    let sent = h.facts[..transfer.end].iter().filter_map(|f| match f.event {
+    let sent = h.entries[..transfer.end].iter().filter_map(|f| match f.event {
         EventKind::Sent(m) if h.message(m).to.is_none() => Some(m),
         _ => None,
     });
@@ -184,7 +185,7 @@ fn missed_by(
 
 /// The views that [`in_stack_order`] includes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Views {
+pub(super) enum ViewFilter {
     /// The views that the application eventually saw.
     Seen,
     /// All installed views, including those that were still held back when the member ended.
@@ -192,22 +193,22 @@ pub(super) enum Views {
 }
 
 /// Returns a history in which each view that a state transfer withheld from the application is
-/// moved to the position at which the stack installed it. The withheld multicasts that precede such
-/// a view move with it, so their order relative to views is unchanged.
-pub(super) fn in_stack_order(h: &History, views: Views) -> Cow<'_, History> {
-    if !h.facts.iter().any(|f| matches!(f.event, EventKind::FetchesState(..))) {
+/// moved to the history index at which the stack installed it. The withheld multicasts that precede
+/// such a view move with it, so their order relative to views is unchanged.
+pub(super) fn in_stack_order(h: &History, views: ViewFilter) -> Cow<'_, History> {
+    if !h.entries.iter().any(|f| matches!(f.event, EventKind::StateFetchStarted(..))) {
         return Cow::Borrowed(h);
     }
-    // For each fact, the position of the fact that it will directly follow.
-    let mut places: Vec<usize> = (0..h.facts.len()).collect();
+    // For each history entry, the index of the entry that it will directly follow.
+    let mut target_indices: Vec<usize> = (0..h.entries.len()).collect();
     let mut known: BTreeMap<ViewId, &Arc<View>> = BTreeMap::new();
     let mut installed: BTreeMap<(Incarnation, ViewId), usize> = BTreeMap::new();
     let mut multicasts: BTreeMap<Incarnation, Vec<usize>> = BTreeMap::new();
-    for (i, f) in h.facts.iter().enumerate() {
+    for (i, f) in h.entries.iter().enumerate() {
         let Some(incarnation) = f.incarnation else { continue };
         match &f.event {
-            EventKind::Trace(Trace::ViewPassed { view, .. }) => {
-                installed.entry((incarnation, *view)).or_insert_with(|| end_of_turn(h, i));
+            EventKind::Trace(Trace::ViewReachedLayer { view, .. }) => {
+                installed.entry((incarnation, *view)).or_insert_with(|| end_of_iteration(h, i));
             }
             EventKind::Trace(Trace::ViewHeld(view)) => drop(known.insert(view.id, view)),
             EventKind::Delivered { multicast: true, .. } => {
@@ -217,32 +218,39 @@ pub(super) fn in_stack_order(h: &History, views: Views) -> Cow<'_, History> {
                 known.insert(view.id, view);
                 let before = multicasts.remove(&incarnation).unwrap_or_default();
                 let Some(at) = installed.remove(&(incarnation, view.id)) else { continue };
-                before.into_iter().chain([i]).for_each(|n| places[n] = n.min(at));
+                before.into_iter().chain([i]).for_each(|n| target_indices[n] = n.min(at));
             }
             _ => {}
         }
     }
-    let mut facts: Vec<(usize, Fact)> = places.into_iter().zip(h.facts.iter().cloned()).collect();
-    for ((incarnation, id), at) in installed.into_iter().filter(|_| views == Views::Installed) {
+    let mut entries: Vec<(usize, HistoryEntry)> =
+        target_indices.into_iter().zip(h.entries.iter().cloned()).collect();
+    for ((incarnation, id), at) in installed.into_iter().filter(|_| views == ViewFilter::Installed)
+    {
         let Some(view) = known.get(&id) else { continue };
         let event = EventKind::View(Arc::clone(view));
-        facts.push((at, Fact { at: h.facts[at].at, incarnation: Some(incarnation), event }));
+        entries.push((
+            at,
+            HistoryEntry { at: h.entries[at].at, incarnation: Some(incarnation), event },
+        ));
     }
-    facts.sort_by_key(|(place, _)| *place);
-    let facts = facts.into_iter().map(|(place, f)| Fact { at: h.facts[place].at, ..f });
+    entries.sort_by_key(|(target_index, _)| *target_index);
+    let entries = entries
+        .into_iter()
+        .map(|(target_index, f)| HistoryEntry { at: h.entries[target_index].at, ..f });
     let mut moved = h.clone();
-    moved.facts = facts.collect();
+    moved.entries = entries.collect();
     Cow::Owned(moved)
 }
 
-/// Returns the position of the last fact in the turn (one event-loop iteration) that contains
-/// `position`.
-fn end_of_turn(h: &History, position: usize) -> usize {
-    let first = &h.facts[position];
-    let turn = h.facts[position..]
+/// Returns the index of the last history entry in the event-loop iteration that contains
+/// `history_index`.
+fn end_of_iteration(h: &History, history_index: usize) -> usize {
+    let first = &h.entries[history_index];
+    let iteration = h.entries[history_index..]
         .iter()
         .take_while(|f| f.at == first.at && f.incarnation == first.incarnation);
-    position + turn.count() - 1
+    history_index + iteration.count() - 1
 }
 
 #[cfg(test)]
@@ -252,12 +260,16 @@ mod tests {
 
     /// B takes the state of C while a multicast of A is in flight; the run comes to rest.
     fn violations(in_state: bool, provider_delivers: bool, reported: bool) -> Vec<&'static str> {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = send(&mut h, A, None);
         deliver(&mut h, A, m);
-        push(&mut h, B, EventKind::FetchesState(OpId(1), rgroups_core::Duration::from_secs(9)));
-        push(&mut h, B, EventKind::StateTaken(in_state.then_some(m).into_iter().collect()));
-        push(&mut h, B, EventKind::StateFetched(OpId(1), StateEnded::Received(id(C), 0)));
+        push(
+            &mut h,
+            B,
+            EventKind::StateFetchStarted(OpId(1), rgroups_core::Duration::from_secs(9)),
+        );
+        push(&mut h, B, EventKind::StateApplied(in_state.then_some(m).into_iter().collect()));
+        push(&mut h, B, EventKind::StateFetched(OpId(1), StateTransferResult::Received(id(C), 0)));
         if reported {
             push(&mut h, B, EventKind::Trace(Trace::MissingFromState { from: id(A), count: 1 }));
         }
@@ -284,24 +296,28 @@ mod tests {
 
     #[test]
     fn held_back_view_moves_with_earlier_multicasts() {
-        let mut h = together();
-        push(&mut h, B, EventKind::FetchesState(OpId(1), rgroups_core::Duration::from_secs(9)));
+        let mut h = three_members_in_one_view();
+        push(
+            &mut h,
+            B,
+            EventKind::StateFetchStarted(OpId(1), rgroups_core::Duration::from_secs(9)),
+        );
         let (before, after) = (send(&mut h, C, None), send(&mut h, A, None));
         let next = view(4, A, &[A, B]).id;
-        push(&mut h, B, EventKind::Trace(Trace::ViewPassed { layer: 0, view: next }));
+        push(&mut h, B, EventKind::Trace(Trace::ViewReachedLayer { layer: 0, view: next }));
         install(&mut h, A, 4, A, &[A, B]);
-        let stack_time = h.facts[h.facts.len() - 2].at;
+        let stack_time = h.entries[h.entries.len() - 2].at;
         let views = |h: &History, which| in_stack_order(h, which).views_of(B).len();
-        assert_eq!((views(&h, Views::Seen), views(&h, Views::Installed)), (1, 2));
+        assert_eq!((views(&h, ViewFilter::Seen), views(&h, ViewFilter::Installed)), (1, 2));
 
         deliver(&mut h, B, before);
         install(&mut h, B, 4, A, &[A, B]);
         deliver(&mut h, B, after);
-        let moved = in_stack_order(&h, Views::Seen);
+        let moved = in_stack_order(&h, ViewFilter::Seen);
         let last: Vec<_> =
-            moved.facts.iter().rev().take(4).map(|f| (f.incarnation, f.at)).collect();
+            moved.entries.iter().rev().take(4).map(|f| (f.incarnation, f.at)).collect();
         assert_eq!(last[2..], [(Some(B), stack_time); 2]);
-        assert_eq!(last[0].1, h.facts.last().unwrap().at);
-        assert_eq!(moved.views_of(B)[1].0, h.facts.len() - 3);
+        assert_eq!(last[0].1, h.entries.last().unwrap().at);
+        assert_eq!(moved.views_of(B)[1].0, h.entries.len() - 3);
     }
 }

@@ -3,16 +3,16 @@
 
 use super::faults::member_violation;
 use super::{Violation, tally};
-use crate::history::{EventKind, Fact, History};
+use crate::history::{EventKind, History, HistoryEntry};
 
 /// Checks the samples taken after faults and sends have ended for duplicate connections (M3) and
 /// for addresses that belong to no process of the run (M4).
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
-    h.facts.iter().filter_map(|f| check_sample(h, f)).collect()
+    h.entries.iter().filter_map(|f| check_sample(h, f)).collect()
 }
 
-fn check_sample(h: &History, f: &Fact) -> Option<Violation> {
+fn check_sample(h: &History, f: &HistoryEntry) -> Option<Violation> {
     match &f.event {
         EventKind::ConnectedTo(peers) => {
             tally::checked("M3", peers.len());
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn duplicate_connection_violates_m3() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::ConnectedTo(vec![B, C]));
         assert_eq!(check(&h), []);
         push(&mut h, A, EventKind::ConnectedTo(vec![B, C, B]));
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn foreign_address_violates_m4() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::KnownPeers(vec![id(B)]));
         assert_eq!(check(&h), []);
         push(&mut h, A, EventKind::KnownPeers(vec![id(B), id(Incarnation(9))]));

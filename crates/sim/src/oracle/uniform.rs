@@ -4,7 +4,7 @@
 //! those members therefore delivers it too, unless it crashes or leaves before the next view. This
 //! holds even if the member that delivered first crashes, and on every side of a partition.
 
-use super::transfers::{Transfers, Views, in_stack_order};
+use super::transfers::{Transfers, ViewFilter, in_stack_order};
 use super::{Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
@@ -14,19 +14,19 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Checks that a message that one member delivers is delivered by all survivors of its view (D4).
 #[must_use]
 pub fn check(h: &History) -> Option<Violation> {
-    let h = &in_stack_order(h, Views::Seen);
+    let h = &in_stack_order(h, ViewFilter::Seen);
     let transfers = Transfers::of(h);
     let mut views: BTreeMap<Incarnation, ViewId> = BTreeMap::new();
     // The members that have raised `NotUniform` in their current view.
     let mut warned: BTreeSet<Incarnation> = BTreeSet::new();
     // The survivors of each view: the members that installed it and then a later view.
     let mut survivors_by_view: BTreeMap<ViewId, Vec<Incarnation>> = BTreeMap::new();
-    let mut sent_in: BTreeMap<MessageId, ViewId> = BTreeMap::new();
+    let mut sending_views: BTreeMap<MessageId, ViewId> = BTreeMap::new();
     let mut delivered: BTreeSet<(MessageId, Incarnation)> = BTreeSet::new();
     // The first member that delivered each message in a view, with and without a `NotUniform`
     // warning.
     let mut first_delivery: BTreeMap<(MessageId, ViewId, bool), Incarnation> = BTreeMap::new();
-    for (incarnation, event) in h.facts.iter().filter_map(|f| Some((f.incarnation?, &f.event))) {
+    for (incarnation, event) in h.entries.iter().filter_map(|f| Some((f.incarnation?, &f.event))) {
         match event {
             EventKind::View(view) => {
                 warned.remove(&incarnation);
@@ -35,7 +35,9 @@ pub fn check(h: &History) -> Option<Violation> {
                 }
             }
             EventKind::NotUniform => drop(warned.insert(incarnation)),
-            EventKind::Sent(m) => sent_in.extend(views.get(&incarnation).map(|view| (*m, *view))),
+            EventKind::Sent(m) => {
+                sending_views.extend(views.get(&incarnation).map(|view| (*m, *view)))
+            }
             EventKind::Delivered { message, multicast: true, .. }
                 if h.message(*message).ordered =>
             {
@@ -56,7 +58,7 @@ pub fn check(h: &History) -> Option<Violation> {
         let is_addressee =
             |survivor: &&Incarnation| h.message(m).loopback || h.message(m).sender != **survivor;
         let was_member_at_send = |survivor: &Incarnation| {
-            sent_in
+            sending_views
                 .get(&m)
                 .and_then(|v| survivors_by_view.get(v))
                 .is_some_and(|survivors| survivors.contains(survivor))
@@ -65,9 +67,9 @@ pub fn check(h: &History) -> Option<Violation> {
             survivors_by_view.get(&view)?.iter().filter(is_addressee).find(|survivor| {
                 let has_message = delivered.contains(&(m, **survivor))
                     || transfers.covers(**survivor, m, usize::MAX);
-                // The case is exempt if the delivering member had raised `NotUniform`, if the survivor
-                // was not in the view in which the message was sent, or if it reported that its
-                // transferred state lacks the message.
+                // The case is exempt if the delivering member had raised `NotUniform`, if the
+                // survivor was not in the view in which the message was sent, or if it reported
+                // that its transferred state lacks the message.
                 let exemption = warned.then_some(Exemption::NonUniformDelivery);
                 let exemption = exemption
                     .or((!was_member_at_send(survivor)).then_some(Exemption::SentBeforeJoin));
@@ -95,7 +97,7 @@ mod tests {
     #[test]
     fn unreported_non_uniform_delivery_violates_d4() {
         for reported in [false, true] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             let m = send(&mut h, A, None);
             if reported {
                 push(&mut h, A, EventKind::NotUniform);

@@ -5,11 +5,11 @@
 //! state transfer that could delay it. In any case it arrives before the run is at rest, which is
 //! the phase after all faults and sends have ended.
 //!
-//! A `Exemption` is a documented exemption from these guarantees.
+//! An `Exemption` names a documented case in which these guarantees do not apply.
 
-use super::bounds::Bounds;
 use super::delivery::{MemberLog, violation};
-use super::faults::{Faults, position_after, run_lasted_until};
+use super::faults::{Faults, index_after, run_lasted_until};
+use super::time_bounds::TimeBounds;
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
 use super::{Conditions, Exemption, Violation, tally};
@@ -37,7 +37,7 @@ impl CreditWait {
 /// they last from its first blocked queue to its last unblocked one.
 pub(super) fn credit_waits(h: &History) -> Vec<CreditWait> {
     let mut credit_waits: Vec<CreditWait> = Vec::new();
-    for f in &h.facts {
+    for f in &h.entries {
         let (Some(of), EventKind::Trace(t)) = (f.incarnation, &f.event) else { continue };
         match t {
             Trace::Blocked { .. } => {
@@ -62,14 +62,14 @@ type Stream<'a> = (Incarnation, Option<&'a [Uuid]>);
 pub(super) struct Obligations<'a> {
     h: &'a History,
     logs: &'a [MemberLog],
-    /// The position (index in `History::facts`) at which each message was accepted.
+    /// The history index at which each message was accepted.
     pub(super) accepted: &'a BTreeMap<MessageId, usize>,
     pub(super) transfers: Transfers,
-    /// The position at which each message was first delivered to each member.
+    /// The history index at which each message was first delivered to each member.
     delivered: BTreeMap<(Incarnation, MessageId), usize>,
-    /// The position at which each member began to leave or crashed.
+    /// The history index at which each member began to leave or crashed.
     departures: Vec<Option<usize>>,
-    /// The positions at which members raised `FlushIncomplete` or `NotSynchronous`.
+    /// The history indices at which members raised `FlushIncomplete` or `NotSynchronous`.
     disagreements: Vec<(Incarnation, usize)>,
     /// The first and last ordered message of each sender and destination.
     streams: BTreeMap<Stream<'a>, (MessageId, MessageId)>,
@@ -95,7 +95,7 @@ impl<'a> Obligations<'a> {
             let sent = h.message(*m);
             streams.entry((sent.sender, sent.to.as_deref())).or_insert((*m, *m)).1 = *m;
         }
-        let disagreements = h.facts.iter().enumerate().filter_map(|(i, f)| match f.event {
+        let disagreements = h.entries.iter().enumerate().filter_map(|(i, f)| match f.event {
             EventKind::Trace(Trace::FlushIncomplete { .. } | Trace::NotSynchronous { .. }) => {
                 Some((f.incarnation?, i))
             }
@@ -118,9 +118,9 @@ impl<'a> Obligations<'a> {
     /// that leaves (A14).
     pub(super) fn check(&self, c: &Conditions) -> Vec<Violation> {
         let mut found = Vec::new();
-        if let Some(rest) = self.h.phase(Phase::AtRest) {
-            found.extend(self.undelivered_at_rest(rest));
-            found.extend(self.lost_in_leaves(rest));
+        if let Some(at_rest_index) = self.h.phase(Phase::AtRest) {
+            found.extend(self.undelivered_at_rest(at_rest_index));
+            found.extend(self.lost_in_leaves(at_rest_index));
         }
         if let Some(bounds) = &c.bounds {
             found.extend(self.late_deliveries(&Faults::of(self.h), bounds));
@@ -128,13 +128,13 @@ impl<'a> Obligations<'a> {
         found
     }
 
-    fn undelivered_at_rest(&self, rest: usize) -> Vec<Violation> {
+    fn undelivered_at_rest(&self, at_rest_index: usize) -> Vec<Violation> {
         let crashed = |member: Incarnation| {
-            let departure = self.departures[member.0].filter(|at| *at < rest);
-            departure.map(|at| matches!(self.h.facts[at].event, EventKind::Died { .. }))
+            let departure = self.departures[member.0].filter(|at| *at < at_rest_index);
+            departure.map(|at| matches!(self.h.entries[at].event, EventKind::Died { .. }))
         };
         let mut found = Vec::new();
-        for (m, at) in self.accepted.iter().filter(|(_, at)| **at < rest) {
+        for (m, at) in self.accepted.iter().filter(|(_, at)| **at < at_rest_index) {
             let crash = match crashed(self.h.message(*m).sender) {
                 Some(true) => Some(Exemption::CrashedSender),
                 // The sender left: see `lost_in_leaves`.
@@ -142,9 +142,9 @@ impl<'a> Obligations<'a> {
                 None => None,
             };
             let invariant = self.invariant_of(*m, *at);
-            for to in self.addressees(*m, *at).filter(|to| self.is_present(*to, rest)) {
-                let exemption = crash.or_else(|| self.exemption(*m, to, *at, rest));
-                if tally::violates(invariant, self.has(to, *m, rest), exemption) {
+            for to in self.addressees(*m, *at).filter(|to| self.is_present(*to, at_rest_index)) {
+                let exemption = crash.or_else(|| self.exemption(*m, to, *at, at_rest_index));
+                if tally::violates(invariant, self.has(to, *m, at_rest_index), exemption) {
                     found.push(violation(self.h, invariant, to, *m, "never delivered"));
                 }
             }
@@ -154,16 +154,17 @@ impl<'a> Obligations<'a> {
 
     /// A14: the messages that a member had accepted when it closed arrive too, unless the close
     /// reports otherwise.
-    fn lost_in_leaves(&self, rest: usize) -> Vec<Violation> {
+    fn lost_in_leaves(&self, at_rest_index: usize) -> Vec<Violation> {
         let h = self.h;
         let close = |incarnation: Incarnation| {
-            let leave_began = self.departures[incarnation.0].filter(|at| *at < rest)?;
+            let leave_began = self.departures[incarnation.0].filter(|at| *at < at_rest_index)?;
             let end = h.end_of(incarnation)?;
-            let reported =
-                h.facts_of(incarnation).any(|(_, f)| matches!(f.event, EventKind::Undelivered(_)));
+            let reported = h
+                .entries_of(incarnation)
+                .any(|(_, f)| matches!(f.event, EventKind::Undelivered(_)));
             // The way in which the member ended decides whether it may lose messages. A crash
             // without a preceding leave is checked in `undelivered_at_rest` instead.
-            let exemption = match h.facts[end].event {
+            let exemption = match h.entries[end].event {
                 EventKind::Left { .. }
                     if end == leave_began && h.primary.minority == Minority::Leave =>
                 {
@@ -187,15 +188,16 @@ impl<'a> Obligations<'a> {
                 continue;
             }
             let sender = &self.logs[sent.sender.0];
-            for to in self.addressees(*m, *at).filter(|to| self.is_present(*to, rest)) {
+            for to in self.addressees(*m, *at).filter(|to| self.is_present(*to, at_rest_index)) {
                 let to = &self.logs[to.0];
-                let reaches = |s: &Incarnation| self.logs[s.0].one_epoch(to.id, *at, *end);
-                let together = stay_together(sender, to, *at, *leave_began)
+                let reaches =
+                    |s: &Incarnation| self.logs[s.0].stays_in_view_without_merge(to.id, *at, *end);
+                let connected = stay_in_common_views(sender, to, *at, *leave_began)
                     && self.senders(*m, *at, *end).iter().all(reaches);
-                let exemption = exemption.or((!together).then_some(Exemption::SeparatedMembers));
-                let exemption =
-                    exemption.or_else(|| self.lost_in_transit(*m, to.incarnation, *at, rest));
-                if tally::violates("A14", self.has(to.incarnation, *m, rest), exemption) {
+                let exemption = exemption.or((!connected).then_some(Exemption::SeparatedMembers));
+                let exemption = exemption
+                    .or_else(|| self.lost_in_transit(*m, to.incarnation, *at, at_rest_index));
+                if tally::violates("A14", self.has(to.incarnation, *m, at_rest_index), exemption) {
                     found.push(violation(
                         h,
                         "A14",
@@ -212,16 +214,17 @@ impl<'a> Obligations<'a> {
     /// Checks the delivery deadline, which starts when flow control admits the message. It restarts
     /// after each fault, each wait for credit (a fragment may still be queued) and each state
     /// transfer of the receiver.
-    fn late_deliveries(&self, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
+    fn late_deliveries(&self, faults: &Faults, bounds: &TimeBounds) -> Vec<Violation> {
         // A member that was recently paused or unreachable has a backlog, so each fault is extended
         // by this time.
         const RECOVERY: Duration = Duration::from_secs(1);
         let h = self.h;
-        let (credit_waits, refusals) = (credit_waits(h), super::primary::refusals(h));
-        let time = |position: usize| h.facts.get(position).map_or(Time(u64::MAX), |f| f.at);
+        let (credit_waits, refusals) = (credit_waits(h), super::primary::non_primary_periods(h));
+        let time =
+            |history_index: usize| h.entries.get(history_index).map_or(Time(u64::MAX), |f| f.at);
         let mut found = Vec::new();
         for (m, accepted) in self.accepted {
-            let (at, sent) = (h.facts[*accepted].at, h.message(*m));
+            let (at, sent) = (h.entries[*accepted].at, h.message(*m));
             let allowed = bounds.delivery(sent.to.is_none());
             // If the fault hit the sequencer, the message also waits for the view change that
             // replaces the sequencer.
@@ -229,7 +232,7 @@ impl<'a> Obligations<'a> {
                 true => RECOVERY + bounds.view_change() + TAIL_REPAIR,
                 false => RECOVERY,
             };
-            let senders = self.senders(*m, *accepted, h.facts.len());
+            let senders = self.senders(*m, *accepted, h.entries.len());
             let credit_waits =
                 credit_waits.iter().filter(|w| senders.contains(&w.of)).map(|w| (w.from, w.to));
             let faults = faults.spans().iter().map(|s| (s.from, s.to + recovery));
@@ -245,7 +248,7 @@ impl<'a> Obligations<'a> {
                 let fetches = self.transfers.fetches_of(to).map(|f| (time(f.start), time(f.end)));
                 let deadline =
                     extended_deadline(at, allowed, delays.iter().copied().chain(fetches));
-                let end = position_after(h, deadline);
+                let end = index_after(h, deadline);
                 let present = self.is_present(sent.sender, end) && self.is_present(to, end);
                 if !present || !run_lasted_until(h, deadline) {
                     continue;
@@ -292,23 +295,23 @@ impl<'a> Obligations<'a> {
         let view = sender.view_at(accepted).filter(|_| sent.reliable);
         let members = view.into_iter().flat_map(|v| v.members.iter().copied());
         let wanted = members.filter(move |id| match sent.to {
-            Some(_) => sent.names(*id),
+            Some(_) => sent.is_addressed_to(*id),
             None => *id != sender.id || sent.loopback,
         });
         wanted.filter_map(|id| self.h.incarnation_of(id))
     }
 
-    fn is_present(&self, incarnation: Incarnation, position: usize) -> bool {
-        self.departures[incarnation.0].is_none_or(|at| at > position)
+    fn is_present(&self, incarnation: Incarnation, history_index: usize) -> bool {
+        self.departures[incarnation.0].is_none_or(|at| at > history_index)
     }
 
-    /// Returns whether `to` had `m` before position `end`.
+    /// Returns whether `to` had `m` before history index `end`.
     pub(super) fn has(&self, to: Incarnation, m: MessageId, end: usize) -> bool {
         self.delivered.get(&(to, m)).is_some_and(|at| *at < end)
             || self.transfers.covers(to, m, end)
     }
 
-    /// Returns the exemption under which `to` may lack `m` at position `end`.
+    /// Returns the exemption under which `to` may lack `m` at history index `end`.
     pub(super) fn exemption(
         &self,
         m: MessageId,
@@ -317,7 +320,7 @@ impl<'a> Obligations<'a> {
         end: usize,
     ) -> Option<Exemption> {
         let sender = &self.logs[self.h.message(m).sender.0];
-        match stay_together(sender, &self.logs[to.0], accepted, end) {
+        match stay_in_common_views(sender, &self.logs[to.0], accepted, end) {
             true => self.lost_in_transit(m, to, accepted, end),
             false => Some(Exemption::SeparatedMembers),
         }
@@ -376,10 +379,10 @@ fn extended_deadline(
     })
 }
 
-/// Returns whether `s` and `p` are in common views from position `from` to `to`, with no merge that
-/// reunites them. This includes the case that `p` is already in the view of `s` and is about to
-/// install it.
-pub(super) fn stay_together(s: &MemberLog, p: &MemberLog, from: usize, to: usize) -> bool {
+/// Returns whether `s` and `p` are in common views from history index `from` to `to`, with no merge
+/// that reunites them. This includes the case that `p` is already in the view of `s` and is about
+/// to install it.
+pub(super) fn stay_in_common_views(s: &MemberLog, p: &MemberLog, from: usize, to: usize) -> bool {
     if s.incarnation == p.incarnation {
         return s.views_between(from, to).iter().all(|(_, v)| v.contains(s.id));
     }
@@ -387,7 +390,9 @@ pub(super) fn stay_together(s: &MemberLog, p: &MemberLog, from: usize, to: usize
     // that had yet to install its partition's view when the merged view arrived still belonged to
     // that partition.
     let separated = |v: &View| {
-        v.is_merge() && (s.view_before(v.id) != p.view_before(v.id) || v.reunites(s.id, p.id))
+        v.is_merge()
+            && (s.view_before(v.id) != p.view_before(v.id)
+                || v.merges_from_different_views(s.id, p.id))
     };
     let stays_in_views = |log: &MemberLog, other: Uuid, since: usize| {
         log.views_between(since, to).iter().all(|(_, v)| v.contains(other) && !separated(v))
@@ -417,7 +422,7 @@ mod tests {
     /// Returns a history in which A, B and C are in their second view, so that no message counts as
     /// the first after a join (C7).
     fn settled() -> History {
-        let mut h = trio();
+        let mut h = three_started_nodes();
         for (n, incarnation) in [(2, A), (2, B), (2, C)] {
             install(&mut h, incarnation, n, A, &[A, B, C]);
         }
@@ -430,7 +435,7 @@ mod tests {
     #[test]
     fn unreported_loss_in_a_leave_violates_a14() {
         for (is_reported, violated) in [(false, &["A14"][..]), (true, &[])] {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             send(&mut h, A, Some(B));
             push(&mut h, A, EventKind::LeaveRequested);
             if is_reported {
@@ -465,7 +470,7 @@ mod tests {
 
     #[test]
     fn undelivered_first_message_violates_c7() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let (first, m) = (send(&mut h, A, None), send(&mut h, A, None));
         for (incarnation, m) in [(A, first), (A, m), (B, first), (B, m), (C, m)] {
             deliver(&mut h, incarnation, m);
@@ -476,7 +481,7 @@ mod tests {
 
     #[test]
     fn lost_oob_message_violates_c8() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         send(&mut h, A, Some(B));
         h.messages[0].ordered = false;
         at_rest(&mut h);
@@ -485,7 +490,7 @@ mod tests {
 
     #[test]
     fn lost_unreliable_message_passes() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         send(&mut h, A, Some(B));
         (h.messages[0].ordered, h.messages[0].reliable) = (false, false);
         at_rest(&mut h);
@@ -499,9 +504,9 @@ mod tests {
             let (first, last) = (send(&mut h, A, Some(B)), send(&mut h, A, Some(B)));
             deliver(&mut h, B, first);
             if fault {
-                push(&mut h, B, EventKind::Frozen(true));
+                push(&mut h, B, EventKind::Paused(true));
             }
-            push_at(&mut h, Time(30_000_000_000), Some(B), EventKind::Consumes(None));
+            push_at(&mut h, Time(30_000_000_000), Some(B), EventKind::ConsumptionRate(None));
             deliver(&mut h, B, last);
             at_rest(&mut h);
             assert_eq!(found(&h), expected);
@@ -515,7 +520,7 @@ mod tests {
         let by = vec![id(B)];
         push(&mut h, A, EventKind::Trace(Trace::Blocked { pool: Pool::Unicast, by }));
         let m = send(&mut h, A, Some(B));
-        push_at(&mut h, Time(30_000_000_000), Some(B), EventKind::Consumes(None));
+        push_at(&mut h, Time(30_000_000_000), Some(B), EventKind::ConsumptionRate(None));
         push(&mut h, A, EventKind::Trace(Trace::Unblocked { pool: Pool::Unicast }));
         deliver(&mut h, B, m);
         at_rest(&mut h);
@@ -524,7 +529,7 @@ mod tests {
 
     #[test]
     fn excluded_member_may_lack_a_message() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         send(&mut h, A, Some(B));
         install(&mut h, A, 4, A, &[A, C]);
         at_rest(&mut h);
@@ -536,7 +541,7 @@ mod tests {
         for (partitions, expected) in
             [([&[A][..], &[B, C][..]], [].as_slice()), ([&[A, B][..], &[C][..]], &["C6"])]
         {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             let (first, m) = (send(&mut h, A, Some(B)), send(&mut h, A, Some(B)));
             deliver(&mut h, B, first);
             let mut merged = view(5, A, &[A, B, C]);
@@ -552,7 +557,7 @@ mod tests {
 
     #[test]
     fn message_sent_before_joiner_installs_view_is_due() {
-        let mut h = trio();
+        let mut h = three_started_nodes();
         install(&mut h, A, 1, A, &[A, B]);
         send(&mut h, A, Some(B));
         install(&mut h, B, 1, A, &[A, B]);

@@ -85,9 +85,9 @@ fn creator_led_merge(
 ) -> Option<Violation> {
     let creator = h.incarnation_of(v.id.creator).filter(|_| v.is_merge())?;
     let (mut led, mut contributed) = (false, false);
-    for (_, f) in h.facts_of(creator).take_while(|(i, _)| *i < at) {
+    for (_, f) in h.entries_of(creator).take_while(|(i, _)| *i < at) {
         match &f.event {
-            EventKind::Trace(Trace::ViewPassed { view, .. }) if view.id < v.id.id => {
+            EventKind::Trace(Trace::ViewReachedLayer { view, .. }) if view.id < v.id.id => {
                 (led, contributed) = (false, false);
             }
             EventKind::Trace(Trace::Merge { step: "started" }) => led = true,
@@ -110,14 +110,14 @@ fn layers_agree(
 ) -> Option<Violation> {
     let app: Vec<ViewId> = views.iter().map(|(_, v)| v.id).collect();
     let mut layers: BTreeMap<u8, Vec<ViewId>> = BTreeMap::new();
-    for (_, f) in h.facts_of(incarnation) {
-        if let EventKind::Trace(Trace::ViewPassed { layer, view }) = &f.event {
+    for (_, f) in h.entries_of(incarnation) {
+        if let EventKind::Trace(Trace::ViewReachedLayer { layer, view }) = &f.event {
             layers.entry(*layer).or_default().push(*view);
         }
     }
     let mismatch = layers.iter().find(|(_, seen)| {
-        // A process that died in the middle of a turn (one event-loop iteration) may not have
-        // notified its application of the last view, so only the common prefix is compared.
+        // A process that died in the middle of an event-loop iteration may not have notified its
+        // application of the last view, so only the common prefix is compared.
         let n = seen.len().min(app.len());
         seen[..n] != app[..n]
     });
@@ -157,7 +157,7 @@ fn merges_are_sound(
         }
         let known = |s: &View| {
             by_id.contains_key(&s.id)
-                || h.facts.iter().any(|f| installs_in_layer(&f.event, s.id))
+                || h.entries.iter().any(|f| installs_in_layer(&f.event, s.id))
                 || h.all_incarnations()
                     .any(|member| h.views_of(member).iter().any(|(_, o)| o.id == s.id))
         };
@@ -172,7 +172,7 @@ fn merges_are_sound(
 /// events are not sufficient, because an application that waits for a state transfer is notified
 /// much later, or never.
 fn installs_in_layer(event: &EventKind, id: ViewId) -> bool {
-    matches!(event, EventKind::Trace(Trace::ViewPassed { view, .. }) if *view == id)
+    matches!(event, EventKind::Trace(Trace::ViewReachedLayer { view, .. }) if *view == id)
 }
 
 /// A9: a member that left or died and was then excluded never returns under the same UUID.
@@ -188,7 +188,7 @@ fn no_resurrection(
         // death. That is not a return, so look for the exclusion only after its first appearance.
         let Some(first) = views.iter().position(|(_, v)| v.contains(departed)) else { continue };
         let was_installed =
-            |id| h.facts_of(incarnation).any(|(i, f)| i < end && installs_in_layer(&f.event, id));
+            |id| h.entries_of(incarnation).any(|(i, f)| i < end && installs_in_layer(&f.event, id));
         let after =
             |(i, v): &(usize, Arc<View>)| *i > end && !v.contains(departed) && !was_installed(v.id);
         let excluded = views[first..].iter().position(after).map(|i| first + i);
@@ -209,7 +209,7 @@ fn stays_stable(
     incarnation: Incarnation,
     views: &[(usize, Arc<View>)],
 ) -> Option<Violation> {
-    let end = h.phase(Phase::End).unwrap_or(h.facts.len());
+    let end = h.phase(Phase::End).unwrap_or(h.entries.len());
     let takes_part = |at: usize| h.departure_of(incarnation).is_none_or(|i| i > at);
     tally::checked("A11", usize::from(h.phase(Phase::Converged).is_some_and(takes_part)));
     let (_, v) = views.iter().find(|(i, _)| *i < end && is_after(h, Phase::Converged, *i))?;
@@ -229,26 +229,26 @@ mod tests {
 
     #[test]
     fn identical_views_pass() {
-        assert!(found(&together()).is_empty());
+        assert!(found(&three_members_in_one_view()).is_empty());
     }
 
     #[test]
     fn view_without_local_member_violates_a1() {
-        let mut h = trio();
+        let mut h = three_started_nodes();
         install(&mut h, C, 2, A, &[A, B]);
         assert_eq!(found(&h), ["A1"]);
     }
 
     #[test]
     fn repeated_view_number_violates_a2() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         install(&mut h, B, 3, A, &[A, B, C]);
         assert_eq!(found(&h), ["A2"]);
     }
 
     #[test]
     fn different_views_with_one_id_violate_a3() {
-        let mut h = trio();
+        let mut h = three_started_nodes();
         install(&mut h, A, 2, A, &[A, B]);
         install(&mut h, B, 2, A, &[B, A]);
         assert!(found(&h).contains(&"A3"));
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn view_created_by_non_member_violates_a4() {
-        let mut h = trio();
+        let mut h = three_started_nodes();
         install(&mut h, A, 1, A, &[A, B]);
         install(&mut h, A, 2, C, &[A, B]);
         assert_eq!(found(&h), ["A4"]);
@@ -265,7 +265,7 @@ mod tests {
     #[test]
     fn merged_view_created_by_non_leader_violates_a4() {
         for (step, expected) in [("asked", &["A4"][..]), ("started", &[])] {
-            let mut h = trio();
+            let mut h = three_started_nodes();
             install(&mut h, A, 1, A, &[A]);
             install(&mut h, B, 1, B, &[B]);
             push(&mut h, A, EventKind::Trace(Trace::Merge { step }));
@@ -278,22 +278,22 @@ mod tests {
 
     #[test]
     fn unknown_member_violates_a5() {
-        let mut h = trio();
+        let mut h = three_started_nodes();
         install(&mut h, A, 1, A, &[A, Incarnation(9)]);
         assert_eq!(found(&h), ["A5"]);
     }
 
     #[test]
     fn layer_with_different_view_violates_a6() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let seen = view(4, A, &[A]).id;
-        push(&mut h, A, EventKind::Trace(Trace::ViewPassed { layer: 9, view: seen }));
+        push(&mut h, A, EventKind::Trace(Trace::ViewReachedLayer { layer: 9, view: seen }));
         assert_eq!(found(&h), ["A6"]);
     }
 
     #[test]
     fn merge_of_nonexistent_view_violates_a8() {
-        let mut h = trio();
+        let mut h = three_started_nodes();
         install(&mut h, A, 1, A, &[A]);
         let mut merged = view(5, A, &[A, B]);
         merged.subgroups = vec![view(1, A, &[A]), view(3, B, &[B])].into();
@@ -303,7 +303,7 @@ mod tests {
 
     #[test]
     fn returning_dead_member_violates_a9() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, C, EventKind::Died { power_off: false });
         install(&mut h, A, 4, A, &[A, B]);
         install(&mut h, A, 5, A, &[A, B, C]);
@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn view_after_convergence_violates_a11() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         phase(&mut h, Phase::Converged);
         install(&mut h, A, 4, A, &[A, B, C]);
         assert_eq!(found(&h), ["A11"]);

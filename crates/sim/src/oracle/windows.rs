@@ -4,7 +4,7 @@
 //! application has not read.
 
 use super::faults::Faults;
-use super::{Conditions, Exemption, Violation, Windows, exclusions, tally};
+use super::{Conditions, Exemption, Violation, WindowCapacity, exclusions, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use rgroups_core::stack::query::{WindowGauge, WindowKind};
@@ -18,13 +18,13 @@ const CONTROL_BYTES: u64 = 20_000;
 /// Checks the size of each window (F1) and the unread bytes of each sender (F2) in every sample. A
 /// sample is a snapshot of a member's buffers that the simulator recorded in the history.
 #[must_use]
-pub fn check(h: &History, c: &Conditions, w: &Windows) -> Vec<Violation> {
+pub fn check(h: &History, c: &Conditions, w: &WindowCapacity) -> Vec<Violation> {
     let mut found = Vec::new();
-    let state_window = h.facts.iter().find_map(|f| match f.event {
+    let state_window = h.entries.iter().find_map(|f| match f.event {
         EventKind::StateUnread { window, .. } => Some(window),
         _ => None,
     });
-    for (i, f) in h.facts.iter().enumerate() {
+    for (i, f) in h.entries.iter().enumerate() {
         if let (Some(incarnation), EventKind::Windows(list)) = (f.incarnation, &f.event) {
             found.extend(
                 list.iter()
@@ -42,12 +42,12 @@ pub fn check(h: &History, c: &Conditions, w: &Windows) -> Vec<Violation> {
 /// (control messages and messages flagged `NO_FC`). A multicast receive window holds the messages
 /// that arrived out of order, and only its size in bytes is checked.
 ///
-/// `sampled` is the position (index in `History::facts`) of the sample `g`. `state_window` is the
-/// byte limit of a streaming state transfer, if the run has one.
+/// `sampled` is the history index of the sample `g`. `state_window` is the byte limit of a
+/// streaming state transfer, if the run has one.
 fn window_overflow(
     h: &History,
     c: &Conditions,
-    w: &Windows,
+    w: &WindowCapacity,
     state_window: Option<u64>,
     (sampled, incarnation): (usize, Incarnation),
     g: &WindowGauge,
@@ -107,7 +107,7 @@ fn no_fc_fragments(h: &History, c: &Conditions, incarnation: Incarnation, g: &Wi
 }
 
 /// Returns the count and the total bytes of the control messages in a send window that was sampled
-/// at position `sampled`.
+/// at history index `sampled`.
 fn control_traffic(
     h: &History,
     sampled: usize,
@@ -116,7 +116,7 @@ fn control_traffic(
 ) -> (u64, u64) {
     let dest = (g.kind == WindowKind::UnicastSend).then_some(g.peer);
     let mut sum = (0, 0);
-    for f in h.facts[..sampled].iter().rev().filter(|f| f.incarnation == Some(incarnation)) {
+    for f in h.entries[..sampled].iter().rev().filter(|f| f.incarnation == Some(incarnation)) {
         let numbered = match f.event {
             EventKind::Trace(Trace::Control { to, bytes }) if to == dest => {
                 sum = (sum.0 + 1, sum.1 + bytes);
@@ -134,11 +134,11 @@ fn control_traffic(
 }
 
 /// Returns whether packet loss, a fault or a slow reader may have delayed acknowledgements before
-/// position `sampled`.
+/// history index `sampled`.
 fn acknowledgements_may_lag(h: &History, c: &Conditions, sampled: usize) -> bool {
     let slow_reader =
-        h.facts[..sampled].iter().any(|f| matches!(f.event, EventKind::Consumes(Some(_))));
-    c.loss > 0.0 || slow_reader || !Faults::of(h).none_in(Time::ZERO, h.facts[sampled].at)
+        h.entries[..sampled].iter().any(|f| matches!(f.event, EventKind::ConsumptionRate(Some(_))));
+    c.loss > 0.0 || slow_reader || !Faults::of(h).none_in(Time::ZERO, h.entries[sampled].at)
 }
 
 /// F2: the bytes from one sender that the application has not read are bounded by a multicast
@@ -150,7 +150,7 @@ fn acknowledgements_may_lag(h: &History, c: &Conditions, sampled: usize) -> bool
 fn unread_overflow(
     h: &History,
     c: &Conditions,
-    w: &Windows,
+    w: &WindowCapacity,
     incarnation: Incarnation,
     from: Uuid,
     bytes: u64,
@@ -168,7 +168,7 @@ mod tests {
     use super::super::fixtures::*;
     use super::*;
 
-    const W: Windows = Windows { messages: 10, bytes: 1_000 };
+    const W: WindowCapacity = WindowCapacity { messages: 10, bytes: 1_000 };
 
     fn found(h: &History) -> Vec<&'static str> {
         names(&check(h, &conditions(), &W))
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn overfull_send_window_violates_f1() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, A, window(WindowKind::Multicast, A, 74, 21_000));
         push(&mut h, A, window(WindowKind::UnicastSend, B, 74, 21_000));
         assert!(found(&h).is_empty());
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn no_fc_messages_may_double_a_send_window() {
         let after_no_fc = |fragments: u64, to, messages| {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             send(&mut h, A, to);
             h.messages[0].no_fc = true;
             h.messages[0].size = (fragments * conditions().frag_size) as usize;
@@ -221,7 +221,7 @@ mod tests {
     #[test]
     fn only_control_traffic_may_exceed_a_window() {
         let after_a_fault = |fault: bool, messages, bytes| {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             let to = id(B);
             // The sample has `low` = 0, so seqno 0 is acknowledged and only the second control
             // message is still in the window.
@@ -230,7 +230,7 @@ mod tests {
                 push(&mut h, A, EventKind::Trace(Trace::Control { to: Some(to), bytes: 500 }));
             }
             if fault {
-                push(&mut h, B, EventKind::Frozen(true));
+                push(&mut h, B, EventKind::Paused(true));
             }
             push(&mut h, A, window(WindowKind::UnicastSend, B, messages, bytes));
             found(&h)
@@ -244,18 +244,18 @@ mod tests {
 
     #[test]
     fn unread_bytes_beyond_the_windows_violate_f2() {
-        let mut h = together();
-        push(&mut h, A, EventKind::Unread(vec![(id(B), 6_000)]));
+        let mut h = three_members_in_one_view();
+        push(&mut h, A, EventKind::UnreadBytes(vec![(id(B), 6_000)]));
         assert!(found(&h).is_empty());
-        push(&mut h, A, EventKind::Unread(vec![(id(B), 6_001)]));
+        push(&mut h, A, EventKind::UnreadBytes(vec![(id(B), 6_001)]));
         assert_eq!(found(&h), ["F2"]);
     }
 
     #[test]
     fn excluded_receiver_may_exceed_the_unread_bound() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         install(&mut h, B, 4, B, &[B, C]);
-        push(&mut h, A, EventKind::Unread(vec![(id(B), 9_000)]));
+        push(&mut h, A, EventKind::UnreadBytes(vec![(id(B), 9_000)]));
         assert!(found(&h).is_empty());
     }
 }

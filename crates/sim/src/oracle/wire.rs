@@ -17,8 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// requests (C15) and packet sizes (C16).
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
-    let mut found = refusals(h);
-    found.extend(quiet_wire(h));
+    let mut found = seqno_gaps(h);
+    found.extend(traffic_while_idle(h));
     found.extend(retransmissions(h, c));
     found.extend(requests(h));
     found.extend(unavailable_requests(h, c));
@@ -28,11 +28,11 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
 
 /// C12: a refused message uses no seqno, so a sender's seqnos have no gaps. A refused message is
 /// never delivered.
-fn refusals(h: &History) -> Vec<Violation> {
+fn seqno_gaps(h: &History) -> Vec<Violation> {
     let mut last: BTreeMap<(Incarnation, Option<Uuid>), i64> = BTreeMap::new();
     let mut refused: BTreeSet<MessageId> = BTreeSet::new();
     let mut found = Vec::new();
-    for f in &h.facts {
+    for f in &h.entries {
         let Some(incarnation) = f.incarnation else { continue };
         let (to, seqno) = match &f.event {
             EventKind::Trace(Trace::Multicast { seqno }) => (None, *seqno),
@@ -70,27 +70,32 @@ fn destination(h: &History, to: Option<Uuid>) -> String {
 
 /// C13: while applications send nothing and no packets are lost, there are no data messages and no
 /// requests.
-fn quiet_wire(h: &History) -> Vec<Violation> {
+fn traffic_while_idle(h: &History) -> Vec<Violation> {
     let (Some(start), Some(end)) = (h.phase(Phase::Quiet), h.phase(Phase::End)) else {
         return Vec::new();
     };
     tally::checked("C13", 1);
-    let noisy = h.facts[start..end].iter().filter_map(|f| match (&f.event, f.incarnation) {
+    let activities = h.entries[start..end].iter().filter_map(|f| match (&f.event, f.incarnation) {
         (EventKind::Trace(t), Some(incarnation)) => {
-            let noise = match t {
+            let activity = match t {
                 Trace::Multicast { .. } | Trace::Unicast { .. } => "sent a message",
                 Trace::XmitRequested { .. } => "requested a retransmission",
                 Trace::Retransmitted { .. } => "retransmitted a message",
-                Trace::CreditAsked { .. } => "requested credit",
+                Trace::CreditRequested { .. } => "requested credit",
                 _ => return None,
             };
-            Some((incarnation, f.at, noise))
+            Some((incarnation, f.at, activity))
         }
         _ => None,
     });
-    noisy
-        .map(|(incarnation, at, noise)| {
-            member_violation(h, "C13", incarnation, &format!("{noise} at {at}, in the quiet phase"))
+    activities
+        .map(|(incarnation, at, activity)| {
+            member_violation(
+                h,
+                "C13",
+                incarnation,
+                &format!("{activity} at {at}, in the quiet phase"),
+            )
         })
         .collect()
 }
@@ -112,7 +117,7 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
     let mut current: BTreeMap<Incarnation, &View> = BTreeMap::new();
     let mut joined: BTreeMap<Uuid, Time> = BTreeMap::new();
     let mut before: BTreeMap<(Uuid, Option<Uuid>), i64> = BTreeMap::new();
-    let (mut due, mut retransmitted) = (0, 0);
+    let (mut transmissions, mut retransmitted) = (0, 0);
     let transfers = Transfers::of(h);
     let mut slow_readers: BTreeSet<Incarnation> = BTreeSet::new();
     let mut pending_syncs: BTreeMap<Incarnation, BTreeSet<MessageId>> = BTreeMap::new();
@@ -127,7 +132,7 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
             exempt.then_some(Exemption::RedundantRetransmissions),
         ))
     };
-    for (i, f) in h.facts[..until].iter().enumerate() {
+    for (i, f) in h.entries[..until].iter().enumerate() {
         let Some(incarnation) = f.incarnation else { continue };
         let has_joined = |m: &Uuid| joined.get(m).is_some_and(|at| f.at.since(*at) > JOIN_GRACE);
         let is_member = |m: &Uuid| current.get(&incarnation).is_some_and(|v| v.contains(*m));
@@ -137,8 +142,8 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
                 current.insert(incarnation, v);
                 joined.entry(h.id(incarnation)).or_insert(f.at);
             }
-            EventKind::Consumes(Some(_)) => drop(slow_readers.insert(incarnation)),
-            EventKind::Consumes(None) | EventKind::Died { .. } | EventKind::Left { .. } => {
+            EventKind::ConsumptionRate(Some(_)) => drop(slow_readers.insert(incarnation)),
+            EventKind::ConsumptionRate(None) | EventKind::Died { .. } | EventKind::Left { .. } => {
                 slow_readers.remove(&incarnation);
             }
             EventKind::Sent(m) if h.message(*m).sync.is_some() => {
@@ -173,9 +178,9 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
             }
             EventKind::Trace(_) if i < from => {}
             EventKind::Trace(Trace::Multicast { .. }) => {
-                due += current.get(&incarnation).map_or(0, |v| v.members.len() - 1);
+                transmissions += current.get(&incarnation).map_or(0, |v| v.members.len() - 1);
             }
-            EventKind::Trace(Trace::Unicast { .. }) => due += 1,
+            EventKind::Trace(Trace::Unicast { .. }) => transmissions += 1,
             EventKind::Trace(Trace::Retransmitted { to, of, seqno })
                 if pre_join.was_requested(*of, *seqno, *to) =>
             {
@@ -199,12 +204,13 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
             _ => {}
         }
     }
-    tally::checked("C14", due);
+    tally::checked("C14", transmissions);
     // With few messages the allowed share is below one, so always allow one retransmission.
-    let limit = ((3.0 * loss + 0.001) * due as f64).max(1.0);
+    let limit = ((3.0 * loss + 0.001) * transmissions as f64).max(1.0);
     (retransmitted as f64 > limit).then(|| {
-        let text =
-            format!("{retransmitted} retransmissions for {due} transmissions, limit {limit:.1}");
+        let text = format!(
+            "{retransmitted} retransmissions for {transmissions} transmissions, limit {limit:.1}"
+        );
         Violation::new("C14", text)
     })
 }
@@ -278,7 +284,7 @@ fn requests(h: &History) -> Vec<Violation> {
     // The highest seqno sent, by sender and, for unicasts, by receiver.
     let mut highest: BTreeMap<(Uuid, Option<Uuid>), i64> = BTreeMap::new();
     let mut found = Vec::new();
-    for f in &h.facts {
+    for f in &h.entries {
         let (Some(incarnation), EventKind::Trace(t)) = (f.incarnation, &f.event) else { continue };
         match t {
             Trace::Multicast { seqno } => {
@@ -315,7 +321,7 @@ fn requests(h: &History) -> Vec<Violation> {
 fn unavailable_requests(h: &History, c: &Conditions) -> Vec<Violation> {
     let faulty = !Faults::of(h).spans().is_empty() || c.loss > 0.0 || c.duplication;
     let exemption = faulty.then_some(Exemption::RedundantRetransmissions);
-    let asked = h.facts.iter().filter_map(|f| match f.event {
+    let asked = h.entries.iter().filter_map(|f| match f.event {
         EventKind::SeqnosNotFound(n) if tally::violates("C15", n == 0, exemption) => {
             Some((f.incarnation?, n))
         }
@@ -331,7 +337,7 @@ fn unavailable_requests(h: &History, c: &Conditions) -> Vec<Violation> {
 /// C16: no packet exceeds the maximum size.
 fn packets(h: &History) -> Vec<Violation> {
     tally::checked("C16", h.incarnations.len());
-    let large = h.facts.iter().filter_map(|f| match f.event {
+    let large = h.entries.iter().filter_map(|f| match f.event {
         EventKind::OversizedPacket(n) => Some((f.incarnation?, n, f.at)),
         _ => None,
     });
@@ -364,7 +370,7 @@ mod tests {
 
     #[test]
     fn skipped_seqno_is_reported_as_violation_c12() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         send_seqnos(&mut h, [1, 2]);
         assert!(found(&h).is_empty());
         send_seqnos(&mut h, [4]);
@@ -373,7 +379,7 @@ mod tests {
 
     #[test]
     fn delivery_of_refused_message_violates_c12() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let m = send(&mut h, A, None);
         let refused = OpResult::Refused(SendRefusal::WouldBlock { by: vec![id(B)] });
         push(&mut h, A, EventKind::Resolved(m, refused));
@@ -383,7 +389,7 @@ mod tests {
 
     #[test]
     fn traffic_in_quiet_phase_violates_c13() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         phase(&mut h, Phase::Quiet);
         send_seqnos(&mut h, [1]);
         phase(&mut h, Phase::End);
@@ -393,7 +399,7 @@ mod tests {
     #[test]
     fn excess_retransmissions_after_startup_violate_c14() {
         let resent = |at: u64, seqno: i64, retransmitted: u32| {
-            let mut h = together();
+            let mut h = three_members_in_one_view();
             send_seqnos(&mut h, 1..=500);
             let (to, of) = (Some(id(B)), id(A));
             for _ in 0..retransmitted {
@@ -412,7 +418,7 @@ mod tests {
     #[test]
     fn retransmissions_of_pre_join_multicasts_are_exempt() {
         let resent = |seqno: i64| {
-            let mut h = trio();
+            let mut h = three_started_nodes();
             install(&mut h, A, 1, A, &[A]);
             install(&mut h, B, 2, A, &[A, B]);
             send_seqnos(&mut h, 1..=7);
@@ -440,7 +446,7 @@ mod tests {
 
     #[test]
     fn request_for_unsent_seqno_violates_c15() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         send_seqnos(&mut h, [1, 2]);
         request_range(&mut h, (2, 2), 1);
         assert!(found(&h).is_empty());
@@ -450,7 +456,7 @@ mod tests {
 
     #[test]
     fn request_for_delivered_seqno_violates_c15() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         send_seqnos(&mut h, [1, 2]);
         request_range(&mut h, (2, 2), 2);
         assert_eq!(found(&h), ["C15"]);
@@ -458,10 +464,10 @@ mod tests {
 
     #[test]
     fn unavailable_seqno_without_faults_violates_c15() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::SeqnosNotFound(1));
         assert_eq!(found(&h), ["C15"]);
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, C, EventKind::Died { power_off: false });
         push(&mut h, A, EventKind::SeqnosNotFound(1));
         assert!(found(&h).is_empty());
@@ -469,7 +475,7 @@ mod tests {
 
     #[test]
     fn oversized_packet_violates_c16() {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::OversizedPacket(70_000));
         assert_eq!(found(&h), ["C16"]);
     }

@@ -2,7 +2,7 @@
 
 use super::parse::Words;
 use crate::cluster::Cluster;
-use crate::history::{EventKind, Fact};
+use crate::history::{EventKind, HistoryEntry};
 use crate::swarm::is_one_group;
 use crate::transcript;
 use rgroups_core::stack::query::WindowKind;
@@ -30,7 +30,7 @@ enum Condition {
     NoSuspicion(Vec<String>),
     SuspicionOf(String),
     /// The node is not running.
-    Gone(String),
+    NotRunning(String),
     /// The node has a send that has not completed.
     Blocked(String),
     Unblocked(String),
@@ -40,7 +40,7 @@ enum Condition {
     /// For every sender and receiver, the sender's remaining flow control credit and the credit
     /// that the receiver has yet to return add up to the maximum, so none was lost or duplicated.
     /// This holds only when no message or credit grant is in flight.
-    CreditsWhole,
+    CreditsConserved,
     /// No node sends or retransmits a message, or requests a retransmission or credit.
     Quiet,
 }
@@ -58,7 +58,7 @@ impl Expectation {
                 Condition::View(node, members)
             }
             "views" => expect_word(words, "equal", Condition::ViewsEqual)?,
-            "credits" => expect_word(words, "whole", Condition::CreditsWhole)?,
+            "credits" => expect_word(words, "whole", Condition::CreditsConserved)?,
             "no" => {
                 expect_word(words, "suspicion", ())?;
                 let of = if words.next_if("of") { words.rest() } else { Vec::new() };
@@ -86,7 +86,7 @@ impl Expectation {
                 expect_word(words, "of", ())?;
                 Condition::Delivered { at: node, count, of: words.next("the sender")?.to_owned() }
             }
-            "gone" => Condition::Gone(node),
+            "gone" => Condition::NotRunning(node),
             "blocked" => Condition::Blocked(node),
             "unblocked" => Condition::Unblocked(node),
             "has" => {
@@ -101,7 +101,7 @@ impl Expectation {
                 let n = words.number("the count")?;
                 expect_word(words, "bytes", Condition::BytesAtMost(node, n))?
             }
-            other => return Err(format!("unknown condition {other:?}")),
+            other => return Err(format!("unknown `expect` condition {other:?}")),
         })
     }
 
@@ -117,25 +117,29 @@ impl Expectation {
     }
 
     fn stays_quiet(&self, cluster: &mut Cluster) -> Result<(), String> {
-        let before = cluster.history().facts.len();
+        let before = cluster.history().entries.len();
         cluster.run_for(self.within);
         let h = cluster.history();
-        let noise = h.facts[before..].iter().find(|f| match &f.event {
+        let traffic = h.entries[before..].iter().find(|f| match &f.event {
             EventKind::Trace(t) => matches!(
                 t,
                 Trace::Multicast { .. }
                     | Trace::Unicast { .. }
                     | Trace::XmitRequested { .. }
                     | Trace::Retransmitted { .. }
-                    | Trace::CreditAsked { .. }
+                    | Trace::CreditRequested { .. }
             ),
             _ => false,
         });
-        match noise {
+        match traffic {
             None => Ok(()),
             Some(f) => {
                 let node_name = f.incarnation.map_or("-", |l| h.name(l));
-                Err(format!("{node_name} {} at {}", transcript::describe(&f.event, h), f.at))
+                Err(format!(
+                    "unexpected traffic: {node_name} {} at {}",
+                    transcript::describe(&f.event, h),
+                    f.at
+                ))
             }
         }
     }
@@ -155,12 +159,12 @@ impl Condition {
             Condition::NoSuspicion(of) if of.is_empty() => suspects(c).is_empty(),
             Condition::NoSuspicion(of) => !suspects(c).iter().any(|s| of.contains(s)),
             Condition::SuspicionOf(node) => suspects(c).iter().any(|s| s == node),
-            Condition::Gone(node) => c.incarnation(node).is_none(),
+            Condition::NotRunning(node) => c.incarnation(node).is_none(),
             Condition::Blocked(node) => pending(c, node) > 0,
             Condition::Unblocked(node) => pending(c, node) == 0,
             Condition::ViewsAtMost(node, n) => views(c, node) <= *n,
             Condition::BytesAtMost(node, n) => held_bytes(c, node) <= *n,
-            Condition::CreditsWhole => unbalanced_credit_accounts(c).is_empty(),
+            Condition::CreditsConserved => unbalanced_credit_accounts(c).is_empty(),
             Condition::Quiet => true,
         }
     }
@@ -183,20 +187,20 @@ impl Condition {
                 format!("views differ: {}", all.join("; "))
             }
             Condition::Delivered { at, of, .. } => {
-                format!("{at} delivered {} of {of}", delivered(c, at, of))
+                format!("{at} delivered {} messages from {of}", delivered(c, at, of))
             }
             Condition::NoSuspicion(_) => format!("suspected members: {}", suspects(c).join(", ")),
             Condition::SuspicionOf(node) => format!("{node} was not suspected"),
-            Condition::Gone(node) => format!("{node} is still running"),
+            Condition::NotRunning(node) => format!("{node} is still running"),
             Condition::Blocked(node) => format!("no send of {node} is blocked"),
             Condition::Unblocked(node) => {
                 format!("{} sends of {node} are blocked", pending(c, node))
             }
             Condition::ViewsAtMost(node, _) => format!("{node} installed {} views", views(c, node)),
             Condition::BytesAtMost(node, _) => {
-                format!("{node} holds {} bytes", held_bytes(c, node))
+                format!("{node} retains {} bytes in its multicast windows", held_bytes(c, node))
             }
-            Condition::CreditsWhole => unbalanced_credit_accounts(c).join("; "),
+            Condition::CreditsConserved => unbalanced_credit_accounts(c).join("; "),
             Condition::Quiet => String::new(),
         }
     }
@@ -213,17 +217,17 @@ fn delivered(c: &Cluster, at: &str, of: &str) -> usize {
         h.incarnation_of(id).is_some_and(|l| Some(h.incarnations[l.0].host) == c.host(of))
     };
     let incarnation = c.incarnation(at);
-    let hit = |f: &&Fact| {
+    let hit = |f: &&HistoryEntry| {
         f.incarnation == incarnation
             && matches!(f.event, EventKind::Delivered { from, .. } if of_node(from))
     };
-    h.facts.iter().filter(hit).count()
+    h.entries.iter().filter(hit).count()
 }
 
 fn suspects(c: &Cluster) -> Vec<String> {
     let h = c.history();
     let mut names: Vec<String> = h
-        .facts
+        .entries
         .iter()
         .filter_map(|f| match &f.event {
             EventKind::Trace(Trace::Suspected { member, .. }) => Some(h.name_of(*member)),
@@ -238,7 +242,7 @@ fn suspects(c: &Cluster) -> Vec<String> {
 /// Returns the number of unresolved sends of the running incarnation.
 fn pending(c: &Cluster, node: &str) -> usize {
     let Some(incarnation) = c.incarnation(node) else { return 0 };
-    c.history().facts_of(incarnation).fold(0, |n, (_, f)| match f.event {
+    c.history().entries_of(incarnation).fold(0, |n, (_, f)| match f.event {
         EventKind::Sent(_) => n + 1,
         EventKind::Resolved(..) => n - 1,
         _ => n,
@@ -263,18 +267,23 @@ fn unbalanced_credit_accounts(c: &Cluster) -> Vec<String> {
     };
     let id = |name: &str| c.incarnation(name).map(|l| c.history().id(l));
     let running: Vec<(&str, Uuid)> = c.names().filter_map(|n| Some((n, id(n)?))).collect();
-    let mut broken = Vec::new();
+    let mut unbalanced = Vec::new();
     for pool in [Pool::Multicast, Pool::Unicast] {
         for (s, sender) in &running {
             for (r, receiver) in &running {
                 let pair = account(s, pool, *receiver).zip(account(r, pool, *sender));
-                let Some((mine, theirs)) = pair else { continue };
-                let sum = mine.balance + theirs.unconsumed + theirs.ungranted;
-                if sum != mine.max {
-                    broken.push(format!("{s} to {r} ({pool:?}): {sum} of {}", mine.max));
+                let Some((sender_account, receiver_account)) = pair else { continue };
+                let sum = sender_account.balance
+                    + receiver_account.unconsumed
+                    + receiver_account.ungranted;
+                if sum != sender_account.max {
+                    unbalanced.push(format!(
+                        "{pool:?} credit from {s} to {r} totals {sum} bytes, expected {}",
+                        sender_account.max
+                    ));
                 }
             }
         }
     }
-    broken
+    unbalanced
 }

@@ -38,12 +38,12 @@ use std::path::Path;
 /// A loaded scenario.
 #[derive(Clone, Debug)]
 pub struct Script {
-    lines: Vec<Source>,
+    lines: Vec<SourceLine>,
 }
 
 /// A source line and the expected transcript below it.
 #[derive(Clone, Debug)]
-struct Source {
+struct SourceLine {
     number: usize,
     text: String,
     expected: Vec<String>,
@@ -91,14 +91,14 @@ impl Script {
     /// errors.
     #[must_use]
     pub fn read(text: &str) -> Script {
-        let mut lines: Vec<Source> = Vec::new();
+        let mut lines: Vec<SourceLine> = Vec::new();
         for (i, line) in text.lines().enumerate() {
             let indented = line.starts_with(char::is_whitespace) && !line.trim().is_empty();
             match lines.last_mut() {
                 Some(above) if indented => above.expected.push(line.trim().to_owned()),
                 _ => {
                     let text = line.trim_end().to_owned();
-                    lines.push(Source { number: i + 1, text, expected: Vec::new() });
+                    lines.push(SourceLine { number: i + 1, text, expected: Vec::new() });
                 }
             }
         }
@@ -121,7 +121,7 @@ impl Script {
             if command.is_empty() {
                 continue;
             }
-            let before = runner.facts();
+            let before = runner.entries();
             if let Err(why) = parse::parse(command).and_then(|line| runner.perform(line)) {
                 fail(why);
             }
@@ -144,9 +144,9 @@ impl Script {
 fn difference(expected: &[String], shown: &[String]) -> String {
     let at = expected.iter().zip(shown).take_while(|(a, b)| a == b).count();
     match (expected.get(at), shown.get(at)) {
-        (Some(a), Some(b)) => format!("expected {a:?}, found {b:?}"),
-        (Some(a), None) => format!("expected {a:?}, found no more lines"),
-        (None, Some(b)) => format!("unexpected line {b:?}"),
+        (Some(a), Some(b)) => format!("expected transcript line {a:?}, found {b:?}"),
+        (Some(a), None) => format!("expected transcript line {a:?}, found no more lines"),
+        (None, Some(b)) => format!("unexpected transcript line {b:?}"),
         (None, None) => "transcripts differ".to_owned(),
     }
 }
@@ -170,9 +170,9 @@ impl ScenarioRunner {
         Self { stack: "udp".into(), seed: 1, attributes, link, cluster: None }
     }
 
-    /// Returns the number of facts recorded so far.
-    fn facts(&self) -> usize {
-        self.cluster.as_ref().map_or(0, |c| c.history().facts.len())
+    /// Returns the number of events recorded so far.
+    fn entries(&self) -> usize {
+        self.cluster.as_ref().map_or(0, |c| c.history().entries.len())
     }
 
     fn report(&self, from: usize) -> Vec<String> {
@@ -211,7 +211,7 @@ impl ScenarioRunner {
             "udp-new" => StackPlan::udp_new(),
             "tcp-new" => StackPlan::tcp_new(transport_addresses(INITIAL_HOSTS)),
             "inproc" => StackPlan::in_process(),
-            other => return Err(format!("unknown stack {other:?}")),
+            other => return Err(format!("unknown protocol stack {other:?}")),
         };
         for (protocol, attribute, value) in &self.attributes {
             plan.set(protocol, attribute, value).map_err(|e| e.to_string())?;
@@ -257,7 +257,7 @@ fn act(c: &mut Cluster, line: Line) -> Result<(), String> {
         Line::Nodes(verb, names) => names.iter().for_each(|n| act_on(c, verb, n)),
         Line::Slow(name, by) => c.slow(&name, by),
         Line::Drift(name, ppm) => c.drift(&name, ppm),
-        Line::Garbage(name, times) => c.garbage(&name, times),
+        Line::RandomBytes(name, times) => c.garbage(&name, times),
         Line::Consume(name, mode) => {
             let consumption = match mode {
                 ConsumeMode::On => Consumption::Unlimited,
@@ -271,10 +271,10 @@ fn act(c: &mut Cluster, line: Line) -> Result<(), String> {
                 groups.iter().map(|g| g.iter().map(String::as_str).collect()).collect();
             c.partition(&names.iter().map(Vec::as_slice).collect::<Vec<_>>());
         }
-        Line::Cut(from, to) => c.cut(&from, &to),
+        Line::BlockLink(from, to) => c.block_link(&from, &to),
         Line::Heal => c.heal(),
         Line::Rule(r) => c.add_rule(rule(c, r)?),
-        Line::Pass => c.clear_rules(),
+        Line::ClearRules => c.clear_rules(),
         Line::Send(s) => send(c, &s)?,
         Line::Run(how_long) => c.run_for(how_long),
         Line::Expect(e) => return e.check(c),
@@ -299,7 +299,10 @@ fn act_on(c: &mut Cluster, verb: NodeVerb, name: &str) {
 fn rule(c: &Cluster, r: RuleLine) -> Result<Rule, String> {
     let host = |name: Option<String>| match name {
         None => Ok(None),
-        Some(n) => c.host(&n).map(Some).ok_or_else(|| format!("node {n:?} has not been started")),
+        Some(n) => c
+            .host(&n)
+            .map(Some)
+            .ok_or_else(|| format!("cannot add filter rule: node {n:?} was never started")),
     };
     let pattern = Pattern {
         from: host(r.from)?,

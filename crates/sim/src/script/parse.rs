@@ -25,15 +25,15 @@ pub(super) enum Line {
     /// Sets a node's clock rate error, in parts per million.
     Drift(String, i32),
     /// Sends a node random bytes this many times.
-    Garbage(String, u32),
+    RandomBytes(String, u32),
     Consume(String, ConsumeMode),
     Partition(Vec<Vec<String>>),
     /// Blocks traffic from the first node to the second.
-    Cut(String, String),
+    BlockLink(String, String),
     Heal,
     Rule(RuleLine),
     /// Removes all `drop` and `delay` rules.
-    Pass,
+    ClearRules,
     Send(SendLine),
     Run(Duration),
     Expect(Expectation),
@@ -100,7 +100,7 @@ impl<'a> Words<'a> {
     }
 
     pub(crate) fn next(&mut self, expected: &str) -> Result<&'a str, String> {
-        self.words.next().ok_or_else(|| format!("expected {expected}"))
+        self.words.next().ok_or_else(|| format!("missing argument: expected {expected}"))
     }
 
     pub(crate) fn next_if(&mut self, word: &str) -> bool {
@@ -160,7 +160,9 @@ pub(super) fn parse(text: &str) -> Result<Line, String> {
         "reset" => nodes(&mut words, NodeVerb::Reset)?,
         "slow" => Line::Slow(words.next("the node")?.to_owned(), words.duration()?),
         "drift" => Line::Drift(words.next("the node")?.to_owned(), words.number("the drift")?),
-        "garbage" => Line::Garbage(words.next("the node")?.to_owned(), words.number("the count")?),
+        "garbage" => {
+            Line::RandomBytes(words.next("the node")?.to_owned(), words.number("the count")?)
+        }
         "consume" => {
             let name = words.next("the node")?.to_owned();
             let mode = match words.peek() {
@@ -183,7 +185,7 @@ pub(super) fn parse(text: &str) -> Result<Line, String> {
             let by = words.duration()?;
             Line::Rule(rule(&mut words, Some(by), None)?)
         }
-        "pass" => Line::Pass,
+        "pass" => Line::ClearRules,
         "send" => Line::Send(send(&mut words)?),
         "run" => Line::Run(words.duration()?),
         "expect" => Line::Expect(Expectation::parse(&mut words)?),
@@ -212,12 +214,13 @@ pub(super) fn change_link(mut link: Link, changes: &[(String, String)]) -> Resul
         match name.as_str() {
             "delay" => link.delay = duration(value)?,
             "jitter" => link.jitter = duration(value)?,
-            "loss" => link.loss = share(value)?,
-            "dup" => link.duplication = share(value)?,
-            "reorder" => link.reordering = share(value)?,
-            "mtu" => link.mtu = value.parse().map_err(|_| format!("invalid size {value:?}"))?,
+            "loss" => link.loss = parse_percentage(value)?,
+            "dup" => link.duplication = parse_percentage(value)?,
+            "reorder" => link.reordering = parse_percentage(value)?,
+            "mtu" => link.mtu = value.parse().map_err(|_| format!("invalid link MTU {value:?}"))?,
             "bandwidth" => {
-                let rate = value.parse().map_err(|_| format!("invalid rate {value:?}"))?;
+                let rate =
+                    value.parse().map_err(|_| format!("invalid link bandwidth {value:?}"))?;
                 link.bandwidth = Some(rate);
             }
             other => return Err(format!("unknown link property {other:?}")),
@@ -227,7 +230,7 @@ pub(super) fn change_link(mut link: Link, changes: &[(String, String)]) -> Resul
 }
 
 /// Parses a percentage such as `5%` into a fraction.
-fn share(word: &str) -> Result<f64, String> {
+fn parse_percentage(word: &str) -> Result<f64, String> {
     let percent = word.strip_suffix('%').and_then(|n| n.parse::<f64>().ok());
     percent.map(|p| p / 100.0).ok_or_else(|| format!("invalid percentage {word:?}"))
 }
@@ -236,11 +239,13 @@ fn cut(words: &[String]) -> Result<Line, String> {
     if let [from, arrow, to] = words
         && arrow == ">"
     {
-        return Ok(Line::Cut(from.clone(), to.clone()));
+        return Ok(Line::BlockLink(from.clone(), to.clone()));
     }
     let groups: Vec<Vec<String>> = words.split(|w| w == "|").map(<[String]>::to_vec).collect();
     if groups.len() < 2 {
-        return Err("cut requires two groups (cut A B | C) or a direction (cut A > B)".into());
+        return Err("invalid `cut` command: expected a partition (cut A B | C) \
+                    or a one-way link (cut A > B)"
+            .into());
     }
     Ok(Line::Partition(groups))
 }
@@ -315,7 +320,7 @@ mod tests {
         assert_eq!(parse("run 1.5s"), Ok(Line::Run(Duration::from_millis(1_500))));
         let groups = vec![vec!["A".to_owned()], vec!["B".into(), "C".into()]];
         assert_eq!(parse("cut A | B C"), Ok(Line::Partition(groups)));
-        assert_eq!(parse("cut A > B"), Ok(Line::Cut("A".into(), "B".into())));
+        assert_eq!(parse("cut A > B"), Ok(Line::BlockLink("A".into(), "B".into())));
         assert_eq!(parse("consume A off"), Ok(Line::Consume("A".into(), ConsumeMode::Off)));
         assert_eq!(parse("consume A 9"), Ok(Line::Consume("A".into(), ConsumeMode::Rate(9))));
     }

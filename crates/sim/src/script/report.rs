@@ -1,29 +1,29 @@
-//! The transcript of a scenario: its significant facts, grouped by node.
+//! The transcript of a scenario: its significant events, grouped by node.
 //!
 //! Timestamps are omitted, so that irrelevant timing changes do not alter it.
 
 use crate::connections::Incarnation;
-use crate::history::{EventKind, Fact, History};
+use crate::history::{EventKind, History, HistoryEntry};
 use crate::transcript;
 use rgroups_core::{OpResult, Trace};
 use std::collections::BTreeMap;
 
-/// Returns the significant facts in `facts[from..]`. For each node, in name order, lists its events
+/// Returns the significant events in `entries[from..]`. For each node, in name order, lists its events
 /// and then its delivery count per sender.
 pub(super) fn report(h: &History, from: usize) -> Vec<String> {
     let mut incarnations: Vec<Incarnation> = h.all_incarnations().collect();
     incarnations.sort_by_key(|l| h.name(*l).to_owned());
     let mut lines = Vec::new();
     for incarnation in incarnations {
-        let facts = || h.facts[from..].iter().filter(|f| f.incarnation == Some(incarnation));
+        let entries = || h.entries[from..].iter().filter(|f| f.incarnation == Some(incarnation));
         let name = h.name(incarnation);
         lines.extend(
-            facts()
+            entries()
                 .filter(|f| is_significant(f))
                 .map(|f| format!("{name}: {}", transcript::describe(&f.event, h))),
         );
         let mut delivered: BTreeMap<String, usize> = BTreeMap::new();
-        for f in facts() {
+        for f in entries() {
             if let EventKind::Delivered { from, .. } = &f.event {
                 *delivered.entry(h.name_of(*from)).or_default() += 1;
             }
@@ -35,13 +35,13 @@ pub(super) fn report(h: &History, from: usize) -> Vec<String> {
     lines
 }
 
-fn is_significant(f: &Fact) -> bool {
+fn is_significant(f: &HistoryEntry) -> bool {
     match &f.event {
         EventKind::View(_)
         | EventKind::Left { .. }
         | EventKind::ConnectFailed(_)
         | EventKind::Rejoining(_)
-        | EventKind::Garbled { .. }
+        | EventKind::CorruptMessage { .. }
         | EventKind::PurgedTooEarly { .. }
         | EventKind::Panicked(_)
         | EventKind::Livelock
@@ -61,39 +61,39 @@ fn is_significant(f: &Fact) -> bool {
         | EventKind::RpcStarted(_)
         | EventKind::Map(_)
         | EventKind::NotUniform
-        | EventKind::Flushes(..)
-        | EventKind::Flushed(..)
-        | EventKind::Failing(_)
+        | EventKind::FlushStarted(..)
+        | EventKind::FlushEnded(..)
+        | EventKind::ProcessingFails(_)
         | EventKind::ObjectOpStarted(_)
-        | EventKind::FetchesState(..)
-        | EventKind::StateTaken(_)
+        | EventKind::StateFetchStarted(..)
+        | EventKind::StateApplied(_)
         | EventKind::LockReleased(_)
         | EventKind::RpcExecuted(..)
         | EventKind::RpcResponded(..)
         | EventKind::Died { .. }
         | EventKind::LeaveRequested
         | EventKind::Undelivered(_)
-        | EventKind::Frozen(_)
+        | EventKind::Paused(_)
         | EventKind::Slowed(_)
-        | EventKind::Consumes(_)
+        | EventKind::ConsumptionRate(_)
         | EventKind::Sent(_)
         | EventKind::Blocked(..)
         | EventKind::Delivered { .. }
         | EventKind::Network(_)
-        | EventKind::Split(_)
+        | EventKind::Partitioned(_)
         | EventKind::Credits(..)
         | EventKind::Windows(_)
-        | EventKind::Unread(_)
-        | EventKind::Taken(_)
+        | EventKind::UnreadBytes(_)
+        | EventKind::Consumed(_)
         | EventKind::SeqnosNotFound(_)
-        | EventKind::Assembling(_)
+        | EventKind::ReassemblyBytes(_)
         | EventKind::Handles { .. }
         | EventKind::RequestsPending(_)
         | EventKind::SuspectNotified(_)
         | EventKind::StateUnread { .. }
         | EventKind::ConnectedTo(_)
         | EventKind::KnownPeers(_)
-        | EventKind::TokensOutstanding(_)
+        | EventKind::SendsPending(_)
         | EventKind::Phase(_) => false,
     }
 }

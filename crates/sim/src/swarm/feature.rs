@@ -1,32 +1,32 @@
 //! The optional features of a randomized simulation run. Each adds a protocol, a workload or a kind
-//! of fault, and is enabled by the `rgroups sim` option of the same name.
+//! of fault, and is enabled by the `rgroups sim` option that `Feature::name` returns.
 
-use super::Task;
+use super::RunSpec;
 use std::str::FromStr;
 
-/// An optional feature of a simulation run. Each variant corresponds to the boolean field of the
-/// same name in [`Task`], the description of a run.
+/// An optional feature of a simulation run. Each variant corresponds to a boolean field
+/// in [`RunSpec`], the description of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Feature {
     /// Synchronous sends, which wait for acknowledgements from the receivers. Also adds flushes,
     /// application failures and unusual flow control settings.
-    Sends,
+    SyncSends,
     /// The PRIMARY protocol, which decides which side of a network partition is the primary one.
     Primary,
     /// View synchrony: members that install the same next view deliver the same multicasts before
     /// it.
-    Vsync,
+    ViewSynchrony,
     /// Total order of multicasts, provided by the SEQUENCER protocol.
-    Order,
+    TotalOrder,
     /// RPCs between the members.
-    Calls,
+    Rpcs,
     /// Operations on cluster-wide counters. Implies `Primary`.
     Counters,
     /// State transfer: members fetch the application state when they start and at random times.
-    States,
+    StateTransfer,
     /// Contended acquisitions of distributed locks. Implies `Primary`.
     Locks,
-    /// Concurrent updates of a replicated map. Implies `Order` and `Primary`.
+    /// Concurrent updates of a replicated map. Implies `TotalOrder` and `Primary`.
     Maps,
     /// Bursts of small multicasts, mostly sent close in time to a fault or another event.
     Bursts,
@@ -36,49 +36,49 @@ pub enum Feature {
     Payloads,
     /// Correlated faults: several members leave or crash together, or many links fail in one
     /// direction at once.
-    Cascades,
+    CorrelatedFaults,
     /// Host names instead of IP addresses in the host list of TCPPING, so that discovery has to
     /// resolve them.
-    Names,
+    HostNames,
 }
 
 impl Feature {
     /// All features.
     pub const ALL: [Feature; 14] = [
-        Feature::Sends,
+        Feature::SyncSends,
         Feature::Primary,
-        Feature::Vsync,
-        Feature::Order,
-        Feature::Calls,
+        Feature::ViewSynchrony,
+        Feature::TotalOrder,
+        Feature::Rpcs,
         Feature::Counters,
-        Feature::States,
+        Feature::StateTransfer,
         Feature::Locks,
         Feature::Maps,
         Feature::Bursts,
         Feature::Flags,
         Feature::Payloads,
-        Feature::Cascades,
-        Feature::Names,
+        Feature::CorrelatedFaults,
+        Feature::HostNames,
     ];
 
     /// Returns the name used on the command line and in saved scenarios.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Feature::Sends => "sends",
+            Feature::SyncSends => "sends",
             Feature::Primary => "primary",
-            Feature::Vsync => "vsync",
-            Feature::Order => "order",
-            Feature::Calls => "calls",
+            Feature::ViewSynchrony => "vsync",
+            Feature::TotalOrder => "order",
+            Feature::Rpcs => "calls",
             Feature::Counters => "counters",
-            Feature::States => "states",
+            Feature::StateTransfer => "states",
             Feature::Locks => "locks",
             Feature::Maps => "maps",
             Feature::Bursts => "bursts",
             Feature::Flags => "flags",
             Feature::Payloads => "payloads",
-            Feature::Cascades => "cascades",
-            Feature::Names => "names",
+            Feature::CorrelatedFaults => "cascades",
+            Feature::HostNames => "names",
         }
     }
 }
@@ -87,35 +87,35 @@ impl FromStr for Feature {
     type Err = String;
     fn from_str(s: &str) -> Result<Self, String> {
         let found = Feature::ALL.into_iter().find(|f| f.name() == s);
-        found.ok_or_else(|| format!("unknown feature {s:?}"))
+        found.ok_or_else(|| format!("invalid simulation feature {s:?}: no feature has this name"))
     }
 }
 
-impl Task {
+impl RunSpec {
     /// Returns the enabled features, without those that they imply.
     #[must_use]
     pub fn features(&self) -> Vec<Feature> {
-        let mut task = self.clone();
-        Feature::ALL.into_iter().filter(|f| *task.switch(*f)).collect()
+        let mut run_spec = self.clone();
+        Feature::ALL.into_iter().filter(|f| *run_spec.feature_flag_mut(*f)).collect()
     }
 
     /// Returns the field that enables `feature`.
-    pub(super) fn switch(&mut self, feature: Feature) -> &mut bool {
+    pub(super) fn feature_flag_mut(&mut self, feature: Feature) -> &mut bool {
         match feature {
-            Feature::Sends => &mut self.sends,
+            Feature::SyncSends => &mut self.sends,
             Feature::Primary => &mut self.primary,
-            Feature::Vsync => &mut self.vsync,
-            Feature::Order => &mut self.order,
-            Feature::Calls => &mut self.calls,
+            Feature::ViewSynchrony => &mut self.vsync,
+            Feature::TotalOrder => &mut self.order,
+            Feature::Rpcs => &mut self.calls,
             Feature::Counters => &mut self.counters,
-            Feature::States => &mut self.states,
+            Feature::StateTransfer => &mut self.states,
             Feature::Locks => &mut self.locks,
             Feature::Maps => &mut self.maps,
             Feature::Bursts => &mut self.bursts,
             Feature::Flags => &mut self.flags,
             Feature::Payloads => &mut self.payloads,
-            Feature::Cascades => &mut self.cascades,
-            Feature::Names => &mut self.names,
+            Feature::CorrelatedFaults => &mut self.cascades,
+            Feature::HostNames => &mut self.names,
         }
     }
 }

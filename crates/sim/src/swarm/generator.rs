@@ -1,29 +1,29 @@
-//! Chooses the task (fault profile, stack and features) that the simulator runs for each seed. A
+//! Chooses the run specification (fault profile, stack and features) for each simulator seed. A
 //! choice is either drawn (picked at random from the seed) or pinned (fixed by the caller).
 
-use super::{Configuration, Feature, Profile, Stack, Task, Transport};
+use super::{Configuration, Feature, Profile, RunSpec, Stack, Transport};
 use rgroups_core::Rng;
 use rgroups_core::protocols::primary::PrimaryPolicy;
 use rgroups_core::types::group::Minority;
 use std::collections::BTreeMap;
 
-/// Maps seeds to tasks.
-pub trait Tasks: Sync {
-    /// Returns the task that `seed` runs.
-    fn task(&self, seed: u64) -> Task;
+/// Maps seeds to run specifications.
+pub trait RunSpecSource: Sync {
+    /// Returns the run specification of `seed`.
+    fn run_spec(&self, seed: u64) -> RunSpec;
 }
 
-/// Seeds cycle through the tasks.
-impl<const N: usize> Tasks for [Task; N] {
-    fn task(&self, seed: u64) -> Task {
+/// Seeds cycle through the run specifications.
+impl<const N: usize> RunSpecSource for [RunSpec; N] {
+    fn run_spec(&self, seed: u64) -> RunSpec {
         self[(seed % N as u64) as usize].clone()
     }
 }
 
-/// Generates a task for each seed. A field that is set pins that choice for all seeds.
+/// Generates a run specification for each seed. A field that is set pins that choice for all seeds.
 ///
 /// If `profiles` is empty, every choice that is not pinned is drawn at random. If `profiles` is
-/// given, nothing is drawn, and the choices that are not pinned have the defaults of [`Task::new`].
+/// given, nothing is drawn, and the choices that are not pinned have the defaults of [`RunSpec::new`].
 #[derive(Clone, Debug, Default)]
 pub struct Generator {
     /// The fault profiles that seeds cycle through.
@@ -53,20 +53,22 @@ const MEMBERS: [usize; 16] = [2, 2, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5, 6, 7, 8, 9];
 
 /// Pairs of a feature and another feature that it requires.
 const REQUIRES: [(Feature, Feature); 4] = [
-    (Feature::Maps, Feature::Order),
+    (Feature::Maps, Feature::TotalOrder),
     (Feature::Maps, Feature::Primary),
     (Feature::Locks, Feature::Primary),
     (Feature::Counters, Feature::Primary),
 ];
 
 /// Returns the fraction of seeds that have `feature`.
-fn share(feature: Feature) -> f64 {
+fn feature_probability(feature: Feature) -> f64 {
     match feature {
         Feature::Flags | Feature::Payloads => 0.5,
-        Feature::Sends | Feature::Vsync | Feature::Order => 0.4,
-        Feature::Calls | Feature::States | Feature::Bursts | Feature::Cascades | Feature::Names => {
-            0.25
-        }
+        Feature::SyncSends | Feature::ViewSynchrony | Feature::TotalOrder => 0.4,
+        Feature::Rpcs
+        | Feature::StateTransfer
+        | Feature::Bursts
+        | Feature::CorrelatedFaults
+        | Feature::HostNames => 0.25,
         Feature::Primary | Feature::Counters | Feature::Locks | Feature::Maps => 0.15,
     }
 }
@@ -84,17 +86,17 @@ impl Generator {
                 return Err(format!("--{} requires --{}", feature.name(), needed.name()));
             }
         }
-        if self.uniform == Some(true) && pinned(Feature::Order, false) {
+        if self.uniform == Some(true) && pinned(Feature::TotalOrder, false) {
             return Err("--uniform requires --order".into());
         }
         if self.configures_primary() && pinned(Feature::Primary, false) {
             return Err("--policy and --minority require --primary".into());
         }
-        if pinned(Feature::Maps, true) && !self.allows(Feature::Maps, Stack::Credits) {
+        if pinned(Feature::Maps, true) && !self.allows(Feature::Maps, Stack::CreditBased) {
             return Err("--maps requires --minority refuse".into());
         }
         // Drawn choices never conflict with pinned ones, so checking one seed suffices.
-        Configuration::draw(0, &self.task(0)).validate()
+        Configuration::draw(0, &self.run_spec(0)).validate()
     }
 
     /// Returns whether an attribute of the PRIMARY protocol is pinned.
@@ -107,29 +109,31 @@ impl Generator {
         let mut needed = REQUIRES.iter().filter(|(f, _)| *f == feature);
         needed.all(|(_, n)| self.features.get(n) != Some(&false))
             && match feature {
-                Feature::Vsync => stack == Stack::Credits,
+                Feature::ViewSynchrony => stack == Stack::CreditBased,
                 Feature::Maps => self.minority.is_none_or(|m| m == Minority::Refuse),
                 _ => true,
             }
     }
 
-    /// Draws the task of `seed`. Every choice consumes its random number even if it is pinned, so
+    /// Draws the spec of `seed`. Every choice consumes its random number even if it is pinned, so
     /// pinning one leaves the others unchanged.
-    fn draw(&self, seed: u64) -> Task {
+    fn draw(&self, seed: u64) -> RunSpec {
         let rng = &mut Rng::new(seed ^ 0x5eed_0000_0000_0100);
-        let mut task = Task::new(pick(rng, &Profile::ALL), pick(rng, &MEMBERS));
-        let windows = rng.chance(0.4) && self.features.get(&Feature::Vsync) != Some(&true);
-        task.stack = self.stack.unwrap_or(if windows { Stack::Windows } else { Stack::Credits });
-        for feature in Feature::ALL.into_iter().filter(|f| *f != Feature::Names) {
-            *task.switch(feature) = rng.chance(share(feature)) && self.allows(feature, task.stack);
+        let mut run_spec = RunSpec::new(pick(rng, &Profile::ALL), pick(rng, &MEMBERS));
+        let windows = rng.chance(0.4) && self.features.get(&Feature::ViewSynchrony) != Some(&true);
+        run_spec.stack =
+            self.stack.unwrap_or(if windows { Stack::WindowBased } else { Stack::CreditBased });
+        for feature in Feature::ALL.into_iter().filter(|f| *f != Feature::HostNames) {
+            *run_spec.feature_flag_mut(feature) =
+                rng.chance(feature_probability(feature)) && self.allows(feature, run_spec.stack);
         }
         use Minority::*;
         use PrimaryPolicy::*;
-        task.policy = pick(rng, &[KeepMajority, KeepMajority, StaticQuorum, KeepOldest]);
-        task.minority = pick(rng, &[Report, Report, Refuse, Leave]);
+        run_spec.policy = pick(rng, &[KeepMajority, KeepMajority, StaticQuorum, KeepOldest]);
+        run_spec.minority = pick(rng, &[Report, Report, Refuse, Leave]);
         // Drawn last, so that the other choices of a seed do not depend on it.
-        task.names = rng.chance(share(Feature::Names));
-        task
+        run_spec.names = rng.chance(feature_probability(Feature::HostNames));
+        run_spec
     }
 }
 
@@ -137,32 +141,32 @@ fn pick<T: Copy>(rng: &mut Rng, list: &[T]) -> T {
     list[rng.below(list.len() as u64) as usize]
 }
 
-impl Tasks for Generator {
-    fn task(&self, seed: u64) -> Task {
-        let mut task = match self.profiles.len() as u64 {
+impl RunSpecSource for Generator {
+    fn run_spec(&self, seed: u64) -> RunSpec {
+        let mut run_spec = match self.profiles.len() as u64 {
             0 => self.draw(seed),
-            n => Task::new(self.profiles[(seed % n) as usize], DEFAULT_MEMBERS),
+            n => RunSpec::new(self.profiles[(seed % n) as usize], DEFAULT_MEMBERS),
         };
         for (feature, on) in &self.features {
-            *task.switch(*feature) = *on;
+            *run_spec.feature_flag_mut(*feature) = *on;
         }
-        task.order |= self.uniform == Some(true);
-        task.primary |= self.configures_primary();
-        if task.maps {
-            task.minority = Minority::default();
+        run_spec.order |= self.uniform == Some(true);
+        run_spec.primary |= self.configures_primary();
+        if run_spec.maps {
+            run_spec.minority = Minority::default();
         }
-        if !task.has_primary() {
-            (task.policy, task.minority) = Default::default();
+        if !run_spec.has_primary() {
+            (run_spec.policy, run_spec.minority) = Default::default();
         }
-        Task {
-            members: self.members.unwrap_or(task.members),
-            stack: self.stack.unwrap_or(task.stack),
+        RunSpec {
+            members: self.members.unwrap_or(run_spec.members),
+            stack: self.stack.unwrap_or(run_spec.stack),
             transport: self.transport,
             uniform: self.uniform,
-            policy: self.policy.unwrap_or(task.policy),
-            minority: self.minority.unwrap_or(task.minority),
+            policy: self.policy.unwrap_or(run_spec.policy),
+            minority: self.minority.unwrap_or(run_spec.minority),
             mutant: self.mutant.clone(),
-            ..task
+            ..run_spec
         }
     }
 }
@@ -181,11 +185,11 @@ mod tests {
     fn every_valid_feature_pair_is_drawn() {
         let mut seen = BTreeSet::new();
         let mut sizes = BTreeSet::new();
-        for task in (0..2_000).map(|seed| Generator::default().task(seed)) {
-            let features = task.features();
-            sizes.insert(task.members);
+        for run_spec in (0..2_000).map(|seed| Generator::default().run_spec(seed)) {
+            let features = run_spec.features();
+            sizes.insert(run_spec.members);
             for a in &features {
-                seen.extend(features.iter().map(|b| (task.stack.name(), *a, *b)));
+                seen.extend(features.iter().map(|b| (run_spec.stack.name(), *a, *b)));
             }
         }
         let n = Feature::ALL.len();
@@ -195,9 +199,9 @@ mod tests {
 
     #[test]
     fn every_drawn_task_is_valid() {
-        for generator in [Generator::default(), pinning(Feature::Vsync, true)] {
+        for generator in [Generator::default(), pinning(Feature::ViewSynchrony, true)] {
             for seed in 0..200 {
-                let drawn = Configuration::draw(seed, &generator.task(seed));
+                let drawn = Configuration::draw(seed, &generator.run_spec(seed));
                 assert_eq!(drawn.validate(), Ok(()), "seed {seed}");
             }
         }
@@ -206,9 +210,12 @@ mod tests {
     #[test]
     fn pinning_leaves_other_choices_unchanged() {
         for seed in 0..100 {
-            let free = Generator::default().task(seed);
-            assert_eq!(pinning(Feature::Calls, true).task(seed), Task { calls: true, ..free });
-            assert!(!pinning(Feature::Order, false).task(seed).is_ordered());
+            let free = Generator::default().run_spec(seed);
+            assert_eq!(
+                pinning(Feature::Rpcs, true).run_spec(seed),
+                RunSpec { calls: true, ..free }
+            );
+            assert!(!pinning(Feature::TotalOrder, false).run_spec(seed).is_ordered());
         }
     }
 
@@ -216,14 +223,18 @@ mod tests {
     fn a_named_profile_has_only_the_pinned_features() {
         let generator =
             Generator { profiles: vec![Profile::Star], ..pinning(Feature::Bursts, true) };
-        assert_eq!(generator.task(9), Task { bursts: true, ..Task::new(Profile::Star, 5) });
+        assert_eq!(
+            generator.run_spec(9),
+            RunSpec { bursts: true, ..RunSpec::new(Profile::Star, 5) }
+        );
     }
 
     #[test]
     fn view_synchrony_on_nakack4_is_rejected_with_a_reason() {
-        let generator = Generator { stack: Some(Stack::Windows), ..pinning(Feature::Vsync, true) };
+        let generator =
+            Generator { stack: Some(Stack::WindowBased), ..pinning(Feature::ViewSynchrony, true) };
         assert!(generator.validate().unwrap_err().contains("view_synchrony"));
-        let outcome = crate::swarm::run_seed(1, &generator.task(1));
+        let outcome = crate::swarm::run_seed(1, &generator.run_spec(1));
         assert_eq!(outcome.violations[0].invariant, "PLAN");
     }
 }

@@ -17,7 +17,7 @@ mod shrink;
 
 pub use draw::{Action, Configuration, Workload};
 pub use feature::Feature;
-pub use generator::{Generator, Tasks};
+pub use generator::{Generator, RunSpecSource};
 pub use plan::{Stack, Transport};
 pub use pool::{Summary, run};
 pub(crate) use run::is_one_group;
@@ -26,7 +26,7 @@ pub use run::{
 };
 pub use saved::attribute;
 
-pub use shrink::{Selection, Shrunk, shrink};
+pub use shrink::{Selection, ShrinkResult, shrink};
 
 use rgroups_core::protocols::primary::PrimaryPolicy;
 use rgroups_core::types::attributes::AttrValue;
@@ -54,7 +54,7 @@ pub enum Profile {
     /// Long one-way cuts, combined with churn.
     OneWay,
     /// Total network outages of up to ten seconds.
-    Burst,
+    Outages,
     /// Processes pause or applications stop consuming, for periods both shorter and longer than
     /// failure detection takes.
     Frozen,
@@ -62,7 +62,7 @@ pub enum Profile {
     Star,
     /// A partition of several minutes, long enough for members to stop retransmitting to the other
     /// side and to discard what they retained for it. Nodes may also crash, leave and restart.
-    Apart,
+    LongPartition,
     /// A lossless LAN with random bytes and packets from another cluster. No member may be
     /// suspected.
     Foreign,
@@ -79,10 +79,10 @@ impl Profile {
         Profile::ColdStart,
         Profile::Mixed,
         Profile::OneWay,
-        Profile::Burst,
+        Profile::Outages,
         Profile::Frozen,
         Profile::Star,
-        Profile::Apart,
+        Profile::LongPartition,
         Profile::Foreign,
     ];
 
@@ -93,11 +93,11 @@ impl Profile {
     /// # Errors
     ///
     /// Returns an error if a name is unknown.
-    pub fn listed(names: &str) -> Result<Vec<Profile>, String> {
+    pub fn parse_list(names: &str) -> Result<Vec<Profile>, String> {
         match names {
             "sends" => Ok(vec![
                 Profile::Lossy,
-                Profile::Burst,
+                Profile::Outages,
                 Profile::Slow,
                 Profile::Frozen,
                 Profile::Churn,
@@ -119,10 +119,10 @@ impl Profile {
             Profile::ColdStart => "coldstart",
             Profile::Mixed => "mixed",
             Profile::OneWay => "oneway",
-            Profile::Burst => "burst",
+            Profile::Outages => "burst",
             Profile::Frozen => "frozen",
             Profile::Star => "star",
-            Profile::Apart => "apart",
+            Profile::LongPartition => "apart",
             Profile::Foreign => "foreign",
         }
     }
@@ -139,14 +139,14 @@ impl FromStr for Profile {
     fn from_str(s: &str) -> Result<Self, String> {
         Profile::ALL.into_iter().find(|p| p.name() == s).ok_or_else(|| {
             let names: Vec<&str> = Profile::ALL.iter().map(|p| p.name()).collect();
-            format!("unknown profile {s:?}; expected one of {}", names.join(", "))
+            format!("unknown fault profile {s:?}; expected one of {}", names.join(", "))
         })
     }
 }
 
 /// The profile, stack and features of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Task {
+pub struct RunSpec {
     /// The fault profile.
     pub profile: Profile,
     /// Maximum number of nodes running at once.
@@ -196,8 +196,8 @@ pub struct Task {
     pub mutant: Option<String>,
 }
 
-impl Task {
-    /// Creates a task with the default stack and no optional features.
+impl RunSpec {
+    /// Creates a run specification with the default stack and no optional features.
     #[must_use]
     pub fn new(profile: Profile, members: usize) -> Self {
         Self {
@@ -236,7 +236,7 @@ impl Task {
         self.order || self.maps
     }
 
-    /// Returns the command line that replays `seed` with this task.
+    /// Returns the command line that replays `seed` with this specification.
     #[must_use]
     pub fn replay_command(&self, seed: u64) -> String {
         let (profile, members) = (self.profile, self.members);

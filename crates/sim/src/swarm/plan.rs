@@ -7,7 +7,7 @@ use super::Configuration;
 use crate::cluster::transport_addresses;
 use crate::discovery::named_endpoint;
 use crate::network::Host;
-use crate::oracle::Windows;
+use crate::oracle::WindowCapacity;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::sequencer::SequencerConfig;
@@ -47,7 +47,9 @@ impl FromStr for Transport {
     fn from_str(s: &str) -> Result<Self, String> {
         let all = [Transport::Udp, Transport::Tcp, Transport::InProcess];
         let found = all.into_iter().find(|t| t.name() == s);
-        found.ok_or_else(|| format!("unknown transport {s:?}; expected udp, tcp or inproc"))
+        found.ok_or_else(|| {
+            format!("unknown simulated transport {s:?}: expected udp, tcp or inproc")
+        })
     }
 }
 
@@ -56,9 +58,9 @@ impl FromStr for Transport {
 pub enum Stack {
     /// Credit-based flow control: NAKACK2, UNICAST3, STABLE, MFC and UFC.
     #[default]
-    Credits,
+    CreditBased,
     /// Flow control by bounded send windows: NAKACK4 and UNICAST4.
-    Windows,
+    WindowBased,
 }
 
 impl Stack {
@@ -66,8 +68,8 @@ impl Stack {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Stack::Credits => "default",
-            Stack::Windows => "new",
+            Stack::CreditBased => "default",
+            Stack::WindowBased => "new",
         }
     }
 }
@@ -75,15 +77,20 @@ impl Stack {
 impl FromStr for Stack {
     type Err = String;
     fn from_str(s: &str) -> Result<Self, String> {
-        let all = [Stack::Credits, Stack::Windows];
+        let all = [Stack::CreditBased, Stack::WindowBased];
         let found = all.into_iter().find(|k| k.name() == s);
-        found.ok_or_else(|| format!("unknown stack {s:?}; expected default or new"))
+        found.ok_or_else(|| {
+            format!(
+                "unknown protocol stack {s:?}: expected \
+            `default` (NAKACK2) or `new` (NAKACK4)"
+            )
+        })
     }
 }
 
 /// The stack parameters that vary randomly between runs. Sizes and credits are in bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tuning {
+pub struct StackParams {
     /// Transport.
     pub transport: Transport,
     /// `max_credits` of MFC and UFC.
@@ -95,7 +102,7 @@ pub struct Tuning {
     /// `FRAG2.frag_size`.
     pub frag_size: u64,
     /// The window capacities, if the stack has NAKACK4 and UNICAST4.
-    pub windows: Option<Windows>,
+    pub windows: Option<WindowCapacity>,
     /// The transport's `max_size`.
     pub max_size: u64,
     /// `STATE.window`. If set, STATE replaces STATE_TRANSFER.
@@ -118,7 +125,7 @@ pub(super) const VERIFICATION: Duration = Duration::from_secs(1);
 /// STABLE's average interval in swarms.
 pub(super) const STABLE_INTERVAL: Duration = Duration::from_secs(5);
 
-impl Default for Tuning {
+impl Default for StackParams {
     fn default() -> Self {
         Self {
             transport: Transport::Udp,
@@ -134,7 +141,7 @@ impl Default for Tuning {
     }
 }
 
-impl Tuning {
+impl StackParams {
     /// Draws parameters for `stack`.
     #[must_use]
     pub fn draw(rng: &mut Rng, stack: Stack) -> Self {
@@ -146,8 +153,8 @@ impl Tuning {
         let max_credits = *rng.pick(&[20_000, 50_000, 50_000, 200_000]).unwrap_or(&50_000);
         let frag_size = *rng.pick(&[1_000, 4_000, 8_000, 60_000]).unwrap_or(&8_000);
         let windows = match stack {
-            Stack::Credits => None,
-            Stack::Windows => Some(Windows {
+            Stack::CreditBased => None,
+            Stack::WindowBased => Some(WindowCapacity {
                 messages: *rng.pick(&[8, 30, 100, 1_000]).unwrap_or(&30),
                 bytes: max_credits,
             }),
@@ -220,7 +227,7 @@ impl Tuning {
     }
 
     /// Returns the preset with NAKACK4 and UNICAST4, with the window capacities `w`.
-    fn with_windows(&self, nodes: usize, w: &Windows) -> StackPlan {
+    fn with_windows(&self, nodes: usize, w: &WindowCapacity) -> StackPlan {
         let mut base = match self.transport {
             Transport::Udp | Transport::InProcess => StackPlan::udp_new(),
             Transport::Tcp => StackPlan::tcp_new(transport_addresses(nodes)),
@@ -240,32 +247,32 @@ impl Configuration {
     /// Returns the stack that every member runs.
     #[must_use]
     pub fn plan(&self) -> StackPlan {
-        let task = &self.task;
-        let mut plan = self.tuning.plan(task.members);
-        if task.names && plan.find("TCPPING").is_some() {
-            let hosts: Vec<_> = (0..task.members).map(|i| named_endpoint(Host(i))).collect();
+        let run_spec = &self.run_spec;
+        let mut plan = self.stack_params.plan(run_spec.members);
+        if run_spec.names && plan.find("TCPPING").is_some() {
+            let hosts: Vec<_> = (0..run_spec.members).map(|i| named_endpoint(Host(i))).collect();
             plan = plan.with("TCPPING", "initial_hosts", &hosts.show());
         }
-        if task.has_primary() {
-            let minority = if task.maps { Minority::Refuse } else { task.minority };
+        if run_spec.has_primary() {
+            let minority = if run_spec.maps { Minority::Refuse } else { run_spec.minority };
             plan = plan
                 .insert_above("GMS", PrimaryConfig::default())
-                .with("PRIMARY", "quorum", &(task.members / 2 + 1).to_string())
-                .with("PRIMARY", "policy", &task.policy.show())
+                .with("PRIMARY", "quorum", &(run_spec.members / 2 + 1).to_string())
+                .with("PRIMARY", "policy", &run_spec.policy.show())
                 .with("PRIMARY", "minority", &minority.show());
         }
-        if task.is_ordered() {
-            let uniform = self.tuning.uniform;
+        if run_spec.is_ordered() {
+            let uniform = self.stack_params.uniform;
             plan = plan
                 .insert_below("FRAG2", SequencerConfig { uniform, ..SequencerConfig::default() });
         }
-        if task.counters {
+        if run_spec.counters {
             plan.protocols.push(CounterConfig::default().into());
         }
-        if task.locks {
+        if run_spec.locks {
             plan.protocols.push(LockConfig::default().into());
         }
-        if task.vsync {
+        if run_spec.vsync {
             plan = plan.with("GMS", "view_synchrony", "true");
         }
         plan

@@ -1,6 +1,6 @@
 //! Runs seeds on a thread pool. Each simulation is single-threaded and independent of the others.
 
-use super::{Outcome, Stats, Tasks, run_seed};
+use super::{Outcome, RunSpecSource, Stats, run_seed};
 use crate::coverage::Coverage;
 use crate::oracle::tally::Tally;
 use std::ops::Range;
@@ -29,7 +29,7 @@ pub struct Summary {
 #[must_use]
 pub fn run(
     seeds: Range<u64>,
-    tasks: &dyn Tasks,
+    run_specs: &dyn RunSpecSource,
     threads: usize,
     progress: &(dyn Fn(&Outcome) -> bool + Sync),
 ) -> Summary {
@@ -43,7 +43,7 @@ pub fn run(
                     if seed >= seeds.end {
                         return;
                     }
-                    let outcome = run_seed(seed, &tasks.task(seed));
+                    let outcome = run_seed(seed, &run_specs.run_spec(seed));
                     if !progress(&outcome) {
                         next.store(seeds.end, Ordering::Relaxed);
                     }

@@ -6,15 +6,15 @@
 
 use super::draw::{Action, COUNTERS, Configuration, KEYS, LOCKS, max_nesting};
 use super::plan::{FAILURE_TIMEOUT, HEARTBEAT, MERGE_INTERVAL, STABLE_INTERVAL, VERIFICATION};
-use super::{Profile, Task};
+use super::{Profile, RunSpec};
 use crate::cluster::{Cluster, Outgoing, OutgoingRpc, RpcBehaviour, Settings};
 use crate::coverage::Coverage;
 use crate::history::{EventKind, MessageId, Phase};
 use crate::network::Link;
 use crate::oracle;
-use crate::oracle::bounds::Bounds;
 use crate::oracle::tally::Tally;
-use crate::oracle::{Conditions, Violation, tally, twins};
+use crate::oracle::time_bounds::TimeBounds;
+use crate::oracle::{Conditions, Violation, determinism, tally};
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::Wait;
@@ -56,28 +56,32 @@ pub struct Stats {
 
 /// Runs one seed.
 #[must_use]
-pub fn run_seed(seed: u64, task: &Task) -> Outcome {
-    run_and_compare(seed, task, false).0
+pub fn run_seed(seed: u64, run_spec: &RunSpec) -> Outcome {
+    run_and_compare(seed, run_spec, false).0
 }
 
 /// Runs one seed and also returns its transcript.
 #[must_use]
-pub fn replay(seed: u64, task: &Task) -> (Outcome, Vec<String>) {
-    run_and_compare(seed, task, true)
+pub fn replay(seed: u64, run_spec: &RunSpec) -> (Outcome, Vec<String>) {
+    run_and_compare(seed, run_spec, true)
 }
 
 /// Runs a seed. Every twentieth seed, if it passes, runs a second time to check that the transcript
 /// is identical (O1). With the `lan` profile, such a seed also runs with small and with large
 /// fragments and packets, to check that the deliveries are the same (C17).
-fn run_and_compare(seed: u64, task: &Task, keep_lines: bool) -> (Outcome, Vec<String>) {
+fn run_and_compare(seed: u64, run_spec: &RunSpec, keep_lines: bool) -> (Outcome, Vec<String>) {
     const RERUN_EVERY: u64 = 20;
-    let c = Configuration::draw(seed, task);
+    let c = Configuration::draw(seed, run_spec);
     let (mut outcome, lines) = run_configuration(&c, keep_lines);
     if seed.is_multiple_of(RERUN_EVERY) && outcome.violations.is_empty() {
         let again = run_configuration(&c, false).0.transcript_hash;
         let ((), tally) = tally::collect(|| {
-            outcome.violations.extend(twins::same_run(seed, outcome.transcript_hash, again));
-            if task.profile == Profile::Lan {
+            outcome.violations.extend(determinism::check_same_transcript(
+                seed,
+                outcome.transcript_hash,
+                again,
+            ));
+            if run_spec.profile == Profile::Lan {
                 outcome.violations.extend(check_packet_size_independence(&c));
             }
         });
@@ -89,11 +93,14 @@ fn run_and_compare(seed: u64, task: &Task, keep_lines: bool) -> (Outcome, Vec<St
 /// Checks that deliveries are the same with large packets and fragments as with small ones (C17).
 #[must_use]
 pub fn check_packet_size_independence(c: &Configuration) -> Vec<Violation> {
-    let packed = |small| {
-        let tuning = c.tuning.with_packet_sizes(small);
-        execute(&Configuration { tuning, ..c.clone() }, false)
+    let run_with_sizes = |small| {
+        let stack_params = c.stack_params.with_packet_sizes(small);
+        execute(&Configuration { stack_params, ..c.clone() }, false)
     };
-    twins::same_deliveries(packed(true).history(), packed(false).history())
+    determinism::check_same_deliveries(
+        run_with_sizes(true).history(),
+        run_with_sizes(false).history(),
+    )
 }
 
 /// Runs a configuration. The returned transcript is empty unless `keep_lines` is set.
@@ -107,7 +114,7 @@ pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<S
     let cluster = execute(c, keep_lines);
     let (violations, tally) = tally::collect(|| {
         let mut violations = oracle::check_all(cluster.history(), &conditions(c));
-        if c.tuning.uniform {
+        if c.stack_params.uniform {
             violations.extend(oracle::uniform::check(cluster.history()));
         }
         violations
@@ -125,7 +132,7 @@ fn execute(c: &Configuration, keep_lines: bool) -> Cluster {
     run.load_and_faults(c);
     if run.converge() {
         run.final_round(c);
-        run.rest();
+        run.idle();
         run.leave_all();
     }
     run.cluster
@@ -133,26 +140,26 @@ fn execute(c: &Configuration, keep_lines: bool) -> Cluster {
 
 /// Returns the size in bytes of the final round's multicasts, which exhaust each sender's credit
 /// twice.
-fn final_size(c: &Configuration) -> usize {
-    usize::try_from(c.tuning.max_credits / 5).unwrap_or(10_000)
+fn final_round_message_size(c: &Configuration) -> usize {
+    usize::try_from(c.stack_params.max_credits / 5).unwrap_or(10_000)
 }
 
 /// Returns the parameters of the run that the oracles need to know.
 fn conditions(c: &Configuration) -> Conditions {
     Conditions {
-        max_credits: c.tuning.max_credits,
-        stable_max_bytes: c.tuning.stable_max_bytes,
-        largest_message: c.largest.max(final_size(c)) as u64 + 200,
-        frag_size: c.tuning.frag_size,
-        members: c.task.members as u64,
-        lossless_and_timely: matches!(c.task.profile, Profile::Lan | Profile::Foreign),
+        max_credits: c.stack_params.max_credits,
+        stable_max_bytes: c.stack_params.stable_max_bytes,
+        largest_message: c.largest.max(final_round_message_size(c)) as u64 + 200,
+        frag_size: c.stack_params.frag_size,
+        members: c.run_spec.members as u64,
+        lossless_and_timely: matches!(c.run_spec.profile, Profile::Lan | Profile::Foreign),
         loss: c.link.loss,
         duplication: c.link.duplication > 0.0,
-        flow_control: c.tuning.windows.is_none(),
-        ordered: c.task.is_ordered(),
-        states: c.task.states || c.task.maps,
+        flow_control: c.stack_params.windows.is_none(),
+        ordered: c.run_spec.is_ordered(),
+        states: c.run_spec.states || c.run_spec.maps,
         state_padding: c.padding as u64,
-        windows: c.tuning.windows.clone(),
+        windows: c.stack_params.windows.clone(),
         bounds: Some(bounds(c)),
     }
 }
@@ -161,20 +168,20 @@ fn conditions(c: &Configuration) -> Conditions {
 const VIEW_SYNCHRONY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the time bounds of the swarm stacks, with a margin for slow clocks.
-fn bounds(c: &Configuration) -> Bounds {
+fn bounds(c: &Configuration) -> TimeBounds {
     let reordering_factor = if c.link.reordering > 0.0 { 11 } else { 1 };
     let turns = Duration::from_millis(1);
-    Bounds {
-        one_way: (c.link.delay + c.link.jitter) * reordering_factor + turns,
+    TimeBounds {
+        one_way_latency: (c.link.delay + c.link.jitter) * reordering_factor + turns,
         detection: FAILURE_TIMEOUT + HEARTBEAT * 2 + VERIFICATION * 2,
         verification: VERIFICATION,
         reconnection: Duration::from_secs(1),
-        view_acks: Duration::from_secs(2),
+        view_ack_timeout: Duration::from_secs(2),
         join: Duration::from_millis(2_100),
         merge_interval: MERGE_INTERVAL,
         merge_timeout: Duration::from_secs(5),
         retransmission: Duration::from_secs(1),
-        view_hold: if c.task.vsync || c.task.is_ordered() {
+        max_multicast_hold: if c.run_spec.vsync || c.run_spec.is_ordered() {
             VIEW_SYNCHRONY_TIMEOUT * 3
         } else {
             Duration::ZERO
@@ -183,9 +190,9 @@ fn bounds(c: &Configuration) -> Bounds {
 }
 
 fn stats(cluster: &Cluster) -> Stats {
-    let facts = &cluster.history().facts;
+    let entries = &cluster.history().entries;
     let count =
-        |wanted: fn(&EventKind) -> bool| facts.iter().filter(|f| wanted(&f.event)).count() as u64;
+        |wanted: fn(&EventKind) -> bool| entries.iter().filter(|f| wanted(&f.event)).count() as u64;
     Stats {
         messages: cluster.history().messages.len() as u64,
         deliveries: count(|w| matches!(w, EventKind::Delivered { .. })),
@@ -209,15 +216,19 @@ impl Run {
     fn new(c: &Configuration, keep_lines: bool) -> Self {
         let settings = Settings {
             link: c.link,
-            map: c.task.maps,
-            bursts: c.task.bursts,
+            map: c.run_spec.maps,
+            bursts: c.run_spec.bursts,
             keep_lines,
             coverage: true,
             ..Settings::new(c.seed, c.plan())
         };
         #[cfg(feature = "mutants")]
         let settings = Settings {
-            mutant: c.task.mutant.as_deref().and_then(rgroups_core::stack::mutants::Mutant::named),
+            mutant: c
+                .run_spec
+                .mutant
+                .as_deref()
+                .and_then(rgroups_core::stack::mutants::Mutant::named),
             ..settings
         };
         let mut cluster = Cluster::new(settings);
@@ -234,12 +245,12 @@ impl Run {
         for (when, action) in &c.schedule {
             let now = self.cluster.now().since(rgroups_core::Time::ZERO);
             self.cluster.run_for(when.saturating_sub(now));
-            self.act(action);
+            self.apply_action(action);
         }
     }
 
     /// Applies one event to the cluster.
-    fn act(&mut self, action: &Action) {
+    fn apply_action(&mut self, action: &Action) {
         let c = &mut self.cluster;
         match action {
             Action::Start(name) => c.start(name),
@@ -251,7 +262,7 @@ impl Run {
             Action::Resume(name) => c.resume(name),
             Action::Slow(name, by) => c.slow(name, *by),
             Action::Consumption(name, consumption) => c.consumption(name, *consumption),
-            Action::Cut(from, to) => c.cut(from, to),
+            Action::BlockLink(from, to) => c.block_link(from, to),
             Action::Heal => c.heal(),
             Action::Reset(name) => c.reset_connections(name),
             Action::ForeignTraffic(name, times) => {
@@ -264,24 +275,24 @@ impl Run {
                 let groups: Vec<&[&str]> = names.iter().map(Vec::as_slice).collect();
                 c.partition(&groups);
             }
-            Action::Count(name, counter, action, within) => {
+            Action::CounterOp(name, counter, action, within) => {
                 let _ = c.count(name, counter, *action, *within);
             }
             Action::Lock(name, lock, within, hold) => {
                 let _ = c.lock(name, lock, *within, *hold);
             }
-            Action::Change(name, change, within) => {
+            Action::UpdateMap(name, change, within) => {
                 let _ = c.change(name, change, *within);
             }
             Action::Send(from, message) => {
                 // A node that is not running sends nothing.
                 let _ = c.send(from, message);
             }
-            Action::Fetch(name, from, within) => c.fetch_state(name, from.as_deref(), *within),
+            Action::FetchState(name, from, within) => c.fetch_state(name, from.as_deref(), *within),
             Action::Flush(name, timeout) => drop(c.flush(name, *timeout)),
-            Action::Fail(name, failing) => c.failing(name, *failing),
-            Action::Provide(name, how) => c.provide_state(name, *how),
-            Action::Call(from, call) => {
+            Action::SetFailing(name, failing) => c.failing(name, *failing),
+            Action::SetStatePolicy(name, how) => c.provide_state(name, *how),
+            Action::Rpc(from, call) => {
                 let _ = c.start_rpc(from, call);
             }
         }
@@ -311,15 +322,15 @@ impl Run {
     fn final_round(&mut self, c: &Configuration) {
         self.cluster.note(EventKind::Phase(Phase::FinalRound));
         let names = self.running();
-        if c.task.calls {
+        if c.run_spec.calls {
             self.final_calls(&names);
         }
-        if let Some(last) = names.last().filter(|_| c.task.states && !c.task.maps) {
+        if let Some(last) = names.last().filter(|_| c.run_spec.states && !c.run_spec.maps) {
             // No faults remain, so the transfer must succeed despite the concurrent sends.
             self.cluster.fetch_state(last, None, Duration::from_secs(30));
         }
         let first = self.cluster.history().messages.len();
-        let size = final_size(c);
+        let size = final_round_message_size(c);
         for round in 0..10 {
             for from in &names {
                 let _ = self.cluster.send(from, &Outgoing::new(None, size));
@@ -328,13 +339,13 @@ impl Run {
                 }
             }
         }
-        if c.task.counters {
+        if c.run_spec.counters {
             self.final_reads(&names);
         }
-        if c.task.locks {
+        if c.run_spec.locks {
             self.final_acquisitions(&names);
         }
-        if c.task.maps {
+        if c.run_spec.maps {
             self.final_changes(&names);
         }
         let sent = first..self.cluster.history().messages.len();
@@ -342,18 +353,18 @@ impl Run {
         let mut seen = 0;
         let mut open: BTreeSet<MessageId> = ids.into_iter().collect();
         self.cluster.run_until(Duration::from_secs(60), |c| {
-            for f in &c.history().facts[seen..] {
+            for f in &c.history().entries[seen..] {
                 if let EventKind::Resolved(m, _) = &f.event {
                     open.remove(m);
                 }
             }
-            seen = c.history().facts.len();
+            seen = c.history().entries.len();
             open.is_empty() && !c.operations_are_pending()
         });
         self.cluster.run_for(Duration::from_secs(5));
         self.cluster.note(EventKind::Phase(Phase::AtRest));
         self.cluster.sample();
-        self.cluster.sample_rest();
+        self.cluster.sample_quiescent();
         names.iter().for_each(|name| self.cluster.sample_replica(name));
     }
 
@@ -399,7 +410,7 @@ impl Run {
 
     /// Waits until all retained messages can have been purged and all retransmissions abandoned,
     /// then runs for ten seconds in which the network must be quiet.
-    fn rest(&mut self) {
+    fn idle(&mut self) {
         self.cluster.run_for((STABLE_INTERVAL * 4).max(MAX_RETRANSMIT_TIME));
         self.cluster.note(EventKind::Phase(Phase::Quiet));
         self.cluster.run_for(Duration::from_secs(10));

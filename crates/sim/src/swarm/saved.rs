@@ -5,10 +5,10 @@
 //! comment. Omitted settings have their defaults.
 
 use super::action::{Seconds, seconds};
-use super::plan::Tuning;
-use super::{Configuration, Feature, Profile, Stack, Task, node_name};
+use super::plan::StackParams;
+use super::{Configuration, Feature, Profile, RunSpec, Stack, node_name};
 use crate::network::Link;
-use crate::oracle::Windows;
+use crate::oracle::WindowCapacity;
 use crate::script::Words;
 use rgroups_core::types::attributes::AttrValue;
 use std::fmt;
@@ -19,14 +19,18 @@ const MAX_MEMBERS: usize = 100;
 
 impl fmt::Display for Configuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (task, t, link) = (&self.task, &self.tuning, &self.link);
-        writeln!(f, "seed {}\nprofile {}\nmembers {}", self.seed, task.profile, task.members)?;
-        let features: Vec<&str> = task.features().into_iter().map(Feature::name).collect();
+        let (run_spec, t, link) = (&self.run_spec, &self.stack_params, &self.link);
+        writeln!(
+            f,
+            "seed {}\nprofile {}\nmembers {}",
+            self.seed, run_spec.profile, run_spec.members
+        )?;
+        let features: Vec<&str> = run_spec.features().into_iter().map(Feature::name).collect();
         if !features.is_empty() {
             writeln!(f, "features {}", features.join(" "))?;
         }
-        if task.has_primary() {
-            writeln!(f, "primary {} {}", task.policy.show(), task.minority.show())?;
+        if run_spec.has_primary() {
+            writeln!(f, "primary {} {}", run_spec.policy.show(), run_spec.minority.show())?;
         }
         if t.uniform {
             writeln!(f, "uniform")?;
@@ -74,8 +78,8 @@ impl FromStr for Configuration {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut c = Configuration {
             seed: 0,
-            task: Task::new(Profile::Lan, 3),
-            tuning: Tuning::default(),
+            run_spec: RunSpec::new(Profile::Lan, 3),
+            stack_params: StackParams::default(),
             link: Link::lan(),
             drift: Vec::new(),
             schedule: Vec::new(),
@@ -86,15 +90,18 @@ impl FromStr for Configuration {
             let line = line.split('#').next().unwrap_or_default();
             c.read_line(&mut Words::of(line)).map_err(|e| format!("line {}: {e}", i + 1))?;
         }
-        if !(1..=MAX_MEMBERS).contains(&c.task.members) {
-            return Err(format!("members must be between 1 and {MAX_MEMBERS}"));
+        if !(1..=MAX_MEMBERS).contains(&c.run_spec.members) {
+            return Err(format!("invalid scenario: `members` must be between 1 and {MAX_MEMBERS}"));
         }
-        let names: Vec<String> = (0..c.task.members).map(node_name).collect();
+        let names: Vec<String> = (0..c.run_spec.members).map(node_name).collect();
         let mut nodes = c.schedule.iter().filter_map(|(_, action)| action.node());
         if let Some(unknown) = nodes.find(|n| !names.iter().any(|name| name == n)) {
-            return Err(format!("{unknown:?} is not one of the {} members", names.len()));
+            return Err(format!(
+                "invalid scenario: node {unknown:?} is not one of its {} members",
+                names.len()
+            ));
         }
-        c.drift.resize(c.task.members, 0);
+        c.drift.resize(c.run_spec.members, 0);
         c.validate().map(|()| c)
     }
 }
@@ -103,25 +110,26 @@ impl Configuration {
     /// Applies one line of a saved scenario: a setting or a timed event.
     fn read_line(&mut self, w: &mut Words<'_>) -> Result<(), String> {
         let Ok(key) = w.next("a setting") else { return Ok(()) };
-        let (task, t) = (&mut self.task, &mut self.tuning);
+        let (run_spec, t) = (&mut self.run_spec, &mut self.stack_params);
         match key {
             "seed" => self.seed = w.number(key)?,
-            "profile" => task.profile = w.next(key)?.parse()?,
-            "members" => task.members = w.number(key)?,
+            "profile" => run_spec.profile = w.next(key)?.parse()?,
+            "members" => run_spec.members = w.number(key)?,
             "features" => {
                 for name in w.rest() {
-                    *task.switch(name.parse()?) = true;
+                    *run_spec.feature_flag_mut(name.parse()?) = true;
                 }
             }
             "primary" => {
-                task.policy = attribute(w.next("the policy")?)?;
-                task.minority = attribute(w.next("the minority setting")?)?;
+                run_spec.policy = attribute(w.next("the policy")?)?;
+                run_spec.minority = attribute(w.next("the minority setting")?)?;
             }
             "uniform" => t.uniform = true,
             "transport" => t.transport = w.next(key)?.parse()?,
             "windows" => {
-                task.stack = Stack::Windows;
-                t.windows = Some(Windows { messages: w.number(key)?, bytes: w.number(key)? });
+                run_spec.stack = Stack::WindowBased;
+                t.windows =
+                    Some(WindowCapacity { messages: w.number(key)?, bytes: w.number(key)? });
             }
             "max_credits" => t.max_credits = w.number(key)?,
             "min_threshold" => t.min_threshold = Some(w.number(key)?),
@@ -164,12 +172,12 @@ pub fn attribute<T: AttrValue>(text: &str) -> Result<T, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::swarm::{Generator, Tasks};
+    use crate::swarm::{Generator, RunSpecSource};
 
     #[test]
     fn saved_configuration_round_trips() {
         for seed in 0..60 {
-            let drawn = Configuration::draw(seed, &Generator::default().task(seed));
+            let drawn = Configuration::draw(seed, &Generator::default().run_spec(seed));
             let read: Configuration = drawn.to_string().parse().unwrap();
             assert_eq!(format!("{read:?}"), format!("{drawn:?}"), "seed {seed}");
         }

@@ -7,7 +7,7 @@
 use super::action::Seconds;
 use super::draw::{Action, Configuration};
 use super::run::run_configuration;
-use super::{Task, node_name};
+use super::{RunSpec, node_name};
 use crate::network::Link;
 use crate::oracle::Violation;
 use rgroups_core::Duration;
@@ -38,7 +38,7 @@ impl Selection {
 
 /// The result of shrinking a failing seed.
 #[derive(Clone, Debug)]
-pub struct Shrunk {
+pub struct ShrinkResult {
     /// The selection that still fails.
     pub selection: Selection,
     /// Number of events in the complete schedule of the seed.
@@ -83,40 +83,40 @@ impl Configuration {
 /// Calls `progress` with the number of remaining events after each reduction.
 pub fn shrink(
     seed: u64,
-    task: &Task,
+    run_spec: &RunSpec,
     within: std::time::Duration,
     progress: &mut dyn FnMut(usize),
-) -> Option<Shrunk> {
-    let drawn = Configuration::draw(seed, task);
+) -> Option<ShrinkResult> {
+    let drawn = Configuration::draw(seed, run_spec);
     let violations = run_configuration(&drawn, false).0.violations;
     let invariant = violations.first()?.invariant;
     let all: Vec<usize> = (0..drawn.schedule.len()).collect();
-    let mut shrinking = Shrinking {
+    let mut shrinker = Shrinker {
         best: Selection { only: Some(all), quiet: false },
         violations,
         drawn: &drawn,
         invariant,
-        until: Instant::now() + within,
+        deadline: Instant::now() + within,
         runs: 1,
         progress,
     };
-    let quiet = Selection { quiet: true, ..shrinking.best.clone() };
-    shrinking.attempt(quiet);
-    for node in (0..task.members).map(node_name) {
-        shrinking.without(|a| a.node() == Some(&node));
+    let quiet = Selection { quiet: true, ..shrinker.best.clone() };
+    shrinker.attempt(quiet);
+    for node in (0..run_spec.members).map(node_name) {
+        shrinker.try_remove(|a| a.node() == Some(&node));
     }
-    shrinking.without(|a| matches!(a, Action::Send(..)));
-    shrinking.without(|a| matches!(a, Action::Call(..)));
-    shrinking.without(|a| matches!(a, Action::Fetch(..) | Action::Provide(..)));
-    let minimal = shrinking.remove_ranges();
-    let Shrinking { best, violations, runs, .. } = shrinking;
+    shrinker.try_remove(|a| matches!(a, Action::Send(..)));
+    shrinker.try_remove(|a| matches!(a, Action::Rpc(..)));
+    shrinker.try_remove(|a| matches!(a, Action::FetchState(..) | Action::SetStatePolicy(..)));
+    let minimal = shrinker.remove_ranges();
+    let Shrinker { best, violations, runs, .. } = shrinker;
     let script = drawn.selected(&best).script();
     let drawn = drawn.schedule.len();
-    Some(Shrunk { selection: best, drawn, script, violations, runs, minimal })
+    Some(ShrinkResult { selection: best, drawn, script, violations, runs, minimal })
 }
 
 /// The state of the search for a smaller failing selection.
-struct Shrinking<'a> {
+struct Shrinker<'a> {
     /// The complete configuration of the seed.
     drawn: &'a Configuration,
     /// The id of the invariant that a smaller selection must still violate.
@@ -125,19 +125,19 @@ struct Shrinking<'a> {
     best: Selection,
     violations: Vec<Violation>,
     /// The wall-clock deadline.
-    until: Instant,
+    deadline: Instant,
     runs: u64,
     progress: &'a mut dyn FnMut(usize),
 }
 
-impl Shrinking<'_> {
+impl Shrinker<'_> {
     /// Returns the schedule indices of the events that remain.
-    fn kept(&self) -> &[usize] {
+    fn remaining_events(&self) -> &[usize] {
         self.best.only.as_deref().unwrap_or_default()
     }
 
     fn timed_out(&self) -> bool {
-        Instant::now() >= self.until
+        Instant::now() >= self.deadline
     }
 
     /// Runs `selection`. If it violates the same invariant, adopts it and returns `true`.
@@ -151,7 +151,7 @@ impl Shrinking<'_> {
         if fails {
             self.best = selection;
             self.violations = found;
-            let left = self.kept().len();
+            let left = self.remaining_events().len();
             (self.progress)(left);
         }
         fails
@@ -164,25 +164,26 @@ impl Shrinking<'_> {
     }
 
     /// Tries to remove all events of one kind.
-    fn without(&mut self, kind: impl Fn(&Action) -> bool) {
+    fn try_remove(&mut self, kind: impl Fn(&Action) -> bool) {
         let schedule = &self.drawn.schedule;
         let rest: Vec<usize> =
-            self.kept().iter().copied().filter(|i| !kind(&schedule[*i].1)).collect();
-        if rest.len() < self.kept().len() {
+            self.remaining_events().iter().copied().filter(|i| !kind(&schedule[*i].1)).collect();
+        if rest.len() < self.remaining_events().len() {
             self.only(rest);
         }
     }
 
     /// Tries to remove halves, quarters and so on. Returns `false` if the time limit expires first.
     fn remove_ranges(&mut self) -> bool {
-        let mut size = self.kept().len().div_ceil(2);
+        let mut size = self.remaining_events().len().div_ceil(2);
         loop {
             let mut shrunk = false;
             let mut from = 0;
-            while from < self.kept().len() {
+            while from < self.remaining_events().len() {
                 let part: BTreeSet<usize> =
-                    self.kept().iter().copied().skip(from).take(size).collect();
-                let rest = self.kept().iter().copied().filter(|i| !part.contains(i)).collect();
+                    self.remaining_events().iter().copied().skip(from).take(size).collect();
+                let rest =
+                    self.remaining_events().iter().copied().filter(|i| !part.contains(i)).collect();
                 // After a removal, the next range starts at the same index.
                 match self.only(rest) {
                     true => shrunk = true,
@@ -208,14 +209,14 @@ mod tests {
 
     #[test]
     fn passing_seed_is_not_shrunk() {
-        let task = Task::new(Profile::Lan, 3);
+        let run_spec = RunSpec::new(Profile::Lan, 3);
         let within = std::time::Duration::from_secs(1);
-        assert!(shrink(1, &task, within, &mut |_| {}).is_none());
+        assert!(shrink(1, &run_spec, within, &mut |_| {}).is_none());
     }
 
     #[test]
     fn selection_keeps_only_the_chosen_events() {
-        let c = Configuration::draw(5, &Task::new(Profile::Lossy, 3));
+        let c = Configuration::draw(5, &RunSpec::new(Profile::Lossy, 3));
         let s = Selection { only: Some(vec![0, 3]), quiet: true };
         let part = c.selected(&s);
         assert_eq!(part.schedule.len(), 2);
@@ -227,11 +228,12 @@ mod tests {
     #[test]
     fn failing_seed_shrinks_to_a_short_failing_script() {
         let mutant = Some("merge-digest-too-high".into());
-        let task = Task { mutant, ..Task::new(Profile::Partition, 5) };
+        let run_spec = RunSpec { mutant, ..RunSpec::new(Profile::Partition, 5) };
         let within = std::time::Duration::from_secs(60);
-        let small = shrink(1, &task, within, &mut |_| {}).expect("it fails");
+        let small =
+            shrink(1, &run_spec, within, &mut |_| {}).expect("seed should fail with the mutant");
         assert!(small.script.len() < small.drawn / 4, "{:?}", small.script);
-        let part = Configuration::draw(1, &task).selected(&small.selection);
+        let part = Configuration::draw(1, &run_spec).selected(&small.selection);
         let again = run_configuration(&part, false).0.violations;
         assert_eq!(again, small.violations);
     }

@@ -1,18 +1,18 @@
 use super::*;
 
 /// Asserts that `seeds` violate no invariant with this fault profile and no optional features.
-fn passes(profile: Profile, members: usize, seeds: std::ops::Range<u64>) {
-    passes_all(&Task::new(profile, members), seeds);
+fn assert_profile_passes(profile: Profile, members: usize, seeds: std::ops::Range<u64>) {
+    assert_seeds_pass(&RunSpec::new(profile, members), seeds);
 }
 
-/// Asserts that `seeds` violate no invariant with `task`. Reports a replay command per failure.
-fn passes_all(task: &Task, seeds: std::ops::Range<u64>) {
-    let summary = run(seeds, std::array::from_ref(task), 2, &|_| true);
+/// Asserts that `seeds` violate no invariant with `run_spec`. Reports a replay command per failure.
+fn assert_seeds_pass(run_spec: &RunSpec, seeds: std::ops::Range<u64>) {
+    let summary = run(seeds, std::array::from_ref(run_spec), 2, &|_| true);
     let report: Vec<String> = summary
         .failures
         .iter()
         .flat_map(|o| {
-            let command = task.replay_command(o.seed);
+            let command = run_spec.replay_command(o.seed);
             std::iter::once(command).chain(o.violations.iter().map(ToString::to_string))
         })
         .collect();
@@ -30,84 +30,85 @@ fn passes_all(task: &Task, seeds: std::ops::Range<u64>) {
 #[test]
 fn the_same_seed_gives_the_same_transcript() {
     for profile in [Profile::Lossy, Profile::Mixed] {
-        let task = Task::new(profile, 4);
-        let (a, b) = (run_seed(11, &task), run_seed(11, &task));
+        let run_spec = RunSpec::new(profile, 4);
+        let (a, b) = (run_seed(11, &run_spec), run_seed(11, &run_spec));
         assert_eq!(a.transcript_hash, b.transcript_hash, "{profile}");
     }
 }
 
 #[test]
 fn different_seeds_give_different_transcripts() {
-    let task = Task::new(Profile::Lossy, 3);
-    assert_ne!(run_seed(1, &task).transcript_hash, run_seed(2, &task).transcript_hash);
+    let run_spec = RunSpec::new(Profile::Lossy, 3);
+    assert_ne!(run_seed(1, &run_spec).transcript_hash, run_seed(2, &run_spec).transcript_hash);
 }
 
 #[test]
 fn fragment_and_packet_sizes_do_not_affect_delivery() {
-    let task = Task::new(Profile::Lan, 4);
+    let run_spec = RunSpec::new(Profile::Lan, 4);
     for seed in 1..4 {
-        let c = Configuration::draw(seed, &task);
+        let c = Configuration::draw(seed, &run_spec);
         assert_eq!(check_packet_size_independence(&c), []);
     }
 }
 
 #[test]
 fn swarm_passes_with_one_way_cuts() {
-    passes(Profile::OneWay, 5, 0..3);
+    assert_profile_passes(Profile::OneWay, 5, 0..3);
 }
 
 #[test]
 fn swarm_passes_on_a_lan() {
-    passes(Profile::Lan, 4, 0..3);
+    assert_profile_passes(Profile::Lan, 4, 0..3);
 }
 
 #[test]
 fn swarm_passes_with_packet_loss() {
-    passes(Profile::Lossy, 5, 0..3);
+    assert_profile_passes(Profile::Lossy, 5, 0..3);
 }
 
 #[test]
 fn swarm_passes_with_partitions() {
-    passes(Profile::Partition, 5, 0..3);
+    assert_profile_passes(Profile::Partition, 5, 0..3);
 }
 
 #[test]
 fn swarm_passes_with_slow_and_paused_nodes() {
-    passes(Profile::Slow, 4, 0..3);
+    assert_profile_passes(Profile::Slow, 4, 0..3);
 }
 
 #[test]
 fn swarm_passes_with_a_cold_start() {
-    passes(Profile::ColdStart, 6, 0..3);
+    assert_profile_passes(Profile::ColdStart, 6, 0..3);
 }
 
 #[test]
 fn swarm_passes_with_churn() {
-    passes(Profile::Churn, 5, 0..3);
+    assert_profile_passes(Profile::Churn, 5, 0..3);
 }
 
 #[test]
 fn swarm_passes_with_states_and_total_order() {
-    let task = Task { order: true, states: true, ..Task::new(Profile::Churn, 5) };
-    passes_all(&task, 1..12);
+    let run_spec = RunSpec { order: true, states: true, ..RunSpec::new(Profile::Churn, 5) };
+    assert_seeds_pass(&run_spec, 1..12);
 }
 
 #[test]
 fn swarm_passes_with_mixed_faults() {
-    passes(Profile::Mixed, 5, 0..3);
+    assert_profile_passes(Profile::Mixed, 5, 0..3);
 }
 
 #[test]
 fn swarm_passes_with_synchronous_sends() {
-    for profile in Profile::listed("sends").unwrap() {
-        passes_all(&Task { sends: true, ..Task::new(profile, 5) }, 0..1);
+    for profile in Profile::parse_list("sends").unwrap() {
+        assert_seeds_pass(&RunSpec { sends: true, ..RunSpec::new(profile, 5) }, 0..1);
     }
 }
 
 #[test]
 fn all_kinds_of_synchronous_send_are_drawn() {
-    let task = Task { sends: true, ..Task::new(Profile::Lossy, 5) };
-    let all: Vec<_> = (1..9).flat_map(|seed| Configuration::draw(seed, &task).schedule).collect();
+    let run_spec = RunSpec { sends: true, ..RunSpec::new(Profile::Lossy, 5) };
+    let all: Vec<_> =
+        (1..9).flat_map(|seed| Configuration::draw(seed, &run_spec).schedule).collect();
     let sent: Vec<_> = all
         .iter()
         .filter_map(|(_, a)| match a {
@@ -129,27 +130,27 @@ fn all_kinds_of_synchronous_send_are_drawn() {
 #[test]
 fn swarm_passes_on_nakack4() {
     for profile in [Profile::Lossy, Profile::Slow, Profile::Mixed] {
-        passes_all(&Task { stack: Stack::Windows, ..Task::new(profile, 5) }, 0..2);
+        assert_seeds_pass(&RunSpec { stack: Stack::WindowBased, ..RunSpec::new(profile, 5) }, 0..2);
     }
 }
 
 #[test]
 fn swarm_passes_with_counters() {
     for profile in [Profile::Churn, Profile::Partition, Profile::Slow] {
-        passes_all(&Task { counters: true, ..Task::new(profile, 5) }, 0..2);
+        assert_seeds_pass(&RunSpec { counters: true, ..RunSpec::new(profile, 5) }, 0..2);
     }
 }
 
 #[test]
 fn replay_command_includes_the_task_options() {
-    let mut task = Task::new(Profile::Lossy, 5);
-    assert_eq!(task.replay_command(42), "rgroups sim replay 42 --profile lossy --members 5");
-    task.stack = Stack::Windows;
-    assert!(task.replay_command(42).ends_with("--members 5 --stack new"));
-    task.counters = true;
-    assert!(task.replay_command(42).ends_with("--stack new --counters"));
-    task.mutant = Some("credits-granted-twice".into());
-    assert!(task.replay_command(42).ends_with("--mutant credits-granted-twice"));
+    let mut run_spec = RunSpec::new(Profile::Lossy, 5);
+    assert_eq!(run_spec.replay_command(42), "rgroups sim replay 42 --profile lossy --members 5");
+    run_spec.stack = Stack::WindowBased;
+    assert!(run_spec.replay_command(42).ends_with("--members 5 --stack new"));
+    run_spec.counters = true;
+    assert!(run_spec.replay_command(42).ends_with("--stack new --counters"));
+    run_spec.mutant = Some("credits-granted-twice".into());
+    assert!(run_spec.replay_command(42).ends_with("--mutant credits-granted-twice"));
 }
 
 #[test]

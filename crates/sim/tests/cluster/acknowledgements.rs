@@ -10,7 +10,7 @@ use rgroups_core::types::send;
 use rgroups_core::wire::{Body, Flags};
 use rgroups_core::{Command, Duration, OpId, OpResult, SyncLevel, wire};
 use rgroups_sim::cluster::{Consumption, transport_addresses};
-use rgroups_sim::history::{EventKind, Fact, MessageId};
+use rgroups_sim::history::{EventKind, HistoryEntry, MessageId};
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
@@ -53,30 +53,38 @@ fn flush(c: &mut Cluster, name: &str) -> MessageId {
     id
 }
 
-/// Returns the history position and the latest result of `operation`.
-fn resolved(c: &Cluster, operation: MessageId) -> Option<(usize, &OpResult)> {
-    c.history().facts.iter().enumerate().rev().find_map(|(at, fact)| match &fact.event {
+/// Returns the history index and the latest result of `operation`.
+fn latest_result(c: &Cluster, operation: MessageId) -> Option<(usize, &OpResult)> {
+    c.history().entries.iter().enumerate().rev().find_map(|(at, entry)| match &entry.event {
         EventKind::Resolved(m, result) if *m == operation => Some((at, result)),
         _ => None,
     })
 }
 
 fn outcome(c: &Cluster, operation: MessageId) -> Option<(usize, &SyncOutcome)> {
-    match resolved(c, operation)? {
+    match latest_result(c, operation)? {
         (at, OpResult::Synced(outcome)) => Some((at, outcome)),
         (_, other) => panic!("{other:?}"),
     }
 }
 
-/// Returns the history position at which the application of `name` consumed `m`.
+/// Returns the history index at which the application of `name` consumed `m`.
 fn consumed_at(c: &Cluster, name: &str, m: MessageId) -> Option<usize> {
-    let mut facts = c.history().facts_of(c.incarnation(name).expect("running"));
-    facts.find(|(_, f)| matches!(f.event, EventKind::Taken(taken) if taken == m)).map(|(at, _)| at)
+    let mut entries =
+        c.history().entries_of(c.incarnation(name).expect("member should be running"));
+    entries
+        .find(|(_, f)| matches!(f.event, EventKind::Consumed(taken) if taken == m))
+        .map(|(at, _)| at)
 }
 
 /// Runs until `operation` completes, and asserts that C had consumed all of `earlier` by then.
 #[track_caller]
-fn assert_covers(c: &mut Cluster, operation: MessageId, earlier: &[MessageId], case: &str) {
+fn assert_consumed_before_completion(
+    c: &mut Cluster,
+    operation: MessageId,
+    earlier: &[MessageId],
+    case: &str,
+) {
     assert!(c.run_until(60 * SECOND, |c| outcome(c, operation).is_some()), "{case}: no outcome");
     let (end, outcome) = outcome(c, operation).expect("the operation has ended");
     assert_eq!((outcome.end, outcome.acknowledged.len()), (SyncEnd::Complete, 3), "{case}");
@@ -85,19 +93,20 @@ fn assert_covers(c: &mut Cluster, operation: MessageId, earlier: &[MessageId], c
 }
 
 fn send_all(c: &mut Cluster, name: &str, count: usize, message: &Outgoing) -> Vec<MessageId> {
-    (0..count).map(|_| c.send(name, message).expect("running")).collect()
+    (0..count).map(|_| c.send(name, message).expect("member should be running")).collect()
 }
 
 #[test]
 fn oob_acknowledgement_covers_ordered_messages() {
     for (i, plan) in presets().into_iter().enumerate() {
         let mut c = group(1, ordered(plan, false));
-        c.cut("A", "C");
+        c.block_link("A", "C");
         let earlier = send_all(&mut c, "B", 5, &multicast(false, 100));
-        let operation = c.send("B", &synchronous(multicast(true, 100))).expect("running");
+        let operation =
+            c.send("B", &synchronous(multicast(true, 100))).expect("member should be running");
         c.run_for(SECOND);
         c.heal();
-        assert_covers(&mut c, operation, &earlier, &format!("preset {i}"));
+        assert_consumed_before_completion(&mut c, operation, &earlier, &format!("preset {i}"));
     }
 }
 
@@ -105,12 +114,13 @@ fn oob_acknowledgement_covers_ordered_messages() {
 fn ordered_acknowledgement_covers_oob_messages() {
     for (i, plan) in presets().into_iter().enumerate() {
         let mut c = group(2, ordered(plan, false));
-        c.cut("B", "C");
+        c.block_link("B", "C");
         let earlier = send_all(&mut c, "B", 5, &multicast(true, 100));
-        let operation = c.send("B", &synchronous(multicast(false, 100))).expect("running");
+        let operation =
+            c.send("B", &synchronous(multicast(false, 100))).expect("member should be running");
         c.run_for(SECOND);
         c.heal();
-        assert_covers(&mut c, operation, &earlier, &format!("preset {i}"));
+        assert_consumed_before_completion(&mut c, operation, &earlier, &format!("preset {i}"));
     }
 }
 
@@ -120,8 +130,15 @@ fn acknowledgement_covers_fragments_awaiting_credit() {
         let mut c = group(3, StackPlan::udp());
         c.consumption("C", Consumption::Rate(2_000_000));
         let earlier = send_all(&mut c, "B", 1, &multicast(oob_first, 12_000_000));
-        let operation = c.send("B", &synchronous(multicast(!oob_first, 100))).expect("running");
-        assert_covers(&mut c, operation, &earlier, &format!("oob first: {oob_first}"));
+        let operation = c
+            .send("B", &synchronous(multicast(!oob_first, 100)))
+            .expect("member should be running");
+        assert_consumed_before_completion(
+            &mut c,
+            operation,
+            &earlier,
+            &format!("oob first: {oob_first}"),
+        );
     }
 }
 
@@ -133,7 +150,12 @@ fn flush_covers_unconsumed_ordered_messages() {
             c.consumption("C", Consumption::Rate(100_000));
             let earlier = send_all(&mut c, "B", 50, &multicast(false, 1_000));
             let operation = flush(&mut c, caller);
-            assert_covers(&mut c, operation, &earlier, &format!("preset {i}, {uniform}, {caller}"));
+            assert_consumed_before_completion(
+                &mut c,
+                operation,
+                &earlier,
+                &format!("preset {i}, {uniform}, {caller}"),
+            );
         }
     }
 }
@@ -143,7 +165,7 @@ fn flush_covers_remaining_fragments() {
     let mut c = group(5, StackPlan::udp());
     let earlier = send_all(&mut c, "B", 1, &multicast(false, 12_000_000));
     let operation = flush(&mut c, "B");
-    assert_covers(&mut c, operation, &earlier, "fragments");
+    assert_consumed_before_completion(&mut c, operation, &earlier, "fragments");
 }
 
 #[test]
@@ -165,7 +187,12 @@ fn acknowledgements_cover_mixed_traffic_under_loss() {
             c.run_for(MS / 4);
         }
         for (operation, count) in operations {
-            assert_covers(&mut c, operation, &sent[..count], &format!("seed {seed}"));
+            assert_consumed_before_completion(
+                &mut c,
+                operation,
+                &sent[..count],
+                &format!("seed {seed}"),
+            );
         }
     }
 }
@@ -176,9 +203,9 @@ fn last_multicast_arrives_within_two_seconds_after_outage() {
         for (outage, total_order) in [(2, false), (7, false), (20, false), (5, true)] {
             let plan = if total_order { ordered(plan.clone(), false) } else { plan.clone() };
             let mut c = group(6, plan);
-            c.cut("A", "C");
-            c.cut("B", "C");
-            let last = c.send("B", &multicast(false, 100)).expect("running");
+            c.block_link("A", "C");
+            c.block_link("B", "C");
+            let last = c.send("B", &multicast(false, 100)).expect("member should be running");
             c.run_for(outage * SECOND);
             c.heal();
             let delivered = c.run_until(2 * SECOND, |c| consumed_at(c, "C", last).is_some());
@@ -193,7 +220,7 @@ fn accepted_no_fc_messages_are_bounded_with_paused_member() {
     for (i, plan) in presets().into_iter().enumerate() {
         for unicast in [false, true] {
             let mut c = group(7, plan.clone());
-            let to = c.history().id(c.incarnation("C").expect("running"));
+            let to = c.history().id(c.incarnation("C").expect("member should be running"));
             c.freeze("C");
             let payload = Body::bytes(vec![0; SIZE]);
             for n in 0..1_000 {
@@ -206,9 +233,9 @@ fn accepted_no_fc_messages_are_bounded_with_paused_member() {
                 c.command("B", Command::Send(send));
             }
             c.run_for(2 * SECOND);
-            let facts = c.history().facts.iter();
+            let entries = c.history().entries.iter();
             let accepted =
-                facts.filter(|f| matches!(f.event, EventKind::Resolved(..))).count() * SIZE;
+                entries.filter(|f| matches!(f.event, EventKind::Resolved(..))).count() * SIZE;
             assert!(accepted <= 25_000_000, "preset {i}, unicast: {unicast}: {accepted} bytes");
         }
     }
@@ -239,13 +266,16 @@ fn flush_fails_at_member_missing_tail_of_crashed_sender() {
     // reports C as failed.
     for (plan, failed) in [(StackPlan::udp(), 0), (StackPlan::udp_new(), 1)] {
         let mut c = group(21, plan);
-        c.cut("B", "C");
+        c.block_link("B", "C");
         let earlier = send_all(&mut c, "B", 3, &multicast(false, 100));
         let operation = flush(&mut c, "A");
         c.run_for(500 * MS);
         c.crash("B");
         assert!(c.run_until(60 * SECOND, |c| outcome(c, operation).is_some()));
-        assert_eq!(outcome(&c, operation).expect("ended").1.failed.len(), failed);
+        assert_eq!(
+            outcome(&c, operation).expect("operation should have ended").1.failed.len(),
+            failed
+        );
         assert_eq!(consumed_at(&c, "C", earlier[2]).is_none(), failed == 1);
     }
 }
@@ -254,13 +284,14 @@ fn flush_fails_at_member_missing_tail_of_crashed_sender() {
 fn close_waits_for_ordered_messages_to_arrive() {
     for (i, plan) in presets().into_iter().enumerate() {
         let mut c = group(22, ordered(plan, false));
-        let b = c.incarnation("B").expect("running");
-        c.cut("A", "C");
+        let b = c.incarnation("B").expect("member should be running");
+        c.block_link("A", "C");
         let last = send_all(&mut c, "B", 3, &multicast(false, 100))[2];
         c.leave("B");
         assert!(c.run_until(15 * SECOND, |c| c.history().end_of(b).is_some()), "preset {i}");
-        let reported = |(_, f): (usize, &Fact)| matches!(f.event, EventKind::Undelivered(_));
-        let reported = c.history().facts_of(b).any(reported);
+        let reported =
+            |(_, f): (usize, &HistoryEntry)| matches!(f.event, EventKind::Undelivered(_));
+        let reported = c.history().entries_of(b).any(reported);
         assert_eq!(reported, consumed_at(&c, "C", last).is_none(), "preset {i}");
     }
 }
@@ -274,15 +305,16 @@ fn member_leaving_minority_reports_queued_messages() {
             .with("PRIMARY", "quorum", "3")
             .with("PRIMARY", "minority", "leave");
         let mut c = group(23, plan);
-        let b = c.incarnation("B").expect("running");
+        let b = c.incarnation("B").expect("member should be running");
         // B's application does not consume its own multicasts, so B returns no credit to itself.
         // The large message therefore stays queued even after B has excluded the others.
         c.consumption("B", Consumption::Stopped);
         send_all(&mut c, "B", usize::from(queued), &multicast(false, 1_000_000));
         c.partition(&[&["A", "C"], &["B"]]);
         assert!(c.run_until(120 * SECOND, |c| c.history().end_of(b).is_some()));
-        let reported = |(_, f): (usize, &Fact)| matches!(f.event, EventKind::Undelivered(_));
-        assert_eq!(c.history().facts_of(b).any(reported), queued);
+        let reported =
+            |(_, f): (usize, &HistoryEntry)| matches!(f.event, EventKind::Undelivered(_));
+        assert_eq!(c.history().entries_of(b).any(reported), queued);
     }
 }
 
@@ -299,12 +331,14 @@ fn after_a_failure(seed: u64) -> Cluster {
 /// Runs for three seconds, and returns the number of members that `operation` reports as failed.
 fn failures(c: &mut Cluster, operation: MessageId) -> usize {
     c.run_for(3 * SECOND);
-    outcome(c, operation).expect("ended").1.failed.len()
+    outcome(c, operation).expect("operation should have ended").1.failed.len()
 }
 
 #[test]
 fn failure_in_discarded_outcome_is_reported_again() {
-    let send = |c: &mut Cluster| c.send("B", &synchronous(multicast(false, 100))).expect("running");
+    let send = |c: &mut Cluster| {
+        c.send("B", &synchronous(multicast(false, 100))).expect("member should be running")
+    };
     let operations: [&dyn Fn(&mut Cluster) -> MessageId; 2] = [&send, &|c| flush(c, "B")];
     for operation in operations {
         let mut c = after_a_failure(23);
@@ -323,17 +357,18 @@ fn failure_in_discarded_outcome_is_reported_again() {
 #[test]
 fn failure_of_overtaking_message_reaches_covering_send() {
     let mut c = group(24, StackPlan::udp());
-    c.cut("B", "C");
+    c.block_link("B", "C");
     c.send("B", &synchronous(multicast(false, 100)));
     c.run_for(MS);
     c.heal();
     c.failing("C", true);
-    let overtaking = c.send("B", &multicast(true, 100)).expect("running");
+    let overtaking = c.send("B", &multicast(true, 100)).expect("member should be running");
     assert!(c.run_until(SECOND, |c| consumed_at(c, "C", overtaking).is_some()));
     c.failing("C", false);
     c.run_for(3 * SECOND);
     for expected in [1, 0] {
-        let next = c.send("B", &synchronous(multicast(false, 100))).expect("running");
+        let next =
+            c.send("B", &synchronous(multicast(false, 100))).expect("member should be running");
         assert_eq!(failures(&mut c, next), expected);
     }
 }
@@ -341,13 +376,17 @@ fn failure_of_overtaking_message_reaches_covering_send() {
 #[test]
 fn member_missing_message_of_crashed_sequencer_is_failed() {
     let mut c = group(20, ordered(StackPlan::udp_new(), false));
-    c.cut("A", "C");
-    let operation = c.send("B", &synchronous(multicast(false, 100))).expect("running");
+    c.block_link("A", "C");
+    let operation =
+        c.send("B", &synchronous(multicast(false, 100))).expect("member should be running");
     c.run_for(100 * MS);
     c.crash("A");
     assert!(c.run_until(120 * SECOND, |c| outcome(c, operation).is_some()), "no outcome");
     let (_, outcome) = outcome(&c, operation).expect("the operation has ended");
-    assert_eq!(outcome.failed, [c.history().id(c.incarnation("C").expect("running"))]);
+    assert_eq!(
+        outcome.failed,
+        [c.history().id(c.incarnation("C").expect("member should be running"))]
+    );
 }
 
 #[test]
@@ -361,14 +400,15 @@ fn slow_member_is_awaited_across_sequencer_change() {
         c.consumption("C", Consumption::Stopped);
         // Delay the message to C, so that B asks C again for an acknowledgement before C has
         // reported receiving the message.
-        c.cut("A", "C");
-        let operation = c.send("B", &synchronous(multicast(false, 100))).expect("running");
+        c.block_link("A", "C");
+        let operation =
+            c.send("B", &synchronous(multicast(false, 100))).expect("member should be running");
         c.run_for(1500 * MS);
         c.heal();
         c.leave("A");
         c.run_for(20 * SECOND);
         assert_eq!(outcome(&c, operation), None, "preset {i}");
         c.consumption("C", Consumption::Unlimited);
-        assert_covers(&mut c, operation, &[operation], &format!("preset {i}"));
+        assert_consumed_before_completion(&mut c, operation, &[operation], &format!("preset {i}"));
     }
 }

@@ -28,14 +28,17 @@ fn delivered(c: &Cluster, name: &str) -> Vec<MessageId> {
         EventKind::Delivered { message, .. } => Some(*message),
         _ => None,
     };
-    let incarnation = c.incarnation(name).expect("member is running");
-    c.history().facts_of(incarnation).filter_map(|(_, f)| as_delivery(&f.event)).collect()
+    let incarnation = c.incarnation(name).expect("member should be running");
+    c.history().entries_of(incarnation).filter_map(|(_, f)| as_delivery(&f.event)).collect()
 }
 
 /// Returns the payload bytes in the multicast windows of `name`, for all senders including itself.
 fn retained_bytes(c: &Cluster, name: &str) -> u64 {
-    let replies =
-        c.node(name).expect("member is running").stack().ask_all(|reply| Query::Windows(reply));
+    let replies = c
+        .node(name)
+        .expect("member should be running")
+        .stack()
+        .ask_all(|reply| Query::Windows(reply));
     let lists = replies.into_iter();
     lists.flatten().filter(|w| w.kind == WindowKind::Multicast).map(|w| w.bytes).sum()
 }
@@ -67,7 +70,7 @@ fn messages_with_mixed_flags_arrive_once_and_are_purged() {
         for _ in 0..20 {
             for _ in 0..20 {
                 let m = random_message(&mut rng);
-                let id = c.send("A", &m).expect("member is running");
+                let id = c.send("A", &m).expect("member should be running");
                 for (name, list) in NAMES.iter().zip(&mut expected) {
                     let is_receiver = m.to.as_ref().is_none_or(|to| to == name);
                     if is_receiver && (*name != "A" || m.loopback) {
@@ -105,12 +108,12 @@ fn fifo_order_holds_across_exclusion_of_sender() {
     sent.extend((0..3).filter_map(|_| c.send("A", &Outgoing::new(None, 100))));
     c.run_for(SECOND * 5);
     let taken = |c: &Cluster| -> Vec<MessageId> {
-        let incarnation = c.incarnation("B").expect("member is running");
+        let incarnation = c.incarnation("B").expect("member should be running");
         let taken = |w: &EventKind| match w {
-            EventKind::Taken(m) => Some(*m),
+            EventKind::Consumed(m) => Some(*m),
             _ => None,
         };
-        c.history().facts_of(incarnation).filter_map(|(_, f)| taken(&f.event)).collect()
+        c.history().entries_of(incarnation).filter_map(|(_, f)| taken(&f.event)).collect()
     };
     assert_eq!(taken(&c), [], "the application is paused");
     c.consumption("B", Consumption::Unlimited);

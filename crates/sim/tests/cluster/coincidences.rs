@@ -9,13 +9,13 @@ use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::stack::app::StateEnd;
 use rgroups_core::types::send::AckOptions;
 use rgroups_core::{Duration, OpResult, SyncLevel, Trace};
-use rgroups_sim::cluster::{Consumption, StateEnded};
+use rgroups_sim::cluster::{Consumption, StateTransferResult};
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
 const SECOND: Duration = Duration::from_secs(1);
-const MOMENT: Duration = Duration::from_millis(50);
+const SHORT_DELAY: Duration = Duration::from_millis(50);
 
 /// Returns a stack that detects partitions and merges them within seconds.
 fn fast_merging_stack() -> StackPlan {
@@ -45,7 +45,7 @@ fn await_view_size(c: &mut Cluster, names: &[&str], size: usize) {
 }
 
 /// Drops all messages of one protocol and kind to `to`, from `from` or from any member.
-fn lose(c: &mut Cluster, from: Option<&str>, to: &str, protocol: &str, kind: &str) {
+fn drop_messages(c: &mut Cluster, from: Option<&str>, to: &str, protocol: &str, kind: &str) {
     let (from, to) = (from.and_then(|f| c.host(f)), c.host(to));
     c.add_rule(Rule::new(
         Pattern { from, to, ..Pattern::of_kind(protocol, kind) },
@@ -55,14 +55,14 @@ fn lose(c: &mut Cluster, from: Option<&str>, to: &str, protocol: &str, kind: &st
 }
 
 /// Drops the multicasts of `from` to `to`, and all multicast retransmissions to `to`.
-fn lose_multicasts(c: &mut Cluster, from: &str, to: &str) {
-    lose(c, Some(from), to, "NAKACK2", "MSG");
-    lose(c, None, to, "NAKACK2", "XMIT_RSP");
+fn drop_multicasts(c: &mut Cluster, from: &str, to: &str) {
+    drop_messages(c, Some(from), to, "NAKACK2", "MSG");
+    drop_messages(c, None, to, "NAKACK2", "XMIT_RSP");
 }
 
 fn send(c: &mut Cluster, from: &str, m: &Outgoing) -> MessageId {
-    let sent = c.send(from, m).expect("member is running");
-    c.run_for(MOMENT);
+    let sent = c.send(from, m).expect("member should be running");
+    c.run_for(SHORT_DELAY);
     sent
 }
 
@@ -70,20 +70,22 @@ fn multicast(c: &mut Cluster, from: &str) -> MessageId {
     send(c, from, &Outgoing::new(None, 100))
 }
 
-fn facts<'a>(c: &'a Cluster, name: &str) -> impl Iterator<Item = &'a EventKind> {
-    c.history().facts_of(c.incarnation(name).expect("member is running")).map(|(_, f)| &f.event)
+fn events<'a>(c: &'a Cluster, name: &str) -> impl Iterator<Item = &'a EventKind> {
+    c.history()
+        .entries_of(c.incarnation(name).expect("member should be running"))
+        .map(|(_, f)| &f.event)
 }
 
 fn delivered(c: &Cluster, name: &str) -> Vec<MessageId> {
     let message = |w: &EventKind| {
         if let EventKind::Delivered { message, .. } = w { Some(*message) } else { None }
     };
-    facts(c, name).filter_map(message).collect()
+    events(c, name).filter_map(message).collect()
 }
 
 /// Returns the result of the first state transfer of `name`.
-fn fetched<'a>(c: &'a Cluster, name: &str) -> Option<&'a StateEnded> {
-    facts(c, name)
+fn first_state_transfer_result<'a>(c: &'a Cluster, name: &str) -> Option<&'a StateTransferResult> {
+    events(c, name)
         .find_map(|w| if let EventKind::StateFetched(_, end) = w { Some(end) } else { None })
 }
 
@@ -98,8 +100,8 @@ fn merge_and_ordering_survive_crash_during_pending_view() {
         // With view synchrony, A and B install the merged view only after C has reported which
         // multicasts it delivered. Drop these reports, so that the view is still pending when C
         // crashes.
-        lose(&mut c, Some("C"), "A", "STABLE", "STABLE_GOSSIP");
-        lose(&mut c, Some("C"), "B", "STABLE", "STABLE_GOSSIP");
+        drop_messages(&mut c, Some("C"), "A", "STABLE", "STABLE_GOSSIP");
+        drop_messages(&mut c, Some("C"), "B", "STABLE", "STABLE_GOSSIP");
         c.heal();
         await_view_size(&mut c, &["D"], 4);
         c.crash("C");
@@ -107,7 +109,7 @@ fn merge_and_ordering_survive_crash_during_pending_view() {
         c.run_for(10 * SECOND);
         for name in ["A", "B", "D"] {
             assert!(
-                facts(&c, name).any(|w| matches!(w, EventKind::View(v) if v.is_merge())),
+                events(&c, name).any(|w| matches!(w, EventKind::View(v) if v.is_merge())),
                 "{name}"
             );
             assert!(sent.iter().all(|m| delivered(&c, name).contains(m)), "seed {seed}: {name}");
@@ -118,12 +120,12 @@ fn merge_and_ordering_survive_crash_during_pending_view() {
 #[test]
 fn missing_view_before_merge_loses_no_subgroup_message() {
     let mut c = group(1, fast_merging_stack(), &["A", "B", "C", "D"]);
-    lose_multicasts(&mut c, "B", "C");
-    lose(&mut c, None, "C", "GMS", "VIEW");
+    drop_multicasts(&mut c, "B", "C");
+    drop_messages(&mut c, None, "C", "GMS", "VIEW");
     // Also keep MERGE3 from detecting that C has a different view.
     for other in ["A", "B", "D"] {
-        lose(&mut c, Some("C"), other, "MERGE3", "INFO");
-        lose(&mut c, Some(other), "C", "MERGE3", "INFO");
+        drop_messages(&mut c, Some("C"), other, "MERGE3", "INFO");
+        drop_messages(&mut c, Some(other), "C", "MERGE3", "INFO");
     }
     let sent = multicast(&mut c, "B");
     c.partition(&[&["A", "B", "C"], &["D"]]);
@@ -133,9 +135,9 @@ fn missing_view_before_merge_loses_no_subgroup_message() {
     await_view_size(&mut c, &["A"], 4);
     // The merged view reaches C, but the messages lost before it do not.
     c.clear_rules();
-    lose_multicasts(&mut c, "B", "C");
-    lose(&mut c, Some("C"), "A", "NAKACK2", "XMIT_REQ");
-    lose(&mut c, Some("C"), "A", "UNICAST3", "XMIT_REQ");
+    drop_multicasts(&mut c, "B", "C");
+    drop_messages(&mut c, Some("C"), "A", "NAKACK2", "XMIT_REQ");
+    drop_messages(&mut c, Some("C"), "A", "UNICAST3", "XMIT_REQ");
     assert!(c.run_until(5 * SECOND, |c| c.view("C").is_some_and(|v| v.is_merge())));
     c.clear_rules();
     c.run_for(10 * SECOND);
@@ -145,7 +147,7 @@ fn missing_view_before_merge_loses_no_subgroup_message() {
 #[test]
 fn lagging_member_delivers_ordered_tail_of_crashed_sender() {
     let mut c = group(1, ordered(StackPlan::udp()), &["A", "B", "C"]);
-    lose_multicasts(&mut c, "A", "C");
+    drop_multicasts(&mut c, "A", "C");
     let sent = multicast(&mut c, "B");
     c.crash("B");
     c.run_for(SECOND);
@@ -160,7 +162,7 @@ fn member_skipping_join_view_delivers_ordered_messages() {
     let mut c = group(1, plan, &["A", "B", "C"]);
     // With view synchrony, C installs the view that adds J only after A's decision on which
     // multicasts precede it. Drop that decision, so that C skips this view.
-    lose(&mut c, Some("A"), "C", "STABLE", "STABILITY");
+    drop_messages(&mut c, Some("A"), "C", "STABLE", "STABILITY");
     c.start("J");
     await_view_size(&mut c, &["J"], 4);
     let sent = [multicast(&mut c, "J"), multicast(&mut c, "B")];
@@ -174,7 +176,7 @@ fn member_skipping_join_view_delivers_ordered_messages() {
 #[test]
 fn decider_unaware_of_dead_joiner_keeps_other_members() {
     let mut c = group(1, StackPlan::udp().with("GMS", "view_synchrony", "true"), &["A", "B", "C"]);
-    lose(&mut c, Some("A"), "B", "STABLE", "STABILITY");
+    drop_messages(&mut c, Some("A"), "B", "STABLE", "STABILITY");
     c.start("J");
     await_view_size(&mut c, &["C", "J"], 4);
     c.power_off("J");
@@ -190,40 +192,40 @@ fn decider_unaware_of_dead_joiner_keeps_other_members() {
 #[test]
 fn oob_message_in_state_is_not_redelivered() {
     let mut c = group(1, StackPlan::udp(), &["A", "B", "C"]);
-    c.cut("B", "A");
+    c.block_link("B", "A");
     c.fetch_state("B", Some("A"), 20 * SECOND);
-    lose_multicasts(&mut c, "C", "A");
+    drop_multicasts(&mut c, "C", "A");
     let first = multicast(&mut c, "C");
     c.clear_rules();
-    lose(&mut c, Some("A"), "C", "NAKACK2", "XMIT_REQ");
-    lose(&mut c, None, "A", "NAKACK2", "XMIT_RSP");
-    let ahead = send(&mut c, "C", &Outgoing { oob: true, ..Outgoing::new(None, 100) });
+    drop_messages(&mut c, Some("A"), "C", "NAKACK2", "XMIT_REQ");
+    drop_messages(&mut c, None, "A", "NAKACK2", "XMIT_RSP");
+    let oob_message = send(&mut c, "C", &Outgoing { oob: true, ..Outgoing::new(None, 100) });
     c.heal();
     c.run_for(2 * SECOND);
     c.clear_rules();
     c.run_for(10 * SECOND);
-    assert_eq!(c.contents("B"), Some(&[ahead, first][..]));
+    assert_eq!(c.contents("B"), Some(&[oob_message, first][..]));
 }
 
 #[test]
 fn provider_with_gap_before_oob_message_yields_to_next() {
     let mut c = group(1, StackPlan::udp(), &["A", "B", "C"]);
-    c.cut("B", "A");
+    c.block_link("B", "A");
     c.fetch_state("B", None, 20 * SECOND);
-    lose_multicasts(&mut c, "C", "A");
+    drop_multicasts(&mut c, "C", "A");
     let first = multicast(&mut c, "C");
     c.clear_rules();
-    ["B", "C"].iter().for_each(|to| lose(&mut c, Some("A"), to, "NAKACK2", "XMIT_REQ"));
-    let ahead = send(&mut c, "C", &Outgoing { oob: true, ..Outgoing::new(None, 100) });
+    ["B", "C"].iter().for_each(|to| drop_messages(&mut c, Some("A"), to, "NAKACK2", "XMIT_REQ"));
+    let oob_message = send(&mut c, "C", &Outgoing { oob: true, ..Outgoing::new(None, 100) });
     c.heal();
     c.run_for(10 * SECOND);
-    assert_eq!(c.contents("B"), Some(&[first, ahead][..]));
+    assert_eq!(c.contents("B"), Some(&[first, oob_message][..]));
 }
 
 #[test]
 fn message_of_transient_member_during_fetch_appears_once() {
     let mut c = group(1, StackPlan::udp(), &["A", "B", "C"]);
-    lose(&mut c, Some("B"), "C", "UNICAST3", "DATA");
+    drop_messages(&mut c, Some("B"), "C", "UNICAST3", "DATA");
     c.fetch_state("B", Some("C"), 20 * SECOND);
     c.start("J");
     await_view_size(&mut c, &["J"], 4);
@@ -232,7 +234,10 @@ fn message_of_transient_member_during_fetch_appears_once() {
     await_view_size(&mut c, &["B", "C"], 3);
     c.clear_rules();
     c.run_for(5 * SECOND);
-    assert!(matches!(fetched(&c, "B"), Some(StateEnded::Received(..))));
+    assert!(matches!(
+        first_state_transfer_result(&c, "B"),
+        Some(StateTransferResult::Received(..))
+    ));
     assert_eq!(c.contents("B"), Some(&[sent][..]));
 }
 
@@ -263,7 +268,7 @@ fn state_contains_large_message_in_flight_at_join() {
 #[test]
 fn state_lacking_large_message_is_refused() {
     let (c, _) = join_during_large_message(false, 8 * SECOND);
-    let Some(StateEnded::Failed(failure)) = fetched(&c, "J") else {
+    let Some(StateTransferResult::Failed(failure)) = first_state_transfer_result(&c, "J") else {
         panic!("the fetch did not fail")
     };
     assert_eq!(failure.end, StateEnd::NoProvider);
@@ -285,7 +290,7 @@ fn with_full_queue(to: Option<&str>) -> Cluster {
 }
 
 /// Returns a synchronous send to only the members in `names`.
-fn among(names: &[&str]) -> Outgoing {
+fn subset_send(names: &[&str]) -> Outgoing {
     let sync = Some(AckOptions { level: SyncLevel::OnReceive, timeout: None, to: None });
     let among = Some(names.iter().map(ToString::to_string).collect());
     Outgoing { sync, among, ..Outgoing::new(None, 100) }
@@ -294,17 +299,19 @@ fn among(names: &[&str]) -> Outgoing {
 #[test]
 fn subset_send_bypasses_multicasts_and_is_not_overtaken() {
     let mut c = with_full_queue(None);
-    let sent =
-        [send(&mut c, "A", &among(&["C", "D"])), send(&mut c, "A", &Outgoing::new(Some("C"), 100))];
+    let sent = [
+        send(&mut c, "A", &subset_send(&["C", "D"])),
+        send(&mut c, "A", &Outgoing::new(Some("C"), 100)),
+    ];
     assert!(delivered(&c, "C").ends_with(&sent));
 }
 
 #[test]
 fn queued_subset_send_keeps_order_and_reports_departures() {
     let mut c = with_full_queue(Some("B"));
-    let leaver = c.history().id(c.incarnation("D").expect("member is running"));
+    let leaver = c.history().id(c.incarnation("D").expect("member should be running"));
     let sent = [
-        send(&mut c, "A", &among(&["B", "C", "D"])),
+        send(&mut c, "A", &subset_send(&["B", "C", "D"])),
         send(&mut c, "A", &Outgoing::new(Some("C"), 100)),
     ];
     c.leave("D");
@@ -314,7 +321,7 @@ fn queued_subset_send_keeps_order_and_reports_departures() {
     assert_eq!(delivered(&c, "B"), (0..=10).map(MessageId).collect::<Vec<_>>());
     assert_eq!(delivered(&c, "C"), sent);
     assert!(
-        facts(&c, "A").any(
+        events(&c, "A").any(
             |w| matches!(w, EventKind::Resolved(_, OpResult::Synced(o)) if o.left == [leaver])
         )
     );
@@ -325,13 +332,13 @@ fn unicast4_retransmits_only_lost_messages_to_slow_consumer() {
     let mut c = group(1, StackPlan::udp_new(), &["A", "B"]);
     c.consumption("B", Consumption::Stopped);
     let first = send(&mut c, "A", &Outgoing::new(Some("B"), 100));
-    c.cut("A", "B");
+    c.block_link("A", "B");
     let lost = send(&mut c, "A", &Outgoing::new(Some("B"), 100));
     c.heal();
     c.run_for(20 * SECOND);
     assert_eq!(delivered(&c, "B"), [first, lost]);
     let retransmissions =
-        facts(&c, "A").filter(|w| matches!(w, EventKind::Trace(Trace::Retransmitted { .. })));
+        events(&c, "A").filter(|w| matches!(w, EventKind::Trace(Trace::Retransmitted { .. })));
     assert_eq!(retransmissions.count(), 1);
 }
 
@@ -339,11 +346,11 @@ fn unicast4_retransmits_only_lost_messages_to_slow_consumer() {
 fn packets_of_another_cluster_arrive_and_are_dropped() {
     let mut c = group(1, StackPlan::udp(), &["A"]);
     let dropped = |c: &Cluster| {
-        facts(c, "A").filter(|w| matches!(w, EventKind::Trace(Trace::Dropped { .. }))).count()
+        events(c, "A").filter(|w| matches!(w, EventKind::Trace(Trace::Dropped { .. }))).count()
     };
     let before = dropped(&c);
     c.foreign_discovery("A");
-    c.run_for(MOMENT);
+    c.run_for(SHORT_DELAY);
     assert!(dropped(&c) > before);
 }
 
@@ -351,8 +358,8 @@ fn packets_of_another_cluster_arrive_and_are_dropped() {
 fn joiner_without_join_response_gets_messages_since_failover() {
     let mut c = group(1, StackPlan::udp(), &["A", "B", "C"]);
     c.start("J");
-    lose(&mut c, None, "J", "GMS", "JOIN_RSP");
-    lose(&mut c, Some("J"), "B", "GMS", "JOIN_REQ");
+    drop_messages(&mut c, None, "J", "GMS", "JOIN_RSP");
+    drop_messages(&mut c, Some("J"), "B", "GMS", "JOIN_REQ");
     await_view_size(&mut c, &["B", "C"], 4);
     c.crash("A");
     await_view_size(&mut c, &["B", "C"], 3);
@@ -378,8 +385,8 @@ fn survivor_supplies_tail_that_decider_did_not_retain() {
             c.start(name);
         }
         c.run_for(2 * SECOND);
-        c.cut("D", "B");
-        c.cut("D", "C");
+        c.block_link("D", "B");
+        c.block_link("D", "C");
         let tail: Vec<MessageId> = (0..8).map(|_| multicast(&mut c, "D")).collect();
         c.crash("D");
         await_view_size(&mut c, &["B", "C"], 4);
@@ -397,7 +404,8 @@ fn fetch_started_while_excluded_completes_after_merge() {
     await_view_size(&mut c, &["A", "B"], 3);
     c.run_for(2 * SECOND);
     assert!(
-        facts(&c, "C").any(|w| matches!(w, EventKind::StateFetched(_, StateEnded::Received(..))))
+        events(&c, "C")
+            .any(|w| matches!(w, EventKind::StateFetched(_, StateTransferResult::Received(..))))
     );
 }
 
@@ -411,11 +419,11 @@ fn message_in_state_is_skipped_when_ordered_again() {
             Cluster::new(Settings { bursts, ..Settings::new(1, ordered(fast_merging_stack())) });
         c.form(&["A", "B", "D"]);
         c.run_for(SECOND);
-        c.cut("A", "D");
-        c.cut("B", "D");
+        c.block_link("A", "D");
+        c.block_link("B", "D");
         // D is paused before it can become a sequencer and order these messages itself.
         let old: Vec<_> = (0..5).filter_map(|_| c.send("D", &Outgoing::new(None, size))).collect();
-        c.run_for(MOMENT);
+        c.run_for(SHORT_DELAY);
         c.freeze("D");
         await_view_size(&mut c, &["A", "B"], 2);
         assert_eq!(delivered(&c, "A"), old);
@@ -444,7 +452,7 @@ fn replaced_sequencer_orders_nothing_for_lagging_member() {
         let mut c = group(seed, ordered(fast_merging_stack()), &["A", "B", "C", "D"]);
         c.partition(&[&["A", "C"], &["B", "D"]]);
         await_view_size(&mut c, &["A", "B", "C", "D"], 2);
-        lose(&mut c, None, "C", "GMS", "VIEW");
+        drop_messages(&mut c, None, "C", "GMS", "VIEW");
         c.heal();
         await_view_size(&mut c, &["B"], 4);
         if c.view("B").and_then(|v| c.history().incarnation_of(v.coordinator()))
@@ -455,7 +463,7 @@ fn replaced_sequencer_orders_nothing_for_lagging_member() {
         replaced += 1;
         let sent = [multicast(&mut c, "B"), multicast(&mut c, "A")];
         await_view_size(&mut c, &["A"], 4);
-        c.run_for(MOMENT);
+        c.run_for(SHORT_DELAY);
         assert_eq!((delivered(&c, "A"), delivered(&c, "C")), (sent.into(), vec![]), "seed {seed}");
     }
     assert!(replaced > 0);

@@ -85,7 +85,7 @@ fn only_members_of_one_wire_version_form_a_group() {
         c.run_for(10 * SECOND);
         assert_eq!(sizes(&c), [2, 2, 1]);
         let delivered =
-            c.history().facts.iter().filter(|f| matches!(f.event, EventKind::Delivered { .. }));
+            c.history().entries.iter().filter(|f| matches!(f.event, EventKind::Delivered { .. }));
         assert_eq!(delivered.count(), 20);
     }
 }

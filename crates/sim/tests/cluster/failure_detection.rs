@@ -4,7 +4,7 @@
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Evidence, Rng, Trace};
 use rgroups_sim::cluster::{Cluster, Settings, transport_addresses};
-use rgroups_sim::history::{EventKind, Fact};
+use rgroups_sim::history::{EventKind, HistoryEntry};
 use rgroups_sim::network::Link;
 
 const NAMES: [&str; 4] = ["A", "B", "C", "D"];
@@ -35,7 +35,7 @@ fn suspected(c: &Cluster) -> Vec<(String, String, Evidence)> {
         }
         _ => None,
     };
-    h.facts.iter().filter_map(|f| of(&f.event)).collect()
+    h.entries.iter().filter_map(|f| of(&f.event)).collect()
 }
 
 fn members(c: &Cluster, at: &str) -> usize {
@@ -100,7 +100,7 @@ fn resumed_host_suspects_no_member() {
             for name in ["A", "D"] {
                 let mut c = formed(3, with_fast_detection(plan.clone()));
                 for other in NAMES.iter().filter(|n| **n != name) {
-                    c.cut(other, name);
+                    c.block_link(other, name);
                 }
                 c.freeze(name);
                 c.run_for(SECOND * seconds);
@@ -111,11 +111,11 @@ fn resumed_host_suspects_no_member() {
                 // suspension, the others have excluded it and no longer send to it.
                 c.run_for(SECOND * 3);
                 let me = c.incarnation(name);
-                let accuses = |f: &&Fact| {
+                let accuses = |f: &&HistoryEntry| {
                     f.incarnation == me
-                        && matches!(f.event, EventKind::Trace(Trace::Accused { .. }))
+                        && matches!(f.event, EventKind::Trace(Trace::UnverifiedSuspicion { .. }))
                 };
-                let late = c.history().facts.iter().filter(|f| f.at >= woke).find(accuses);
+                let late = c.history().entries.iter().filter(|f| f.at >= woke).find(accuses);
                 assert!(late.is_none(), "{name} slept for {seconds} s: {late:?}");
             }
         }
@@ -127,7 +127,7 @@ fn brief_one_way_cut_causes_no_exclusion() {
     for plan in plans() {
         for (from, to) in [("C", "A"), ("A", "C")] {
             let mut c = formed(5, with_fast_detection(plan.clone()));
-            c.cut(from, to);
+            c.block_link(from, to);
             // The suspicion arises after 5 to 6 s. The exclusion would follow 1.5 s later, but the
             // other members still reach the suspect and confirm that it is alive.
             c.run_for(SECOND * 10);
@@ -142,7 +142,7 @@ fn brief_one_way_cut_causes_no_exclusion() {
 fn member_that_cannot_reach_coordinator_is_excluded() {
     for plan in plans() {
         let mut c = formed(6, with_fast_detection(plan));
-        c.cut("C", "A");
+        c.block_link("C", "A");
         let out = c.run_until(SECOND * 30, |c| members(c, "A") == 3);
         assert!(out, "{:?}", c.view("A"));
         let s = suspected(&c);
@@ -214,8 +214,8 @@ fn suspicions_of_different_detectors_add_up() {
         let mut c = formed(8, plan.with("VERIFY_SUSPECT2", "timeout", "10s"));
         c.freeze("B");
         let accused = |c: &Cluster| {
-            let mut facts = c.history().facts.iter();
-            facts.any(|f| matches!(f.event, EventKind::Trace(Trace::Accused { .. })))
+            let mut entries = c.history().entries.iter();
+            entries.any(|f| matches!(f.event, EventKind::Trace(Trace::UnverifiedSuspicion { .. })))
         };
         assert!(c.run_until(SECOND * 60, accused));
         c.crash("A");

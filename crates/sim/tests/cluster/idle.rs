@@ -22,58 +22,59 @@ fn quiet_group(plan: StackPlan) -> Cluster {
 
 /// Asserts that an idle group sends exactly the message kinds in `allowed`. Each limit applies to a
 /// period of `MINUTES` and counts a message once per receiver.
-fn sends_at_most(plan: StackPlan, allowed: &[(&str, u64)]) {
+fn assert_idle_traffic(plan: StackPlan, allowed: &[(&str, u64)]) {
     let mut cluster = quiet_group(plan);
-    cluster.start_census();
+    cluster.start_counting_messages();
     cluster.run_for(Duration::from_secs(60 * MINUTES));
-    let census = cluster.network().census().expect("started");
-    for (label, sent) in census.iter() {
+    let message_counter =
+        cluster.network().message_counter().expect("counting should have started");
+    for (label, sent) in message_counter.iter() {
         println!("{label}: {sent}");
         let limit = allowed.iter().find(|(l, _)| *l == label).map_or(0, |(_, limit)| *limit);
         assert!(sent <= limit, "{label}: {sent} in {MINUTES} minutes, allowed {limit}");
     }
     for (label, limit) in allowed {
-        let sent = census.count(label);
+        let sent = message_counter.count(label);
         assert!(sent > 0, "{label} was expected up to {limit} times, and never sent");
     }
 }
 
 /// Returns the limit for a message that each of three members sends to the other two every
 /// `seconds`.
-const fn every(seconds: u64) -> u64 {
+const fn limit_for_interval(seconds: u64) -> u64 {
     60 * MINUTES / seconds * 6 + 6
 }
 
 /// Limit for messages sent every `MERGE3.min_interval`.
-const INFOS: u64 = every(10);
+const MERGE_INFO_LIMIT: u64 = limit_for_interval(10);
 /// Limit for STABLE messages. Each interval is `STABLE.desired_avg_gossip` (50 s) times a random
 /// factor of up to two.
-const GOSSIP: u64 = every(50) * 3 / 2;
+const STABLE_LIMIT: u64 = limit_for_interval(50) * 3 / 2;
 
 #[test]
 fn idle_udp_group_sends_only_periodic_messages() {
-    sends_at_most(
+    assert_idle_traffic(
         StackPlan::udp(),
         &[
-            ("FD_ALL3 HEARTBEAT", every(8)),
-            ("MERGE3 INFO", INFOS),
-            ("STABLE STABLE_GOSSIP", GOSSIP),
-            ("STABLE STABILITY", GOSSIP),
+            ("FD_ALL3 HEARTBEAT", limit_for_interval(8)),
+            ("MERGE3 INFO", MERGE_INFO_LIMIT),
+            ("STABLE STABLE_GOSSIP", STABLE_LIMIT),
+            ("STABLE STABILITY", STABLE_LIMIT),
         ],
     );
 }
 
 #[test]
 fn idle_tcp_group_also_refreshes_discovery() {
-    sends_at_most(
+    assert_idle_traffic(
         StackPlan::tcp(transport_addresses(3)),
         &[
-            ("FD_ALL3 HEARTBEAT", every(5)),
-            ("MERGE3 INFO", INFOS),
-            ("STABLE STABLE_GOSSIP", GOSSIP),
-            ("STABLE STABILITY", GOSSIP),
-            ("TCPPING GET_MBRS_REQ", INFOS),
-            ("TCPPING GET_MBRS_RSP", INFOS),
+            ("FD_ALL3 HEARTBEAT", limit_for_interval(5)),
+            ("MERGE3 INFO", MERGE_INFO_LIMIT),
+            ("STABLE STABLE_GOSSIP", STABLE_LIMIT),
+            ("STABLE STABILITY", STABLE_LIMIT),
+            ("TCPPING GET_MBRS_REQ", MERGE_INFO_LIMIT),
+            ("TCPPING GET_MBRS_RSP", MERGE_INFO_LIMIT),
         ],
     );
 }

@@ -15,12 +15,12 @@ fn joins(seed: u64, plan: StackPlan, loss: f64) -> Option<Duration> {
     let mut cluster = Cluster::new(Settings::new(seed, plan));
     cluster.start("A");
     let alone = cluster.run_until(Duration::from_secs(10), |c| c.view("A").is_some());
-    assert!(alone, "seed {seed}: the first member");
+    assert!(alone, "seed {seed}: A installed no view");
     cluster.set_links(Link { loss, ..Link::lan() });
     let began = cluster.now();
     cluster.start("B");
     let joined = cluster.run_until(Duration::from_secs(30), |c| c.view("B").is_some());
-    assert!(joined, "seed {seed}: the second member");
+    assert!(joined, "seed {seed}: B installed no view");
     let members = cluster.view("B").map_or(0, |v| v.members.len());
     (members == 2).then(|| cluster.now().since(began))
 }

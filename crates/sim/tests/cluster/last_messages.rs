@@ -29,7 +29,7 @@ fn group(seed: u64, plan: StackPlan) -> Cluster {
 
 /// Returns the members that a leaving member stopped waiting for, if it reported any.
 fn unconfirmed_receivers(c: &Cluster) -> Option<Vec<String>> {
-    c.history().facts.iter().find_map(|f| match &f.event {
+    c.history().entries.iter().find_map(|f| match &f.event {
         EventKind::Undelivered(by) => {
             Some(by.iter().map(|m| c.history().name_of(*m).to_string()).collect())
         }
@@ -47,8 +47,9 @@ fn accepted_messages_arrive_before_leave_under_loss() {
             let sent = (0..count).filter_map(|_| c.send(from, &Outgoing::new(to, size))).count();
             c.leave(from);
             c.run_for(Duration::from_secs(15));
-            let facts = c.history().facts_of(c.incarnation("C").expect("C is running"));
-            let got = facts.filter(|(_, f)| matches!(f.event, EventKind::Delivered { .. })).count();
+            let entries = c.history().entries_of(c.incarnation("C").expect("C is running"));
+            let got =
+                entries.filter(|(_, f)| matches!(f.event, EventKind::Delivered { .. })).count();
             assert_eq!(
                 (got, unconfirmed_receivers(&c), c.incarnation(from)),
                 (sent, None, None),
@@ -64,7 +65,7 @@ fn paused_receiver_is_reported_and_does_not_block_leave() {
         for plan in plans() {
             let mut c = group(1, plan);
             c.freeze("C");
-            c.send("A", &Outgoing::new(to, size)).expect("member is running");
+            c.send("A", &Outgoing::new(to, size)).expect("member should be running");
             c.leave("A");
             assert!(c.run_until(Duration::from_secs(7), |c| c.incarnation("A").is_none()));
             assert!(
@@ -81,7 +82,7 @@ fn large_message_blocked_by_window_is_reported_on_leave() {
     let mut c = group(1, windows);
     c.consumption("C", Consumption::Stopped);
     for size in [10; 30].into_iter().chain([20_000]) {
-        c.send("A", &Outgoing::new(None, size)).expect("member is running");
+        c.send("A", &Outgoing::new(None, size)).expect("member should be running");
     }
     c.leave("A");
     c.run_for(Duration::from_secs(7));

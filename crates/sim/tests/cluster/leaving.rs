@@ -42,9 +42,9 @@ fn run(seed: u64, loss: f64, stay: usize) -> Option<String> {
         cluster.run_for(rng.duration(Duration::ZERO, Duration::from_millis(spread)));
     }
     cluster.run_for(Duration::from_secs(15));
-    let facts = cluster.history().facts.iter();
+    let entries = cluster.history().entries.iter();
     let confirmed =
-        facts.filter(|f| matches!(f.event, EventKind::Left { confirmed: true })).count();
+        entries.filter(|f| matches!(f.event, EventKind::Left { confirmed: true })).count();
     let agreed = survivors.iter().all(|m| cluster.view(m).is_some_and(|v| v.members.len() == stay));
     (confirmed != leavers.len() || !agreed).then(|| {
         let requested = leavers.len();

@@ -22,7 +22,7 @@ fn probe_recovers_lost_last_unicast() {
     c.add_rule(Rule::new(Pattern::of_kind("UNICAST3", "DATA"), Action::Drop, Some(1)));
     c.send("A", &Outgoing::new(Some("B"), 100));
     let delivered = |c: &Cluster| {
-        c.history().facts.iter().any(|f| matches!(f.event, EventKind::Delivered { .. }))
+        c.history().entries.iter().any(|f| matches!(f.event, EventKind::Delivered { .. }))
     };
     assert!(!c.run_until(5 * MS, delivered));
     assert!(c.run_until(20 * MS, delivered));

@@ -8,7 +8,7 @@ use rgroups_core::services::map::{Change, surviving_partition};
 use rgroups_core::wire::Value;
 use rgroups_core::{Duration, Uuid};
 use rgroups_sim::cluster::{Cluster, Settings};
-use rgroups_sim::history::{EventKind, MapEnd, MapFact};
+use rgroups_sim::history::{EventKind, MapChangeResult, MapHistoryEvent};
 use rgroups_sim::network::Link;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -73,7 +73,7 @@ fn run_changes(c: &mut Cluster, names: &[&str], duration: Duration) {
 }
 
 fn assert_replicas_equal(c: &Cluster, names: &[&str], case: &str) {
-    let first = c.replica(names[0]).expect("member is running");
+    let first = c.replica(names[0]).expect("member should be running");
     assert!(!first.is_empty(), "{case}: the map is empty");
     for name in names {
         assert_eq!(c.replica(name), Some(first), "{case}: {name} differs from {}", names[0]);
@@ -81,9 +81,9 @@ fn assert_replicas_equal(c: &Cluster, names: &[&str], case: &str) {
 }
 
 /// Returns the id and outcome of each completed change.
-fn outcomes(c: &Cluster) -> impl Iterator<Item = (usize, &MapEnd)> {
-    c.history().facts.iter().filter_map(|f| match &f.event {
-        EventKind::Map(MapFact::Changed(n, end)) => Some((*n, end)),
+fn outcomes(c: &Cluster) -> impl Iterator<Item = (usize, &MapChangeResult)> {
+    c.history().entries.iter().filter_map(|f| match &f.event {
+        EventKind::Map(MapHistoryEvent::ChangeEnded(n, end)) => Some((*n, end)),
         _ => None,
     })
 }
@@ -91,7 +91,7 @@ fn outcomes(c: &Cluster) -> impl Iterator<Item = (usize, &MapEnd)> {
 /// Asserts that all changes succeeded. A crash or a join must not fail a change.
 fn assert_all_succeeded(c: &Cluster) {
     assert!(outcomes(c).count() > 500);
-    assert_eq!(outcomes(c).find(|(_, end)| !matches!(end, MapEnd::Done(_))), None);
+    assert_eq!(outcomes(c).find(|(_, end)| !matches!(end, MapChangeResult::Done(_))), None);
 }
 
 #[test]
@@ -118,11 +118,11 @@ fn concurrent_put_if_absent_has_one_winner() {
             .enumerate()
             .map(|(writer, name)| {
                 let put = Change::PutIfAbsent { key: key(n), value: Value::Int(writer as i32) };
-                c.change(name, &put, CHANGE_TIMEOUT).expect("member is running")
+                c.change(name, &put, CHANGE_TIMEOUT).expect("member should be running")
             })
             .collect();
         c.run_for(3 * SECOND);
-        let won = |op| outcomes(&c).any(|end| end == (op, &MapEnd::Done(Value::Null)));
+        let won = |op| outcomes(&c).any(|end| end == (op, &MapChangeResult::Done(Value::Null)));
         assert_eq!(ops.into_iter().filter(|op| won(*op)).count(), 1, "key {n}");
     }
     assert_replicas_equal(&c, &NAMES, "at the end");
@@ -158,10 +158,10 @@ fn merge_keeps_replica_of_surviving_subgroup() {
         assert_ne!(c.replica("D").cloned(), kept, "seed {seed}: the partitions diverge");
         c.heal();
         await_view(&mut c, &NAMES);
-        let view = c.view("D").expect("member is running");
+        let view = c.view("D").expect("member should be running");
         let subgroup = surviving_partition(&view).expect("the view is a merged view");
         let ids: Vec<Uuid> = ["A", "B", "C"]
-            .map(|n| c.history().id(c.incarnation(n).expect("member is running")))
+            .map(|n| c.history().id(c.incarnation(n).expect("member should be running")))
             .into();
         assert!(subgroup.members.len() == 3 && ids.iter().all(|id| subgroup.members.contains(id)));
         c.run_for(CHANGE_TIMEOUT);
@@ -182,9 +182,9 @@ fn five_with_primary() -> (Cluster, [&'static str; 5]) {
 }
 
 /// Puts `value` and returns the outcome of the change.
-fn put(c: &mut Cluster, writer: &str, value: i32) -> MapEnd {
+fn put(c: &mut Cluster, writer: &str, value: i32) -> MapChangeResult {
     let change = Change::Put { key: key(0), value: Value::Int(value) };
-    let change_id = c.change(writer, &change, 100 * SECOND).expect("member is running");
+    let change_id = c.change(writer, &change, 100 * SECOND).expect("member should be running");
     c.run_for(101 * SECOND);
     outcomes(c).find(|(n, _)| *n == change_id).expect("the change has ended").1.clone()
 }
@@ -193,9 +193,9 @@ fn put(c: &mut Cluster, writer: &str, value: i32) -> MapEnd {
 fn isolated_sequencer_does_not_report_change_as_done() {
     let (mut c, names) = five_with_primary();
     c.partition(&[&names[..1], &names[1..]]);
-    assert_eq!(put(&mut c, "A", 1), MapEnd::Unknown);
-    assert_eq!(put(&mut c, "A", 2), MapEnd::NotDone);
-    assert_eq!(put(&mut c, "B", 3), MapEnd::Done(Value::Null));
+    assert_eq!(put(&mut c, "A", 1), MapChangeResult::Unknown);
+    assert_eq!(put(&mut c, "A", 2), MapChangeResult::NotDone);
+    assert_eq!(put(&mut c, "B", 3), MapChangeResult::Done(Value::Null));
 }
 
 #[test]
@@ -205,9 +205,9 @@ fn merge_prefers_primary_replica_over_larger_subgroup() {
     c.run_for(100 * SECOND);
     c.partition(&[&names[..2], &names[2..]]);
     await_view(&mut c, &names[2..]);
-    assert_eq!(put(&mut c, "A", 1), MapEnd::Done(Value::Null));
+    assert_eq!(put(&mut c, "A", 1), MapChangeResult::Done(Value::Null));
     c.heal();
     await_view(&mut c, &names);
-    assert_eq!(put(&mut c, "E", 2), MapEnd::Done(Value::Int(1)));
+    assert_eq!(put(&mut c, "E", 2), MapChangeResult::Done(Value::Int(1)));
     assert_replicas_equal(&c, &names, "merged");
 }

@@ -18,7 +18,7 @@ const ALL: [&str; 3] = ["A", "B", "C"];
 
 /// Shortens the timers, and makes credits and fragments so small that `LARGE` needs many credit
 /// grants.
-fn tuned(plan: StackPlan) -> StackPlan {
+fn with_small_limits(plan: StackPlan) -> StackPlan {
     let plan = plan
         .with("MERGE3", "min_interval", "1000")
         .with("MERGE3", "max_interval", "3000")
@@ -34,7 +34,7 @@ fn tuned(plan: StackPlan) -> StackPlan {
 const LARGE: usize = 400_000;
 
 /// Enables view synchrony.
-fn synchronous(plan: StackPlan) -> StackPlan {
+fn with_view_synchrony(plan: StackPlan) -> StackPlan {
     plan.with("GMS", "view_synchrony", "true")
 }
 
@@ -44,10 +44,11 @@ fn ordered(plan: StackPlan) -> StackPlan {
 }
 
 fn stacks() -> [(&'static str, StackPlan); 5] {
-    let (udp, udp_new) = (tuned(StackPlan::udp()), tuned(StackPlan::udp_new()));
+    let (udp, udp_new) =
+        (with_small_limits(StackPlan::udp()), with_small_limits(StackPlan::udp_new()));
     [
         ("udp", udp.clone()),
-        ("udp vsync", synchronous(udp.clone())),
+        ("udp vsync", with_view_synchrony(udp.clone())),
         ("udp order", ordered(udp)),
         ("udp-new", udp_new.clone()),
         ("udp-new order", ordered(udp_new)),
@@ -72,12 +73,14 @@ fn await_view(c: &mut Cluster, names: &[&str]) {
     assert!(c.run_until(90 * SECOND, |c| share_a_view(c, names)), "no view of {names:?}");
 }
 
-fn facts<'a>(c: &'a Cluster, name: &str) -> impl Iterator<Item = &'a EventKind> {
-    c.history().facts_of(c.incarnation(name).expect("running")).map(|(_, f)| &f.event)
+fn entries<'a>(c: &'a Cluster, name: &str) -> impl Iterator<Item = &'a EventKind> {
+    c.history()
+        .entries_of(c.incarnation(name).expect("member should be running"))
+        .map(|(_, f)| &f.event)
 }
 
 fn delivered(c: &Cluster, name: &str) -> Vec<MessageId> {
-    let messages = facts(c, name).filter_map(|event| match event {
+    let messages = entries(c, name).filter_map(|event| match event {
         EventKind::Delivered { message, .. } => Some(*message),
         _ => None,
     });
@@ -86,7 +89,7 @@ fn delivered(c: &Cluster, name: &str) -> Vec<MessageId> {
 
 fn delivered_in_last_view(c: &Cluster, name: &str) -> BTreeSet<MessageId> {
     let mut messages = BTreeSet::new();
-    for event in facts(c, name) {
+    for event in entries(c, name) {
         match event {
             EventKind::View(_) => messages.clear(),
             EventKind::Delivered { message, .. } => messages.extend([*message]),
@@ -98,24 +101,24 @@ fn delivered_in_last_view(c: &Cluster, name: &str) -> BTreeSet<MessageId> {
 
 /// Returns whether `name` reported a view for which view synchrony does not hold.
 fn not_synchronous(c: &Cluster, name: &str) -> bool {
-    facts(c, name).any(|event| matches!(event, EventKind::Trace(Trace::NotSynchronous { .. })))
+    entries(c, name).any(|event| matches!(event, EventKind::Trace(Trace::NotSynchronous { .. })))
 }
 
 /// Returns whether `name` reported that the survivors may have delivered different tails.
 fn flush_incomplete(c: &Cluster, name: &str) -> bool {
-    facts(c, name).any(|event| matches!(event, EventKind::Trace(Trace::FlushIncomplete { .. })))
+    entries(c, name).any(|event| matches!(event, EventKind::Trace(Trace::FlushIncomplete { .. })))
 }
 
 fn reassembly_bytes(c: &Cluster, name: &str) -> u64 {
     let mut bytes = 0;
-    c.node(name).expect("running").stack().inspect(&mut |_, gauge, value| {
+    c.node(name).expect("member should be running").stack().inspect(&mut |_, gauge, value| {
         bytes += if gauge == "reassembly_bytes" { value } else { 0 };
     });
     bytes
 }
 
 fn send(c: &mut Cluster, from: &str, to: Option<&str>, size: usize) -> MessageId {
-    c.send(from, &Outgoing::new(to, size)).expect("running")
+    c.send(from, &Outgoing::new(to, size)).expect("member should be running")
 }
 
 /// Makes every member multicast once per millisecond until all share a view, and for 50 ms more.
@@ -147,8 +150,8 @@ fn assert_synchronous(c: &Cluster, case: &str) {
 
 #[test]
 fn subgroups_deliver_same_messages_in_merged_view() {
-    let udp = tuned(StackPlan::udp());
-    for (stack, plan) in [("vsync", synchronous(udp.clone())), ("order", ordered(udp))] {
+    let udp = with_small_limits(StackPlan::udp());
+    for (stack, plan) in [("vsync", with_view_synchrony(udp.clone())), ("order", ordered(udp))] {
         let mut c = group(1, plan, &ALL);
         c.partition(&[&["A", "B"], &["C"]]);
         await_view(&mut c, &["A", "B"]);
@@ -165,7 +168,7 @@ fn subgroups_deliver_same_messages_in_merged_view() {
 #[test]
 fn merged_view_is_synchronous_after_sequencer_pause() {
     for seed in 1..=3 {
-        let mut c = group(seed, ordered(tuned(StackPlan::udp())), &ALL);
+        let mut c = group(seed, ordered(with_small_limits(StackPlan::udp())), &ALL);
         c.freeze("A");
         send(&mut c, "B", None, 20);
         await_view(&mut c, &["B", "C"]);
@@ -178,9 +181,9 @@ fn merged_view_is_synchronous_after_sequencer_pause() {
 
 #[test]
 fn message_ordered_again_after_merge_is_reported() {
-    let mut c = group(1, ordered(tuned(StackPlan::udp())), &ALL);
+    let mut c = group(1, ordered(with_small_limits(StackPlan::udp())), &ALL);
     // C forwards a message to the sequencer and is paused before it receives the ordered copy.
-    c.cut("A", "C");
+    c.block_link("A", "C");
     let message = send(&mut c, "C", None, 20);
     c.run_for(10 * MILLISECOND);
     c.freeze("C");
@@ -200,8 +203,11 @@ fn message_ordered_again_after_merge_is_reported() {
 fn stall_a_large_message(c: &mut Cluster, sender: &str, large: &Outgoing) -> [MessageId; 3] {
     let to = large.to.as_deref();
     c.consumption("B", Consumption::Stopped);
-    let first = c.send(sender, &Outgoing { size: 5_000, ..large.clone() }).expect("running");
-    let sent = [first, c.send(sender, large).expect("running"), send(c, sender, to, 20)];
+    let first = c
+        .send(sender, &Outgoing { size: 5_000, ..large.clone() })
+        .expect("member should be running");
+    let sent =
+        [first, c.send(sender, large).expect("member should be running"), send(c, sender, to, 20)];
     c.run_for(SECOND);
     assert!(reassembly_bytes(c, "B") > 0 && !delivered(c, "B").contains(&sent[1]));
     sent
@@ -232,8 +238,8 @@ fn large_message_survives_exclusion_and_merge_of_sender() {
                 let receivers = if to.is_some() { &["B"][..] } else { &["B", other, sender] };
                 for name in receivers {
                     let got = delivered(&c, name);
-                    let whole = got.iter().filter(|m| **m == sent[1]).count() == 1;
-                    if !whole || !oob && got != sent || reassembly_bytes(&c, name) > 0 {
+                    let delivered_whole = got.iter().filter(|m| **m == sent[1]).count() == 1;
+                    if !delivered_whole || !oob && got != sent || reassembly_bytes(&c, name) > 0 {
                         let bytes = reassembly_bytes(&c, name);
                         lost.push(format!("{case}: {name} has {got:?} and {bytes} bytes"));
                     }
@@ -292,7 +298,7 @@ fn joiner_frees_fragments_of_message_begun_before_join() {
 fn crash_on_nakack4(plan: StackPlan, dead: &str, missed: bool) -> Cluster {
     let mut c = group(1, plan, &ALL);
     if missed {
-        c.cut(dead, "C");
+        c.block_link(dead, "C");
     }
     for _ in 0..5 {
         send(&mut c, "B", None, 20);
@@ -307,7 +313,7 @@ fn crash_on_nakack4(plan: StackPlan, dead: &str, missed: bool) -> Cluster {
 
 #[test]
 fn nakack4_reports_incomplete_flush_only_if_tails_differ() {
-    let plan = tuned(StackPlan::udp_new());
+    let plan = with_small_limits(StackPlan::udp_new());
     for (plan, dead, other) in [(plan.clone(), "B", "A"), (ordered(plan), "A", "B")] {
         for missed in [false, true] {
             let c = crash_on_nakack4(plan.clone(), dead, missed);
@@ -355,8 +361,8 @@ enum SkippedSender {
 #[test]
 fn late_delivery_from_skipped_view_is_reported() {
     use SkippedSender::{Joiner, Member, NoSender};
-    let udp = tuned(StackPlan::udp());
-    let (order, vsync) = (ordered(udp.clone()), synchronous(udp));
+    let udp = with_small_limits(StackPlan::udp());
+    let (order, vsync) = (ordered(udp.clone()), with_view_synchrony(udp));
     let mut failures = Vec::new();
     for (stack, plan, sender) in [
         ("order", &order, NoSender),
@@ -394,7 +400,7 @@ fn late_delivery_from_skipped_view_is_reported() {
 
 #[test]
 fn nakack4_reinstated_sequencer_ignores_stale_forward() {
-    let mut c = group(1, ordered(tuned(StackPlan::udp_new())), &["A", "B", "C", "D"]);
+    let mut c = group(1, ordered(with_small_limits(StackPlan::udp_new())), &["A", "B", "C", "D"]);
     c.partition(&[&["A", "B"], &["C", "D"]]);
     await_view(&mut c, &["A", "B"]);
     await_view(&mut c, &["C", "D"]);
@@ -408,10 +414,10 @@ fn nakack4_reinstated_sequencer_ignores_stale_forward() {
     c.clear_rules();
     await_view(&mut c, &["A", "B", "C", "D"]);
     c.run_for(3 * SECOND);
-    let leads =
-        c.view("A").expect("running").coordinator() == c.history().id(c.incarnation("A").unwrap());
+    let a_is_coordinator = c.view("A").expect("member should be running").coordinator()
+        == c.history().id(c.incarnation("A").unwrap());
     let (first, [former, sender]) =
-        if leads { (["A", "B"], ["C", "D"]) } else { (["C", "D"], ["A", "B"]) };
+        if a_is_coordinator { (["A", "B"], ["C", "D"]) } else { (["C", "D"], ["A", "B"]) };
     assert!(sent.iter().all(|m| delivered(&c, former).contains(m)));
     // Only the subgroup whose sequencer was replaced may have missed the last messages that its
     // sequencer ordered, so only its members report an incomplete flush.
@@ -430,7 +436,7 @@ fn nakack4_reinstated_sequencer_ignores_stale_forward() {
 #[test]
 fn large_message_at_merge_is_delivered_or_unacknowledged() {
     for (stack, plan) in stacks() {
-        let (mut whole, mut lost) = (0, 0);
+        let (mut delivered_whole, mut lost) = (0, 0);
         // The last fragment is sent while C is excluded (`None`), or the given number of
         // milliseconds after B installs the merged view.
         for after_merge in [None, Some(0), Some(5), Some(200)] {
@@ -442,7 +448,7 @@ fn large_message_at_merge_is_delivered_or_unacknowledged() {
                     send::AckOptions { level: SyncLevel::OnDeliver, timeout: None, to: None };
                 send(&mut c, "C", to, 5_000);
                 let large = Outgoing { sync: Some(sync), ..Outgoing::new(to, LARGE) };
-                let message = c.send("C", &large).expect("running");
+                let message = c.send("C", &large).expect("member should be running");
                 c.run_for(SECOND);
                 c.freeze("C");
                 await_view(&mut c, &["A", "B"]);
@@ -462,16 +468,16 @@ fn large_message_at_merge_is_delivered_or_unacknowledged() {
                 c.consumption("B", Consumption::Unlimited);
                 c.run_for(30 * SECOND);
 
-                let outcome = facts(&c, "C").find_map(|event| match event {
+                let outcome = entries(&c, "C").find_map(|event| match event {
                     EventKind::Resolved(m, OpResult::Synced(outcome)) if *m == message => {
                         Some(outcome)
                     }
                     _ => None,
                 });
                 let outcome = outcome.unwrap_or_else(|| panic!("{case}: the send did not end"));
-                let b = c.history().id(c.incarnation("B").expect("running"));
+                let b = c.history().id(c.incarnation("B").expect("member should be running"));
                 if delivered(&c, "B").contains(&message) {
-                    whole += 1;
+                    delivered_whole += 1;
                 } else {
                     lost += 1;
                     assert!(!outcome.acknowledged.contains(&b), "{case}: {outcome:?}");
@@ -480,14 +486,18 @@ fn large_message_at_merge_is_delivered_or_unacknowledged() {
                 assert_eq!(reassembly_bytes(&c, "B"), 0, "{case}");
             }
         }
-        assert!(whole > 0 && lost > 0, "{stack}: {whole} whole, {lost} lost");
+        assert!(
+            delivered_whole > 0 && lost > 0,
+            "{stack}: {delivered_whole} delivered, {lost} lost"
+        );
     }
 }
 
 #[test]
 fn nakack4_reports_discarded_ordered_tail() {
     for (lags, sender) in [(true, "B"), (true, "D"), (false, "B")] {
-        let mut c = group(1, ordered(tuned(StackPlan::udp_new())), &["A", "B", "C", "D"]);
+        let mut c =
+            group(1, ordered(with_small_limits(StackPlan::udp_new())), &["A", "B", "C", "D"]);
         if lags {
             // Drop the multicasts of the sequencer A to C. C then receives the next view by
             // unicast, before the messages that A ordered ahead of that view.
@@ -507,7 +517,7 @@ fn nakack4_reports_discarded_ordered_tail() {
             let is_event = |event: &&EventKind| {
                 matches!(event, EventKind::Trace(Trace::OrderedTailDiscarded { .. }))
             };
-            facts(&c, name).filter(is_event).count()
+            entries(&c, name).filter(is_event).count()
         });
         assert_eq!(events, [0, usize::from(discards), 0], "{lags}, {sender}");
     }

@@ -45,7 +45,7 @@ fn members(c: &Cluster, name: &str) -> usize {
 fn received_merge_request(c: &Cluster, name: &str) -> bool {
     let incarnation = c.incarnation(name);
     let asked = |w: &EventKind| matches!(w, EventKind::Trace(Trace::Merge { step: "asked" }));
-    c.history().facts.iter().any(|f| f.incarnation == incarnation && asked(&f.event))
+    c.history().entries.iter().any(|f| f.incarnation == incarnation && asked(&f.event))
 }
 
 #[test]
@@ -54,11 +54,11 @@ fn subgroup_suspected_during_merge_is_left_out() {
     // C receives nothing and forms a singleton view, while A and B still receive from C and keep it
     // in their view. D is cut off in both directions.
     for other in ["A", "B"] {
-        c.cut(other, "C");
+        c.block_link(other, "C");
     }
     for other in ["A", "B", "C"] {
-        c.cut(other, "D");
-        c.cut("D", other);
+        c.block_link(other, "D");
+        c.block_link("D", other);
     }
     assert!(c.run_until(30 * SECOND, |c| members(c, "C") == 1 && members(c, "D") == 1));
     assert!(c.run_until(30 * SECOND, |c| members(c, "A") == 3), "A, B and C");
@@ -79,8 +79,8 @@ fn subgroup_suspected_during_merge_is_left_out() {
     assert!(ended, "A and D are merged");
     c.clear_rules();
     assert!(c.run_until(60 * SECOND, |c| members(c, "A") == 3 && members(c, "D") == 3));
-    for fact in &c.history().facts {
-        let EventKind::View(v) = &fact.event else { continue };
+    for entry in &c.history().entries {
+        let EventKind::View(v) = &entry.event else { continue };
         for subgroup in v.subgroups.iter() {
             let represented = subgroup.members.iter().any(|m| v.contains(*m));
             assert!(represented, "no member of subgroup {subgroup} is in {v}");
@@ -100,7 +100,7 @@ fn view_ids_stay_unique_under_many_one_way_cuts() {
         for _ in 0..2 {
             for (from, to) in names.iter().flat_map(|a| names.iter().map(move |b| (a, b))) {
                 if from != to && rng.chance(0.3) {
-                    c.cut(from, to);
+                    c.block_link(from, to);
                 }
             }
             c.run_for(20 * SECOND);

@@ -37,7 +37,7 @@ fn run_with_coordinator_crashes(
 }
 
 fn outcomes(c: &Cluster) -> impl Iterator<Item = &ObjectResult> {
-    c.history().facts.iter().filter_map(|f| match &f.event {
+    c.history().entries.iter().filter_map(|f| match &f.event {
         EventKind::ObjectOpEnded(_, how) => Some(how),
         _ => None,
     })

@@ -25,13 +25,13 @@ fn group(uniform: &str) -> Cluster {
 }
 
 fn multicast(c: &mut Cluster, from: &str) -> MessageId {
-    c.send(from, &Outgoing::new(None, 100)).expect("member is running")
+    c.send(from, &Outgoing::new(None, 100)).expect("member should be running")
 }
 
 /// Returns the messages that `name` has delivered, with `None` in place of each `NotUniform` event.
 fn deliveries(c: &Cluster, name: &str) -> Vec<Option<MessageId>> {
-    let facts = c.history().facts_of(c.incarnation(name).expect("member is running"));
-    let each = facts.filter_map(|(_, f)| match f.event {
+    let entries = c.history().entries_of(c.incarnation(name).expect("member should be running"));
+    let each = entries.filter_map(|(_, f)| match f.event {
         EventKind::Delivered { message, .. } => Some(Some(message)),
         EventKind::NotUniform => Some(None),
         _ => None,
@@ -42,7 +42,7 @@ fn deliveries(c: &Cluster, name: &str) -> Vec<Option<MessageId>> {
 #[test]
 fn total_order_survives_sequencer_loss_during_burst() {
     const BURST: usize = 10;
-    for (how, point) in ["dies", "leaves", "dies with its successor"]
+    for (how, failure_index) in ["dies", "leaves", "dies with its successor"]
         .into_iter()
         .flat_map(|h| (0..BURST).map(move |p| (h, p)))
     {
@@ -52,8 +52,8 @@ fn total_order_survives_sequencer_loss_during_burst() {
             sent[0].push(multicast(&mut c, "C"));
             sent[1].push(multicast(&mut c, "D"));
             match how {
-                _ if n + 2 == point => c.cut("A", "D"),
-                _ if n != point => {}
+                _ if n + 2 == failure_index => c.block_link("A", "D"),
+                _ if n != failure_index => {}
                 "leaves" => c.leave("A"),
                 _ => c.crash("A"),
             }
@@ -64,16 +64,16 @@ fn total_order_survives_sequencer_loss_during_burst() {
             assert!(
                 c.run_until(60 * SECOND, |c| c.view("C").is_some_and(|v| v.members.len() == 3))
             );
-            c.run_for(Duration::from_micros(50) * point as u32);
+            c.run_for(Duration::from_micros(50) * failure_index as u32);
             c.crash("B");
         }
         c.run_for(20 * SECOND);
-        let order = c.contents("C").expect("member is running");
-        assert_eq!(c.contents("D"), Some(order), "sequencer {how} at {point}");
-        for own in sent {
+        let order = c.contents("C").expect("member should be running");
+        assert_eq!(c.contents("D"), Some(order), "sequencer {how} at {failure_index}");
+        for sent_by_member in sent {
             assert!(
-                order.iter().filter(|m| own.contains(m)).eq(&own),
-                "sequencer {how} at {point}"
+                order.iter().filter(|m| sent_by_member.contains(m)).eq(&sent_by_member),
+                "sequencer {how} at {failure_index}"
             );
         }
     }
@@ -99,15 +99,15 @@ fn only_uniform_members_wait_for_all_receivers() {
 #[test]
 fn partition_reports_not_uniform_before_delivering() {
     let mut c = group("ABCD");
-    let everywhere = Some(multicast(&mut c, "A"));
+    let before_partition = Some(multicast(&mut c, "A"));
     c.run_for(SECOND);
     c.partition(&[&["A", "B"], &["C", "D"]]);
-    let here = Some(multicast(&mut c, "A"));
+    let during_partition = Some(multicast(&mut c, "A"));
     c.run_for(90 * SECOND);
     let next = Some(multicast(&mut c, "A"));
     c.run_for(SECOND);
-    assert_eq!(deliveries(&c, "B"), [everywhere, None, here, next]);
-    assert_eq!(deliveries(&c, "C"), [everywhere]);
+    assert_eq!(deliveries(&c, "B"), [before_partition, None, during_partition, next]);
+    assert_eq!(deliveries(&c, "C"), [before_partition]);
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn state_does_not_cover_messages_awaiting_uniformity() {
     c.run_for(SECOND);
     c.fetch_state("C", Some("B"), 10 * SECOND);
     c.run_for(SECOND);
-    assert!(c.history().facts.iter().any(|f| matches!(f.event, EventKind::StateTaken(_))));
+    assert!(c.history().entries.iter().any(|f| matches!(f.event, EventKind::StateApplied(_))));
     c.resume("D");
     c.run_for(SECOND);
     assert_eq!(c.contents("C"), Some(&[m][..]));
@@ -144,6 +144,8 @@ fn sequencer_tail_is_unknown_with_only_jgroups_peers() {
     c.run_for(5 * SECOND);
     c.crash("A");
     assert!(c.run_until(SECOND / 2, |c| c.view("B").is_some_and(|v| v.members.len() == 2)));
-    let mut facts = c.history().facts_of(c.incarnation("B").expect("member is running"));
-    assert!(facts.any(|(_, f)| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. }))));
+    let mut entries = c.history().entries_of(c.incarnation("B").expect("member should be running"));
+    assert!(
+        entries.any(|(_, f)| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. })))
+    );
 }

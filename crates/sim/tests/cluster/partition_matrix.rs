@@ -21,7 +21,7 @@ const CONVERGENCE_LIMIT: Duration = Duration::from_secs(15);
 
 /// The direction in which packets are dropped.
 #[derive(Clone, Copy, PartialEq)]
-enum Cut {
+enum DropDirection {
     Both,
     /// Packets from the smaller side are dropped.
     FromSmaller,
@@ -29,12 +29,12 @@ enum Cut {
     ToSmaller,
 }
 
-impl Cut {
+impl DropDirection {
     fn label(self) -> &'static str {
         match self {
-            Cut::Both => "both ways",
-            Cut::FromSmaller => "from smaller side",
-            Cut::ToSmaller => "to smaller side",
+            DropDirection::Both => "both ways",
+            DropDirection::FromSmaller => "from smaller side",
+            DropDirection::ToSmaller => "to smaller side",
         }
     }
 }
@@ -50,7 +50,7 @@ enum Crash {
 struct Case {
     smaller: Vec<&'static str>,
     larger: Vec<&'static str>,
-    cut: Cut,
+    cut: DropDirection,
     crash: Crash,
 }
 
@@ -66,11 +66,11 @@ fn cases() -> Vec<Case> {
             continue;
         }
         let kinds = [
-            (Cut::Both, Crash::None),
-            (Cut::Both, Crash::OnSmaller),
-            (Cut::Both, Crash::OnLarger),
-            (Cut::FromSmaller, Crash::None),
-            (Cut::ToSmaller, Crash::None),
+            (DropDirection::Both, Crash::None),
+            (DropDirection::Both, Crash::OnSmaller),
+            (DropDirection::Both, Crash::OnLarger),
+            (DropDirection::FromSmaller, Crash::None),
+            (DropDirection::ToSmaller, Crash::None),
         ];
         for (cut, crash) in kinds {
             all.push(Case { smaller: smaller.clone(), larger: larger.clone(), cut, crash });
@@ -106,7 +106,7 @@ fn conditions() -> Conditions {
     }
 }
 
-fn one_view(c: &Cluster, of: &[&str]) -> bool {
+fn share_a_view(c: &Cluster, of: &[&str]) -> bool {
     let first = c.view(of[0]);
     first.as_ref().is_some_and(|v| v.members.len() == of.len())
         && of.iter().all(|n| c.view(n) == first)
@@ -115,7 +115,7 @@ fn one_view(c: &Cluster, of: &[&str]) -> bool {
 /// Returns whether the member considers its view primary, according to its latest trace event.
 fn considers_itself_primary(c: &Cluster, name: &str) -> bool {
     let incarnation = c.incarnation(name);
-    let reported = c.history().facts.iter().rev().find_map(|f| match &f.event {
+    let reported = c.history().entries.iter().rev().find_map(|f| match &f.event {
         EventKind::Trace(Trace::Primary { primary_status, lasts, .. })
             if f.incarnation == incarnation =>
         {
@@ -153,11 +153,11 @@ fn run(case: &Case, udp: bool, seed: u64) -> Row {
     c.form(&NAMES);
     run_traffic(&mut c, SECOND * 5);
     for (s, l) in case.smaller.iter().flat_map(|s| case.larger.iter().map(move |l| (s, l))) {
-        if case.cut != Cut::ToSmaller {
-            c.cut(s, l);
+        if case.cut != DropDirection::ToSmaller {
+            c.block_link(s, l);
         }
-        if case.cut != Cut::FromSmaller {
-            c.cut(l, s);
+        if case.cut != DropDirection::FromSmaller {
+            c.block_link(l, s);
         }
     }
     run_traffic(&mut c, SECOND * 8);
@@ -182,13 +182,13 @@ fn run(case: &Case, udp: bool, seed: u64) -> Row {
     let began = c.now();
     let live: Vec<&str> = NAMES.into_iter().filter(|n| victim.is_none_or(|d| d != n)).collect();
     let mut problems = Vec::new();
-    if !c.run_until(SECOND * 60, |c| one_view(c, &live)) {
+    if !c.run_until(SECOND * 60, |c| share_a_view(c, &live)) {
         problems.push("no common view within a minute".to_owned());
     }
     let convergence = c.now().since(began);
     // Late suspicions from the time of the partition may still change the view.
     c.run_for(SECOND * 15);
-    if !one_view(&c, &live) {
+    if !share_a_view(&c, &live) {
         problems.push("the common view did not last".to_owned());
     }
     c.note(EventKind::Phase(Phase::Converged));
@@ -199,7 +199,8 @@ fn run(case: &Case, udp: bool, seed: u64) -> Row {
     if convergence > CONVERGENCE_LIMIT {
         problems.push(format!("converged after {convergence:?}"));
     }
-    let views = c.history().facts.iter().filter(|f| matches!(f.event, EventKind::View(_))).count();
+    let views =
+        c.history().entries.iter().filter(|f| matches!(f.event, EventKind::View(_))).count();
     problems.extend(oracle::check_all(c.history(), &conditions()).iter().map(ToString::to_string));
     Row { primary, views, convergence, problems }
 }
@@ -285,6 +286,6 @@ if an oracle reports a violation. By default, and in CI, it runs every eleventh 
 #[test]
 fn five_members_have_fifteen_partitions() {
     let cases = cases();
-    let whole = cases.iter().filter(|c| c.cut == Cut::Both && c.crash == Crash::None);
+    let whole = cases.iter().filter(|c| c.cut == DropDirection::Both && c.crash == Crash::None);
     assert_eq!(whole.count(), 15);
 }

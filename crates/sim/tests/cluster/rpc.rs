@@ -4,9 +4,9 @@
 use rgroups_core::plan::StackPlan;
 use rgroups_core::services::rpc::{MemberResponse, Status, Wait};
 use rgroups_core::{Duration, OpId, Time, Uuid};
-use rgroups_sim::cluster::{Cluster, Handling, Settings};
+use rgroups_sim::cluster::{Cluster, RpcHandlerMode, Settings};
 use rgroups_sim::connections::Incarnation;
-use rgroups_sim::history::{CallEnd, EventKind};
+use rgroups_sim::history::{EventKind, RpcResult};
 use rgroups_sim::network::Link;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,14 +63,14 @@ struct RpcRecord {
     by: Incarnation,
     /// The start time.
     at: Time,
-    ended: Option<(Time, CallEnd)>,
+    ended: Option<(Time, RpcResult)>,
 }
 
 /// Returns all RPCs in the history, and how often each member executed each of them.
 fn read(c: &Cluster) -> (BTreeMap<OpId, RpcRecord>, BTreeMap<(OpId, Uuid), usize>) {
     let mut rpcs = BTreeMap::new();
     let mut executions = BTreeMap::new();
-    for f in &c.history().facts {
+    for f in &c.history().entries {
         let Some(incarnation) = f.incarnation else { continue };
         match &f.event {
             EventKind::RpcStarted(op) => {
@@ -94,7 +94,7 @@ fn read(c: &Cluster) -> (BTreeMap<OpId, RpcRecord>, BTreeMap<(OpId, Uuid), usize
 /// Returns the status of each target, or an empty slice if the RPC has not ended.
 fn rows(rpc: &RpcRecord) -> &[MemberResponse] {
     match &rpc.ended {
-        Some((_, Ok(outcome))) => &outcome.rows,
+        Some((_, Ok(outcome))) => &outcome.responses,
         Some((_, other)) => panic!("{other:?}"),
         None => &[],
     }
@@ -203,13 +203,13 @@ fn rpcs_end_in_time_with_correct_statuses_across_merge() {
 #[test]
 fn hanging_handler_delays_only_rpcs_that_await_it() {
     let mut c = group(1);
-    c.handle("D", Handling::Hangs);
+    c.handle("D", RpcHandlerMode::Hangs);
     let from = c.now();
     run_rpcs(&mut c, 3 * SECOND);
     c.run_for(RPC_TIMEOUT + SECOND);
     check(&c, 1);
     let (rpcs, _) = read(&c);
-    let d = c.history().id(c.incarnation("D").expect("member is running"));
+    let d = c.history().id(c.incarnation("D").expect("member should be running"));
     for call in rpcs.values().filter(|m| m.at >= from) {
         for row in rows(call) {
             let late = row.status == Status::TimedOut { sent: true };

@@ -3,7 +3,7 @@
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Uuid};
-use rgroups_sim::cluster::{Cluster, Outgoing, Settings, StateEnded};
+use rgroups_sim::cluster::{Cluster, Outgoing, Settings, StateTransferResult};
 use rgroups_sim::history::EventKind;
 use rgroups_sim::network::Link;
 use std::collections::BTreeMap;
@@ -52,9 +52,9 @@ pub(crate) fn traffic(c: &mut Cluster, senders: &[&str], duration: Duration) {
     }
 }
 
-pub(crate) fn fetch_results(c: &Cluster, name: &str) -> Vec<StateEnded> {
+pub(crate) fn fetch_results(c: &Cluster, name: &str) -> Vec<StateTransferResult> {
     let incarnation = c.incarnation(name);
-    let mine = c.history().facts.iter().filter(|f| f.incarnation == incarnation);
+    let mine = c.history().entries.iter().filter(|f| f.incarnation == incarnation);
     mine.filter_map(|f| match &f.event {
         EventKind::StateFetched(_, e) => Some(e.clone()),
         _ => None,
@@ -63,13 +63,13 @@ pub(crate) fn fetch_results(c: &Cluster, name: &str) -> Vec<StateEnded> {
 }
 
 pub(crate) fn id(c: &Cluster, name: &str) -> Uuid {
-    c.history().id(c.incarnation(name).expect("member is running"))
+    c.history().id(c.incarnation(name).expect("member should be running"))
 }
 
 /// Returns the messages in the state of `name`, grouped by sender, in order.
 pub(crate) fn by_sender(c: &Cluster, name: &str) -> BTreeMap<usize, Vec<u32>> {
     let mut known: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
-    for m in c.contents(name).expect("member is running") {
+    for m in c.contents(name).expect("member should be running") {
         known.entry(c.history().message(*m).sender.0).or_default().push(m.0);
     }
     known

@@ -5,7 +5,7 @@ use crate::state_common;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::state::StateConfig;
 use rgroups_core::stack::app::{StateEnd, StateOutcome};
-use rgroups_sim::cluster::{Cluster, Consumption, StateEnded, StatePolicy};
+use rgroups_sim::cluster::{Cluster, Consumption, StatePolicy, StateTransferResult};
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::network::Link;
 use state_common::{SECOND, assert_states_converge, fetch_results, id, ms, traffic};
@@ -39,11 +39,14 @@ fn await_progress(c: &mut Cluster, name: &str, percent: usize) -> bool {
 
 fn provided_by(c: &Cluster, name: &str, provider: &str) -> bool {
     let provider = id(c, provider);
-    matches!(fetch_results(c, name)[..], [StateEnded::Received(p, _)] if p == provider)
+    matches!(fetch_results(c, name)[..], [StateTransferResult::Received(p, _)] if p == provider)
 }
 
 fn await_transfer(c: &mut Cluster, name: &str) {
-    assert!(c.run_until(120 * SECOND, |c| !fetch_results(c, name).is_empty()), "the transfer ends");
+    assert!(
+        c.run_until(120 * SECOND, |c| !fetch_results(c, name).is_empty()),
+        "the transfer should end"
+    );
 }
 
 fn joins_while_all_send(seed: u64, link: Link) {
@@ -53,7 +56,7 @@ fn joins_while_all_send(seed: u64, link: Link) {
     traffic(&mut c, &["A", "B"], 3 * SECOND);
     await_transfer(&mut c, "C");
     let results = fetch_results(&c, "C");
-    assert!(matches!(results[..], [StateEnded::Received(_, n)] if n > 0), "{results:?}");
+    assert!(matches!(results[..], [StateTransferResult::Received(_, n)] if n > 0), "{results:?}");
     traffic(&mut c, &["A", "B", "C"], SECOND);
     assert_states_converge(&mut c, &["A", "B", "C"]);
 }
@@ -91,7 +94,10 @@ fn provider_departs(seed: u64, percent: usize, leaves: bool) {
     c.consumption("C", Consumption::Unlimited);
     // C must restart the transfer as soon as a view excludes the provider. The limit of 15 s proves
     // this, because C would give up on a silent provider only after 20 s.
-    assert!(c.run_until(15 * SECOND, |c| !fetch_results(c, "C").is_empty()), "the transfer ends");
+    assert!(
+        c.run_until(15 * SECOND, |c| !fetch_results(c, "C").is_empty()),
+        "the transfer should end"
+    );
     assert!(provided_by(&c, "C", "B"), "{:?}", fetch_results(&c, "C"));
     traffic(&mut c, &["B", "C"], SECOND);
     assert_states_converge(&mut c, &["B", "C"]);
@@ -119,7 +125,7 @@ fn error_reports_bytes_received_from_lost_provider() {
     assert!(await_progress(&mut c, "B", 20));
     c.crash("A");
     await_transfer(&mut c, "B");
-    let [StateEnded::Failed(f)] = &fetch_results(&c, "B")[..] else {
+    let [StateTransferResult::Failed(f)] = &fetch_results(&c, "B")[..] else {
         panic!("{:?}", fetch_results(&c, "B"))
     };
     assert_eq!((&f.end, &f.tried[0].outcome), (&StateEnd::NoProvider, &StateOutcome::Left));
@@ -167,7 +173,7 @@ fn stalled_requester_times_out_and_frees_provider() {
     c.run_for(59 * SECOND);
     assert_eq!(fetch_results(&c, "C"), []);
     c.run_for(3 * SECOND);
-    let [StateEnded::Failed(f)] = &fetch_results(&c, "C")[..] else {
+    let [StateTransferResult::Failed(f)] = &fetch_results(&c, "C")[..] else {
         panic!("{:?}", fetch_results(&c, "C"))
     };
     assert_eq!(f.end, StateEnd::NotTaken { after: 60 * SECOND });
@@ -177,7 +183,7 @@ fn stalled_requester_times_out_and_frees_provider() {
     c.fetch_state("C", Some("A"), 60 * SECOND);
     assert!(c.run_until(60 * SECOND, |c| fetch_results(c, "C").len() == 2));
     assert!(
-        matches!(fetch_results(&c, "C")[1], StateEnded::Received(..)),
+        matches!(fetch_results(&c, "C")[1], StateTransferResult::Received(..)),
         "A provides the state again"
     );
 }
@@ -197,7 +203,7 @@ fn concurrent_transfers_survive_requester_crash() {
         c.consumption(name, Consumption::Unlimited);
         await_transfer(&mut c, name);
         assert!(
-            matches!(fetch_results(&c, name)[..], [StateEnded::Received(..)]),
+            matches!(fetch_results(&c, name)[..], [StateTransferResult::Received(..)]),
             "{:?}",
             fetch_results(&c, name)
         );
@@ -228,10 +234,10 @@ fn empty_state_differs_from_no_state() {
     c.pad_states(0);
     c.start_with_state("A", 5 * SECOND);
     await_transfer(&mut c, "A");
-    assert_eq!(fetch_results(&c, "A"), [StateEnded::NoOtherMember]);
+    assert_eq!(fetch_results(&c, "A"), [StateTransferResult::NoOtherMember]);
     c.start_with_state("B", 5 * SECOND);
     await_transfer(&mut c, "B");
-    assert_eq!(fetch_results(&c, "B"), [StateEnded::Received(id(&c, "A"), 0)]);
+    assert_eq!(fetch_results(&c, "B"), [StateTransferResult::Received(id(&c, "A"), 0)]);
 }
 
 /// The view that contains the joiner reaches the provider two seconds later than the joiner.

@@ -12,7 +12,9 @@ use rgroups_core::services::rpc::{Failure, Status, Wait};
 use rgroups_core::stack::app::{StateEnd, StateOutcome};
 use rgroups_core::types::send::AckOptions;
 use rgroups_core::{OpResult, SyncLevel, Trace};
-use rgroups_sim::cluster::{Cluster, Consumption, Handling, Outgoing, StateEnded, StatePolicy};
+use rgroups_sim::cluster::{
+    Cluster, Consumption, Outgoing, RpcHandlerMode, StatePolicy, StateTransferResult,
+};
 use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
 use state_common::{SECOND, assert_states_converge, fetch_results, id, ms, plan, traffic};
@@ -22,16 +24,19 @@ fn cluster(seed: u64, names: &[&str], link: Link) -> Cluster {
 }
 
 fn joins_while_all_send(seed: u64, link: Link) {
-    joins(seed, cluster(seed, &["A", "B"], link));
+    assert_joiner_converges(seed, cluster(seed, &["A", "B"], link));
 }
 
-fn joins(seed: u64, mut c: Cluster) {
+fn assert_joiner_converges(seed: u64, mut c: Cluster) {
     traffic(&mut c, &["A", "B"], ms(300 + 13 * (seed % 10)));
     c.start_with_state("C", 60 * SECOND);
     traffic(&mut c, &["A", "B"], 3 * SECOND);
-    assert!(c.run_until(90 * SECOND, |c| !fetch_results(c, "C").is_empty()), "the transfer ends");
+    assert!(
+        c.run_until(90 * SECOND, |c| !fetch_results(c, "C").is_empty()),
+        "the transfer should end"
+    );
     let results = fetch_results(&c, "C");
-    assert!(matches!(results[..], [StateEnded::Received(_, n)] if n > 0), "{results:?}");
+    assert!(matches!(results[..], [StateTransferResult::Received(_, n)] if n > 0), "{results:?}");
     traffic(&mut c, &["A", "B", "C"], SECOND);
     assert_states_converge(&mut c, &["A", "B", "C"]);
 }
@@ -48,7 +53,7 @@ fn joiner_has_each_message_once_in_total_order() {
     let ordered = || plan().insert_below("FRAG2", SequencerConfig::default());
     for seed in 1..=4 {
         let link = Link { delay: ms(10 * seed), loss: 0.02, ..Link::lan() };
-        joins(seed, state_common::cluster(seed, &["A", "B"], link, ordered()));
+        assert_joiner_converges(seed, state_common::cluster(seed, &["A", "B"], link, ordered()));
     }
 }
 
@@ -69,7 +74,7 @@ fn slow_provider_state_excludes_later_messages() {
     c.consumption("A", Consumption::Unlimited);
     assert!(c.run_until(60 * SECOND, |c| !fetch_results(c, "C").is_empty()));
     assert!(
-        matches!(fetch_results(&c, "C")[..], [StateEnded::Received(..)]),
+        matches!(fetch_results(&c, "C")[..], [StateTransferResult::Received(..)]),
         "{:?}",
         fetch_results(&c, "C")
     );
@@ -86,7 +91,7 @@ fn fetch_after_join_has_no_gaps_or_duplicates() {
     traffic(&mut c, &["A", "B", "C"], SECOND);
     assert!(c.run_until(30 * SECOND, |c| !fetch_results(c, "C").is_empty()));
     let b = id(&c, "B");
-    assert!(matches!(fetch_results(&c, "C")[..], [StateEnded::Received(p, _)] if p == b));
+    assert!(matches!(fetch_results(&c, "C")[..], [StateTransferResult::Received(p, _)] if p == b));
     assert_states_converge(&mut c, &["A", "B", "C"]);
 }
 
@@ -101,7 +106,7 @@ fn provider_serves_concurrent_requesters() {
     for name in ["B", "C", "D"] {
         assert!(c.run_until(60 * SECOND, |c| !fetch_results(c, name).is_empty()));
         assert!(
-            matches!(fetch_results(&c, name)[..], [StateEnded::Received(..)]),
+            matches!(fetch_results(&c, name)[..], [StateTransferResult::Received(..)]),
             "{:?}",
             fetch_results(&c, name)
         );
@@ -114,7 +119,7 @@ fn first_member_has_no_state_provider() {
     let mut c = cluster(6, &[], Link::lan());
     c.start_with_state("A", 5 * SECOND);
     assert!(c.run_until(10 * SECOND, |c| !fetch_results(c, "A").is_empty()));
-    assert_eq!(fetch_results(&c, "A"), [StateEnded::NoOtherMember]);
+    assert_eq!(fetch_results(&c, "A"), [StateTransferResult::NoOtherMember]);
 }
 
 #[test]
@@ -128,7 +133,7 @@ fn fetch_fails_over_when_provider_crashes() {
     c.crash("A");
     assert!(c.run_until(20 * SECOND, |c| !fetch_results(c, "C").is_empty()));
     let b = id(&c, "B");
-    assert!(matches!(fetch_results(&c, "C")[..], [StateEnded::Received(p, _)] if p == b));
+    assert!(matches!(fetch_results(&c, "C")[..], [StateTransferResult::Received(p, _)] if p == b));
     traffic(&mut c, &["B", "C"], SECOND);
     assert_states_converge(&mut c, &["B", "C"]);
 }
@@ -142,7 +147,7 @@ fn error_names_crashed_explicit_provider() {
     c.run_for(SECOND);
     c.crash("B");
     assert!(c.run_until(20 * SECOND, |c| !fetch_results(c, "C").is_empty()));
-    let [StateEnded::Failed(f)] = &fetch_results(&c, "C")[..] else {
+    let [StateTransferResult::Failed(f)] = &fetch_results(&c, "C")[..] else {
         panic!("{:?}", fetch_results(&c, "C"))
     };
     assert_eq!(f.end, StateEnd::NoProvider);
@@ -156,7 +161,7 @@ fn refused_fetch_lists_providers_and_releases_messages() {
     c.provide_state("B", StatePolicy::Refuses);
     c.fetch_state("C", None, 60 * SECOND);
     traffic(&mut c, &["A", "B"], SECOND);
-    let [StateEnded::Failed(f)] = &fetch_results(&c, "C")[..] else {
+    let [StateTransferResult::Failed(f)] = &fetch_results(&c, "C")[..] else {
         panic!("{:?}", fetch_results(&c, "C"))
     };
     assert_eq!(f.end, StateEnd::NoProvider);
@@ -173,7 +178,7 @@ fn fetch_times_out_without_losing_messages() {
     c.fetch_state("B", None, 3 * SECOND);
     traffic(&mut c, &["A", "B"], 2 * SECOND);
     c.run_for(2 * SECOND);
-    let [StateEnded::Failed(f)] = &fetch_results(&c, "B")[..] else {
+    let [StateTransferResult::Failed(f)] = &fetch_results(&c, "B")[..] else {
         panic!("{:?}", fetch_results(&c, "B"))
     };
     assert_eq!(f.end, StateEnd::TimedOut { after: 3 * SECOND });
@@ -241,11 +246,11 @@ fn held_back_view_does_not_end_rpc_to_later_joiner() {
     c.run_for(2 * SECOND);
     c.start("D");
     c.run_for(4 * SECOND);
-    c.handle("D", Handling::Hangs);
+    c.handle("D", RpcHandlerMode::Hangs);
     c.call("B", Some(&["D"]), Wait::All, 10 * SECOND);
     c.run_for(11 * SECOND);
-    let status = c.history().facts.iter().find_map(|f| match &f.event {
-        EventKind::RpcEnded(_, Ok(outcome)) => Some(&outcome.rows[0].status),
+    let status = c.history().entries.iter().find_map(|f| match &f.event {
+        EventKind::RpcEnded(_, Ok(outcome)) => Some(&outcome.responses[0].status),
         _ => None,
     });
     assert_eq!(status, Some(&Status::TimedOut { sent: true }));
@@ -255,7 +260,7 @@ fn held_back_view_does_not_end_rpc_to_later_joiner() {
 #[derive(Debug, PartialEq)]
 struct MulticastOutcome {
     /// Whether the member has the message, by delivery or through the state.
-    known: bool,
+    has_message: bool,
     /// Whether the sender counts the member as having acknowledged the message.
     acknowledged: bool,
     /// Whether the sender counts the member as failed.
@@ -265,12 +270,12 @@ struct MulticastOutcome {
 }
 
 const DELIVERED: MulticastOutcome =
-    MulticastOutcome { known: true, acknowledged: true, failed: false, reported: false };
+    MulticastOutcome { has_message: true, acknowledged: true, failed: false, reported: false };
 const REPORTED: MulticastOutcome =
-    MulticastOutcome { known: false, acknowledged: false, failed: true, reported: true };
+    MulticastOutcome { has_message: false, acknowledged: false, failed: true, reported: true };
 
 /// Returns a synchronous multicast of `size` bytes.
-fn awaited(size: usize) -> Outgoing {
+fn sync_multicast(size: usize) -> Outgoing {
     let sync = AckOptions { level: SyncLevel::OnDeliver, timeout: Some(60 * SECOND), to: None };
     Outgoing { sync: Some(sync), ..Outgoing::new(None, size) }
 }
@@ -280,21 +285,21 @@ fn awaited(size: usize) -> Outgoing {
 fn multicast_outcome(c: &mut Cluster, name: &str, m: MessageId) -> MulticastOutcome {
     c.run_for(20 * SECOND);
     assert!(
-        matches!(fetch_results(c, name)[..], [StateEnded::Received(..)]),
+        matches!(fetch_results(c, name)[..], [StateTransferResult::Received(..)]),
         "{:?}",
         fetch_results(c, name)
     );
-    let facts = &c.history().facts;
-    let outcome = facts.iter().find_map(|f| match &f.event {
+    let entries = &c.history().entries;
+    let outcome = entries.iter().find_map(|f| match &f.event {
         EventKind::Resolved(of, OpResult::Synced(outcome)) if *of == m => Some(outcome),
         _ => None,
     });
     let outcome = outcome.expect("the send has ended");
     MulticastOutcome {
-        known: c.contents(name).expect("member is running").contains(&m),
+        has_message: c.contents(name).expect("member should be running").contains(&m),
         acknowledged: outcome.acknowledged.contains(&id(c, name)),
         failed: outcome.failed.contains(&id(c, name)),
-        reported: facts.iter().any(|f| {
+        reported: entries.iter().any(|f| {
             f.incarnation == c.incarnation(name)
                 && matches!(f.event, EventKind::Trace(Trace::MissingFromState { .. }))
         }),
@@ -316,11 +321,11 @@ fn provider_multicast_without_loopback_is_delivered_or_reported() {
     for plan in [plan(), plan().insert_below("FRAG2", SequencerConfig::default())] {
         for (overtaken, expected) in [(false, DELIVERED), (true, REPORTED)] {
             let (mut c, m) = provider_sends(plan.clone(), |c| {
-                let m = c.send("A", &Outgoing { loopback: false, ..awaited(100) });
+                let m = c.send("A", &Outgoing { loopback: false, ..sync_multicast(100) });
                 if overtaken {
                     c.send("A", &Outgoing::new(None, 100));
                 }
-                m.expect("A runs")
+                m.expect("A should be running")
             });
             assert_eq!(multicast_outcome(&mut c, "B", m), expected);
         }
@@ -338,8 +343,8 @@ fn rpc_not_executed_by_provider_is_not_in_state() {
             }
         });
         c.run_for(5 * SECOND);
-        let status = c.history().facts.iter().find_map(|f| match &f.event {
-            EventKind::RpcEnded(_, Ok(outcome)) => Some(&outcome.rows[0].status),
+        let status = c.history().entries.iter().find_map(|f| match &f.event {
+            EventKind::RpcEnded(_, Ok(outcome)) => Some(&outcome.responses[0].status),
             _ => None,
         });
         match overtaken {
@@ -358,7 +363,7 @@ fn multicast_before_provider_joined_is_delivered_or_reported() {
         c.consumption("A", Consumption::Stopped);
         c.fetch_state("B", None, 30 * SECOND);
         c.run_for(ms(100));
-        let m = c.send("A", &awaited(100)).expect("A runs");
+        let m = c.send("A", &sync_multicast(100)).expect("A should be running");
         c.run_for(ms(100));
         c.start("C");
         assert!(c.run_until(10 * SECOND, |c| c.view("C").is_some()));

@@ -14,7 +14,7 @@ use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
 use rgroups_sim::oracle::{tails, views};
-use rgroups_sim::swarm::{Profile, Task};
+use rgroups_sim::swarm::{Profile, RunSpec};
 use rgroups_sim::{Cluster, Outgoing, Settings, swarm};
 use std::sync::Arc;
 
@@ -104,10 +104,10 @@ impl Group {
         self.c.add_rule(Rule::new(pattern, Action::Drop, None));
     }
 
-    /// Makes `s` multicast `n` messages that reach only `holders`.
-    fn tail(&mut self, s: &str, n: usize, holders: &[&str]) -> Vec<MessageId> {
+    /// Makes `s` multicast `n` messages that reach only `receivers`.
+    fn multicast_only_to(&mut self, s: &str, n: usize, receivers: &[&str]) -> Vec<MessageId> {
         let names: Vec<String> = self.c.names().map(str::to_owned).collect();
-        for other in names.iter().filter(|o| *o != s && !holders.contains(&o.as_str())) {
+        for other in names.iter().filter(|o| *o != s && !receivers.contains(&o.as_str())) {
             self.drop(s, other, "NAKACK2", "MSG");
             self.drop(s, other, "NAKACK2", "HIGHEST_SEQNO");
         }
@@ -136,9 +136,9 @@ impl Group {
     /// Returns how many of the given messages `name` has delivered.
     fn delivered(&self, name: &str, of: &[MessageId]) -> usize {
         let h = self.c.history();
-        let incarnation = self.c.incarnation(name).expect("member is running");
+        let incarnation = self.c.incarnation(name).expect("member should be running");
         let one = |w: &EventKind| matches!(w, EventKind::Delivered { message, .. } if of.contains(message));
-        h.facts_of(incarnation).filter(|(_, f)| one(&f.event)).count()
+        h.entries_of(incarnation).filter(|(_, f)| one(&f.event)).count()
     }
 
     fn assert_delivered(&self, names: &[&str], of: &[MessageId], n: usize) {
@@ -148,7 +148,7 @@ impl Group {
     }
 
     fn views(&self, name: &str) -> Vec<Arc<View>> {
-        let incarnation = self.c.incarnation(name).expect("member is running");
+        let incarnation = self.c.incarnation(name).expect("member should be running");
         self.c.history().views_of(incarnation).into_iter().map(|(_, v)| v).collect()
     }
 
@@ -156,7 +156,7 @@ impl Group {
     fn incomplete_flushes(&self) -> Vec<&str> {
         let h = self.c.history();
         let events = h
-            .facts
+            .entries
             .iter()
             .filter(|f| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. })));
         events.filter_map(|f| f.incarnation).map(|l| h.name(l)).collect()
@@ -173,7 +173,7 @@ impl Group {
 
 fn tail_is_dropped_when_its_only_holder_crashes(coordinator: Coordinator) {
     let mut g = Group::of(coordinator, &["A", "B", "C", "S"]);
-    let tail = g.tail("S", TAIL, &["C"]);
+    let tail = g.multicast_only_to("S", TAIL, &["C"]);
     g.assert_delivered(&["C"], &tail, TAIL);
     for other in ["K", "A", "B"] {
         g.drop("C", other, "NAKACK2", "XMIT_RSP");
@@ -190,14 +190,14 @@ fn tail_is_dropped_when_its_only_holder_crashes(coordinator: Coordinator) {
 fn installed_decision_survives_crash_of_holding_decider(coordinator: Coordinator) {
     let mut g = Group::of(coordinator, &["A", "B", "C", "S"]);
     let decider = g.decider();
-    let tail = g.tail("S", TAIL, &[decider]);
+    let tail = g.multicast_only_to("S", TAIL, &[decider]);
     g.drop(decider, "C", "NAKACK2", "XMIT_RSP");
     g.drop(decider, "C", "STABLE", "STABILITY");
     g.c.crash("S");
     g.await_repair(decider);
     let without = |c: &Cluster| c.view("B").is_some_and(|v| v.members.len() == 4);
-    assert!(g.c.run_until(SECOND, without), "B installs");
-    assert_eq!(g.views("C").last().map(|v| v.members.len()), Some(5), "C waits");
+    assert!(g.c.run_until(SECOND, without), "B should install the view");
+    assert_eq!(g.views("C").last().map(|v| v.members.len()), Some(5), "C should keep the old view");
     g.c.crash(decider);
     let survivors: Vec<&str> = ["K", "A", "B", "C"].into_iter().filter(|n| *n != decider).collect();
     g.await_view(&survivors);
@@ -211,8 +211,8 @@ fn installed_decision_survives_crash_of_holding_decider(coordinator: Coordinator
 /// decider, so an incomplete flush may be reported in that case.
 fn tails_of_two_simultaneous_crashes_are_repaired(coordinator: Coordinator) {
     let mut g = Group::of(coordinator, &["A", "B", "C", "R", "S"]);
-    let first = g.tail("R", TAIL, &["A"]);
-    let second = g.tail("S", TAIL, &["C"]);
+    let first = g.multicast_only_to("R", TAIL, &["A"]);
+    let second = g.multicast_only_to("S", TAIL, &["C"]);
     g.c.crash("R");
     g.c.crash("S");
     g.await_view(&["K", "A", "B", "C"]);
@@ -236,7 +236,7 @@ fn merged_view_awaits_tail_within_senders_subgroup(coordinator: Coordinator) {
     };
     assert!(g.c.run_until(90 * SECOND, partitioned), "two partitions form");
     g.c.run_for(5 * SECOND);
-    let tail = g.tail("S", TAIL, &["A"]);
+    let tail = g.multicast_only_to("S", TAIL, &["A"]);
     g.c.power_off("S");
     g.c.heal();
     g.await_view(&["K", "A", "B", "C"]);
@@ -253,7 +253,7 @@ fn merged_view_awaits_tail_within_senders_subgroup(coordinator: Coordinator) {
 fn paused_decider_is_replaced_after_a_second(coordinator: Coordinator) {
     let mut g = Group::of(coordinator, &["A", "B", "C", "S"]);
     let decider = g.decider();
-    let tail = g.tail("S", TAIL, &["C"]);
+    let tail = g.multicast_only_to("S", TAIL, &["C"]);
     g.c.crash("S");
     g.await_repair("B");
     g.c.freeze(decider);
@@ -261,7 +261,7 @@ fn paused_decider_is_replaced_after_a_second(coordinator: Coordinator) {
     let survivors: Vec<&str> = ["A", "B", "C"].into_iter().filter(|n| *n != decider).collect();
     let without =
         |c: &Cluster| survivors.iter().all(|n| c.view(n).is_some_and(|v| v.members.len() == 4));
-    assert!(g.c.run_until(10 * SECOND, without), "the others install");
+    assert!(g.c.run_until(10 * SECOND, without), "the other survivors should install the view");
     let took = g.c.now().since(began);
     assert!(
         took > SECOND / 2 && took < SECOND * 5 / 2,
@@ -276,8 +276,8 @@ fn paused_decider_is_replaced_after_a_second(coordinator: Coordinator) {
 
 fn repair_costs_two_small_messages_per_non_decider(coordinator: Coordinator) {
     let mut g = Group::of(coordinator, &["A", "B", "C", "S"]);
-    g.c.start_census_keeping(&["STABLE"]);
-    g.tail("S", TAIL, &["K", "A", "B", "C"]);
+    g.c.start_capturing_messages(&["STABLE"]);
+    g.multicast_only_to("S", TAIL, &["K", "A", "B", "C"]);
     g.c.run_for(5 * SECOND);
     assert_eq!(repair_messages(&g.c), Vec::<usize>::new(), "no repair without a departure");
     g.c.crash("S");
@@ -291,8 +291,8 @@ fn repair_costs_two_small_messages_per_non_decider(coordinator: Coordinator) {
 
 /// Returns the payload sizes of the reports and decisions that were sent, in bytes.
 fn repair_messages(c: &Cluster) -> Vec<usize> {
-    let kept = c.network().census().expect("census was started").kept();
-    let payloads = kept.iter().filter_map(|k| match k.message.headers.get(ProtId::STABLE) {
+    let captured = c.network().message_counter().expect("message capture was started").captured();
+    let payloads = captured.iter().filter_map(|k| match k.message.headers.get(ProtId::STABLE) {
         Some(Header::Stable(_)) => k.message.body.as_bytes(),
         _ => None,
     });
@@ -303,19 +303,19 @@ fn repair_messages(c: &Cluster) -> Vec<usize> {
 
 fn messages_after_unrecoverable_gap_are_dropped(coordinator: Coordinator) {
     let mut g = Group::of(coordinator, &["A", "B", "C", "S"]);
-    let before = g.tail("S", TAIL, &["A", "B"]);
-    let lost = g.tail("S", 1, &[]);
+    let before = g.multicast_only_to("S", TAIL, &["A", "B"]);
+    let lost = g.multicast_only_to("S", 1, &[]);
     let names: Vec<String> = g.c.names().map(str::to_owned).collect();
     g.c.clear_rules();
     for other in &names {
         g.drop(other, "S", "NAKACK2", "XMIT_REQ");
     }
-    let behind = g.tail("S", TAIL, &["A", "C"]);
+    let after_gap = g.multicast_only_to("S", TAIL, &["A", "C"]);
     g.c.crash("S");
     g.await_view(&["K", "A", "B", "C"]);
     g.assert_delivered(&["A", "B", "C"], &before, TAIL);
     g.assert_delivered(&["A", "B", "C"], &lost, 0);
-    g.assert_delivered(&["A", "B", "C"], &behind, 0);
+    g.assert_delivered(&["A", "B", "C"], &after_gap, 0);
     assert!(g.incomplete_flushes().is_empty(), "{:?}", g.incomplete_flushes());
     g.assert_no_violations();
 }
@@ -326,8 +326,8 @@ fn messages_after_unrecoverable_gap_are_dropped(coordinator: Coordinator) {
 /// incomplete flush.
 fn tail_held_only_by_coordinator_is_repaired_or_reported(coordinator: Coordinator) {
     let mut g = Group::of(coordinator, &["A", "S"]);
-    let known = g.tail("S", TAIL, &["K", "A"]);
-    let tail = g.tail("S", 2, &["K"]);
+    let known = g.multicast_only_to("S", TAIL, &["K", "A"]);
+    let tail = g.multicast_only_to("S", 2, &["K"]);
     g.drop("A", "S", "NAKACK2", "XMIT_REQ");
     g.drop("A", "K", "NAKACK2", "XMIT_REQ");
     g.c.start("D");
@@ -350,7 +350,7 @@ fn tail_held_only_by_coordinator_is_repaired_or_reported(coordinator: Coordinato
 
 fn returning_member_continues_with_new_windows(coordinator: Coordinator) {
     let mut g = Group::of(coordinator, &["A", "B", "C", "S"]);
-    let tail = g.tail("S", TAIL, &["C"]);
+    let tail = g.multicast_only_to("S", TAIL, &["C"]);
     g.c.partition(&[&["K", "A", "B", "C"], &["S"]]);
     g.await_view(&["K", "A", "B", "C"]);
     g.assert_delivered(&["A", "B", "C"], &tail, TAIL);
@@ -374,7 +374,7 @@ fn returning_member_continues_with_new_windows(coordinator: Coordinator) {
 /// view is then not replaced, so only the deliveries are checked.
 fn replaced_pending_view_is_never_installed(coordinator: Coordinator) {
     let mut g = Group::of(coordinator, &["A", "B", "C", "S"]);
-    let tail = g.tail("S", TAIL, &["A"]);
+    let tail = g.multicast_only_to("S", TAIL, &["A"]);
     let decider = g.decider();
     g.drop("C", decider, "STABLE", "STABLE_GOSSIP");
     g.c.crash("S");
@@ -405,7 +405,7 @@ fn view_in_tail_of_crashed_sender_is_never_installed(coordinator: Coordinator) {
     g.c.clear_rules();
     g.drop("K", "B", "NAKACK2", "XMIT_RSP");
     g.drop("K", "C", "NAKACK2", "XMIT_RSP");
-    let last = g.tail("K", 1, &["A"]);
+    let last = g.multicast_only_to("K", 1, &["A"]);
     g.c.run_for(SECOND / 50);
     g.c.crash("K");
     g.await_view(&["A", "B", "C", "J"]);
@@ -424,7 +424,7 @@ fn seeds_with_replaced_pending_view_pass() {
     let seeds =
         [(Profile::Mixed, 231), (Profile::Mixed, 265), (Profile::Churn, 88), (Profile::OneWay, 34)];
     for (profile, seed) in seeds {
-        let summary = swarm::run(seed..seed + 1, &[Task::new(profile, 5)], 1, &|_| true);
+        let summary = swarm::run(seed..seed + 1, &[RunSpec::new(profile, 5)], 1, &|_| true);
         assert!(summary.failures.is_empty(), "{:?}", summary.failures[0].violations);
     }
 }
@@ -432,7 +432,7 @@ fn seeds_with_replaced_pending_view_pass() {
 #[test]
 fn flush_does_not_disturb_running_repair() {
     let mut g = Group::of(Coordinator::Rgroups, &["A", "B", "S"]);
-    let tail = g.tail("S", TAIL, &["A"]);
+    let tail = g.multicast_only_to("S", TAIL, &["A"]);
     // A flush takes two rounds of messages, and the second begins when all members have replied in
     // the first. S replies at once. Delay the link to B, so that the second round begins only after
     // S has crashed.
@@ -449,7 +449,7 @@ fn flush_does_not_disturb_running_repair() {
     // assertions pass only if the original repair completes.
     g.c.run_for(SECOND / 4);
     for name in ["K", "A", "B"] {
-        assert_eq!(g.c.view(name).expect("member is running").members.len(), 3, "{name}");
+        assert_eq!(g.c.view(name).expect("member should be running").members.len(), 3, "{name}");
     }
     g.assert_delivered(&["K", "A", "B"], &tail, TAIL);
     assert_eq!(g.incomplete_flushes(), [""; 0]);

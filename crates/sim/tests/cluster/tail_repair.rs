@@ -1,4 +1,4 @@
-//! Randomized tests of tail repair (S0-21), with 3 to 50 members. A sender crashes at a random
+//! Randomized tests of tail repair (requirement S0-21), with 3 to 50 members. A sender crashes at a random
 //! point of a burst on a lossy network. All survivors must deliver the same messages from it, and
 //! none may report an incomplete flush.
 //!
@@ -61,7 +61,7 @@ fn run(seed: u64, extra_crashes: usize) -> Outcome {
     let mut cluster = Cluster::new(Settings { sampling: None, keep_lines, ..settings });
     cluster.form(&names);
     let victim = &names[rng.below(members as u64) as usize];
-    let victim_incarnation = cluster.incarnation(victim).expect("member is running");
+    let victim_incarnation = cluster.incarnation(victim).expect("member should be running");
     let identity = cluster.history().id(victim_incarnation);
     let loss = rng.below(400) as f64 / 1000.0;
     cluster.set_links(Link { loss, ..Link::lan() });
@@ -93,13 +93,13 @@ fn run(seed: u64, extra_crashes: usize) -> Outcome {
     }
     assert!(violations.is_empty(), "seed {seed}: {violations:?}");
     let incomplete = h
-        .facts
+        .entries
         .iter()
         .filter(|f| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. })));
     let incomplete = incomplete.count();
     let delivered = |name: &str| -> BTreeSet<MessageId> {
         let incarnation = cluster.incarnation(name).expect("survivor is running");
-        let from_victim = h.facts_of(incarnation).filter_map(|(_, f)| match f.event {
+        let from_victim = h.entries_of(incarnation).filter_map(|(_, f)| match f.event {
             EventKind::Delivered { message, from, .. } if from == identity => Some(message),
             _ => None,
         });

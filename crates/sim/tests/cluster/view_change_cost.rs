@@ -22,7 +22,7 @@ const LARGE: [usize; 2] = [50, 200];
 const BEGIN: &str = "<!-- simulator -->\n";
 const END: &str = "<!-- end -->";
 /// How long traffic, such as acknowledgements, is still counted after the last installation.
-const AFTERWARDS: Duration = Duration::from_secs(1);
+const TRAILING_PERIOD: Duration = Duration::from_secs(1);
 
 /// The cause of the view change.
 #[derive(Clone, Copy)]
@@ -108,7 +108,7 @@ fn measure(members: usize, change: (Change, &str), synchronous: bool) -> Row {
     c.run_for(Duration::from_secs(5));
 
     c.count_traffic();
-    let first_fact = c.history().facts.len();
+    let first_entry = c.history().entries.len();
     let (change, name) = change;
     let expected = match change {
         Change::Join => {
@@ -125,7 +125,7 @@ fn measure(members: usize, change: (Change, &str), synchronous: bool) -> Row {
         }
     };
     let view = await_common_view(&mut c, expected);
-    c.run_for(AFTERWARDS);
+    c.run_for(TRAILING_PERIOD);
     let traffic = c.count_traffic();
     let is_counted =
         |kind: &str| ["GMS", "STABLE", "NAKACK2", "UNICAST3"].iter().any(|p| kind.starts_with(p));
@@ -135,16 +135,16 @@ fn measure(members: usize, change: (Change, &str), synchronous: bool) -> Row {
         bytes += amount.bytes;
     }
 
-    let facts = &c.history().facts[first_fact..];
-    let mut frozen: Vec<(Incarnation, Time)> = Vec::new();
+    let entries = &c.history().entries[first_entry..];
+    let mut hold_started: Vec<(Incarnation, Time)> = Vec::new();
     let mut installed: Vec<(Incarnation, Time)> = Vec::new();
-    for f in facts {
+    for f in entries {
         match (&f.event, f.incarnation) {
             (
                 EventKind::Trace(Trace::TailRepair { view: v, step: "frozen" }),
                 Some(incarnation),
             ) if *v == view.id => {
-                frozen.push((incarnation, f.at));
+                hold_started.push((incarnation, f.at));
             }
             (EventKind::View(v), Some(incarnation)) if v.id == view.id => {
                 installed.push((incarnation, f.at))
@@ -156,14 +156,15 @@ fn measure(members: usize, change: (Change, &str), synchronous: bool) -> Row {
     let of = |list: &[(Incarnation, Time)], incarnation| {
         list.iter().find(|(l, _)| *l == incarnation).map(|(_, at)| *at)
     };
-    let accepted = of(&frozen, coordinator)
+    let accepted = of(&hold_started, coordinator)
         .or(of(&installed, coordinator))
         .expect("the coordinator has the view");
     let last = installed.iter().map(|(_, at)| *at).max().expect("the view was installed");
     let hold = |(incarnation, at): &(Incarnation, Time)| {
         of(&installed, *incarnation).map(|i| i.since(*at))
     };
-    let held = frozen.iter().filter_map(hold).max().filter(|_| synchronous).unwrap_or_default();
+    let held =
+        hold_started.iter().filter_map(hold).max().filter(|_| synchronous).unwrap_or_default();
     let views = if synchronous { "synchronous" } else { "plain" };
     Row {
         key: [members.to_string(), name.to_owned(), views.to_owned()],

@@ -15,7 +15,7 @@ use rgroups_sim::cluster::Consumption;
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
-use rgroups_sim::swarm::{Profile, Task};
+use rgroups_sim::swarm::{Profile, RunSpec};
 use rgroups_sim::{Cluster, Outgoing, Settings, swarm};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,20 +27,20 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether the members enable `GMS.view_synchrony`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Views {
+enum ViewMode {
     Plain,
     Synchronous,
 }
 
-fn plan(views: Views) -> StackPlan {
+fn plan(views: ViewMode) -> StackPlan {
     let plan = StackPlan::udp().with("MERGE3", "min_interval", "1000").with(
         "MERGE3",
         "max_interval",
         "3000",
     );
     match views {
-        Views::Plain => plan,
-        Views::Synchronous => plan.with("GMS", "view_synchrony", "true"),
+        ViewMode::Plain => plan,
+        ViewMode::Synchronous => plan.with("GMS", "view_synchrony", "true"),
     }
 }
 
@@ -110,7 +110,7 @@ impl Group {
     }
 
     fn views(&self, name: &str) -> Vec<Arc<View>> {
-        let incarnation = self.c.incarnation(name).expect("member is running");
+        let incarnation = self.c.incarnation(name).expect("member should be running");
         self.c.history().views_of(incarnation).into_iter().map(|(_, v)| v).collect()
     }
 
@@ -122,7 +122,7 @@ impl Group {
     /// Returns the member and view of each `NotSynchronous` event.
     fn not_synchronous(&self) -> Vec<(&str, ViewId)> {
         let h = self.c.history();
-        let events = h.facts.iter().filter_map(|f| match f.event {
+        let events = h.entries.iter().filter_map(|f| match f.event {
             EventKind::Trace(Trace::NotSynchronous { view }) => {
                 Some((h.name(f.incarnation?), view))
             }
@@ -177,7 +177,7 @@ fn delivered_in(
 ) -> BTreeMap<MessageId, ViewId> {
     let mut view = None;
     let mut delivered = BTreeMap::new();
-    for (_, f) in c.history().facts_of(incarnation) {
+    for (_, f) in c.history().entries_of(incarnation) {
         match &f.event {
             EventKind::View(v) => view = Some(v.id),
             EventKind::Delivered { message, multicast: true, .. } => {
@@ -208,7 +208,7 @@ fn has_pending_view(c: &Cluster, name: &str) -> bool {
 }
 
 /// J joins while all members send, and B's messages reach C late.
-fn join_under_load(views: Views) -> Group {
+fn join_under_load(views: ViewMode) -> Group {
     let mut g = Group::of(plan(views), &["A", "B", "C"]);
     g.slow_link("B", "C", 20 * MILLISECOND);
     g.c.start("J");
@@ -219,7 +219,7 @@ fn join_under_load(views: Views) -> Group {
 
 #[test]
 fn join_under_load_is_view_synchronous() {
-    let g = join_under_load(Views::Synchronous);
+    let g = join_under_load(ViewMode::Synchronous);
     assert_eq!(g.in_different_views(), BTreeSet::new());
     assert_eq!(g.not_synchronous(), []);
     assert_eq!(g.sizes("C"), [3, 4], "C joined last of three");
@@ -227,11 +227,11 @@ fn join_under_load_is_view_synchronous() {
 
 #[test]
 fn join_under_load_diverges_without_view_synchrony() {
-    assert!(!join_under_load(Views::Plain).in_different_views().is_empty());
+    assert!(!join_under_load(ViewMode::Plain).in_different_views().is_empty());
 }
 
 /// A leaves while all members send, and C's messages reach D late.
-fn coordinator_leave_under_load(views: Views) -> Group {
+fn coordinator_leave_under_load(views: ViewMode) -> Group {
     let mut g = Group::of(plan(views), &["A", "B", "C", "D"]);
     g.slow_link("C", "D", 20 * MILLISECOND);
     g.under_load_for(&["A", "B", "C", "D"], 10);
@@ -243,23 +243,24 @@ fn coordinator_leave_under_load(views: Views) -> Group {
 
 #[test]
 fn coordinator_leave_under_load_is_view_synchronous() {
-    let g = coordinator_leave_under_load(Views::Synchronous);
+    let g = coordinator_leave_under_load(ViewMode::Synchronous);
     assert_eq!(g.in_different_views(), BTreeSet::new());
     assert_eq!(g.not_synchronous(), []);
     let h = g.c.history();
-    let confirmed = h.facts.iter().any(|f| matches!(f.event, EventKind::Left { confirmed: true }));
+    let confirmed =
+        h.entries.iter().any(|f| matches!(f.event, EventKind::Left { confirmed: true }));
     assert!(confirmed, "A's leave is confirmed");
 }
 
 #[test]
 fn coordinator_leave_diverges_without_view_synchrony() {
-    assert!(!coordinator_leave_under_load(Views::Plain).in_different_views().is_empty());
+    assert!(!coordinator_leave_under_load(ViewMode::Plain).in_different_views().is_empty());
 }
 
 /// B's report is lost, so the view with J is still pending at A when A crashes.
 #[test]
 fn undecided_view_of_crashed_decider_is_dropped() {
-    let mut g = Group::of(plan(Views::Synchronous), &["A", "B", "C", "D"]);
+    let mut g = Group::of(plan(ViewMode::Synchronous), &["A", "B", "C", "D"]);
     g.slow_link("C", "D", 20 * MILLISECOND);
     g.drop_reports("B", "A");
     g.c.start("J");
@@ -279,7 +280,7 @@ fn undecided_view_of_crashed_decider_is_dropped() {
 
 /// A's decision on the view with J reaches only `informed`, and A crashes.
 fn decider_crash_after_informing(informed: &str) -> Group {
-    let mut g = Group::of(plan(Views::Synchronous), &["A", "B", "C", "D"]);
+    let mut g = Group::of(plan(ViewMode::Synchronous), &["A", "B", "C", "D"]);
     g.slow_link("C", "D", 20 * MILLISECOND);
     for other in ["B", "C", "D"].into_iter().filter(|n| *n != informed) {
         g.drop_decisions("A", other);
@@ -328,7 +329,7 @@ fn decider_that_skipped_a_view_handles_unknown_joiner() {
 
 /// J joins while D is paused. Returns the group, the duration of the join and the size of J's first
 /// view.
-fn join_with_paused_member(views: Views) -> (Group, Duration, usize) {
+fn join_with_paused_member(views: ViewMode) -> (Group, Duration, usize) {
     let mut g = Group::of(plan(views), &["A", "B", "C", "D"]);
     g.slow_link("B", "C", 20 * MILLISECOND);
     g.c.freeze("D");
@@ -341,7 +342,7 @@ fn join_with_paused_member(views: Views) -> (Group, Duration, usize) {
 
 #[test]
 fn paused_member_blocking_a_view_is_excluded_after_timeout() {
-    let (mut g, took, with) = join_with_paused_member(Views::Synchronous);
+    let (mut g, took, with) = join_with_paused_member(ViewMode::Synchronous);
     assert!(took >= TIMEOUT && took < TIMEOUT * 3 / 2, "{took:?}");
     assert_eq!(with, 4, "without D");
     g.under_load(&["A", "B", "C"], |c| share_a_view(c, &["A", "B", "C", "J"]));
@@ -354,7 +355,7 @@ fn paused_member_blocking_a_view_is_excluded_after_timeout() {
 
 #[test]
 fn paused_member_is_not_awaited_without_view_synchrony() {
-    let (_, took, with) = join_with_paused_member(Views::Plain);
+    let (_, took, with) = join_with_paused_member(ViewMode::Plain);
     assert!(took < TIMEOUT, "{took:?}");
     assert_eq!(with, 5, "the view contains D");
 }
@@ -362,7 +363,7 @@ fn paused_member_is_not_awaited_without_view_synchrony() {
 /// D needs 50 ms for each event-loop iteration. All members wait for it, and none is excluded.
 #[test]
 fn view_change_waits_for_slow_member() {
-    let mut g = Group::of(plan(Views::Synchronous), &["A", "B", "C", "D"]);
+    let mut g = Group::of(plan(ViewMode::Synchronous), &["A", "B", "C", "D"]);
     g.c.slow("D", 50 * MILLISECOND);
     g.c.start("J");
     g.under_load(&["A", "B", "C", "D"], |c| has_pending_view(c, "A"));
@@ -377,7 +378,7 @@ fn view_change_waits_for_slow_member() {
 }
 
 /// Two partitions merge while all members send. One partition has a slow link.
-fn merge_under_load(views: Views) -> Group {
+fn merge_under_load(views: ViewMode) -> Group {
     let mut g = Group::of(plan(views), &["A", "B", "C", "D", "E"]);
     g.c.partition(&[&["A", "B", "C"], &["D", "E"]]);
     g.await_view(&["A", "B", "C"]);
@@ -392,7 +393,7 @@ fn merge_under_load(views: Views) -> Group {
 
 #[test]
 fn each_subgroup_agrees_on_deliveries_before_merge() {
-    let g = merge_under_load(Views::Synchronous);
+    let g = merge_under_load(ViewMode::Synchronous);
     assert!(g.views("C").last().is_some_and(|v| v.is_merge()));
     assert_eq!(g.synchrony_violations(), [""; 0]);
     assert_eq!(g.not_synchronous(), []);
@@ -400,12 +401,12 @@ fn each_subgroup_agrees_on_deliveries_before_merge() {
 
 #[test]
 fn subgroup_diverges_before_merge_without_view_synchrony() {
-    assert_ne!(merge_under_load(Views::Plain).synchrony_violations(), [""; 0]);
+    assert_ne!(merge_under_load(ViewMode::Plain).synchrony_violations(), [""; 0]);
 }
 
 /// A receives nothing from the others and forms a singleton view, while they still receive from A
 /// and keep it in their view. A's earlier multicast reached only B. A merge then brings A back.
-fn isolated_coordinator_returns(views: Views) -> Group {
+fn isolated_coordinator_returns(views: ViewMode) -> Group {
     let mut g = Group::of(plan(views), &["A", "B", "C"]);
     let (from, to) = (g.c.host("A"), g.c.host("C"));
     let once = Pattern { from, to, ..Pattern::of_kind("NAKACK2", "MSG") };
@@ -414,7 +415,7 @@ fn isolated_coordinator_returns(views: Views) -> Group {
     g.drop("C", "B", "NAKACK2", "XMIT_REQ");
     g.c.send("A", &Outgoing::new(None, 100));
     g.c.run_for(10 * MILLISECOND);
-    ["B", "C"].into_iter().for_each(|m| g.c.cut(m, "A"));
+    ["B", "C"].into_iter().for_each(|m| g.c.block_link(m, "A"));
     g.await_view(&["A"]);
     assert_eq!((g.sizes("B").last(), g.sizes("C").last()), (Some(&3), Some(&3)));
     g.c.heal();
@@ -425,17 +426,17 @@ fn isolated_coordinator_returns(views: Views) -> Group {
 
 #[test]
 fn messages_of_returning_member_reach_all_or_none() {
-    let g = isolated_coordinator_returns(Views::Synchronous);
+    let g = isolated_coordinator_returns(ViewMode::Synchronous);
     assert!(g.views("B").last().is_some_and(|v| v.is_merge()));
     assert_eq!(g.synchrony_violations(), [""; 0]);
     assert_eq!(g.not_synchronous(), []);
-    assert_ne!(isolated_coordinator_returns(Views::Plain).synchrony_violations(), [""; 0]);
+    assert_ne!(isolated_coordinator_returns(ViewMode::Plain).synchrony_violations(), [""; 0]);
 }
 
 #[test]
 fn member_without_option_suspends_view_synchrony() {
-    let mut g = Group::of(plan(Views::Synchronous), &["A", "B", "C"]);
-    g.c.start_with("P", &plan(Views::Plain));
+    let mut g = Group::of(plan(ViewMode::Synchronous), &["A", "B", "C"]);
+    g.c.start_with("P", &plan(ViewMode::Plain));
     g.await_view(&["A", "B", "C", "P"]);
     let mixed = g.views("A").last().map(|v| v.id).expect("A has a view");
     let all = BTreeSet::from([("A", mixed), ("B", mixed), ("C", mixed)]);
@@ -459,7 +460,7 @@ fn member_without_option_suspends_view_synchrony() {
 /// one.
 #[test]
 fn replaced_pending_view_is_never_installed() {
-    let mut g = Group::of(plan(Views::Synchronous), &["A", "B", "C", "D"]);
+    let mut g = Group::of(plan(ViewMode::Synchronous), &["A", "B", "C", "D"]);
     g.slow_link("B", "D", 20 * MILLISECOND);
     g.drop_reports("C", "A");
     g.c.start("J");
@@ -482,7 +483,7 @@ fn replaced_pending_view_is_never_installed() {
 #[test]
 fn held_back_multicasts_do_not_count_as_lost_credit() {
     const CREDIT: usize = 20_000;
-    let plan = plan(Views::Synchronous).with("MFC", "max_credits", "20000").with(
+    let plan = plan(ViewMode::Synchronous).with("MFC", "max_credits", "20000").with(
         "MFC",
         "max_block_time",
         "500",
@@ -500,7 +501,7 @@ fn held_back_multicasts_do_not_count_as_lost_credit() {
     g.c.clear_rules();
     g.await_view(&["A", "B", "C", "J"]);
     g.c.run_for(5 * SECOND);
-    let incarnation = g.c.incarnation("A").expect("member is running");
+    let incarnation = g.c.incarnation("A").expect("member should be running");
     let delivered = delivered_in(&g.c, incarnation).len();
     assert!(delivered > 0, "held multicasts are released");
     assert!(delivered * 1000 <= CREDIT, "{delivered} messages delivered although A consumes none");
@@ -511,8 +512,8 @@ fn held_back_multicasts_do_not_count_as_lost_credit() {
 #[test]
 fn seeds_with_long_pending_views_and_partial_messages_pass() {
     for (profile, seed) in [(Profile::Churn, 177), (Profile::OneWay, 114), (Profile::OneWay, 119)] {
-        let task = Task { vsync: true, ..Task::new(profile, 5) };
-        let summary = swarm::run(seed..seed + 1, &[task], 1, &|_| true);
+        let run_spec = RunSpec { vsync: true, ..RunSpec::new(profile, 5) };
+        let summary = swarm::run(seed..seed + 1, &[run_spec], 1, &|_| true);
         assert!(summary.failures.is_empty(), "{:?}", summary.failures[0].violations);
     }
 }

@@ -10,7 +10,7 @@ use rgroups_wire::{Decode, DecodeErrorKind, Encode, Frame};
 
 /// The results for one capture.
 #[derive(Default, Debug, PartialEq)]
-struct Tally {
+struct CaptureStats {
     datagrams: usize,
     packets_in_streams: usize,
     fd_sock2_frames: usize,
@@ -57,18 +57,18 @@ const MAX_FRAME: usize = 1 << 20;
 
 #[test]
 fn captured_packets_round_trip() {
-    let mut total = Tally::default();
+    let mut total = CaptureStats::default();
     for (name, pcap) in CAPTURES {
-        let tally = read(&Capture::parse(pcap));
-        println!("{name}: {tally:?}");
-        total.datagrams += tally.datagrams;
-        total.packets_in_streams += tally.packets_in_streams;
-        total.fd_sock2_frames += tally.fd_sock2_frames;
-        total.handshakes += tally.handshakes;
-        total.graceful_closes += tally.graceful_closes;
-        total.reencoded += tally.reencoded;
-        total.skipped.extend(tally.skipped);
-        total.failures.extend(tally.failures.into_iter().map(|f| format!("{name}: {f}")));
+        let stats = read(&Capture::parse(pcap));
+        println!("{name}: {stats:?}");
+        total.datagrams += stats.datagrams;
+        total.packets_in_streams += stats.packets_in_streams;
+        total.fd_sock2_frames += stats.fd_sock2_frames;
+        total.handshakes += stats.handshakes;
+        total.graceful_closes += stats.graceful_closes;
+        total.reencoded += stats.reencoded;
+        total.skipped.extend(stats.skipped);
+        total.failures.extend(stats.failures.into_iter().map(|f| format!("{name}: {f}")));
     }
     println!("total: {total:?}");
     assert!(total.failures.is_empty(), "\n{}", total.failures.join("\n"));
@@ -79,26 +79,26 @@ fn captured_packets_round_trip() {
     assert!(total.datagrams > 400 && total.packets_in_streams > 100, "{total:?}");
 }
 
-fn read(capture: &Capture) -> Tally {
-    let mut tally = Tally::default();
+fn read(capture: &Capture) -> CaptureStats {
+    let mut stats = CaptureStats::default();
     for datagram in &capture.datagrams {
-        read_datagram(datagram, &mut tally);
+        read_datagram(datagram, &mut stats);
     }
     for connection in &capture.connections {
-        read_connection(connection, &mut tally);
+        read_connection(connection, &mut stats);
     }
-    tally
+    stats
 }
 
-fn read_datagram(datagram: &Datagram, tally: &mut Tally) {
-    if check_round_trip::<DecodableFrame>(&datagram.payload, &datagram.name, tally) {
-        tally.datagrams += 1;
+fn read_datagram(datagram: &Datagram, stats: &mut CaptureStats) {
+    if check_round_trip::<DecodableFrame>(&datagram.payload, &datagram.name, stats) {
+        stats.datagrams += 1;
     }
 }
 
 /// Checks both directions of a connection. The connecting side starts with a handshake. The first
 /// byte of a frame distinguishes packets from FD_SOCK2 frames.
-fn read_connection([outbound, inbound]: &[Stream; 2], tally: &mut Tally) {
+fn read_connection([outbound, inbound]: &[Stream; 2], stats: &mut CaptureStats) {
     if outbound.bytes.is_empty() && inbound.bytes.is_empty() {
         return;
     }
@@ -108,45 +108,45 @@ fn read_connection([outbound, inbound]: &[Stream; 2], tally: &mut Tally) {
             (false, true) => "only the inbound direction was captured",
             (false, false) => "no handshake: GossipRouter",
         };
-        tally.skipped.push(format!("{} ({} bytes): {reason}", outbound.name, outbound.bytes.len()));
+        stats.skipped.push(format!("{} ({} bytes): {reason}", outbound.name, outbound.bytes.len()));
         return;
     }
-    read_stream(outbound, StreamDecoder::acceptor(MAX_FRAME), tally);
-    read_stream(inbound, StreamDecoder::connector(MAX_FRAME), tally);
+    read_stream(outbound, StreamDecoder::acceptor(MAX_FRAME), stats);
+    read_stream(inbound, StreamDecoder::connector(MAX_FRAME), stats);
 }
 
-fn read_stream(stream: &Stream, mut decoder: StreamDecoder, tally: &mut Tally) {
+fn read_stream(stream: &Stream, mut decoder: StreamDecoder, stats: &mut CaptureStats) {
     for segment in stream.bytes.chunks(1000) {
         decoder.push(Bytes::copy_from_slice(segment));
     }
     loop {
         match decoder.next_item() {
             Ok(Some(StreamItem::Handshake(h))) => {
-                tally.handshakes += 1;
+                stats.handshakes += 1;
                 let bytes = stream.bytes.slice(..h.encoded_len());
-                check_round_trip::<Handshake>(&bytes, &stream.name, tally);
+                check_round_trip::<Handshake>(&bytes, &stream.name, stats);
             }
             Ok(Some(StreamItem::Frame(frame))) => {
                 // A packet starts with a version, and a bare message with a leading byte below 4.
                 if frame[0] < 4 {
-                    tally.fd_sock2_frames += 1;
-                    check_round_trip::<FdSock2Frame>(&frame, &stream.name, tally);
+                    stats.fd_sock2_frames += 1;
+                    check_round_trip::<FdSock2Frame>(&frame, &stream.name, stats);
                 } else {
-                    tally.packets_in_streams += 1;
-                    check_round_trip::<DecodableFrame>(&frame, &stream.name, tally);
+                    stats.packets_in_streams += 1;
+                    check_round_trip::<DecodableFrame>(&frame, &stream.name, stats);
                 }
             }
-            Ok(Some(StreamItem::GracefulClose)) => tally.graceful_closes += 1,
+            Ok(Some(StreamItem::GracefulClose)) => stats.graceful_closes += 1,
             Ok(None) => break,
             Err(e) => {
-                tally.failures.push(format!("{}: {e}", stream.name));
+                stats.failures.push(format!("{}: {e}", stream.name));
                 break;
             }
         }
     }
     if decoder.buffered() > 0 {
         let rest = format!("{}: {} bytes of an unfinished frame", stream.name, decoder.buffered());
-        if stream.gaps { tally.skipped.push(rest) } else { tally.failures.push(rest) }
+        if stream.gaps { stats.skipped.push(rest) } else { stats.failures.push(rest) }
     }
 }
 
@@ -167,15 +167,19 @@ impl Encode for DecodableFrame {
 }
 
 /// Decodes and re-encodes `bytes`. Returns `false` if they contain an unknown header.
-fn check_round_trip<T: Decode + Encode>(bytes: &Bytes, name: &str, tally: &mut Tally) -> bool {
+fn check_round_trip<T: Decode + Encode>(
+    bytes: &Bytes,
+    name: &str,
+    stats: &mut CaptureStats,
+) -> bool {
     match T::from_bytes(bytes.clone()) {
-        Ok(value) if value.to_bytes() == bytes => tally.reencoded += 1,
-        Ok(_) => tally.failures.push(format!("{name}: {} bytes changed", bytes.len())),
+        Ok(value) if value.to_bytes() == bytes => stats.reencoded += 1,
+        Ok(_) => stats.failures.push(format!("{name}: {} bytes changed", bytes.len())),
         Err(e) if matches!(e.kind, DecodeErrorKind::UnknownHeader(_)) => {
-            tally.skipped.push(format!("{name}: {e}"));
+            stats.skipped.push(format!("{name}: {e}"));
             return false;
         }
-        Err(e) => tally.failures.push(format!("{name}: {e}")),
+        Err(e) => stats.failures.push(format!("{name}: {e}")),
     }
     true
 }

@@ -166,7 +166,7 @@ async fn listen(name: &str) -> Result<(std::path::PathBuf, UnixListener), Failur
     let path = socket_path(name)?;
     if UnixStream::connect(&path).await.is_ok() {
         return Err(Failure::run(format!(
-            "cannot start cluster: one is already up under the name {name:?}"
+            "cannot start cluster: one is already up under the name {name:?} (--control)"
         ))
         .hint("stop it with `rgroups up-ctl stop`, or start this one with --control NAME"));
     }
@@ -315,14 +315,15 @@ impl Parent {
                 self.show_view(name, &v);
             }
             Report::Suspected { suspect, by, reason } => {
-                let text = format!("{name} excludes {suspect}, accused by {by}: {reason}");
+                let text = format!("{name} excludes {suspect}, suspected by {by}: {reason}");
                 let o = json!({"member": name, "suspect": suspect, "by": by, "reason": reason});
                 self.print_event("suspected", o, &text);
             }
             Report::Traffic { sent, delivered } => (m.sent, m.delivered) = (sent, delivered),
             Report::Left { clean } => {
                 m.state = State::Exited;
-                let how = if clean { "left" } else { "left without confirmation" };
+                let how =
+                    if clean { "left" } else { "left without the coordinator's confirmation" };
                 self.print_event(
                     "left",
                     json!({"member": name, "clean": clean}),
@@ -425,7 +426,9 @@ impl Parent {
         if let Err(r) = self.check_running(name) {
             return r;
         }
-        let Some(m) = self.members.get_mut(name) else { return error_reply("unknown member") };
+        let Some(m) = self.members.get_mut(name) else {
+            return error_reply("request failed: no such member");
+        };
         match m.handle.kill() {
             Ok(()) => {
                 m.state = State::Killed;
@@ -440,7 +443,9 @@ impl Parent {
             return r;
         }
         self.resume(|n, _| n == name);
-        let Some(m) = self.members.get_mut(name) else { return error_reply("unknown member") };
+        let Some(m) = self.members.get_mut(name) else {
+            return error_reply("request failed: no such member");
+        };
         m.state = State::Leaving;
         m.handle.instruct(Instruction::Leave).await;
         ok_reply(format!("{name} is leaving"))

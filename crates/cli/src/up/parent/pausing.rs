@@ -18,7 +18,9 @@ impl Parent {
         if let Err(r) = self.check_running(name) {
             return r;
         }
-        let Some(m) = self.members.get_mut(name) else { return error_reply("unknown member") };
+        let Some(m) = self.members.get_mut(name) else {
+            return error_reply("cannot pause: no such member");
+        };
         if !matches!(m.state, State::Member | State::Paused(_)) {
             return error_reply(format!("cannot pause: member {name} is {}", m.state.name()));
         }

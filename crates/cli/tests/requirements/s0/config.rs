@@ -32,9 +32,9 @@ fn value(config: &Config, protocol: &str, attribute: &str) -> String {
 /// granted.
 fn first_grant(config: &Config) -> (u64, u64) {
     let mut c = group(config.plan().clone(), &["A", "B"]);
-    let since = now(&c);
+    let since = history_len(&c);
     for n in 1..=10 {
-        cast(&mut c, "A", 1, 100_000);
+        multicast(&mut c, "A", 1, 100_000);
         c.run_for(ms(50));
         if let [bytes] = granted(&c, "B", "A", since)[..] {
             return (n, bytes);
@@ -80,10 +80,10 @@ fn min_and_max_block_time_are_both_accepted() {
         let config = read(&format!("<MFC max_credits=\"100000\" {attributes}/><UFC/>"));
         let mut c = group(config.plan().clone(), &["A", "B"]);
         c.freeze("B");
-        let since = now(&c);
-        cast(&mut c, "A", 11, 10_000);
+        let since = history_len(&c);
+        multicast(&mut c, "A", 11, 10_000);
         c.run_for(9 * SECOND);
-        let began = blocked(&c, "A", since).expect("the sender is blocked");
+        let began = first_blocked_at(&c, "A", since).expect("the sender is blocked");
         (credit_requests(&c, "A", "B", since)[0].since(began), config)
     };
     assert_eq!(block_time("").0, 5 * SECOND);

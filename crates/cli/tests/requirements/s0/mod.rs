@@ -1,19 +1,19 @@
 //! Tests of the flow control requirements (S0), with shared helpers for simulated groups, their
 //! credit accounts and byte totals.
 
-mod bounds;
 mod config;
+mod credit_limits;
 mod credits;
-mod pace;
 mod policy;
 mod requests;
 mod streams;
+mod throttling;
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::stack::query::CreditAccount;
 use rgroups_core::{Duration, OpResult, Pool, Query, Time, Trace, Uuid};
 use rgroups_sim::connections::Incarnation;
-use rgroups_sim::history::{EventKind, Fact, MessageId};
+use rgroups_sim::history::{EventKind, HistoryEntry, MessageId};
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
 /// Returns all S0 tests of the submodules.
@@ -22,9 +22,9 @@ pub(crate) fn tests() -> Vec<crate::Test> {
         credits::tests(),
         requests::tests(),
         config::tests(),
-        pace::tests(),
+        throttling::tests(),
         policy::tests(),
-        bounds::tests(),
+        credit_limits::tests(),
         streams::tests(),
     ];
     parts.into_iter().flatten().collect()
@@ -32,7 +32,7 @@ pub(crate) fn tests() -> Vec<crate::Test> {
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The `max_credits` of the `udp` and `tcp` stacks, in bytes.
-const MAX: u64 = 1_000_000;
+const MAX_CREDITS: u64 = 1_000_000;
 
 fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
@@ -48,12 +48,12 @@ fn credits(plan: StackPlan, max: u64, threshold: f64) -> StackPlan {
 
 /// Returns the UDP stack with 1,000,000 bytes of credit and a threshold of 0.1.
 fn udp() -> StackPlan {
-    credits(StackPlan::udp(), MAX, 0.1)
+    credits(StackPlan::udp(), MAX_CREDITS, 0.1)
 }
 
 /// Returns the TCP stack for `members` members, with the same credit as `udp`.
 fn tcp(members: usize) -> StackPlan {
-    credits(StackPlan::tcp(rgroups_sim::cluster::transport_addresses(members)), MAX, 0.1)
+    credits(StackPlan::tcp(rgroups_sim::cluster::transport_addresses(members)), MAX_CREDITS, 0.1)
 }
 
 /// Starts the named members and waits for the common view.
@@ -96,7 +96,7 @@ fn gauge(c: &Cluster, of: &str, name: &str) -> u64 {
 /// Returns the traces of `of` from history index `since` on.
 fn traces<'a>(c: &'a Cluster, of: &str, since: usize) -> impl Iterator<Item = (Time, &'a Trace)> {
     let incarnation = c.incarnation(of);
-    c.history().facts[since..].iter().filter(move |f| f.incarnation == incarnation).filter_map(
+    c.history().entries[since..].iter().filter(move |f| f.incarnation == incarnation).filter_map(
         |f| match &f.event {
             EventKind::Trace(t) => Some((f.at, t)),
             _ => None,
@@ -105,8 +105,8 @@ fn traces<'a>(c: &'a Cluster, of: &str, since: usize) -> impl Iterator<Item = (T
 }
 
 /// Returns the current length of the history, for use as a `since` argument.
-fn now(c: &Cluster) -> usize {
-    c.history().facts.len()
+fn history_len(c: &Cluster) -> usize {
+    c.history().entries.len()
 }
 
 /// Returns the sizes of the grants from `by` to `to`, from history index `since` on.
@@ -123,26 +123,26 @@ fn granted(c: &Cluster, by: &str, to: &str, since: usize) -> Vec<u64> {
 fn credit_requests(c: &Cluster, by: &str, target: &str, since: usize) -> Vec<Time> {
     let target = id(c, target);
     let of = |(at, t): (Time, &Trace)| {
-        matches!(t, Trace::CreditAsked { of, .. } if *of == target).then_some(at)
+        matches!(t, Trace::CreditRequested { of, .. } if *of == target).then_some(at)
     };
     traces(c, by, since).filter_map(of).collect()
 }
 
 /// Returns when a send queue of `of` first blocked, from history index `since` on.
-fn blocked(c: &Cluster, of: &str, since: usize) -> Option<Time> {
+fn first_blocked_at(c: &Cluster, of: &str, since: usize) -> Option<Time> {
     traces(c, of, since).find(|(_, t)| matches!(t, Trace::Blocked { .. })).map(|(at, _)| at)
 }
 
 /// Returns when and how the send of `m` completed.
-fn result(c: &Cluster, m: MessageId) -> Option<(Time, OpResult)> {
-    c.history().facts.iter().find_map(|f| match &f.event {
-        EventKind::Resolved(id, how) if *id == m => Some((f.at, how.clone())),
+fn send_result(c: &Cluster, m: MessageId) -> Option<(Time, OpResult)> {
+    c.history().entries.iter().find_map(|f| match &f.event {
+        EventKind::Resolved(id, op_result) if *id == m => Some((f.at, op_result.clone())),
         _ => None,
     })
 }
 
 fn is_sent(c: &Cluster, m: MessageId) -> bool {
-    result(c, m).is_some_and(|(_, how)| how == OpResult::Sent)
+    send_result(c, m).is_some_and(|(_, op_result)| op_result == OpResult::Sent)
 }
 
 /// Sends a regular (not out-of-band) message.
@@ -151,13 +151,19 @@ fn send(c: &mut Cluster, from: &str, to: Option<&str>, size: u64) -> MessageId {
 }
 
 /// Sends `count` messages of `size` bytes without waiting.
-fn post(c: &mut Cluster, from: &str, to: Option<&str>, count: u64, size: u64) -> Vec<MessageId> {
+fn send_many(
+    c: &mut Cluster,
+    from: &str,
+    to: Option<&str>,
+    count: u64,
+    size: u64,
+) -> Vec<MessageId> {
     (0..count).map(|_| send(c, from, to, size)).collect()
 }
 
 /// Multicasts `count` messages of `size` bytes without waiting.
-fn cast(c: &mut Cluster, from: &str, count: u64, size: u64) -> Vec<MessageId> {
-    post(c, from, None, count, size)
+fn multicast(c: &mut Cluster, from: &str, count: u64, size: u64) -> Vec<MessageId> {
+    send_many(c, from, None, count, size)
 }
 
 /// Sends `count` messages of `size` bytes, each after the previous one has been admitted. Calls
@@ -168,20 +174,20 @@ fn transfer(
     (count, size): (u64, u64),
     mut each: impl FnMut(&Cluster),
 ) {
-    let (mut left, mut open, mut read) = (count, None, now(c));
+    let (mut left, mut open, mut read) = (count, None, history_len(c));
     while left > 0 || open.is_some() {
         if open.is_none() {
             open = Some(send(c, from, to, size));
             left -= 1;
         }
         c.run_for(ms(1));
-        for f in &c.history().facts[read..] {
-            if let EventKind::Resolved(m, how) = &f.event {
-                assert_eq!(*how, OpResult::Sent);
+        for f in &c.history().entries[read..] {
+            if let EventKind::Resolved(m, op_result) = &f.event {
+                assert_eq!(*op_result, OpResult::Sent);
                 open = open.filter(|waits| waits != m);
             }
         }
-        read = now(c);
+        read = history_len(c);
         each(c);
     }
 }
@@ -194,13 +200,13 @@ enum ByteTotal<'a> {
     /// Payload bytes delivered to the application.
     Delivered(&'a str),
     /// Payload bytes that the application consumed.
-    Taken(&'a str),
+    Consumed(&'a str),
     /// Credit that the first member granted to the second.
     Granted(&'a str, &'a str),
 }
 
 impl ByteTotal<'_> {
-    fn of(self, c: &Cluster, f: &Fact) -> u64 {
+    fn of(self, c: &Cluster, f: &HistoryEntry) -> u64 {
         let size = |m: MessageId| c.history().message(m).size as u64;
         let is = |name| f.incarnation.is_some() && f.incarnation == c.incarnation(name);
         match (self, &f.event) {
@@ -210,7 +216,7 @@ impl ByteTotal<'_> {
             (ByteTotal::Delivered(name), EventKind::Delivered { message, .. }) if is(name) => {
                 size(*message)
             }
-            (ByteTotal::Taken(name), EventKind::Taken(m)) if is(name) => size(*m),
+            (ByteTotal::Consumed(name), EventKind::Consumed(m)) if is(name) => size(*m),
             (
                 ByteTotal::Granted(name, peer),
                 EventKind::Trace(Trace::Granted { to, bytes, .. }),
@@ -221,9 +227,9 @@ impl ByteTotal<'_> {
 }
 
 /// Returns the maximum by which `ahead` exceeded `behind`, from history index `since` on.
-fn lead(c: &Cluster, ahead: ByteTotal<'_>, behind: ByteTotal<'_>, since: usize) -> u64 {
+fn max_lead(c: &Cluster, ahead: ByteTotal<'_>, behind: ByteTotal<'_>, since: usize) -> u64 {
     let (mut a, mut b, mut worst) = (0u64, 0u64, 0);
-    for f in &c.history().facts[since..] {
+    for f in &c.history().entries[since..] {
         a += ahead.of(c, f);
         b += behind.of(c, f);
         worst = worst.max(a.saturating_sub(b));
@@ -233,13 +239,13 @@ fn lead(c: &Cluster, ahead: ByteTotal<'_>, behind: ByteTotal<'_>, since: usize) 
 
 /// Returns the value of `sum`, counted from history index `since`.
 fn total(c: &Cluster, sum: ByteTotal<'_>, since: usize) -> u64 {
-    c.history().facts[since..].iter().map(|f| sum.of(c, f)).sum()
+    c.history().entries[since..].iter().map(|f| sum.of(c, f)).sum()
 }
 
 /// Returns the time at which `sum` reached `bytes`.
 fn reached(c: &Cluster, sum: ByteTotal<'_>, bytes: u64, since: usize) -> Option<Time> {
     let mut so_far = 0;
-    c.history().facts[since..].iter().find_map(|f| {
+    c.history().entries[since..].iter().find_map(|f| {
         so_far += sum.of(c, f);
         (so_far >= bytes).then_some(f.at)
     })
@@ -251,9 +257,9 @@ fn delivered(c: &Cluster, by: &str) -> Vec<MessageId> {
 }
 
 fn delivered_by_incarnation(c: &Cluster, incarnation: Option<Incarnation>) -> Vec<MessageId> {
-    let of = |f: &Fact| match f.event {
+    let of = |f: &HistoryEntry| match f.event {
         EventKind::Delivered { message, .. } if f.incarnation == incarnation => Some(message),
         _ => None,
     };
-    c.history().facts.iter().filter_map(of).collect()
+    c.history().entries.iter().filter_map(of).collect()
 }

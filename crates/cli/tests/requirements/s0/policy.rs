@@ -28,9 +28,9 @@ fn view_size(c: &Cluster, of: &str) -> usize {
 fn default_policy_waits_and_excludes_no_member() {
     let mut c = group(udp(), &NAMES);
     c.consumption("D", Consumption::Stopped);
-    let sent = cast(&mut c, "A", 21, 50_000);
+    let sent = multicast(&mut c, "A", 21, 50_000);
     c.run_for(600 * SECOND);
-    assert_eq!(result(&c, sent[20]), None);
+    assert_eq!(send_result(&c, sent[20]), None);
     assert!(NAMES.iter().all(|n| view_size(&c, n) == 4));
 }
 
@@ -38,19 +38,19 @@ fn default_policy_waits_and_excludes_no_member() {
 fn fail_policy_fails_blocked_sends() {
     let mut c = with_policy("fail", 10);
     c.consumption("D", Consumption::Stopped);
-    let sent = cast(&mut c, "A", 120, 50_000);
+    let sent = multicast(&mut c, "A", 120, 50_000);
     let began = c.now();
     let other = send(&mut c, "A", Some("D"), 50_000);
     c.run_for(20 * SECOND);
     assert!(is_sent(&c, sent[19]) && is_sent(&c, other));
     let by = vec![id(&c, "D")];
     for m in &sent[20..] {
-        let (at, how) = result(&c, *m).expect("the send has completed");
-        assert_eq!(how, OpResult::Refused(SendRefusal::NotSent { by: by.clone() }));
+        let (at, op_result) = send_result(&c, *m).expect("the send has completed");
+        assert_eq!(op_result, OpResult::Refused(SendRefusal::NotSent { by: by.clone() }));
         assert!(at.since(began) >= 10 * SECOND && at.since(began) < ms(10_100));
     }
     c.consumption("D", Consumption::Unlimited);
-    let next = cast(&mut c, "A", 30, 50_000);
+    let next = multicast(&mut c, "A", 30, 50_000);
     c.run_for(6 * SECOND);
     assert!(next.iter().all(|m| is_sent(&c, *m)), "sends succeed again with credit");
     assert_eq!(delivered(&c, "D").len(), 20 + 1 + 30, "failed messages must not be sent");
@@ -60,18 +60,18 @@ fn fail_policy_fails_blocked_sends() {
 fn member_that_grants_no_credit_is_excluded_and_notified() {
     let mut c = with_policy("exclude", 20);
     c.consumption("D", Consumption::Stopped);
-    let since = now(&c);
+    let since = history_len(&c);
     // B sends, A is the coordinator.
-    let sent = cast(&mut c, "B", 40, 50_000);
+    let sent = multicast(&mut c, "B", 40, 50_000);
     c.run_for(ms(19_900));
-    assert_eq!(result(&c, sent[20]), None);
+    assert_eq!(send_result(&c, sent[20]), None);
     assert!(NAMES.iter().all(|n| view_size(&c, n) == 4), "no exclusion before the timeout");
     assert!(c.run_until(5 * SECOND, |c| sent.iter().all(|m| is_sent(c, *m))), "B resumes");
     assert!(["A", "B", "C"].iter().all(|n| view_size(&c, n) == 3));
-    assert_eq!(total(&c, ByteTotal::Taken("C"), since), 2 * MAX);
+    assert_eq!(total(&c, ByteTotal::Consumed("C"), since), 2 * MAX_CREDITS);
     let rejoin_events = |c: &Cluster, of: &str| {
         let incarnation = c.incarnation(of);
-        let all = c.history().facts[since..].iter().filter(|f| f.incarnation == incarnation);
+        let all = c.history().entries[since..].iter().filter(|f| f.incarnation == incarnation);
         all.filter(|f| matches!(f.event, EventKind::Rejoining(_))).count()
     };
     c.run_for(SECOND);
@@ -80,7 +80,7 @@ fn member_that_grants_no_credit_is_excluded_and_notified() {
     c.consumption("D", Consumption::Unlimited);
     assert!(c.run_until(90 * SECOND, |c| NAMES.iter().all(|n| view_size(c, n) == 4)));
     let before = delivered(&c, "D").len();
-    cast(&mut c, "B", 100, 50_000);
+    multicast(&mut c, "B", 100, 50_000);
     c.run_for(60 * SECOND);
     assert_eq!(delivered(&c, "D").len(), before + 100);
     assert!(NAMES.iter().all(|n| view_size(&c, n) == 4));
@@ -90,8 +90,8 @@ fn member_that_grants_no_credit_is_excluded_and_notified() {
 fn a_member_that_is_merely_slow_is_never_excluded() {
     let mut c = with_policy("exclude", 10);
     c.consumption("D", Consumption::Rate(12_500));
-    let since = now(&c);
-    cast(&mut c, "A", 100, 50_000);
+    let since = history_len(&c);
+    multicast(&mut c, "A", 100, 50_000);
     c.run_for(240 * SECOND);
     assert!(NAMES.iter().all(|n| view_size(&c, n) == 4));
     assert!(total(&c, ByteTotal::Admitted("A"), since) < 100 * 50_000, "A must still be waiting");
@@ -100,10 +100,10 @@ fn a_member_that_is_merely_slow_is_never_excluded() {
 
 fn member_that_consumes_in_time_is_not_excluded() {
     let mut c = with_policy("exclude", 20);
-    cast(&mut c, "A", 5, 50_000);
+    multicast(&mut c, "A", 5, 50_000);
     for _ in 0..3 {
         c.consumption("D", Consumption::Stopped);
-        cast(&mut c, "A", 40, 50_000);
+        multicast(&mut c, "A", 40, 50_000);
         c.run_for(18 * SECOND);
         c.consumption("D", Consumption::Unlimited);
         c.run_for(ms(500));
@@ -118,7 +118,7 @@ fn member_that_consumes_in_time_is_not_excluded() {
 fn non_consuming_coordinator_is_excluded_by_its_successor() {
     let mut c = with_policy("exclude", 20);
     c.consumption("A", Consumption::Stopped);
-    let sent = cast(&mut c, "C", 21, 50_000);
+    let sent = multicast(&mut c, "C", 21, 50_000);
     c.run_for(22 * SECOND);
     assert!(is_sent(&c, sent[20]));
     let b = id(&c, "B");

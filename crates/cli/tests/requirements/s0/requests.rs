@@ -22,18 +22,19 @@ fn lose_credit_and_block(plan: StackPlan) -> (Cluster, usize) {
         ..Pattern::default()
     };
     c.add_rule(Rule::new(pattern, Action::Drop, None));
-    let since = now(&c);
-    cast(&mut c, "A", 11, 100_000);
+    let since = history_len(&c);
+    multicast(&mut c, "A", 11, 100_000);
     (c, since)
 }
 
 fn credit_is_first_requested_after_the_block_time() {
     let (mut c, since) = lose_credit_and_block(udp());
-    c.start_census();
+    c.start_counting_messages();
     c.run_for(ms(9_900));
-    let began = blocked(&c, "A", since).expect("the sender is blocked");
+    let began = first_blocked_at(&c, "A", since).expect("the sender is blocked");
     assert_eq!(credit_requests(&c, "A", "B", since), [began + 5 * SECOND]);
-    let requests = |c: &Cluster| c.network().census().expect("counted").count("MFC CREDIT_REQUEST");
+    let requests =
+        |c: &Cluster| c.network().message_counter().expect("counted").count("MFC CREDIT_REQUEST");
     assert_eq!(requests(&c), 1);
     c.run_for(SECOND);
     assert_eq!(credit_requests(&c, "A", "B", since).len(), 2, "again after another 5 s");
@@ -44,7 +45,7 @@ fn min_block_time_is_an_alias_of_max_block_time() {
         let time = format!("{}", seconds * 1_000);
         let (mut c, since) = lose_credit_and_block(udp().with("MFC", name, &time));
         c.run_for(4 * SECOND);
-        let began = blocked(&c, "A", since).expect("the sender is blocked");
+        let began = first_blocked_at(&c, "A", since).expect("the sender is blocked");
         let first = credit_requests(&c, "A", "B", since)[0];
         assert_eq!(first.since(began), seconds as u32 * SECOND, "{name}");
     }
@@ -54,8 +55,8 @@ fn credit_is_requested_only_from_exhausted_members() {
     let mut c = group(udp(), &["A", "B", "C", "D"]);
     c.consumption("C", Consumption::Stopped);
     c.consumption("D", Consumption::Stopped);
-    let since = now(&c);
-    cast(&mut c, "A", 21, 50_000);
+    let since = history_len(&c);
+    multicast(&mut c, "A", 21, 50_000);
     c.run_for(14 * SECOND);
     let times = |target| credit_requests(&c, "A", target, since).len();
     assert_eq!([times("A"), times("B"), times("C"), times("D")], [0, 0, 2, 2]);
@@ -69,11 +70,11 @@ fn credit_is_requested_only_from_exhausted_members() {
 fn credit_below_the_next_message_triggers_a_request() {
     let mut c = group(udp(), &["A", "B", "C"]);
     c.consumption("C", Consumption::Stopped);
-    let since = now(&c);
-    cast(&mut c, "A", 19, 50_000);
+    let since = history_len(&c);
+    multicast(&mut c, "A", 19, 50_000);
     c.run_for(SECOND);
     assert_eq!(credit_requests(&c, "A", "C", since), []);
-    cast(&mut c, "A", 1, 60_000);
+    multicast(&mut c, "A", 1, 60_000);
     c.run_for(6 * SECOND);
     assert_eq!(account(&c, "A", Pool::Multicast, "C").shown, -10_000);
     assert_eq!(credit_requests(&c, "A", "C", since).len(), 1);
@@ -85,16 +86,16 @@ fn credit_requests_repeat_only_to_silent_members() {
     let mut c = group(udp(), &["A", "B", "C", "D"]);
     c.consumption("C", Consumption::Stopped);
     c.freeze("D");
-    let since = now(&c);
-    let sent = cast(&mut c, "A", 21, 50_000);
+    let since = history_len(&c);
+    let sent = multicast(&mut c, "A", 21, 50_000);
     c.run_for(ms(5_500));
     c.consumption("C", Consumption::Unlimited);
     c.run_for(ms(6_500));
-    let began = blocked(&c, "A", since).expect("the sender is blocked");
+    let began = first_blocked_at(&c, "A", since).expect("the sender is blocked");
     assert_eq!(credit_requests(&c, "A", "C", since), [began + 5 * SECOND]);
     assert_eq!(credit_requests(&c, "A", "D", since), [began + 5 * SECOND, began + 10 * SECOND]);
     assert!(!granted(&c, "C", "A", since).is_empty(), "C has granted credit");
-    assert_eq!(result(&c, sent[20]), None, "A waits for D");
+    assert_eq!(send_result(&c, sent[20]), None, "A waits for D");
     c.resume("D");
     assert!(c.run_until(2 * SECOND, |c| is_sent(c, sent[20])), "A resumes with D");
     assert_eq!(credit_requests(&c, "A", "B", since), []);
@@ -106,12 +107,12 @@ fn credit_requests_repeat_only_to_silent_members() {
 fn credit_requests_grant_nothing_for_unconsumed_bytes() {
     let mut c = group(udp(), &["A", "B", "C", "D"]);
     c.consumption("D", Consumption::Stopped);
-    let since = now(&c);
-    cast(&mut c, "A", 60, 50_000);
-    post(&mut c, "A", Some("D"), 60, 50_000);
+    let since = history_len(&c);
+    multicast(&mut c, "A", 60, 50_000);
+    send_many(&mut c, "A", Some("D"), 60, 50_000);
     c.run_for(60 * SECOND);
     assert!(credit_requests(&c, "A", "D", since).len() >= 20);
-    assert_eq!(total(&c, ByteTotal::Delivered("D"), since), 2 * MAX);
+    assert_eq!(total(&c, ByteTotal::Delivered("D"), since), 2 * MAX_CREDITS);
 }
 
 /// A one-way partition drops B's multicasts and its announcements of its highest seqno. B's credit
@@ -120,9 +121,9 @@ fn credit_requests_grant_nothing_for_unconsumed_bytes() {
 fn delayed_credit_request_grants_nothing_for_lost_bytes() {
     for tenths in 170..180 {
         let mut c = group(udp(), &["A", "B"]);
-        let since = now(&c);
-        c.cut("B", "A");
-        let sent = cast(&mut c, "B", 21, 50_000);
+        let since = history_len(&c);
+        c.block_link("B", "A");
+        let sent = multicast(&mut c, "B", 21, 50_000);
         c.run_for(ms(tenths * 100));
         c.heal();
         while !is_sent(&c, sent[20]) {
@@ -132,7 +133,7 @@ fn delayed_credit_request_grants_nothing_for_lost_bytes() {
         // Check the whole history instead of the final state. After a premature grant, B's next
         // message would reveal the gap, and A would receive and consume the missing messages, which
         // would hide the error.
-        let ahead = lead(&c, ByteTotal::Granted("A", "B"), ByteTotal::Taken("A"), since);
+        let ahead = max_lead(&c, ByteTotal::Granted("A", "B"), ByteTotal::Consumed("A"), since);
         assert_eq!(ahead, 0, "granted credit for unconsumed messages");
     }
 }

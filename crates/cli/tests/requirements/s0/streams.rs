@@ -28,7 +28,7 @@ struct DirectorySender(Directory);
 impl Protocol for DirectorySender {
     fn spec(&self) -> Spec {
         Spec {
-            name: "SHOUT",
+            name: "DIRECTORY_SENDER",
             id: None,
             interests: Interests::default(),
             provides: &[],
@@ -49,25 +49,26 @@ impl Protocol for DirectorySender {
 
 /// Returns the number of connections of each member.
 fn connections(c: &mut Cluster) -> Vec<usize> {
-    let since = now(c);
+    let since = history_len(c);
     c.sample();
-    let of = |f: &Fact| match f.event {
+    let of = |f: &HistoryEntry| match f.event {
         EventKind::Handles { connections, .. } => Some(connections),
         _ => None,
     };
-    c.history().facts[since..].iter().filter_map(of).collect()
+    c.history().entries[since..].iter().filter_map(of).collect()
 }
 
 fn connections_open_on_demand_once_per_pair() {
     let addresses = rgroups_sim::cluster::transport_addresses(4);
     let directory = Directory::default();
     let known = directory.clone();
-    let shout = ProtocolConfig::custom("SHOUT", move || DirectorySender(known.clone()));
+    let directory_sender =
+        ProtocolConfig::custom("DIRECTORY_SENDER", move || DirectorySender(known.clone()));
     let discovery = TcpPingConfig {
         initial_hosts: addresses.iter().copied().map(Into::into).collect(),
         ..TcpPingConfig::default()
     };
-    let plan = StackPlan::new([TcpConfig::default().into(), discovery.into(), shout]);
+    let plan = StackPlan::new([TcpConfig::default().into(), discovery.into(), directory_sender]);
     let mut c = Cluster::new(Settings { sampling: None, ..Settings::new(1, plan) });
     let names = ["A", "B", "C", "D"];
     names.iter().for_each(|n| c.start(n));
@@ -79,7 +80,7 @@ fn connections_open_on_demand_once_per_pair() {
     assert_eq!(connections(&mut c), [3, 1, 1, 1], "A-B, A-C, A-D");
     for _ in 0..2 {
         for n in names {
-            cast(&mut c, n, 1, 100);
+            multicast(&mut c, n, 1, 100);
         }
         c.run_for(SECOND);
         assert_eq!(connections(&mut c), [3, 3, 3, 3], "one for each pair");
@@ -95,16 +96,23 @@ fn connections_open_on_demand_once_per_pair() {
 /// therefore gets at most twice `max_credits` ahead of A's consumer.
 fn a_slow_consumer_at_the_sender_throttles_it() {
     let mut c = group(udp(), &["A", "B"]);
-    let since = now(&c);
+    let since = history_len(&c);
     c.consumption("A", Consumption::Stopped);
-    cast(&mut c, "A", 100, 50_000);
+    multicast(&mut c, "A", 100, 50_000);
     c.run_for(20 * SECOND);
-    assert_eq!(total(&c, ByteTotal::Taken("B"), since), 2 * MAX, "B is limited by A's consumer");
+    assert_eq!(
+        total(&c, ByteTotal::Consumed("B"), since),
+        2 * MAX_CREDITS,
+        "B is limited by A's consumer"
+    );
     c.consumption("A", Consumption::Rate(100_000));
     c.run_for(20 * SECOND);
-    assert_eq!(lead(&c, ByteTotal::Taken("B"), ByteTotal::Taken("A"), since), 2 * MAX);
-    let taken = total(&c, ByteTotal::Taken("B"), since);
-    assert!((3 * MAX..=4 * MAX).contains(&taken), "{taken}");
+    assert_eq!(
+        max_lead(&c, ByteTotal::Consumed("B"), ByteTotal::Consumed("A"), since),
+        2 * MAX_CREDITS
+    );
+    let taken = total(&c, ByteTotal::Consumed("B"), since);
+    assert!((3 * MAX_CREDITS..=4 * MAX_CREDITS).contains(&taken), "{taken}");
 }
 
 fn messages_without_loopback_ignore_the_senders_consumer() {
@@ -112,14 +120,14 @@ fn messages_without_loopback_ignore_the_senders_consumer() {
     c.consumption("A", Consumption::Stopped);
     let m = Outgoing { loopback: false, ..Outgoing::new(None, 50_000) };
     let sent: Vec<MessageId> =
-        (0..10 * MAX / 50_000).map(|_| c.send("A", &m).expect("A runs")).collect();
+        (0..10 * MAX_CREDITS / 50_000).map(|_| c.send("A", &m).expect("A runs")).collect();
     assert!(c.run_until(5 * SECOND, |c| sent.iter().all(|m| is_sent(c, *m))));
-    assert_eq!(account(&c, "A", Pool::Multicast, "A").balance, MAX);
+    assert_eq!(account(&c, "A", Pool::Multicast, "A").balance, MAX_CREDITS);
 }
 
 /// A's connections are reset at 50 random points during a stream of multicasts.
 fn connections_that_break_lose_nothing() {
-    let messages = crate::amount(2_000, 10_000, "messages");
+    let messages = crate::workload_size(2_000, 10_000, "messages");
     let mut c = group(tcp(3), &["A", "B", "C"]);
     let before = c.view("A").map(|v| v.id);
     let mut rng = Rng::new(20);
@@ -147,20 +155,22 @@ fn connections_that_break_lose_nothing() {
 fn paused_member_does_not_block_other_receivers() {
     let mut c = group(tcp(4), &["A", "B", "C", "D"]);
     c.freeze("D");
-    let since = now(&c);
-    cast(&mut c, "A", 20, 100_000);
+    let since = history_len(&c);
+    multicast(&mut c, "A", 20, 100_000);
     c.run_for(ms(500));
     for n in ["B", "C"] {
         assert_eq!(
-            total(&c, ByteTotal::Taken(n), since),
-            MAX,
+            total(&c, ByteTotal::Consumed(n), since),
+            MAX_CREDITS,
             "{n} receives all that the credit covers"
         );
     }
-    assert_eq!(total(&c, ByteTotal::Admitted("A"), since), MAX);
+    assert_eq!(total(&c, ByteTotal::Admitted("A"), since), MAX_CREDITS);
     let unicast = send(&mut c, "A", Some("B"), 500_000);
     c.run_for(ms(100));
     assert!(delivered(&c, "B").contains(&unicast), "unicasts to B are not blocked");
     c.resume("D");
-    assert!(c.run_until(10 * SECOND, |c| total(c, ByteTotal::Taken("D"), since) == 2 * MAX));
+    assert!(
+        c.run_until(10 * SECOND, |c| total(c, ByteTotal::Consumed("D"), since) == 2 * MAX_CREDITS)
+    );
 }

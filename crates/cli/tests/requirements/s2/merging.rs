@@ -17,25 +17,25 @@ crate::tests![
 const ALL: [&str; 4] = ["A", "B", "C", "D"];
 
 /// Returns two partitions whose members have sent messages before and during the partition.
-fn split() -> Cluster {
-    let mut c = group(reporting_after(1_000_000), &ALL);
+fn partitioned_cluster() -> Cluster {
+    let mut c = group(plan_with_stable_max_bytes(1_000_000), &ALL);
     for n in ALL {
-        cast(&mut c, n, 10, 500);
+        multicast(&mut c, n, 10, 500);
     }
     c.run_for(SECOND);
     c.partition(&[&["A", "B"], &["C", "D"]]);
-    let apart = |c: &Cluster| has_full_view(c, &["A", "B"]) && has_full_view(c, &["C", "D"]);
-    assert!(c.run_until(180 * SECOND, apart));
+    let partitioned = |c: &Cluster| has_full_view(c, &["A", "B"]) && has_full_view(c, &["C", "D"]);
+    assert!(c.run_until(180 * SECOND, partitioned));
     for (n, times) in [("A", 3), ("B", 5), ("C", 7), ("D", 9)] {
-        cast(&mut c, n, times, 500);
+        multicast(&mut c, n, times, 500);
     }
     c.run_for(SECOND);
-    c.start_census_keeping(&["GMS"]);
+    c.start_capturing_messages(&["GMS"]);
     c
 }
 
-fn merged() -> Cluster {
-    let mut c = split();
+fn merged_cluster() -> Cluster {
+    let mut c = partitioned_cluster();
     c.heal();
     assert!(c.run_until(180 * SECOND, |c| has_full_view(c, &ALL)));
     c.run_for(2 * SECOND);
@@ -50,7 +50,7 @@ fn members(v: &ViewDigest) -> &[rgroups_core::wire::Address] {
 }
 
 fn each_partition_submits_the_digest_of_all_its_members() {
-    let c = merged();
+    let c = merged_cluster();
     let responses = view_digests(&c, GmsKind::MergeRsp);
     assert!(!responses.is_empty());
     for (from, _, response) in responses {
@@ -68,7 +68,7 @@ fn each_partition_submits_the_digest_of_all_its_members() {
 }
 
 fn each_member_responds_with_only_its_own_entry() {
-    let c = merged();
+    let c = merged_cluster();
     let responses = view_digests(&c, GmsKind::GetDigestRsp);
     let from: BTreeSet<&str> = responses.iter().map(|(from, _, _)| from.as_str()).collect();
     assert_eq!(from, ["B", "D"].into(), "only non-coordinators respond");
@@ -82,9 +82,9 @@ fn each_member_responds_with_only_its_own_entry() {
 
 /// No window restarts at 0, and no message is delivered twice.
 fn windows_resume_at_the_senders_seqnos_after_a_merge() {
-    let mut c = merged();
+    let mut c = merged_cluster();
     for n in ALL {
-        cast(&mut c, n, 2, 500);
+        multicast(&mut c, n, 2, 500);
     }
     c.run_for(3 * SECOND);
     for of in ALL {
@@ -97,7 +97,7 @@ fn windows_resume_at_the_senders_seqnos_after_a_merge() {
     for at in ALL {
         let incarnation = c.incarnation(at);
         let mut delivered_once = BTreeSet::new();
-        for f in c.history().facts.iter().filter(|f| f.incarnation == incarnation) {
+        for f in c.history().entries.iter().filter(|f| f.incarnation == incarnation) {
             if let EventKind::Delivered { message, .. } = &f.event {
                 assert!(delivered_once.insert(*message), "{at} got {message:?} twice");
             }
@@ -106,8 +106,8 @@ fn windows_resume_at_the_senders_seqnos_after_a_merge() {
 }
 
 fn silent_member_is_left_out_of_the_merge_response() {
-    let mut c = split();
-    rule(&mut c, Some("D"), ("GMS", "GET_DIGEST_RSP"), Action::Drop);
+    let mut c = partitioned_cluster();
+    add_fault_rule(&mut c, Some("D"), ("GMS", "GET_DIGEST_RSP"), Action::Drop);
     c.heal();
     let three = |c: &Cluster| c.view("A").is_some_and(|v| v.is_merge() && v.contains(id(c, "C")));
     assert!(c.run_until(180 * SECOND, three));
@@ -126,15 +126,16 @@ fn silent_member_is_left_out_of_the_merge_response() {
 }
 
 /// Counts the occurrences of the UUID `m` in `bytes`.
-fn times(bytes: &[u8], m: Uuid) -> usize {
+fn count_occurrences(bytes: &[u8], m: Uuid) -> usize {
     let body = [m.lsb.to_be_bytes(), m.msb.to_be_bytes()].concat();
     bytes.windows(body.len()).filter(|w| *w == body).count()
 }
 
 fn a_merged_view_names_each_member_once() {
-    let c = merged();
-    let of_kind = |k: &&Kept| gms(&k.message).is_some_and(|h| h.kind == GmsKind::InstallMergeView);
-    let sent = kept(&c).iter().find(of_kind).expect("the merged view is sent");
+    let c = merged_cluster();
+    let of_kind =
+        |k: &&CapturedMessage| gms(&k.message).is_some_and(|h| h.kind == GmsKind::InstallMergeView);
+    let sent = captured(&c).iter().find(of_kind).expect("the merged view is sent");
     let bytes = sent.message.body.as_bytes().expect("a payload");
     let read = ViewDigest::from_bytes(bytes.clone()).expect("self-contained");
     assert!(matches!(read.digest, Some(DigestKind::Reference(_))), "{read:?}");
@@ -143,11 +144,11 @@ fn a_merged_view_names_each_member_once() {
         let m = id(&c, n);
         // The creator also appears in the view id.
         let expected = 1 + usize::from(view.id.creator.uuid() == Some(m));
-        assert_eq!(times(bytes, m), expected, "{n}");
+        assert_eq!(count_occurrences(bytes, m), expected, "{n}");
     }
 
     // Repeats the check with 100 members in two partitions.
-    let all: Vec<Uuid> = (1..=100).map(super::lone::tagged).collect();
+    let all: Vec<Uuid> = (1..=100).map(super::isolated::member_uuid).collect();
     let subgroup = |range: std::ops::Range<usize>| View {
         id: ViewId { creator: all[range.start].into(), id: 7 },
         members: Some(all[range].iter().map(|m| (*m).into()).collect()),
@@ -157,7 +158,7 @@ fn a_merged_view_names_each_member_once() {
         View { subgroups: Some(vec![subgroup(0..60), subgroup(60..100)]), ..subgroup(0..100) };
     let digest = RefDigest { seqnos: vec![SeqnoPair { delivered: 9, received: 9 }; 100] };
     let bytes = ViewDigest::view_and_reference(merged, digest).to_bytes();
-    let counts = all.iter().map(|m| times(&bytes, *m));
+    let counts = all.iter().map(|m| count_occurrences(&bytes, *m));
     let expected = (0..100).map(|i| if i == 0 { 2 } else { 1 });
     assert!(counts.eq(expected), "each once, the creator also in the id");
 }

@@ -1,7 +1,7 @@
 //! Tests of the digest requirements (S2), with shared helpers for simulated groups and the messages
 //! captured from their network.
 
-pub(crate) mod lone;
+pub(crate) mod isolated;
 mod merging;
 mod sizes;
 mod stability;
@@ -13,8 +13,8 @@ use rgroups_core::plan::StackPlan;
 use rgroups_core::wire::header::{GmsHeader, GmsKind, Header, StableKind};
 use rgroups_core::wire::{Decode, Message, ProtId, SeqnoPair, ViewDigest};
 use rgroups_core::{Duration, Query, Uuid};
-use rgroups_sim::census::Kept;
 use rgroups_sim::filter::{Action, Pattern, Rule};
+use rgroups_sim::message_counter::CapturedMessage;
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
 /// Returns all S2 tests of the submodules.
@@ -33,7 +33,7 @@ pub(crate) fn tests() -> Vec<crate::Test> {
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 /// Returns the UDP stack with this `STABLE.max_bytes` and fast merging.
-pub(crate) fn reporting_after(bytes: u64) -> StackPlan {
+pub(crate) fn plan_with_stable_max_bytes(bytes: u64) -> StackPlan {
     StackPlan::udp()
         .with("STABLE", "max_bytes", &bytes.to_string())
         .with("MERGE3", "min_interval", "2000")
@@ -83,19 +83,19 @@ fn digest_entry(c: &Cluster, at: &str, of: &str) -> SeqnoPair {
 }
 
 /// Multicasts `times` messages of `bytes` bytes from `from`.
-pub(crate) fn cast(c: &mut Cluster, from: &str, times: u64, bytes: usize) {
+pub(crate) fn multicast(c: &mut Cluster, from: &str, times: u64, bytes: usize) {
     for _ in 0..times {
         c.send(from, &Outgoing::new(None, bytes)).expect("the member is running");
     }
 }
 
 /// Returns the messages captured from the network.
-fn kept(c: &Cluster) -> &[Kept] {
-    c.network().census().expect("kept").kept()
+fn captured(c: &Cluster) -> &[CapturedMessage] {
+    c.network().message_counter().expect("message capture was not started").captured()
 }
 
 /// Returns the names of the sender and the receiver of a captured message.
-fn endpoints(c: &Cluster, k: &Kept) -> (String, String) {
+fn endpoints(c: &Cluster, k: &CapturedMessage) -> (String, String) {
     let name = |host| c.names().find(|n| c.host(n) == Some(host)).expect("a host").to_owned();
     (name(k.from), name(k.to))
 }
@@ -117,7 +117,7 @@ fn stable(m: &Message) -> Option<StableKind> {
 /// Returns the sender, receiver and payload of the GMS messages of this kind. Panics unless each
 /// payload can be decoded from its own bytes, without any state of the receiver.
 fn view_digests(c: &Cluster, kind: GmsKind) -> Vec<(String, String, ViewDigest)> {
-    let of_kind = kept(c).iter().filter(|k| gms(&k.message).is_some_and(|h| h.kind == kind));
+    let of_kind = captured(c).iter().filter(|k| gms(&k.message).is_some_and(|h| h.kind == kind));
     let with_payload = of_kind.filter_map(|k| {
         let bytes = k.message.body.as_bytes()?.clone();
         let (from, to) = endpoints(c, k);
@@ -128,7 +128,12 @@ fn view_digests(c: &Cluster, kind: GmsKind) -> Vec<(String, String, ViewDigest)>
 
 /// Applies `action` to the messages of this protocol and kind, optionally only to those from
 /// `from`.
-fn rule(c: &mut Cluster, from: Option<&str>, protocol_and_kind: (&str, &str), action: Action) {
+fn add_fault_rule(
+    c: &mut Cluster,
+    from: Option<&str>,
+    protocol_and_kind: (&str, &str),
+    action: Action,
+) {
     let from = from.map(|n| c.host(n).expect("started earlier"));
     let pattern = Pattern {
         from,

@@ -6,7 +6,7 @@
 //! cargo test -p rgroups-cli --features full --test requirements bytes_on_the_wire -- --nocapture
 //! ```
 
-use super::lone::{IsolatedMember, tagged, view_of};
+use super::isolated::{IsolatedMember, member_uuid, view_of};
 use super::*;
 use rgroups_core::protocols::stable::StableConfig;
 use rgroups_core::types::attributes::ByteSize;
@@ -26,8 +26,8 @@ fn payload_of(m: &Message) -> StablePayload {
     StablePayload::from_bytes(bytes).expect("a compact payload")
 }
 
-fn kind_to(all: &[Message], kind: StableKind, to: u64) -> Option<&Message> {
-    all.iter().find(|m| stable(m) == Some(kind) && m.dest == Some(tagged(to).into()))
+fn find_message_to(all: &[Message], kind: StableKind, to: u64) -> Option<&Message> {
+    all.iter().find(|m| stable(m) == Some(kind) && m.dest == Some(member_uuid(to).into()))
 }
 
 /// Returns the size of the digest in JGroups' encoding, which includes each member's address.
@@ -49,11 +49,11 @@ struct Pair {
 }
 
 /// The sizes of the member's report and of the vector that it received in one round, in bytes.
-struct Cost {
+struct RoundSizes {
     report: usize,
     vector: usize,
     /// Whether the report was complete instead of a delta.
-    whole_report: bool,
+    is_full_report: bool,
 }
 
 impl Pair {
@@ -75,19 +75,20 @@ impl Pair {
 
     /// Delivers one more multicast from each `active` member and runs a stability round. The forged
     /// members send the same report as the real one.
-    fn round(&mut self, active: impl Iterator<Item = u64>) -> Cost {
+    fn round(&mut self, active: impl Iterator<Item = u64>) -> RoundSizes {
         for m in active {
             let pair = &mut self.pairs[m as usize - 1];
             pair.delivered += 1;
             pair.received += 1;
-            self.member.arrive_numbered(tagged(m), pair.delivered);
-            self.coordinator.arrive_numbered(tagged(m), pair.delivered);
+            self.member.inject_multicast(member_uuid(m), pair.delivered);
+            self.coordinator.inject_multicast(member_uuid(m), pair.delivered);
         }
         // Both members report within two seconds. Time does not advance elsewhere.
         self.member.sent();
         self.member.run(2 * SECOND);
         let sent = self.member.sent();
-        let report = kind_to(&sent, StableKind::Gossip, 1).expect("the member reports").clone();
+        let report =
+            find_message_to(&sent, StableKind::Gossip, 1).expect("the member reports").clone();
         let changes = match payload_of(&report) {
             StablePayload::Report(changes) => changes,
             StablePayload::Vector { .. } => panic!("a report"),
@@ -95,12 +96,13 @@ impl Pair {
         let cost = (report.length(), changes.base() == 0);
         self.coordinator.run(2 * SECOND);
         for m in 2..=self.view.members.len() as u64 {
-            self.coordinator.arrive(tagged(m), report.clone());
+            self.coordinator.inject(member_uuid(m), report.clone());
         }
         let sent = self.coordinator.sent();
         let vectors = sent.iter().filter(|m| stable(m) == Some(StableKind::Stability)).count();
         assert_eq!(vectors, self.view.members.len() - 1, "one to each");
-        let vector = kind_to(&sent, StableKind::Stability, 2).expect("the member gets a vector");
+        let vector =
+            find_message_to(&sent, StableKind::Stability, 2).expect("the member gets a vector");
         let StablePayload::Vector { number, changes } = payload_of(vector) else {
             panic!("a vector")
         };
@@ -108,9 +110,9 @@ impl Pair {
         let pairs = changes.apply(base, self.pairs.len()).expect("the base is the last vector");
         assert_eq!(pairs, self.pairs);
         self.vector = (number, pairs);
-        self.member.arrive(tagged(1), vector.clone());
+        self.member.inject(member_uuid(1), vector.clone());
         assert_eq!(self.member.gauge("num_kept_messages"), 0);
-        Cost { report: cost.0, vector: vector.length(), whole_report: cost.1 }
+        RoundSizes { report: cost.0, vector: vector.length(), is_full_report: cost.1 }
     }
 }
 
@@ -123,7 +125,7 @@ fn bytes_on_the_wire() {
         let mut pair = Pair::new(n, |m| SENT + (m as i64 * 7_919) % 2_000);
         let java = jgroups_digest_len(&pair.view, &pair.pairs);
         let first = pair.round(std::iter::once(3));
-        assert!(first.whole_report, "the first report of a view must be complete");
+        assert!(first.is_full_report, "the first report of a view must be complete");
         assert!(first.report as u64 <= 6 * n + 4, "{} for {n} members", first.report);
         let tenth = n / 10;
         let some = pair.round((0..tenth).map(|i| 3 + i * 10 % (n - 2)));
@@ -132,7 +134,7 @@ fn bytes_on_the_wire() {
         // that the delta is relative to, and the member count.
         let head = 4;
         for (cost, active) in [(&some, tenth), (&one, 1)] {
-            assert!(!cost.whole_report);
+            assert!(!cost.is_full_report);
             let most = head + 6 * active + (n - active);
             assert!(cost.report as u64 <= most, "{} above {most}", cost.report);
             assert!(cost.vector as u64 <= most + 2, "{} above {most}", cost.vector);

@@ -4,7 +4,7 @@
 //! Each member sends a report of its seqnos to the coordinator, which responds with the stability
 //! vector: the seqnos that all members have delivered.
 
-use super::lone::{IsolatedMember, tagged, view_of};
+use super::isolated::{IsolatedMember, member_uuid, view_of};
 use super::*;
 use rgroups_core::View;
 use rgroups_core::protocols::stable::StableConfig;
@@ -22,15 +22,15 @@ crate::tests![
 
 /// C's report is delayed until A has installed the next view.
 fn a_report_of_the_last_view_is_counted_and_ignored() {
-    let mut c = group(reporting_after(50_000), &["A", "B", "C"]);
-    rule(&mut c, Some("C"), ("STABLE", "STABLE_GOSSIP"), Action::Delay(3 * SECOND));
-    cast(&mut c, "A", 6, 10_000);
+    let mut c = group(plan_with_stable_max_bytes(50_000), &["A", "B", "C"]);
+    add_fault_rule(&mut c, Some("C"), ("STABLE", "STABLE_GOSSIP"), Action::Delay(3 * SECOND));
+    multicast(&mut c, "A", 6, 10_000);
     c.run_for(SECOND / 10);
     c.clear_rules();
     c.start("D");
     assert!(c.run_until(20 * SECOND, |c| has_full_view(c, &["A", "B", "C", "D"])));
     assert!(c.run_until(20 * SECOND, |c| gauge(c, "A", "stable_discarded_view_mismatch") > 0));
-    cast(&mut c, "A", 6, 10_000);
+    multicast(&mut c, "A", 6, 10_000);
     let settled =
         |c: &Cluster| ["A", "B", "C", "D"].iter().all(|n| gauge(c, n, "num_kept_messages") == 0);
     assert!(c.run_until(60 * SECOND, settled), "the next round works");
@@ -38,9 +38,9 @@ fn a_report_of_the_last_view_is_counted_and_ignored() {
 
 fn one_digest_is_kept_in_the_whole_group() {
     let names = ["A", "B", "C"];
-    let mut c = group(reporting_after(20_000), &names);
+    let mut c = group(plan_with_stable_max_bytes(20_000), &names);
     for n in names {
-        cast(&mut c, n, 5, 10_000);
+        multicast(&mut c, n, 5, 10_000);
         c.run_for(SECOND);
     }
     c.fetch_state("C", Some("A"), 10 * SECOND);
@@ -68,7 +68,7 @@ fn config_with_max_bytes(bytes: u64) -> StableConfig {
 /// 9 and 9.
 fn stability_purges_min_delivered_and_requests_max_received() {
     let view = view_of(4);
-    let sender = tagged(4);
+    let sender = member_uuid(4);
     let of_sender = |delivered, received| {
         let mut pairs = vec![SeqnoPair::default(); 3];
         pairs.push(SeqnoPair { delivered, received });
@@ -76,7 +76,7 @@ fn stability_purges_min_delivered_and_requests_max_received() {
     };
     let mut a = IsolatedMember::new(1, &view, config_with_max_bytes(1_000_000));
     for n in (1..=10).chain([12]) {
-        a.arrive_numbered(sender, n);
+        a.inject_multicast(sender, n);
     }
     assert_eq!(a.window(sender), (0, 10, 12));
     // Member 2 reports twice. A second report from the same member makes the coordinator (member 1)
@@ -84,7 +84,7 @@ fn stability_purges_min_delivered_and_requests_max_received() {
     for (by, delivered, received) in [(2, 8, 12), (3, 9, 9), (4, 12, 12), (2, 8, 12)] {
         assert_eq!(a.window(sender).0, 0, "nothing is purged before all have reported");
         let report = StablePayload::Report(of_sender(delivered, received));
-        a.arrive(tagged(by), message(tagged(1), StableKind::Gossip, &view, report));
+        a.inject(member_uuid(by), message(member_uuid(1), StableKind::Gossip, &view, report));
     }
     assert_eq!(a.window(sender).0, 8, "purged up to the least delivered");
 
@@ -93,12 +93,12 @@ fn stability_purges_min_delivered_and_requests_max_received() {
     // 10 to 12.
     let mut c = IsolatedMember::new(3, &view, config_with_max_bytes(1_000_000));
     for n in 1..=9 {
-        c.arrive_numbered(sender, n);
+        c.inject_multicast(sender, n);
     }
     for number in 1..=2 {
         let changes = of_sender(8, 12);
         let vector = StablePayload::Vector { number, changes };
-        c.arrive(tagged(1), message(tagged(3), StableKind::Stability, &view, vector));
+        c.inject(member_uuid(1), message(member_uuid(3), StableKind::Stability, &view, vector));
     }
     assert_eq!(c.window(sender).0, 8);
     c.run(2 * SECOND);
@@ -111,11 +111,11 @@ fn stability_purges_min_delivered_and_requests_max_received() {
 /// Runs an hour of steady traffic with a few joins and leaves.
 fn stability_is_the_most_frequent_use_of_digests() {
     let names = ["A", "B", "C"];
-    let mut c = group(reporting_after(4_000_000), &names);
+    let mut c = group(plan_with_stable_max_bytes(4_000_000), &names);
     let step = |c: &mut Cluster, seconds: u32| {
         for _ in 0..seconds / 60 {
-            cast(c, "A", 1, 1_000);
-            cast(c, "B", 1, 1_000);
+            multicast(c, "A", 1, 1_000);
+            multicast(c, "B", 1, 1_000);
             c.run_for(60 * SECOND);
         }
     };
@@ -155,13 +155,14 @@ fn stability_is_the_most_frequent_use_of_digests() {
 }
 
 fn all_reports_refer_to_the_view() {
-    let mut c = group(reporting_after(20_000), &["A", "B", "C"]);
-    c.start_census_keeping(&["STABLE"]);
+    let mut c = group(plan_with_stable_max_bytes(20_000), &["A", "B", "C"]);
+    c.start_capturing_messages(&["STABLE"]);
     for _ in 0..5 {
-        cast(&mut c, "B", 3, 10_000);
+        multicast(&mut c, "B", 3, 10_000);
         c.run_for(SECOND);
     }
-    let all: Vec<&Kept> = kept(&c).iter().filter(|k| stable(&k.message).is_some()).collect();
+    let all: Vec<&CapturedMessage> =
+        captured(&c).iter().filter(|k| stable(&k.message).is_some()).collect();
     assert!(all.len() >= 5 * 4, "{} messages", all.len());
     for k in all {
         let bytes = k.message.body.as_bytes().expect("a BytesMessage").clone();

@@ -22,7 +22,7 @@ fn header(m: &Message) -> Option<&StateTransferHeader> {
 fn traffic(c: &mut Cluster, names: &[&str]) {
     for _ in 0..20 {
         for n in names {
-            cast(c, n, 1, 300);
+            multicast(c, n, 1, 300);
         }
         c.run_for(Duration::from_millis(20));
     }
@@ -36,10 +36,10 @@ fn contents(c: &Cluster, name: &str) -> Vec<MessageId> {
 
 /// C requests A's state. The response takes three seconds, during which `meanwhile` runs.
 fn fetch_state_during(meanwhile: impl FnOnce(&mut Cluster), after: &[&str]) -> Cluster {
-    let mut c = group(reporting_after(50_000), &["A", "B", "C"]);
+    let mut c = group(plan_with_stable_max_bytes(50_000), &["A", "B", "C"]);
     traffic(&mut c, &["A", "B", "C"]);
-    c.start_census_keeping(&["STATE_TRANSFER"]);
-    rule(&mut c, Some("A"), ("STATE_TRANSFER", "*"), Action::Delay(3 * SECOND));
+    c.start_capturing_messages(&["STATE_TRANSFER"]);
+    add_fault_rule(&mut c, Some("A"), ("STATE_TRANSFER", "*"), Action::Delay(3 * SECOND));
     c.fetch_state("C", Some("A"), 60 * SECOND);
     traffic(&mut c, &["A", "B", "C"]);
     meanwhile(&mut c);
@@ -87,7 +87,7 @@ fn state_digest_stays_valid_across_a_leave() {
 
 fn a_state_comes_with_the_names_of_its_members() {
     let c = fetch_state_during(|c| c.start("D"), &["A", "B", "C", "D"]);
-    let digests: Vec<_> = kept(&c)
+    let digests: Vec<_> = captured(&c)
         .iter()
         .filter_map(|k| header(&k.message).filter(|h| h.kind == StateTransferKind::Response))
         .map(|h| h.digest.as_ref().expect("with a digest"))

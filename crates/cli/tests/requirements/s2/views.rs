@@ -15,8 +15,8 @@ crate::tests![
 ];
 
 fn existing_members_get_the_view_of_a_join_without_a_digest() {
-    let mut c = group(reporting_after(50_000), &["A", "B", "C"]);
-    c.start_census_keeping(&["GMS"]);
+    let mut c = group(plan_with_stable_max_bytes(50_000), &["A", "B", "C"]);
+    c.start_capturing_messages(&["GMS"]);
     c.start("D");
     assert!(c.run_until(20 * SECOND, |c| has_full_view(c, &["A", "B", "C", "D"])));
     let views = view_digests(&c, GmsKind::View);
@@ -28,7 +28,7 @@ fn existing_members_get_the_view_of_a_join_without_a_digest() {
 /// Returns the seqnos of the application messages of `sender`, as captured from the network.
 fn seqnos_of(c: &Cluster, sender: &str) -> BTreeMap<MessageId, i64> {
     let host = c.host(sender).expect("started earlier");
-    let from_it = kept(c).iter().filter(|k| k.from == host);
+    let from_it = captured(c).iter().filter(|k| k.from == host);
     let numbered = from_it.filter_map(|k| {
         let Some(Header::NakAck(NakAckHeader::Msg(n))) = k.message.headers.get(ProtId::NAKACK2)
         else {
@@ -42,11 +42,11 @@ fn seqnos_of(c: &Cluster, sender: &str) -> BTreeMap<MessageId, i64> {
 /// D joins while A sends. D must deliver A's messages starting right after the seqno in its
 /// JOIN_RSP. The test decodes that response from its own bytes, without any state of the receiver.
 fn joining_member_starts_at_its_join_digest() {
-    let mut c = group(reporting_after(50_000), &["A", "B"]);
-    c.start_census_keeping(&["GMS", "NAKACK2"]);
+    let mut c = group(plan_with_stable_max_bytes(50_000), &["A", "B"]);
+    c.start_capturing_messages(&["GMS", "NAKACK2"]);
     let traffic = |c: &mut Cluster, times: u32| {
         for _ in 0..times {
-            cast(c, "A", 1, 200);
+            multicast(c, "A", 1, 200);
             c.run_for(Duration::from_millis(5));
         }
     };
@@ -59,20 +59,23 @@ fn joining_member_starts_at_its_join_digest() {
     traffic(&mut c, 50);
     c.run_for(2 * SECOND);
 
-    let is_response = |k: &&Kept| gms(&k.message).is_some_and(|h| h.kind == GmsKind::JoinRsp);
-    let response = kept(&c).iter().find(is_response).expect("D got a join response");
+    let is_response =
+        |k: &&CapturedMessage| gms(&k.message).is_some_and(|h| h.kind == GmsKind::JoinRsp);
+    let response = captured(&c).iter().find(is_response).expect("D got a join response");
     let bytes = response.message.body.as_bytes().expect("a payload").clone();
     let response = JoinRsp::from_bytes(bytes).expect("self-contained");
-    let (view, digest) = (response.view.expect("in"), response.digest.expect("with a digest"));
+    let (view, digest) =
+        (response.view.expect("the response has no view"), response.digest.expect("with a digest"));
     let full = digest.resolve(view.members()).expect("one pair for each member of its own view");
     let a = id(&c, "A");
-    let begins = full.entries.iter().find(|(m, _)| m.uuid() == Some(a)).expect("A").1.delivered;
+    let start_seqno =
+        full.entries.iter().find(|(m, _)| m.uuid() == Some(a)).expect("A").1.delivered;
 
     let seqnos = seqnos_of(&c, "A");
     let incarnation = c.incarnation("D");
     let received: Vec<i64> = c
         .history()
-        .facts
+        .entries
         .iter()
         .filter(|f| f.incarnation == incarnation)
         .filter_map(|f| match &f.event {
@@ -80,15 +83,15 @@ fn joining_member_starts_at_its_join_digest() {
             _ => None,
         })
         .collect();
-    let mut later: Vec<i64> = seqnos.values().copied().filter(|n| *n > begins).collect();
+    let mut later: Vec<i64> = seqnos.values().copied().filter(|n| *n > start_seqno).collect();
     later.sort_unstable();
-    assert!(begins > 0 && !later.is_empty());
-    assert_eq!(received, later, "all of A's messages after {begins}, in order, once each");
+    assert!(start_seqno > 0 && !later.is_empty());
+    assert_eq!(received, later, "all of A's messages after {start_seqno}, in order, once each");
 }
 
 fn only_merged_views_carry_a_digest() {
-    let mut c = group(reporting_after(50_000), &["A", "B", "C"]);
-    c.start_census_keeping(&["GMS"]);
+    let mut c = group(plan_with_stable_max_bytes(50_000), &["A", "B", "C"]);
+    c.start_capturing_messages(&["GMS"]);
     c.leave("C");
     assert!(c.run_until(20 * SECOND, |c| has_full_view(c, &["A", "B"])));
     c.restart("C");

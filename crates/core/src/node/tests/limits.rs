@@ -7,7 +7,7 @@ use crate::node::link::{LinkConfig, LinkEvent};
 use crate::node::links::Links;
 use crate::node::mesh::Mesh;
 use crate::node::out::Out;
-use crate::node::{Cast, Closing, Port, RawEvent, RawOp};
+use crate::node::{Closing, DatagramDest, Port, RawEvent, RawOp};
 use crate::stack::net::{ConnId, NetEvent, OutFrame, Route};
 use crate::testing::test_stack::id;
 use crate::wire::{Body, Frame, FrameBody, Message};
@@ -159,7 +159,7 @@ fn packets_are_single_or_list_and_encoded_once() {
         &mut out,
     );
     datagrams_io.send(Time::ZERO, Packet::Frame(&frame(Route::Peer(at(1)), &[3])), &mut out);
-    let packets: Vec<(Cast, Bytes)> = out
+    let packets: Vec<(DatagramDest, Bytes)> = out
         .raw
         .into_iter()
         .filter_map(|op| match op {
@@ -168,7 +168,7 @@ fn packets_are_single_or_list_and_encoded_once() {
         })
         .collect();
     assert_eq!(packets[0].1.as_ptr(), packets[1].1.as_ptr());
-    assert_eq!((packets[0].0, packets[1].0), (Cast::To(at(1)), Cast::To(at(2))));
+    assert_eq!((packets[0].0, packets[1].0), (DatagramDest::To(at(1)), DatagramDest::To(at(2))));
     let list = Frame::decode(packets[0].1.clone()).expect("a valid packet");
     assert!(matches!(list.body, FrameBody::List { ref messages, .. } if messages.len() == 2));
     let single = Frame::decode(packets[2].1.clone()).expect("a valid packet");
@@ -250,5 +250,5 @@ fn idle_connection_closes_and_reopens_on_demand() {
     );
     assert_eq!(links.deadline(), None);
     links.send(after(40), at(1), Bytes::from_static(b"1234"), &mut out);
-    assert!(links.is_busy(at(1)));
+    assert!(links.is_open_or_pending(at(1)));
 }

@@ -43,7 +43,7 @@ fn simultaneous_connects_leave_one_connection_and_lose_nothing() {
         n.multicast(1, b"b2");
         n.run(ms(3_000));
         assert_eq!(n.streams_between(Port::Transport, 0, 1), 1, "seed {seed}");
-        assert_eq!((n.ends_of(0), n.ends_of(1)), (1, 1), "seed {seed}");
+        assert_eq!((n.open_socket_count(0), n.open_socket_count(1)), (1, 1), "seed {seed}");
         for (i, expected) in [(0, [b"b1", b"b2"]), (1, [b"a1", b"a2"])] {
             for e in expected {
                 assert!(n.payloads(i).contains(&&e[..]), "seed {seed}: {i} misses {e:?}");
@@ -93,7 +93,7 @@ fn restart_replaces_a_half_open_connection() {
             n.run(ms(100));
             assert_eq!(n.payloads(restarted), [&b"to the new one"[..]]);
             assert_eq!(n.payloads(survivor), [&b"from the new one"[..]]);
-            assert_eq!((n.ends_of(0), n.ends_of(1)), (1, 1));
+            assert_eq!((n.open_socket_count(0), n.open_socket_count(1)), (1, 1));
         }
     }
 }
@@ -193,7 +193,7 @@ fn connect_attempt_times_out() {
     assert_eq!(count_link_events(&n, 0, "unreachable"), 0);
     n.run(ms(20));
     assert_eq!(count_link_events(&n, 0, "unreachable"), 1);
-    assert_eq!(n.ends_of(0), 0);
+    assert_eq!(n.open_socket_count(0), 0);
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn leave_closes_gracefully_and_stops_connecting() {
     n.multicast(0, b"too late");
     n.run(ms(100));
     assert_eq!(n.payloads(1), [b"x"]);
-    assert_eq!((n.ends_of(0), n.ends_of(1)), (0, 0));
+    assert_eq!((n.open_socket_count(0), n.open_socket_count(1)), (0, 0));
 }
 
 #[test]
@@ -242,11 +242,11 @@ fn view_closes_old_connections_to_non_members() {
     n.run(ms(100));
     n.install(1, &[0, 1]);
     n.run(ms(20));
-    assert_eq!(n.ends_of(0), 2, "the third may be about to join");
+    assert_eq!(n.open_socket_count(0), 2, "the third may be about to join");
     n.run(ms(2_000));
     n.install(2, &[0, 1]);
     n.run(ms(20));
-    assert_eq!((n.streams_between(Port::Transport, 0, 1), n.ends_of(2)), (1, 0));
+    assert_eq!((n.streams_between(Port::Transport, 0, 1), n.open_socket_count(2)), (1, 0));
     assert_eq!(count_link_events(&n, 2, "closed by the peer"), 1);
 }
 
@@ -298,7 +298,7 @@ fn random_restarts_leave_one_connection_per_pair() {
         n.run(ms(50));
         for i in 0..3 {
             assert_eq!(n.payloads(i), [b"after", b"after"], "seed {seed}, member {i}");
-            assert_eq!(n.ends_of(i), 2, "seed {seed}, member {i}");
+            assert_eq!(n.open_socket_count(i), 2, "seed {seed}, member {i}");
         }
     }
 }

@@ -2,7 +2,7 @@
 //! crashes, restarts on the same address, half-open connections and paused members.
 
 use crate::node::{
-    Bound, Cast, Closing, LinkConfig, Node, NodeEnv, Port, RawEvent, RawOp, TransportKind,
+    Bound, Closing, DatagramDest, LinkConfig, Node, NodeEnv, Port, RawEvent, RawOp, TransportKind,
 };
 use crate::stack::net::{ConnId, NetEvent, NetOp, OutFrame, Route};
 use crate::testing::test_stack::{Probe, id};
@@ -222,7 +222,7 @@ impl Net {
         let mut node = Node::from_layers(layers, TransportKind::Tcp, LinkConfig::default(), env);
         node.submit(self.now, Command::Connect { cluster: Bytes::from_static(b"test") });
         self.nodes[i] = Some(node);
-        self.settle(i);
+        self.finish_turn(i);
     }
 
     /// Returns the UUID of the current incarnation of member `i`.
@@ -256,7 +256,7 @@ impl Net {
             Event::Membership(MembershipEvent::View(Arc::clone(&view))),
         );
         stack.inject_event(self.now, 0, Dir::Up, Event::Membership(MembershipEvent::View(view)));
-        self.settle(i);
+        self.finish_turn(i);
     }
 
     /// Injects an event at the top of member `i`.
@@ -265,7 +265,7 @@ impl Net {
         let Some(node) = &mut self.nodes[i] else { return };
         let top = node.stack().layer_names().count();
         node.stack_mut().inject_event(now, top, Dir::Down, ev);
-        self.settle(i);
+        self.finish_turn(i);
     }
 
     /// Multicasts `payload` from member `i`.
@@ -281,7 +281,7 @@ impl Net {
         let now = self.now;
         let node = self.nodes[i].as_mut().expect("the member is running");
         node.submit(now, Command::Send(send));
-        self.settle(i);
+        self.finish_turn(i);
     }
 
     /// Makes member `i` leave.
@@ -298,7 +298,10 @@ impl Net {
                 if self.streams[s][e].owner == EndOwner::Member(i) && self.streams[s][e].open {
                     self.streams[s][e].open = false;
                     if !silently {
-                        self.arrive_at(s, 1 - e, |conn| RawEvent::Closed { conn, reset: true });
+                        self.schedule_at_end(s, 1 - e, |conn| RawEvent::Closed {
+                            conn,
+                            reset: true,
+                        });
                     }
                 }
             }
@@ -309,7 +312,7 @@ impl Net {
     pub(crate) fn thaw(&mut self, i: usize) {
         self.frozen[i] = false;
         for ev in core::mem::take(&mut self.held[i]) {
-            self.hand_over(i, ev);
+            self.pass_to_member(i, ev);
         }
     }
 
@@ -321,7 +324,7 @@ impl Net {
     /// Writes to a stream as the non-member that opened it.
     pub(crate) fn foreign_write(&mut self, stream: usize, bytes: &'static [u8]) {
         let bytes = Bytes::from_static(bytes);
-        self.arrive_at(stream, 1, |conn| RawEvent::Received { conn, bytes });
+        self.schedule_at_end(stream, 1, |conn| RawEvent::Received { conn, bytes });
     }
 
     fn open(&mut self, owner: EndOwner, conn: ConnId, to: SocketAddr, port: Port) -> usize {
@@ -343,7 +346,7 @@ impl Net {
         if !self.filtered.contains(&to) {
             let at = self.random_arrival_time();
             self.streams[stream][1].next_arrival = at;
-            self.arrive(at, Arrival::Syn { stream, to, port });
+            self.schedule(at, Arrival::Syn { stream, to, port });
         }
         stream
     }
@@ -352,21 +355,21 @@ impl Net {
         self.now + self.rng.duration(self.delay.0, self.delay.1)
     }
 
-    fn arrive(&mut self, at: Time, arrival: Arrival) {
+    fn schedule(&mut self, at: Time, arrival: Arrival) {
         self.arrivals.insert((at, self.next), arrival);
         self.next += 1;
     }
 
-    fn arrive_at(&mut self, stream: usize, end: usize, ev: impl FnOnce(ConnId) -> RawEvent) {
+    fn schedule_at_end(&mut self, stream: usize, end: usize, ev: impl FnOnce(ConnId) -> RawEvent) {
         let at = self.random_arrival_time().max(self.streams[stream][end].next_arrival);
         self.streams[stream][end].next_arrival = at;
         let ev = ev(self.streams[stream][end].conn);
-        self.arrive(at, Arrival::Stream(stream, end, ev));
+        self.schedule(at, Arrival::Stream(stream, end, ev));
     }
 
     /// Ends the turn (one event-loop iteration) of member `i`, performs its network operations, and
     /// collects its other output.
-    fn settle(&mut self, i: usize) {
+    fn finish_turn(&mut self, i: usize) {
         let now = self.now;
         let Some(node) = &mut self.nodes[i] else { return };
         node.end_turn(now);
@@ -396,24 +399,25 @@ impl Net {
             RawOp::Write { conn, bytes } => {
                 let Some((s, e)) = self.end(i, conn) else { return };
                 let len = bytes.len();
-                self.arrive_at(s, e, |conn| RawEvent::Written { conn, bytes: len });
-                self.arrive_at(s, 1 - e, |conn| RawEvent::Received { conn, bytes });
+                self.schedule_at_end(s, e, |conn| RawEvent::Written { conn, bytes: len });
+                self.schedule_at_end(s, 1 - e, |conn| RawEvent::Received { conn, bytes });
             }
             RawOp::Close { conn, how } => {
                 let Some((s, e)) = self.end(i, conn) else { return };
                 self.streams[s][e].open = false;
-                self.arrive_at(s, 1 - e, |conn| RawEvent::Closed {
+                self.schedule_at_end(s, 1 - e, |conn| RawEvent::Closed {
                     conn,
                     reset: how == Closing::Abort,
                 });
             }
-            RawOp::Datagram { to: Cast::To(to), bytes, .. } => {
+            RawOp::Datagram { to: DatagramDest::To(to), bytes, .. } => {
                 let at = self.random_arrival_time();
                 if let Some(n) = (0..self.nodes.len()).find(|n| transport(*n) == to) {
-                    self.arrive(at, Arrival::Datagram(n, transport(i), bytes));
+                    self.schedule(at, Arrival::Datagram(n, transport(i), bytes));
                 }
             }
-            RawOp::Datagram { to: Cast::Group | Cast::Discovery, .. } | RawOp::Finished => {}
+            RawOp::Datagram { to: DatagramDest::Group | DatagramDest::Discovery, .. }
+            | RawOp::Finished => {}
         }
     }
 
@@ -427,20 +431,20 @@ impl Net {
     }
 
     /// Passes a socket event to member `i`, or queues it if the member is paused.
-    fn hand_over(&mut self, i: usize, ev: RawEvent) {
+    fn pass_to_member(&mut self, i: usize, ev: RawEvent) {
         if self.frozen[i] {
             return self.held[i].push(ev);
         }
         if let Some(node) = &mut self.nodes[i] {
             node.receive(self.now, ev);
-            self.settle(i);
+            self.finish_turn(i);
         }
     }
 
     fn deliver(&mut self, arrival: Arrival) {
         match arrival {
             Arrival::Datagram(i, from, bytes) => {
-                self.hand_over(i, RawEvent::Datagram { from, bytes });
+                self.pass_to_member(i, RawEvent::Datagram { from, bytes });
             }
             Arrival::Syn { stream, to, port } => {
                 let listener = (0..self.nodes.len())
@@ -448,15 +452,18 @@ impl Net {
                     .filter(|n| self.nodes[*n].as_ref().is_some_and(|x| !x.is_finished()));
                 let Some(i) = listener else {
                     let refused = true;
-                    self.arrive_at(stream, 0, |conn| RawEvent::ConnectFailed { conn, refused });
+                    self.schedule_at_end(stream, 0, |conn| RawEvent::ConnectFailed {
+                        conn,
+                        refused,
+                    });
                     return;
                 };
                 let far = &mut self.streams[stream][1];
                 (far.owner, far.incarnation, far.open) =
                     (EndOwner::Member(i), self.incarnations[i], true);
                 let (conn, from) = (far.conn, ([127, 0, 0, 1], 40_000 + stream as u16).into());
-                self.arrive_at(stream, 0, |conn| RawEvent::Connected { conn });
-                self.hand_over(i, RawEvent::Accepted { conn, port, from });
+                self.schedule_at_end(stream, 0, |conn| RawEvent::Connected { conn });
+                self.pass_to_member(i, RawEvent::Accepted { conn, port, from });
             }
             Arrival::Stream(stream, end, ev) => {
                 let e = &self.streams[stream][end];
@@ -472,7 +479,7 @@ impl Net {
                 match e.owner {
                     EndOwner::Foreign => self.foreign_events.push((ConnId(stream as u64), ev)),
                     EndOwner::Member(i) if self.incarnations[i] == e.incarnation => {
-                        self.hand_over(i, ev)
+                        self.pass_to_member(i, ev)
                     }
                     EndOwner::Member(_) => {}
                 }
@@ -492,7 +499,7 @@ impl Net {
         if let (RawEvent::Received { .. }, true, true) =
             (ev, alive, self.streams[stream][1 - end].open)
         {
-            self.arrive_at(stream, 1 - end, |conn| RawEvent::Closed { conn, reset: true });
+            self.schedule_at_end(stream, 1 - end, |conn| RawEvent::Closed { conn, reset: true });
         }
     }
 
@@ -515,7 +522,7 @@ impl Net {
                     self.now = self.now.max(at);
                     let node = self.nodes[i].as_mut().expect("a running member has timers");
                     node.advance(self.now, false);
-                    self.settle(i);
+                    self.finish_turn(i);
                 }
                 _ => break,
             }
@@ -537,7 +544,7 @@ impl Net {
     }
 
     /// Returns the number of stream ends that member `i` has open, regardless of the other end.
-    pub(crate) fn ends_of(&self, i: usize) -> usize {
+    pub(crate) fn open_socket_count(&self, i: usize) -> usize {
         let held = |e: &&End| {
             e.open && e.owner == EndOwner::Member(i) && e.incarnation == self.incarnations[i]
         };

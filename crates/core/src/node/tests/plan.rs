@@ -80,7 +80,7 @@ impl Hub {
         for op in ops {
             let RawOp::Datagram { to, bytes, .. } = op else { continue };
             for j in 0..self.nodes.len() {
-                if to == Cast::Group || to == Cast::To(at(j)) {
+                if to == DatagramDest::Group || to == DatagramDest::To(at(j)) {
                     packets
                         .push_back((j, RawEvent::Datagram { from: at(i), bytes: bytes.clone() }));
                 }

@@ -2,7 +2,7 @@
 //! individual messages. A cluster multicasts the same packets and delivers the same messages
 //! whether its sends are submitted as runs or one by one, also under packet loss.
 
-use crate::node::{Bound, Cast, Node, NodeEnv, RawEvent, RawOp};
+use crate::node::{Bound, DatagramDest, Node, NodeEnv, RawEvent, RawOp};
 use crate::plan::StackPlan;
 use crate::protocols::sequencer::SequencerConfig;
 use crate::testing::test_stack::id;
@@ -100,13 +100,13 @@ impl Cluster {
     fn pass(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
-            while self.turns() {}
+            while self.run_turn_at_all() {}
             self.now += Duration::from_millis(1);
         }
     }
 
     /// Runs one turn at each member. Returns whether any packet or message moved.
-    fn turns(&mut self) -> bool {
+    fn run_turn_at_all(&mut self) -> bool {
         let mut busy = false;
         for i in 0..MEMBERS {
             while let Some((from, bytes)) = self.mailboxes[i].pop_front() {
@@ -137,12 +137,12 @@ impl Cluster {
             }
             while let Some(op) = self.nodes[i].poll_raw() {
                 let RawOp::Datagram { to, bytes, .. } = op else { continue };
-                if to == Cast::Group {
+                if to == DatagramDest::Group {
                     self.packets[i].push(bytes.clone());
                 }
                 for j in (0..MEMBERS).filter(|j| *j != i) {
-                    let meant = to == Cast::Group || to == Cast::To(at(j));
-                    if meant && self.rng.below(100) >= self.loss {
+                    let is_recipient = to == DatagramDest::Group || to == DatagramDest::To(at(j));
+                    if is_recipient && self.rng.below(100) >= self.loss {
                         busy = true;
                         self.mailboxes[j].push_back((at(i), bytes.clone()));
                     }
@@ -184,7 +184,7 @@ fn sends(rng: &mut Rng, count: &mut u32) -> Vec<send::SendRequest> {
 }
 
 /// Runs a cluster in which all members send for a while.
-fn history(mode: Submit, loss: u64) -> Cluster {
+fn run_workload(mode: Submit, loss: u64) -> Cluster {
     let mut c = Cluster::formed(mode, loss);
     let (mut rng, mut count) = (Rng::new(42), 0);
     for _ in 0..60 {
@@ -201,7 +201,7 @@ fn history(mode: Submit, loss: u64) -> Cluster {
 
 #[test]
 fn runs_match_single_messages_on_wire_and_delivery() {
-    let (runs, single) = (history(Submit::InRuns, 0), history(Submit::OneByOne, 0));
+    let (runs, single) = (run_workload(Submit::InRuns, 0), run_workload(Submit::OneByOne, 0));
     assert!(runs.runs > 100, "{} runs were delivered", runs.runs);
     for i in 0..MEMBERS {
         assert!(runs.delivered[i].len() > 1000);
@@ -214,7 +214,7 @@ fn runs_match_single_messages_on_wire_and_delivery() {
 
 #[test]
 fn runs_deliver_all_messages_under_loss() {
-    let (runs, single) = (history(Submit::InRuns, 5), history(Submit::OneByOne, 0));
+    let (runs, single) = (run_workload(Submit::InRuns, 5), run_workload(Submit::OneByOne, 0));
     assert!(runs.runs > 50, "{} runs were delivered", runs.runs);
     for i in 0..MEMBERS {
         for of in 0..MEMBERS {
@@ -272,15 +272,19 @@ fn expanded_run_keeps_seqnos_and_account() {
     let mut run = MessageRun::sent(id(3), [&b"abc"[..], b"de"].map(Bytes::from_static).to_vec());
     run.numbers = Some((crate::wire::ProtId::NAKACK2, i64::MAX));
     run.account.pool = crate::Pool::Multicast;
-    run.account.floor = 3;
+    run.account.min_cost = 3;
     let sum = run.consumed().expect("there are messages");
     assert_eq!((sum.messages, sum.bytes, sum.from), (2, 6, id(3)));
     let batch = run.into_batch();
     let numbers: Vec<Option<i64>> =
-        batch.messages().iter().map(|m| crate::types::message::multicast_number(m)).collect();
+        batch.messages().iter().map(|m| crate::types::message::multicast_seqno(m)).collect();
     assert_eq!(numbers, [Some(i64::MAX), Some(i64::MIN)]);
     assert!(batch.messages().iter().all(|m| m.src == Some(id(3).into())));
-    assert!(batch.marks().meets(crate::types::batch::Marks::of(crate::wire::ProtId::NAKACK2)));
+    assert!(
+        batch
+            .header_ids()
+            .intersects(crate::types::batch::ProtIdSet::of(crate::wire::ProtId::NAKACK2))
+    );
 }
 
 #[test]

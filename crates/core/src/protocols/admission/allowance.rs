@@ -2,12 +2,12 @@
 //!
 //! Each destination has a token bucket. A `NO_FC` message takes its size from it, and every four
 //! bytes that flow control admits put one byte back. A message that exceeds the bucket's content
-//! loses its flag and waits for credit like any other. When a receiver stops consuming, flow control
-//! blocks and the bucket is no longer refilled, so its backlog of such messages is at most
+//! loses its flag and waits for credit like any other. When a receiver stops consuming, flow
+//! control blocks and the bucket is no longer refilled, so its backlog of such messages is at most
 //! [`ALLOWANCE`] plus a quarter of its flow-controlled backlog. This needs no acknowledgement, and
 //! so works with every stack and with JGroups.
 
-use crate::protocols::reliable::LEAST_COST;
+use crate::protocols::reliable::MIN_MESSAGE_COST;
 use crate::{OpId, Uuid, View};
 use alloc::collections::BTreeMap;
 
@@ -19,14 +19,14 @@ const REFILL_RATIO: u64 = 4;
 
 /// The buckets of all destinations; `None` is the multicast bucket.
 #[derive(Debug, Default)]
-pub(super) struct Allowance {
+pub(super) struct BypassBuckets {
     /// Bytes missing from each bucket that is not full.
     spent: BTreeMap<Option<Uuid>, u64>,
     /// Operations that refill a bucket if they succeed, with the size of their message.
     pending: BTreeMap<OpId, (Option<Uuid>, u64)>,
 }
 
-impl Allowance {
+impl BypassBuckets {
     /// Takes `bytes` from the bucket of `dest`, and returns whether the message keeps its flag.
     ///
     /// The second half of the bucket is reserved for messages that would otherwise wait.
@@ -36,7 +36,7 @@ impl Allowance {
         bytes: u64,
         would_wait: impl FnOnce() -> bool,
     ) -> bool {
-        let spent = self.spent.get(&dest).copied().unwrap_or(0) + bytes.max(LEAST_COST);
+        let spent = self.spent.get(&dest).copied().unwrap_or(0) + bytes.max(MIN_MESSAGE_COST);
         let allowed = spent <= ALLOWANCE / 2 || (spent <= ALLOWANCE && would_wait());
         if allowed {
             self.spent.insert(dest, spent);
@@ -53,7 +53,7 @@ impl Allowance {
             self.pending.insert(op, (dest, bytes));
             return;
         }
-        *spent = spent.saturating_sub(bytes.max(LEAST_COST) / REFILL_RATIO);
+        *spent = spent.saturating_sub(bytes.max(MIN_MESSAGE_COST) / REFILL_RATIO);
         if *spent == 0 {
             self.spent.remove(&dest);
         }
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn the_second_half_is_reserved_for_messages_that_would_wait() {
-        let mut allowance = Allowance::default();
+        let mut allowance = BypassBuckets::default();
         assert!(allowance.take(None, ALLOWANCE / 2, || false));
         assert!(!allowance.take(None, 1, || false));
         assert!(allowance.take(None, ALLOWANCE / 2, || true));
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn only_messages_that_were_sent_refill_the_bucket() {
-        let mut allowance = Allowance::default();
+        let mut allowance = BypassBuckets::default();
         assert!(allowance.take(None, ALLOWANCE, || true));
         allowance.refill(None, 4_000, Some(OpId(1)));
         allowance.refill(None, 4_000, Some(OpId(2)));

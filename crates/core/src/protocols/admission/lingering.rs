@@ -4,7 +4,7 @@
 //! its leave: it first sends the messages that it has already accepted from the application, and
 //! then waits for their receivers to confirm that they have arrived.
 
-use super::queues::{QueueKey, Waiting};
+use super::queues::{QueueKey, QueuedMessage};
 use super::{Admission, State};
 use crate::stack::query::Outstanding;
 use crate::{
@@ -41,9 +41,10 @@ impl Admission {
             return Flow::Stop;
         }
         self.state = State::Closed;
-        let closed = |_: QueueKey, w: &Waiting| w.msg.token.as_ref().map(|_| SendRefusal::Closed);
+        let closed =
+            |_: QueueKey, w: &QueuedMessage| w.msg.token.as_ref().map(|_| SendRefusal::Closed);
         self.refuse_waiting(closed, cx);
-        if self.addressed.is_empty() {
+        if self.unconfirmed_destinations.is_empty() {
             return Flow::Pass;
         }
         let (began, outstanding) = (cx.now, Outstanding::default());
@@ -85,7 +86,9 @@ impl Admission {
         }
         if all_sent {
             wait.confirming = true;
-            self.addressed.iter().for_each(|to| cx.raise(Dir::Down, AckEvent::Confirm(*to)));
+            self.unconfirmed_destinations
+                .iter()
+                .for_each(|to| cx.raise(Dir::Down, AckEvent::Confirm(*to)));
         }
         cx.arm(LINGER, cx.now + stalled.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
         self.state = State::Lingering(wait);
@@ -93,14 +96,14 @@ impl Admission {
 
     pub(super) fn leave(&mut self, cx: &mut Cx<'_>) {
         cx.raise(Dir::Up, MembershipEvent::Closing);
-        self.shut(cx);
+        self.close_immediately(cx);
         cx.raise(Dir::Down, MembershipEvent::Disconnect);
     }
 
     /// Closes the layer without further waiting, and refuses all queued messages.
-    pub(super) fn shut(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn close_immediately(&mut self, cx: &mut Cx<'_>) {
         self.state = State::Closed;
-        self.addressed.clear();
+        self.unconfirmed_destinations.clear();
         self.refuse_waiting(|_, _| Some(SendRefusal::Closed), cx);
     }
 

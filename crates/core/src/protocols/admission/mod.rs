@@ -12,13 +12,13 @@ mod queues;
 pub use allowance::ALLOWANCE as NO_FC_ALLOWANCE;
 pub use lingering::LONGEST_LINGER;
 
-use crate::protocols::reliable::LEAST_COST;
+use crate::protocols::reliable::MIN_MESSAGE_COST;
 use crate::protocols::rsvp::MAX_OUTSTANDING;
 use crate::stack::app;
 use crate::stack::app::{StateEnd, StateFailure};
 use crate::stack::query::SendCapacity;
 use crate::stack::queued::{Filter, Path, Paths};
-use crate::stack::size::{LARGEST, too_large};
+use crate::stack::size::{MAX_PAYLOAD_LEN, too_large};
 use crate::types::send;
 use crate::types::send::SyncRequest;
 use crate::wire::{Address, Flags, Hints};
@@ -31,12 +31,12 @@ use crate::{
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
-use allowance::Allowance;
+use allowance::BypassBuckets;
 use core::time::Duration;
 use lingering::{LINGER, Lingering};
 use queues::{
-    QueueKey, Queues, To, Waiting, capacity, covers_earlier, held_up_by, is_queued, key_of,
-    start_head_wait, subset, would_overtake,
+    Destination, QueueKey, QueuedMessage, Queues, acks_cover_earlier, blocked_by_earlier, capacity,
+    is_queued, key_of, start_head_wait, subset, would_overtake,
 };
 
 crate::attributes! {
@@ -61,11 +61,11 @@ pub struct Admission {
     /// The driver's last report of how many requests it has accepted and submitted.
     backlog: app::Backlog,
     /// The limit on reliable messages that bypass flow control.
-    allowance: Allowance,
+    allowance: BypassBuckets,
     /// The number of messages in `waiting`.
     count: u64,
     /// The application's operations that have not completed.
-    operations: BTreeMap<OpId, Pending>,
+    operations: BTreeMap<OpId, PendingLocation>,
     /// The number of operations whose deadline expired.
     expired: u64,
     /// The value of the last `CallsPending` event.
@@ -79,14 +79,14 @@ pub struct Admission {
     send_timeouts: [Option<Duration>; 2],
     /// The destinations (`None` for all members) of messages whose arrival no acknowledgement or
     /// reply will confirm. Before leaving, this member asks these destinations for confirmation.
-    addressed: BTreeSet<Option<Uuid>>,
+    unconfirmed_destinations: BTreeSet<Option<Uuid>>,
     /// The view against which the destinations of waiting messages were last checked.
     checked_view: Option<ViewId>,
 }
 
 /// Where an operation is pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pending {
+enum PendingLocation {
     /// In this layer or below, with a deadline timer here.
     Timed,
     /// In this layer or below.
@@ -134,14 +134,14 @@ impl Admission {
             waiting: BTreeMap::new(),
             serial: 1,
             backlog: app::Backlog::default(),
-            allowance: Allowance::default(),
+            allowance: BypassBuckets::default(),
             count: 0,
             operations: BTreeMap::new(),
             expired: 0,
             reported_pending: false,
             window_full: false,
             send_timeouts: [None; 2],
-            addressed: BTreeSet::new(),
+            unconfirmed_destinations: BTreeSet::new(),
             checked_view: None,
         }
     }
@@ -162,8 +162,10 @@ impl Admission {
         let credit_deadline = timeout.map(|t| cx.now + t);
         let deadline = send.deadline.into_iter().chain(until).chain(credit_deadline).min();
         let token = send.op.map(|op| {
-            self.operations
-                .insert(op, if deadline.is_some() { Pending::Timed } else { Pending::Below });
+            self.operations.insert(
+                op,
+                if deadline.is_some() { PendingLocation::Timed } else { PendingLocation::Below },
+            );
             cx.app_token(op)
         });
         if let Some(why) = self.refusal(&send, cx) {
@@ -190,14 +192,14 @@ impl Admission {
             cx.arm(TimerKey(op.0), at);
         }
         if msg.sync.is_none() {
-            self.addressed.insert(msg.dest.as_ref().and_then(Address::uuid));
+            self.unconfirmed_destinations.insert(msg.dest.as_ref().and_then(Address::uuid));
         }
-        self.enter(msg, send.try_only, cx);
+        self.pass_or_queue(msg, send.try_only, cx);
     }
 
     /// Passes the message down if there is capacity and its queue is empty; otherwise queues or
     /// refuses it.
-    fn enter(&mut self, mut msg: Message, try_only: bool, cx: &mut Cx<'_>) {
+    fn pass_or_queue(&mut self, mut msg: Message, try_only: bool, cx: &mut Cx<'_>) {
         msg.serial = self.next_serial();
         let key = key_of(&msg);
         let bytes = msg.length() as u64;
@@ -218,7 +220,7 @@ impl Admission {
         if enters {
             return self.pass_down(msg, false, cx);
         }
-        let waiting = Waiting { msg, bytes, head_since: cx.now, reported: false };
+        let waiting = QueuedMessage { msg, bytes, head_since: cx.now, reported: false };
         self.waiting.entry(key).or_default().push_back(waiting);
         self.count += 1;
         self.rearm(cx);
@@ -252,11 +254,11 @@ impl Admission {
     fn may_bypass_credit(&mut self, msg: &Message, behind_others: bool, cx: &Cx<'_>) -> bool {
         let key = key_of(msg);
         let dest = match key.0 {
-            To::All => None,
-            To::One(member) => Some(member),
-            To::Subset => return false,
+            Destination::All => None,
+            Destination::One(member) => Some(member),
+            Destination::Subset => return false,
         };
-        let (path, covers) = (Path::of(msg, dest.is_none(), cx), covers_earlier(msg));
+        let (path, covers) = (Path::of(msg, dest.is_none(), cx), acks_cover_earlier(msg));
         let earlier =
             Filter { dest, before: msg.serial, paths: Paths::Only(path), accepted_only: !covers };
         let overtakes = match path {
@@ -291,14 +293,15 @@ impl Admission {
         if send.op.is_some() && suspended(cx) == Some(PrimaryStatus::No) {
             return Some(SendRefusal::NotPrimary);
         }
-        let no_rsvp = send.sync.is_some() && cx.ask_below(|reply| Query::Syncs(reply)).is_none();
+        let no_rsvp =
+            send.sync.is_some() && cx.ask_below(|reply| Query::PendingSyncSends(reply)).is_none();
         no_rsvp.then_some(SendRefusal::NoRsvp)
     }
 
     /// Starts a state transfer. It counts as a pending operation, so this member keeps granting
     /// credit for unconsumed messages (overdraft) while it waits.
     fn fetch_state(&mut self, request: app::FetchState, cx: &mut Cx<'_>) {
-        self.operations.insert(request.op, Pending::Below);
+        self.operations.insert(request.op, PendingLocation::Below);
         let end = match (&self.state, cx.ask_below(|reply| Query::StateLimit(reply))) {
             (State::Lingering(_) | State::Closed, _) => StateEnd::Closed,
             (State::Joining | State::Open, None) => StateEnd::NotInStack,
@@ -313,8 +316,8 @@ impl Admission {
     /// here, because a flush only waits for earlier messages and has no message of its own to
     /// withdraw.
     fn flush(&mut self, op: OpId, timeout: Option<Duration>, cx: &mut Cx<'_>) {
-        self.operations.insert(op, Pending::Below);
-        let why = match cx.ask_below(|reply| Query::Syncs(reply)) {
+        self.operations.insert(op, PendingLocation::Below);
+        let why = match cx.ask_below(|reply| Query::PendingSyncSends(reply)) {
             _ if self.state != State::Open => SendRefusal::Closed,
             None => SendRefusal::NoRsvp,
             Some(_) => {
@@ -335,8 +338,10 @@ impl Admission {
             false => Err(SendRefusal::Closed),
         };
         let Some(op) = op else { return };
-        self.operations
-            .insert(op, if routed == Ok(Dir::Up) { Pending::Above } else { Pending::Below });
+        self.operations.insert(
+            op,
+            if routed == Ok(Dir::Up) { PendingLocation::Above } else { PendingLocation::Below },
+        );
         if let Err(why) = routed {
             let token = cx.app_token(op);
             cx.resolve(token, Err(why));
@@ -350,7 +355,7 @@ impl Admission {
     /// Returns whether this message may be passed down, and which members block it otherwise.
     fn capacity_for(&self, msg: &Message, cx: &Cx<'_>) -> SendCapacity {
         let mut capacity = self.capacity(key_of(msg), msg.length() as u64, cx);
-        if let Some(member) = held_up_by(&self.waiting, msg) {
+        if let Some(member) = blocked_by_earlier(&self.waiting, msg) {
             (capacity.queue_open, capacity.limited_by) = (false, [member].into());
         } else if would_overtake(&self.waiting, msg, cx) {
             capacity.queue_open = false;
@@ -369,14 +374,14 @@ impl Admission {
         let (mut bytes, mut messages) = (0u64, 0u64);
         let mut paths: Vec<Path> = Vec::new();
         let suspended = suspended(cx).is_some();
-        let mut ids = match cx.ask_below(|reply| Query::Syncs(reply)) {
+        let mut free_rsvp_ids = match cx.ask_below(|reply| Query::PendingSyncSends(reply)) {
             Some(open) => (MAX_OUTSTANDING as u64).saturating_sub(open),
             _ => u64::MAX,
         };
         for key in self.waiting.keys().copied().collect::<Vec<_>>() {
             let Some(mut queue) = self.waiting.remove(&key) else { continue };
             let mut capacity = self.capacity(key, queue.front().map_or(0, |w| w.bytes), cx);
-            if let (To::All, Some(left)) =
+            if let (Destination::All, Some(left)) =
                 (key.0, cx.ask_below(|reply| Query::SendWindowCapacity(reply)))
             {
                 capacity.free_bytes = capacity.free_bytes.min(left);
@@ -386,14 +391,14 @@ impl Admission {
             // a pending operation stay queued. Messages without one were already accepted while the
             // view was primary, and are passed down.
             while open
-                && ids > 0
+                && free_rsvp_ids > 0
                 && let Some(next) = queue.front()
                 && (next.op().is_none() || !suspended)
-                && held_up_by(&self.waiting, &next.msg).is_none()
+                && blocked_by_earlier(&self.waiting, &next.msg).is_none()
             {
-                let path = Path::of(&next.msg, key.0 == To::All, cx);
-                let unseen = paths.iter().any(|earlier| *earlier != path);
-                if (unseen && covers_earlier(&next.msg))
+                let path = Path::of(&next.msg, key.0 == Destination::All, cx);
+                let other_path_in_flight = paths.iter().any(|earlier| *earlier != path);
+                if (other_path_in_flight && acks_cover_earlier(&next.msg))
                     || would_overtake(&self.waiting, &next.msg, cx)
                 {
                     break;
@@ -405,7 +410,8 @@ impl Admission {
                 self.count -= 1;
                 bytes = bytes.saturating_add(w.bytes);
                 messages += 1;
-                ids -= u64::from(w.msg.sync.is_some() || w.msg.has(Flags::RSVP | Flags::RSVP_NB));
+                free_rsvp_ids -=
+                    u64::from(w.msg.sync.is_some() || w.msg.has(Flags::RSVP | Flags::RSVP_NB));
                 open = bytes < capacity.free_bytes && messages < capacity.free_messages;
                 self.pass_down(w.msg, messages > 1, cx);
                 start_head_wait(&mut queue, cx.now);
@@ -426,8 +432,10 @@ impl Admission {
     fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
         match self.operations.get(&op) {
             None => return,
-            Some(Pending::Above) => return cx.raise(Dir::Up, FlowEvent::Withdraw { op, cause }),
-            Some(Pending::Timed | Pending::Below) => {}
+            Some(PendingLocation::Above) => {
+                return cx.raise(Dir::Up, FlowEvent::Withdraw { op, cause });
+            }
+            Some(PendingLocation::Timed | PendingLocation::Below) => {}
         }
         self.expired += u64::from(cause == Withdrawal::Expired);
         let found = self.waiting.iter().find_map(|(key, queue)| {
@@ -466,10 +474,10 @@ impl Admission {
         };
         let view = view.clone();
         self.checked_view = Some(view.id);
-        let gone = |(to, _): QueueKey, w: &Waiting| {
+        let gone = |(to, _): QueueKey, w: &QueuedMessage| {
             let named = match &to {
-                To::One(member) => core::slice::from_ref(member),
-                To::All | To::Subset => subset(&w.msg),
+                Destination::One(member) => core::slice::from_ref(member),
+                Destination::All | Destination::Subset => subset(&w.msg),
             };
             let all_gone = named.iter().all(|m| !view.contains(*m));
             named.first().filter(|_| all_gone).copied().map(SendRefusal::NotMember)
@@ -480,7 +488,7 @@ impl Admission {
     /// Refuses the queued messages for which `which` returns a reason.
     fn refuse_waiting(
         &mut self,
-        which: impl Fn(QueueKey, &Waiting) -> Option<SendRefusal>,
+        which: impl Fn(QueueKey, &QueuedMessage) -> Option<SendRefusal>,
         cx: &mut Cx<'_>,
     ) {
         self.waiting.retain(|key, queue| {
@@ -509,7 +517,7 @@ impl Admission {
         match (suspended(cx), cx.group().primary) {
             (Some(PrimaryStatus::No), _) => {
                 let not_primary =
-                    |_: QueueKey, w: &Waiting| w.op().map(|_| SendRefusal::NotPrimary);
+                    |_: QueueKey, w: &QueuedMessage| w.op().map(|_| SendRefusal::NotPrimary);
                 self.refuse_waiting(not_primary, cx);
             }
             (_, Some(claim)) if claim.must_leave() && self.state == State::Open => {
@@ -526,7 +534,7 @@ impl Admission {
     /// Emits `Blocked` once for each queue head that has waited for [`REPORT_AFTER`].
     fn report(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now;
-        let due = |w: &Waiting| !w.reported && w.head_since + REPORT_AFTER <= now;
+        let due = |w: &QueuedMessage| !w.reported && w.head_since + REPORT_AFTER <= now;
         for w in self.waiting.values().filter_map(VecDeque::front).filter(|w| due(w)) {
             let by = match suspended(cx) {
                 Some(_) => primary_blockers(cx),
@@ -571,24 +579,25 @@ impl Protocol for Admission {
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
-        self.shut(cx);
+        self.close_immediately(cx);
     }
 
     /// Passes a run (consecutive multicasts) down as a unit if each of its messages would be passed
     /// down immediately.
     fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        let key = (To::All, false);
+        let key = (Destination::All, false);
         let open = self.state == State::Open && cx.group().view.is_some();
-        if !open || self.waiting.contains_key(&key) || run.longest() as u64 > LARGEST {
+        if !open || self.waiting.contains_key(&key) || run.longest() as u64 > MAX_PAYLOAD_LEN {
             return RunFlow::Split;
         }
-        self.addressed.insert(None);
+        self.unconfirmed_destinations.insert(None);
         let capacity = self.capacity(key, run.longest() as u64, cx);
-        let own = cx.ask_below(|reply| Query::SendWindowCapacity(reply)).unwrap_or(u64::MAX);
-        let cost = run.cost(LEAST_COST);
-        let leaves = capacity.immediate && cost <= capacity.credit;
+        let window_capacity =
+            cx.ask_below(|reply| Query::SendWindowCapacity(reply)).unwrap_or(u64::MAX);
+        let cost = run.cost(MIN_MESSAGE_COST);
+        let sent_immediately = capacity.immediate && cost <= capacity.credit;
         let may_wait = cost <= capacity.free_bytes && run.len() as u64 <= capacity.free_messages;
-        let fits = (leaves || may_wait) && cost <= own;
+        let fits = (sent_immediately || may_wait) && cost <= window_capacity;
         if !capacity.queue_open || !fits {
             return RunFlow::Split;
         }
@@ -609,7 +618,7 @@ impl Protocol for Admission {
             Command::Operation(operation) => self.operation(operation, cx),
             Command::AnswerState(answer) => {
                 if let Some(op) = answer.op {
-                    self.operations.insert(op, Pending::Below);
+                    self.operations.insert(op, PendingLocation::Below);
                 }
                 cx.raise(Dir::Down, StateEvent::AnswerState(answer));
             }
@@ -627,13 +636,13 @@ impl Protocol for Admission {
     /// their order. Control traffic is never queued.
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
         if !msg.hints.contains(Hints::AWAITED) {
-            self.addressed.insert(msg.dest.as_ref().and_then(Address::uuid));
+            self.unconfirmed_destinations.insert(msg.dest.as_ref().and_then(Address::uuid));
         }
         if msg.hints.contains(Hints::CONTROL) {
             return Flow::Pass;
         }
         msg.hints -= Hints::AWAITED;
-        self.enter(core::mem::take(msg), false, cx);
+        self.pass_or_queue(core::mem::take(msg), false, cx);
         Flow::Stop
     }
 
@@ -655,10 +664,10 @@ impl Protocol for Admission {
                         [Pool::Multicast, Pool::Unicast].map(|p| send_timeout(p, cx));
                 }
                 self.allowance.install(view);
-                self.addressed.retain(|to| to.is_none_or(|m| view.contains(m)));
+                self.unconfirmed_destinations.retain(|to| to.is_none_or(|m| view.contains(m)));
                 self.retry(cx);
             }
-            (Dir::Up, Event::Flow(FlowEvent::OwnWindow { full })) => {
+            (Dir::Up, Event::Flow(FlowEvent::SendWindowStatus { full })) => {
                 self.window_full = *full;
                 self.retry(cx);
             }
@@ -687,7 +696,7 @@ impl Protocol for Admission {
 
     fn on_sent(&mut self, key: u64, result: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
         self.allowance.operation_ended(OpId(key), result.is_ok());
-        if self.operations.remove(&OpId(key)) == Some(Pending::Timed) {
+        if self.operations.remove(&OpId(key)) == Some(PendingLocation::Timed) {
             cx.disarm(TimerKey(key));
         }
     }
@@ -697,7 +706,7 @@ impl Protocol for Admission {
         // A synchronous send may be queued until earlier messages have sequence numbers. No event
         // reports when that happens, so retry at the end of every event-loop iteration.
         let mut heads = self.waiting.values().filter_map(VecDeque::front);
-        if heads.any(|w| covers_earlier(&w.msg)) {
+        if heads.any(|w| acks_cover_earlier(&w.msg)) {
             self.retry(cx);
         }
         let pending = !self.operations.is_empty() || matches!(self.state, State::Lingering(_));
@@ -711,9 +720,9 @@ impl Protocol for Admission {
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
             Query::HeldByAdmission(dest, reply) => {
-                let to = dest.map_or(To::All, To::One);
+                let to = dest.map_or(Destination::All, Destination::One);
                 let waits = [false, true].iter().any(|oob| self.waiting.contains_key(&(to, *oob)));
-                (waits || self.state.is_closed() || self.window_full && to == To::All)
+                (waits || self.state.is_closed() || self.window_full && to == Destination::All)
                     .then(|| reply.send(()))?
             }
             Query::Queued(filter, reply) => {

@@ -13,14 +13,14 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 /// The non-empty queues.
-pub(super) type Queues = BTreeMap<QueueKey, VecDeque<Waiting>>;
+pub(super) type Queues = BTreeMap<QueueKey, VecDeque<QueuedMessage>>;
 
 /// The destination, and whether the messages are out of band.
-pub(super) type QueueKey = (To, bool);
+pub(super) type QueueKey = (Destination, bool);
 
 /// The destination of a queue. Messages to all subsets share `Subset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum To {
+pub(super) enum Destination {
     All,
     One(Uuid),
     Subset,
@@ -28,7 +28,7 @@ pub(super) enum To {
 
 /// A queued message.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct QueuedMessage {
     pub(super) msg: Message,
     pub(super) bytes: u64,
     /// When the message became the head of its queue. Only from then on does it count as blocked.
@@ -37,7 +37,7 @@ pub(super) struct Waiting {
     pub(super) reported: bool,
 }
 
-impl Waiting {
+impl QueuedMessage {
     pub(super) fn op(&self) -> Option<OpId> {
         self.msg.token.as_ref().and_then(SendToken::op)
     }
@@ -51,31 +51,33 @@ pub(super) fn subset(m: &Message) -> &[Uuid] {
 /// Returns the key of the queue for `m`.
 pub(super) fn key_of(m: &Message) -> QueueKey {
     let to = match m.dest.as_ref().and_then(Address::uuid) {
-        Some(member) => To::One(member),
-        None if subset(m).is_empty() => To::All,
-        None => To::Subset,
+        Some(member) => Destination::One(member),
+        None if subset(m).is_empty() => Destination::All,
+        None => Destination::Subset,
     };
     (to, m.has(Flags::OOB))
 }
 
 /// Returns a member for which another queue holds a message that `m` must not overtake.
-pub(super) fn held_up_by(queues: &Queues, m: &Message) -> Option<Uuid> {
+pub(super) fn blocked_by_earlier(queues: &Queues, m: &Message) -> Option<Uuid> {
     let (to, oob) = key_of(m);
     let earlier =
         |to| queues.get(&(to, oob)).into_iter().flatten().take_while(|w| w.msg.serial < m.serial);
     match to {
-        To::All => None,
-        To::One(d) => {
-            let named = earlier(To::Subset).any(|w| subset(&w.msg).contains(&d));
-            let first = earlier(To::Subset).next().filter(|_| named)?;
-            held_up_by(queues, &first.msg).or(Some(d))
+        Destination::All => None,
+        Destination::One(d) => {
+            let named = earlier(Destination::Subset).any(|w| subset(&w.msg).contains(&d));
+            let first = earlier(Destination::Subset).next().filter(|_| named)?;
+            blocked_by_earlier(queues, &first.msg).or(Some(d))
         }
-        To::Subset => subset(m).iter().copied().find(|d| earlier(To::One(*d)).next().is_some()),
+        Destination::Subset => {
+            subset(m).iter().copied().find(|d| earlier(Destination::One(*d)).next().is_some())
+        }
     }
 }
 
 /// Returns whether the acknowledgements of `m` also cover all earlier messages.
-pub(super) fn covers_earlier(m: &Message) -> bool {
+pub(super) fn acks_cover_earlier(m: &Message) -> bool {
     match &m.sync {
         Some(sync) => sync.level != SyncLevel::OnReceive,
         None => m.has(Flags::RSVP),
@@ -87,12 +89,14 @@ pub(super) fn is_queued(queues: &Queues, filter: &Filter) -> bool {
     queues.iter().any(|((to, _), queue)| {
         let messages = queue.iter().map(|w| &w.msg);
         match (*to, filter.dest) {
-            (To::All, None) => filter.matches(messages),
-            (To::One(to), Some(dest)) => to == dest && filter.matches(messages),
-            (To::Subset, Some(dest)) => {
+            (Destination::All, None) => filter.matches(messages),
+            (Destination::One(to), Some(dest)) => to == dest && filter.matches(messages),
+            (Destination::Subset, Some(dest)) => {
                 filter.matches(messages.filter(|m| subset(m).contains(&dest)))
             }
-            (To::All, Some(_)) | (To::One(_) | To::Subset, None) => false,
+            (Destination::All, Some(_)) | (Destination::One(_) | Destination::Subset, None) => {
+                false
+            }
         }
     })
 }
@@ -108,16 +112,16 @@ pub(super) fn would_overtake(queues: &Queues, m: &Message, cx: &Cx<'_>) -> bool 
         let filter = Filter { dest, before: m.serial, paths, accepted_only: false };
         is_queued(queues, &filter) || filter.matches_below(cx)
     };
-    covers_earlier(m)
+    acks_cover_earlier(m)
         && match key_of(m).0 {
-            To::All => has_earlier(None),
-            To::One(member) => has_earlier(Some(member)),
-            To::Subset => subset(m).iter().any(|member| has_earlier(Some(*member))),
+            Destination::All => has_earlier(None),
+            Destination::One(member) => has_earlier(Some(member)),
+            Destination::Subset => subset(m).iter().any(|member| has_earlier(Some(*member))),
         }
 }
 
 /// Starts the wait of the new head of `queue`, if there is one.
-pub(super) fn start_head_wait(queue: &mut VecDeque<Waiting>, now: Time) {
+pub(super) fn start_head_wait(queue: &mut VecDeque<QueuedMessage>, now: Time) {
     if let Some(first) = queue.front_mut() {
         first.head_since = now;
     }
@@ -135,16 +139,16 @@ pub(super) fn capacity(
         Some(size) => bytes.min(size),
         _ => bytes,
     };
-    let ask = |dest| {
+    let query_capacity = |dest| {
         cx.ask_below(|reply| Query::SendCapacity { dest, oob, bytes: first as usize, reply })
     };
     let replied = match to {
-        To::All => ask(None),
-        To::One(member) => ask(Some(member)),
+        Destination::All => query_capacity(None),
+        Destination::One(member) => query_capacity(Some(member)),
         // Each copy waits below for its own credit, so that a slow member blocks no other. The
         // message waits here only while RSVP has no free id.
-        To::Subset => match cx.ask_below(|reply| Query::Syncs(reply)) {
-            Some(open) if open >= MAX_OUTSTANDING as u64 => ask(None),
+        Destination::Subset => match cx.ask_below(|reply| Query::PendingSyncSends(reply)) {
+            Some(open) if open >= MAX_OUTSTANDING as u64 => query_capacity(None),
             _ => None,
         },
     };
@@ -159,7 +163,7 @@ pub(super) fn capacity(
             limited_by: Vec::new(),
         },
     };
-    if window_full && to == To::All {
+    if window_full && to == Destination::All {
         let more = stability_blockers(cx).into_iter().filter(|m| !capacity.limited_by.contains(m));
         let more: Vec<Uuid> = more.collect();
         capacity.limited_by.extend(more);

@@ -1,10 +1,10 @@
 //! Tests of early refusals and of the order of queued messages.
 //!
-//! `tagged(n)` is the UUID of rgroups member `n`, which has index `n - 1` in a cluster.
+//! `rgroups_uuid(n)` is the UUID of rgroups member `n`, which has index `n - 1` in a cluster.
 
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
-use crate::testing::cluster::{Cluster, tagged};
+use crate::testing::cluster::{Cluster, rgroups_uuid};
 use crate::types::attributes::ByteSize;
 use crate::types::send;
 use crate::wire::Body;
@@ -28,7 +28,7 @@ fn cluster(credit: u64) -> Cluster {
 fn nothing_is_sent_before_the_first_view_or_after_leaving() {
     use crate::testing::test_stack::TestStack;
     let layers = [Box::new(Admission::new(AdmissionConfig::default())) as Box<dyn Protocol>].into();
-    let mut s = TestStack::without_top_probe(1, tagged(1), layers);
+    let mut s = TestStack::without_top_probe(1, rgroups_uuid(1), layers);
     let refused = |s: &mut TestStack| {
         s.send(small(), Some(OpId(1)));
         s.app_events().into_iter().any(|ev| {
@@ -37,7 +37,7 @@ fn nothing_is_sent_before_the_first_view_or_after_leaving() {
         })
     };
     assert!(refused(&mut s));
-    let view = crate::View::new(1, tagged(1), [tagged(1)]);
+    let view = crate::View::new(1, rgroups_uuid(1), [rgroups_uuid(1)]);
     s.install(alloc::sync::Arc::new(view));
     assert!(!refused(&mut s));
     s.event_down(Event::Membership(MembershipEvent::Disconnect));
@@ -47,7 +47,7 @@ fn nothing_is_sent_before_the_first_view_or_after_leaving() {
 #[test]
 fn send_to_non_member_is_refused() {
     let mut c = cluster(1000);
-    let non_member = tagged(77);
+    let non_member = rgroups_uuid(77);
     let op = c.send(0, wire::Message::unicast(non_member, Body::Empty));
     c.step();
     assert_eq!(c.refusal(0, op), Some(&SendRefusal::NotMember(non_member)));
@@ -57,8 +57,8 @@ fn send_to_non_member_is_refused() {
 fn synchronous_send_requires_rsvp() {
     use crate::testing::test_stack::TestStack;
     let layers = [Box::new(Admission::new(AdmissionConfig::default())) as Box<dyn Protocol>].into();
-    let mut s = TestStack::without_top_probe(1, tagged(1), layers);
-    s.install(alloc::sync::Arc::new(crate::View::new(1, tagged(1), [tagged(1)])));
+    let mut s = TestStack::without_top_probe(1, rgroups_uuid(1), layers);
+    s.install(alloc::sync::Arc::new(crate::View::new(1, rgroups_uuid(1), [rgroups_uuid(1)])));
     let sync = send::AckOptions { level: crate::SyncLevel::OnDeliver, timeout: None, to: None };
     let send = send::SendRequest {
         op: Some(OpId(1)),
@@ -84,10 +84,10 @@ fn queued_send_can_be_cancelled_or_expire() {
     for fill in 0..3 {
         c.unicast(0, 1, 1000, fill);
     }
-    let to = tagged(2);
+    let to = rgroups_uuid(2);
     let m = || wire::Message::unicast(to, Body::bytes(&b"x"[..]));
     let cancelled = c.send(0, m());
-    let expired = c.send_how(0, m(), |s| s.deadline = Some(Time::ZERO + SECOND));
+    let expired = c.send_with(0, m(), |s| s.deadline = Some(Time::ZERO + SECOND));
     assert_eq!(c.gauge(0, "ADMISSION", "waiting_messages"), 2);
     c.cancel(0, cancelled);
     c.run(SECOND);
@@ -104,7 +104,7 @@ fn full_queue_does_not_block_other_destinations() {
         c.unicast(0, 1, 1000, fill);
     }
     let own = c.unicast(0, 0, 500, 1);
-    let all = c.cast(0, 500, 1);
+    let all = c.multicast_filled(0, 500, 1);
     c.step();
     assert!(c.sent(0, own));
     assert!(c.sent(0, all));
@@ -145,7 +145,7 @@ fn backlog_drains_without_a_writable_event() {
         ..MfcConfig::default()
     };
     let mut c = Cluster::new(3, &mfc, &UfcConfig::default(), 60_000);
-    let ops: Vec<OpId> = (0..200).map(|_| c.cast(0, 1000, 1)).collect();
+    let ops: Vec<OpId> = (0..200).map(|_| c.multicast_filled(0, 1000, 1)).collect();
     c.run(Duration::from_secs(1));
     assert!(ops.iter().all(|op| c.sent(0, *op)));
 }

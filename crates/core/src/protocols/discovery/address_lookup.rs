@@ -9,16 +9,16 @@ use core::time::Duration;
 /// The members whose physical address is being looked up.
 #[derive(Debug, Default)]
 pub(super) struct AddressLookup {
-    wanted: BTreeMap<Uuid, Wanted>,
+    wanted: BTreeMap<Uuid, PendingLookup>,
 }
 
 /// The lookup of one member's address.
 #[derive(Debug)]
-struct Wanted {
+struct PendingLookup {
     /// When the next request is sent.
     due: Time,
     /// The number of requests sent.
-    asked: u32,
+    requests_sent: u32,
 }
 
 impl AddressLookup {
@@ -30,13 +30,13 @@ impl AddressLookup {
     pub(super) const MAX: usize = 1024;
 
     /// Starts a lookup for `m`, with the first request at `due` unless one is already scheduled.
-    pub(super) fn want(&mut self, m: Uuid, due: Time) {
+    pub(super) fn start_lookup(&mut self, m: Uuid, due: Time) {
         if let Some(w) = self.wanted.get_mut(&m) {
             // The lookup is already running. Grant it more attempts, but keep the time of its next
             // request, so that the minimum interval still holds.
-            w.asked = w.asked.min(1);
+            w.requests_sent = w.requests_sent.min(1);
         } else if self.wanted.len() < Self::MAX {
-            self.wanted.insert(m, Wanted { due, asked: 0 });
+            self.wanted.insert(m, PendingLookup { due, requests_sent: 0 });
         }
     }
 
@@ -47,11 +47,11 @@ impl AddressLookup {
 
     /// Returns up to `limit` members whose request is due, and schedules their next request.
     pub(super) fn take_due(&mut self, now: Time, limit: usize) -> Vec<Uuid> {
-        self.wanted.retain(|_, w| w.due > now || w.asked < Self::TRIES);
+        self.wanted.retain(|_, w| w.due > now || w.requests_sent < Self::TRIES);
         let due = self.wanted.iter_mut().filter(|(_, w)| w.due <= now).take(limit);
         due.map(|(m, w)| {
             w.due = now + Self::INTERVAL;
-            w.asked += 1;
+            w.requests_sent += 1;
             *m
         })
         .collect()
@@ -76,21 +76,21 @@ mod tests {
     #[test]
     fn address_is_requested_five_times() {
         let mut h = AddressLookup::default();
-        h.want(id(1), Time::ZERO);
-        let mut asked = 0;
+        h.start_lookup(id(1), Time::ZERO);
+        let mut requests_sent = 0;
         for ms in (0..60_000).step_by(500) {
-            h.want(id(2), Time::ZERO + Duration::from_secs(3600));
-            asked += h.take_due(Time::ZERO + Duration::from_millis(ms), 10).len();
+            h.start_lookup(id(2), Time::ZERO + Duration::from_secs(3600));
+            requests_sent += h.take_due(Time::ZERO + Duration::from_millis(ms), 10).len();
         }
-        assert_eq!(asked, 5);
+        assert_eq!(requests_sent, 5);
     }
 
     #[test]
     fn repeated_lookup_keeps_request_interval() {
         let mut h = AddressLookup::default();
-        h.want(id(1), Time::ZERO);
+        h.start_lookup(id(1), Time::ZERO);
         assert_eq!(h.take_due(Time::ZERO, 10), [id(1)]);
-        h.want(id(1), Time::ZERO);
+        h.start_lookup(id(1), Time::ZERO);
         assert_eq!(h.take_due(Time::ZERO + Duration::from_millis(1_999), 10), []);
         assert_eq!(h.take_due(Time::ZERO + Duration::from_secs(2), 10), [id(1)]);
     }
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn excess_lookups_move_to_next_request() {
         let mut h = AddressLookup::default();
-        (0..3).for_each(|n| h.want(id(n), Time::ZERO));
+        (0..3).for_each(|n| h.start_lookup(id(n), Time::ZERO));
         assert_eq!(h.take_due(Time::ZERO, 2).len(), 2);
         assert_eq!(h.next(), Some(Time::ZERO));
         assert_eq!(h.take_due(Time::ZERO, 2).len(), 1);

@@ -72,30 +72,30 @@ impl DiscoveryKind {
     }
 
     /// Returns the settings common to all discovery protocols.
-    pub(super) fn common(&self) -> Common {
+    pub(super) fn common(&self) -> CommonSettings {
         match self {
-            DiscoveryKind::Ping(c) => Common {
+            DiscoveryKind::Ping(c) => CommonSettings {
                 join_wait: c.join_wait,
                 break_on_coord_rsp: c.break_on_coord_rsp,
                 return_entire_cache: c.return_entire_cache,
                 max_rank_to_reply: c.max_rank_to_reply,
                 max_members: c.max_members_in_discovery_request,
             },
-            DiscoveryKind::Mping(c) => Common {
+            DiscoveryKind::Mping(c) => CommonSettings {
                 join_wait: c.join_wait,
                 break_on_coord_rsp: c.break_on_coord_rsp,
                 return_entire_cache: c.return_entire_cache,
                 max_rank_to_reply: c.max_rank_to_reply,
                 max_members: c.max_members_in_discovery_request,
             },
-            DiscoveryKind::TcpPing(c) => Common {
+            DiscoveryKind::TcpPing(c) => CommonSettings {
                 join_wait: c.join_wait,
                 break_on_coord_rsp: c.break_on_coord_rsp,
                 return_entire_cache: c.return_entire_cache,
                 max_rank_to_reply: c.max_rank_to_reply,
                 max_members: c.max_members_in_discovery_request,
             },
-            DiscoveryKind::InProcess(c) => Common {
+            DiscoveryKind::InProcess(c) => CommonSettings {
                 join_wait: c.join_wait,
                 break_on_coord_rsp: true,
                 return_entire_cache: false,
@@ -108,7 +108,7 @@ impl DiscoveryKind {
 
 /// The settings common to all discovery protocols.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Common {
+pub(super) struct CommonSettings {
     pub(super) join_wait: Duration,
     pub(super) break_on_coord_rsp: bool,
     pub(super) return_entire_cache: bool,
@@ -116,7 +116,7 @@ pub(super) struct Common {
     pub(super) max_members: u32,
 }
 
-impl Common {
+impl CommonSettings {
     /// Returns the maximum number of members listed in one message: `max_members`, clamped to
     /// between one and the number that receivers accept. With zero, no address could ever be
     /// requested, and the lookup timer would fire continuously.

@@ -15,7 +15,7 @@ const MAX_ADDRESSES: usize = 4096;
 
 /// The state of a discovery layer's provider.
 #[derive(Debug, Default)]
-pub(super) struct Lookups {
+pub(super) struct ProviderState {
     /// The result of the last successful lookup.
     pub(super) addresses: BTreeSet<SocketAddr>,
     /// The record that was last handed to the provider.
@@ -23,7 +23,7 @@ pub(super) struct Lookups {
     running: bool,
 }
 
-impl Lookups {
+impl ProviderState {
     pub(super) fn is_running(&self) -> bool {
         self.running
     }
@@ -43,7 +43,8 @@ impl Lookups {
         }
     }
 
-    /// Stores the result of a lookup. Addresses of the other IP version are unreachable, and skipped.
+    /// Stores the result of a lookup. Addresses of the other IP version are unreachable, and
+    /// skipped.
     pub(super) fn finish(&mut self, found: Option<Vec<SocketAddr>>, own: SocketAddr) {
         self.running = false;
         if let Some(found) = found {

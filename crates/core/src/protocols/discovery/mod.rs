@@ -22,10 +22,10 @@ use crate::{
 use address_lookup::AddressLookup;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
-use config::Common;
+use config::CommonSettings;
 use core::net::SocketAddr;
 use core::time::Duration;
-use lookups::Lookups;
+use lookups::ProviderState;
 
 /// Ends a joiner's wait for responses.
 const JOIN_TIMEOUT: TimerKey = TimerKey(1);
@@ -64,9 +64,9 @@ pub struct Discovery {
     name: &'static str,
     id: ProtId,
     /// Present if addresses come from a provider.
-    lookups: Option<Lookups>,
+    lookups: Option<ProviderState>,
     /// The settings that all discovery protocols share.
-    common: Common,
+    common: CommonSettings,
     role: Role,
     /// The discovery round in progress, while this member is joining.
     search: Option<Search>,
@@ -101,7 +101,7 @@ enum Role {
 struct Search {
     /// The members searched for, or `None` for all.
     wanted: Option<Vec<Uuid>>,
-    asked: Recipients,
+    recipients: Recipients,
     found: BTreeMap<Uuid, Found>,
     /// Whether a response has arrived. Requests from other members do not count.
     responded: bool,
@@ -131,7 +131,7 @@ impl Discovery {
         Self {
             name: kind.name(),
             id: kind.id(),
-            lookups: has_names.then(Lookups::default),
+            lookups: has_names.then(ProviderState::default),
             common: kind.common(),
             kind,
             role: Role::Client,
@@ -152,16 +152,16 @@ impl Discovery {
     #[must_use]
     pub fn with_provider(name: &'static str, id: ProtId) -> Self {
         let config = TcpPingConfig { port_range: 0, ..TcpPingConfig::default() };
-        Self { name, id, lookups: Some(Lookups::default()), ..Self::new(config) }
+        Self { name, id, lookups: Some(ProviderState::default()), ..Self::new(config) }
     }
 
     fn is_looking_up(&self) -> bool {
-        self.lookups.as_ref().is_some_and(Lookups::is_running)
+        self.lookups.as_ref().is_some_and(ProviderState::is_running)
     }
 
     /// Sends requests to the addresses that a lookup has added, if a discovery is still waiting for
     /// responses.
-    fn looked_up(&mut self, found: Option<Vec<SocketAddr>>, cx: &mut Cx<'_>) {
+    fn on_lookup_finished(&mut self, found: Option<Vec<SocketAddr>>, cx: &mut Cx<'_>) {
         let known = self.hosts(cx);
         let Some(lookups) = &mut self.lookups else { return };
         lookups.finish(found, cx.group().physical);
@@ -170,9 +170,9 @@ impl Discovery {
             return;
         }
         if let Some(search) = &mut self.search {
-            let Recipients::Hosts(asked) = &mut search.asked else { return };
-            asked.extend(added.iter().copied().map(without_scope));
-            if asked.is_empty() && search.found.is_empty() {
+            let Recipients::Hosts(recipients) = &mut search.recipients else { return };
+            recipients.extend(added.iter().copied().map(without_scope));
+            if recipients.is_empty() && search.found.is_empty() {
                 return self.end_search(cx);
             }
             let wanted = search.wanted.clone();
@@ -189,14 +189,15 @@ impl Discovery {
         if let Some(lookups) = &mut self.lookups {
             lookups.refresh(self.id, cx);
         }
-        let asked = self.request(wanted.as_deref(), initial, cx);
+        let recipients = self.request(wanted.as_deref(), initial, cx);
         match purpose {
             Purpose::Join => {
                 // Without recipients, there is nothing to wait for.
-                let no_recipients = matches!(&asked, Recipients::Hosts(hosts) if hosts.is_empty());
+                let no_recipients =
+                    matches!(&recipients, Recipients::Hosts(hosts) if hosts.is_empty());
                 let found = BTreeMap::new();
                 self.found_coordinator = false;
-                self.search = Some(Search { wanted, asked, found, responded: false });
+                self.search = Some(Search { wanted, recipients, found, responded: false });
                 cx.arm(
                     JOIN_TIMEOUT,
                     if no_recipients && !self.is_looking_up() { cx.now } else { deadline },
@@ -214,7 +215,7 @@ impl Discovery {
     /// that starts later will find this one.
     fn on_refused(&mut self, at: Option<SocketAddr>, cx: &mut Cx<'_>) {
         let Some(search) = &mut self.search else { return };
-        let no_recipients = match (&mut search.asked, at) {
+        let no_recipients = match (&mut search.recipients, at) {
             (Recipients::Hosts(hosts), Some(at)) => hosts.remove(&at) && hosts.is_empty(),
             (Recipients::All, None) => true,
             (Recipients::Hosts(_), None) | (Recipients::All, Some(_)) => false,
@@ -244,7 +245,7 @@ impl Discovery {
         };
         for m in view.members.iter() {
             if *m != cx.local() && cx.group().addresses.physical(*m).is_none() {
-                self.address_lookup.want(*m, unknown_due);
+                self.address_lookup.start_lookup(*m, unknown_due);
             }
         }
         self.arm_address_lookup(cx);
@@ -337,7 +338,7 @@ impl Discovery {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         };
         match h.kind {
-            PingKind::Request => self.requested(src, h, &list, cx),
+            PingKind::Request => self.on_request(src, h, &list, cx),
             PingKind::Response => {
                 self.counters.responses += 1;
                 list.iter().for_each(|data| self.record_member(src, data, Source::Response, cx));
@@ -356,7 +357,7 @@ impl Discovery {
     }
 
     /// Handles a discovery request.
-    fn requested(&mut self, src: Uuid, h: &PingHeader, list: &[PingData], cx: &mut Cx<'_>) {
+    fn on_request(&mut self, src: Uuid, h: &PingHeader, list: &[PingData], cx: &mut Cx<'_>) {
         let ours = core::str::from_utf8(&cx.group().cluster).ok();
         if h.cluster.as_deref() != ours {
             let from = list.first().and_then(|d| d.physical.as_ref()?.socket_addr());
@@ -472,7 +473,7 @@ impl Protocol for Discovery {
             }
             (Dir::Up, Event::Discovery(DiscoveryEvent::AddressNeeded(m))) => {
                 if cx.group().addresses.physical(*m).is_none() {
-                    self.address_lookup.want(*m, cx.now);
+                    self.address_lookup.start_lookup(*m, cx.now);
                     self.arm_address_lookup(cx);
                 }
                 Flow::Stop
@@ -504,7 +505,7 @@ impl Protocol for Discovery {
     fn on_net(&mut self, ev: NetEvent, cx: &mut Cx<'_>) {
         let request = match ev {
             NetEvent::Discovery(request) => request,
-            NetEvent::Lookup(_, found) => return self.looked_up(found, cx),
+            NetEvent::Lookup(_, found) => return self.on_lookup_finished(found, cx),
             _ => return,
         };
         let Some(src) = request.src.as_ref().and_then(Address::uuid) else {

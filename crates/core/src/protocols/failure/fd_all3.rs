@@ -88,7 +88,7 @@ impl FdAll3 {
                 self.suspicions += 1;
                 let (member, why) = (*m, Evidence::Silence(silent));
                 self.suspects.insert(member, Suspicion { member, by, why });
-                cx.trace(|| Trace::Accused { member, by, why });
+                cx.trace(|| Trace::UnverifiedSuspicion { member, by, why });
             }
         }
         if !self.suspects.is_empty() {
@@ -168,7 +168,7 @@ impl Protocol for FdAll3 {
         if !batch.messages().iter().all(is_retransmission) {
             self.alive(batch.src, cx);
         }
-        if batch.marks().meets(crate::types::batch::Marks::of(ProtId::FD_ALL3)) {
+        if batch.header_ids().intersects(crate::types::batch::ProtIdSet::of(ProtId::FD_ALL3)) {
             let before = batch.len();
             batch.retain(|m| m.headers.get(ProtId::FD_ALL3).is_none());
             self.heartbeats_received += (before - batch.len()) as u64;

@@ -8,7 +8,7 @@
 
 use super::credits::Account;
 use super::grants::are_multicasts_held;
-use super::send_queue::{Class, SendQueue, Waiting};
+use super::send_queue::{Class, QueuedMessage, SendQueue};
 use super::slow_receivers::{REMIND, SlowReceivers};
 use super::{FlowSettings, FragmentRefusal, SlowMember, fragment_of};
 use crate::protocols::stable::stability_blockers;
@@ -31,10 +31,10 @@ const REPORT_AFTER: Duration = Duration::from_secs(1);
 /// Timer for credit requests, `Blocked` events and exclusions.
 const TICK: TimerKey = TimerKey(0);
 
-/// Timer for recomputing a claim: the bytes that a JGroups member has received and not granted
-/// back.
-const RECHECK_CLAIM: TimerKey = TimerKey(2);
-const CLAIM_INTERVAL: Duration = Duration::from_millis(20);
+/// Timer for recomputing the cap on a credit request: the bytes that a JGroups member has received
+/// and not granted back.
+const RECHECK_REQUEST_CAP: TimerKey = TimerKey(2);
+const REQUEST_CAP_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Timer for checking whether a credit request that is still pending shows that an earlier grant
 /// was lost, in which case the credit is granted again.
@@ -76,7 +76,7 @@ pub(super) struct Counters {
     pub(super) grants_received: u64,
     pub(super) requests_sent: u64,
     pub(super) requests_received: u64,
-    pub(super) exclusions_asked: u64,
+    pub(super) exclusions_requested: u64,
 }
 
 impl Protocol for FlowControl {
@@ -170,7 +170,7 @@ impl Protocol for FlowControl {
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
             (Dir::Up, Event::Membership(MembershipEvent::View(v))) => self.install_view(v, cx),
-            (Dir::Up, Event::Flow(FlowEvent::OwnWindow { full }))
+            (Dir::Up, Event::Flow(FlowEvent::SendWindowStatus { full }))
                 if self.pool == Pool::Multicast =>
             {
                 self.window_full = *full;
@@ -193,8 +193,8 @@ impl Protocol for FlowControl {
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
             RESYNC => return self.resynchronise(cx),
-            REVIEW => return self.review_shares(cx),
-            RECHECK_CLAIM => return self.send_all_queued(cx),
+            REVIEW_SHARES => return self.review_shares(cx),
+            RECHECK_REQUEST_CAP => return self.send_all_queued(cx),
             REMIND => return self.remind_again(cx),
             _ => {}
         }
@@ -257,7 +257,7 @@ impl Protocol for FlowControl {
         out("number_of_credit_responses_received", c.grants_received);
         out("number_of_credit_requests_sent", c.requests_sent);
         out("number_of_credit_requests_received", c.requests_received);
-        out("exclusions_asked", c.exclusions_asked);
+        out("exclusions_asked", c.exclusions_requested);
         out("waiting_bytes", self.waiting_bytes);
         out("waiting_messages", self.waiting_messages);
         out("unconsumed_bytes", sum(|a| a.incoming.unconsumed()));
@@ -373,7 +373,7 @@ impl FlowControl {
         }
     }
 
-    pub(super) fn uncount_queued(&mut self, w: &Waiting) {
+    pub(super) fn uncount_queued(&mut self, w: &QueuedMessage) {
         self.waiting_bytes -= w.length;
         self.waiting_messages -= 1;
     }
@@ -496,12 +496,12 @@ impl FlowControl {
         for m in self.blockers(dest, local) {
             let Some(a) = self.accounts.get(&m) else { continue };
             let need = self.heads_cost(dest, m, a, local);
-            let claim = self.claim(m, cx);
+            let request_cap = self.request_cap(m, cx);
             let limits = self.settings.limits;
             let Some(a) = self.accounts.get_mut(&m) else { continue };
-            let Some(bytes) = a.outgoing.request(need, due.is_some(), claim, &limits) else {
-                if claim.is_some() && cx.armed(RECHECK_CLAIM).is_none() {
-                    cx.arm(RECHECK_CLAIM, cx.now + CLAIM_INTERVAL);
+            let Some(bytes) = a.outgoing.request(need, due.is_some(), request_cap, &limits) else {
+                if request_cap.is_some() && cx.armed(RECHECK_REQUEST_CAP).is_none() {
+                    cx.arm(RECHECK_REQUEST_CAP, cx.now + REQUEST_CAP_INTERVAL);
                 }
                 continue;
             };
@@ -562,16 +562,16 @@ impl FlowControl {
     /// account is reset unless both members were together in every subgroup that contains either.
     fn install_view(&mut self, view: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
-        self.accounts.retain(|m, _| view.contains(*m) && view.together(local, *m));
+        self.accounts.retain(|m, _| view.contains(*m) && view.from_same_view(local, *m));
         self.accounts.values_mut().for_each(Account::enter_view);
         if let Some(d) = &mut self.slow_receivers {
-            d.keep(|m| self.accounts.contains_key(m));
+            d.retain_open(|m| self.accounts.contains_key(m));
         }
         for m in view.members.iter().copied() {
             if !self.accounts.contains_key(&m) {
                 self.epoch = self.epoch.wrapping_add(1);
-                let floored = capabilities::is_rgroups(local) && capabilities::is_rgroups(m);
-                let account = Account::new(&self.settings.limits, self.epoch, floored);
+                let both_rgroups = capabilities::is_rgroups(local) && capabilities::is_rgroups(m);
+                let account = Account::new(&self.settings.limits, self.epoch, both_rgroups);
                 self.accounts.insert(m, account);
             }
         }
@@ -599,14 +599,14 @@ fn trace_admitted(msg: &Message, cx: &mut Cx<'_>) {
 
 /// Returns whether the message is looped back, and so charged to this member if it is a target.
 /// Only a multicast can disable loopback; a unicast to this member ignores the hint.
-pub(super) fn loops_back(w: &Waiting) -> bool {
+pub(super) fn loops_back(w: &QueuedMessage) -> bool {
     !w.msg.is_multicast() || !w.msg.hints.contains(Hints::DONT_LOOPBACK)
 }
 
 // After a socket overrun, each sender's credit is limited to its share of the buffer (decision
 // 046).
 /// Timer that restores the full credit of senders that were silent since the last review.
-pub(super) const REVIEW: TimerKey = TimerKey(4);
+pub(super) const REVIEW_SHARES: TimerKey = TimerKey(4);
 const REVIEW_INTERVAL: Duration = Duration::from_millis(200);
 /// The time after the last overrun at which all senders get their full credit back.
 const SHARE_DURATION: Duration = Duration::from_secs(10);
@@ -644,10 +644,10 @@ impl FlowControl {
     }
 
     fn review_later(&self, cx: &mut Cx<'_>) {
-        if cx.armed(REVIEW).is_none()
+        if cx.armed(REVIEW_SHARES).is_none()
             && self.accounts.values().any(|a| a.incoming.has_share_limit())
         {
-            cx.arm(REVIEW, cx.now + REVIEW_INTERVAL);
+            cx.arm(REVIEW_SHARES, cx.now + REVIEW_INTERVAL);
         }
     }
 }
@@ -675,7 +675,7 @@ impl FlowControl {
     pub(super) fn refuse_queue(&mut self, dest: Option<Uuid>, why: &SendRefusal, cx: &mut Cx<'_>) {
         let was_full = self.is_full();
         let Some(mut queue) = self.queues.remove(&dest) else { return };
-        let all: Vec<Waiting> = queue.take_all().collect();
+        let all: Vec<QueuedMessage> = queue.take_all().collect();
         for mut w in all {
             self.uncount_queued(&w);
             cx.discard(&mut w.msg, why.clone());

@@ -12,7 +12,7 @@ use core::time::Duration;
 
 /// Minimum cost of a message between two rgroups members, in bytes, so that a flood of empty
 /// messages is bounded too. With a JGroups member, the cost is the payload length.
-pub(super) const COST_FLOOR: u64 = 128;
+pub(super) const MIN_MESSAGE_COST: u64 = 128;
 
 /// The parameters that all accounts of a layer share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,8 +37,8 @@ impl CreditLimits {
 pub(super) struct Account {
     /// The incarnation of the account. Receipts of an earlier one return no credit.
     pub(super) epoch: u32,
-    /// Minimum cost of a message on this account, in bytes: [`COST_FLOOR`] or 0.
-    floor: u64,
+    /// Minimum cost of a message on this account, in bytes: [`MIN_MESSAGE_COST`] or 0.
+    min_cost: u64,
     /// The send side.
     pub(super) outgoing: Outgoing,
     /// The receive side.
@@ -48,18 +48,18 @@ pub(super) struct Account {
 }
 
 impl Account {
-    /// Creates an account with full credit. `floored` is true if both ends are rgroups members.
-    pub(super) fn new(limits: &CreditLimits, epoch: u32, floored: bool) -> Self {
+    /// Creates an account with full credit. `both_rgroups` is true if both ends are rgroups members.
+    pub(super) fn new(limits: &CreditLimits, epoch: u32, both_rgroups: bool) -> Self {
         Self {
             epoch,
-            requests: AckState::Arrived,
-            floor: if floored { COST_FLOOR } else { 0 },
+            requests: AckState::Acknowledged,
+            min_cost: if both_rgroups { MIN_MESSAGE_COST } else { 0 },
             outgoing: Outgoing {
                 balance: limits.max,
                 charged: 0,
                 requested_bytes: 0,
                 requests_eagerly: false,
-                grants_unconditionally: !floored,
+                grants_unconditionally: !both_rgroups,
             },
             incoming: Incoming {
                 unconsumed: 0,
@@ -69,7 +69,7 @@ impl Account {
                 learned_threshold: None,
                 share: None,
                 last_grant: None,
-                grants: AckState::Arrived,
+                grants: AckState::Acknowledged,
             },
         }
     }
@@ -82,7 +82,7 @@ impl Account {
 
     /// Returns the cost of a message with `length` bytes of payload.
     pub(super) fn cost(&self, length: u64) -> u64 {
-        length.max(self.floor)
+        length.max(self.min_cost)
     }
 }
 
@@ -139,10 +139,10 @@ impl Outgoing {
         }
     }
 
-    /// Returns whether the next request must be limited to a *claim*: the bytes that the peer has
-    /// received and not granted back. This applies to early requests to a JGroups peer, which
-    /// grants any requested amount, so that asking for more would defeat flow control.
-    pub(super) fn needs_claim(&self) -> bool {
+    /// Returns whether the next request must be capped at the bytes that the peer has received and
+    /// not granted back. This applies to early requests to a JGroups peer, which grants any
+    /// requested amount, so that asking for more would defeat flow control.
+    pub(super) fn needs_request_cap(&self) -> bool {
         self.grants_unconditionally && self.requests_eagerly && self.requested_bytes == 0
     }
 
@@ -152,23 +152,23 @@ impl Outgoing {
     /// `due` means that `max_block_time` has elapsed. Before that, a request is sent only if the
     /// peer is not expected to grant without one: either this sender has too much credit left for
     /// the peer's grant threshold to be reached, or the peer has needed a request before. If
-    /// [`Outgoing::needs_claim`], `claim` is the amount that the peer has received and not granted
+    /// [`Outgoing::needs_request_cap`], `request_cap` is the amount that the peer has received and not granted
     /// back.
     pub(super) fn request(
         &mut self,
         need: u64,
         due: bool,
-        claim: Option<u64>,
+        request_cap: Option<u64>,
         limits: &CreditLimits,
     ) -> Option<u64> {
         let shortfall = need.checked_sub(self.balance).filter(|n| *n > 0)?;
         let below_grant_threshold = self.balance > limits.min;
-        let late = self.requests_eagerly && claim.is_none_or(|taken| taken >= shortfall);
-        let at_once = self.requested_bytes == 0 && (late || below_grant_threshold);
+        let is_eager = self.requests_eagerly && request_cap.is_none_or(|taken| taken >= shortfall);
+        let at_once = self.requested_bytes == 0 && (is_eager || below_grant_threshold);
         if !(due || at_once) {
             return None;
         }
-        self.requested_bytes = claim.unwrap_or(0).max(shortfall);
+        self.requested_bytes = request_cap.unwrap_or(0).max(shortfall);
         Some(self.requested_bytes)
     }
 }
@@ -229,7 +229,7 @@ enum LossEvidence {
     /// The peer has not acknowledged a grant. The request is checked again at this time.
     GrantInFlight(Time),
     /// The request becomes proof at this time, unless data arrives or credit is granted first.
-    At(Time),
+    ConfirmedAt(Time),
 }
 
 /// The time without grants before a request, and without data after it, that is needed to conclude
@@ -246,7 +246,7 @@ const RECHECK: Duration = Duration::from_millis(500);
 pub(super) enum AckState {
     /// The peer has acknowledged all of them.
     #[default]
-    Arrived,
+    Acknowledged,
     /// One was sent, and its seqno is not known yet.
     SeqnoUnknown,
     /// All have arrived once the peer acknowledges this seqno.
@@ -262,15 +262,15 @@ impl AckState {
             (same, Some(_)) => same,
             // Without a connection, the messages that were in flight are lost, so there is nothing
             // left to wait for.
-            (_, None) => AckState::Arrived,
+            (_, None) => AckState::Acknowledged,
         };
         if let (AckState::AwaitingAck(n), Some((acknowledged, sent))) = (*self, connection) {
             // If `sent < n`, the connection has been replaced.
             if acknowledged >= n || sent < n {
-                *self = AckState::Arrived;
+                *self = AckState::Acknowledged;
             }
         }
-        *self == AckState::Arrived
+        *self == AckState::Acknowledged
     }
 }
 
@@ -380,8 +380,12 @@ impl Incoming {
         let evidence = match (self.unconsumed == 0 && !crosses, self.grants, previous_proof) {
             (false, _, _) => LossEvidence::Inconclusive,
             // Keep the deadline, so that frequent requests do not postpone it indefinitely.
-            (true, _, Some(same @ (LossEvidence::At(_) | LossEvidence::GrantInFlight(_)))) => same,
-            (true, AckState::Arrived, _) => LossEvidence::At(now + QUIET_PERIOD),
+            (
+                true,
+                _,
+                Some(same @ (LossEvidence::ConfirmedAt(_) | LossEvidence::GrantInFlight(_))),
+            ) => same,
+            (true, AckState::Acknowledged, _) => LossEvidence::ConfirmedAt(now + QUIET_PERIOD),
             (true, AckState::SeqnoUnknown | AckState::AwaitingAck(_), _) => {
                 LossEvidence::GrantInFlight(now + RECHECK)
             }
@@ -394,23 +398,27 @@ impl Incoming {
     pub(super) fn resync_at(&self) -> Option<Time> {
         match self.pending?.evidence {
             LossEvidence::Inconclusive => None,
-            LossEvidence::GrantInFlight(at) | LossEvidence::At(at) => Some(at),
+            LossEvidence::GrantInFlight(at) | LossEvidence::ConfirmedAt(at) => Some(at),
         }
     }
 
     /// Returns whether the pending request proves that the two sides disagree. Call it at
     /// [`Incoming::resync_at`]. `gap` means that an earlier message of the peer is still missing.
     pub(super) fn confirms_lost_credit(&mut self, gap: bool, now: Time) -> bool {
-        let arrived = self.grants == AckState::Arrived;
+        let arrived = self.grants == AckState::Acknowledged;
         let Some(p) = &mut self.pending else { return false };
         let (confirms_lost_credit, next) = match p.evidence {
             LossEvidence::Inconclusive => (false, LossEvidence::Inconclusive),
-            LossEvidence::GrantInFlight(_) | LossEvidence::At(_) if !arrived => {
+            LossEvidence::GrantInFlight(_) | LossEvidence::ConfirmedAt(_) if !arrived => {
                 (false, LossEvidence::GrantInFlight(now + RECHECK))
             }
-            LossEvidence::GrantInFlight(_) => (false, LossEvidence::At(now + QUIET_PERIOD)),
-            LossEvidence::At(_) if gap => (false, LossEvidence::At(now + RECHECK)),
-            evidence @ LossEvidence::At(_) => (true, evidence),
+            LossEvidence::GrantInFlight(_) => {
+                (false, LossEvidence::ConfirmedAt(now + QUIET_PERIOD))
+            }
+            LossEvidence::ConfirmedAt(_) if gap => {
+                (false, LossEvidence::ConfirmedAt(now + RECHECK))
+            }
+            evidence @ LossEvidence::ConfirmedAt(_) => (true, evidence),
         };
         p.evidence = next;
         confirms_lost_credit

@@ -4,7 +4,7 @@
 use super::control::{FlowControl, RESYNC};
 use super::credits::{Account, AckState};
 use crate::stack::query::{WindowGauge, WindowKind};
-use crate::types::batch::Marks;
+use crate::types::batch::ProtIdSet;
 use crate::types::capabilities;
 use crate::wire::header::FcHeader;
 use crate::wire::{Body, Flags, Header, ProtId};
@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 impl FlowControl {
     pub(super) fn receive_batch(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        if batch.marks().meets(Marks::of(self.id)) {
+        if batch.header_ids().intersects(ProtIdSet::of(self.id)) {
             self.handle_credit_messages(batch, cx);
         }
         if batch.multicast == (self.pool == Pool::Multicast) {
@@ -26,9 +26,9 @@ impl FlowControl {
         let (src, now, pool) = (batch.src, cx.now, self.pool);
         let Some(account) = self.accounts.get_mut(&src) else { return };
         let mut control_bytes = 0;
-        let mut controls = Marks::of(ProtId::MFC);
-        controls.add(Marks::of(ProtId::UFC));
-        let has_controls = batch.marks().meets(controls);
+        let mut controls = ProtIdSet::of(ProtId::MFC);
+        controls.add(ProtIdSet::of(ProtId::UFC));
+        let has_controls = batch.header_ids().intersects(controls);
         for m in batch.messages_mut() {
             let length = m.wire.length() as u64;
             if m.has(Flags::NO_FC) || (has_controls && FlowControl::is_exempt(m)) {
@@ -139,10 +139,10 @@ impl FlowControl {
     /// Returns the bytes that `m` has received from this member and not granted back, or `None`
     /// unless `m` is a JGroups member whose requests must be limited to that amount. A unicast
     /// counts as received once it is acknowledged. Multicasts are not acknowledged, so all that
-    /// were sent count as received. That is safe because the send window (`FlowEvent::OwnWindow`)
+    /// were sent count as received. That is safe because the send window (`FlowEvent::SendWindowStatus`)
     /// limits how many can be outstanding.
-    pub(super) fn claim(&self, m: Uuid, cx: &Cx<'_>) -> Option<u64> {
-        let a = self.accounts.get(&m).filter(|a| a.outgoing.needs_claim())?;
+    pub(super) fn request_cap(&self, m: Uuid, cx: &Cx<'_>) -> Option<u64> {
+        let a = self.accounts.get(&m).filter(|a| a.outgoing.needs_request_cap())?;
         let used = self.settings.limits.max.saturating_sub(a.outgoing.balance());
         let open = match self.pool {
             Pool::Unicast => windows(cx)
@@ -156,7 +156,7 @@ impl FlowControl {
     /// Requests credit from `m`. Returns true if `m` is this member and granted some.
     pub(super) fn request_credit(&mut self, m: Uuid, bytes: u64, cx: &mut Cx<'_>) -> bool {
         let pool = self.pool;
-        cx.trace(|| Trace::CreditAsked { of: m, pool, bytes });
+        cx.trace(|| Trace::CreditRequested { of: m, pool, bytes });
         self.counters.requests_sent += 1;
         if m == cx.local() {
             return self.handle_request(m, bytes, cx);
@@ -215,7 +215,7 @@ impl FlowControl {
     /// Checks whether `m` has acknowledged the grants in flight.
     fn poll_grants(&mut self, m: Uuid, cx: &Cx<'_>) {
         let Some(a) = self.accounts.get_mut(&m) else { return };
-        if a.incoming.grants == AckState::Arrived {
+        if a.incoming.grants == AckState::Acknowledged {
             return;
         }
         a.incoming.grants.poll(connection(m, cx));

@@ -2,7 +2,7 @@
 
 use super::FragmentRefusal;
 use super::control::FlowControl;
-use super::credits::{Account, COST_FLOOR};
+use super::credits::{Account, MIN_MESSAGE_COST};
 use crate::stack::trace::Admitted;
 use crate::types::message_run;
 use crate::wire::ProtId;
@@ -16,9 +16,10 @@ impl FlowControl {
         }
         let queue_open = !self.queues.contains_key(&None) && !self.window_full;
         // The cost of the run depends only on an account's minimum cost per message, which is
-        // either 0 or `COST_FLOOR`, so it is computed once for each case.
-        let (unfloored, floored) = (run.cost(0), run.cost(COST_FLOOR));
-        let cost = |a: &Account| if a.cost(0) == 0 { unfloored } else { floored };
+        // either 0 or `MIN_MESSAGE_COST`, so it is computed once for each case.
+        let (cost_without_minimum, cost_with_minimum) = (run.cost(0), run.cost(MIN_MESSAGE_COST));
+        let cost =
+            |a: &Account| if a.cost(0) == 0 { cost_without_minimum } else { cost_with_minimum };
         let covers = |a: &Account| a.outgoing.balance() >= cost(a);
         if !queue_open || !self.accounts.values().all(covers) {
             return RunFlow::Split;
@@ -45,10 +46,10 @@ impl FlowControl {
     /// Counts a received run. Its messages share one receipt.
     pub(super) fn count_run(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) {
         let Some(account) = self.accounts.get_mut(&run.src) else { return };
-        let floor = account.cost(0);
-        account.incoming.arrived(run.cost(floor));
+        let min_cost = account.cost(0);
+        account.incoming.arrived(run.cost(min_cost));
         run.account =
-            message_run::Account { pool: self.pool, epoch: account.epoch, floor, ..run.account };
+            message_run::Account { pool: self.pool, epoch: account.epoch, min_cost, ..run.account };
         let (from, pool) = (run.src, self.pool);
         let lengths = run.payloads.iter().map(|payload| payload.len() as u64);
         cx.trace_all(lengths.map(|bytes| Trace::Counted { from, pool, bytes }));

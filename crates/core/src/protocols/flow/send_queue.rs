@@ -6,7 +6,7 @@
 //! of arrival. A large regular message therefore cannot starve, and an out-of-band reply is not
 //! stuck behind bulk data.
 
-use super::credits::COST_FLOOR;
+use super::credits::MIN_MESSAGE_COST;
 use super::fragment_of;
 use crate::wire::Hints;
 use crate::{Message, OpId, Time};
@@ -29,7 +29,7 @@ impl Class {
 
 /// A queued message.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct QueuedMessage {
     pub(super) msg: Message,
     /// Payload length in bytes.
     pub(super) length: u64,
@@ -41,22 +41,22 @@ pub(super) struct Waiting {
     arrival: u64,
 }
 
-impl Waiting {
+impl QueuedMessage {
     /// Returns the cost in bytes that counts towards the overtaking limit.
     fn weight(&self) -> u64 {
-        self.length.max(COST_FLOOR)
+        self.length.max(MIN_MESSAGE_COST)
     }
 }
 
 /// The queue of one class.
 #[derive(Debug, Default)]
-struct Queue {
-    list: VecDeque<Waiting>,
+struct ClassQueue {
+    list: VecDeque<QueuedMessage>,
     /// When credit for the head is next requested.
     request_at: Time,
 }
 
-impl Queue {
+impl ClassQueue {
     /// Starts the wait of the new head, if there is one.
     fn new_head(&mut self, now: Time, block_time: Duration) {
         self.request_at = now + block_time;
@@ -69,11 +69,11 @@ impl Queue {
 /// The messages that wait for the same targets.
 #[derive(Debug, Default)]
 pub(super) struct SendQueue {
-    regular: Queue,
-    oob: Queue,
+    regular: ClassQueue,
+    oob: ClassQueue,
     /// Total cost of the messages that overtook the current regular head.
     overtaken: u64,
-    /// The number of messages queued so far; the source of `Waiting::arrival`.
+    /// The number of messages queued so far; the source of `QueuedMessage::arrival`.
     arrivals: u64,
     /// When the queue became blocked; meaningless while it is empty.
     pub(super) blocked_since: Time,
@@ -91,7 +91,9 @@ impl SendQueue {
     pub(super) fn is_open_to(&self, class: Class, length: u64) -> bool {
         match class {
             Class::Regular => self.is_empty(),
-            Class::Oob => self.oob.list.is_empty() && self.may_overtake(length.max(COST_FLOOR)),
+            Class::Oob => {
+                self.oob.list.is_empty() && self.may_overtake(length.max(MIN_MESSAGE_COST))
+            }
         }
     }
 
@@ -101,7 +103,7 @@ impl SendQueue {
 
     /// Records that a message overtook the regular head without being queued.
     pub(super) fn note_overtaking(&mut self, length: u64) {
-        self.overtaken += length.max(COST_FLOOR);
+        self.overtaken += length.max(MIN_MESSAGE_COST);
     }
 
     /// Appends a message. `block_time` is how long a head may block before credit is requested.
@@ -120,33 +122,39 @@ impl SendQueue {
         self.arrivals += 1;
         let arrival = self.arrivals;
         let queue = self.queue_mut(class);
-        queue.list.push_back(Waiting { msg, length, head_since: now, reported: false, arrival });
+        queue.list.push_back(QueuedMessage {
+            msg,
+            length,
+            head_since: now,
+            reported: false,
+            arrival,
+        });
         if queue.list.len() == 1 {
             queue.new_head(now, block_time);
         }
     }
 
     /// Returns the first message of a class.
-    pub(super) fn head(&self, class: Class) -> Option<&Waiting> {
+    pub(super) fn head(&self, class: Class) -> Option<&QueuedMessage> {
         self.queue(class).list.front()
     }
 
-    pub(super) fn head_mut(&mut self, class: Class) -> Option<&mut Waiting> {
+    pub(super) fn head_mut(&mut self, class: Class) -> Option<&mut QueuedMessage> {
         self.queue_mut(class).list.front_mut()
     }
 
     /// Returns the first message of each class.
-    pub(super) fn heads(&self) -> impl Iterator<Item = &Waiting> {
+    pub(super) fn heads(&self) -> impl Iterator<Item = &QueuedMessage> {
         Class::ALL.into_iter().filter_map(|c| self.head(c))
     }
 
     /// Returns all queued messages.
-    pub(super) fn all(&self) -> impl Iterator<Item = &Waiting> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &QueuedMessage> {
         self.regular.list.iter().chain(&self.oob.list)
     }
 
     /// Returns the class whose head is sent next, if `fits` finds credit for it.
-    pub(super) fn next(&self, fits: impl Fn(&Waiting) -> bool) -> Option<Class> {
+    pub(super) fn next(&self, fits: impl Fn(&QueuedMessage) -> bool) -> Option<Class> {
         let (regular, oob) = (self.head(Class::Regular), self.head(Class::Oob));
         let oob_is_older = match (regular, oob) {
             (Some(r), Some(o)) => o.arrival < r.arrival,
@@ -169,7 +177,7 @@ impl SendQueue {
         class: Class,
         now: Time,
         block_time: Duration,
-    ) -> Option<Waiting> {
+    ) -> Option<QueuedMessage> {
         let overtakes = match (class, self.head(Class::Regular), self.head(Class::Oob)) {
             (Class::Oob, Some(r), Some(o)) => r.arrival < o.arrival,
             (Class::Oob, _, _) | (Class::Regular, _, _) => false,
@@ -197,13 +205,18 @@ impl SendQueue {
 
     /// Removes the message of operation `op`. If its first fragment is still queued, all its
     /// fragments are removed.
-    pub(super) fn withdraw(&mut self, op: OpId, now: Time, block_time: Duration) -> Vec<Waiting> {
+    pub(super) fn withdraw(
+        &mut self,
+        op: OpId,
+        now: Time,
+        block_time: Duration,
+    ) -> Vec<QueuedMessage> {
         let mut out = Vec::new();
         for class in Class::ALL {
             let queue = self.queue_mut(class);
-            let of_op = |w: &Waiting| w.msg.token.as_ref().and_then(|t| t.op()) == Some(op);
+            let of_op = |w: &QueuedMessage| w.msg.token.as_ref().and_then(|t| t.op()) == Some(op);
             let Some(first) = queue.list.iter().position(of_op) else { continue };
-            let message_id = |w: &Waiting| fragment_of(&w.msg).map(|(id, _)| id);
+            let message_id = |w: &QueuedMessage| fragment_of(&w.msg).map(|(id, _)| id);
             let fragmented_id = message_id(&queue.list[first]);
             let rest = queue.list.iter().skip(first + 1);
             let siblings = rest
@@ -221,8 +234,12 @@ impl SendQueue {
     }
 
     /// Removes the messages that are valid only in the current view.
-    pub(super) fn take_view_bound(&mut self, now: Time, block_time: Duration) -> Vec<Waiting> {
-        let is_view_bound = |w: &Waiting| w.msg.hints.contains(Hints::IN_THIS_VIEW);
+    pub(super) fn take_view_bound(
+        &mut self,
+        now: Time,
+        block_time: Duration,
+    ) -> Vec<QueuedMessage> {
+        let is_view_bound = |w: &QueuedMessage| w.msg.hints.contains(Hints::IN_THIS_VIEW);
         let mut out = Vec::new();
         for class in Class::ALL {
             let queue = self.queue_mut(class);
@@ -236,25 +253,25 @@ impl SendQueue {
                     self.overtaken = 0;
                 }
             }
-            out.extend::<VecDeque<Waiting>>(gone);
+            out.extend::<VecDeque<QueuedMessage>>(gone);
         }
         out
     }
 
     /// Removes all messages.
-    pub(super) fn take_all(&mut self) -> impl Iterator<Item = Waiting> + '_ {
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = QueuedMessage> + '_ {
         self.overtaken = 0;
         self.regular.list.drain(..).chain(self.oob.list.drain(..))
     }
 
-    fn queue(&self, class: Class) -> &Queue {
+    fn queue(&self, class: Class) -> &ClassQueue {
         match class {
             Class::Regular => &self.regular,
             Class::Oob => &self.oob,
         }
     }
 
-    fn queue_mut(&mut self, class: Class) -> &mut Queue {
+    fn queue_mut(&mut self, class: Class) -> &mut ClassQueue {
         match class {
             Class::Regular => &mut self.regular,
             Class::Oob => &mut self.oob,

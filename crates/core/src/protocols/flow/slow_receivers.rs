@@ -50,7 +50,7 @@ impl SlowReceivers {
     }
 
     /// Forgets the members whose accounts were closed or reset.
-    pub(super) fn keep(&mut self, is_open: impl Fn(&Uuid) -> bool) {
+    pub(super) fn retain_open(&mut self, is_open: impl Fn(&Uuid) -> bool) {
         self.due.retain(|m, _| is_open(m));
     }
 
@@ -79,13 +79,13 @@ pub(super) const REMIND: TimerKey = TimerKey(3);
 /// pending credit request that its grant was lost. Reminders must be repeated because they are
 /// unreliable: after a partition, the credit request is retransmitted, but the reminder that was
 /// sent with it is not.
-const REMIND_AGAIN: Duration = Duration::from_secs(1);
+const REMIND_INTERVAL: Duration = Duration::from_secs(1);
 
 impl FlowControl {
     /// Asks the layers below to remind `overdue` of multicasts that they may have missed.
     pub(super) fn remind(&mut self, overdue: Vec<Uuid>, cx: &mut Cx<'_>) {
         cx.raise(Dir::Down, AckEvent::Unacknowledged(overdue));
-        cx.arm(REMIND, cx.now + REMIND_AGAIN);
+        cx.arm(REMIND, cx.now + REMIND_INTERVAL);
     }
 
     pub(super) fn remind_again(&mut self, cx: &mut Cx<'_>) {
@@ -96,7 +96,8 @@ impl FlowControl {
             // Keep reminding a member while a request to it is unacknowledged, even if this member
             // is no longer blocked. The request may arrive much later, and the receiver would still
             // treat it as evidence of lost credit.
-            let in_flight = a.requests != AckState::Arrived && !a.requests.poll(connection(*m, cx));
+            let in_flight =
+                a.requests != AckState::Acknowledged && !a.requests.poll(connection(*m, cx));
             if in_flight || a.outgoing.has_pending_request() && blockers.contains(m) {
                 overdue.push(*m);
             }
@@ -125,10 +126,10 @@ impl FlowControl {
         if due.is_empty() {
             return;
         }
-        self.counters.exclusions_asked += due.len() as u64;
+        self.counters.exclusions_requested += due.len() as u64;
         let by = cx.local();
         for member in due.iter().copied() {
-            cx.trace(|| Trace::Accused { member, by, why: Evidence::NoCredit });
+            cx.trace(|| Trace::UnverifiedSuspicion { member, by, why: Evidence::NoCredit });
         }
         cx.raise(Dir::Down, MembershipEvent::Exclude(due));
     }

@@ -19,23 +19,23 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// Maximum number of incomplete messages per sender. A well-behaved sender has only a few.
-const MAX_OPEN: usize = 1024;
+const MAX_INCOMPLETE: usize = 1024;
 
 /// Maximum number of out-of-band messages, of all senders, whose last fragment is tracked.
-const MAX_ENDING: usize = 1 << 16;
+const MAX_LAST_FRAGMENTS: usize = 1 << 16;
 
 /// Maximum number of incomplete unreliable messages per sender. Their fragments may never arrive,
 /// so only the latest are kept.
 const MAX_UNRELIABLE: usize = 16;
 
 /// The pair (multicast, out of band), which selects one of a sender's message streams.
-pub(super) type Class = (bool, bool);
+pub(super) type StreamKind = (bool, bool);
 
 /// The result of adding a fragment.
 #[derive(Debug)]
 pub(super) enum Outcome {
     /// The fragment was stored.
-    Absorbed,
+    Stored,
     /// The fragment was dropped.
     Refused(DropReason),
     /// The fragment completed this message.
@@ -50,7 +50,7 @@ pub(super) struct Assembler {
     next_serial: u32,
     /// Out-of-band messages whose last fragment has arrived, by sender and id. Earlier fragments,
     /// or repeated ones, may still follow.
-    ending: BTreeMap<(Uuid, i64), LastFragment>,
+    last_fragments: BTreeMap<(Uuid, i64), LastFragment>,
     /// Whether other members may have installed a merged view that this member has not.
     pub(super) merge_imminent: bool,
 }
@@ -102,43 +102,43 @@ impl Route {
 #[derive(Debug, Default)]
 struct Sender {
     /// The incomplete messages, by id.
-    open: BTreeMap<i64, Assembly>,
+    incomplete: BTreeMap<i64, Assembly>,
     /// The ids of the latest unreliable messages, oldest first.
     unreliable: VecDeque<i64>,
     /// Flow-controlled messages in the order of their first fragments. Each stays until the
     /// application has consumed it.
-    slots: BTreeMap<Class, VecDeque<Slot>>,
+    slots: BTreeMap<StreamKind, VecDeque<CreditSlot>>,
 }
 
 /// A flow-controlled large message, from its first fragment until it is consumed. The order of the
 /// slots determines which messages are behind an unconsumed one and have their credit withheld.
 #[derive(Debug)]
-struct Slot {
+struct CreditSlot {
     serial: u32,
     complete: bool,
     /// The credit withheld for fragments that arrived behind an unconsumed message.
-    held: Vec<Consumed>,
+    withheld: Vec<Consumed>,
 }
 
 /// A message in reassembly.
 #[derive(Debug)]
 struct Assembly {
-    class: Class,
+    class: StreamKind,
     serial: u32,
     /// The announced number of fragments.
     total: i32,
     /// The first fragment without its payload. It provides the message's headers, flags and type.
     first: Option<wire::Message>,
     /// The multicast stream and seqno of the first fragment.
-    begins: Option<(Uuid, i64)>,
+    first_seqno: Option<(Uuid, i64)>,
     /// The last fragment without its payload, if it overtook others. The message takes its seqno.
     last: Option<Box<wire::Message>>,
     /// The index of the first missing fragment. All earlier ones are in `assembled`.
     next: i32,
     assembled: Vec<u8>,
     /// Fragments above a gap.
-    ahead: BTreeMap<i32, Bytes>,
-    bytes_ahead: u64,
+    out_of_order: BTreeMap<i32, Bytes>,
+    out_of_order_bytes: u64,
     /// Whether the latest fragment may have been sent in a merged view that is not installed here
     /// yet.
     precedes_merge: bool,
@@ -146,70 +146,70 @@ struct Assembly {
 }
 
 impl Assembler {
-    /// Adds a fragment, and appends the credit to return now to `settled`. `original` is the
+    /// Adds a fragment, and appends the credit to return now to `credit_to_return`. `original` is the
     /// unfragmented message if this member sent it.
     pub(super) fn add(
         &mut self,
         src: Uuid,
-        class: Class,
+        class: StreamKind,
         f: FragHeader,
         mut m: Message,
         original: Option<&wire::Message>,
-        settled: &mut Vec<Consumed>,
+        credit_to_return: &mut Vec<Consumed>,
     ) -> Outcome {
         let receipt = Consumed::one(src, m.receipt);
         let part = m.body.as_bytes().cloned();
         let (Some(part), true) = (part, 0 <= f.frag && f.frag < f.total) else {
-            add(settled, receipt);
+            add(credit_to_return, receipt);
             return Outcome::Refused(DropReason::Malformed);
         };
         let sender = self.senders.entry(src).or_default();
         let (in_order, is_last) = (arrives_in_order(src, &m), f.frag + 1 == f.total);
-        if !sender.open.contains_key(&f.id) {
-            if in_order && f.frag > 0 || self.ending.contains_key(&(src, f.id)) {
-                add(settled, receipt);
+        if !sender.incomplete.contains_key(&f.id) {
+            if in_order && f.frag > 0 || self.last_fragments.contains_key(&(src, f.id)) {
+                add(credit_to_return, receipt);
                 return Outcome::Refused(DropReason::Stale);
             }
             if m.has(Flags::NO_RELIABILITY) {
-                sender.track_unreliable(f.id, settled);
+                sender.track_unreliable(f.id, credit_to_return);
             }
-            if sender.open.len() >= MAX_OPEN {
-                add(settled, receipt);
+            if sender.incomplete.len() >= MAX_INCOMPLETE {
+                add(credit_to_return, receipt);
                 return Outcome::Refused(DropReason::OverLimit);
             }
             self.next_serial = self.next_serial.wrapping_add(1);
             sender.begin(f, class, self.next_serial, m.receipt.pool);
         }
-        let Some(assembly) = sender.open.get_mut(&f.id) else {
+        let Some(assembly) = sender.incomplete.get_mut(&f.id) else {
             unreachable!("the entry was inserted above")
         };
         if assembly.total != f.total || assembly.class != class {
-            add(settled, receipt);
+            add(credit_to_return, receipt);
             return Outcome::Refused(DropReason::Malformed);
         }
         assembly.precedes_merge = self.merge_imminent;
         let route = Route::of(src, &m).filter(|r| assembly.route.is_none_or(|o| !r.precedes(&o)));
         assembly.route = route.or(assembly.route);
         if assembly.has(f.frag) {
-            add(settled, receipt);
+            add(credit_to_return, receipt);
             return Outcome::Refused(DropReason::Duplicate);
         }
         if is_last && in_order && assembly.next < f.frag {
-            add(settled, receipt);
-            sender.discard(f.id, settled);
+            add(credit_to_return, receipt);
+            sender.discard(f.id, credit_to_return);
             return Outcome::Refused(DropReason::Stale);
         }
         if let Some(seqno) = sequence_number(&m).filter(|_| is_last && m.has(Flags::OOB))
-            && self.ending.len() < MAX_ENDING
+            && self.last_fragments.len() < MAX_LAST_FRAGMENTS
         {
-            self.ending.insert((src, f.id), LastFragment { multicast: class.0, seqno });
+            self.last_fragments.insert((src, f.id), LastFragment { multicast: class.0, seqno });
         }
         // The reassembled message takes `NO_FC` from its last fragment. Earlier fragments may have
         // been resent with `NO_FC` added, so only the last one shows whether the sender set the
         // flag.
         let no_fc = m.flags & Flags::NO_FC;
         if f.frag == 0 {
-            assembly.begins = m.numbered(src);
+            assembly.first_seqno = m.numbered(src);
             let mut first = core::mem::take(&mut m.wire);
             first.body = match first.body {
                 Body::Nio { direct, .. } => Body::Nio { direct, bytes: None },
@@ -224,10 +224,10 @@ impl Assembler {
                 assembly.last = Some(Box::new(m.wire));
             }
             let serial = assembly.serial;
-            sender.settle_or_withhold(class, serial, receipt, settled);
-            return Outcome::Absorbed;
+            sender.return_or_withhold_credit(class, serial, receipt, credit_to_return);
+            return Outcome::Stored;
         }
-        let Some(mut assembly) = sender.open.remove(&f.id) else {
+        let Some(mut assembly) = sender.incomplete.remove(&f.id) else {
             unreachable!("the entry was accessed above")
         };
         let (serial, last) = (assembly.serial, assembly.last.take());
@@ -246,8 +246,8 @@ impl Assembler {
                 Outcome::Complete(Box::new(assembled))
             }
             None => {
-                add(settled, receipt);
-                sender.remove_slot(class, serial, settled);
+                add(credit_to_return, receipt);
+                sender.remove_slot(class, serial, credit_to_return);
                 Outcome::Refused(DropReason::Undecodable)
             }
         }
@@ -255,54 +255,57 @@ impl Assembler {
 
     /// Records the consumption of a message, and returns the credit withheld behind it.
     pub(super) fn release(&mut self, from: Uuid, serial: u32) -> Vec<Consumed> {
-        let mut settled = Vec::new();
-        let Some(sender) = self.senders.get_mut(&from) else { return settled };
-        let holds = |q: &VecDeque<Slot>| q.iter().any(|t| t.serial == serial);
+        let mut credit_to_return = Vec::new();
+        let Some(sender) = self.senders.get_mut(&from) else { return credit_to_return };
+        let holds = |q: &VecDeque<CreditSlot>| q.iter().any(|t| t.serial == serial);
         let class = sender.slots.iter().find(|(_, q)| holds(q)).map(|(c, _)| *c);
         if let Some(class) = class {
-            sender.remove_slot(class, serial, &mut settled);
+            sender.remove_slot(class, serial, &mut credit_to_return);
         }
-        settled
+        credit_to_return
     }
 
     /// Forgets the incomplete messages of the senders that `keep` rejects, and returns their
     /// withheld credit.
     pub(super) fn retain(&mut self, keep: impl Fn(Uuid) -> bool) -> Vec<Consumed> {
-        let mut settled = Vec::new();
+        let mut credit_to_return = Vec::new();
         self.senders.retain(|m, sender| {
             let kept = keep(*m);
             if !kept {
-                sender.settle_slots(&mut settled);
+                sender.return_all_credit(&mut credit_to_return);
             }
             kept
         });
-        self.ending.retain(|(m, _), _| keep(*m));
-        settled
+        self.last_fragments.retain(|(m, _), _| keep(*m));
+        credit_to_return
     }
 
     /// Forgets the incomplete messages of senders that a merge has `reunited` with this member,
     /// except those that they may be sending in the merged view. Returns the withheld credit.
     pub(super) fn merge(&mut self, reunited: impl Fn(Uuid) -> bool) -> Vec<Consumed> {
-        let mut settled = Vec::new();
+        let mut credit_to_return = Vec::new();
         for (_, sender) in self.senders.iter_mut().filter(|(m, _)| reunited(**m)) {
-            sender.settle_slots(&mut settled);
-            sender.open.retain(|_, assembly| core::mem::take(&mut assembly.precedes_merge));
+            sender.return_all_credit(&mut credit_to_return);
+            sender.incomplete.retain(|_, assembly| core::mem::take(&mut assembly.precedes_merge));
         }
-        settled
+        credit_to_return
     }
 
     /// Discards the out-of-band messages that are still incomplete although everything up to their
     /// last fragment has `arrived`. Returns the withheld credit.
-    pub(super) fn sweep(&mut self, arrived: impl Fn(Uuid, LastFragment) -> bool) -> Vec<Consumed> {
-        let mut settled = Vec::new();
-        self.ending.retain(|(src, id), last| {
+    pub(super) fn discard_uncompletable(
+        &mut self,
+        arrived: impl Fn(Uuid, LastFragment) -> bool,
+    ) -> Vec<Consumed> {
+        let mut credit_to_return = Vec::new();
+        self.last_fragments.retain(|(src, id), last| {
             let over = arrived(*src, *last);
             if let Some(sender) = self.senders.get_mut(src).filter(|_| over) {
-                sender.discard(*id, &mut settled);
+                sender.discard(*id, &mut credit_to_return);
             }
             !over
         });
-        settled
+        credit_to_return
     }
 
     /// Discards the incomplete messages whose route is `interrupted`. A sender that has not
@@ -311,14 +314,15 @@ impl Assembler {
         &mut self,
         interrupted: impl Fn(Route) -> bool,
     ) -> Vec<Consumed> {
-        let mut settled = Vec::new();
-        for sender in self.senders.values_mut().filter(|s| !s.open.is_empty()) {
-            let orphans = sender.open.iter().filter(|(_, a)| a.route.is_some_and(&interrupted));
+        let mut credit_to_return = Vec::new();
+        for sender in self.senders.values_mut().filter(|s| !s.incomplete.is_empty()) {
+            let orphans =
+                sender.incomplete.iter().filter(|(_, a)| a.route.is_some_and(&interrupted));
             for id in orphans.map(|(id, _)| *id).collect::<Vec<_>>() {
-                sender.discard(id, &mut settled);
+                sender.discard(id, &mut credit_to_return);
             }
         }
-        settled
+        credit_to_return
     }
 
     /// Forgets all messages, and returns the withheld credit.
@@ -328,7 +332,7 @@ impl Assembler {
 
     /// Returns the buffered bytes of one sender's incomplete messages.
     pub(super) fn bytes_of(&self, m: Uuid) -> u64 {
-        self.senders.get(&m).map_or(0, |s| s.open.values().map(Assembly::bytes).sum())
+        self.senders.get(&m).map_or(0, |s| s.incomplete.values().map(Assembly::bytes).sum())
     }
 
     /// Returns the buffered bytes of all incomplete messages.
@@ -339,12 +343,16 @@ impl Assembler {
     /// Returns the stream and first seqno of each incomplete multicast whose first fragment has
     /// arrived.
     pub(super) fn partly_received(&self) -> BTreeSet<(Uuid, i64)> {
-        self.senders.values().flat_map(|s| s.open.values()).filter_map(|a| a.begins).collect()
+        self.senders
+            .values()
+            .flat_map(|s| s.incomplete.values())
+            .filter_map(|a| a.first_seqno)
+            .collect()
     }
 
     /// Returns the number of incomplete messages.
     pub(super) fn messages(&self) -> u64 {
-        self.senders.values().map(|s| s.open.len() as u64).sum()
+        self.senders.values().map(|s| s.incomplete.len() as u64).sum()
     }
 }
 
@@ -358,92 +366,97 @@ fn arrives_in_order(src: Uuid, m: &Message) -> bool {
 }
 
 impl Sender {
-    fn discard(&mut self, id: i64, settled: &mut Vec<Consumed>) {
-        if let Some(assembly) = self.open.remove(&id) {
-            self.remove_slot(assembly.class, assembly.serial, settled);
+    fn discard(&mut self, id: i64, credit_to_return: &mut Vec<Consumed>) {
+        if let Some(assembly) = self.incomplete.remove(&id) {
+            self.remove_slot(assembly.class, assembly.serial, credit_to_return);
         }
     }
 
-    /// Removes all slots, and appends their withheld credit to `settled`.
-    fn settle_slots(&mut self, settled: &mut Vec<Consumed>) {
+    /// Removes all slots, and appends their withheld credit to `credit_to_return`.
+    fn return_all_credit(&mut self, credit_to_return: &mut Vec<Consumed>) {
         let slots = core::mem::take(&mut self.slots).into_values().flatten();
-        slots.flat_map(|t| t.held).for_each(|c| add(settled, c));
+        slots.flat_map(|t| t.withheld).for_each(|c| add(credit_to_return, c));
     }
 
     /// Records a new unreliable message, and discards the oldest one at the limit.
-    fn track_unreliable(&mut self, id: i64, settled: &mut Vec<Consumed>) {
-        self.unreliable.retain(|id| self.open.contains_key(id));
+    fn track_unreliable(&mut self, id: i64, credit_to_return: &mut Vec<Consumed>) {
+        self.unreliable.retain(|id| self.incomplete.contains_key(id));
         if self.unreliable.len() >= MAX_UNRELIABLE
             && let Some(oldest) = self.unreliable.pop_front()
         {
-            self.discard(oldest, settled);
+            self.discard(oldest, credit_to_return);
         }
         self.unreliable.push_back(id);
     }
 
-    fn begin(&mut self, f: FragHeader, class: Class, serial: u32, pool: Pool) {
-        self.open.insert(
+    fn begin(&mut self, f: FragHeader, class: StreamKind, serial: u32, pool: Pool) {
+        self.incomplete.insert(
             f.id,
             Assembly {
                 class,
                 serial,
                 total: f.total,
                 first: None,
-                begins: None,
+                first_seqno: None,
                 last: None,
                 next: 0,
                 assembled: Vec::new(),
-                ahead: BTreeMap::new(),
-                bytes_ahead: 0,
+                out_of_order: BTreeMap::new(),
+                out_of_order_bytes: 0,
                 precedes_merge: false,
                 route: None,
             },
         );
         if pool != Pool::Exempt {
-            let slot = Slot { serial, complete: false, held: Vec::new() };
+            let slot = CreditSlot { serial, complete: false, withheld: Vec::new() };
             self.slots.entry(class).or_default().push_back(slot);
         }
     }
 
-    /// Settles the credit of an absorbed fragment, or withholds it if an earlier message is
-    /// complete and unconsumed. An incomplete earlier message withholds nothing, because its own
-    /// fragments may need the credit (the threads of a JGroups sender interleave their fragments).
-    fn settle_or_withhold(
+    /// Returns the credit of a stored fragment, or withholds it if an earlier message is complete
+    /// and unconsumed. An incomplete earlier message withholds nothing, because its own fragments
+    /// may need the credit (the threads of a JGroups sender interleave their fragments).
+    fn return_or_withhold_credit(
         &mut self,
-        class: Class,
+        class: StreamKind,
         serial: u32,
-        owed: Consumed,
-        settled: &mut Vec<Consumed>,
+        credit: Consumed,
+        credit_to_return: &mut Vec<Consumed>,
     ) {
-        if owed.pool == Pool::Exempt {
+        if credit.pool == Pool::Exempt {
             return;
         }
         let queue = self.slots.entry(class).or_default();
         let own = queue.iter().position(|t| t.serial == serial);
         let held_up = |at: &usize| queue.iter().take(*at).any(|t| t.complete);
         match own.filter(held_up) {
-            Some(at) => add(&mut queue[at].held, owed),
-            None => add(settled, owed),
+            Some(at) => add(&mut queue[at].withheld, credit),
+            None => add(credit_to_return, credit),
         }
     }
 
     /// Marks a message as complete, and returns whether its consumption must be reported.
-    fn completed(&mut self, class: Class, serial: u32) -> bool {
+    fn completed(&mut self, class: StreamKind, serial: u32) -> bool {
         let slot =
             self.slots.get_mut(&class).and_then(|q| q.iter_mut().find(|t| t.serial == serial));
         slot.map(|t| t.complete = true).is_some()
     }
 
-    /// Removes a consumed or dropped message. Settles its credit, and that of the messages that no
+    /// Removes a consumed or dropped message. Returns its credit, and that of the messages that no
     /// longer follow an unconsumed one.
-    fn remove_slot(&mut self, class: Class, serial: u32, settled: &mut Vec<Consumed>) {
+    fn remove_slot(
+        &mut self,
+        class: StreamKind,
+        serial: u32,
+        credit_to_return: &mut Vec<Consumed>,
+    ) {
         let Some(queue) = self.slots.get_mut(&class) else { return };
         if let Some(at) = queue.iter().position(|t| t.serial == serial) {
-            let held = queue.remove(at).map(|t| t.held).unwrap_or_default();
-            held.into_iter().for_each(|c| add(settled, c));
+            let withheld = queue.remove(at).map(|t| t.withheld).unwrap_or_default();
+            withheld.into_iter().for_each(|c| add(credit_to_return, c));
         }
         for slot in queue.iter_mut() {
-            slot.held.drain(..).for_each(|c| add(settled, c));
+            slot.withheld.drain(..).for_each(|c| add(credit_to_return, c));
             if slot.complete {
                 break;
             }
@@ -453,23 +466,23 @@ impl Sender {
 
 impl Assembly {
     fn has(&self, frag: i32) -> bool {
-        frag < self.next || self.ahead.contains_key(&frag)
+        frag < self.next || self.out_of_order.contains_key(&frag)
     }
 
     fn bytes(&self) -> u64 {
-        self.assembled.len() as u64 + self.bytes_ahead
+        self.assembled.len() as u64 + self.out_of_order_bytes
     }
 
     fn put(&mut self, frag: i32, part: Bytes) {
         if frag != self.next {
-            self.bytes_ahead += part.len() as u64;
+            self.out_of_order_bytes += part.len() as u64;
             // Copy the fragment, so that it does not keep the whole receive buffer alive.
-            self.ahead.insert(frag, Bytes::copy_from_slice(&part));
+            self.out_of_order.insert(frag, Bytes::copy_from_slice(&part));
             return;
         }
         self.append(&part);
-        while let Some(part) = self.ahead.remove(&self.next) {
-            self.bytes_ahead -= part.len() as u64;
+        while let Some(part) = self.out_of_order.remove(&self.next) {
+            self.out_of_order_bytes -= part.len() as u64;
             self.append(&part);
         }
     }

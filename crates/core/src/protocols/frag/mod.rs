@@ -6,10 +6,10 @@
 //! fragment is admitted, and from then on the whole message is sent. At the receiver, the
 //! reassembled message takes the place of the fragment that completes it.
 //!
-//! Absorbed fragments count as consumed; otherwise a message larger than the credit could never
-//! arrive. However, while a complete large message is unconsumed, the credit for the fragments
-//! behind it is withheld. A receiver therefore holds at most one large message plus `max_credits`
-//! per sender and class (multicast or unicast, regular or out-of-band).
+//! Fragments stored for reassembly count as consumed; otherwise a message larger than the credit
+//! could never arrive. However, while a complete large message is unconsumed, the credit for the
+//! fragments behind it is withheld. A receiver therefore holds at most one large message plus
+//! `max_credits` per sender and class (multicast or unicast, regular or out-of-band).
 
 mod assemble;
 mod split;
@@ -18,7 +18,7 @@ mod tests;
 
 use crate::stack::size;
 use crate::types::attributes::ByteSize;
-use crate::types::batch::Marks;
+use crate::types::batch::ProtIdSet;
 use crate::wire::{Header, Hints, ProtId};
 use crate::{
     Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, Group, Interests, MembershipEvent,
@@ -48,7 +48,7 @@ pub struct Frag2 {
     /// The originals of large messages that loop back to this member, by message id. When their
     /// fragments come back, reassembly only tracks their arrival and takes the payload from the
     /// original, which avoids a copy.
-    own: BTreeMap<i64, wire::Message>,
+    loopback_originals: BTreeMap<i64, wire::Message>,
     assembler: Assembler,
     fragments_sent: u64,
     fragments_received: u64,
@@ -62,7 +62,7 @@ impl Frag2 {
             frag_size: usize::try_from(config.frag_size.0).unwrap_or(usize::MAX).max(1),
             next_id: 1,
             sending: BTreeMap::new(),
-            own: BTreeMap::new(),
+            loopback_originals: BTreeMap::new(),
             assembler: Assembler::default(),
             fragments_sent: 0,
             fragments_received: 0,
@@ -70,14 +70,14 @@ impl Frag2 {
     }
 
     /// Removes the fragments from `batch`, and inserts the messages that they complete.
-    fn absorb(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
+    fn reassemble(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let (src, class) = (batch.src, (batch.multicast, batch.oob));
         let own = src == cx.local();
         self.assembler.merge_imminent =
             cx.ask_below(|reply| Query::MergeImminent(cx.now, reply)).unwrap_or(false);
         let mut out = Vec::with_capacity(batch.len());
         // The flow control credit to return for this batch.
-        let mut settled: Vec<Consumed> = Vec::new();
+        let mut credit_to_return: Vec<Consumed> = Vec::new();
         for mut m in batch.take_all() {
             let Some(header) = m.headers.remove(ProtId::FRAG2) else {
                 out.push(m);
@@ -85,32 +85,32 @@ impl Frag2 {
             };
             let Header::Frag(f) = header else {
                 cx.drop_from_peer(DropReason::Malformed, Some(src));
-                add(&mut settled, Consumed::one(src, m.receipt));
+                add(&mut credit_to_return, Consumed::one(src, m.receipt));
                 continue;
             };
             self.fragments_received += 1;
-            let original = if own { self.own.get(&f.id) } else { None };
+            let original = if own { self.loopback_originals.get(&f.id) } else { None };
             // A reassembled message has the sequence number of its last fragment. If that fragment
             // does not complete a message, its sequence number is reported to the layers above as
             // skipped.
             let last = m.numbered(src).filter(|_| f.frag.checked_add(1) == Some(f.total));
-            let outcome = self.assembler.add(src, class, f, m, original, &mut settled);
+            let outcome = self.assembler.add(src, class, f, m, original, &mut credit_to_return);
             if let Some((of, seqno)) = last.filter(|_| !matches!(outcome, Outcome::Complete(_))) {
                 cx.raise(Dir::Up, Event::skipped(of, seqno));
             }
             match outcome {
-                Outcome::Absorbed => {}
+                Outcome::Stored => {}
                 Outcome::Refused(why) => cx.drop_from_peer(why, Some(src)),
                 Outcome::Complete(whole) => {
                     if own {
-                        self.own.remove(&f.id);
+                        self.loopback_originals.remove(&f.id);
                     }
                     out.push(*whole);
                 }
             }
         }
         batch.replace(out);
-        for c in settled {
+        for c in credit_to_return {
             cx.mark_consumed(c);
         }
     }
@@ -138,7 +138,7 @@ impl Protocol for Frag2 {
         for token in core::mem::take(&mut self.sending).into_values().flatten() {
             cx.resolve(token, Err(SendRefusal::Closed));
         }
-        self.own.clear();
+        self.loopback_originals.clear();
         for c in self.assembler.clear() {
             cx.mark_consumed(c);
         }
@@ -150,7 +150,7 @@ impl Protocol for Frag2 {
         // size limit.
         let size_limit = size::exceeded(msg, cx).map_or(usize::MAX, |limit| limit.max(1) as usize);
         let frag_size = self.frag_size.min(size_limit);
-        if size::bulk(msg) <= frag_size {
+        if size::framed_payload_len(msg) <= frag_size {
             return Flow::Pass;
         }
         let mut whole = core::mem::take(msg);
@@ -163,7 +163,7 @@ impl Protocol for Frag2 {
         let first_token = cx.own_token_for(id as u64, token.as_ref().and_then(SendToken::op));
         self.sending.insert(id, token);
         if to_self || to_all {
-            self.own.insert(id, whole.wire.clone());
+            self.loopback_originals.insert(id, whole.wire.clone());
         }
         let mut first_token = Some(first_token);
         let serial = whole.serial;
@@ -183,7 +183,7 @@ impl Protocol for Frag2 {
     fn on_sent(&mut self, key: u64, result: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
         let id = key as i64;
         if result.is_err() {
-            self.own.remove(&id);
+            self.loopback_originals.remove(&id);
         }
         if let Some(token) = self.sending.remove(&id).flatten() {
             cx.resolve(token, result);
@@ -191,21 +191,22 @@ impl Protocol for Frag2 {
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        if batch.marks().meets(Marks::of(ProtId::FRAG2)) {
-            self.absorb(batch, cx);
+        if batch.header_ids().intersects(ProtIdSet::of(ProtId::FRAG2)) {
+            self.reassemble(batch, cx);
         }
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         if let (Dir::Up, Event::Membership(MembershipEvent::View(view))) = (dir, ev) {
             let local = cx.local();
-            let mut settled = self.assembler.retain(|m| view.contains(m));
-            settled.extend(self.assembler.merge(|m| view.reunites(local, m)));
-            for c in settled {
+            let mut credit_to_return = self.assembler.retain(|m| view.contains(m));
+            credit_to_return
+                .extend(self.assembler.merge(|m| view.merges_from_different_views(local, m)));
+            for c in credit_to_return {
                 cx.mark_consumed(c);
             }
             if !view.contains(local) {
-                self.own.clear();
+                self.loopback_originals.clear();
             }
         }
         Flow::Pass
@@ -225,9 +226,9 @@ impl Protocol for Frag2 {
             sequencer.is_some_and(|s| cx.group().members().first() != Some(&s))
                 || cx.ask_below(|reply| Query::InterruptedAfter(position, reply)).unwrap_or(false)
         };
-        let mut settled = self.assembler.sweep(arrived);
-        settled.extend(self.assembler.discard_interrupted(interrupted));
-        for c in settled {
+        let mut credit_to_return = self.assembler.discard_uncompletable(arrived);
+        credit_to_return.extend(self.assembler.discard_interrupted(interrupted));
+        for c in credit_to_return {
             cx.mark_consumed(c);
         }
     }
@@ -243,7 +244,7 @@ impl Protocol for Frag2 {
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
             Query::FragmentSize(reply) => reply.send(self.frag_size as u64),
-            Query::MaxPayload(reply) => reply.send(size::LARGEST),
+            Query::MaxPayload(reply) => reply.send(size::MAX_PAYLOAD_LEN),
             Query::Reassembling(m, reply) => reply.send(self.assembler.bytes_of(*m)),
             Query::PartlyReceived(reply) => reply.send(self.assembler.partly_received()),
             _ => None,

@@ -3,7 +3,7 @@
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::protocols::reliable::{ReliableUnicast, Unicast3Config};
-use crate::testing::cluster::{Cluster, tagged};
+use crate::testing::cluster::{Cluster, rgroups_uuid};
 use crate::testing::test_stack::{TestStack, id, view};
 use crate::types::attributes::ByteSize;
 use crate::wire::header::{FragHeader, UnicastHeader};
@@ -79,7 +79,7 @@ fn the_send_ends_when_the_first_fragment_is_admitted() {
 #[test]
 fn a_message_larger_than_the_credit_arrives() {
     let mut c = cluster(100_000, 10_000);
-    c.cast(0, 1_000_000, 1);
+    c.multicast_filled(0, 1_000_000, 1);
     c.unicast(0, 1, 1_000_000, 2);
     c.run(SECOND);
     let sizes: Vec<(usize, u8)> = c.delivered[1].iter().map(|(_, b)| (b.len(), b[0])).collect();
@@ -145,9 +145,9 @@ fn a_refused_try_sends_no_fragment() {
     c.consuming[1] = false;
     c.unicast(0, 1, 10_000, 1);
     c.unicast(0, 1, 85_000, 1);
-    let to = tagged(2);
+    let to = rgroups_uuid(2);
     let m = wire::Message::unicast(to, Body::bytes(pattern(50_000)));
-    let op = c.send_how(0, m, |s| s.try_only = true);
+    let op = c.send_with(0, m, |s| s.try_only = true);
     c.step();
     assert_eq!(c.refusal(0, op), Some(&SendRefusal::WouldBlock { by: [to].into() }));
     assert_eq!(c.account(0, Pool::Unicast, 1).waiting, 0);
@@ -165,7 +165,7 @@ fn non_byte_messages_survive_fragmentation() {
     let Body::Composite(parts) = &got.body else { panic!("a composite message was sent") };
     let lengths: Vec<usize> = parts.iter().map(wire::Message::length).collect();
     assert_eq!(lengths, [150, 90]);
-    assert_eq!(got.src.as_ref().and_then(wire::Address::uuid), Some(tagged(1)));
+    assert_eq!(got.src.as_ref().and_then(wire::Address::uuid), Some(rgroups_uuid(1)));
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn incomplete_messages_are_dropped_when_sender_leaves() {
 fn new_connection_discards_incomplete_messages() {
     let unicast = ReliableUnicast::new(Unicast3Config::default());
     let mut s = TestStack::new(1, [Box::new(unicast) as Box<dyn Protocol>, frag2(100)].into());
-    let peer = tagged(2);
+    let peer = rgroups_uuid(2);
     s.install(crate::View { members: [id(1), peer].into(), ..(*view(1, &[1])).clone() }.into());
     let mut kept_after = |mut m: wire::Message, conn_id, seqno| {
         let header = UnicastHeader::Data { seqno, conn_id, first: seqno == 1 };
@@ -334,38 +334,39 @@ fn interleaved_messages_do_not_block_each_other() {
     // complete, so credit is returned for both.
     let mut a = Assembler::default();
     let receipt = crate::Receipt { pool: Pool::Unicast, epoch: 1, bytes: 100, ..<_>::default() };
-    let mut settled = Vec::new();
+    let mut credit_to_return = Vec::new();
     for frag in 0..2 {
         for id in [1, 2] {
             let (needs_deserialization, original_type) = (false, 0);
             let f = FragHeader { id, frag, total: 3, needs_deserialization, original_type };
             let mut m = Message::from(wire::Message::multicast(Body::bytes(pattern(100))));
             m.receipt = receipt;
-            let _ = a.add(tagged(1), (false, false), f, m, None, &mut settled);
+            let _ = a.add(rgroups_uuid(1), (false, false), f, m, None, &mut credit_to_return);
         }
     }
-    assert_eq!(settled.iter().map(|c| c.bytes).sum::<u64>(), 400);
+    assert_eq!(credit_to_return.iter().map(|c| c.bytes).sum::<u64>(), 400);
 }
 
 #[test]
 fn credit_is_withheld_behind_an_unconsumed_message() {
     let mut a = Assembler::default();
     let receipt = crate::Receipt { pool: Pool::Unicast, epoch: 1, bytes: 100, ..<_>::default() };
-    let mut settled = Vec::new();
+    let mut credit_to_return = Vec::new();
     let mut serial = None;
     for (id, frag) in [(1, 0), (1, 1), (2, 0), (2, 1)] {
         let (needs_deserialization, original_type) = (false, 0);
         let f = FragHeader { id, frag, total: 1 + id as i32, needs_deserialization, original_type };
         let mut m = Message::from(wire::Message::multicast(Body::bytes(pattern(100))));
         m.receipt = receipt;
-        if let Outcome::Complete(whole) = a.add(tagged(1), (false, false), f, m, None, &mut settled)
+        if let Outcome::Complete(whole) =
+            a.add(rgroups_uuid(1), (false, false), f, m, None, &mut credit_to_return)
         {
             serial = whole.receipt.reassembled;
         }
     }
     let sum = |l: &[Consumed]| l.iter().map(|c| c.bytes).sum::<u64>();
-    assert_eq!(sum(&settled), 100, "the message inherits the last fragment's receipt");
-    let after = a.release(tagged(1), serial.expect("one is complete"));
+    assert_eq!(sum(&credit_to_return), 100, "the message inherits the last fragment's receipt");
+    let after = a.release(rgroups_uuid(1), serial.expect("one is complete"));
     assert_eq!(sum(&after), 200);
 }
 
@@ -373,12 +374,12 @@ fn credit_is_withheld_behind_an_unconsumed_message() {
 fn deadline_applies_only_before_admission() {
     let mut c = cluster(100_000, 10_000);
     c.consuming[1] = false;
-    let to = tagged(2);
+    let to = rgroups_uuid(2);
     let m = || wire::Message::unicast(to, Body::bytes(pattern(300_000)));
     let deadline = Some(Time::ZERO + SECOND);
-    let first: OpId = c.send_how(0, m(), |s| s.deadline = deadline);
-    let second = c.send_how(0, m(), |s| s.deadline = deadline);
-    let third = c.send_how(0, m(), |s| s.deadline = deadline);
+    let first: OpId = c.send_with(0, m(), |s| s.deadline = deadline);
+    let second = c.send_with(0, m(), |s| s.deadline = deadline);
+    let third = c.send_with(0, m(), |s| s.deadline = deadline);
     c.run(2 * SECOND);
     assert!(c.sent(0, first));
     assert!(c.sent(0, second));

@@ -4,9 +4,9 @@
 //! all members before it. The coordinator first installs its view, then multicasts it, then
 //! responds to the joiners. No member can therefore be in a view that its creator does not have.
 
-use super::member::Windows;
+use super::member::ReceiveWindowUpdate;
 use super::requests::NextView;
-use super::synchrony::{is_synchronous, unnumbered};
+use super::synchrony::{is_synchronous, mark_unreliable};
 use super::{ACKS, BUNDLE, Gms, Role, payload};
 use crate::types::capabilities;
 use crate::types::suspensions::Suspension;
@@ -48,7 +48,7 @@ impl AckRound {
 impl Gms {
     /// Returns whether this member is responsible for creating the next view.
     pub(super) fn is_acting_coordinator(&self, local: Uuid) -> bool {
-        let view = self.latest().filter(|_| self.in_group());
+        let view = self.latest_view().filter(|_| self.in_group());
         view.and_then(|v| self.requests.first_surviving(v, None)) == Some(local)
     }
 
@@ -62,7 +62,7 @@ impl Gms {
             // The joiner will retry with the coordinator that its next discovery finds.
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
-        if self.latest().is_some_and(|v| v.contains(src)) && !self.requests.is_departing(src) {
+        if self.latest_view().is_some_and(|v| v.contains(src)) && !self.requests.is_departing(src) {
             return self.resend_join_response(src, cx);
         }
         if self.may_be_late_join(src, cx.now) {
@@ -93,8 +93,8 @@ impl Gms {
     pub(super) fn respond_to_joiners(&mut self, view: &View, cx: &mut Cx<'_>) {
         let deferred_joiners = core::mem::take(&mut self.deferred_joiners);
         for m in deferred_joiners.into_iter().filter(|m| view.contains(*m)) {
-            if let Some(start) = &self.start {
-                self.joiner_digests.insert(m, Arc::new(start.clone()));
+            if let Some(view_start_digest) = &self.view_start_digest {
+                self.joiner_digests.insert(m, Arc::new(view_start_digest.clone()));
             }
             self.resend_join_response(m, cx);
         }
@@ -112,8 +112,8 @@ impl Gms {
             self.deferred_joiners.insert(joiner);
             return;
         }
-        let mut digest = match &self.start {
-            Some(start) => Some(start.clone()),
+        let mut digest = match &self.view_start_digest {
+            Some(view_start_digest) => Some(view_start_digest.clone()),
             None => self.digest_for(&view, &[], cx),
         };
         if let (Some(digest), Some(first)) = (&mut digest, self.joiner_digests.get(&joiner)) {
@@ -137,7 +137,7 @@ impl Gms {
         if self.acks.is_some() || merges || !self.is_acting_coordinator(cx.local()) {
             return;
         }
-        let Some(view) = self.latest().cloned() else { return };
+        let Some(view) = self.latest_view().cloned() else { return };
         let Some(since) = self.requests.waiting_since(&view) else { return };
         let at = since + self.config.max_bundling_time;
         if cx.now < at {
@@ -176,23 +176,29 @@ impl Gms {
             // A member that takes over as coordinator cannot know which members the previous
             // coordinator admitted without sending them a join response. It therefore keeps the
             // digest for all other members, in case one repeats its join request.
-            let may_ask = if takes_over { &view.members[1..] } else { &[] };
-            for m in may_ask.iter().chain(&next.joiners) {
+            let may_repeat_join = if takes_over { &view.members[1..] } else { &[] };
+            for m in may_repeat_join.iter().chain(&next.joiners) {
                 self.joiner_digests.insert(*m, Arc::clone(digest));
             }
         }
         for m in &next.leavers {
             self.send_leave_response(*m, cx);
         }
-        let is_pending = self.needs_repair(&view, cx);
+        let is_pending = self.needs_tail_repair(&view, cx);
         if !is_pending {
             cx.raise(Dir::Down, MembershipEvent::PendingView(Arc::clone(&view)));
-            self.adopt(Arc::clone(&view), Windows::Follow, local, None, cx);
+            self.install_or_defer(
+                Arc::clone(&view),
+                ReceiveWindowUpdate::MatchView,
+                local,
+                None,
+                cx,
+            );
         }
         if view.members.len() > 1 {
             let use_delta = self.config.use_delta_views && self.full_view_sent;
             let announcement = payload::view_multicast(&view, use_delta.then_some(base));
-            cx.send_down(unnumbered(announcement, self.announces_unnumbered(&view)));
+            cx.send_down(mark_unreliable(announcement, self.announces_unreliably(&view)));
             self.full_view_sent = true;
         }
         for joiner in &next.joiners {
@@ -212,7 +218,7 @@ impl Gms {
         let others = view.members.iter().copied().filter(|m| *m != local).collect();
         self.collect_acks(view.id, others, cx);
         if is_pending {
-            self.adopt(view, Windows::Follow, local, None, cx);
+            self.install_or_defer(view, ReceiveWindowUpdate::MatchView, local, None, cx);
         }
     }
 
@@ -242,17 +248,17 @@ impl Gms {
         // it joined, and is discarded. If the sender has been removed since, it must return by a
         // merge.
         self.requests.withdraw_join(src);
-        match self.acks_owed.get_mut(&src) {
+        match self.outstanding_acks.get_mut(&src) {
             Some(owed) if *owed > 1 => *owed -= 1,
             Some(_) => {
-                self.acks_owed.remove(&src);
+                self.outstanding_acks.remove(&src);
             }
-            None => self.no_ack_from(src, cx),
+            None => self.stop_awaiting_ack(src, cx),
         }
     }
 
     /// Stops waiting for `member`, which has acknowledged the view or never will.
-    pub(super) fn no_ack_from(&mut self, member: Uuid, cx: &mut Cx<'_>) {
+    pub(super) fn stop_awaiting_ack(&mut self, member: Uuid, cx: &mut Cx<'_>) {
         if let Some(times) = self.acks.as_mut().and_then(|a| a.missing.remove(&member)) {
             self.expect_late_acks(member, times - 1);
             self.end_round_if_complete(cx);
@@ -265,7 +271,7 @@ impl Gms {
     /// retransmitted, and the member's second acknowledgement corrects the count.
     fn expect_late_acks(&mut self, member: Uuid, copies: u32) {
         if copies > 0 {
-            *self.acks_owed.entry(member).or_insert(0) += copies;
+            *self.outstanding_acks.entry(member).or_insert(0) += copies;
         }
     }
 
@@ -337,7 +343,7 @@ impl Gms {
             if m == local || !self.is_member(m) {
                 continue;
             }
-            let acting = self.latest().and_then(|v| self.requests.first_surviving(v, Some(m)));
+            let acting = self.latest_view().and_then(|v| self.requests.first_surviving(v, Some(m)));
             let Some(acting) = acting else { continue };
             if acting == local {
                 self.queue_leave(m, cx);
@@ -364,12 +370,12 @@ impl Gms {
         if leaver != src && !self.is_member(src) || leaver == cx.local() {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         }
-        let Some(latest) = self.latest() else {
+        let Some(latest_view) = self.latest_view() else {
             return cx.drop_from_peer(DropReason::NotConnected, Some(src));
         };
         let is_coordinator =
-            latest.coordinator() == cx.local() || self.is_acting_coordinator(cx.local());
-        let (installed, stays) = (self.is_member(leaver), latest.contains(leaver));
+            latest_view.coordinator() == cx.local() || self.is_acting_coordinator(cx.local());
+        let (installed, stays) = (self.is_member(leaver), latest_view.contains(leaver));
         if leaver == src && (installed || stays || self.excluded.contains(&src)) {
             let local = cx.local();
             let resigned = payload::read_members(&msg.body).unwrap_or_default();
@@ -391,7 +397,7 @@ impl Gms {
             if !installed {
                 return;
             }
-        } else if leaver == src && self.requests.leaves(leaver) {
+        } else if leaver == src && self.requests.is_leaving(leaver) {
             self.report_queued(leaver, cx);
         }
         if leaver == src {

@@ -5,9 +5,9 @@
 //! their sender.
 //!
 //! The buffer is bounded per sender and in total. At the limit, UNICAST3 rejects the newest message
-//! before acknowledging it (see [`Held::capacity`]), so that the sender retransmits it. Messages
-//! that arrive without that check are dropped and counted. Messages that a member sent before a
-//! view excluded it are never passed up later.
+//! before acknowledging it (see [`NonMemberUnicasts::capacity`]), so that the sender retransmits
+//! it. Messages that arrive without that check are dropped and counted. Messages that a member sent
+//! before a view excluded it are never passed up later.
 
 use crate::wire::Encode;
 use crate::{Batch, Message, Time, Uuid, View};
@@ -37,7 +37,7 @@ pub(super) struct Limits {
 
 /// Unicasts that are held until a view contains their sender.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct NonMemberUnicasts {
     limits: Limits,
     senders: BTreeMap<Uuid, SenderQueue>,
     bytes: u64,
@@ -52,7 +52,7 @@ struct SenderQueue {
     since: Time,
 }
 
-impl Held {
+impl NonMemberUnicasts {
     pub(super) fn new(limits: Limits) -> Self {
         Self { limits, senders: BTreeMap::new(), bytes: 0 }
     }
@@ -85,12 +85,12 @@ impl Held {
     }
 
     /// Returns how many more bytes from `from` can be held, given that `coming` bytes from that
-    /// sender and `coming_in_all` bytes from all senders are already on their way up.
-    pub(super) fn capacity(&self, from: Uuid, coming: u64, coming_in_all: u64) -> u64 {
+    /// sender and `total_buffered` bytes from all senders are already on their way up.
+    pub(super) fn capacity(&self, from: Uuid, coming: u64, total_buffered: u64) -> u64 {
         let own = self.senders.get(&from).map_or(0, |queue| queue.bytes);
         let left =
             |limit: u64, used: u64, more: u64| limit.saturating_sub(used.saturating_add(more));
-        let total_left = left(self.limits.total, self.bytes, coming_in_all);
+        let total_left = left(self.limits.total, self.bytes, total_buffered);
         left(self.limits.per_sender, own, coming).min(total_left)
     }
 
@@ -134,7 +134,7 @@ impl Held {
         dropped
     }
 
-    /// Returns when [`Held::expire`] is next due.
+    /// Returns when [`NonMemberUnicasts::expire`] is next due.
     pub(super) fn expires_at(&self) -> Option<Time> {
         self.senders.values().map(|queue| queue.since + HOLD_TIMEOUT).min()
     }

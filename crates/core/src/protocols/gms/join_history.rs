@@ -24,7 +24,7 @@ pub(super) struct JoinHistory {
     /// The number of completed discovery rounds.
     rounds: u32,
     /// The number of join requests sent to each coordinator.
-    asked: BTreeMap<Uuid, u32>,
+    requests: BTreeMap<Uuid, u32>,
     /// Members that are no longer relied on: coordinators that other members reported but that have
     /// not answered repeated join requests, and joiners that failed to form the group.
     distrusted: BTreeSet<Uuid>,
@@ -50,7 +50,7 @@ struct Report {
 
 impl JoinHistory {
     /// Records the result of a discovery round.
-    pub(super) fn note(&mut self, others: &[&Found], now: Time) {
+    pub(super) fn record_discovery(&mut self, others: &[&Found], now: Time) {
         self.rounds += 1;
         for f in others {
             if self.reports.len() >= MAX_REPORTS && !self.reports.contains_key(&f.member) {
@@ -95,15 +95,15 @@ impl JoinHistory {
     }
 
     /// Returns the number of join requests sent to `m`.
-    pub(super) fn times_asked(&self, m: Uuid) -> u32 {
-        self.asked.get(&m).copied().unwrap_or(0)
+    pub(super) fn requests_sent_to(&self, m: Uuid) -> u32 {
+        self.requests.get(&m).copied().unwrap_or(0)
     }
 
     /// Records a join request to `m`. Returns the number of requests sent to it so far.
-    pub(super) fn ask(&mut self, m: Uuid) -> u32 {
+    pub(super) fn record_request(&mut self, m: Uuid) -> u32 {
         self.attempts += 1;
         self.leaderless_since = None;
-        let times = self.asked.entry(m).or_insert(0);
+        let times = self.requests.entry(m).or_insert(0);
         *times += 1;
         *times
     }
@@ -115,7 +115,7 @@ impl JoinHistory {
 
     /// Records that discovery found a group without a coordinator. Returns how long that has been
     /// the case.
-    pub(super) fn leaderless(&mut self, now: Time) -> Duration {
+    pub(super) fn record_no_coordinator(&mut self, now: Time) -> Duration {
         now.since(*self.leaderless_since.get_or_insert(now))
     }
 
@@ -146,9 +146,9 @@ impl JoinHistory {
             1 => String::from("once"),
             n => format!("{n} times"),
         };
-        let asked = format!("asked {method} {times} in {:.1?}", self.elapsed(cx.now));
+        let requests = format!("asked {method} {times} in {:.1?}", self.elapsed(cx.now));
         if self.reports.is_empty() {
-            return format!("{asked}, no response");
+            return format!("{requests}, no response");
         }
         let mut named: Vec<String> = self
             .reports
@@ -159,30 +159,31 @@ impl JoinHistory {
         if self.reports.len() > MAX_NAMED {
             named.push(format!("and {} more", self.reports.len() - MAX_NAMED));
         }
-        format!("{asked}, found {}", named.join("; "))
+        format!("{requests}, found {}", named.join("; "))
     }
 
     fn describe_member(&self, m: Uuid, h: &Report, cx: &Cx<'_>) -> String {
-        let mut facts: Vec<String> = h.physical.map(|at| format!("{at}")).into_iter().collect();
-        facts.push(String::from(match (h.coordinator, h.server) {
+        let mut details: Vec<String> = h.physical.map(|at| format!("{at}")).into_iter().collect();
+        details.push(String::from(match (h.coordinator, h.server) {
             (true, _) => "coordinator",
             (false, true) => "member",
             (false, false) => "also joining",
         }));
         if h.coordinator && h.claimed_coordinator_at.is_none() {
-            facts.push(String::from("reported by others"));
+            details.push(String::from("reported by others"));
         }
-        match self.times_asked(m) {
+        match self.requests_sent_to(m) {
             0 => {}
-            1 => facts.push(String::from("1 join request unanswered")),
-            n => facts.push(format!("{n} join requests unanswered")),
+            1 => details.push(String::from("1 join request unanswered")),
+            n => details.push(format!("{n} join requests unanswered")),
         }
-        format!("{} ({})", label(m, cx), facts.join(", "))
+        format!("{} ({})", label(m, cx), details.join(", "))
     }
 
     /// Returns the names of the coordinators that were sent a join request.
-    pub(super) fn asked_names(&self, cx: &Cx<'_>) -> String {
-        let names: Vec<String> = self.asked.keys().take(MAX_NAMED).map(|m| label(*m, cx)).collect();
+    pub(super) fn requested_coordinator_names(&self, cx: &Cx<'_>) -> String {
+        let names: Vec<String> =
+            self.requests.keys().take(MAX_NAMED).map(|m| label(*m, cx)).collect();
         names.join(", ")
     }
 }
@@ -212,7 +213,7 @@ mod tests {
         };
         let mut history = JoinHistory::default();
         let mut live_after = |found: Found| {
-            history.note(&[&found], Time::ZERO);
+            history.record_discovery(&[&found], Time::ZERO);
             history.live_coordinators(Time::ZERO, Duration::from_secs(1)).contains(&member)
         };
         assert!(!live_after(report(true, false)));

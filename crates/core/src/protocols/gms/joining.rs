@@ -9,7 +9,7 @@
 //! records.
 
 use super::join_history::label;
-use super::member::Windows;
+use super::member::ReceiveWindowUpdate;
 use super::payload::JoinResponse;
 use super::{Gms, JOIN, Role, payload};
 use crate::stack::event::Found;
@@ -82,25 +82,25 @@ impl Gms {
         }
         let local = cx.local();
         let others: Vec<&Found> = members.iter().filter(|f| f.member != local).collect();
-        self.join.note(&others, cx.now);
+        self.join.record_discovery(&others, cx.now);
         let trusted = |f: &&&Found| f.coordinator && self.join.trusts(f);
         let coordinators: BTreeSet<Uuid> =
             others.iter().filter(trusted).map(|f| f.member).collect();
         if !coordinators.is_empty() {
-            return self.ask_one_of(&coordinators, cx);
+            return self.request_join(&coordinators, cx);
         }
         // A coordinator that missed this round may still be alive, and may already have admitted
         // this member. Forming a singleton group would create a partition.
         let live = self.live_coordinators(cx.now);
         if !live.is_empty() {
-            return self.ask_one_of(&live, cx);
+            return self.request_join(&live, cx);
         }
         let group_exists = others.iter().any(|f| f.server);
         if group_exists {
             // A group exists, but its coordinator did not respond. It may be gone, or only busy,
             // for example with a merge. Repeat discovery for up to `join_timeout` before forming a
             // new group.
-            return match self.join.leaderless(cx.now) < self.config.join_timeout {
+            return match self.join.record_no_coordinator(cx.now) < self.config.join_timeout {
                 true => self.pause(cx),
                 false => self.form_group(cx),
             };
@@ -115,14 +115,14 @@ impl Gms {
 
     /// Sends a join request to a random one of the least-tried coordinators, so that joiners spread
     /// across partitions.
-    fn ask_one_of(&mut self, coordinators: &BTreeSet<Uuid>, cx: &mut Cx<'_>) {
-        let times = |m: &Uuid| self.join.times_asked(*m);
+    fn request_join(&mut self, coordinators: &BTreeSet<Uuid>, cx: &mut Cx<'_>) {
+        let times = |m: &Uuid| self.join.requests_sent_to(*m);
         let least = coordinators.iter().map(times).min().unwrap_or(0);
         let mut candidates: Vec<Uuid> =
             coordinators.iter().copied().filter(|m| times(m) == least).collect();
         cx.rng().shuffle(&mut candidates);
         let Some(coordinator) = candidates.first().copied() else { return };
-        let attempt = self.join.ask(coordinator);
+        let attempt = self.join.record_request(coordinator);
         self.counters.join_attempts += 1;
         if attempt >= SECOND_HAND_ATTEMPTS {
             self.join.distrust(coordinator);
@@ -161,7 +161,7 @@ impl Gms {
         }
         let reason = format!(
             "the coordinator ({}) responds to discovery, but not to {} join requests: {}",
-            self.join.asked_names(cx),
+            self.join.requested_coordinator_names(cx),
             self.join.attempts(),
             self.join.describe(cx)
         );
@@ -199,7 +199,7 @@ impl Gms {
         cx.notify_app(AppEvent::Founded { how: self.join.describe(cx).into() });
         let digest: Digest = [(local, SeqnoPair::default())].into_iter().collect();
         let view = Arc::new(View::new(0, local, [local]));
-        self.install(view, Windows::Set(digest), None, cx);
+        self.install(view, ReceiveWindowUpdate::Set(digest), None, cx);
         cx.raise(Dir::Down, MembershipEvent::BecomeServer);
     }
 
@@ -207,7 +207,7 @@ impl Gms {
     /// that it has sent a request, however late (JGRP-687).
     pub(super) fn receive_join_response(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
         let joining = matches!(self.role, Role::Discovering | Role::Pausing | Role::Joining { .. });
-        if !joining || self.join.times_asked(src) == 0 {
+        if !joining || self.join.requests_sent_to(src) == 0 {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
         let local = cx.local();
@@ -231,7 +231,7 @@ impl Gms {
         // Acknowledge to the view's creator, which collects the acknowledgements. If the creator is
         // not in the view, acknowledge to the sender of the response, which has succeeded it.
         let ack_to = if view.contains(creator) { creator } else { src };
-        self.install(Arc::new(view), Windows::Set(digest), Some(ack_to), cx);
+        self.install(Arc::new(view), ReceiveWindowUpdate::Set(digest), Some(ack_to), cx);
         cx.raise(Dir::Down, MembershipEvent::BecomeServer);
     }
 

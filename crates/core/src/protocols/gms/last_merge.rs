@@ -28,7 +28,7 @@ impl LastMerge {
 /// Returns whether this member may have missed a merged view between `ours` and the non-merged
 /// `view`. A merged view has a higher number than all the views that it merges, so a missed one
 /// requires the number of `view` to be at least two above that of `ours`.
-pub(super) fn may_hide_a_merge(ours: &View, view: &View) -> bool {
+pub(super) fn may_have_missed_merge(ours: &View, view: &View) -> bool {
     !view.is_merge() && view.id.id > ours.id.id + 1
 }
 
@@ -37,7 +37,7 @@ impl Gms {
     /// missed the last merged view, sends that first. `theirs` is the view number of `to`, if
     /// known.
     pub(super) fn send_full_view(&self, to: Uuid, theirs: Option<u64>, cx: &mut Cx<'_>) {
-        let Some(view) = self.latest() else { return };
+        let Some(view) = self.latest_view() else { return };
         let merge = self.last_merge.as_ref();
         let digest = merge.filter(|m| m.view.id == view.id).map(|m| &m.digest);
         let mut last = payload::view_unicast(to, view, digest);

@@ -37,8 +37,8 @@ pub(super) struct Leave {
 enum LeavePhase {
     /// The last view that this member announced is still being acknowledged.
     FinishingView,
-    /// The request was sent to `target`. It is retransmitted at `retransmit_at`, to `fanout` members
-    /// that are not known to be departing.
+    /// The request was sent to `target`. It is retransmitted at `retransmit_at`, to `fanout`
+    /// members that are not known to be departing.
     Requested { target: Uuid, retransmit_at: Time, fanout: usize },
     /// The leave is confirmed. Unacknowledged responses to other leavers are retransmitted at
     /// `retransmit_at`.
@@ -91,18 +91,18 @@ impl Gms {
 
     /// Returns the member that is expected to be coordinator once this one has left.
     fn successor(&self, local: Uuid) -> Option<Uuid> {
-        self.requests.first_surviving(self.latest()?, Some(local))
+        self.requests.first_surviving(self.latest_view()?, Some(local))
     }
 
     /// Sends the leave request, with a full timeout, if it was waiting for the last view to be
     /// acknowledged.
     pub(super) fn request_leave_now(&mut self, cx: &mut Cx<'_>) {
         if matches!(self.role, Role::Leaving(Leave { phase: LeavePhase::FinishingView, .. })) {
-            self.ask_successor(cx);
+            self.request_leave_from_successor(cx);
         }
     }
 
-    fn ask_successor(&mut self, cx: &mut Cx<'_>) {
+    fn request_leave_from_successor(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         match self.successor(local) {
             Some(target) => self.request_leave(target, cx),
@@ -131,7 +131,7 @@ impl Gms {
         match leave.phase {
             LeavePhase::Requested { target, .. } if self.view.is_some() => {
                 if self.successor(cx.local()) != Some(target) {
-                    self.ask_successor(cx);
+                    self.request_leave_from_successor(cx);
                 }
             }
             LeavePhase::FinishingView
@@ -285,7 +285,7 @@ impl Gms {
     /// member.
     fn resend_leave(&mut self, target: Uuid, fanout: usize, cx: &mut Cx<'_>) {
         let local = cx.local();
-        let members = self.latest().map_or(&[][..], |v| &v.members);
+        let members = self.latest_view().map_or(&[][..], |v| &v.members);
         let staying =
             members.iter().copied().filter(|m| *m != local && !self.requests.is_departing(*m));
         let targets: BTreeSet<Uuid> =

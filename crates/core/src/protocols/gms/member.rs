@@ -1,14 +1,14 @@
 //! View handling common to all members: accepts newer views that contain this member, installs and
 //! acknowledges them, and sends views to members that missed one.
 
-use super::last_merge::may_hide_a_merge;
-use super::payload::{Announced, DeltaError};
+use super::last_merge::may_have_missed_merge;
+use super::payload::{DeltaError, ViewAnnouncement};
 use super::view_recovery::ViewRecovery;
 use super::{Gms, MAX_EXCLUDED, Role, VIEW_RECOVERY, payload};
 #[cfg(feature = "mutants")]
 use crate::stack::mutants::Mutant;
 use crate::types::capabilities;
-use crate::types::message::multicast_number;
+use crate::types::message::multicast_seqno;
 use crate::{
     Cx, Digest, Dir, DropReason, GroupChange, MembershipEvent, Message, StabilityEvent, Time, Uuid,
     View,
@@ -22,9 +22,9 @@ const VIEW_REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How the multicast receive windows (one per sender) are updated when a view is installed.
 #[derive(Debug)]
-pub(super) enum Windows {
+pub(super) enum ReceiveWindowUpdate {
     /// Windows are created and removed to match the membership.
-    Follow,
+    MatchView,
     /// A joiner initializes its windows from this digest.
     Set(Digest),
     /// The windows of members from other subgroups advance to this digest.
@@ -41,7 +41,7 @@ pub(super) enum Windows {
 /// may have been excluded and merged back without noticing. That is possible only if it missed at
 /// least two views and contributed to an earlier merge whose view it never installed
 /// (`missed_merges`).
-fn stayed_together(
+fn shared_partition_throughout(
     m: Uuid,
     local: Uuid,
     previous: &View,
@@ -53,7 +53,7 @@ fn stayed_together(
         s.id == previous.id || ahead == 1 || ahead > 1 && !missed_merges
     };
     previous.contains(m)
-        && merged.together(local, m)
+        && merged.from_same_view(local, m)
         && merged.subgroups.iter().filter(|s| s.contains(local)).all(continues)
 }
 
@@ -73,7 +73,7 @@ fn diverges_from(view: &View, ours: &View) -> bool {
 impl Gms {
     /// Handles VIEW.
     pub(super) fn receive_view(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
-        let Some(current) = self.latest().cloned() else {
+        let Some(current) = self.latest_view().cloned() else {
             // This member is still joining. It cannot install the view without the digest in
             // JOIN_RSP, which has not arrived yet.
             return self.view_before_response(src, cx);
@@ -82,14 +82,14 @@ impl Gms {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         };
         let id = announced.id();
-        if let Some(seqno) = multicast_number(msg) {
-            self.stream.on_announcement(id, src, seqno);
+        if let Some(seqno) = multicast_seqno(msg) {
+            self.overtaking.on_announcement(id, src, seqno);
         }
         if src == cx.local() {
-            return self.own_announcement(id);
+            return self.on_own_announcement(id);
         }
-        if self.was_missed_here(src, &announced, cx.local()) {
-            return self.announce_above(id.id, cx);
+        if self.is_missed_predecessor_view(src, &announced, cx.local()) {
+            return self.reannounce_with_higher_number(id.id, cx);
         }
         if id.id <= current.id.id && !self.replaces_pending(&announced) {
             // The view was retransmitted because the sender lacks this member's acknowledgement.
@@ -103,25 +103,25 @@ impl Gms {
         }
         self.highest_id = self.highest_id.max(id.id);
         let (view, digest) = match announced {
-            Announced::Full(view, _)
+            ViewAnnouncement::Full(view, _)
                 if self.contains_excluded_member(&view) || diverges_from(&view, &current) =>
             {
                 return cx.drop_from_peer(DropReason::Stale, Some(src));
             }
-            Announced::Full(view, _)
+            ViewAnnouncement::Full(view, _)
                 if msg.is_multicast()
                     && view.contains(src)
-                    && may_hide_a_merge(&current, &view) =>
+                    && may_have_missed_merge(&current, &view) =>
             {
                 return self.request_full_view(src, cx);
             }
-            Announced::Full(view, digest) => (view, digest),
+            ViewAnnouncement::Full(view, digest) => (view, digest),
             #[cfg(feature = "mutants")]
-            Announced::Delta(change) if cx.mutant(Mutant::DeltaOnWrongBase) => {
-                let Ok(view) = change.force(&current) else { return };
+            ViewAnnouncement::Delta(change) if cx.mutant(Mutant::DeltaOnWrongBase) => {
+                let Ok(view) = change.apply_unchecked(&current) else { return };
                 (view, None)
             }
-            Announced::Delta(change) => match change.apply(&current) {
+            ViewAnnouncement::Delta(change) => match change.apply(&current) {
                 // The view adds a member that a merge excluded here. The coordinator came from
                 // another subgroup, never knew that member, and admitted it as a new one. Reject
                 // the view, because a former member can return only through a merge.
@@ -145,7 +145,10 @@ impl Gms {
     /// one. Until then this member keeps its view, and MERGE3 detects the difference.
     fn contains_excluded_member(&self, view: &View) -> bool {
         !view.is_merge()
-            && view.members.iter().any(|m| self.excluded.contains(m) || self.is_frozen(*m))
+            && view
+                .members
+                .iter()
+                .any(|m| self.excluded.contains(m) || self.is_removed_by_pending_view(*m))
     }
 
     fn accept_view(&mut self, src: Uuid, view: View, digest: Option<Digest>, cx: &mut Cx<'_>) {
@@ -164,8 +167,8 @@ impl Gms {
             return cx.send_down(payload::view_ack(src));
         }
         let windows = match (view.is_merge(), digest) {
-            (true, Some(digest)) => Windows::Merge(digest),
-            (true, None) | (false, _) => Windows::Follow,
+            (true, Some(digest)) => ReceiveWindowUpdate::Merge(digest),
+            (true, None) | (false, _) => ReceiveWindowUpdate::MatchView,
         };
         let view = Arc::new(view);
         let ack_to = view.contains(src).then_some(src);
@@ -173,24 +176,24 @@ impl Gms {
             // Acknowledge first, because installing the view closes the connection to the sender.
             cx.send_down(payload::view_ack(src));
         }
-        self.adopt(view, windows, src, ack_to, cx);
+        self.install_or_defer(view, windows, src, ack_to, cx);
     }
 
     /// Requests the full view from `src`, whose announcement does not follow the local view.
     fn request_full_view(&mut self, src: Uuid, cx: &mut Cx<'_>) {
-        if self.view_asked_at.is_some_and(|at| cx.now.since(at) < VIEW_REQUEST_INTERVAL) {
+        if self.view_requested_at.is_some_and(|at| cx.now.since(at) < VIEW_REQUEST_INTERVAL) {
             return;
         }
-        self.view_asked_at = Some(cx.now);
-        cx.send_down(match self.latest() {
-            Some(ours) => payload::view_inquiry(src, ours.id),
+        self.view_requested_at = Some(cx.now);
+        cx.send_down(match self.latest_view() {
+            Some(ours) => payload::conditional_view_request(src, ours.id),
             None => payload::view_request(src),
         });
     }
 
     /// Handles GET_CURRENT_VIEW.
     pub(super) fn receive_view_request(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
-        let Some(view) = self.latest().cloned().filter(|v| v.contains(src)) else {
+        let Some(view) = self.latest_view().cloned().filter(|v| v.contains(src)) else {
             return cx.drop_from_peer(DropReason::NotAMember, Some(src));
         };
         let theirs = payload::read_view_id(&msg.body);
@@ -199,20 +202,21 @@ impl Gms {
         }
     }
 
-    /// Installs `view`. This is the only place where a view takes effect; see also [`Gms::adopt`].
+    /// Installs `view`. This is the only place where a view takes effect; see also
+    /// [`Gms::install_or_defer`].
     ///
     /// The order is: update the windows, raise the view down and up the stack, release the held
     /// unicasts of its members, send the acknowledgement.
     pub(super) fn install(
         &mut self,
         view: Arc<View>,
-        windows: Windows,
+        windows: ReceiveWindowUpdate,
         ack_to: Option<Uuid>,
         cx: &mut Cx<'_>,
     ) {
         assert!(view.contains(cx.local()), "a member installs only views that contain it");
         debug_assert!(self.pending.is_none(), "the pending view must be taken first");
-        self.start = self.start_of(&view, &windows, cx);
+        self.view_start_digest = self.start_digest_of(&view, &windows, cx);
         let previous = self.view.replace(Arc::clone(&view));
         if let Some(previous) = previous.as_deref() {
             self.check_synchrony(previous, &view, cx);
@@ -223,7 +227,7 @@ impl Gms {
         );
         self.counters.views += 1;
         self.highest_id = self.highest_id.max(view.id.id);
-        self.view_asked_at = None;
+        self.view_requested_at = None;
         self.recovery = ViewRecovery::default();
         cx.disarm(VIEW_RECOVERY);
         if self.acks.as_ref().is_some_and(|a| a.view != view.id) {
@@ -239,27 +243,35 @@ impl Gms {
             // because they can no longer return through it.
             self.merge_expected_until = Time::ZERO;
         }
-        self.acks_owed.retain(|m, _| view.contains(*m));
+        self.outstanding_acks.retain(|m, _| view.contains(*m));
         match &windows {
-            Windows::Follow => self.joiner_digests.retain(|m, _| view.contains(*m)),
+            ReceiveWindowUpdate::MatchView => self.joiner_digests.retain(|m, _| view.contains(*m)),
             // The digests sent to joiners no longer match the windows.
-            Windows::Set(_) | Windows::Merge(_) => self.joiner_digests.clear(),
+            ReceiveWindowUpdate::Set(_) | ReceiveWindowUpdate::Merge(_) => {
+                self.joiner_digests.clear()
+            }
         }
-        self.repaired = false;
+        self.view_retransmitted = false;
         self.note_excluded(previous.as_deref(), &view, cx.local());
         cx.change(GroupChange::View(Some(Arc::clone(&view))));
         match windows {
-            Windows::Follow => {}
-            Windows::Set(digest) => cx.raise(Dir::Down, StabilityEvent::SetDigest(digest)),
-            Windows::Merge(digest) => {
-                let missed = core::mem::take(&mut self.contributions) > 1;
-                let (together, reunited): (Vec<_>, Vec<_>) = digest.iter().partition(|(m, _)| {
-                    previous
-                        .as_deref()
-                        .is_some_and(|p| stayed_together(*m, cx.local(), p, &view, missed))
-                });
+            ReceiveWindowUpdate::MatchView => {}
+            ReceiveWindowUpdate::Set(digest) => {
+                cx.raise(Dir::Down, StabilityEvent::SetDigest(digest))
+            }
+            ReceiveWindowUpdate::Merge(digest) => {
+                let missed = core::mem::take(&mut self.merges_contributed_to) > 1;
+                let (from_same_view, reunited): (Vec<_>, Vec<_>) =
+                    digest.iter().partition(|(m, _)| {
+                        previous.as_deref().is_some_and(|p| {
+                            shared_partition_throughout(*m, cx.local(), p, &view, missed)
+                        })
+                    });
                 cx.raise(Dir::Down, StabilityEvent::MergeDigest(reunited.into_iter().collect()));
-                cx.raise(Dir::Down, StabilityEvent::HighestSent(together.into_iter().collect()));
+                cx.raise(
+                    Dir::Down,
+                    StabilityEvent::HighestSent(from_same_view.into_iter().collect()),
+                );
             }
         }
         cx.raise(Dir::Down, MembershipEvent::View(Arc::clone(&view)));
@@ -278,15 +290,15 @@ impl Gms {
         }
         self.respond_to_joiners(&view, cx);
         self.unsuspect_blockers();
-        self.requests_after(&view, cx);
-        self.role_after(&view, cx);
+        self.update_requests(&view, cx);
+        self.update_role(&view, cx);
         self.release_held_messages(cx);
     }
 
     fn note_excluded(&mut self, previous: Option<&View>, view: &View, local: Uuid) {
         if let Some(previous) = previous {
             self.excluded.extend(previous.without(view));
-            if view.is_merge() && view.reunites(local, view.coordinator()) {
+            if view.is_merge() && view.merges_from_different_views(local, view.coordinator()) {
                 self.excluded_by_merge.extend(previous.without(view));
             }
         }
@@ -298,7 +310,7 @@ impl Gms {
         self.excluded_by_merge.retain(|m| self.excluded.contains(m));
     }
 
-    fn role_after(&mut self, view: &View, cx: &mut Cx<'_>) {
+    fn update_role(&mut self, view: &View, cx: &mut Cx<'_>) {
         if matches!(self.role, Role::Leaving(_)) {
             return self.retarget_leave(cx);
         }
@@ -311,12 +323,12 @@ impl Gms {
 
     /// Removes the requests that `view` fulfils. Joiners retry with a new coordinator themselves,
     /// but leavers may be gone before they can, so known leaves are forwarded.
-    fn requests_after(&mut self, view: &View, cx: &mut Cx<'_>) {
+    fn update_requests(&mut self, view: &View, cx: &mut Cx<'_>) {
         self.requests.installed(view);
         self.leave_responses.installed(view, cx.now);
         let local = cx.local();
         // A suspicion from before a merge says nothing about a member of another subgroup.
-        for m in view.members.iter().filter(|m| view.reunites(local, **m)) {
+        for m in view.members.iter().filter(|m| view.merges_from_different_views(local, **m)) {
             self.requests.unsuspect(*m);
         }
         let acting = self.requests.first_surviving(view, None);

@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 
 /// A merge in which this member participates.
 #[derive(Debug)]
-pub(super) struct Merging {
+pub(super) struct MergeState {
     pub(super) id: MergeId,
     pub(super) leader: Uuid,
     /// The state of the local partition's contribution: its view and digest.
@@ -37,7 +37,7 @@ pub(super) struct MergeLeader {
     awaited: BTreeSet<Uuid>,
     responses: BTreeMap<Uuid, (View, Digest)>,
     /// The representatives that were sent a request. Excludes the leader.
-    asked: Vec<Uuid>,
+    requested: Vec<Uuid>,
     /// The deadline for the responses.
     until: Time,
 }
@@ -87,11 +87,11 @@ impl Gms {
         };
         let others: Vec<&Partition> =
             partitions.iter().filter(|p| p.representative != local).collect();
-        let possible = own.coordinator() == local && !self.repaired;
+        let possible = own.coordinator() == local && !self.view_retransmitted;
         if !possible || !others.iter().all(behind) {
             return false;
         }
-        self.repaired = true;
+        self.view_retransmitted = true;
         cx.trace(|| Trace::Merge { step: "view retransmitted" });
         for m in others.iter().flat_map(|p| p.members.iter().copied()) {
             self.send_full_view(m, None, cx);
@@ -117,7 +117,11 @@ impl Gms {
         let lead = MergeLeader {
             awaited: partitions.iter().map(|p| p.representative).collect(),
             responses: BTreeMap::new(),
-            asked: partitions.iter().map(|p| p.representative).filter(|s| *s != local).collect(),
+            requested: partitions
+                .iter()
+                .map(|p| p.representative)
+                .filter(|s| *s != local)
+                .collect(),
             until: cx.now + self.config.merge_timeout,
         };
         self.contribute(id, local, &own, Some(lead), cx);
@@ -218,7 +222,7 @@ impl Gms {
             })
             .flatten();
         let Some((view, digest)) = result else { return self.cancel_merge(cx) };
-        for m in &lead.asked {
+        for m in &lead.requested {
             let (id, responded) = (&merging.id, lead.responses.contains_key(m));
             let takes_part = responded && view.contains(*m);
             self.counters.merge_digests += u64::from(takes_part);
@@ -235,7 +239,7 @@ impl Gms {
         let Some(merging) = self.merging.take() else { return };
         cx.disarm(MERGE);
         cx.trace(|| Trace::Merge { step: "cancelled" });
-        for m in merging.lead.iter().flat_map(|l| &l.asked) {
+        for m in merging.lead.iter().flat_map(|l| &l.requested) {
             cx.send_down(payload::merge_cancellation(*m, &merging.id));
         }
         cx.raise(Dir::Down, StabilityEvent::ResumeStable(Suspension::Merge));

@@ -16,7 +16,7 @@
 //! - [`pending`]: views that wait for tail repair (agreement on the last multicasts of departed
 //!   members).
 //! - [`synchrony`]: view synchrony.
-//! - [`stream`]: views that overtake multicasts.
+//! - [`overtaking`]: views that overtake multicasts.
 //! - [`batches`], [`holding`]: incoming batches, and unicasts that arrive before their sender's
 //!   view.
 //! - [`payload`]: message encoding.
@@ -32,10 +32,10 @@ mod leaving;
 mod member;
 mod merge_plan;
 mod merging;
+mod overtaking;
 mod payload;
 mod pending;
 mod requests;
-mod stream;
 mod subgroup;
 mod succession;
 mod synchrony;
@@ -46,18 +46,18 @@ mod view_recovery;
 use self::batches::{drop_multicasts, is_from_remote_site};
 use self::coordinator::AckRound;
 pub(crate) use self::holding::cost as holding_cost;
-use self::holding::{Held, Limits};
+use self::holding::{Limits, NonMemberUnicasts};
 use self::join_history::JoinHistory;
 use self::last_merge::LastMerge;
 use self::leave_responses::LeaveResponses;
 use self::leaving::Leave;
-use self::merging::Merging;
-use self::pending::Pending;
+use self::merging::MergeState;
+use self::pending::PendingView;
 use self::requests::Requests;
 use self::view_recovery::ViewRecovery;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::types::attributes::ByteSize;
-use crate::types::batch::Marks;
+use crate::types::batch::ProtIdSet;
 use crate::wire::ProtId;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::{
@@ -169,7 +169,7 @@ pub struct Gms {
     /// call into GMS has returned.
     view: Option<Arc<View>>,
     /// A newer view that is accepted but waits for tail repair.
-    pending: Option<Pending>,
+    pending: Option<PendingView>,
     join: JoinHistory,
     /// Joins, leaves and suspicions queued for the next view.
     requests: Requests,
@@ -178,7 +178,7 @@ pub struct Gms {
     last_merge: Option<LastMerge>,
     /// Tracks which of the coordinator's multicasts were sent before a view, but arrive after this
     /// member has accepted that view.
-    stream: stream::OvertakeTracker,
+    overtaking: overtaking::OvertakeTracker,
     /// Outstanding acknowledgements of the last view that this member announced.
     acks: Option<AckRound>,
     /// As coordinator: the digest (the seqno from which to receive each member's multicasts) sent
@@ -187,7 +187,7 @@ pub struct Gms {
     /// With view synchrony: the digest at the start of the installed view. A join response that is
     /// sent later carries this digest, so that the joiner still receives every multicast of the
     /// view.
-    start: Option<Digest>,
+    view_start_digest: Option<Digest>,
     /// The last view that was reported as not synchronous.
     unsynchronized: Option<ViewId>,
     /// Joiners in a pending view that this member created. Their responses are sent when it is
@@ -196,17 +196,17 @@ pub struct Gms {
     /// Members that are suspected only because they block the pending view.
     blockers: BTreeSet<Uuid>,
     /// The number of acknowledgements of earlier views that are outstanding from each member.
-    acks_owed: BTreeMap<Uuid, u32>,
+    outstanding_acks: BTreeMap<Uuid, u32>,
     /// The merge in which this member currently participates.
-    merging: Option<Merging>,
+    merging: Option<MergeState>,
     merge_counter: i32,
     /// The latest time at which a merge that this member contributed to can complete.
     merge_expected_until: Time,
     /// The number of merges that this member has contributed to since it last installed a merged
     /// view.
-    contributions: u64,
+    merges_contributed_to: u64,
     /// Unicasts from senders that are not in the view yet.
-    held: Held,
+    held: NonMemberUnicasts,
     /// Members that a view excluded and no later one contains.
     excluded: BTreeSet<Uuid>,
     /// The subset of `excluded` that was dropped by a merged view whose coordinator came from
@@ -220,11 +220,11 @@ pub struct Gms {
     /// the next one as a delta to that view.
     full_view_sent: bool,
     /// When the full view was last requested.
-    view_asked_at: Option<Time>,
+    view_requested_at: Option<Time>,
     /// State of the search for a missed view.
     recovery: ViewRecovery,
     /// Whether the installed view has already been retransmitted to members that missed it.
-    repaired: bool,
+    view_retransmitted: bool,
     counters: Counters,
 }
 
@@ -263,27 +263,27 @@ impl Gms {
             requests: Requests::default(),
             leave_responses: LeaveResponses::default(),
             last_merge: None,
-            stream: stream::OvertakeTracker::default(),
+            overtaking: overtaking::OvertakeTracker::default(),
             acks: None,
-            acks_owed: BTreeMap::new(),
+            outstanding_acks: BTreeMap::new(),
             merging: None,
             merge_counter: 0,
             merge_expected_until: Time::ZERO,
-            contributions: 0,
-            held: Held::new(limits),
+            merges_contributed_to: 0,
+            held: NonMemberUnicasts::new(limits),
             excluded: BTreeSet::new(),
             excluded_by_merge: BTreeSet::new(),
             late_joins: BTreeMap::new(),
             joiner_digests: BTreeMap::new(),
-            start: None,
+            view_start_digest: None,
             unsynchronized: None,
             deferred_joiners: BTreeSet::new(),
             blockers: BTreeSet::new(),
             highest_id: 0,
             full_view_sent: false,
-            view_asked_at: None,
+            view_requested_at: None,
             recovery: ViewRecovery::default(),
-            repaired: false,
+            view_retransmitted: false,
             counters: Counters::default(),
         }
     }
@@ -399,7 +399,7 @@ impl Gms {
             // Check the suspect against the pending view if there is one, not the installed view.
             // The pending view may add members, and those that it removes may have left cleanly and
             // need no suspicion.
-            let stays = self.latest().is_some_and(|v| v.contains(s.member));
+            let stays = self.latest_view().is_some_and(|v| v.contains(s.member));
             if stays && self.requests.suspect(s.member, cx.now) {
                 cx.notify_app(AppEvent::Suspected(*s));
                 self.stop_waiting_for(s.member, cx);
@@ -411,8 +411,8 @@ impl Gms {
 
     /// Stops waiting for `member`, which is leaving or suspected.
     fn stop_waiting_for(&mut self, member: Uuid, cx: &mut Cx<'_>) {
-        self.no_ack_from(member, cx);
-        self.no_digest_from(member, cx);
+        self.stop_awaiting_ack(member, cx);
+        self.stop_awaiting_digest(member, cx);
     }
 
     /// Completes a leave: clears the view and notifies the application.
@@ -458,7 +458,7 @@ impl Protocol for Gms {
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let non_member = !self.is_member(batch.src);
-        if batch.marks().meets(Marks::of(ProtId::GMS)) {
+        if batch.header_ids().intersects(ProtIdSet::of(ProtId::GMS)) {
             self.split(batch, cx);
         } else if self.defers_batch(batch) {
             batch.take_all().into_iter().for_each(|m| self.defer_until_view(batch.src, m));
@@ -519,7 +519,7 @@ impl Protocol for Gms {
                 Flow::Stop
             }
             (Dir::Up, Event::Flush(FlushEvent::Repaired { view, agreed })) => {
-                self.repaired(*view, *agreed, cx);
+                self.on_tail_repair_finished(*view, *agreed, cx);
                 Flow::Stop
             }
             (Dir::Down, Event::Flush(FlushEvent::DeliveredInAnotherView)) => {
@@ -573,18 +573,18 @@ impl Protocol for Gms {
             Query::MergeImminent(now, reply) => {
                 reply.send(*now < self.merge_expected_until || self.pending_merge().is_some())
             }
-            Query::Leaves(m, reply) => reply.send(self.requests.leaves(*m)),
-            Query::Removed(m, reply) => reply.send(self.is_frozen(*m)),
-            Query::HoldCapacity { from, coming, coming_in_all, reply } => {
-                reply.send(self.held.capacity(*from, *coming, *coming_in_all))
+            Query::Leaves(m, reply) => reply.send(self.requests.is_leaving(*m)),
+            Query::Removed(m, reply) => reply.send(self.is_removed_by_pending_view(*m)),
+            Query::HoldCapacity { from, coming, total_buffered, reply } => {
+                reply.send(self.held.capacity(*from, *coming, *total_buffered))
             }
             Query::Joins(m, reply) => {
-                let in_latest = self.latest().is_some_and(|v| !v.is_merge() && v.contains(*m));
+                let in_latest = self.latest_view().is_some_and(|v| !v.is_merge() && v.contains(*m));
                 reply.send(in_latest && !self.is_member(*m))
             }
             Query::PrecedesRemoval { of, src, seqno, reply } => {
                 reply.send(match self.excluded.contains(of) {
-                    true => self.stream.is_overtaken(*src, *seqno),
+                    true => self.overtaking.is_overtaken(*src, *seqno),
                     false => self.skips_view_of(*of),
                 })
             }
@@ -614,7 +614,7 @@ impl Protocol for Gms {
         out("merge_digests_sent", c.merge_digests);
         // These digests are kept only until a joiner acknowledges its view or a pending view is
         // installed.
-        let waiting = self.pending.as_ref().map_or(0, Pending::digests);
+        let waiting = self.pending.as_ref().map_or(0, PendingView::digests);
         out("retained_digests", self.joiner_digests.len() as u64 + waiting);
         out("held_bytes", self.held.bytes());
         out("held_dropped", c.held_dropped);

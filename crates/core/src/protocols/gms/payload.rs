@@ -170,7 +170,7 @@ pub(super) fn view_request(to: Uuid) -> Message {
 }
 
 /// Builds a request for the current view, to be answered only if it differs from `ours`.
-pub(super) fn view_inquiry(to: Uuid, ours: ViewId) -> Message {
+pub(super) fn conditional_view_request(to: Uuid, ours: ViewId) -> Message {
     let mut b = BytesMut::new();
     b.opt(Some(&ours.to_wire()));
     let flags = Flags::OOB | Flags::NO_FC;
@@ -239,7 +239,7 @@ fn delta(base: &View, view: &View) -> Option<DeltaView> {
 }
 
 /// The content of a view announcement.
-pub(super) enum Announced {
+pub(super) enum ViewAnnouncement {
     /// A full view, with its digest if it is a merged view.
     Full(View, Option<Digest>),
     /// A delta to an earlier view.
@@ -255,12 +255,12 @@ pub(super) struct ViewDelta {
     joined: Vec<Uuid>,
 }
 
-impl Announced {
+impl ViewAnnouncement {
     /// Returns the id of the announced view.
     pub(super) fn id(&self) -> ViewId {
         match self {
-            Announced::Full(v, _) => v.id,
-            Announced::Delta(c) => c.id,
+            ViewAnnouncement::Full(v, _) => v.id,
+            ViewAnnouncement::Delta(c) => c.id,
         }
     }
 }
@@ -279,11 +279,11 @@ impl ViewDelta {
         if self.reference != base.id {
             return Err(DeltaError::WrongBase);
         }
-        self.force(base)
+        self.apply_unchecked(base)
     }
 
     /// Like [`Self::apply`], but does not check that the delta refers to `base`.
-    pub(super) fn force(&self, base: &View) -> Result<View, DeltaError> {
+    pub(super) fn apply_unchecked(&self, base: &View) -> Result<View, DeltaError> {
         let mut members: Vec<Uuid> =
             base.members.iter().copied().filter(|m| !self.left.contains(m)).collect();
         for m in &self.joined {
@@ -308,7 +308,7 @@ fn check_view_number(view: View) -> Option<View> {
 }
 
 /// Decodes the payload of VIEW.
-pub(super) fn read_view(body: &Body) -> Option<Announced> {
+pub(super) fn read_view(body: &Body) -> Option<ViewAnnouncement> {
     let payload = view_and_digest(body)?;
     let digest = payload.resolved_digest();
     match payload.view? {
@@ -318,7 +318,7 @@ pub(super) fn read_view(body: &Body) -> Option<Announced> {
                 Some(d) => Some(Digest::from_wire(&d)?),
                 None => None,
             };
-            Some(Announced::Full(view, digest))
+            Some(ViewAnnouncement::Full(view, digest))
         }
         ViewKind::Delta(d) => {
             let members = |list: &[wire::Address]| list.iter().map(wire::Address::uuid).collect();
@@ -326,7 +326,7 @@ pub(super) fn read_view(body: &Body) -> Option<Announced> {
             let reference = ViewId::from_wire(&d.reference)?;
             let (left, joined) = (members(&d.left), members(&d.joined));
             let (left, joined): (Option<Vec<Uuid>>, Option<Vec<Uuid>>) = (left, joined);
-            Some(Announced::Delta(ViewDelta { id, reference, left: left?, joined: joined? }))
+            Some(ViewAnnouncement::Delta(ViewDelta { id, reference, left: left?, joined: joined? }))
         }
     }
 }
@@ -334,11 +334,11 @@ pub(super) fn read_view(body: &Body) -> Option<Announced> {
 /// Decodes a view and the digest of its members, as exchanged in a merge.
 pub(super) fn read_merge_data(body: &Body) -> Option<(View, Digest)> {
     match read_view(body)? {
-        Announced::Full(view, digest) => {
+        ViewAnnouncement::Full(view, digest) => {
             let digest = digest?;
             digest.covers(&view).then_some((view, digest))
         }
-        Announced::Delta(_) => None,
+        ViewAnnouncement::Delta(_) => None,
     }
 }
 

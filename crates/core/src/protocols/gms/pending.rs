@@ -9,7 +9,7 @@
 //! (decision 041).
 
 use super::last_merge::LastMerge;
-use super::member::Windows;
+use super::member::ReceiveWindowUpdate;
 use super::synchrony::is_synchronous;
 use super::{Gms, payload};
 use crate::types::capabilities;
@@ -22,10 +22,10 @@ use alloc::vec::Vec;
 
 /// A view that is accepted but not installed yet.
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingView {
     view: Arc<View>,
     /// How the multicast receive windows are updated when the view is installed.
-    windows: Windows,
+    windows: ReceiveWindowUpdate,
     /// The member that is sent VIEW_ACK once the view is installed.
     ack_to: Option<Uuid>,
     /// Members that have announced this view or one that it replaced. Their subsequent multicasts
@@ -37,12 +37,12 @@ pub(super) struct Pending {
     synchronous: bool,
 }
 
-impl Pending {
+impl PendingView {
     /// Returns the number of digests that are kept with the view.
     pub(super) fn digests(&self) -> u64 {
         match &self.windows {
-            Windows::Follow => 0,
-            Windows::Set(_) | Windows::Merge(_) => 1,
+            ReceiveWindowUpdate::MatchView => 0,
+            ReceiveWindowUpdate::Set(_) | ReceiveWindowUpdate::Merge(_) => 1,
         }
     }
 
@@ -60,7 +60,7 @@ impl Pending {
 impl Gms {
     /// Returns the newest accepted view: the pending one if there is one, otherwise the installed
     /// one.
-    pub(super) fn latest(&self) -> Option<&Arc<View>> {
+    pub(super) fn latest_view(&self) -> Option<&Arc<View>> {
         self.pending.as_ref().map(|p| &p.view).or(self.view.as_ref())
     }
 
@@ -68,7 +68,7 @@ impl Gms {
     /// never installs, because their numbers lie between those of the installed and the pending
     /// view.
     pub(super) fn skips_view_of(&self, m: Uuid) -> bool {
-        let (Some(installed), Some(next)) = (&self.view, self.latest()) else { return false };
+        let (Some(installed), Some(next)) = (&self.view, self.latest_view()) else { return false };
         next.id.id.saturating_sub(installed.id.id) > 1 && !next.is_merge() && !next.contains(m)
     }
 
@@ -80,7 +80,7 @@ impl Gms {
 
     /// Returns the pending view if it is a merged view.
     pub(super) fn pending_merge(&self) -> Option<&View> {
-        self.pending.as_ref().map(Pending::view).filter(|v| v.is_merge())
+        self.pending.as_ref().map(PendingView::view).filter(|v| v.is_merge())
     }
 
     /// Returns whether `m` announces a view that follows the pending merged view.
@@ -101,13 +101,13 @@ impl Gms {
     }
 
     /// Returns whether `m` is in the installed view but not in the pending one.
-    pub(super) fn is_frozen(&self, m: Uuid) -> bool {
-        self.is_member(m) && self.latest().is_some_and(|v| !v.contains(m))
+    pub(super) fn is_removed_by_pending_view(&self, m: Uuid) -> bool {
+        self.is_member(m) && self.latest_view().is_some_and(|v| !v.contains(m))
     }
 
     /// Returns whether installing `view` requires agreement on messages, and a member remains to
     /// agree with.
-    pub(super) fn needs_repair(&self, view: &View, cx: &Cx<'_>) -> bool {
+    pub(super) fn needs_tail_repair(&self, view: &View, cx: &Cx<'_>) -> bool {
         if self.view.is_some() && is_synchronous(view) {
             return true;
         }
@@ -129,27 +129,28 @@ impl Gms {
             && current
                 .members
                 .iter()
-                .any(|m| stays(m) && (ordered || capabilities::share_tails(local, *m)))
+                .any(|m| stays(m) && (ordered || capabilities::exchange_tail_reports(local, *m)))
     }
 
     /// Installs an accepted view, either now or after tail repair. `from` is the member that
     /// announced it.
-    pub(super) fn adopt(
+    pub(super) fn install_or_defer(
         &mut self,
         view: Arc<View>,
-        windows: Windows,
+        windows: ReceiveWindowUpdate,
         from: Uuid,
         ack_to: Option<Uuid>,
         cx: &mut Cx<'_>,
     ) {
-        if let Windows::Merge(digest) = &windows {
+        if let ReceiveWindowUpdate::Merge(digest) = &windows {
             self.last_merge = LastMerge::of(&view, digest);
         }
-        let removes = self.latest().is_some_and(|v| v.members.iter().any(|m| !view.contains(*m)));
+        let removes =
+            self.latest_view().is_some_and(|v| v.members.iter().any(|m| !view.contains(*m)));
         // Record whether the view has arrived ahead of the coordinator's earlier multicasts. That
         // is unnecessary for a synchronous view, which is installed only after those multicasts.
         if removes && !is_synchronous(&view) && view.coordinator() != cx.local() {
-            self.stream.on_removal(view.id, self.pending.is_some());
+            self.overtaking.on_removal(view.id, self.pending.is_some());
         }
         let replaced = self.pending.take();
         let mut announcers = BTreeSet::new();
@@ -158,7 +159,7 @@ impl Gms {
         if let Some(old) = &replaced
             && cx.mutant(crate::stack::mutants::Mutant::ReplacedViewInstalled)
         {
-            self.install(Arc::clone(&old.view), Windows::Follow, None, cx);
+            self.install(Arc::clone(&old.view), ReceiveWindowUpdate::MatchView, None, cx);
         }
         if let Some(old) = replaced {
             // Acknowledge the replaced view, which will never be installed, so that its sender
@@ -182,22 +183,23 @@ impl Gms {
                 }
             }
         }
-        if !self.needs_repair(&view, cx) {
+        if !self.needs_tail_repair(&view, cx) {
             self.install(view, windows, ack_to, cx);
             return waiting.into_iter().for_each(|batch| cx.deliver_up(batch));
         }
         announcers.retain(|m| view.contains(*m));
         // If this member announced the view, it is added to `announcers` only when its announcement
-        // loops back; see `own_announcement`.
+        // loops back; see `on_own_announcement`.
         if from != cx.local() {
             announcers.insert(from);
         }
         self.highest_id = self.highest_id.max(view.id.id);
-        let frozen = Arc::clone(&view);
+        let pending_view = Arc::clone(&view);
         let synchronous = is_synchronous(&view);
-        self.pending = Some(Pending { view, windows, ack_to, announcers, waiting, synchronous });
+        self.pending =
+            Some(PendingView { view, windows, ack_to, announcers, waiting, synchronous });
         let timeout = synchronous.then_some(self.config.view_synchrony_timeout);
-        cx.raise(Dir::Down, FlushEvent::Freeze { view: frozen, synchronous: timeout });
+        cx.raise(Dir::Down, FlushEvent::Freeze { view: pending_view, synchronous: timeout });
     }
 
     /// Allows the pending view to be replaced, because its tail repair may be waiting for a report
@@ -216,14 +218,14 @@ impl Gms {
 
     /// Records that this member's announcement of view `id` has looped back. The loopback
     /// multicasts that follow belong to that view.
-    pub(super) fn own_announcement(&mut self, id: ViewId) {
+    pub(super) fn on_own_announcement(&mut self, id: ViewId) {
         if let Some(pending) = self.pending.as_mut().filter(|p| p.view.id == id) {
             pending.announcers.insert(id.creator);
         }
     }
 
     /// Installs the pending view `id` now that tail repair has finished.
-    pub(super) fn repaired(&mut self, id: ViewId, agreed: bool, cx: &mut Cx<'_>) {
+    pub(super) fn on_tail_repair_finished(&mut self, id: ViewId, agreed: bool, cx: &mut Cx<'_>) {
         let Some(pending) = self.pending.take_if(|p| p.view.id == id) else { return };
         if !agreed {
             self.report_not_synchronous(id, cx);
@@ -243,7 +245,7 @@ impl Gms {
     pub(super) fn defers_multicasts_of(&self, src: Uuid) -> bool {
         // In a synchronous view change GMS defers nothing, because the layers below already hold
         // back the messages of the new view.
-        let behind = |p: &Pending| !p.synchronous && p.announcers.contains(&src);
+        let behind = |p: &PendingView| !p.synchronous && p.announcers.contains(&src);
         self.pending.as_ref().is_some_and(behind)
     }
 
@@ -276,9 +278,9 @@ mod tests {
     fn waiting() -> Gms {
         let mut gms = Gms::new(GmsConfig::default());
         gms.view = Some(view(1, &[1, 2]));
-        gms.pending = Some(Pending {
+        gms.pending = Some(PendingView {
             view: view(2, &[1, 2, 3, 4]),
-            windows: Windows::Follow,
+            windows: ReceiveWindowUpdate::MatchView,
             ack_to: None,
             announcers: BTreeSet::new(),
             waiting: Vec::new(),

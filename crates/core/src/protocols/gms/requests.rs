@@ -40,8 +40,8 @@ pub(super) struct NextView {
 impl Requests {
     /// Queues a join. Returns `false` if the queue is full.
     pub(super) fn join(&mut self, member: Uuid, now: Time) -> bool {
-        if let Some((_, asked_at)) = self.joiners.iter_mut().find(|(m, _)| *m == member) {
-            *asked_at = now;
+        if let Some((_, requested_at)) = self.joiners.iter_mut().find(|(m, _)| *m == member) {
+            *requested_at = now;
             return true;
         }
         if self.joiners.len() >= MAX_JOINERS {
@@ -78,7 +78,7 @@ impl Requests {
     }
 
     /// Returns whether `member` has requested to leave.
-    pub(super) fn leaves(&self, member: Uuid) -> bool {
+    pub(super) fn is_leaving(&self, member: Uuid) -> bool {
         self.leavers.contains(&member)
     }
 
@@ -118,7 +118,7 @@ impl Requests {
     /// Removes the joiners whose last request is older than `timeout`. They may have turned to
     /// another coordinator, and admitting them here too would put them in two groups.
     pub(super) fn forget_stale_joiners(&mut self, now: Time, timeout: Duration) {
-        self.joiners.retain(|(_, asked_at)| now.since(*asked_at) <= timeout);
+        self.joiners.retain(|(_, requested_at)| now.since(*requested_at) <= timeout);
     }
 
     /// Removes all joiners. They have been handled, or will retry with another coordinator.

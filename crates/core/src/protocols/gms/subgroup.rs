@@ -3,9 +3,9 @@
 //! *contribution*, and installs the merged view. The other members reply with their own digest
 //! entry.
 
-use super::member::Windows;
-use super::merging::{MergeLeader, Merging};
-use super::synchrony::unnumbered;
+use super::member::ReceiveWindowUpdate;
+use super::merging::{MergeLeader, MergeState};
+use super::synchrony::mark_unreliable;
 use super::{Gms, Role, payload};
 use crate::types::suspensions::Suspension;
 use crate::wire::{MergeId, SeqnoPair};
@@ -37,7 +37,7 @@ impl Contribution {
 }
 
 /// Builds the MERGE_RSP for the local partition.
-pub(super) fn build_merge_response(merging: &Merging, view: &View, digest: &Digest) -> Message {
+pub(super) fn build_merge_response(merging: &MergeState, view: &View, digest: &Digest) -> Message {
     payload::merge_response(merging.leader, &merging.id, view, digest)
 }
 
@@ -59,7 +59,7 @@ impl Gms {
             .collect();
         let give_up_at = cx.now + self.config.merge_timeout * 2;
         self.merge_expected_until = give_up_at;
-        self.contributions += 1;
+        self.merges_contributed_to += 1;
         cx.raise(
             Dir::Down,
             StabilityEvent::SuspendStable(Suspension::Merge, self.config.merge_timeout * 2),
@@ -73,7 +73,7 @@ impl Gms {
         let until = cx.now + self.config.merge_timeout / 2;
         let contribution =
             Contribution::Collecting { digest: Digest::default(), missing: members, until };
-        self.merging = Some(Merging { id, leader, contribution, lead, give_up_at });
+        self.merging = Some(MergeState { id, leader, contribution, lead, give_up_at });
         self.arm_merge_timer(cx);
         if alone {
             self.contribution_complete(cx);
@@ -91,7 +91,7 @@ impl Gms {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
         if merging {
-            self.contributions += 1;
+            self.merges_contributed_to += 1;
             self.merge_expected_until = cx.now + self.config.merge_timeout * 2;
         }
         self.counters.merge_digests += 1;
@@ -119,7 +119,7 @@ impl Gms {
 
     /// Continues the merge without `member`, which is leaving or suspected. Cancels the merge if
     /// `member` is its leader.
-    pub(super) fn no_digest_from(&mut self, member: Uuid, cx: &mut Cx<'_>) {
+    pub(super) fn stop_awaiting_digest(&mut self, member: Uuid, cx: &mut Cx<'_>) {
         let Some(merging) = self.merging.as_mut() else { return };
         if merging.leader == member {
             return self.cancel_merge(cx);
@@ -192,25 +192,25 @@ impl Gms {
         self.counters.merges_installed += 1;
         cx.trace(|| Trace::Merge { step: "installed" });
         let announcement = payload::merge_view_multicast(&view, &digest);
-        let needs_tail_repair = self.needs_repair(&view, cx);
-        let windows = Windows::Merge(digest);
+        let needs_tail_repair = self.needs_tail_repair(&view, cx);
+        let windows = ReceiveWindowUpdate::Merge(digest);
         let windows = if needs_tail_repair {
             Some(windows)
         } else {
             cx.raise(Dir::Down, MembershipEvent::PendingView(Arc::clone(&view)));
-            self.adopt(Arc::clone(&view), windows, local, None, cx);
+            self.install_or_defer(Arc::clone(&view), windows, local, None, cx);
             None
         };
         let partition: BTreeSet<Uuid> =
             previous.members.iter().copied().filter(|m| *m != local && view.contains(*m)).collect();
         if !partition.is_empty() {
             self.counters.merge_digests += 1;
-            cx.send_down(unnumbered(announcement, self.announces_unnumbered(&view)));
+            cx.send_down(mark_unreliable(announcement, self.announces_unreliably(&view)));
         }
         self.full_view_sent = view.coordinator() == local;
         self.collect_acks(view.id, partition, cx);
         if let Some(windows) = windows {
-            self.adopt(view, windows, local, None, cx);
+            self.install_or_defer(view, windows, local, None, cx);
         }
     }
 }

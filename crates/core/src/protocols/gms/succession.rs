@@ -4,7 +4,7 @@
 //! successor then gives its first view the same or a lower number. Members that have the other view
 //! reject it, because view numbers must increase.
 
-use super::payload::Announced;
+use super::payload::ViewAnnouncement;
 use super::requests::NextView;
 use super::{Gms, Role};
 use crate::{Cx, Uuid, View};
@@ -13,13 +13,13 @@ use alloc::vec::Vec;
 /// Returns whether `announced` was created by the successor of the creator of `ours`: it omits that
 /// creator, and its own creator is the first remaining member of `ours`. The successor may detect
 /// the failure before this member does.
-fn succeeds(announced: &Announced, ours: &View) -> bool {
+fn succeeds(announced: &ViewAnnouncement, ours: &View) -> bool {
     match announced {
-        Announced::Full(view, _) => {
+        ViewAnnouncement::Full(view, _) => {
             let first = ours.members.iter().find(|m| view.contains(**m));
             !view.contains(ours.id.creator) && first == Some(&view.id.creator)
         }
-        Announced::Delta(_) => false,
+        ViewAnnouncement::Delta(_) => false,
     }
 }
 
@@ -28,7 +28,7 @@ impl Gms {
     /// that coordinator's pending view (accepted but not installed) with the same number. The
     /// pending view must give way because it cannot complete: members that already wait for the
     /// successor's view will never install it.
-    pub(super) fn replaces_pending(&self, announced: &Announced) -> bool {
+    pub(super) fn replaces_pending(&self, announced: &ViewAnnouncement) -> bool {
         let id = announced.id();
         let Some(waiting) = self.pending.as_ref().map(|p| p.view()) else { return false };
         let creator = waiting.id.creator;
@@ -41,8 +41,13 @@ impl Gms {
     /// that coordinator's last view. This member has just rejected the view that `src` announced
     /// because its number is too low. The reply lets `src` announce its view again with a higher
     /// number.
-    pub(super) fn send_missed_view(&self, src: Uuid, announced: &Announced, cx: &mut Cx<'_>) {
-        let Some(ours) = self.latest() else { return };
+    pub(super) fn send_missed_view(
+        &self,
+        src: Uuid,
+        announced: &ViewAnnouncement,
+        cx: &mut Cx<'_>,
+    ) {
+        let Some(ours) = self.latest_view() else { return };
         if announced.id().creator == src && succeeds(announced, ours) {
             self.send_full_view(src, None, cx);
         }
@@ -52,10 +57,15 @@ impl Gms {
     /// coordinator that this member missed before taking over. That is the case if this member's
     /// own view excludes the creator of `theirs`, and `theirs` has the same or a higher number.
     /// `src` cannot accept this member's view until it is announced with a higher number.
-    pub(super) fn was_missed_here(&self, src: Uuid, theirs: &Announced, local: Uuid) -> bool {
-        let Announced::Full(theirs, _) = theirs else { return false };
+    pub(super) fn is_missed_predecessor_view(
+        &self,
+        src: Uuid,
+        theirs: &ViewAnnouncement,
+        local: Uuid,
+    ) -> bool {
+        let ViewAnnouncement::Full(theirs, _) = theirs else { return false };
         let id = theirs.id;
-        let ours = self.latest().filter(|v| v.id.creator == local && v.contains(src));
+        let ours = self.latest_view().filter(|v| v.id.creator == local && v.contains(src));
         ours.is_some_and(|v| !v.contains(id.creator) && id.id >= v.id.id)
             && id.creator != src
             && !theirs.is_merge()
@@ -65,8 +75,8 @@ impl Gms {
     }
 
     /// Announces this member's view again, with a view number above `number`.
-    pub(super) fn announce_above(&mut self, number: u64, cx: &mut Cx<'_>) {
-        let Some(ours) = self.latest().cloned() else { return };
+    pub(super) fn reannounce_with_higher_number(&mut self, number: u64, cx: &mut Cx<'_>) {
+        let Some(ours) = self.latest_view().cloned() else { return };
         self.highest_id = self.highest_id.max(number);
         // Members that rejected the previous announcement lack the base for a delta.
         self.full_view_sent = false;

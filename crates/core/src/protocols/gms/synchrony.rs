@@ -6,7 +6,7 @@
 //! so that a joiner receives exactly the multicasts sent from that point on.
 
 use super::Gms;
-use super::member::Windows;
+use super::member::ReceiveWindowUpdate;
 use crate::types::capabilities;
 use crate::wire::{Flags, SeqnoPair};
 use crate::{
@@ -25,13 +25,13 @@ impl Gms {
     /// During a synchronous view change, reliable multicasts are held back until the new view is
     /// installed. A reliable announcement would be held back too, so the receivers would never
     /// learn of the view that they have to install.
-    pub(super) fn announces_unnumbered(&self, view: &View) -> bool {
+    pub(super) fn announces_unreliably(&self, view: &View) -> bool {
         is_synchronous(view) || self.has_synchronous_pending()
     }
 
     /// Returns whether a synchronous view is pending.
     pub(super) fn has_synchronous_pending(&self) -> bool {
-        self.pending.as_ref().is_some_and(super::Pending::is_synchronous)
+        self.pending.as_ref().is_some_and(super::PendingView::is_synchronous)
     }
 
     /// Notifies the application that the change from `previous` to `view` is not synchronous, if
@@ -55,15 +55,20 @@ impl Gms {
     /// member does not use view synchrony. An existing member's entry is the current position of
     /// the local receive window for it, a member that a merge adds has its entry from the merge
     /// digest, and a joiner's entry is zero.
-    pub(super) fn start_of(&self, view: &View, windows: &Windows, cx: &Cx<'_>) -> Option<Digest> {
+    pub(super) fn start_digest_of(
+        &self,
+        view: &View,
+        windows: &ReceiveWindowUpdate,
+        cx: &Cx<'_>,
+    ) -> Option<Digest> {
         if !capabilities::synchronizes(cx.local()) {
             return None;
         }
         let own = cx.ask_below(|reply| Query::Digest(reply))?;
         let given = match windows {
-            Windows::Set(digest) => return Some(digest.clone()),
-            Windows::Merge(digest) => Some(digest),
-            Windows::Follow => None,
+            ReceiveWindowUpdate::Set(digest) => return Some(digest.clone()),
+            ReceiveWindowUpdate::Merge(digest) => Some(digest),
+            ReceiveWindowUpdate::MatchView => None,
         };
         let entry = |m| {
             let known = own.get(m).filter(|_| self.is_member(m));
@@ -92,14 +97,14 @@ impl Gms {
     /// application has been notified.
     pub(super) fn release_held_messages(&self, cx: &mut Cx<'_>) {
         if capabilities::synchronizes(cx.local()) {
-            cx.raise(Dir::Down, FlushEvent::Thaw);
+            cx.raise(Dir::Down, FlushEvent::ReleaseHeldMessages);
         }
     }
 }
 
 /// If `enabled`, marks a view announcement as unreliable. It then gets no seqno, and is delivered
 /// on arrival instead of waiting for its sender's earlier multicasts.
-pub(super) fn unnumbered(mut announcement: Message, enabled: bool) -> Message {
+pub(super) fn mark_unreliable(mut announcement: Message, enabled: bool) -> Message {
     if enabled {
         announcement.wire.flags |= Flags::NO_RELIABILITY;
     }

@@ -47,7 +47,7 @@ impl Gms {
     /// from the local one.
     pub(super) fn request_newer_view(&mut self, cx: &mut Cx<'_>) {
         let member = matches!(self.role, Role::Member);
-        let Some(view) = self.latest().filter(|_| member).cloned() else {
+        let Some(view) = self.latest_view().filter(|_| member).cloned() else {
             return;
         };
         let source = self.recovery.source.take().filter(|m| view.contains(*m));
@@ -55,6 +55,6 @@ impl Gms {
         let Some(target) = target.filter(|m| *m != cx.local()) else { return };
         let backoff = self.recovery.backoff.unwrap_or(GRACE);
         self.recovery.backoff = Some((backoff * 2).min(MAX_BACKOFF));
-        cx.send_down(payload::view_inquiry(target, view.id));
+        cx.send_down(payload::conditional_view_request(target, view.id));
     }
 }

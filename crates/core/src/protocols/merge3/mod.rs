@@ -24,7 +24,7 @@ mod tests;
 use self::lost_member_probe::LostMemberProbe;
 use crate::stack::event::Found;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
-use crate::types::batch::Marks;
+use crate::types::batch::ProtIdSet;
 use crate::wire::header::Merge3Header;
 use crate::wire::{Address, Body, Decode, Encode, Header, Hints, ProtId, Reader, Writer};
 use crate::{
@@ -64,7 +64,7 @@ const ANNOUNCE: TimerKey = TimerKey(0);
 /// Runs the periodic comparison of view ids.
 const CHECK: TimerKey = TimerKey(1);
 /// Runs an extra comparison after a differing view id was received.
-const EARLY: TimerKey = TimerKey(2);
+const EXTRA_CHECK: TimerKey = TimerKey(2);
 /// Ends the wait for requested views.
 const REPORTS: TimerKey = TimerKey(3);
 /// Probes lost members.
@@ -74,9 +74,9 @@ const PROBE: TimerKey = TimerKey(4);
 const REPLY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the prospective merge leader waits before it checks a difference. Views differ briefly
 /// while a new one is being installed.
-const EARLY_CHECK: Duration = Duration::from_secs(1);
+const LEADER_CHECK_DELAY: Duration = Duration::from_secs(1);
 /// How long other coordinators wait for the prospective leader before they check themselves.
-const LATER_CHECK: Duration = Duration::from_secs(5);
+const FALLBACK_CHECK_DELAY: Duration = Duration::from_secs(5);
 /// Maximum wait for requested views.
 const REPORT_WAIT: Duration = Duration::from_secs(2);
 /// How long to wait for members that are queried because they appear in several views. The wait is
@@ -89,7 +89,7 @@ const MAX_REPORTS: usize = 4096;
 #[derive(Debug)]
 struct ViewRound {
     awaited: BTreeSet<Uuid>,
-    asked: BTreeSet<Uuid>,
+    queried: BTreeSet<Uuid>,
     views: BTreeMap<Uuid, View>,
     /// The view id that each member announced before this round.
     announced: BTreeMap<Uuid, ViewId>,
@@ -234,9 +234,9 @@ impl Merge3 {
         // lowest UUID does. If the other view's creator or its reporter is in the local view, the
         // other view is taken to be outdated, so this member leads regardless of the UUIDs.
         let leads = local < id.creator || own.contains(id.creator) || own.contains(src);
-        let at = cx.now + if leads { EARLY_CHECK } else { LATER_CHECK };
-        if cx.armed(EARLY).is_none_or(|armed| at < armed) {
-            cx.arm(EARLY, at);
+        let at = cx.now + if leads { LEADER_CHECK_DELAY } else { FALLBACK_CHECK_DELAY };
+        if cx.armed(EXTRA_CHECK).is_none_or(|armed| at < armed) {
+            cx.arm(EXTRA_CHECK, at);
         }
     }
 
@@ -264,8 +264,8 @@ impl Merge3 {
             cx.send_down(message(Some((*m).into()), Merge3Header::ViewRequest, Body::Empty));
         }
         let views = [(local, View::clone(&own))].into_iter().collect();
-        let asked = awaited.clone();
-        self.round = Some(ViewRound { awaited, asked, views, announced });
+        let queried = awaited.clone();
+        self.round = Some(ViewRound { awaited, queried, views, announced });
         cx.arm(REPORTS, cx.now + (self.check_interval() / 10).min(REPORT_WAIT));
     }
 
@@ -297,13 +297,13 @@ impl Merge3 {
         }
         let several = named.into_iter().filter(|(_, times)| *times > 1).map(|(m, _)| m);
         let unknown: BTreeSet<Uuid> = several
-            .filter(|m| !round.views.contains_key(m) && !round.asked.contains(m))
+            .filter(|m| !round.views.contains_key(m) && !round.queried.contains(m))
             .take(limit)
             .collect();
         if unknown.is_empty() {
             return self.report(cx);
         }
-        round.asked.extend(&unknown);
+        round.queried.extend(&unknown);
         round.awaited.clone_from(&unknown);
         for m in unknown {
             cx.send_down(message(Some(m.into()), Merge3Header::ViewRequest, Body::Empty));
@@ -333,7 +333,7 @@ impl Merge3 {
         self.reports.clear();
         self.round = None;
         cx.disarm(REPORTS);
-        cx.disarm(EARLY);
+        cx.disarm(EXTRA_CHECK);
         if cx.armed(ANNOUNCE).is_none() {
             self.arm_announcement(cx);
             cx.arm(CHECK, cx.now + self.check_interval());
@@ -437,14 +437,14 @@ impl Protocol for Merge3 {
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
-        for key in [ANNOUNCE, CHECK, EARLY, REPORTS, PROBE] {
+        for key in [ANNOUNCE, CHECK, EXTRA_CHECK, REPORTS, PROBE] {
             cx.disarm(key);
         }
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
-        if batch.marks().meets(Marks::of(ProtId::MERGE3)) {
+        if batch.header_ids().intersects(ProtIdSet::of(ProtId::MERGE3)) {
             self.extract_messages(batch, cx);
         }
         let non_member = batch.multicast && !batch.is_empty() && !cx.is_member(src);
@@ -489,7 +489,7 @@ impl Protocol for Merge3 {
                 self.check(cx);
                 cx.arm(CHECK, cx.now + self.check_interval());
             }
-            EARLY => self.check(cx),
+            EXTRA_CHECK => self.check(cx),
             PROBE => self.probe_lost_members(cx),
             // The REPORTS timer: continue with the views that have arrived. Members that have not
             // responded are not queried again before the next check.

@@ -19,7 +19,7 @@ const ROUNDS: usize = 16;
 
 /// A follower's record of the heartbeats in its view.
 #[derive(Debug)]
-pub(super) struct Following {
+pub(super) struct FollowerState {
     pub(super) leader: Uuid,
     /// The view being voted on, with its voters and lease duration.
     epoch: Epoch,
@@ -31,7 +31,7 @@ pub(super) struct Following {
     lease_starts: VecDeque<(u32, Time)>,
 }
 
-impl Following {
+impl FollowerState {
     pub(super) fn new(leader: Uuid, epoch: Epoch) -> Self {
         let (replied, lease_starts) = (VecDeque::new(), VecDeque::new());
         Self { leader, epoch, newest: 0, replied, lease_starts }
@@ -39,7 +39,7 @@ impl Following {
 }
 
 /// Appends the time for `round`, keeping only the last `ROUNDS` entries.
-fn remember(list: &mut VecDeque<(u32, Time)>, round: u32, at: Time) {
+fn push_round_time(list: &mut VecDeque<(u32, Time)>, round: u32, at: Time) {
     list.push_back((round, at));
     if list.len() > ROUNDS {
         list.pop_front();
@@ -71,37 +71,37 @@ impl Primary {
         }
         f.newest = heartbeat.round;
         f.epoch.lease = heartbeat.lease;
-        remember(&mut f.replied, heartbeat.round, cx.now);
-        if let Some(at) = time_of(&f.replied, heartbeat.heard) {
-            remember(&mut f.lease_starts, heartbeat.round, at);
+        push_round_time(&mut f.replied, heartbeat.round, cx.now);
+        if let Some(at) = time_of(&f.replied, heartbeat.last_replied_round) {
+            push_round_time(&mut f.lease_starts, heartbeat.round, at);
         }
         let lease_start = time_of(&f.lease_starts, heartbeat.confirmed);
         let epoch = f.epoch.clone();
-        match (heartbeat.stage, heartbeat.past) {
-            (AgreementStage::Agreed, Some(past)) if self.stage < AgreementStage::Agreed => {
-                self.record.attempt(epoch, &past);
+        match (heartbeat.stage, heartbeat.history) {
+            (AgreementStage::Agreed, Some(history)) if self.stage < AgreementStage::Agreed => {
+                self.record.attempt(epoch, &history);
                 self.stage = AgreementStage::Agreed;
             }
             (AgreementStage::Formed, _) if self.stage == AgreementStage::Agreed => {
-                self.form(epoch, cx);
+                self.record_formed(epoch, cx);
             }
-            (AgreementStage::Refused, _) if self.stage == AgreementStage::Asked => {
+            (AgreementStage::Refused, _) if self.stage == AgreementStage::Collecting => {
                 self.stage = AgreementStage::Refused
             }
             (
-                AgreementStage::Asked
+                AgreementStage::Collecting
                 | AgreementStage::Refused
                 | AgreementStage::Agreed
                 | AgreementStage::Formed,
                 _,
             ) => {}
         }
-        let record = (heartbeat.stage == AgreementStage::Asked).then(|| self.record.clone());
+        let record = (heartbeat.stage == AgreementStage::Collecting).then(|| self.record.clone());
         let (stage, rules) = (self.stage, self.rules());
         let reply = Reply { round: heartbeat.round, stage, rules, record };
         cx.send_down(PrimaryPayload { view, content: Content::Reply(reply) }.message(src));
         if let Some(from) = lease_start {
-            self.trust_until(from + heartbeat.lease, cx);
+            self.extend_lease(from + heartbeat.lease, cx);
         }
         self.publish(cx);
     }

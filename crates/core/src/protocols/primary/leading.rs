@@ -8,7 +8,7 @@
 //! neither needs to be reliable.
 
 use super::payload::{AgreementStage, Content, Heartbeat, PrimaryPayload, Reply};
-use super::record::{CombinedHistory, Epoch, VotingRecord, remaining};
+use super::record::{CombinedHistory, Epoch, VotingRecord, without_resigned};
 use super::{HEARTBEAT, Primary};
 use crate::{AppEvent, Cx, Time, Uuid};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -26,7 +26,7 @@ const EAGER_HEARTBEATS: u8 = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeaderPhase {
     /// Collecting the members' records.
-    Asking,
+    Collecting,
     /// The view is not eligible to become primary. Heartbeats continue until all followers have
     /// learned this.
     Refused,
@@ -42,7 +42,7 @@ enum LeaderPhase {
 impl LeaderPhase {
     fn stage(self) -> AgreementStage {
         match self {
-            LeaderPhase::Asking => AgreementStage::Asked,
+            LeaderPhase::Collecting => AgreementStage::Collecting,
             LeaderPhase::Refused => AgreementStage::Refused,
             LeaderPhase::Agreeing | LeaderPhase::Waiting { .. } => AgreementStage::Agreed,
             LeaderPhase::Formed { .. } => AgreementStage::Formed,
@@ -61,7 +61,7 @@ struct Round {
 
 /// The leader's state for its view.
 #[derive(Debug)]
-pub(super) struct Leading {
+pub(super) struct LeaderState {
     /// The view being voted on, with its voters and lease duration.
     epoch: Epoch,
     /// The followers: all voters except this member.
@@ -71,30 +71,30 @@ pub(super) struct Leading {
     round: u32,
     rounds: VecDeque<Round>,
     /// The latest round to which each member has replied.
-    heard: BTreeMap<Uuid, u32>,
+    last_replied_round: BTreeMap<Uuid, u32>,
     /// The stage that each member has reached.
     stages: BTreeMap<Uuid, AgreementStage>,
     /// The voting histories collected from the followers.
     records: BTreeMap<Uuid, VotingRecord>,
     /// The combination of all voting histories, once they have been collected.
-    past: CombinedHistory,
+    history: CombinedHistory,
     /// The latest round to which enough members have replied to renew the lease, or 0.
     confirmed: u32,
 }
 
-impl Leading {
+impl LeaderState {
     pub(super) fn new(epoch: Epoch, local: Uuid) -> Self {
         let others = epoch.voters.iter().copied().filter(|m| *m != local).collect();
         Self {
             epoch,
             others,
-            phase: LeaderPhase::Asking,
+            phase: LeaderPhase::Collecting,
             round: 0,
             rounds: VecDeque::new(),
-            heard: BTreeMap::new(),
+            last_replied_round: BTreeMap::new(),
             stages: BTreeMap::new(),
             records: BTreeMap::new(),
-            past: CombinedHistory::default(),
+            history: CombinedHistory::default(),
             confirmed: 0,
         }
     }
@@ -132,15 +132,15 @@ impl Primary {
             return cx.disarm(HEARTBEAT);
         }
         lead.begin_round(cx.local(), cx.now);
-        let past = (lead.phase.stage() == AgreementStage::Agreed).then(|| lead.past.clone());
+        let history = (lead.phase.stage() == AgreementStage::Agreed).then(|| lead.history.clone());
         for m in &lead.others {
             let heartbeat = Heartbeat {
                 round: lead.round,
                 stage: lead.phase.stage(),
-                heard: lead.heard.get(m).copied().unwrap_or(0),
+                last_replied_round: lead.last_replied_round.get(m).copied().unwrap_or(0),
                 confirmed: lead.confirmed,
                 lease: lead.epoch.lease,
-                past: past.clone(),
+                history: history.clone(),
             };
             let content =
                 PrimaryPayload { view: lead.epoch.id, content: Content::Heartbeat(heartbeat) };
@@ -157,13 +157,13 @@ impl Primary {
         if reply.round == 0 || reply.round > lead.round {
             return;
         }
-        if reply.rules != rules && lead.phase == LeaderPhase::Asking {
+        if reply.rules != rules && lead.phase == LeaderPhase::Collecting {
             cx.notify_app(AppEvent::PrimaryRulesDiffer { member: src });
             self.rules_differ += 1;
             return self.refuse(cx);
         }
-        let heard = lead.heard.entry(src).or_insert(0);
-        *heard = (*heard).max(reply.round);
+        let last_replied_round = lead.last_replied_round.entry(src).or_insert(0);
+        *last_replied_round = (*last_replied_round).max(reply.round);
         if let Some(r) = lead.rounds.iter_mut().find(|r| r.number == reply.round) {
             r.replied.insert(src);
         }
@@ -184,25 +184,26 @@ impl Primary {
         let Some(lead) = self.leading.as_mut() else { return };
         let voters: BTreeSet<Uuid> = lead.epoch.voters.iter().copied().collect();
         match lead.phase {
-            LeaderPhase::Asking if lead.records.len() == lead.others.len() => {
+            LeaderPhase::Collecting if lead.records.len() == lead.others.len() => {
                 let mut records = core::mem::take(&mut lead.records);
                 records.insert(cx.local(), self.record.clone());
-                let past = CombinedHistory::of(&records).without(&self.record.resigned);
-                let admitted = past.admits(&voters, &self.record.resigned, rules);
+                let history = CombinedHistory::of(&records).without(&self.record.resigned);
+                let eligible = history.is_eligible(&voters, &self.record.resigned, rules);
                 #[cfg(feature = "mutants")]
-                let admitted =
-                    admitted || cx.mutant(crate::stack::mutants::Mutant::MinorityIsPrimary);
-                if !admitted {
+                let eligible =
+                    eligible || cx.mutant(crate::stack::mutants::Mutant::MinorityIsPrimary);
+                if !eligible {
                     return self.refuse(cx);
                 }
-                self.record.attempt(lead.epoch.clone(), &past);
-                lead.past = past;
+                self.record.attempt(lead.epoch.clone(), &history);
+                lead.history = history;
                 lead.phase = LeaderPhase::Agreeing;
                 self.stage = AgreementStage::Agreed;
                 self.heartbeat(cx);
             }
             LeaderPhase::Agreeing if lead.all_caught_up() => {
-                let outside_lease = lead.past.trusted_elsewhere(&voters, &self.record.resigned);
+                let outside_lease =
+                    lead.history.longest_outside_lease(&voters, &self.record.resigned);
                 let until = cx.now + outside_lease + outside_lease / CLOCK_DRIFT_DIVISOR;
                 lead.phase = LeaderPhase::Waiting { until };
                 self.advance(cx);
@@ -210,14 +211,14 @@ impl Primary {
             LeaderPhase::Waiting { until } if until <= cx.now => {
                 lead.phase = LeaderPhase::Formed { eager: EAGER_HEARTBEATS };
                 let epoch = lead.epoch.clone();
-                self.form(epoch, cx);
+                self.record_formed(epoch, cx);
                 self.heartbeat(cx);
             }
             LeaderPhase::Waiting { until } => {
                 let next = cx.armed(HEARTBEAT).map_or(until, |at| at.min(until));
                 cx.arm(HEARTBEAT, next);
             }
-            LeaderPhase::Asking
+            LeaderPhase::Collecting
             | LeaderPhase::Agreeing
             | LeaderPhase::Refused
             | LeaderPhase::Formed { .. } => {}
@@ -249,13 +250,13 @@ impl Primary {
     fn renew_lease(&mut self, cx: &mut Cx<'_>) {
         let rules = self.rules();
         let Some(lead) = self.leading.as_mut() else { return };
-        let base = remaining(&lead.epoch.voters, &self.record.resigned);
-        let replied = |r: &&Round| rules.may_follow(&base, &r.replied);
+        let base = without_resigned(&lead.epoch.voters, &self.record.resigned);
+        let replied = |r: &&Round| rules.may_succeed(&base, &r.replied);
         let Some(newest) = lead.rounds.iter().rev().find(replied) else { return };
         if newest.number > lead.confirmed {
             lead.confirmed = newest.number;
             let until = newest.at + lead.epoch.lease;
-            self.trust_until(until, cx);
+            self.extend_lease(until, cx);
         }
     }
 }

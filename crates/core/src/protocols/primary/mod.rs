@@ -27,8 +27,8 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
-use self::following::Following;
-use self::leading::{Leading, whole_millis};
+use self::following::FollowerState;
+use self::leading::{LeaderState, whole_millis};
 use self::payload::{AgreementStage, Content, PrimaryPayload};
 use self::record::{Epoch, VotingRecord};
 pub use self::rules::PrimaryPolicy;
@@ -78,11 +78,11 @@ pub struct Primary {
     /// The stage that this member has reached in the installed view.
     stage: AgreementStage,
     /// When the lease on the installed view expires.
-    trusted_until: Option<Time>,
+    lease_expiry: Option<Time>,
     /// Present if this member is the leader of the installed view.
-    leading: Option<Leading>,
+    leading: Option<LeaderState>,
     /// Present if another member is the leader.
-    following: Option<Following>,
+    following: Option<FollowerState>,
     /// Whether this member has announced that it is leaving.
     resigned: bool,
     /// Whether the last view that became primary at this member was the group's first primary view.
@@ -96,7 +96,7 @@ pub struct Primary {
     /// The number of views that became primary.
     formed: u64,
     /// The number of times that the lease expired.
-    lapsed: u64,
+    lease_expirations: u64,
     /// The number of views refused because a member has another policy or quorum.
     rules_differ: u64,
 }
@@ -108,8 +108,8 @@ impl Primary {
         Self {
             config,
             record: VotingRecord::default(),
-            stage: AgreementStage::Asked,
-            trusted_until: None,
+            stage: AgreementStage::Collecting,
+            lease_expiry: None,
             leading: None,
             following: None,
             resigned: false,
@@ -118,7 +118,7 @@ impl Primary {
             published: None,
             traced: None,
             formed: 0,
-            lapsed: 0,
+            lease_expirations: 0,
             rules_differ: 0,
         }
     }
@@ -138,8 +138,8 @@ impl Primary {
             view.members.iter().copied().filter(|m| capabilities::votes(*m)).collect();
         let local = cx.local();
         let epoch = Epoch { id: view.id, lease: whole_millis(self.config.lease), voters };
-        self.stage = AgreementStage::Asked;
-        self.trusted_until = None;
+        self.stage = AgreementStage::Collecting;
+        self.lease_expiry = None;
         self.leading = None;
         self.following = None;
         self.view = Some(epoch.clone());
@@ -150,17 +150,17 @@ impl Primary {
             // must therefore neither hold a lease as a follower nor grant one as the leader.
             _ if self.resigned => {}
             Some(leader) if *leader == local => {
-                self.leading = Some(Leading::new(epoch, local));
+                self.leading = Some(LeaderState::new(epoch, local));
                 self.heartbeat(cx);
             }
-            Some(leader) => self.following = Some(Following::new(*leader, epoch)),
+            Some(leader) => self.following = Some(FollowerState::new(*leader, epoch)),
             None => {}
         }
     }
 
     /// Extends the lease to `until` after contact with enough members.
-    fn trust_until(&mut self, until: Time, cx: &mut Cx<'_>) {
-        self.trusted_until = self.trusted_until.max(Some(until));
+    fn extend_lease(&mut self, until: Time, cx: &mut Cx<'_>) {
+        self.lease_expiry = self.lease_expiry.max(Some(until));
         self.publish(cx);
     }
 
@@ -174,11 +174,11 @@ impl Primary {
             Minority::Leave if self.record.formed.is_none() => Minority::Refuse,
             configured => configured,
         };
-        let (primary_status, until) = match (self.stage, self.trusted_until) {
+        let (primary_status, until) = match (self.stage, self.lease_expiry) {
             (AgreementStage::Formed, Some(until)) => (PrimaryStatus::Yes, until),
             (AgreementStage::Refused, _) => (PrimaryStatus::No, Time::ZERO),
             (AgreementStage::Formed, None)
-            | (AgreementStage::Asked | AgreementStage::Agreed, _) => {
+            | (AgreementStage::Collecting | AgreementStage::Agreed, _) => {
                 (PrimaryStatus::Unknown, Time::ZERO)
             }
         };
@@ -199,10 +199,10 @@ impl Primary {
     }
 
     /// Records that the installed view has become primary.
-    fn form(&mut self, epoch: Epoch, cx: &mut Cx<'_>) {
+    fn record_formed(&mut self, epoch: Epoch, cx: &mut Cx<'_>) {
         let view = epoch.id;
         self.is_first = self.record.formed.is_none();
-        self.record.form(epoch);
+        self.record.record_formed(epoch);
         self.stage = AgreementStage::Formed;
         self.formed += 1;
         cx.trace(|| Trace::PrimaryFormed { view });
@@ -247,7 +247,7 @@ impl Primary {
 
     fn note_resignation(&mut self, of: Uuid) {
         self.record.resigned.insert(of);
-        self.record.keep_resigned_of(self.view.as_ref());
+        self.record.retain_relevant_resignations(self.view.as_ref());
     }
 
     /// Resigns because this member is leaving. It makes no further claims about any view, so the
@@ -270,7 +270,7 @@ impl Primary {
     /// Ends this member's role in the agreement and gives up its lease.
     fn close(&mut self, cx: &mut Cx<'_>) {
         (self.leading, self.following) = (None, None);
-        (self.stage, self.trusted_until) = (AgreementStage::Asked, None);
+        (self.stage, self.lease_expiry) = (AgreementStage::Collecting, None);
         cx.disarm(HEARTBEAT);
         self.publish(cx);
         self.view = None;
@@ -344,7 +344,7 @@ impl Protocol for Primary {
         match key {
             HEARTBEAT => self.heartbeat(cx),
             _ => {
-                self.lapsed += 1;
+                self.lease_expirations += 1;
                 self.publish(cx);
             }
         }
@@ -371,7 +371,7 @@ impl Protocol for Primary {
         out("primary_view_id", self.record.formed.as_ref().map_or(0, |e| e.id.id));
         out("open_attempts", self.record.attempts.len() as u64);
         out("views_formed", self.formed);
-        out("trust_lapsed", self.lapsed);
+        out("trust_lapsed", self.lease_expirations);
         out("rules_differ", self.rules_differ);
         out("awaited_members", self.awaited().len() as u64);
     }

@@ -25,7 +25,7 @@ const MIN_EPOCH_LEN: usize = 8 + MEMBER_LEN + 4 + 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum AgreementStage {
     /// The leader is collecting the members' records (their voting histories).
-    Asked,
+    Collecting,
     /// The view is not eligible to become primary.
     Refused,
     /// The view is eligible to become primary, and the members are agreeing to it.
@@ -41,7 +41,7 @@ pub(super) struct Heartbeat {
     pub(super) round: u32,
     pub(super) stage: AgreementStage,
     /// The latest round for which the leader has the receiver's reply, or 0.
-    pub(super) heard: u32,
+    pub(super) last_replied_round: u32,
     /// The latest round to which enough members have replied, or 0.
     pub(super) confirmed: u32,
     /// The duration of the lease that a confirmed round grants: how long a member may consider the
@@ -49,7 +49,7 @@ pub(super) struct Heartbeat {
     pub(super) lease: Duration,
     /// With [`AgreementStage::Agreed`]: the members' combined voting history, for the receiver to
     /// adopt.
-    pub(super) past: Option<CombinedHistory>,
+    pub(super) history: Option<CombinedHistory>,
 }
 
 /// A member's reply to a heartbeat.
@@ -60,7 +60,7 @@ pub(super) struct Reply {
     pub(super) stage: AgreementStage,
     /// The sender's policy and quorum, which must match the leader's.
     pub(super) rules: Rules,
-    /// In reply to [`AgreementStage::Asked`]: the sender's voting history.
+    /// In reply to [`AgreementStage::Collecting`]: the sender's voting history.
     pub(super) record: Option<VotingRecord>,
 }
 
@@ -113,13 +113,13 @@ impl Encode for PrimaryPayload {
             Content::Heartbeat(b) => {
                 w.u32(b.round);
                 w.u8(stage_code(b.stage));
-                w.u32(b.heard);
+                w.u32(b.last_replied_round);
                 w.u32(b.confirmed);
                 w.u32(millis(b.lease));
-                w.bool(b.past.is_some());
-                if let Some(past) = &b.past {
-                    write_epochs(past.formed.as_slice(), w);
-                    write_epochs(&past.open, w);
+                w.bool(b.history.is_some());
+                if let Some(history) = &b.history {
+                    write_epochs(history.formed.as_slice(), w);
+                    write_epochs(&history.ambiguous, w);
                 }
             }
             Content::Reply(a) => {
@@ -151,13 +151,14 @@ impl Decode for PrimaryPayload {
             1 => Content::Heartbeat(Heartbeat {
                 round: r.u32("round")?,
                 stage: read_stage(r)?,
-                heard: r.u32("heard")?,
+                last_replied_round: r.u32("last replied round")?,
                 confirmed: r.u32("confirmed")?,
                 lease: Duration::from_millis(r.u32("lease")?.into()),
-                past: match r.bool("past")? {
-                    true => {
-                        Some(CombinedHistory { formed: read_formed(r)?, open: read_epochs(r)? })
-                    }
+                history: match r.bool("voting history")? {
+                    true => Some(CombinedHistory {
+                        formed: read_formed(r)?,
+                        ambiguous: read_epochs(r)?,
+                    }),
                     false => None,
                 },
             }),
@@ -187,7 +188,7 @@ fn millis(d: Duration) -> u32 {
 
 fn stage_code(stage: AgreementStage) -> u8 {
     match stage {
-        AgreementStage::Asked => 1,
+        AgreementStage::Collecting => 1,
         AgreementStage::Refused => 2,
         AgreementStage::Agreed => 3,
         AgreementStage::Formed => 4,
@@ -196,7 +197,7 @@ fn stage_code(stage: AgreementStage) -> u8 {
 
 fn read_stage(r: &mut Reader) -> Decoded<AgreementStage> {
     match r.u8("stage")? {
-        1 => Ok(AgreementStage::Asked),
+        1 => Ok(AgreementStage::Collecting),
         2 => Ok(AgreementStage::Refused),
         3 => Ok(AgreementStage::Agreed),
         4 => Ok(AgreementStage::Formed),
@@ -232,14 +233,14 @@ fn read_view(r: &mut Reader) -> Decoded<ViewId> {
 
 /// Writes the length of `list` and returns the elements to encode, truncated to the maximum count.
 /// A view has at most 65,535 members.
-fn counted<'a, T>(list: &'a [T], w: &mut impl Writer) -> &'a [T] {
+fn write_length_prefix<'a, T>(list: &'a [T], w: &mut impl Writer) -> &'a [T] {
     let list = &list[..list.len().min(usize::from(u16::MAX))];
     w.u16(list.len() as u16);
     list
 }
 
 fn write_members(members: &[Uuid], w: &mut impl Writer) {
-    counted(members, w).iter().for_each(|m| m.encode(w));
+    write_length_prefix(members, w).iter().for_each(|m| m.encode(w));
 }
 
 fn read_members(r: &mut Reader) -> Decoded<Vec<Uuid>> {
@@ -249,7 +250,7 @@ fn read_members(r: &mut Reader) -> Decoded<Vec<Uuid>> {
 }
 
 fn write_epochs(epochs: &[Epoch], w: &mut impl Writer) {
-    for e in counted(epochs, w) {
+    for e in write_length_prefix(epochs, w) {
         write_view(e.id, w);
         w.u32(millis(e.lease));
         write_members(&e.voters, w);
@@ -293,14 +294,14 @@ mod tests {
 
     fn all() -> Vec<PrimaryPayload> {
         let view = ViewId { id: 7, creator: id(1) };
-        let past = CombinedHistory { formed: Some(epoch(5)), open: [epoch(6)].into() };
+        let history = CombinedHistory { formed: Some(epoch(5)), ambiguous: [epoch(6)].into() };
         let heartbeat = Heartbeat {
             round: 9,
             stage: AgreementStage::Agreed,
-            heard: 8,
+            last_replied_round: 8,
             confirmed: 7,
             lease: Duration::from_millis(3_000),
-            past: Some(past),
+            history: Some(history),
         };
         let record = VotingRecord {
             formed: Some(epoch(5)),
@@ -308,10 +309,11 @@ mod tests {
             resigned: [id(2)].into(),
         };
         let rules = Rules { policy: PrimaryPolicy::KeepOldest, quorum: 2 };
-        let reply = Reply { round: 9, stage: AgreementStage::Asked, rules, record: Some(record) };
+        let reply =
+            Reply { round: 9, stage: AgreementStage::Collecting, rules, record: Some(record) };
         [
             Content::Heartbeat(Heartbeat {
-                past: None,
+                history: None,
                 stage: AgreementStage::Formed,
                 ..heartbeat.clone()
             }),
@@ -349,10 +351,10 @@ mod tests {
         let heartbeat = Heartbeat {
             round: 9,
             stage: AgreementStage::Formed,
-            heard: 8,
+            last_replied_round: 8,
             confirmed: 7,
             lease: Duration::from_millis(3_000),
-            past: None,
+            history: None,
         };
         let heartbeat = PrimaryPayload { view, content: Content::Heartbeat(heartbeat) }.to_bytes();
         bytes[1] = 1;
@@ -365,7 +367,7 @@ mod tests {
         let view = ViewId { id: 7, creator: id(1) };
         let rules = Rules { policy: PrimaryPolicy::KeepMajority, quorum: 1 };
         let record = Some(VotingRecord::default());
-        let reply = Reply { round: 1, stage: AgreementStage::Asked, rules, record };
+        let reply = Reply { round: 1, stage: AgreementStage::Collecting, rules, record };
         let mut bytes = PrimaryPayload { view, content: Content::Reply(reply) }.to_bytes().to_vec();
         let end = bytes.len();
         bytes[end - 2..].copy_from_slice(&[255, 255]);

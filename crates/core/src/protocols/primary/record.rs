@@ -32,26 +32,26 @@ pub(super) struct VotingRecord {
 impl VotingRecord {
     /// Records the agreement to make `next` primary, and adopts the history that the leader has
     /// combined.
-    pub(super) fn attempt(&mut self, next: Epoch, past: &CombinedHistory) {
-        self.formed = past.formed.clone();
-        self.attempts = past.open.clone();
+    pub(super) fn attempt(&mut self, next: Epoch, history: &CombinedHistory) {
+        self.formed = history.formed.clone();
+        self.attempts = history.ambiguous.clone();
         self.attempts.push(next);
         self.prune_resigned();
     }
 
     /// Records that `epoch` has become primary, which supersedes all earlier history.
-    pub(super) fn form(&mut self, epoch: Epoch) {
+    pub(super) fn record_formed(&mut self, epoch: Epoch) {
         self.formed = Some(epoch);
         self.attempts.clear();
         self.prune_resigned();
     }
 
     fn prune_resigned(&mut self) {
-        self.keep_resigned_of(None);
+        self.retain_relevant_resignations(None);
     }
 
     /// Drops the resignations of members that are neither in a recorded view nor in `current`.
-    pub(super) fn keep_resigned_of(&mut self, current: Option<&Epoch>) {
+    pub(super) fn retain_relevant_resignations(&mut self, current: Option<&Epoch>) {
         let epochs = self.formed.iter().chain(&self.attempts).chain(current);
         let named: BTreeSet<Uuid> = epochs.flat_map(|e| e.voters.iter().copied()).collect();
         self.resigned.retain(|m| named.contains(m));
@@ -64,7 +64,7 @@ pub(super) struct CombinedHistory {
     /// The latest view that any of the members knows to have been primary.
     pub(super) formed: Option<Epoch>,
     /// Later views that may have become primary without any of the members knowing.
-    pub(super) open: Vec<Epoch>,
+    pub(super) ambiguous: Vec<Epoch>,
 }
 
 impl CombinedHistory {
@@ -76,9 +76,9 @@ impl CombinedHistory {
         let formed = records.values().filter_map(|r| r.formed.as_ref());
         let formed = formed.max_by_key(|e| (e.id, Reverse(e.voters.len())));
         let newer = |e: &Epoch| formed.is_none_or(|f| e.id > f.id);
-        let mut open: BTreeMap<ViewId, &Epoch> = BTreeMap::new();
+        let mut ambiguous: BTreeMap<ViewId, &Epoch> = BTreeMap::new();
         for e in records.values().flat_map(|r| &r.attempts).filter(|e| newer(e)) {
-            open.insert(e.id, e);
+            ambiguous.insert(e.id, e);
         }
         // A view becomes primary only if all its voters agree. If one of its voters is in `records`
         // and has not agreed, it never will, so that view cannot have become primary and is
@@ -87,16 +87,16 @@ impl CombinedHistory {
             let mut known_records = e.voters.iter().filter_map(|m| records.get(m));
             known_records.all(|r| r.attempts.iter().any(|a| a.id == e.id))
         };
-        let open = open.into_values().filter(|e| all_agreed(e)).cloned().collect();
-        Self { formed: formed.cloned(), open }
+        let ambiguous = ambiguous.into_values().filter(|e| all_agreed(e)).cloned().collect();
+        Self { formed: formed.cloned(), ambiguous }
     }
 
     /// Removes the members that have resigned from the voters of each view, unless no voter would
     /// remain. A resignation is not retransmitted, so members that missed one learn of it when the
     /// leader sends them the resulting history.
     pub(super) fn without(mut self, resigned: &BTreeSet<Uuid>) -> Self {
-        for epoch in self.formed.iter_mut().chain(&mut self.open) {
-            let voters = remaining(&epoch.voters, resigned);
+        for epoch in self.formed.iter_mut().chain(&mut self.ambiguous) {
+            let voters = without_resigned(&epoch.voters, resigned);
             if !voters.is_empty() {
                 epoch.voters = voters;
             }
@@ -105,34 +105,34 @@ impl CombinedHistory {
     }
 
     fn epochs(&self) -> impl Iterator<Item = &Epoch> {
-        self.formed.iter().chain(&self.open)
+        self.formed.iter().chain(&self.ambiguous)
     }
 
     /// Returns whether a view with these voters is eligible to become the next primary view.
-    pub(super) fn admits(
+    pub(super) fn is_eligible(
         &self,
         voters: &BTreeSet<Uuid>,
         resigned: &BTreeSet<Uuid>,
         rules: Rules,
     ) -> bool {
-        let initial_quorum_met = self.formed.is_some() || rules.may_found(voters.len());
-        let follows = |e: &Epoch| rules.may_follow(&remaining(&e.voters, resigned), voters);
+        let initial_quorum_met = self.formed.is_some() || rules.meets_initial_quorum(voters.len());
+        let follows = |e: &Epoch| rules.may_succeed(&without_resigned(&e.voters, resigned), voters);
         initial_quorum_met && self.epochs().all(follows)
     }
 
     /// Returns how long members outside `voters` may still hold a lease on an earlier view.
-    pub(super) fn trusted_elsewhere(
+    pub(super) fn longest_outside_lease(
         &self,
         voters: &BTreeSet<Uuid>,
         resigned: &BTreeSet<Uuid>,
     ) -> Duration {
         let elsewhere =
-            |e: &&Epoch| remaining(&e.voters, resigned).iter().any(|m| !voters.contains(m));
+            |e: &&Epoch| without_resigned(&e.voters, resigned).iter().any(|m| !voters.contains(m));
         self.epochs().filter(elsewhere).map(|e| e.lease).max().unwrap_or_default()
     }
 }
 
 /// Returns the `members` that have not resigned.
-pub(super) fn remaining(members: &[Uuid], resigned: &BTreeSet<Uuid>) -> Vec<Uuid> {
+pub(super) fn without_resigned(members: &[Uuid], resigned: &BTreeSet<Uuid>) -> Vec<Uuid> {
     members.iter().copied().filter(|m| !resigned.contains(m)).collect()
 }

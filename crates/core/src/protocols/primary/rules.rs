@@ -53,14 +53,14 @@ pub(super) struct Rules {
 impl Rules {
     /// Returns whether a view with this number of members is eligible to become the first primary
     /// view.
-    pub(super) fn may_found(self, members: usize) -> bool {
+    pub(super) fn meets_initial_quorum(self, members: usize) -> bool {
         members >= self.quorum as usize
     }
 
     /// Returns whether `partition` may succeed a primary view. `base` lists the members of that
     /// view that have not left, oldest first. The same test decides whether enough members are in
     /// contact to renew a lease.
-    pub(super) fn may_follow(self, base: &[Uuid], partition: &BTreeSet<Uuid>) -> bool {
+    pub(super) fn may_succeed(self, base: &[Uuid], partition: &BTreeSet<Uuid>) -> bool {
         let survivors = base.iter().filter(|m| partition.contains(m)).count();
         match self.policy {
             PrimaryPolicy::KeepMajority => survivors * 2 > base.len(),
@@ -108,7 +108,7 @@ mod tests {
                         .iter()
                         .flat_map(|p| subsets(&live).into_iter().map(move |q| (p.clone(), q)))
                     {
-                        if rules.may_follow(a, &p) && rules.may_follow(b, &q) {
+                        if rules.may_succeed(a, &p) && rules.may_succeed(b, &q) {
                             pairs += 1;
                             assert!(!p.is_disjoint(&q), "{rules:?} {a:?} {p:?} {b:?} {q:?}");
                         }
@@ -123,19 +123,19 @@ mod tests {
     fn half_of_a_view_is_no_majority() {
         let rules = Rules { policy: PrimaryPolicy::KeepMajority, quorum: 1 };
         let base = [id(1), id(2)];
-        assert!(!rules.may_follow(&base, &[id(1)].into()));
-        assert!(rules.may_follow(&base[..1], &[id(1)].into()));
+        assert!(!rules.may_succeed(&base, &[id(1)].into()));
+        assert!(rules.may_succeed(&base[..1], &[id(1)].into()));
     }
 
     #[test]
     fn isolated_oldest_yields_unless_view_has_two_members() {
         let rules = Rules { policy: PrimaryPolicy::KeepOldest, quorum: 1 };
         let base = [id(1), id(2), id(3)];
-        assert!(!rules.may_follow(&base, &[id(1)].into()));
-        assert!(rules.may_follow(&base, &[id(2), id(3)].into()));
-        assert!(rules.may_follow(&base, &[id(1), id(3)].into()));
-        assert!(!rules.may_follow(&base, &[id(3)].into()));
-        assert!(rules.may_follow(&base[..2], &[id(1)].into()));
-        assert!(!rules.may_follow(&base[..2], &[id(2)].into()));
+        assert!(!rules.may_succeed(&base, &[id(1)].into()));
+        assert!(rules.may_succeed(&base, &[id(2), id(3)].into()));
+        assert!(rules.may_succeed(&base, &[id(1), id(3)].into()));
+        assert!(!rules.may_succeed(&base, &[id(3)].into()));
+        assert!(rules.may_succeed(&base[..2], &[id(1)].into()));
+        assert!(!rules.may_succeed(&base[..2], &[id(2)].into()));
     }
 }

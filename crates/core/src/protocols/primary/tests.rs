@@ -23,7 +23,7 @@ fn member(n: u64) -> Uuid {
 }
 
 /// A group of test stacks on a simulated network.
-struct Members {
+struct Cluster {
     all: Vec<TestStack>,
     /// The network partition of each member.
     partition: Vec<usize>,
@@ -32,7 +32,7 @@ struct Members {
     rng: Rng,
 }
 
-impl Members {
+impl Cluster {
     fn new(n: u64, config: &PrimaryConfig) -> Self {
         let start_member = |i| {
             TestStack::without_top_probe(
@@ -67,7 +67,7 @@ impl Members {
     }
 
     /// Advances time by `d` while delivering messages.
-    fn pass(&mut self, d: Duration) {
+    fn run_for(&mut self, d: Duration) {
         let ids: Vec<Uuid> = self.all.iter().map(|m| m.stack.local()).collect();
         let (partition, loss, rng) = (self.partition.clone(), self.loss, &mut self.rng);
         let of = |m: Uuid| ids.iter().position(|i| *i == m).map(|i| partition[i]);
@@ -97,80 +97,80 @@ use PrimaryStatus::{No, Unknown, Yes};
 
 #[test]
 fn first_view_with_quorum_becomes_primary() {
-    let mut m = Members::keep_majority(3, 2);
+    let mut m = Cluster::keep_majority(3, 2);
     m.install(0, &[0]);
-    m.pass(ms(100));
+    m.run_for(ms(100));
     assert_eq!(m.status(0), No, "one member is below the quorum");
     m.install(1, &[0, 1, 2]);
     assert_eq!(m.status(0), Unknown);
-    m.pass(ms(100));
+    m.run_for(ms(100));
     assert_eq!(m.statuses(), [Yes, Yes, Yes]);
-    m.pass(LEASE * 5);
+    m.run_for(LEASE * 5);
     assert_eq!(m.statuses(), [Yes, Yes, Yes], "heartbeats renew the lease");
 }
 
 #[test]
 fn minority_lease_expires_before_majority_proceeds() {
-    let mut m = Members::keep_majority(5, 3);
+    let mut m = Cluster::keep_majority(5, 3);
     m.install(1, &[0, 1, 2, 3, 4]);
-    m.pass(LEASE);
+    m.run_for(LEASE);
     m.partition = [0, 0, 0, 1, 1].into();
     m.install(2, &[0, 1, 2]);
-    let (mut lapsed_at, mut primary_at) = (None, None);
+    let (mut expired_at, mut primary_at) = (None, None);
     for _ in 0..100 {
-        m.pass(ms(50));
+        m.run_for(ms(50));
         assert!(m.primary().len() <= 1, "{:?}", m.primary());
         if [3, 4].into_iter().all(|i| m.status(i) == Unknown) {
-            lapsed_at.get_or_insert(m.now());
+            expired_at.get_or_insert(m.now());
         }
         if m.status(0) == Yes {
             primary_at.get_or_insert(m.now());
         }
     }
     assert!(
-        lapsed_at.expect("the minority's lease expired")
+        expired_at.expect("the minority's lease expired")
             < primary_at.expect("the majority became primary")
     );
     m.install(2, &[3, 4]);
-    m.pass(ms(100));
+    m.run_for(ms(100));
     assert_eq!(m.statuses(), [Yes, Yes, Yes, No, No]);
     // After a merge, the chain of primary views continues from the majority.
     m.partition = [0].repeat(5);
     m.install(3, &[3, 0, 1, 2, 4]);
-    m.pass(ms(100));
+    m.run_for(ms(100));
     assert_eq!(m.statuses(), [Yes].repeat(5));
 }
 
 #[test]
 fn isolated_leader_loses_its_lease() {
-    let mut m = Members::keep_majority(3, 2);
+    let mut m = Cluster::keep_majority(3, 2);
     m.install(1, &[0, 1, 2]);
-    m.pass(LEASE);
+    m.run_for(LEASE);
     m.partition = [0, 1, 1].into();
-    m.pass(LEASE + ms(100));
+    m.run_for(LEASE + ms(100));
     assert_eq!(m.statuses(), [Unknown, Unknown, Unknown]);
     m.partition = [0, 0, 0].into();
-    m.pass(LEASE);
+    m.run_for(LEASE);
     assert_eq!(m.statuses(), [Yes, Yes, Yes], "contact is back, the view is the same");
 }
 
 #[test]
 fn lease_of_resigned_member_is_not_awaited() {
-    let mut m = Members::keep_majority(3, 2);
+    let mut m = Cluster::keep_majority(3, 2);
     m.install(1, &[0, 1, 2]);
-    m.pass(LEASE);
+    m.run_for(LEASE);
     m.all[2].event_down(Event::Membership(MembershipEvent::Disconnect));
     assert_eq!(m.status(2), Unknown);
-    m.pass(ms(1));
+    m.run_for(ms(1));
     m.partition = [0, 0, 1].into();
     m.install(2, &[0, 1]);
-    m.pass(ms(50));
+    m.run_for(ms(50));
     assert_eq!((m.status(0), m.status(1)), (Yes, Yes));
     // Of two members, the remaining one is a majority of those that have not left.
     m.all[0].event_down(Event::Membership(MembershipEvent::Disconnect));
-    m.pass(ms(1));
+    m.run_for(ms(1));
     m.install(3, &[1]);
-    m.pass(ms(50));
+    m.run_for(ms(50));
     assert_eq!(m.status(1), Yes);
 }
 
@@ -178,28 +178,28 @@ fn lease_of_resigned_member_is_not_awaited() {
 /// primary.
 #[test]
 fn leaving_leader_declares_no_later_view_primary() {
-    let mut m = Members::keep_majority(3, 2);
+    let mut m = Cluster::keep_majority(3, 2);
     m.install(1, &[0, 1]);
-    m.pass(LEASE);
+    m.run_for(LEASE);
     m.all[0].event_down(Event::Membership(MembershipEvent::Disconnect));
     m.install(2, &[0, 1, 2]);
-    m.pass(LEASE);
+    m.run_for(LEASE);
     assert_eq!(m.statuses(), [Unknown, Unknown, Unknown]);
     m.install(3, &[1, 2]);
-    m.pass(ms(50));
+    m.run_for(ms(50));
     assert_eq!((m.status(1), m.status(2)), (Yes, Yes));
 }
 
 #[test]
 fn leave_request_counts_as_resignation() {
-    let mut m = Members::keep_majority(2, 2);
+    let mut m = Cluster::keep_majority(2, 2);
     m.install(1, &[0, 1]);
-    m.pass(LEASE);
+    m.run_for(LEASE);
     m.partition = [0, 1].into();
     let leaver = m.all[1].stack.local();
     m.all[0].event_up(Event::Membership(MembershipEvent::Leaves(leaver)));
     m.install(2, &[0]);
-    m.pass(ms(10));
+    m.run_for(ms(10));
     assert_eq!(m.status(0), Yes);
 }
 
@@ -207,48 +207,48 @@ fn leave_request_counts_as_resignation() {
 /// them must take it into account.
 #[test]
 fn ambiguous_attempt_constrains_later_views() {
-    let mut m = Members::keep_majority(5, 3);
+    let mut m = Cluster::keep_majority(5, 3);
     m.install(1, &[0, 1, 2, 3, 4]);
-    m.pass(LEASE);
+    m.run_for(LEASE);
     // A, B and C agree, but only A learns that all have.
     m.partition = [0, 0, 0, 1, 1].into();
     m.install(2, &[0, 1, 2]);
-    m.pass(ms(10));
+    m.run_for(ms(10));
     m.partition = [0, 1, 2, 3, 3].into();
-    m.pass(LEASE + ms(100));
+    m.run_for(LEASE + ms(100));
     // C, D and E are a majority of the first view, but not of the second.
     m.partition = [0, 1, 3, 3, 3].into();
     m.install(5, &[2, 3, 4]);
-    m.pass(LEASE * 2);
+    m.run_for(LEASE * 2);
     assert_eq!([m.status(2), m.status(3), m.status(4)], [No, No, No]);
     // With B, they are a majority of both.
     m.partition = [0, 3, 3, 3, 3].into();
     m.install(6, &[2, 1, 3, 4]);
-    m.pass(LEASE * 2);
+    m.run_for(LEASE * 2);
     assert_eq!([m.status(1), m.status(2), m.status(3), m.status(4)], [Yes, Yes, Yes, Yes]);
 }
 
 #[test]
 fn members_without_the_protocol_have_no_vote() {
-    let mut m = Members::keep_majority(2, 2);
+    let mut m = Cluster::keep_majority(2, 2);
     let non_voter = Uuid::new(1, 1);
     let ids: Vec<Uuid> = [non_voter, m.all[0].stack.local(), m.all[1].stack.local()].into();
     let view = Arc::new(View::new(1, non_voter, ids));
     m.all.iter_mut().for_each(|s| s.install(Arc::clone(&view)));
-    m.pass(ms(100));
+    m.run_for(ms(100));
     assert_eq!(m.statuses(), [Yes, Yes]);
     assert!(m.all.iter_mut().flat_map(TestStack::sent).all(|s| s.dest != Some(non_voter.into())));
 }
 
 #[test]
 fn differing_rules_are_reported_and_refused() {
-    let mut m = Members::keep_majority(2, 2);
+    let mut m = Cluster::keep_majority(2, 2);
     let other =
         PrimaryConfig { policy: PrimaryPolicy::KeepOldest, quorum: 2, ..Default::default() };
     m.all[1] =
         TestStack::without_top_probe(2, member(2), [Box::new(Primary::new(other)) as _].into());
     m.install(1, &[0, 1]);
-    m.pass(LEASE);
+    m.run_for(LEASE);
     assert_eq!(m.statuses(), [No, No]);
     let events = m.all[0].app_events();
     let differs = |e: &&AppEvent| matches!(e, AppEvent::PrimaryRulesDiffer { member: other } if *other == member(2));
@@ -259,14 +259,14 @@ fn differing_rules_are_reported_and_refused() {
 fn static_quorum_ignores_history() {
     let rule =
         PrimaryConfig { policy: PrimaryPolicy::StaticQuorum, quorum: 3, ..Default::default() };
-    let mut m = Members::new(5, &rule);
+    let mut m = Cluster::new(5, &rule);
     m.install(1, &[0, 1, 2, 3, 4]);
-    m.pass(LEASE);
+    m.run_for(LEASE);
     m.partition = [0, 0, 1, 1, 1].into();
     m.install(2, &[0, 1]);
     m.install(3, &[2, 3, 4]);
     for _ in 0..80 {
-        m.pass(ms(50));
+        m.run_for(ms(50));
         assert!(m.primary().len() <= 1);
     }
     assert_eq!(m.statuses(), [No, No, Yes, Yes, Yes]);
@@ -274,11 +274,11 @@ fn static_quorum_ignores_history() {
 
 #[test]
 fn refused_view_stops_heartbeats() {
-    let mut m = Members::keep_majority(3, 2);
+    let mut m = Cluster::keep_majority(3, 2);
     m.install(1, &[0]);
-    m.pass(LEASE);
+    m.run_for(LEASE);
     m.all.iter_mut().for_each(|s| drop(s.sent()));
-    m.pass(LEASE * 10);
+    m.run_for(LEASE * 10);
     assert!(m.all.iter_mut().all(|s| s.sent().is_empty()));
     assert_eq!(m.all[0].stack.poll_deadline(), None);
 }
@@ -299,9 +299,9 @@ fn primary_status_becomes_unknown_when_lease_expires() {
 /// Runs random partitions, merges, partially installed views and message loss. Checks that there is
 /// never more than one primary view, and that each contains a majority of the previous one. Returns
 /// the length of the chain.
-fn chaos(seed: u64, members: usize, changes: usize) -> usize {
+fn run_random_partitions(seed: u64, members: usize, changes: usize) -> usize {
     let mut rng = Rng::new(seed);
-    let mut m = Members::keep_majority(members as u64, members as u32 / 2 + 1);
+    let mut m = Cluster::keep_majority(members as u64, members as u32 / 2 + 1);
     m.rng = Rng::new(seed + 1);
     m.loss = [0, 10, 3][rng.below(3) as usize];
     let mut number = 0;
@@ -330,7 +330,7 @@ fn chaos(seed: u64, members: usize, changes: usize) -> usize {
             for (_, i, view) in installs.iter().filter(|(at, ..)| (from..to).contains(at)) {
                 m.all[*i].install(Arc::clone(view));
             }
-            m.pass(ms(50));
+            m.run_for(ms(50));
             let primary = m.primary();
             assert!(primary.len() <= 1, "seed {seed}: {primary:?}");
             let Some((n, now)) = primary.into_iter().next() else { continue };
@@ -352,21 +352,22 @@ fn chaos(seed: u64, members: usize, changes: usize) -> usize {
 
 #[test]
 fn primary_views_are_unique_and_form_a_chain() {
-    let links: usize = (0..60).map(|seed| chaos(seed, 3 + seed as usize % 4, 12)).sum();
+    let links: usize =
+        (0..60).map(|seed| run_random_partitions(seed, 3 + seed as usize % 4, 12)).sum();
     assert!(links > 100, "{links}");
 }
 
 #[test]
 fn minority_must_leave_only_after_a_primary_view() {
     let config = PrimaryConfig { quorum: 3, minority: Minority::Leave, ..PrimaryConfig::default() };
-    let mut m = Members::new(5, &config);
-    let must_leave = |m: &Members| m.all[1].stack.group().primary.is_some_and(|c| c.must_leave());
+    let mut m = Cluster::new(5, &config);
+    let must_leave = |m: &Cluster| m.all[1].stack.group().primary.is_some_and(|c| c.must_leave());
     m.install(1, &[0, 1]);
-    m.pass(LEASE);
+    m.run_for(LEASE);
     assert_eq!((m.status(1), must_leave(&m)), (No, false));
     m.install(2, &[0, 1, 2, 3, 4]);
-    m.pass(LEASE);
+    m.run_for(LEASE);
     m.install(3, &[0, 1]);
-    m.pass(LEASE);
+    m.run_for(LEASE);
     assert_eq!((m.status(1), must_leave(&m)), (No, true));
 }

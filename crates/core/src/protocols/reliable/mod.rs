@@ -1,28 +1,28 @@
 //! Reliable delivery: sequence numbers, windows and retransmission.
 
+mod ack_tracker;
 mod backlog;
 mod gaps;
-mod intake;
-mod kept;
 mod multicast;
+mod partly_sent;
 mod payload_arena;
 mod retransmit;
 mod slots;
+mod stored_message;
 mod syncs;
-mod unfinished;
 mod unicast;
 mod window;
 
 pub use multicast::{MulticastSettings, Nakack2Config, Nakack4Config, ReliableMulticast};
 pub use unicast::{ReliableUnicast, Unicast3Config, Unicast4Config, UnicastSettings};
 
-use crate::types::message::{NUMBERING, multicast_number};
+use crate::types::message::{RELIABLE_MULTICAST_IDS, multicast_seqno};
 use crate::wire;
 use crate::wire::ProtId;
 
 /// Returns the sequence number of a reliable multicast or unicast.
 pub(crate) fn sequence_number(m: &wire::Message) -> Option<i64> {
-    multicast_number(m).or_else(|| syncs::unicast_seqno(m))
+    multicast_seqno(m).or_else(|| syncs::unicast_seqno(m))
 }
 
 /// Returns the id of the connection that carried a unicast.
@@ -36,14 +36,14 @@ pub(crate) fn connection_id(m: &wire::Message) -> Option<i16> {
 /// Copies the sequence number headers to the reassembled message `whole` from its last fragment,
 /// `from`.
 pub(crate) fn copy_seqno_headers(whole: &mut wire::Message, from: &wire::Message) {
-    for id in NUMBERING.into_iter().chain([ProtId::UNICAST3, ProtId::UNICAST4]) {
+    for id in RELIABLE_MULTICAST_IDS.into_iter().chain([ProtId::UNICAST3, ProtId::UNICAST4]) {
         if let Some(header) = from.headers.get(id) {
             whole.headers.put(id, header.clone());
         }
     }
 }
 
-pub(crate) use window::{LEAST_COST, cost as memory_cost};
+pub(crate) use window::{MIN_MESSAGE_COST, cost as memory_cost};
 
 #[cfg(test)]
 mod tests;

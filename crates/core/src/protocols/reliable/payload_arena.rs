@@ -3,7 +3,7 @@
 //! A slice of a few bytes would otherwise keep the whole buffer alive. The copies share chunks, so
 //! a copy needs no allocation of its own.
 
-use super::kept::{Kept, Pattern};
+use super::stored_message::{SharedFields, StoredMessage};
 use crate::wire;
 use crate::wire::{Body, ProtId};
 use bytes::{Bytes, BytesMut};
@@ -47,14 +47,19 @@ impl PayloadArena {
     }
 
     /// Creates a window entry from a copy of message `seqno`, detached as by
-    /// [`PayloadArena::detach`]. `pattern` holds the fields that compact entries omit.
-    pub(super) fn copy(&mut self, seqno: i64, m: &wire::Message, pattern: &mut Pattern) -> Kept {
-        let mut kept = pattern.keep_copy(seqno, m);
-        match &mut kept {
-            Kept::Plain { payload, .. } => self.copy_out(payload),
-            Kept::Whole(m) => self.detach(m),
+    /// [`PayloadArena::detach`]. `shared_fields` holds the fields that compact entries omit.
+    pub(super) fn copy(
+        &mut self,
+        seqno: i64,
+        m: &wire::Message,
+        shared_fields: &mut SharedFields,
+    ) -> StoredMessage {
+        let mut stored = shared_fields.store_copy(seqno, m);
+        match &mut stored {
+            StoredMessage::Plain { payload, .. } => self.copy_out(payload),
+            StoredMessage::Full(m) => self.detach(m),
         }
-        kept
+        stored
     }
 
     /// Returns the payloads of a message run (consecutive multicasts processed as a unit), ready

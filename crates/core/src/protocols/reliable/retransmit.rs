@@ -84,7 +84,7 @@ impl RetransmitBudget {
 
 /// The retransmission timers of one layer.
 #[derive(Debug)]
-pub(super) struct Schedule {
+pub(super) struct RequestSchedule {
     /// The time between periodic rounds.
     interval: Duration,
     /// How long a gap must last before its early request.
@@ -96,7 +96,7 @@ pub(super) struct Schedule {
     ticking: bool,
 }
 
-impl Schedule {
+impl RequestSchedule {
     /// Creates a schedule with a round every `interval`, early requests after `delay`, and lists
     /// that span up to `bits` sequence numbers.
     pub(super) fn new(interval: Duration, delay: Duration, bits: u32) -> Self {
@@ -177,7 +177,7 @@ pub(super) struct Counters {
 
 impl Counters {
     /// Requests the messages of `of` in `list` from member `from`. The window kind and its
-    /// delivered mark are only traced.
+    /// delivered watermark are only traced.
     pub(super) fn request(
         &mut self,
         from: Uuid,

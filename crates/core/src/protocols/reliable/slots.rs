@@ -4,22 +4,22 @@
 //! costs one segment plus 8 bytes per skipped segment. Growing the ring moves pointers, never
 //! messages. One segment is kept for reuse, so a steady flow does not allocate.
 
-use super::kept::Kept;
+use super::stored_message::StoredMessage;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 
-/// The state of one sequence number. [`Kept`] is the stored form of a message.
+/// The state of one sequence number. [`StoredMessage`] is the stored form of a message.
 #[derive(Clone, Debug, Default)]
 pub(super) enum Slot {
     /// No message is stored.
     #[default]
     Empty,
     /// Received (or sent), not yet delivered.
-    Held(Kept),
+    Held(StoredMessage),
     /// Delivered, and retained for retransmission.
-    Delivered(Kept),
+    Delivered(StoredMessage),
     /// Delivered out of order, and not retained.
-    Spent,
+    DeliveredAndDropped,
 }
 
 /// Number of slots per segment.
@@ -67,8 +67,8 @@ impl Slots {
         self.segments.get_mut(segment)?.as_mut().map(|s| &mut s[at])
     }
 
-    /// Stores `slot` at `seqno`, which must not have been trimmed. `low` is the window's low mark:
-    /// nothing is stored at or below it.
+    /// Stores `slot` at `seqno`, which must not have been trimmed. `low` is the window's low
+    /// watermark: nothing is stored at or below it.
     #[inline]
     pub(super) fn put(&mut self, seqno: i64, slot: Slot, low: i64) {
         if self.segments.is_empty() {

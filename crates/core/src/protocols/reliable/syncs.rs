@@ -16,13 +16,13 @@ const MAX_PARTIAL: usize = 64;
 
 /// The RSVP id and fragment header of a message or fragment that requests an acknowledgement.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Mark {
+pub(super) struct SyncHeaders {
     id: Option<i16>,
     fragment: Option<FragHeader>,
 }
 
-/// Returns the mark of `m`, if it belongs to a synchronous send.
-pub(super) fn mark(m: &wire::Message) -> Option<Mark> {
+/// Returns the RSVP id and fragment header of `m`, if it belongs to a synchronous send.
+pub(super) fn sync_headers(m: &wire::Message) -> Option<SyncHeaders> {
     if !m.flags.intersects(Flags::RSVP | Flags::RSVP_NB) {
         return None;
     }
@@ -34,12 +34,12 @@ pub(super) fn mark(m: &wire::Message) -> Option<Mark> {
         Some(Header::Frag(f)) => Some(*f),
         _ => None,
     };
-    (id.is_some() || fragment.is_some()).then_some(Mark { id, fragment })
+    (id.is_some() || fragment.is_some()).then_some(SyncHeaders { id, fragment })
 }
 
 /// The partly received fragmented synchronous messages of one sender.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Arrivals {
+pub(super) struct SyncArrivalTracker {
     /// The incomplete messages, by fragmentation id.
     open: BTreeMap<i64, PartialMessage>,
 }
@@ -54,16 +54,16 @@ struct PartialMessage {
     id: Option<i16>,
 }
 
-impl Arrivals {
-    /// Records that the window accepted a message with this mark. Returns the RSVP id once the
+impl SyncArrivalTracker {
+    /// Records that the window accepted a message with these headers. Returns the RSVP id once the
     /// message is complete.
-    pub(super) fn note(&mut self, mark: Mark) -> Option<i16> {
-        let Some(FragHeader { id: fragment, frag, total, .. }) = mark.fragment else {
-            return mark.id;
+    pub(super) fn note(&mut self, sync_headers: SyncHeaders) -> Option<i16> {
+        let Some(FragHeader { id: fragment, frag, total, .. }) = sync_headers.fragment else {
+            return sync_headers.id;
         };
         let part = self.open.entry(fragment).or_default();
         part.received.insert(frag);
-        part.id = part.id.or(mark.id);
+        part.id = part.id.or(sync_headers.id);
         if part.received.len() as i64 >= i64::from(total) {
             return self.open.remove(&fragment)?.id;
         }
@@ -83,24 +83,24 @@ pub(super) struct SeqnoRange {
 
 /// The unacknowledged synchronous messages of one send window, by RSVP id.
 #[derive(Debug, Default)]
-pub(super) struct OwnSyncs {
+pub(super) struct SentSyncMessages {
     sent: BTreeMap<i16, SeqnoRange>,
     /// The RSVP id and number of unsent fragments of each partly sent message, by fragmentation id.
     fragmented: BTreeMap<i64, (i16, i32)>,
 }
 
-impl OwnSyncs {
+impl SentSyncMessages {
     /// Records that `m` was assigned `seqno`.
     pub(super) fn note(&mut self, m: &wire::Message, seqno: i64) {
-        let Some(mark) = mark(m) else { return };
-        if let Some(id) = mark.id {
+        let Some(sync_headers) = sync_headers(m) else { return };
+        if let Some(id) = sync_headers.id {
             self.sent.insert(id, SeqnoRange { first: seqno, last: seqno });
-            if let Some(FragHeader { id: fragment, total, .. }) = mark.fragment {
+            if let Some(FragHeader { id: fragment, total, .. }) = sync_headers.fragment {
                 self.fragmented.insert(fragment, (id, total - 1));
             }
             return;
         }
-        let Some(FragHeader { id: fragment, .. }) = mark.fragment else { return };
+        let Some(FragHeader { id: fragment, .. }) = sync_headers.fragment else { return };
         let Some((id, left)) = self.fragmented.get_mut(&fragment) else { return };
         if let Some(seqnos) = self.sent.get_mut(id) {
             seqnos.last = seqno;
@@ -112,22 +112,22 @@ impl OwnSyncs {
     }
 
     /// Returns the sequence numbers of message `id`, if it is completely sent and not yet
-    /// removed by [`OwnSyncs::covered`].
+    /// removed by [`SentSyncMessages::take_acknowledged`].
     pub(super) fn seqnos(&self, id: i16) -> Option<SeqnoRange> {
-        self.sent.get(&id).filter(|_| self.is_whole(id)).copied()
+        self.sent.get(&id).filter(|_| self.is_fully_sent(id)).copied()
     }
 
     /// Returns whether all fragments of message `id` have been sent.
-    fn is_whole(&self, id: i16) -> bool {
+    fn is_fully_sent(&self, id: i16) -> bool {
         !self.fragmented.values().any(|(open, _)| *open == id)
     }
 
     /// Removes the messages that end at or below `seqno`, up to which all receivers have
     /// acknowledged, and returns their RSVP ids.
-    pub(super) fn covered(&mut self, seqno: i64) -> Vec<i16> {
-        let covered = |(_, n): &(&i16, &SeqnoRange)| seqno.wrapping_sub(n.last) >= 0;
-        let ids: Vec<i16> = self.sent.iter().filter(covered).map(|(id, _)| *id).collect();
-        let ids: Vec<i16> = ids.into_iter().filter(|id| self.is_whole(*id)).collect();
+    pub(super) fn take_acknowledged(&mut self, seqno: i64) -> Vec<i16> {
+        let take_acknowledged = |(_, n): &(&i16, &SeqnoRange)| seqno.wrapping_sub(n.last) >= 0;
+        let ids: Vec<i16> = self.sent.iter().filter(take_acknowledged).map(|(id, _)| *id).collect();
+        let ids: Vec<i16> = ids.into_iter().filter(|id| self.is_fully_sent(*id)).collect();
         self.sent.retain(|id, _| !ids.contains(id));
         ids
     }
@@ -162,30 +162,30 @@ mod tests {
 
     #[test]
     fn fragmented_sync_arrives_with_its_last_missing_fragment() {
-        let mut arrivals = Arrivals::default();
-        let mut note = |frag| mark(&part(frag, 3)).and_then(|m| arrivals.note(m));
+        let mut sync_arrivals = SyncArrivalTracker::default();
+        let mut note = |frag| sync_headers(&part(frag, 3)).and_then(|m| sync_arrivals.note(m));
         assert_eq!((note(2), note(0), note(0), note(1)), (None, None, None, Some(7)));
     }
 
     #[test]
     fn seqnos_of_a_fragmented_sync_span_its_fragments() {
-        let mut own = OwnSyncs::default();
+        let mut own = SentSyncMessages::default();
         for (frag, seqno) in [(0, 4), (1, 6), (2, 7)] {
             own.note(&part(frag, 3), seqno);
         }
         assert_eq!(own.seqnos(7), Some(SeqnoRange { first: 4, last: 7 }));
-        assert!(own.covered(6).is_empty());
-        assert_eq!(own.covered(7), [7]);
+        assert!(own.take_acknowledged(6).is_empty());
+        assert_eq!(own.take_acknowledged(7), [7]);
     }
 
     #[test]
     fn partly_sent_sync_is_neither_covered_nor_retransmitted() {
-        let mut own = OwnSyncs::default();
+        let mut own = SentSyncMessages::default();
         own.note(&part(0, 2), 1);
-        assert!(own.covered(1).is_empty());
+        assert!(own.take_acknowledged(1).is_empty());
         assert_eq!(own.seqnos(7), None, "a partly sent message is not retransmitted");
         own.note(&part(1, 2), 2);
         assert!(own.seqnos(7).is_some());
-        assert_eq!(own.covered(2), [7]);
+        assert_eq!(own.take_acknowledged(2), [7]);
     }
 }

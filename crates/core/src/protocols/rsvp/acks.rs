@@ -12,7 +12,7 @@ use super::consumption::{ConsumptionTracker, Source};
 use super::coverage::Coverage;
 use super::flush_payload::FlushPayload;
 use super::{ARRIVAL_NOTICE, ID_MASK, Rsvp, level_of, with_level};
-use crate::types::batch::Marks;
+use crate::types::batch::ProtIdSet;
 use crate::types::capabilities;
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{Body, Flags, Header, ProtId};
@@ -24,19 +24,19 @@ use alloc::vec::Vec;
 
 /// Maximum number of messages remembered as acknowledged while they were still in a receive window.
 /// A message that is not remembered is acknowledged a second time when it reaches this layer.
-const MAX_EARLY: usize = 65_536;
+const MAX_ACKED_IN_WINDOW: usize = 65_536;
 
 /// The acknowledgements that this member has yet to send.
 #[derive(Debug, Default)]
 pub(super) struct PendingAcks {
     pub(super) tracker: ConsumptionTracker,
     /// Messages that were acknowledged while still in a window.
-    early: BTreeSet<(Uuid, i16)>,
+    acked_in_window: BTreeSet<(Uuid, i16)>,
     /// Out-of-band messages that wait for earlier messages.
-    ahead: Vec<Ahead>,
+    behind_gap: Vec<AckBehindGap>,
     /// Sources whose next acknowledgement no longer waits for the application. It is sent at the
     /// end of the event-loop iteration, or later if an earlier message has not arrived yet.
-    stalled: BTreeSet<Source>,
+    consumed_sources: BTreeSet<Source>,
     /// Members to which this member has reported that its application failed to handle a message.
     /// That response and all later ones to such a member are sent without `OOB`, so that a later
     /// success cannot overtake the failure.
@@ -48,7 +48,7 @@ pub(super) struct PendingAcks {
 
 /// A synchronous message that is acknowledged once the earlier messages in `coverage` have arrived.
 #[derive(Debug)]
-struct Ahead {
+struct AckBehindGap {
     source: Source,
     coverage: Coverage,
     id: i16,
@@ -58,18 +58,18 @@ impl PendingAcks {
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         out("acks_sent", self.sent);
         out("callbacks_failed", self.failures);
-        out("acks_delayed", (self.ahead.len() + self.stalled.len()) as u64);
+        out("acks_delayed", (self.behind_gap.len() + self.consumed_sources.len()) as u64);
     }
 
     /// Returns whether the message `id` of `source` has arrived and is yet to be acknowledged.
     pub(super) fn has_pending_ack(&self, source: Source, id: i16) -> bool {
-        self.ahead.iter().any(|a| a.source == source && a.id == id)
+        self.behind_gap.iter().any(|a| a.source == source && a.id == id)
             || self.tracker.has_pending_ack(source, id)
     }
 
     /// Returns whether no acknowledgement waits for a missing message.
     fn is_in_order(&self) -> bool {
-        self.ahead.is_empty() && self.stalled.is_empty()
+        self.behind_gap.is_empty() && self.consumed_sources.is_empty()
     }
 }
 
@@ -86,18 +86,18 @@ impl Rsvp {
     pub(super) fn receive(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let (src, oob) = (batch.src, batch.oob);
         let source = (src, batch.multicast);
-        if !batch.marks().meets(Marks::of(ProtId::RSVP)) {
-            return self.acks.tracker.enter_all(source, batch.messages_mut(), &self.streams);
+        if !batch.header_ids().intersects(ProtIdSet::of(ProtId::RSVP)) {
+            return self.acks.tracker.track_batch(source, batch.messages_mut(), &self.streams);
         }
         batch.retain(|m| {
             let Some(Header::Rsvp(h)) = m.headers.get(ProtId::RSVP) else {
-                self.acks.tracker.enter(source, m, &self.streams);
+                self.acks.tracker.track_message(source, m, &self.streams);
                 return true;
             };
             let h = *h;
             match h.kind {
                 RsvpKind::Request => {
-                    self.acks.tracker.enter(source, m, &self.streams);
+                    self.acks.tracker.track_message(source, m, &self.streams);
                     self.handle_request(source, oob, h.id, m, cx);
                 }
                 RsvpKind::Response => self.acknowledged(src, h.id, cx),
@@ -139,7 +139,7 @@ impl Rsvp {
         let coverage = self.streams.coverage_of(src, m);
         match self.requested_level(src, wire_id, cx) {
             SyncLevel::OnReceive => {
-                if !self.acks.early.remove(&(src, wire_id)) {
+                if !self.acks.acked_in_window.remove(&(src, wire_id)) {
                     self.acknowledge(src, wire_id, Disposition::Handled, cx);
                 }
             }
@@ -147,12 +147,18 @@ impl Rsvp {
                 if !oob && !coverage.spans_streams(m) {
                     self.acknowledge(src, wire_id, Disposition::Handled, cx);
                 } else {
-                    self.acks.ahead.push(Ahead { source, coverage, id: wire_id });
+                    self.acks.behind_gap.push(AckBehindGap { source, coverage, id: wire_id });
                 }
             }
             SyncLevel::OnDeliver => {
                 m.receipt.rsvp = Some(RsvpTag { id: wire_id });
-                self.acks.tracker.schedule_ack(source, wire_id, m.receipt.place, coverage, cx.now);
+                self.acks.tracker.schedule_ack(
+                    source,
+                    wire_id,
+                    m.receipt.segment_id,
+                    coverage,
+                    cx.now,
+                );
                 if cx.armed(ARRIVAL_NOTICE).is_none() {
                     cx.arm(ARRIVAL_NOTICE, cx.now + self.config.resend_interval / 2);
                 }
@@ -167,8 +173,8 @@ impl Rsvp {
             return;
         }
         self.acknowledge(from, wire_id, Disposition::Handled, cx);
-        if self.acks.early.len() < MAX_EARLY {
-            self.acks.early.insert((from, wire_id));
+        if self.acks.acked_in_window.len() < MAX_ACKED_IN_WINDOW {
+            self.acks.acked_in_window.insert((from, wire_id));
         }
     }
 
@@ -179,7 +185,7 @@ impl Rsvp {
             self.flushes.note(consumed.disposition, cx.group().members());
         }
         if self.acks.tracker.may_be_due(source) {
-            self.acks.stalled.insert(source);
+            self.acks.consumed_sources.insert(source);
         }
     }
 
@@ -188,12 +194,12 @@ impl Rsvp {
             return;
         }
         let due = self.acks.tracker.due(source, |c| self.streams.has_delivered(source, c, cx));
-        for owed in due {
-            self.acknowledge(source.0, owed.id, owed.disposition, cx);
+        for pending in due {
+            self.acknowledge(source.0, pending.id, pending.disposition, cx);
         }
         match self.acks.tracker.may_be_due(source) {
-            true => self.acks.stalled.insert(source),
-            false => self.acks.stalled.remove(&source),
+            true => self.acks.consumed_sources.insert(source),
+            false => self.acks.consumed_sources.remove(&source),
         };
     }
 
@@ -203,15 +209,15 @@ impl Rsvp {
         if self.acks.is_in_order() {
             return;
         }
-        let ahead = core::mem::take(&mut self.acks.ahead);
-        for a in ahead {
+        let behind_gap = core::mem::take(&mut self.acks.behind_gap);
+        for a in behind_gap {
             if self.streams.has_delivered(a.source, &a.coverage, cx) {
                 self.acknowledge(a.source.0, a.id, Disposition::Handled, cx);
             } else {
-                self.acks.ahead.push(a);
+                self.acks.behind_gap.push(a);
             }
         }
-        for source in core::mem::take(&mut self.acks.stalled) {
+        for source in core::mem::take(&mut self.acks.consumed_sources) {
             self.acknowledge_consumed(source, cx);
         }
     }
@@ -264,12 +270,12 @@ impl Rsvp {
     }
 
     /// Drops the pending acknowledgements to members that are not in the view.
-    pub(super) fn forget_leavers(&mut self, view: &View) {
+    pub(super) fn forget_departed(&mut self, view: &View) {
         let acks = &mut self.acks;
         acks.tracker.retain(|m| view.contains(m));
         acks.failure_reported_to.retain(|m| view.contains(*m));
-        acks.early.retain(|(m, _)| view.contains(*m));
-        acks.ahead.retain(|a| view.contains(a.source.0));
-        acks.stalled.retain(|(m, _)| view.contains(*m));
+        acks.acked_in_window.retain(|(m, _)| view.contains(*m));
+        acks.behind_gap.retain(|a| view.contains(a.source.0));
+        acks.consumed_sources.retain(|(m, _)| view.contains(*m));
     }
 }

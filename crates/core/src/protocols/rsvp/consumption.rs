@@ -8,7 +8,7 @@
 //! out-of-band message that overtakes others also ends its segment, and messages that arrive later
 //! with a lower seqno are counted in that segment.
 
-use super::coverage::{Coverage, Streams};
+use super::coverage::{Coverage, StreamState};
 use crate::wire::Flags;
 use crate::{Consumed, Disposition, Message, Time, Uuid};
 use alloc::collections::{BTreeMap, VecDeque};
@@ -36,27 +36,27 @@ pub(super) struct PendingAck {
 /// The segments of all sources.
 #[derive(Debug, Default)]
 pub(super) struct ConsumptionTracker {
-    of: BTreeMap<Source, VecDeque<Segment>>,
+    by_source: BTreeMap<Source, VecDeque<Segment>>,
     /// The id of the newest segment.
-    last_place: u32,
+    last_segment_id: u32,
 }
 
 /// Consecutive messages of one source whose consumption is counted together.
 #[derive(Debug)]
 struct Segment {
     /// The id by which receipts refer to the segment.
-    place: u32,
+    segment_id: u32,
     unconsumed: u64,
     /// The worst disposition of its consumed messages.
     disposition: Disposition,
     /// The acknowledgements that wait for this segment to be consumed.
-    owed: Vec<PendingAck>,
+    pending: Vec<PendingAck>,
     /// Whether the next message may be counted here regardless of its seqno.
     open: bool,
     /// The highest seqnos that the acknowledgements of this segment and of earlier ones cover. A
     /// message that arrives late is counted in the first segment whose coverage includes it.
     coverage: Coverage,
-    /// The highest positions of its messages.
+    /// The highest seqnos of its messages.
     latest: Coverage,
     /// Whether the segment also counts a message with a higher seqno than the synchronous message
     /// that ends it, because that later message arrived first.
@@ -68,7 +68,7 @@ impl Segment {
     /// segment that was closed for a flush, and not by a synchronous message, has no
     /// acknowledgement to wait for.
     fn is_finished(&self) -> bool {
-        !self.open && self.unconsumed == 0 && self.owed.is_empty()
+        !self.open && self.unconsumed == 0 && self.pending.is_empty()
     }
 }
 
@@ -82,13 +82,13 @@ fn remove_finished(segments: &mut VecDeque<Segment>) {
 }
 
 impl ConsumptionTracker {
-    fn open(last_place: &mut u32) -> Segment {
-        *last_place = last_place.checked_add(1).unwrap_or(1);
+    fn open(last_segment_id: &mut u32) -> Segment {
+        *last_segment_id = last_segment_id.checked_add(1).unwrap_or(1);
         Segment {
-            place: *last_place,
+            segment_id: *last_segment_id,
             unconsumed: 0,
             disposition: Disposition::Handled,
-            owed: Vec::new(),
+            pending: Vec::new(),
             open: true,
             coverage: Coverage::default(),
             latest: Coverage::default(),
@@ -97,17 +97,18 @@ impl ConsumptionTracker {
     }
 
     /// Counts `messages`, which are being passed to the application.
-    pub(super) fn enter_all(
+    pub(super) fn track_batch(
         &mut self,
         source: Source,
         messages: &mut [Message],
-        streams: &Streams,
+        streams: &StreamState,
     ) {
-        let last = &mut self.last_place;
-        let segments = self.of.entry(source).or_insert_with(|| VecDeque::from([Self::open(last)]));
+        let last = &mut self.last_segment_id;
+        let segments =
+            self.by_source.entry(source).or_insert_with(|| VecDeque::from([Self::open(last)]));
         if let ([only], []) = segments.as_mut_slices() {
             only.unconsumed += messages.len() as u64;
-            messages.iter_mut().for_each(|m| m.receipt.place = only.place);
+            messages.iter_mut().for_each(|m| m.receipt.segment_id = only.segment_id);
             // Regular messages of one batch arrive in order, so only the last one can raise
             // `latest`.
             let in_order = messages.first().is_some_and(|m| !m.has(Flags::OOB));
@@ -115,74 +116,80 @@ impl ConsumptionTracker {
             messages[skipped..].iter().for_each(|m| only.latest.extend(streams.position_of(m)));
             return;
         }
-        messages.iter_mut().for_each(|m| Self::enter_one(segments, m, streams));
+        messages.iter_mut().for_each(|m| Self::track_in_segment(segments, m, streams));
     }
 
-    /// Like [`ConsumptionTracker::enter_all`], for a run of `n` messages (consecutive multicasts
+    /// Like [`ConsumptionTracker::track_batch`], for a run of `n` messages (consecutive multicasts
     /// processed as a unit). Returns the id of their segment, or `None` without counting them if
     /// they might not all belong to one.
-    pub(super) fn enter_run(&mut self, source: Source, n: usize) -> Option<u32> {
-        let last = &mut self.last_place;
-        let segments = self.of.entry(source).or_insert_with(|| VecDeque::from([Self::open(last)]));
+    pub(super) fn track_run(&mut self, source: Source, n: usize) -> Option<u32> {
+        let last = &mut self.last_segment_id;
+        let segments =
+            self.by_source.entry(source).or_insert_with(|| VecDeque::from([Self::open(last)]));
         match segments.as_mut_slices() {
             ([only], []) => {
                 only.unconsumed += n as u64;
-                Some(only.place)
+                Some(only.segment_id)
             }
             _ => None,
         }
     }
 
     /// Counts `m`, which is being passed to the application.
-    pub(super) fn enter(&mut self, source: Source, m: &mut Message, streams: &Streams) {
-        self.enter_all(source, core::slice::from_mut(m), streams);
+    pub(super) fn track_message(&mut self, source: Source, m: &mut Message, streams: &StreamState) {
+        self.track_batch(source, core::slice::from_mut(m), streams);
     }
 
-    fn enter_one(segments: &mut VecDeque<Segment>, m: &mut Message, streams: &Streams) {
+    fn track_in_segment(segments: &mut VecDeque<Segment>, m: &mut Message, streams: &StreamState) {
         // Coverage only grows, so the search ends at the first segment that does not include `m`.
         let closed = segments.iter().rev().skip(1);
         let late_by = closed.take_while(|s| streams.includes(&s.coverage, m)).count();
         let at = segments.len() - 1 - late_by;
         segments[at].unconsumed += 1;
         segments[at].latest.extend(streams.position_of(m));
-        m.receipt.place = segments[at].place;
+        m.receipt.segment_id = segments[at].segment_id;
     }
 
-    /// Schedules the acknowledgement `id` for when the message counted in segment `place`, and all
+    /// Schedules the acknowledgement `id` for when the message counted in segment `segment_id`, and all
     /// messages in `coverage`, are consumed.
     pub(super) fn schedule_ack(
         &mut self,
         source: Source,
         id: i16,
-        place: u32,
+        segment_id: u32,
         coverage: Coverage,
         now: Time,
     ) {
-        let Some(segments) = self.of.get_mut(&source) else { return };
-        let Some(at) = segments.iter().rposition(|s| s.place == place) else { return };
-        let owed =
+        let Some(segments) = self.by_source.get_mut(&source) else { return };
+        let Some(at) = segments.iter().rposition(|s| s.segment_id == segment_id) else { return };
+        let pending =
             PendingAck { id, disposition: Disposition::Handled, since: now, notified: false };
-        segments[at].owed.push(owed);
+        segments[at].pending.push(pending);
         segments[at].overtaken |= segments[at].latest.exceeds(&coverage);
         if !coverage.is_empty() {
             segments.range_mut(at..).for_each(|s| s.coverage.extend(coverage));
         }
         if segments[at].open {
-            Self::close_last(segments, &mut self.last_place);
+            Self::close_last(segments, &mut self.last_segment_id);
         }
     }
 
     /// Returns whether the acknowledgement `id` waits for the application.
     pub(super) fn has_pending_ack(&self, source: Source, id: i16) -> bool {
-        self.of.get(&source).into_iter().flatten().flat_map(|s| &s.owed).any(|o| o.id == id)
+        self.by_source
+            .get(&source)
+            .into_iter()
+            .flatten()
+            .flat_map(|s| &s.pending)
+            .any(|o| o.id == id)
     }
 
-    fn close_last(segments: &mut VecDeque<Segment>, last_place: &mut u32) {
+    fn close_last(segments: &mut VecDeque<Segment>, last_segment_id: &mut u32) {
         if segments.len() < MAX_SEGMENTS
             && let Some(last) = segments.back_mut()
         {
             last.open = false;
-            let next = Segment { coverage: last.coverage, ..Self::open(last_place) };
+            let next = Segment { coverage: last.coverage, ..Self::open(last_segment_id) };
             segments.push_back(next);
         }
     }
@@ -190,11 +197,11 @@ impl ConsumptionTracker {
     /// Returns the multicast acknowledgements that have been pending since `until` or earlier and
     /// whose senders were not notified, and marks them as notified.
     pub(super) fn take_unnotified(&mut self, until: Time) -> Vec<(Uuid, i16)> {
-        let multicasts = self.of.iter_mut().filter(|((_, multicast), _)| *multicast);
-        let owed = multicasts.flat_map(|((of, _), segments)| {
-            segments.iter_mut().flat_map(|s| &mut s.owed).map(|o| (*of, o))
+        let multicasts = self.by_source.iter_mut().filter(|((_, multicast), _)| *multicast);
+        let pending = multicasts.flat_map(|((of, _), segments)| {
+            segments.iter_mut().flat_map(|s| &mut s.pending).map(|o| (*of, o))
         });
-        let late = owed.filter(|(_, o)| o.since <= until && !o.notified);
+        let late = pending.filter(|(_, o)| o.since <= until && !o.notified);
         late.map(|(of, o)| {
             o.notified = true;
             (of, o.id)
@@ -204,16 +211,17 @@ impl ConsumptionTracker {
 
     /// Returns whether a multicast has a pending acknowledgement and its sender was not notified.
     pub(super) fn has_unnotified(&self) -> bool {
-        let multicasts = self.of.iter().filter(|((_, multicast), _)| *multicast);
-        multicasts.flat_map(|(_, s)| s).any(|s| s.owed.iter().any(|o| !o.notified))
+        let multicasts = self.by_source.iter().filter(|((_, multicast), _)| *multicast);
+        multicasts.flat_map(|(_, s)| s).any(|s| s.pending.iter().any(|o| !o.notified))
     }
 
     /// Records consumption by the application, and returns the source of the messages.
     pub(super) fn consumed(&mut self, consumed: &Consumed) -> Option<Source> {
         let sources = [(consumed.from, true), (consumed.from, false)];
         for source in sources {
-            let Some(segments) = self.of.get_mut(&source) else { continue };
-            let Some(segment) = segments.iter_mut().find(|s| s.place == consumed.place) else {
+            let Some(segments) = self.by_source.get_mut(&source) else { continue };
+            let Some(segment) = segments.iter_mut().find(|s| s.segment_id == consumed.segment_id)
+            else {
                 continue;
             };
             segment.unconsumed = segment.unconsumed.saturating_sub(u64::from(consumed.messages));
@@ -227,29 +235,31 @@ impl ConsumptionTracker {
     /// Ends the current segment of every sender with unconsumed multicasts, and returns the id of
     /// the segment up to which each has to be consumed.
     pub(super) fn end_multicast_segments(&mut self) -> Vec<(Source, u32)> {
-        let mut places = Vec::new();
-        for (source, segments) in self.of.iter_mut().filter(|((_, multicast), _)| *multicast) {
+        let mut segment_ids = Vec::new();
+        for (source, segments) in self.by_source.iter_mut().filter(|((_, multicast), _)| *multicast)
+        {
             let Some(last) = segments.iter().rfind(|s| s.unconsumed > 0) else { continue };
-            places.push((*source, last.place));
+            segment_ids.push((*source, last.segment_id));
             if last.open {
-                Self::close_last(segments, &mut self.last_place);
+                Self::close_last(segments, &mut self.last_segment_id);
             }
         }
-        places
+        segment_ids
     }
 
-    /// Returns whether all segments up to `place` are consumed.
-    pub(super) fn is_consumed(&self, source: Source, place: u32) -> bool {
-        let Some(segments) = self.of.get(&source) else { return true };
-        let open = segments.iter().take_while(|s| place.wrapping_sub(s.place) as i32 >= 0);
+    /// Returns whether all segments up to `segment_id` are consumed.
+    pub(super) fn is_consumed(&self, source: Source, segment_id: u32) -> bool {
+        let Some(segments) = self.by_source.get(&source) else { return true };
+        let open =
+            segments.iter().take_while(|s| segment_id.wrapping_sub(s.segment_id) as i32 >= 0);
         open.map(|s| s.unconsumed).sum::<u64>() == 0
     }
 
     /// Returns whether the first segment of `source` is consumed and has a pending acknowledgement,
     /// which is then due unless an earlier message is missing.
     pub(super) fn may_be_due(&self, source: Source) -> bool {
-        let first = self.of.get(&source).and_then(VecDeque::front);
-        first.is_some_and(|s| s.unconsumed == 0 && !s.owed.is_empty())
+        let first = self.by_source.get(&source).and_then(VecDeque::front);
+        first.is_some_and(|s| s.unconsumed == 0 && !s.pending.is_empty())
     }
 
     /// Removes and returns the acknowledgements that are due. `is_delivered` returns whether all
@@ -260,13 +270,15 @@ impl ConsumptionTracker {
         is_delivered: impl Fn(&Coverage) -> bool,
     ) -> Vec<PendingAck> {
         let mut due = Vec::new();
-        let Some(segments) = self.of.get_mut(&source) else { return due };
+        let Some(segments) = self.by_source.get_mut(&source) else { return due };
         while let Some(first) = segments.front_mut() {
-            if first.unconsumed > 0 || first.owed.is_empty() || !is_delivered(&first.coverage) {
+            if first.unconsumed > 0 || first.pending.is_empty() || !is_delivered(&first.coverage) {
                 break;
             }
             let disposition = core::mem::take(&mut first.disposition);
-            due.extend(first.owed.drain(..).map(|owed| PendingAck { disposition, ..owed }));
+            due.extend(
+                first.pending.drain(..).map(|pending| PendingAck { disposition, ..pending }),
+            );
             if first.overtaken && disposition == Disposition::Failed {
                 // The message that failed may be the later one that arrived first, which only the
                 // next acknowledgement covers. Keep the failure, so that the next acknowledgement
@@ -278,7 +290,7 @@ impl ConsumptionTracker {
         // All messages that the earlier acknowledgements covered have arrived, so the coverage is
         // no longer needed to recognize late ones.
         if let ([only], []) = segments.as_mut_slices()
-            && only.owed.is_empty()
+            && only.pending.is_empty()
         {
             only.coverage = Coverage::default();
         }
@@ -288,20 +300,20 @@ impl ConsumptionTracker {
     /// Forgets the members for which `stays` is false. Their unconsumed multicasts still count for
     /// a flush, but are no longer acknowledged.
     pub(super) fn retain(&mut self, stays: impl Fn(Uuid) -> bool) {
-        let last_place = &mut self.last_place;
-        self.of.retain(|(m, multicast), segments| {
+        let last_segment_id = &mut self.last_segment_id;
+        self.by_source.retain(|(m, multicast), segments| {
             if stays(*m) {
                 return true;
             }
             segments.retain(|s| *multicast && s.unconsumed > 0);
             for s in segments.iter_mut() {
-                s.owed.clear();
+                s.pending.clear();
                 (s.open, s.disposition) = (false, Disposition::Handled);
                 (s.coverage, s.latest) = Default::default();
             }
             let unconsumed = !segments.is_empty();
             // Keep an open segment for new messages, because a merge may bring the member back.
-            segments.push_back(Self::open(last_place));
+            segments.push_back(Self::open(last_segment_id));
             unconsumed
         });
     }
@@ -322,18 +334,18 @@ mod tests {
         let header = Header::NakAck(NakAckHeader::Msg(number));
         let m = wire::Message::multicast(Body::Empty).with_header(ProtId::NAKACK2, header);
         let mut m = Message::from(m);
-        let streams = Streams::default();
-        tracker.enter(ALL, &mut m, &streams);
+        let streams = StreamState::default();
+        tracker.track_message(ALL, &mut m, &streams);
         if synchronous {
             m.receipt.rsvp = Some(RsvpTag { id: number as i16 });
             let coverage = streams.coverage_of(ALL.0, &m);
-            tracker.schedule_ack(ALL, number as i16, m.receipt.place, coverage, Time::ZERO);
+            tracker.schedule_ack(ALL, number as i16, m.receipt.segment_id, coverage, Time::ZERO);
         }
         Consumed::one(ALL.0, m.receipt)
     }
 
-    fn ids(owed: Vec<PendingAck>) -> Vec<i16> {
-        owed.into_iter().map(|o| o.id).collect()
+    fn ids(pending: Vec<PendingAck>) -> Vec<i16> {
+        pending.into_iter().map(|o| o.id).collect()
     }
 
     #[test]
@@ -357,7 +369,7 @@ mod tests {
         assert!(tracker.due(ALL, |_| false).is_empty(), "an earlier message is missing");
         let (seven, nine) = (deliver(&mut tracker, 7, false), deliver(&mut tracker, 9, false));
         assert!(tracker.due(ALL, |_| true).is_empty());
-        assert_ne!(seven.place, nine.place);
+        assert_ne!(seven.segment_id, nine.segment_id);
         tracker.consumed(&seven);
         assert_eq!(ids(tracker.due(ALL, |_| true)), [8]);
     }

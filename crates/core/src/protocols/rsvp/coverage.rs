@@ -4,12 +4,12 @@
 //! Without total order, these are the messages with a lower sequence number. With total order, a
 //! sender's multicasts travel in two streams: it multicasts those flagged `OOB` or `NO_TOTAL_ORDER`
 //! itself (its own stream), and the sequencer multicasts the others (the sequencer's stream). A
-//! sender that uses both streams adds to each synchronous multicast its position in the stream that
-//! does not carry that multicast, so that receivers can wait for both
+//! sender that uses both streams adds to each synchronous multicast its position (a sequence
+//! number) in the stream that does not carry that multicast, so that receivers can wait for both
 //! (docs/reference/wire-extensions.md).
 
 use super::consumption::Source;
-use super::flush_payload::Positions;
+use super::flush_payload::StreamSeqnos;
 use crate::protocols::reliable::{connection_id, sequence_number};
 use crate::stack::query::StreamPosition;
 use crate::stack::queued::Path;
@@ -27,13 +27,13 @@ const ORDERED_POSITION: u8 = 9;
 /// The last covered message in each stream of a sender.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Coverage {
-    own: Option<i64>,
-    /// For unicasts, the connection that `own` counts in. Each connection starts again at 1.
+    own_stream: Option<i64>,
+    /// For unicasts, the connection that `own_stream` counts in. Each connection starts again at 1.
     connection: Option<i16>,
     ordered: Option<OrderedPosition>,
 }
 
-/// A position in the stream of the sequencer of a view.
+/// A sequence number in the multicasts of the sequencer of a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct OrderedPosition {
     view: u64,
@@ -42,7 +42,7 @@ struct OrderedPosition {
 
 /// The state needed to locate a message in its sender's own stream or in the sequencer's.
 #[derive(Debug, Default)]
-pub(super) struct Streams {
+pub(super) struct StreamState {
     /// The number of the installed view.
     view: u64,
     /// The coordinator, which is the sequencer under total order, and the number of the view in
@@ -66,8 +66,8 @@ pub(super) fn is_delivered(source: Source, number: i64, cx: &Cx<'_>) -> bool {
 
 impl Coverage {
     /// Covers the sender's own stream up to `number`.
-    pub(super) fn own(number: i64) -> Self {
-        Self { own: Some(number), ..Self::default() }
+    pub(super) fn own_stream(number: i64) -> Self {
+        Self { own_stream: Some(number), ..Self::default() }
     }
 
     /// Covers the stream of the sequencer of `view` up to `number`.
@@ -77,7 +77,7 @@ impl Coverage {
 
     /// Returns whether the coverage has a position in the stream in which `m` did not arrive.
     pub(super) fn spans_streams(&self, m: &Message) -> bool {
-        if m.ordered.is_some() { self.own.is_some() } else { self.ordered.is_some() }
+        if m.ordered.is_some() { self.own_stream.is_some() } else { self.ordered.is_some() }
     }
 
     /// Returns whether the coverage includes nothing that could still arrive.
@@ -89,20 +89,21 @@ impl Coverage {
     /// position in the sequencer's stream, that stream is ignored. This is the case for a totally
     /// ordered message, which no message of that stream can overtake.
     pub(super) fn exceeds(&self, covered: &Self) -> bool {
-        self.own > covered.own || covered.ordered.is_some_and(|at| self.ordered > Some(at))
+        self.own_stream > covered.own_stream
+            || covered.ordered.is_some_and(|at| self.ordered > Some(at))
     }
 
     /// Extends the coverage to include `other`, the coverage of a later arrival.
     pub(super) fn extend(&mut self, other: Self) {
         if other.connection.is_some() && other.connection != self.connection {
-            (self.own, self.connection) = (None, other.connection);
+            (self.own_stream, self.connection) = (None, other.connection);
         }
-        self.own = self.own.max(other.own);
+        self.own_stream = self.own_stream.max(other.own_stream);
         self.ordered = self.ordered.max(other.ordered);
     }
 }
 
-impl Streams {
+impl StreamState {
     pub(super) fn install(&mut self, view: &View) {
         self.view = view.id.id;
         if view.is_merge() || self.sequencer.is_none_or(|(m, _)| m != view.coordinator()) {
@@ -122,13 +123,13 @@ impl Streams {
 
     /// Returns a stream position at or after every multicast that this member has sent on `path`,
     /// except for those that are still queued.
-    pub(super) fn position(&self, path: Path, cx: &Cx<'_>) -> Option<Positions> {
+    pub(super) fn position(&self, path: Path, cx: &Cx<'_>) -> Option<StreamSeqnos> {
         let stream = if path == Path::Ordered { self.sequencer?.0 } else { cx.local() };
         let digest = cx.ask_below(|reply| Query::DigestOf(stream, reply))?;
         let pair = digest.get(stream)?;
         let streams =
             [(stream, if path == Path::Ordered { pair.delivered } else { pair.received })].into();
-        Some(Positions { view: self.view, streams })
+        Some(StreamSeqnos { view: self.view, streams })
     }
 
     /// Records an outgoing message.
@@ -140,7 +141,7 @@ impl Streams {
 
     /// Adds the position in the other stream to a synchronous multicast. The admission layer has
     /// held the message back until all earlier messages of that stream had sequence numbers.
-    pub(super) fn stamp(&self, m: &mut Message, cx: &Cx<'_>) {
+    pub(super) fn add_other_stream_seqno(&self, m: &mut Message, cx: &Cx<'_>) {
         #[cfg(feature = "mutants")]
         if cx.mutant(crate::stack::mutants::Mutant::AckCoversOnePath) {
             return;
@@ -174,7 +175,7 @@ impl Streams {
             let ahead = h.count.wrapping_sub(self.view as u16) as i16;
             let view = self.view.saturating_add_signed(ahead.into());
             match h.kind {
-                OWN_POSITION => coverage.own = coverage.own.max(Some(h.seqno)),
+                OWN_POSITION => coverage.own_stream = coverage.own_stream.max(Some(h.seqno)),
                 ORDERED_POSITION => {
                     // The stream's seqnos are comparable only within one sequencer's term.
                     let same_term = self.sequencer.is_some_and(|(_, since)| since <= view);
@@ -189,20 +190,25 @@ impl Streams {
 
     /// Returns the position of the incoming message `m` in its stream.
     pub(super) fn position_of(&self, m: &Message) -> Coverage {
-        let ordered =
-            m.ordered.as_ref().map(|m| OrderedPosition { view: self.view, number: m.number });
+        let ordered = m
+            .ordered
+            .as_ref()
+            .map(|m| OrderedPosition { view: self.view, number: m.sequencer_seqno });
         let connection = if m.is_multicast() { None } else { connection_id(m) };
-        Coverage { own: sequence_number(m), connection, ordered }
+        Coverage { own_stream: sequence_number(m), connection, ordered }
     }
 
     /// Returns whether `coverage` includes the incoming message `m`.
     pub(super) fn includes(&self, coverage: &Coverage, m: &Message) -> bool {
         let ordered = m.ordered.as_ref().zip(coverage.ordered).is_some_and(|(m, at)| {
             let same_term = self.sequencer.is_some_and(|(_, since)| since <= at.view);
-            self.view < at.view || (same_term && m.number <= at.number)
+            self.view < at.view || (same_term && m.sequencer_seqno <= at.number)
         });
-        let Coverage { own, connection, .. } = self.position_of(m);
-        ordered || (own.is_some() && own <= coverage.own && connection == coverage.connection)
+        let Coverage { own_stream, connection, .. } = self.position_of(m);
+        ordered
+            || (own_stream.is_some()
+                && own_stream <= coverage.own_stream
+                && connection == coverage.connection)
     }
 
     /// Returns whether all messages of `source` in `coverage` have been passed to the application.
@@ -224,8 +230,9 @@ impl Streams {
             })
             .unwrap_or(false)
         };
-        let own = |n| is_delivered(source, n, cx) || coverage.connection.is_some_and(is_replaced);
-        coverage.own.is_none_or(own) && coverage.ordered.is_none_or(ordered)
+        let own_stream =
+            |n| is_delivered(source, n, cx) || coverage.connection.is_some_and(is_replaced);
+        coverage.own_stream.is_none_or(own_stream) && coverage.ordered.is_none_or(ordered)
     }
 }
 

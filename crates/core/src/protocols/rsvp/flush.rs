@@ -18,8 +18,8 @@
 use super::Rsvp;
 use super::consumption::Source;
 use super::coverage::is_delivered;
-use super::flush_payload::{FlushMessage, FlushPayload, Positions, Status};
-use super::reports::Reporter;
+use super::flush_payload::{ConsumptionStatus, FlushMessage, FlushPayload, StreamSeqnos};
+use super::reports::OperationKind;
 use crate::stack::app::{Backlog, SyncEnd, SyncOutcome};
 use crate::stack::queued::{Filter, Paths};
 use crate::types::capabilities;
@@ -41,15 +41,15 @@ const MAX_FLUSHES_PER_CALLER: usize = 16;
 #[derive(Debug, Default)]
 pub(super) struct Flushes {
     /// The flushes that this member started, by number.
-    own: BTreeMap<u64, Flush>,
+    started: BTreeMap<u64, Flush>,
     /// Pending first-phase requests, by caller and flush number.
     seqno_requests: BTreeMap<(Uuid, u64), ReplyCondition>,
-    /// Pending second-phase requests, each with its [`Status::incomplete`] so far.
+    /// Pending second-phase requests, each with its [`ConsumptionStatus::incomplete`] so far.
     targets: BTreeMap<(Uuid, u64), (TargetWait, bool)>,
     /// The number of the last flush that this member started.
     last: u64,
     /// Failures of this member's application since each member joined the view.
-    failures_here: BTreeMap<Uuid, u64>,
+    local_failures: BTreeMap<Uuid, u64>,
     /// Whether this member's application discards multicasts because it has chosen not to receive.
     not_receiving: bool,
     /// For each member, its failure count as of the last flush outcome. The member is listed as
@@ -64,7 +64,7 @@ impl Flushes {
             Disposition::Handled => {}
             Disposition::NotReceiving => self.not_receiving = true,
             Disposition::Failed => {
-                members.iter().for_each(|m| *self.failures_here.entry(*m).or_default() += 1);
+                members.iter().for_each(|m| *self.local_failures.entry(*m).or_default() += 1);
             }
         }
     }
@@ -76,7 +76,7 @@ impl Flushes {
 
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         out("flushes", self.last);
-        out("pending_flushes", self.own.len() as u64);
+        out("pending_flushes", self.started.len() as u64);
     }
 }
 
@@ -96,7 +96,7 @@ struct Flush {
     /// The members that have not reached the target.
     awaited: Vec<Uuid>,
     /// The members that have reached the target, with their status.
-    reached: Vec<(Uuid, Status)>,
+    reached: Vec<(Uuid, ConsumptionStatus)>,
     /// The members without flush support that count as done because the target is stable.
     by_stability: Vec<Uuid>,
     /// The members that left before reaching the target.
@@ -105,12 +105,15 @@ struct Flush {
 }
 
 impl Flush {
-    fn positions(&self) -> Positions {
-        Positions { view: self.view, streams: self.target.iter().map(|(m, n)| (*m, *n)).collect() }
+    fn positions(&self) -> StreamSeqnos {
+        StreamSeqnos {
+            view: self.view,
+            streams: self.target.iter().map(|(m, n)| (*m, *n)).collect(),
+        }
     }
 
     /// Extends the target with the reply of a member.
-    fn raise(&mut self, sent: &Positions) {
+    fn extend_target(&mut self, sent: &StreamSeqnos) {
         self.view = self.view.max(sent.view);
         for (m, n) in &sent.streams {
             let known = self.target.entry(*m).or_insert(*n);
@@ -130,7 +133,7 @@ enum ReplyCondition {
     Submitting(u64),
     /// Waits until all accepted multicasts with a lower local serial number than this have left the
     /// send queues and been assigned sequence numbers.
-    Numbering(u64),
+    AwaitingSeqnos(u64),
 }
 
 /// The condition that a second-phase reply waits for.
@@ -188,7 +191,7 @@ impl Rsvp {
             awaited.iter().copied().filter(|m| *m == local || capabilities::flushes(*m)).collect();
         self.flushes
             .seqno_requests
-            .insert((local, number), ReplyCondition::Numbering(submissions(cx).0));
+            .insert((local, number), ReplyCondition::AwaitingSeqnos(submissions(cx).0));
         let flush = Flush {
             op,
             token: cx.app_token(op),
@@ -202,7 +205,7 @@ impl Rsvp {
             left: Vec::new(),
             repeat_at: cx.now,
         };
-        self.flushes.own.insert(number, flush);
+        self.flushes.started.insert(number, flush);
         self.advance_flushes(cx);
     }
 
@@ -216,8 +219,8 @@ impl Rsvp {
             *condition = match *condition {
                 ReplyCondition::Received => ReplyCondition::Submitting(backlog.accepted),
                 ReplyCondition::Submitting(count) if backlog.submitted < count => return false,
-                ReplyCondition::Submitting(_) => ReplyCondition::Numbering(next_serial),
-                ReplyCondition::Numbering(before) => {
+                ReplyCondition::Submitting(_) => ReplyCondition::AwaitingSeqnos(next_serial),
+                ReplyCondition::AwaitingSeqnos(before) => {
                     let earlier =
                         Filter { dest: None, before, paths: Paths::All, accepted_only: true };
                     let above = cx.ask_above(|reply| Query::Queued(earlier, reply)).is_some();
@@ -227,11 +230,11 @@ impl Rsvp {
         };
         let ready = remove_if(&mut self.flushes.seqno_requests, is_ready);
         for ((caller, number), _) in ready {
-            let sent = Positions { view: self.streams.view(), streams: Self::last_seqnos(cx) };
+            let sent = StreamSeqnos { view: self.streams.view(), streams: Self::last_seqnos(cx) };
             match caller == cx.local() {
                 true => self.handle_sent(number, caller, &sent, cx),
                 false => cx.send_down(
-                    FlushPayload { number, step: FlushMessage::Sent(sent) }.message(caller),
+                    FlushPayload { number, step: FlushMessage::LastSeqnos(sent) }.message(caller),
                 ),
             }
         }
@@ -253,17 +256,17 @@ impl Rsvp {
         let now = cx.now;
         let over = |f: &Flush| f.until.is_some_and(|at| at <= now);
         let expired: Vec<u64> =
-            self.flushes.own.iter().filter(|(_, f)| over(f)).map(|(n, _)| *n).collect();
+            self.flushes.started.iter().filter(|(_, f)| over(f)).map(|(n, _)| *n).collect();
         for number in expired {
             self.end_flush(number, SyncEnd::TimedOut, cx);
         }
         let local = cx.local();
         let mut targets = Vec::new();
-        for (number, flush) in self.flushes.own.iter_mut().filter(|(_, f)| f.repeat_at <= now) {
+        for (number, flush) in self.flushes.started.iter_mut().filter(|(_, f)| f.repeat_at <= now) {
             flush.repeat_at = now + REPEAT_AFTER;
             let (to, step) = match flush.unreplied.is_empty() {
                 false => (flush.unreplied.clone(), FlushMessage::RequestSeqnos),
-                true => (flush.awaited.clone(), FlushMessage::Reach(flush.positions())),
+                true => (flush.awaited.clone(), FlushMessage::AwaitTarget(flush.positions())),
             };
             let payload = FlushPayload { number: *number, step };
             for m in to.into_iter().filter(|m| *m != local && capabilities::flushes(*m)) {
@@ -276,7 +279,7 @@ impl Rsvp {
         for (number, target) in targets {
             self.await_target(local, number, &target, cx);
         }
-        let next = self.flushes.own.values().map(|f| match f.until {
+        let next = self.flushes.started.values().map(|f| match f.until {
             Some(until) => f.repeat_at.min(until),
             None => f.repeat_at,
         });
@@ -299,26 +302,28 @@ impl Rsvp {
                 (from, number),
                 ReplyCondition::Received,
             ),
-            FlushMessage::Sent(sent) => self.handle_sent(number, from, &sent, cx),
-            FlushMessage::Reach(target) => self.await_target(from, number, &target, cx),
-            FlushMessage::Reached(status) => self.reached(number, from, Some(status), cx),
+            FlushMessage::LastSeqnos(sent) => self.handle_sent(number, from, &sent, cx),
+            FlushMessage::AwaitTarget(target) => self.await_target(from, number, &target, cx),
+            FlushMessage::TargetReached(status) => self.reached(number, from, Some(status), cx),
             FlushMessage::Probe(position) => self.receive_probe(from, number, &position),
             FlushMessage::Missed => self.missed(from, number, cx),
         }
     }
 
-    fn handle_sent(&mut self, number: u64, from: Uuid, sent: &Positions, cx: &mut Cx<'_>) {
-        let Some(flush) = self.flushes.own.get_mut(&number) else { return };
+    fn handle_sent(&mut self, number: u64, from: Uuid, sent: &StreamSeqnos, cx: &mut Cx<'_>) {
+        let Some(flush) = self.flushes.started.get_mut(&number) else { return };
         let Some(at) = flush.unreplied.iter().position(|m| *m == from) else { return };
         flush.unreplied.remove(at);
-        flush.raise(sent);
+        flush.extend_target(sent);
         self.start_second_phase(number, cx);
     }
 
     /// Starts the second phase if all members have replied in the first.
     fn start_second_phase(&mut self, number: u64, cx: &mut Cx<'_>) {
         let now = cx.now;
-        if let Some(flush) = self.flushes.own.get_mut(&number).filter(|f| f.unreplied.is_empty()) {
+        if let Some(flush) =
+            self.flushes.started.get_mut(&number).filter(|f| f.unreplied.is_empty())
+        {
             flush.repeat_at = now;
             self.advance_flushes(cx);
         }
@@ -326,7 +331,7 @@ impl Rsvp {
 
     /// Starts waiting for `target` on behalf of `caller`, and requests the missing messages. A target
     /// of a later view is ignored; the caller repeats it.
-    fn await_target(&mut self, caller: Uuid, number: u64, target: &Positions, cx: &mut Cx<'_>) {
+    fn await_target(&mut self, caller: Uuid, number: u64, target: &StreamSeqnos, cx: &mut Cx<'_>) {
         let key = (caller, number);
         if target.view <= self.streams.view() && !self.flushes.targets.contains_key(&key) {
             let pairs = target.streams.iter().filter(|(m, _)| cx.is_member(*m));
@@ -368,23 +373,25 @@ impl Rsvp {
                     // their consumption is counted under their authors.
                     *wait = TargetWait::Consuming(tracker.end_multicast_segments());
                 }
-                TargetWait::Consuming(places) => {
-                    places.retain(|(source, place)| !tracker.is_consumed(*source, *place));
-                    return places.is_empty();
+                TargetWait::Consuming(segment_ids) => {
+                    segment_ids
+                        .retain(|(source, segment_id)| !tracker.is_consumed(*source, *segment_id));
+                    return segment_ids.is_empty();
                 }
             }
         };
         let done = remove_if(&mut self.flushes.targets, is_done);
         for ((caller, number), (_, incomplete)) in done {
-            let status = Status {
+            let status = ConsumptionStatus {
                 incomplete,
-                failures: self.flushes.failures_here.get(&caller).copied().unwrap_or(0),
+                failures: self.flushes.local_failures.get(&caller).copied().unwrap_or(0),
                 not_receiving: self.flushes.not_receiving && caller != local,
             };
             match caller == local {
                 true => self.reached(number, local, Some(status), cx),
                 false => {
-                    let payload = FlushPayload { number, step: FlushMessage::Reached(status) };
+                    let payload =
+                        FlushPayload { number, step: FlushMessage::TargetReached(status) };
                     cx.send_down(payload.message(caller));
                 }
             }
@@ -393,8 +400,14 @@ impl Rsvp {
 
     /// Records that `by` has reached the target. `status` is `None` if `by` does not support flush
     /// and sent no reply, and STABLE has shown that it has delivered the target.
-    fn reached(&mut self, number: u64, by: Uuid, status: Option<Status>, cx: &mut Cx<'_>) {
-        let Some(flush) = self.flushes.own.get_mut(&number) else { return };
+    fn reached(
+        &mut self,
+        number: u64,
+        by: Uuid,
+        status: Option<ConsumptionStatus>,
+        cx: &mut Cx<'_>,
+    ) {
+        let Some(flush) = self.flushes.started.get_mut(&number) else { return };
         let Some(at) = flush.awaited.iter().position(|m| *m == by) else { return };
         flush.awaited.remove(at);
         flush.reached.push((by, status.unwrap_or_default()));
@@ -410,7 +423,7 @@ impl Rsvp {
     /// delivered, covers the target.
     pub(super) fn flush_stable(&mut self, stable: &Digest, cx: &mut Cx<'_>) {
         let mut reached = Vec::new();
-        for (number, flush) in self.flushes.own.iter().filter(|(_, f)| f.unreplied.is_empty()) {
+        for (number, flush) in self.flushes.started.iter().filter(|(_, f)| f.unreplied.is_empty()) {
             let covers = |(m, n): (&Uuid, &i64)| stable.get(*m).is_none_or(|p| p.delivered >= *n);
             if flush.target.iter().all(covers) {
                 let others = flush.awaited.iter().filter(|m| !capabilities::flushes(**m));
@@ -426,23 +439,23 @@ impl Rsvp {
     pub(super) fn install_flush_view(&mut self, view: &View, cx: &mut Cx<'_>) {
         self.flushes.targets.retain(|(caller, _), _| view.contains(*caller));
         self.flushes.seqno_requests.retain(|(caller, _), _| view.contains(*caller));
-        self.flushes.failures_here.retain(|m, _| view.contains(*m));
+        self.flushes.local_failures.retain(|m, _| view.contains(*m));
         self.flushes.failures_reported.retain(|m, _| view.contains(*m));
         // A member that a merge brings back has skipped the messages sent in its absence and will
         // never deliver them, so it is treated as having left.
         let local = cx.local();
-        let stays = |m: &Uuid| view.contains(*m) && !view.reunites(local, *m);
-        for number in self.flushes.own.keys().copied().collect::<Vec<_>>() {
-            let Some(flush) = self.flushes.own.get_mut(&number) else { continue };
+        let stays = |m: &Uuid| view.contains(*m) && !view.merges_from_different_views(local, *m);
+        for number in self.flushes.started.keys().copied().collect::<Vec<_>>() {
+            let Some(flush) = self.flushes.started.get_mut(&number) else { continue };
             let gone = flush.awaited.iter().copied().filter(|m| !stays(m));
             flush.left.extend(gone.collect::<Vec<_>>());
             flush.awaited.retain(stays);
             flush.view = flush.view.max(view.id.id);
-            let asked_before = flush.unreplied.is_empty();
+            let was_in_second_phase = flush.unreplied.is_empty();
             flush.unreplied.retain(stays);
             if flush.awaited.is_empty() {
                 self.end_flush(number, SyncEnd::Complete, cx);
-            } else if !asked_before {
+            } else if !was_in_second_phase {
                 self.start_second_phase(number, cx);
             }
         }
@@ -450,13 +463,13 @@ impl Rsvp {
 
     /// Abandons the flush `op`. Returns false if `op` is not a flush.
     pub(super) fn withdraw_flush(&mut self, op: OpId, cx: &mut Cx<'_>) -> bool {
-        let found = self.flushes.own.iter().find(|(_, f)| f.op == op).map(|(n, _)| *n);
+        let found = self.flushes.started.iter().find(|(_, f)| f.op == op).map(|(n, _)| *n);
         found.map(|number| self.end_flush(number, SyncEnd::Abandoned, cx)).is_some()
     }
 
     /// Ends all flushes because the channel is closing.
     pub(super) fn close_flushes(&mut self, cx: &mut Cx<'_>) {
-        for number in self.flushes.own.keys().copied().collect::<Vec<_>>() {
+        for number in self.flushes.started.keys().copied().collect::<Vec<_>>() {
             self.end_flush(number, SyncEnd::Closed, cx);
         }
         self.flushes.seqno_requests.clear();
@@ -464,10 +477,10 @@ impl Rsvp {
     }
 
     fn end_flush(&mut self, number: u64, end: SyncEnd, cx: &mut Cx<'_>) {
-        let Some(flush) = self.flushes.own.remove(&number) else { return };
+        let Some(flush) = self.flushes.started.remove(&number) else { return };
         self.flushes.seqno_requests.remove(&(cx.local(), number));
         self.flushes.targets.remove(&(cx.local(), number));
-        if self.flushes.own.is_empty() {
+        if self.flushes.started.is_empty() {
             cx.disarm(FLUSH);
         }
         let mut outcome = SyncOutcome {
@@ -493,7 +506,7 @@ impl Rsvp {
             list.push(member);
         }
         if end != SyncEnd::Abandoned {
-            self.reports.record(flush.op, Reporter::Flush, &outcome.failed);
+            self.reports.record(flush.op, OperationKind::Flush, &outcome.failed);
         }
         cx.resolve_sync(flush.token, outcome);
     }

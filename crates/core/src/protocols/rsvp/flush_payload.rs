@@ -21,22 +21,22 @@ pub(super) enum FlushMessage {
     RequestSeqnos,
     /// The reply to `RequestSeqnos`: the highest multicast seqnos that the replying member has
     /// received from itself, from its sequencer, and from the members that do not support flush.
-    Sent(Positions),
+    LastSeqnos(StreamSeqnos),
     /// Requests a reply once the receiver's application has consumed all multicasts up to these
     /// positions, which are the target of the flush.
-    Reach(Positions),
+    AwaitTarget(StreamSeqnos),
     /// Reports that the requested positions are consumed.
-    Reached(Status),
+    TargetReached(ConsumptionStatus),
     /// Asks whether a synchronous multicast that was ordered before this position was missed.
-    Probe(Positions),
+    Probe(StreamSeqnos),
     /// The reply to `Probe`: the replying member will send no further acknowledgement of the probed
     /// message. If it has sent none so far, it has missed the message.
     Missed,
 }
 
-/// Positions in the multicast streams of a view.
+/// A sequence number in the multicast stream of each listed sender, taken in one view.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Positions {
+pub(super) struct StreamSeqnos {
     /// The number of the view in which the positions were taken. A member that has installed this
     /// view expects no more multicasts from the members that the view removed.
     pub(super) view: u64,
@@ -46,7 +46,7 @@ pub(super) struct Positions {
 
 /// The outcome of a member's consumption of multicasts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Status {
+pub(super) struct ConsumptionStatus {
     /// The number of times that the replying member's application has failed to handle multicasts
     /// since the caller of the flush joined that member's view.
     pub(super) failures: u64,
@@ -89,9 +89,9 @@ impl Encode for FlushPayload {
     fn encode(&self, w: &mut impl Writer) {
         let (kind, list): (u8, &[(Uuid, i64)]) = match &self.step {
             FlushMessage::RequestSeqnos => (1, &[]),
-            FlushMessage::Sent(positions) => (2, &positions.streams),
-            FlushMessage::Reach(positions) => (3, &positions.streams),
-            FlushMessage::Reached(_) => (4, &[]),
+            FlushMessage::LastSeqnos(positions) => (2, &positions.streams),
+            FlushMessage::AwaitTarget(positions) => (3, &positions.streams),
+            FlushMessage::TargetReached(_) => (4, &[]),
             FlushMessage::Probe(positions) => (5, &positions.streams),
             FlushMessage::Missed => (6, &[]),
         };
@@ -105,14 +105,14 @@ impl Encode for FlushPayload {
             member.encode(w);
             w.i64(*number);
         }
-        if let FlushMessage::Sent(positions)
-        | FlushMessage::Reach(positions)
+        if let FlushMessage::LastSeqnos(positions)
+        | FlushMessage::AwaitTarget(positions)
         | FlushMessage::Probe(positions) = &self.step
         {
             w.i64(positions.view as i64);
         }
-        if let FlushMessage::Reached(status) = &self.step
-            && *status != Status::default()
+        if let FlushMessage::TargetReached(status) = &self.step
+            && *status != ConsumptionStatus::default()
         {
             w.i64(status.failures as i64);
             w.bool(status.not_receiving);
@@ -138,15 +138,21 @@ impl Decode for FlushPayload {
         }
         let step = match kind {
             1 => FlushMessage::RequestSeqnos,
-            2 => FlushMessage::Sent(Positions { view: r.i64("view")? as u64, streams: list }),
-            3 => FlushMessage::Reach(Positions { view: r.i64("view")? as u64, streams: list }),
-            4 if r.remaining() == 0 => FlushMessage::Reached(Status::default()),
-            4 => FlushMessage::Reached(Status {
+            2 => FlushMessage::LastSeqnos(StreamSeqnos {
+                view: r.i64("view")? as u64,
+                streams: list,
+            }),
+            3 => FlushMessage::AwaitTarget(StreamSeqnos {
+                view: r.i64("view")? as u64,
+                streams: list,
+            }),
+            4 if r.remaining() == 0 => FlushMessage::TargetReached(ConsumptionStatus::default()),
+            4 => FlushMessage::TargetReached(ConsumptionStatus {
                 failures: r.i64("failures")? as u64,
                 not_receiving: r.bool("not receiving")?,
                 incomplete: r.bool("incomplete")?,
             }),
-            5 => FlushMessage::Probe(Positions { view: r.i64("view")? as u64, streams: list }),
+            5 => FlushMessage::Probe(StreamSeqnos { view: r.i64("view")? as u64, streams: list }),
             6 => FlushMessage::Missed,
             _ => return Err(r.error("step", DecodeErrorKind::BadValue)),
         };
@@ -163,8 +169,8 @@ mod tests {
     fn flush_steps_match_the_documented_bytes() {
         let ask = FlushPayload { number: 5, step: FlushMessage::RequestSeqnos };
         assert_eq!(ask.to_bytes()[..], [1, 1, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0]);
-        let positions = Positions { view: 7, streams: [(Uuid::new(1, 2), 3)].into() };
-        let reach = FlushPayload { number: 5, step: FlushMessage::Reach(positions) };
+        let positions = StreamSeqnos { view: 7, streams: [(Uuid::new(1, 2), 3)].into() };
+        let reach = FlushPayload { number: 5, step: FlushMessage::AwaitTarget(positions) };
         let mut bytes = alloc::vec![1, 3, 0, 0, 0, 0, 0, 0, 0, 5, 0, 1];
         // JGroups writes the least significant half first.
         bytes.extend(2u64.to_be_bytes());
@@ -177,11 +183,12 @@ mod tests {
 
     #[test]
     fn a_status_follows_the_last_step_unless_it_is_the_default() {
-        let reached = |status| FlushPayload { number: 5, step: FlushMessage::Reached(status) };
+        let reached =
+            |status| FlushPayload { number: 5, step: FlushMessage::TargetReached(status) };
         let plain = [1, 4, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0];
         let failed = [&plain[..], &[0, 0, 0, 0, 0, 0, 0, 2, 1, 0]].concat();
-        let status = Status { failures: 2, not_receiving: true, incomplete: false };
-        for (status, bytes) in [(Status::default(), plain.to_vec()), (status, failed)] {
+        let status = ConsumptionStatus { failures: 2, not_receiving: true, incomplete: false };
+        for (status, bytes) in [(ConsumptionStatus::default(), plain.to_vec()), (status, failed)] {
             assert_eq!(reached(status).to_bytes()[..], bytes[..]);
             assert_eq!(FlushPayload::from_bytes(bytes.into()), Ok(reached(status)));
         }
@@ -189,7 +196,7 @@ mod tests {
 
     #[test]
     fn probe_and_reply_match_the_documented_bytes() {
-        let positions = Positions { view: 7, streams: [(Uuid::new(1, 2), 3)].into() };
+        let positions = StreamSeqnos { view: 7, streams: [(Uuid::new(1, 2), 3)].into() };
         let probe = [1, 5, 0, 0, 0, 0, 0, 1, 128, 0, 0, 1].into_iter();
         let probe = probe.chain([2u64, 1, 3, 7].into_iter().flat_map(u64::to_be_bytes)).collect();
         let missed = alloc::vec![1, 6, 0, 0, 0, 0, 0, 1, 128, 0, 0, 0];

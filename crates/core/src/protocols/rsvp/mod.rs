@@ -32,7 +32,7 @@ use acks::PendingAcks;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
-use coverage::Streams;
+use coverage::StreamState;
 use flush::{FLUSH, Flushes};
 use waiting::{Counters, PendingSync, Unadmitted};
 
@@ -84,9 +84,9 @@ pub struct Rsvp {
     /// caller yet, for example because the send had timed out. The next send at level `OnDeliver`
     /// that such a member acknowledges lists it as failed.
     unreported_failures: BTreeSet<Uuid>,
-    reports: reports::Reports,
+    reports: reports::FailureReports,
     /// The view and sequencer, which determine the earlier messages that an acknowledgement covers.
-    streams: Streams,
+    streams: StreamState,
     acks: PendingAcks,
     flushes: Flushes,
     probes: Vec<probes::Probe>,
@@ -107,8 +107,8 @@ impl Rsvp {
             late_acks: BTreeMap::new(),
             warned: false,
             unreported_failures: BTreeSet::new(),
-            reports: reports::Reports::default(),
-            streams: Streams::default(),
+            reports: reports::FailureReports::default(),
+            streams: StreamState::default(),
             acks: PendingAcks::default(),
             flushes: Flushes::default(),
             probes: Vec::new(),
@@ -144,7 +144,7 @@ impl Protocol for Rsvp {
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
         self.streams.note_sent(msg);
-        let asked = msg.sync.take().map(|s| *s).or_else(|| self.flagged(msg, cx.now));
+        let asked = msg.sync.take().map(|s| *s).or_else(|| self.request_from_flags(msg, cx.now));
         match asked {
             Some(request) => self.begin(msg, request, cx),
             None => Flow::Pass,
@@ -180,9 +180,9 @@ impl Protocol for Rsvp {
     }
 
     fn run_up(&mut self, run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        match self.acks.tracker.enter_run((run.src, true), run.len()) {
-            Some(place) => {
-                run.account.place = place;
+        match self.acks.tracker.track_run((run.src, true), run.len()) {
+            Some(segment_id) => {
+                run.account.segment_id = segment_id;
                 RunFlow::Pass
             }
             None => RunFlow::Split,
@@ -193,7 +193,7 @@ impl Protocol for Rsvp {
         match (dir, ev) {
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
                 self.streams.install(view);
-                self.forget_leavers(view);
+                self.forget_departed(view);
                 self.install(view, cx);
                 self.install_flush_view(view, cx);
             }
@@ -206,10 +206,10 @@ impl Protocol for Rsvp {
             }
             (Dir::Down, Event::Ack(AckEvent::OutcomeDiscarded(op))) => {
                 match self.reports.take(*op) {
-                    Some((reports::Reporter::Send, failed)) => {
+                    Some((reports::OperationKind::Send, failed)) => {
                         self.unreported_failures.extend(failed)
                     }
-                    Some((reports::Reporter::Flush, failed)) => {
+                    Some((reports::OperationKind::Flush, failed)) => {
                         failed.into_iter().for_each(|m| self.flushes.report_again(m));
                     }
                     None => {}
@@ -219,7 +219,9 @@ impl Protocol for Rsvp {
             (Dir::Up, Event::Ack(AckEvent::SyncArrived { from, id })) => {
                 self.arrived(*from, *id, cx)
             }
-            (Dir::Up, Event::Ack(AckEvent::SyncCovered { id, by })) => self.covered(*id, *by, cx),
+            (Dir::Up, Event::Ack(AckEvent::SyncCovered { id, by })) => {
+                self.handle_reliable_receipt(*id, *by, cx)
+            }
             // `Closing` ends only the flushes. Synchronous sends are ended by the `Withdraw` events
             // that follow it, one for each operation.
             (Dir::Down, Event::Membership(MembershipEvent::Closing)) => self.close_flushes(cx),
@@ -273,7 +275,7 @@ impl Protocol for Rsvp {
 
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
-            Query::Syncs(reply) => reply.send(self.syncs.len() as u64),
+            Query::PendingSyncSends(reply) => reply.send(self.syncs.len() as u64),
             Query::SyncDefaults(reply) => reply.send((self.default_level(), self.config.timeout)),
             // No id is free for another synchronous send. Reporting no capacity makes ordinary
             // messages wait as well, so that they cannot overtake a waiting synchronous one.

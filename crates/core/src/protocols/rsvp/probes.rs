@@ -7,7 +7,7 @@
 //! which asks the member whether it has missed the message (docs/reference/wire-extensions.md).
 
 use super::coverage::Coverage;
-use super::flush_payload::{FlushMessage, FlushPayload, Positions};
+use super::flush_payload::{FlushMessage, FlushPayload, StreamSeqnos};
 use super::{ID_MASK, MAX_OUTSTANDING, Rsvp};
 use crate::stack::queued::{Filter, Path, Paths};
 use crate::types::capabilities;
@@ -74,13 +74,13 @@ impl Rsvp {
         }
     }
 
-    pub(super) fn receive_probe(&mut self, from: Uuid, number: u64, position: &Positions) {
+    pub(super) fn receive_probe(&mut self, from: Uuid, number: u64, position: &StreamSeqnos) {
         if let [(stream, seqno)] = position.streams[..]
             && position.view <= self.streams.view()
             && self.probes.len() < MAX_OUTSTANDING
         {
             let position = match stream == from {
-                true => Coverage::own(seqno),
+                true => Coverage::own_stream(seqno),
                 false => Coverage::ordered(position.view, seqno),
             };
             self.probes.push(Probe { from, number, position });

@@ -13,17 +13,17 @@ const CAPACITY: usize = 1024;
 
 /// The kind of operation that reported a failure. Sends and flushes report independently.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Reporter {
+pub(super) enum OperationKind {
     Send,
     Flush,
 }
 
 /// The latest outcomes that listed failed members.
 #[derive(Debug, Default)]
-pub(super) struct Reports(VecDeque<(OpId, Reporter, Vec<Uuid>)>);
+pub(super) struct FailureReports(VecDeque<(OpId, OperationKind, Vec<Uuid>)>);
 
-impl Reports {
-    pub(super) fn record(&mut self, op: OpId, reporter: Reporter, failed: &[Uuid]) {
+impl FailureReports {
+    pub(super) fn record(&mut self, op: OpId, reporter: OperationKind, failed: &[Uuid]) {
         if failed.is_empty() {
             return;
         }
@@ -34,7 +34,7 @@ impl Reports {
     }
 
     /// Removes and returns the report of `op`.
-    pub(super) fn take(&mut self, op: OpId) -> Option<(Reporter, Vec<Uuid>)> {
+    pub(super) fn take(&mut self, op: OpId) -> Option<(OperationKind, Vec<Uuid>)> {
         let at = self.0.iter().rposition(|(reported, ..)| *reported == op)?;
         self.0.remove(at).map(|(_, reporter, failed)| (reporter, failed))
     }

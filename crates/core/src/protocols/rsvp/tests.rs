@@ -1,10 +1,10 @@
 //! Tests of how synchronous sends complete.
 //!
-//! `tagged(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
+//! `rgroups_uuid(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
 
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
-use crate::testing::cluster::{Cluster, tagged};
+use crate::testing::cluster::{Cluster, rgroups_uuid};
 use crate::testing::test_stack::{TestStack, id, view};
 use crate::types::send;
 use crate::wire::header::{RsvpHeader, RsvpKind};
@@ -25,18 +25,18 @@ fn sync(level: SyncLevel) -> send::AckOptions {
 }
 
 fn send(c: &mut Cluster, m: wire::Message, s: send::AckOptions) -> OpId {
-    c.send_how(0, m, |send| send.sync = Some(s))
+    c.send_with(0, m, |send| send.sync = Some(s))
 }
 
 /// Returns a small multicast.
-fn cast() -> wire::Message {
+fn small_multicast() -> wire::Message {
     wire::Message::multicast(Body::bytes(&b"hello"[..]))
 }
 
 #[test]
 fn send_completes_when_all_members_acknowledge() {
     let mut c = cluster(3);
-    let op = send(&mut c, cast(), sync(SyncLevel::OnContiguous));
+    let op = send(&mut c, small_multicast(), sync(SyncLevel::OnContiguous));
     assert_eq!(c.result(0, op), None);
     c.step();
     let o = c.outcome(0, op).expect("the send has completed");
@@ -47,8 +47,8 @@ fn send_completes_when_all_members_acknowledge() {
 fn on_deliver_waits_for_consumption_by_all_receivers() {
     let mut c = cluster(3);
     c.consuming[2] = false;
-    let early = send(&mut c, cast(), sync(SyncLevel::OnContiguous));
-    let late = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    let early = send(&mut c, small_multicast(), sync(SyncLevel::OnContiguous));
+    let late = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.run(SECOND);
     assert!(c.outcome(0, early).is_some());
     assert_eq!(c.result(0, late), None);
@@ -61,7 +61,7 @@ fn on_deliver_waits_for_consumption_by_all_receivers() {
 fn sender_acknowledges_when_loopback_is_queued() {
     let mut c = cluster(2);
     c.consuming[0] = false;
-    let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.step();
     assert_eq!(c.outcome(0, op).map(|o| o.end), Some(SyncEnd::Complete));
 }
@@ -72,7 +72,7 @@ fn sender_in_subset_waits_for_its_own_consumption() {
     c.consuming[0] = false;
     let me = c.id(0);
     let s = send::AckOptions { to: Some([me].into()), ..sync(SyncLevel::OnDeliver) };
-    let op = send(&mut c, cast(), s);
+    let op = send(&mut c, small_multicast(), s);
     c.step();
     assert_eq!(c.result(0, op), None);
     c.resume(0);
@@ -85,8 +85,8 @@ fn timeout_lists_missing_members() {
     let mut c = cluster(3);
     c.consuming[2] = false;
     let short = send::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) };
-    let short = send(&mut c, cast(), short);
-    let long = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    let short = send(&mut c, small_multicast(), short);
+    let long = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.run(SECOND);
     let o = c.outcome(0, short).expect("the send has completed");
     assert_eq!((o.end, &o.missing[..]), (SyncEnd::TimedOut, &[c.id(2)][..]));
@@ -98,7 +98,7 @@ fn without_timeout_the_wait_outlasts_a_frozen_member() {
     let mut c = cluster(2);
     c.consuming[1] = false;
     let s = send::AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) };
-    let op = send(&mut c, cast(), s);
+    let op = send(&mut c, small_multicast(), s);
     c.run(100 * SECOND);
     assert_eq!(c.result(0, op), None);
     c.resume(1);
@@ -108,15 +108,15 @@ fn without_timeout_the_wait_outlasts_a_frozen_member() {
 
 /// Returns the targets of retransmissions during ten seconds in which the third member consumes
 /// nothing.
-fn repeated(lost: bool) -> Vec<Uuid> {
+fn retransmission_targets(lost: bool) -> Vec<Uuid> {
     let mut c = cluster(3);
     c.consuming[2] = false;
-    c.lose = Box::new(move |_, to, m| lost && to == tagged(3) && m.has(Flags::RSVP));
+    c.lose = Box::new(move |_, to, m| lost && to == rgroups_uuid(3) && m.has(Flags::RSVP));
     let s = send::AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) };
-    let op = send(&mut c, cast(), s);
+    let op = send(&mut c, small_multicast(), s);
     c.run(10 * SECOND);
     assert_eq!(c.result(0, op), None);
-    let events = c.members[0].below.lock().expect("no test panics while it holds this");
+    let events = c.members[0].below.lock().expect("the event log mutex is not poisoned");
     let to = events.iter().filter_map(|(_, ev)| match ev {
         Event::Ack(AckEvent::RepeatSync { to, .. }) => Some(to.clone()),
         _ => None,
@@ -126,15 +126,15 @@ fn repeated(lost: bool) -> Vec<Uuid> {
 
 #[test]
 fn retransmits_lost_but_not_unconsumed_messages() {
-    assert_eq!(repeated(false), []);
-    assert_eq!(repeated(true), [tagged(3); 5]);
+    assert_eq!(retransmission_targets(false), []);
+    assert_eq!(retransmission_targets(true), [rgroups_uuid(3); 5]);
 }
 
 #[test]
 fn a_member_that_leaves_is_no_longer_awaited() {
     let mut c = cluster(3);
     c.consuming[2] = false;
-    let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.step();
     c.install(&[0, 1]);
     c.step();
@@ -146,7 +146,7 @@ fn a_member_that_leaves_is_no_longer_awaited() {
 fn a_member_that_a_merge_brings_back_is_no_longer_awaited() {
     let mut c = cluster(3);
     c.consuming[2] = false;
-    let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.step();
     let ids = [c.id(0), c.id(1), c.id(2)];
     let ours = View::new(1, ids[0], [ids[0], ids[1]]);
@@ -162,7 +162,7 @@ fn a_member_that_a_merge_brings_back_is_no_longer_awaited() {
 fn leave_ends_the_wait_and_lists_missing_members() {
     let mut c = cluster(2);
     c.consuming[1] = false;
-    let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.step();
     c.members[0].event_down(Event::Membership(MembershipEvent::Disconnect));
     c.step();
@@ -178,7 +178,7 @@ fn a_unicast_waits_for_its_receiver_and_a_subset_for_its_members() {
     let m = wire::Message::unicast(b, Body::bytes(&b"one"[..]));
     let one = send(&mut c, m, sync(SyncLevel::OnDeliver));
     let s = send::AckOptions { to: Some([b, d].into()), ..sync(SyncLevel::OnDeliver) };
-    let two = send(&mut c, cast(), s);
+    let two = send(&mut c, small_multicast(), s);
     c.step();
     assert_eq!(c.outcome(0, one).map(|o| o.acknowledged.clone()), Some([b].into()));
     let mut acknowledged = c.outcome(0, two).expect("the send has completed").acknowledged.clone();
@@ -210,7 +210,7 @@ fn try_send_to_subset() -> (Cluster, OpId) {
     c.consuming[1] = false;
     c.unicast(0, 1, 1000, 1);
     let to = Some([c.id(1), c.id(2)].into());
-    let op = c.send_how(0, wire::Message::multicast(Body::bytes([7].repeat(500))), |send| {
+    let op = c.send_with(0, wire::Message::multicast(Body::bytes([7].repeat(500))), |send| {
         send.try_only = true;
         send.sync = Some(send::AckOptions { timeout: None, to, ..sync(SyncLevel::OnDeliver) });
     });
@@ -230,7 +230,7 @@ fn try_send_to_subset_fails_if_any_member_lacks_credit() {
 fn cancel_after_admission_ends_only_the_wait() {
     let mut c = cluster(2);
     c.consuming[1] = false;
-    let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.step();
     c.cancel(0, op);
     c.step();
@@ -274,24 +274,24 @@ fn foreign_request_id_is_echoed_unchanged() {
 fn ack_with_wrong_id_or_from_non_member_is_ignored() {
     let mut c = cluster(2);
     c.consuming[1] = false;
-    let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.step();
     let right = with_level(0, SyncLevel::OnDeliver);
     let wrong = with_level(0, SyncLevel::OnReceive);
     let ack = |from: Uuid, id: i16| {
         let header = RsvpHeader { kind: RsvpKind::Response, id };
-        let mut m = wire::Message::unicast(tagged(1), Body::Empty)
+        let mut m = wire::Message::unicast(rgroups_uuid(1), Body::Empty)
             .with_flags(Flags::OOB | Flags::NO_FC)
             .with_header(ProtId::RSVP, Header::Rsvp(header));
         m.src = Some(from.into());
         m
     };
-    for m in [ack(tagged(2), wrong), ack(tagged(2), 77), ack(tagged(9), right)] {
+    for m in [ack(rgroups_uuid(2), wrong), ack(rgroups_uuid(2), 77), ack(rgroups_uuid(9), right)] {
         c.members[0].arrive(1, m);
     }
     c.step();
     assert_eq!(c.result(0, op), None);
-    c.members[0].arrive(1, ack(tagged(2), right));
+    c.members[0].arrive(1, ack(rgroups_uuid(2), right));
     c.step();
     assert!(c.outcome(0, op).is_some());
 }
@@ -305,7 +305,7 @@ fn sends_wait_when_half_of_the_ids_are_in_use() {
         send(&mut c, wire::Message::multicast(Body::Empty).with_flags(Flags::NO_FC), s());
     }
     let first = c.resolved[0].len();
-    let beyond = send(&mut c, cast(), s());
+    let beyond = send(&mut c, small_multicast(), s());
     c.step();
     assert_eq!((first, c.result(0, beyond)), (0, None));
     assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), MAX_OUTSTANDING as u64);
@@ -322,7 +322,7 @@ fn late_ack_does_not_complete_a_later_send() {
         let mut c = cluster(2);
         c.consuming[1] = false;
         let short = send::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) };
-        let first = send(&mut c, cast(), short);
+        let first = send(&mut c, small_multicast(), short);
         c.step();
         if cancel {
             c.cancel(0, first);
@@ -334,7 +334,7 @@ fn late_ack_does_not_complete_a_later_send() {
             send(&mut c, own, sync(SyncLevel::OnReceive));
             c.step();
         }
-        let second = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+        let second = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
         c.step();
         consume_as(&mut c, 1, crate::Disposition::Handled);
         assert_eq!(c.result(0, second), None, "only the first message was consumed");
@@ -357,7 +357,7 @@ fn consume_as(c: &mut Cluster, i: usize, disposition: crate::Disposition) {
 fn a_member_that_does_not_receive_is_listed_as_such() {
     let mut c = cluster(2);
     c.consuming[1] = false;
-    let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.step();
     consume_as(&mut c, 1, crate::Disposition::NotReceiving);
     let o = c.outcome(0, op).expect("the send has completed");
@@ -370,14 +370,14 @@ fn failure_after_timeout_is_reported_by_next_send() {
     c.consuming[1] = false;
     send(
         &mut c,
-        cast(),
+        small_multicast(),
         send::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) },
     );
     c.run(SECOND);
     consume_as(&mut c, 1, crate::Disposition::Failed);
     c.resume(1);
     for failed in [1, 0] {
-        let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+        let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
         c.step();
         assert_eq!(c.outcome(0, op).map(|o| o.failed.len()), Some(failed));
     }
@@ -385,10 +385,10 @@ fn failure_after_timeout_is_reported_by_next_send() {
 
 #[test]
 fn a_jgroups_sender_gets_no_acknowledgement_for_a_failed_message() {
-    let ids = [id(1), tagged(2)].into();
+    let ids = [id(1), rgroups_uuid(2)].into();
     let mut c = Cluster::of(ids, &MfcConfig::default(), &UfcConfig::default(), 60_000);
     c.consuming[1] = false;
-    let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.step();
     consume_as(&mut c, 1, crate::Disposition::Failed);
     c.run(11 * SECOND);
@@ -397,7 +397,7 @@ fn a_jgroups_sender_gets_no_acknowledgement_for_a_failed_message() {
 
 #[test]
 fn late_jgroups_ack_does_not_complete_reused_id() {
-    let ids = [tagged(1), id(2)].into();
+    let ids = [rgroups_uuid(1), id(2)].into();
     let mut c = Cluster::of(ids, &MfcConfig::default(), &UfcConfig::default(), 60_000);
     c.consuming[1] = false;
     // JGroups does not report that a message is waiting for the application.
@@ -408,7 +408,7 @@ fn late_jgroups_ack_does_not_complete_reused_id() {
     });
     send(
         &mut c,
-        cast(),
+        small_multicast(),
         send::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) },
     );
     c.run(SECOND);
@@ -418,7 +418,7 @@ fn late_jgroups_ack_does_not_complete_reused_id() {
         send(&mut c, own, sync(SyncLevel::OnReceive));
         c.step();
     }
-    let second = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    let second = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.step();
     consume_as(&mut c, 1, crate::Disposition::Handled);
     assert_eq!(c.result(0, second), None, "only the first message was consumed");
@@ -436,7 +436,7 @@ fn acknowledgements_after_a_missed_message(cancel: bool) -> Option<usize> {
     c.lose = Box::new(move |_, to, m| to == ids[1] && m.has(Flags::RSVP));
     let first = send(
         &mut c,
-        cast(),
+        small_multicast(),
         send::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) },
     );
     c.step();
@@ -454,7 +454,7 @@ fn acknowledgements_after_a_missed_message(cancel: bool) -> Option<usize> {
     }
     c.step();
     assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0);
-    let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.step();
     c.outcome(0, op).map(|o| o.acknowledged.len())
 }

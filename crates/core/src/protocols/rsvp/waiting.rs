@@ -1,7 +1,7 @@
 //! The send side of RSVP: tracks the missing acknowledgements and completes the send.
 
 use super::probes::SyncMulticast;
-use super::reports::Reporter;
+use super::reports::OperationKind;
 use super::{ID_MASK, MAX_OUTSTANDING, REMIND, Rsvp, level_of, with_level};
 use crate::stack::app::{SyncEnd, SyncOutcome};
 use crate::types::capabilities;
@@ -51,7 +51,7 @@ pub(super) struct PendingSync {
     /// Whether the addressees were listed explicitly, or the message is a unicast to this member.
     /// If so, this member acknowledges its own message at the requested level. Otherwise it
     /// acknowledges as soon as the message loops back.
-    names_self: bool,
+    has_explicit_addressees: bool,
     pub(super) multicast: Option<SyncMulticast>,
     /// For a multicast, the view from which `awaited` was taken. The event for that view may reach
     /// this layer after the send, and must then not remove any awaited member.
@@ -123,7 +123,7 @@ impl PendingSync {
 impl Rsvp {
     /// Returns the request that the flags `RSVP` and `RSVP_NB` imply, for a message without an
     /// explicit one.
-    pub(super) fn flagged(&self, msg: &Message, now: Time) -> Option<SyncRequest> {
+    pub(super) fn request_from_flags(&self, msg: &Message, now: Time) -> Option<SyncRequest> {
         let level = self.default_level();
         let until = Some(now + self.config.timeout);
         msg.has(Flags::RSVP | Flags::RSVP_NB).then_some(SyncRequest { level, until, to: None })
@@ -186,7 +186,7 @@ impl Rsvp {
                 level: request.level,
                 until: request.until,
                 repeat_at: cx.now + self.config.resend_interval,
-                names_self: subset.is_some() || dest == Some(local),
+                has_explicit_addressees: subset.is_some() || dest == Some(local),
                 multicast,
                 view: multicast.and(cx.group().view.as_ref()).map(|view| view.id),
                 awaited: awaited.clone(),
@@ -216,7 +216,7 @@ impl Rsvp {
         msg.headers.put(ProtId::RSVP, Header::Rsvp(header));
         if subset.is_none() {
             if msg.is_multicast() && request.level != SyncLevel::OnReceive {
-                self.streams.stamp(msg, cx);
+                self.streams.add_other_stream_seqno(msg, cx);
             }
             let caller = msg.token.take();
             let op = op.or(caller.as_ref().and_then(SendToken::op));
@@ -339,7 +339,12 @@ impl Rsvp {
     /// Handles the reliable layer's report that this message and all earlier ones have arrived at
     /// `by`, or at all members if `None`. The report replaces the acknowledgement of JGroups
     /// members, which may not run RSVP.
-    pub(super) fn covered(&mut self, wire_id: i16, by: Option<Uuid>, cx: &mut Cx<'_>) {
+    pub(super) fn handle_reliable_receipt(
+        &mut self,
+        wire_id: i16,
+        by: Option<Uuid>,
+        cx: &mut Cx<'_>,
+    ) {
         let id = wire_id as u16 & ID_MASK;
         let Some(sync) = self.syncs.get_mut(&id).filter(|s| s.wire_id == wire_id) else { return };
         if sync.level == SyncLevel::OnDeliver {
@@ -370,7 +375,7 @@ impl Rsvp {
     /// Returns the level at which this member acknowledges its own message.
     pub(super) fn level_of_own(&self, wire_id: i16) -> SyncLevel {
         match self.syncs.get(&(wire_id as u16 & ID_MASK)) {
-            Some(s) if s.names_self => s.level,
+            Some(s) if s.has_explicit_addressees => s.level,
             // The sender of a multicast does not wait for its own application to consume it. It is
             // enough that the loopback message is in the event queue.
             Some(_) | None => SyncLevel::OnReceive,
@@ -437,7 +442,7 @@ impl Rsvp {
             if end == SyncEnd::Abandoned {
                 self.unreported_failures.extend(&sync.failed);
             } else if let Some(op) = op {
-                self.reports.record(op, Reporter::Send, &sync.failed);
+                self.reports.record(op, OperationKind::Send, &sync.failed);
             }
             let outcome = SyncOutcome {
                 acknowledged: mem::take(&mut sync.acknowledged),
@@ -507,7 +512,7 @@ impl Rsvp {
     /// receive messages sent before the merge. Joining members are never awaited.
     pub(super) fn install(&mut self, view: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
-        let stays = |m: &Uuid| view.contains(*m) && !view.reunites(local, *m);
+        let stays = |m: &Uuid| view.contains(*m) && !view.merges_from_different_views(local, *m);
         self.unreported_failures.retain(|m| view.contains(*m));
         self.late_acks.retain(|(m, _), _| stays(m));
         let ids: Vec<u16> = self.syncs.keys().copied().collect();

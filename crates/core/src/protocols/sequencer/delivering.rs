@@ -5,11 +5,11 @@
 //! their consumption is attributed to the sequencer.
 
 use super::Sequencer;
-use super::fragments::is_partial;
-use super::seen::Seen;
+use super::fragments::is_non_final_fragment;
+use super::seen::DeliveredSeqnos;
 use super::stale_order::{ends_term, is_void};
 use crate::types::capabilities;
-use crate::types::message::multicast_number;
+use crate::types::message::multicast_seqno;
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Address, Decode, Header, ProtId, Reader};
 use crate::{
@@ -23,12 +23,12 @@ use alloc::vec::Vec;
 
 /// The record of delivered messages, and the ordered messages that wait for a view.
 #[derive(Debug)]
-pub(super) struct Delivering {
-    seen: Seen,
+pub(super) struct DeliveryState {
+    seen: DeliveredSeqnos,
     accounts: Accounts,
     /// Messages ordered by members that are not the sequencer of the installed view, but may be
     /// that of a later one.
-    early: BTreeMap<Uuid, Vec<Message>>,
+    buffered_before_view: BTreeMap<Uuid, Vec<Message>>,
     /// Ordered messages that wait for the next view. Holding starts at the first message whose
     /// author joined in a view that this member skipped, and includes all later messages to
     /// preserve the order. They are delivered after the view that contains the author.
@@ -40,7 +40,7 @@ pub(super) struct Delivering {
     /// Members that a merge brought back and from which no new message has been delivered since.
     /// Until then, the messages that they forward again may be ones that this partition has already
     /// delivered.
-    reunited: BTreeSet<Uuid>,
+    rejoined_by_merge: BTreeSet<Uuid>,
     /// Removed members whose discarded messages were reported in this view.
     reported: BTreeSet<Uuid>,
 }
@@ -54,7 +54,7 @@ struct Accounts {
 }
 
 /// Maximum number of messages held for a view. It can only be exceeded without flow control.
-const MAX_EARLY: usize = 65_536;
+const MAX_BUFFERED_BEFORE_VIEW: usize = 65_536;
 
 /// Maximum number of sequencer accounts remembered. A message that the application consumes after
 /// more sequencer changes than this returns no credit.
@@ -98,26 +98,26 @@ impl PendingBatch {
     }
 }
 
-impl Delivering {
+impl DeliveryState {
     pub(super) fn new(window: u32) -> Self {
         Self {
-            seen: Seen::new(window),
+            seen: DeliveredSeqnos::new(window),
             accounts: Accounts::default(),
-            early: BTreeMap::new(),
+            buffered_before_view: BTreeMap::new(),
             awaiting_joiner_view: Vec::new(),
             former: BTreeSet::new(),
             past_sequencers: BTreeSet::new(),
-            reunited: BTreeSet::new(),
+            rejoined_by_merge: BTreeSet::new(),
             reported: BTreeSet::new(),
         }
     }
 
-    pub(super) fn seen(&self) -> &Seen {
+    pub(super) fn seen(&self) -> &DeliveredSeqnos {
         &self.seen
     }
 
     /// Returns whether the sequencer's stream waits for a view.
-    pub(super) fn waits(&self) -> bool {
+    pub(super) fn is_waiting_for_view(&self) -> bool {
         !self.awaiting_joiner_view.is_empty()
     }
 
@@ -125,25 +125,27 @@ impl Delivering {
     /// of a replaced sequencer may never be, because their authors forward them again.
     pub(super) fn holds(&self, by: Uuid, sequencer: Option<Uuid>) -> bool {
         match sequencer == Some(by) {
-            true => self.waits(),
-            false => self.early.contains_key(&by) && !self.past_sequencers.contains(&by),
+            true => self.is_waiting_for_view(),
+            false => {
+                self.buffered_before_view.contains_key(&by) && !self.past_sequencers.contains(&by)
+            }
         }
     }
 
     /// Returns the number of messages held until their sender becomes the sequencer.
-    pub(super) fn early(&self) -> usize {
-        self.early.values().map(Vec::len).sum()
+    pub(super) fn buffered_before_view(&self) -> usize {
+        self.buffered_before_view.values().map(Vec::len).sum()
     }
 
     /// Returns whether messages that were ordered in a view between `before` and `view` will be
     /// delivered in `view`.
-    fn has_skipped(&self, before: &View, view: &View, local: Uuid) -> bool {
+    fn holds_messages_of_skipped_view(&self, before: &View, view: &View, local: Uuid) -> bool {
         let skipped = match view.is_merge() {
             true => view.subgroups.iter().all(|subgroup| subgroup.id != before.id),
             false => view.id.id.saturating_sub(before.id.id) > 1,
         };
         let held = self.new_authors(before.coordinator(), &self.awaiting_joiner_view);
-        skipped && held.chain(self.early_authors(view, local)).any(|m| view.contains(m))
+        skipped && held.chain(self.buffered_authors(view, local)).any(|m| view.contains(m))
     }
 
     /// Returns the authors of the undelivered `messages` that `by` has ordered.
@@ -154,19 +156,20 @@ impl Delivering {
 
     /// Returns the authors of the messages that the sequencer of `view` ordered before this member
     /// installed it.
-    fn early_authors(&self, view: &View, local: Uuid) -> impl Iterator<Item = Uuid> {
+    fn buffered_authors(&self, view: &View, local: Uuid) -> impl Iterator<Item = Uuid> {
         let next = view.coordinator();
-        let early = self.early.get(&next).filter(|_| view.together(local, next));
-        self.new_authors(next, early.map_or(&[], Vec::as_slice))
+        let buffered_before_view =
+            self.buffered_before_view.get(&next).filter(|_| view.from_same_view(local, next));
+        self.new_authors(next, buffered_before_view.map_or(&[], Vec::as_slice))
     }
 
     /// Returns whether `m` is a current member that was the sequencer but has been replaced.
-    pub(super) fn is_departed_sequencer(&self, m: Uuid) -> bool {
+    pub(super) fn is_past_sequencer(&self, m: Uuid) -> bool {
         self.past_sequencers.contains(&m)
     }
 
     /// Translates the consumption of ordered messages into consumption on the sequencer's account.
-    pub(super) fn owed(&self, consumed: &Consumed) -> Option<Consumed> {
+    pub(super) fn sequencer_credit(&self, consumed: &Consumed) -> Option<Consumed> {
         if consumed.pool != Pool::Ordered {
             return None;
         }
@@ -177,11 +180,12 @@ impl Delivering {
     }
 
     /// Updates the state for a new view. `former` is the sequencer of the previous one.
-    pub(super) fn enter(&mut self, former: Option<Uuid>, view: &View, local: Uuid) {
-        self.seen.enter(view);
+    pub(super) fn on_view(&mut self, former: Option<Uuid>, view: &View, local: Uuid) {
+        self.seen.on_view(view);
         self.reported.clear();
-        self.reunited.retain(|m| view.contains(*m));
-        self.reunited.extend(view.members.iter().filter(|m| view.reunites(local, **m)));
+        self.rejoined_by_merge.retain(|m| view.contains(*m));
+        self.rejoined_by_merge
+            .extend(view.members.iter().filter(|m| view.merges_from_different_views(local, **m)));
         let next = view.coordinator();
         let ordered = view.subgroups.iter().map(View::coordinator).chain(former);
         self.former = ordered.filter(|m| *m != next).collect();
@@ -200,15 +204,15 @@ impl Delivering {
     /// belong to a later view, but their credit is returned now.
     pub(super) fn drop_outdated(&mut self, cx: &mut Cx<'_>) {
         let seen = &self.seen;
-        self.early.retain(|src, messages| {
+        self.buffered_before_view.retain(|src, messages| {
             let done = |(of, seqno)| seen.has(of, seqno);
             let outdated =
                 messages.iter().take_while(|m| origin(*src, m).is_some_and(done)).count();
-            messages.drain(..outdated).for_each(|m| settle(*src, m.receipt, cx));
+            messages.drain(..outdated).for_each(|m| return_credit(*src, m.receipt, cx));
             if self.past_sequencers.contains(src) {
                 for m in messages.iter_mut().filter(|m| m.receipt.pool != Pool::Exempt) {
                     if origin(*src, m).is_some_and(|(of, n)| !cx.is_member(of) || done((of, n))) {
-                        settle(*src, core::mem::take(&mut m.receipt), cx);
+                        return_credit(*src, core::mem::take(&mut m.receipt), cx);
                     }
                 }
             }
@@ -219,15 +223,15 @@ impl Delivering {
     /// Discards a message that `src` ordered for a view that this member was not in, or has left.
     fn skip(&self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
         let is_new = origin(src, m).is_none_or(|(author, seqno)| !self.seen.has(author, seqno));
-        if let Some(number) = multicast_number(m).filter(|_| is_new && !is_void(m)) {
+        if let Some(number) = multicast_seqno(m).filter(|_| is_new && !is_void(m)) {
             cx.raise(Dir::Up, Event::skipped(src, number));
         }
-        settle(src, m.receipt, cx);
+        return_credit(src, m.receipt, cx);
     }
 
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) {
-        for (src, messages) in core::mem::take(&mut self.early) {
-            messages.iter().for_each(|m| settle(src, m.receipt, cx));
+        for (src, messages) in core::mem::take(&mut self.buffered_before_view) {
+            messages.iter().for_each(|m| return_credit(src, m.receipt, cx));
         }
         self.awaiting_joiner_view.clear();
         self.former.clear();
@@ -236,7 +240,7 @@ impl Delivering {
 }
 
 /// Marks an undelivered message as consumed, which returns its credit to `from`.
-pub(super) fn settle(from: Uuid, receipt: Receipt, cx: &mut Cx<'_>) {
+pub(super) fn return_credit(from: Uuid, receipt: Receipt, cx: &mut Cx<'_>) {
     if receipt.pool != Pool::Exempt {
         cx.mark_consumed(Consumed::one(from, receipt));
     }
@@ -260,12 +264,12 @@ impl Sequencer {
         };
         let is_end = |m: &Message| self.view.as_ref().is_some_and(|view| ends_term(m, view));
         if let Some(end) = ordered.iter().rposition(is_end) {
-            let held = self.delivering.early.remove(&src).unwrap_or_default();
+            let held = self.delivering.buffered_before_view.remove(&src).unwrap_or_default();
             for m in held.into_iter().chain(ordered.drain(..end)) {
                 self.delivering.skip(src, &m, cx);
             }
         }
-        ordered.extract_if(.., |m| is_void(m)).for_each(|m| settle(src, m.receipt, cx));
+        ordered.extract_if(.., |m| is_void(m)).for_each(|m| return_credit(src, m.receipt, cx));
         if ordered.is_empty() {
             return;
         }
@@ -277,16 +281,17 @@ impl Sequencer {
         let late = late || cx.mutant(crate::stack::mutants::Mutant::EverybodyOrders);
         if is_sequencer || late {
             self.deliver_all(src, ordered, cx);
-        } else if self.delivering.early() + ordered.len() <= MAX_EARLY {
-            self.delivering.early.entry(src).or_default().extend(ordered);
+        } else if self.delivering.buffered_before_view() + ordered.len() <= MAX_BUFFERED_BEFORE_VIEW
+        {
+            self.delivering.buffered_before_view.entry(src).or_default().extend(ordered);
         } else {
             for m in ordered {
                 cx.drop_from_peer(DropReason::OverLimit, Some(src));
-                settle(src, m.receipt, cx);
+                return_credit(src, m.receipt, cx);
             }
         }
         self.delivering.drop_outdated(cx);
-        self.pump_after_emissions(cx);
+        self.schedule_send_queued(cx);
     }
 
     /// Passes up the view that follows `before`, and then delivers the messages that waited for its
@@ -298,7 +303,9 @@ impl Sequencer {
         view: &Arc<View>,
         cx: &mut Cx<'_>,
     ) {
-        if before.is_some_and(|before| self.delivering.has_skipped(before, view, cx.local())) {
+        if before.is_some_and(|before| {
+            self.delivering.holds_messages_of_skipped_view(before, view, cx.local())
+        }) {
             cx.raise(Dir::Down, FlushEvent::DeliveredInAnotherView);
         }
         let awaiting_joiner_view = core::mem::take(&mut self.delivering.awaiting_joiner_view);
@@ -306,10 +313,10 @@ impl Sequencer {
         let src = before.coordinator();
         let mut senders: BTreeSet<Uuid> =
             awaiting_joiner_view.iter().filter_map(|m| Some(origin(src, m)?.0)).collect();
-        senders.extend(self.delivering.early_authors(view, cx.local()));
+        senders.extend(self.delivering.buffered_authors(view, cx.local()));
         let mut of: Vec<Uuid> =
             senders.into_iter().filter(|m| before.contains(*m) && !view.contains(*m)).collect();
-        of.extend(cuts_stream_short(before, view, cx.local()).then_some(src));
+        of.extend(merge_truncates_stream(before, view, cx.local()).then_some(src));
         if !of.is_empty() {
             cx.trace(|| Trace::FlushIncomplete { of: of.clone() });
             cx.notify_app(AppEvent::FlushIncomplete { of });
@@ -320,15 +327,15 @@ impl Sequencer {
 
     /// Delivers the messages that the sequencer of the new view ordered before this member
     /// installed it.
-    pub(super) fn deliver_early(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn deliver_buffered(&mut self, cx: &mut Cx<'_>) {
         let Some(view) = self.view.clone() else { return };
         let next = view.coordinator();
-        let early = core::mem::take(&mut self.delivering.early);
-        for (src, mut messages) in early {
+        let buffered_before_view = core::mem::take(&mut self.delivering.buffered_before_view);
+        for (src, mut messages) in buffered_before_view {
             // Skip the messages that `src` ordered for another partition before the merge. They
             // belong to that partition's view, not to this one.
             if let Some(last) = cx.ask_below(|reply| Query::MergeBoundary(src, reply)) {
-                let before = |m: &mut Message| multicast_number(m).is_some_and(|n| n <= last);
+                let before = |m: &mut Message| multicast_seqno(m).is_some_and(|n| n <= last);
                 for m in messages.extract_if(.., before) {
                     self.delivering.skip(src, &m, cx);
                 }
@@ -336,9 +343,9 @@ impl Sequencer {
             if src == next {
                 self.deliver_all(src, messages, cx);
             } else if view.contains(src) {
-                self.delivering.early.insert(src, messages);
+                self.delivering.buffered_before_view.insert(src, messages);
             } else {
-                messages.iter().for_each(|m| settle(src, m.receipt, cx));
+                messages.iter().for_each(|m| return_credit(src, m.receipt, cx));
             }
         }
     }
@@ -374,13 +381,17 @@ impl Sequencer {
         pending: &mut PendingBatch,
         cx: &mut Cx<'_>,
     ) {
-        if self.delivering.waits() && self.sequencer() == Some(src) {
+        if self.delivering.is_waiting_for_view() && self.sequencer() == Some(src) {
             return self.delivering.awaiting_joiner_view.push(m);
         }
         let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return };
         let SequencerHeader { kind, seqno, flush_ack } = *h;
         let receipt = m.receipt;
-        let ordered = multicast_number(&m).map(|number| Ordered { by: src, number, own: seqno });
+        let ordered = multicast_seqno(&m).map(|number| Ordered {
+            by: src,
+            sequencer_seqno: number,
+            sender_seqno: seqno,
+        });
         let (sender, mut m) = match kind {
             SequencerKind::Bcast => {
                 m.headers.remove(ProtId::SEQUENCER);
@@ -397,26 +408,27 @@ impl Sequencer {
                 }
                 None => {
                     cx.drop_from_peer(DropReason::Malformed, Some(src));
-                    return settle(src, receipt, cx);
+                    return return_credit(src, receipt, cx);
                 }
             },
             SequencerKind::Forward | SequencerKind::Flush => {
                 cx.drop_from_peer(DropReason::Malformed, Some(src));
-                return settle(src, receipt, cx);
+                return return_credit(src, receipt, cx);
             }
         };
-        let unwanted = sender == cx.local() && self.own.is_unwanted(seqno);
-        if !self.accept(sender, seqno, flush_ack, is_partial(&m), cx) {
+        let loopback_disabled =
+            sender == cx.local() && self.own_messages.is_loopback_disabled(seqno);
+        if !self.accept(sender, seqno, flush_ack, is_non_final_fragment(&m), cx) {
             if let Some(ordered) = ordered {
-                self.report_if_tail(sender, ordered, cx);
+                self.report_if_ordered_before_removal(sender, ordered, cx);
                 // Report the seqno as skipped only if the message is never delivered here: it
                 // disabled loopback, or its author has left. Any other rejected message is a
                 // duplicate of a delivered one.
-                if unwanted || !cx.is_member(sender) {
-                    cx.raise(Dir::Up, Event::skipped(src, ordered.number));
+                if loopback_disabled || !cx.is_member(sender) {
+                    cx.raise(Dir::Up, Event::skipped(src, ordered.sequencer_seqno));
                 }
             }
-            return settle(src, receipt, cx);
+            return return_credit(src, receipt, cx);
         }
         m.ordered = ordered.map(Box::new);
         if let Some(batch) = pending.push(sender, m, remaining) {
@@ -426,15 +438,20 @@ impl Sequencer {
 
     /// Raises `FlushIncomplete` if a discarded message was ordered before the view that removed its
     /// sender. Members that did not lag behind the sequencer have delivered it.
-    fn report_if_tail(&mut self, sender: Uuid, ordered: Ordered, cx: &mut Cx<'_>) {
-        if cx.is_member(sender) || self.delivering.seen.has(sender, ordered.own) {
+    fn report_if_ordered_before_removal(
+        &mut self,
+        sender: Uuid,
+        ordered: Ordered,
+        cx: &mut Cx<'_>,
+    ) {
+        if cx.is_member(sender) || self.delivering.seen.has(sender, ordered.sender_seqno) {
             return;
         }
         if cx
             .ask_below(|reply| Query::PrecedesRemoval {
                 of: sender,
                 src: ordered.by,
-                seqno: ordered.number,
+                seqno: ordered.sequencer_seqno,
                 reply,
             })
             .unwrap_or(false)
@@ -456,7 +473,7 @@ impl Sequencer {
     ) -> bool {
         self.counters.received_broadcasts += 1;
         let own = sender == cx.local();
-        let returned = own.then(|| self.take_returned(seqno, flush_ack, cx));
+        let returned = own.then(|| self.on_own_message_ordered(seqno, flush_ack, cx));
         let member = self.view.as_ref().is_some_and(|v| v.contains(sender));
         if !member {
             cx.drop_from_peer(DropReason::NotAMember, Some(sender));
@@ -466,12 +483,12 @@ impl Sequencer {
         let seen = &mut self.delivering.seen;
         let mut is_new = || match partial && capabilities::is_rgroups(sender) {
             true => !seen.has(sender, seqno),
-            false => seen.note(sender, seqno),
+            false => seen.record(sender, seqno),
         };
         if !awaited || !is_new() {
             self.counters.duplicates += 1;
             cx.drop_from_peer(DropReason::Duplicate, Some(sender));
-            if self.delivering.reunited.contains(&sender) {
+            if self.delivering.rejoined_by_merge.contains(&sender) {
                 cx.raise(Dir::Down, FlushEvent::DeliveredInAnotherView);
             }
             if !own && !partial && capabilities::is_rgroups(sender) {
@@ -479,8 +496,8 @@ impl Sequencer {
             }
             return false;
         }
-        self.delivering.reunited.remove(&sender);
-        let wanted = returned.is_none_or(|r| !r.unwanted);
+        self.delivering.rejoined_by_merge.remove(&sender);
+        let wanted = returned.is_none_or(|r| !r.loopback_disabled);
         self.counters.delivered += u64::from(wanted);
         wanted
     }
@@ -499,9 +516,9 @@ impl Sequencer {
 /// agreement on its last message. That happens if it replaces the sequencer, or if the sequencer
 /// comes from another subgroup. Members that have installed `view` do not deliver the rest of that
 /// stream.
-fn cuts_stream_short(before: &View, view: &View, local: Uuid) -> bool {
+fn merge_truncates_stream(before: &View, view: &View, local: Uuid) -> bool {
     let sequencer = before.coordinator();
-    let in_same_partition = |m: Uuid| view.contains(m) && view.together(local, m);
+    let in_same_partition = |m: Uuid| view.contains(m) && view.from_same_view(local, m);
     view.is_merge()
         && view.contains(sequencer)
         && (view.coordinator() != sequencer || !in_same_partition(sequencer))

@@ -5,8 +5,10 @@
 //! sequencer, to all members), then the unsent ones. With a new sequencer, sending restarts at the
 //! front of the list. The application's operation completes when its message is first sent.
 
-use super::fragments::is_partial;
-use super::{Budget, MAX_WAITING, MAX_WAITING_BYTES, Origin, REPEAT, REPEAT_AFTER, Sequencer};
+use super::fragments::is_non_final_fragment;
+use super::{
+    CreditBudget, MAX_WAITING, MAX_WAITING_BYTES, Origin, REPEAT, REPEAT_AFTER, Sequencer,
+};
 use crate::protocols::flow::fragment_of;
 use crate::stack::queued::{Entry, Path};
 use crate::stack::size;
@@ -27,15 +29,15 @@ pub(super) struct OwnMessages {
     messages: VecDeque<OwnMessage>,
     /// The fragments of a large message that have already come back while its last fragment has
     /// not. They are kept so that the whole message can be resent to a new sequencer.
-    head: Vec<OwnMessage>,
+    ordered_fragments: Vec<OwnMessage>,
     /// The number of messages at the front of `messages` that have been sent.
     sent_count: usize,
     /// Payload bytes of the unsent messages.
     waiting_bytes: u64,
-    pace: Pace,
+    mode: ForwardingMode,
     /// If set, the next forward carries this view number, to notify the sequencer that this member
     /// restarts its forwarding and that its earlier forwards are void.
-    announced: Option<i64>,
+    pending_restart_view: Option<i64>,
 }
 
 /// A multicast of this member.
@@ -54,49 +56,49 @@ struct OwnMessage {
 impl OwnMessage {
     /// Returns the wrapped form, if the message is a plain non-empty payload without flags, hints
     /// or headers.
-    fn bare(&self) -> Option<Wrapped<'_>> {
+    fn as_plain(&self) -> Option<Wrapped<'_>> {
         let m = &self.message;
         let (Body::Bytes(Some(payload)), Some(wire::Address::Uuid(sender))) = (&m.body, &m.src)
         else {
             return None;
         };
-        let bare =
+        let as_plain =
             m.flags.is_empty() && m.hints.is_empty() && m.headers.is_empty() && !payload.is_empty();
-        bare.then_some(Wrapped { sender: *sender, seqno: self.seqno, payload })
+        as_plain.then_some(Wrapped { sender: *sender, seqno: self.seqno, payload })
     }
 }
 
 /// How messages are forwarded to the sequencer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Pace {
+pub(super) enum ForwardingMode {
     /// Without waiting for earlier messages to come back.
     #[default]
-    Free,
+    Pipelined,
     /// One at a time, each after the previous one has come back. Holds the number that have.
-    OneByOne(u32),
+    StopAndWait(u32),
 }
 
-impl Pace {
+impl ForwardingMode {
     /// Returns the initial pace. An rgroups sequencer holds forwards that arrive before its view; a
     /// JGroups sequencer drops them.
-    pub(super) fn towards(sequencer: Uuid) -> Self {
+    pub(super) fn for_sequencer(sequencer: Uuid) -> Self {
         match capabilities::is_rgroups(sequencer) {
-            true => Pace::Free,
-            false => Pace::OneByOne(0),
+            true => ForwardingMode::Pipelined,
+            false => ForwardingMode::StopAndWait(0),
         }
     }
 }
 
 /// The result of one of this member's messages coming back.
 #[derive(Debug, Default)]
-pub(super) struct Returned {
+pub(super) struct OwnMessageOutcome {
     /// Whether the message was awaited. If not, it has come back before, or this member has since
     /// multicast it itself.
     pub(super) awaited: bool,
     /// Whether the message was sent without loopback.
-    pub(super) unwanted: bool,
+    pub(super) loopback_disabled: bool,
     /// The number of earlier messages that will not come back.
-    pub(super) passed_over: u64,
+    pub(super) skipped_by_sequencer: u64,
 }
 
 impl OwnMessages {
@@ -128,10 +130,10 @@ impl OwnMessages {
     }
 
     /// Returns the number of messages that have come back, if they are forwarded one at a time.
-    pub(super) fn acks(&self) -> Option<u32> {
-        match self.pace {
-            Pace::Free => None,
-            Pace::OneByOne(n) => Some(n),
+    pub(super) fn stop_and_wait_acks(&self) -> Option<u32> {
+        match self.mode {
+            ForwardingMode::Pipelined => None,
+            ForwardingMode::StopAndWait(n) => Some(n),
         }
     }
 
@@ -156,7 +158,7 @@ impl OwnMessages {
 
     /// Returns the leading unsent messages that can be sent together.
     pub(super) fn next_plain_messages(&self) -> impl Iterator<Item = Wrapped<'_>> {
-        self.messages.range(self.sent_count..).map_while(OwnMessage::bare)
+        self.messages.range(self.sent_count..).map_while(OwnMessage::as_plain)
     }
 
     /// Returns the operation that waits for the first unsent message.
@@ -172,16 +174,16 @@ impl OwnMessages {
             cx.resolve(token, Ok(()));
         }
         self.sent_count += 1;
-        self.announced = None;
+        self.pending_restart_view = None;
     }
 
     /// Refuses the first unsent message, with its remaining fragments.
-    pub(super) fn give_up_next(&mut self, why: SendRefusal, cx: &mut Cx<'_>) {
-        self.give_up(self.sent_count, &why, cx);
+    pub(super) fn refuse_next(&mut self, why: SendRefusal, cx: &mut Cx<'_>) {
+        self.refuse_at(self.sent_count, &why, cx);
     }
 
     /// Refuses the message at index `at`, with its remaining fragments.
-    fn give_up(&mut self, at: usize, why: &SendRefusal, cx: &mut Cx<'_>) {
+    fn refuse_at(&mut self, at: usize, why: &SendRefusal, cx: &mut Cx<'_>) {
         let of = |s: &OwnMessage| fragment_id(&s.message);
         let Some(first) = self.messages.get(at) else { return };
         let first_fragment_id = of(first);
@@ -197,18 +199,18 @@ impl OwnMessages {
     }
 
     /// Returns whether the message `seqno` is awaited and was sent without loopback.
-    pub(super) fn is_unwanted(&self, seqno: i64) -> bool {
+    pub(super) fn is_loopback_disabled(&self, seqno: i64) -> bool {
         let entry = self.messages.iter().find(|s| s.seqno >= seqno).filter(|s| s.seqno == seqno);
         entry.is_some_and(|s| s.message.hints.contains(Hints::DONT_LOOPBACK))
     }
 
     /// Records that the message `seqno` has come back from the sequencer.
-    fn returned(&mut self, seqno: i64, acknowledged: bool, threshold: u32) -> Returned {
-        let mut out = Returned::default();
-        if let (Pace::OneByOne(n), true) = (&mut self.pace, acknowledged) {
+    fn returned(&mut self, seqno: i64, acknowledged: bool, threshold: u32) -> OwnMessageOutcome {
+        let mut out = OwnMessageOutcome::default();
+        if let (ForwardingMode::StopAndWait(n), true) = (&mut self.mode, acknowledged) {
             *n = n.saturating_add(1);
             if threshold > 0 && *n >= threshold {
-                self.pace = Pace::Free;
+                self.mode = ForwardingMode::Pipelined;
             }
         }
         // A sequencer preserves the order of a member's forwards, so earlier messages that have not
@@ -217,13 +219,13 @@ impl OwnMessages {
             && first.seqno < seqno
             && (self.sent_count > 0 || first.repeated)
         {
-            out.passed_over += u64::from(!first.repeated);
+            out.skipped_by_sequencer += u64::from(!first.repeated);
             self.retire_first();
         }
         // A message sent to the previous sequencer may come back while it is queued for the next
         // one.
         let Some(entry) = self.messages.front().filter(|s| s.seqno == seqno) else { return out };
-        out.unwanted = entry.message.hints.contains(Hints::DONT_LOOPBACK);
+        out.loopback_disabled = entry.message.hints.contains(Hints::DONT_LOOPBACK);
         out
     }
 
@@ -246,9 +248,9 @@ impl OwnMessages {
             None => self.waiting_bytes -= entry.message.length() as u64,
         }
         let token = entry.token.take();
-        match is_partial(&entry.message) {
-            true => self.head.push(OwnMessage { repeated: true, ..entry }),
-            false => self.head.clear(),
+        match is_non_final_fragment(&entry.message) {
+            true => self.ordered_fragments.push(OwnMessage { repeated: true, ..entry }),
+            false => self.ordered_fragments.clear(),
         }
         token
     }
@@ -257,21 +259,28 @@ impl OwnMessages {
     /// [`OwnMessages::restart`] next.
     pub(super) fn rewind(&mut self) {
         let unfinished = self.messages.front().and_then(|s| fragment_id(&s.message));
-        for entry in self.head.drain(..).rev().filter(|s| fragment_id(&s.message) == unfinished) {
+        for entry in
+            self.ordered_fragments.drain(..).rev().filter(|s| fragment_id(&s.message) == unfinished)
+        {
             self.messages.push_front(entry);
         }
     }
 
     /// Restarts sending for a new sequencer. Messages that were already sent are resent if `kept`,
     /// and dropped otherwise.
-    pub(super) fn restart(&mut self, kept: bool, pace: Pace, announced: Option<i64>) {
+    pub(super) fn restart(
+        &mut self,
+        kept: bool,
+        mode: ForwardingMode,
+        pending_restart_view: Option<i64>,
+    ) {
         if !kept {
             self.messages.drain(..self.sent_count);
         }
         self.sent_count = 0;
         self.waiting_bytes = self.messages.iter().map(|s| s.message.length() as u64).sum();
-        self.pace = pace;
-        self.announced = announced;
+        self.mode = mode;
+        self.pending_restart_view = pending_restart_view;
     }
 
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) {
@@ -280,7 +289,7 @@ impl OwnMessages {
                 cx.resolve(token, Err(SendRefusal::Closed));
             }
         }
-        self.head.clear();
+        self.ordered_fragments.clear();
         (self.sent_count, self.waiting_bytes) = (0, 0);
     }
 
@@ -303,9 +312,9 @@ impl Sequencer {
         }
         // Refuse here a message that is larger than the sequencer's maximum credit. The sequencer
         // could never multicast it, and has no way to report that to the sender.
-        let limit = self.max_cost.saturating_sub(size::WRAPPING);
-        let size =
-            size::bulk(msg) + if msg.headers.is_empty() { 0 } else { msg.headers.encoded_len() };
+        let limit = self.max_cost.saturating_sub(size::TOTAL_ORDER_OVERHEAD);
+        let size = size::framed_payload_len(msg)
+            + if msg.headers.is_empty() { 0 } else { msg.headers.encoded_len() };
         if size as u64 > limit {
             return self.refused.refuse(
                 msg,
@@ -318,18 +327,19 @@ impl Sequencer {
             return self.refused.refuse(msg, SendRefusal::WouldBlock { by }, cx);
         }
         self.queue(core::mem::take(msg), cx);
-        self.pump(cx);
+        self.send_queued(cx);
     }
 
     /// Queues a multicast of this member.
     pub(super) fn queue(&mut self, mut msg: Message, cx: &Cx<'_>) {
         msg.hints -= Hints::DONT_BLOCK;
         msg.src.get_or_insert(cx.local().into());
-        self.own.push(msg);
-        let orders = self.orders(cx.local());
+        self.own_messages.push(msg);
+        let is_sequencer = self.is_sequencer(cx.local());
         #[cfg(feature = "mutants")]
-        let orders = orders || cx.mutant(crate::stack::mutants::Mutant::EverybodyOrders);
-        if orders {
+        let is_sequencer =
+            is_sequencer || cx.mutant(crate::stack::mutants::Mutant::EverybodyOrders);
+        if is_sequencer {
             self.ordering.queue_own();
         }
     }
@@ -342,10 +352,12 @@ impl Sequencer {
 
     fn would_block(&self, bytes: usize, cx: &Cx<'_>) -> bool {
         let dest = self.next_hop(cx.local());
-        let waits =
-            self.own.waiting() > 0 || self.ordering.waiting() > 0 || self.in_flow_control.is_some();
-        let paced = self.own.acks().is_some() && self.own.len() > 0;
-        waits || paced || !Budget::of(dest).admits(bytes, cx)
+        let waits = self.own_messages.waiting() > 0
+            || self.ordering.waiting() > 0
+            || self.in_flow_control.is_some();
+        let awaits_previous =
+            self.own_messages.stop_and_wait_acks().is_some() && self.own_messages.len() > 0;
+        waits || awaits_previous || !CreditBudget::of(dest).admits(bytes, cx)
     }
 
     fn limited_by(&self, bytes: usize, cx: &Cx<'_>) -> Vec<Uuid> {
@@ -357,80 +369,82 @@ impl Sequencer {
     /// Forwards the queued messages.
     pub(super) fn forward_waiting(&mut self, cx: &mut Cx<'_>) {
         let Some(to) = self.sequencer() else { return };
-        let mut budget = Budget::of(Some(to));
+        let mut budget = CreditBudget::of(Some(to));
         loop {
-            let one_by_one = self.own.acks().is_some();
-            if !one_by_one
-                && self.own.announced.is_none()
-                && self.forward_together(to, &mut budget, cx)
+            let stop_and_wait = self.own_messages.stop_and_wait_acks().is_some();
+            if !stop_and_wait
+                && self.own_messages.pending_restart_view.is_none()
+                && self.forward_batched(to, &mut budget, cx)
             {
                 continue;
             }
-            let Some(entry) = self.own.next() else { return };
-            if one_by_one && self.own.sent_count > 0 {
+            let Some(entry) = self.own_messages.next() else { return };
+            if stop_and_wait && self.own_messages.sent_count > 0 {
                 return;
             }
-            let m = forward(to, entry, one_by_one, self.own.announced);
+            let m = forward(to, entry, stop_and_wait, self.own_messages.pending_restart_view);
             self.counters.forwarded += 1;
-            if one_by_one {
+            if stop_and_wait {
                 cx.arm(REPEAT, cx.now + REPEAT_AFTER);
             }
             if !budget.admits(m.length(), cx) {
                 return self.send_blocked(m, Origin::OwnMessages, cx);
             }
             cx.send_down(m);
-            self.own.admitted(cx);
+            self.own_messages.admitted(cx);
         }
     }
 
     /// Repeats the single outstanding forward, because the sequencer may have dropped it.
     pub(super) fn repeat(&mut self, cx: &mut Cx<'_>) {
-        if self.own.acks().is_none() || !self.is_settled(cx) {
+        if self.own_messages.stop_and_wait_acks().is_none() || !self.has_current_view(cx) {
             return;
         }
-        if let (Some(to), Some(first), true) =
-            (self.next_hop(cx.local()), self.own.messages.front(), self.own.sent_count > 0)
-        {
+        if let (Some(to), Some(first), true) = (
+            self.next_hop(cx.local()),
+            self.own_messages.messages.front(),
+            self.own_messages.sent_count > 0,
+        ) {
             self.counters.repeated += 1;
             cx.send_down(forward(to, first, true, None));
         }
-        if self.own.len() > 0 {
+        if self.own_messages.len() > 0 {
             cx.arm(REPEAT, cx.now + REPEAT_AFTER);
         }
     }
 
     /// Handles a message of this member that has come back in the ordered stream.
-    pub(super) fn take_returned(
+    pub(super) fn on_own_message_ordered(
         &mut self,
         seqno: i64,
         acknowledged: bool,
         cx: &mut Cx<'_>,
-    ) -> Returned {
-        let next = self.own.next().map(|s| s.seqno);
-        let returned = self.own.returned(seqno, acknowledged, self.config.threshold);
-        self.counters.passed_over += returned.passed_over;
-        let awaited = self.own.take(seqno, cx);
+    ) -> OwnMessageOutcome {
+        let next = self.own_messages.next().map(|s| s.seqno);
+        let returned = self.own_messages.returned(seqno, acknowledged, self.config.threshold);
+        self.counters.skipped_by_sequencer += returned.skipped_by_sequencer;
+        let awaited = self.own_messages.take(seqno, cx);
         if let Some(blocked) =
             self.in_flow_control.as_mut().filter(|l| matches!(l.origin, Origin::OwnMessages))
-            && self.own.next().map(|s| s.seqno) != next
+            && self.own_messages.next().map(|s| s.seqno) != next
         {
-            blocked.origin = Origin::Nothing;
+            blocked.origin = Origin::AlreadyOrdered;
         }
-        Returned { awaited, ..returned }
+        OwnMessageOutcome { awaited, ..returned }
     }
 
     /// Withdraws the message of `op` if it is still queued in this layer.
     pub(super) fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
         let waits = |s: &OwnMessage| s.token.as_ref().and_then(SendToken::op) == Some(op);
-        let Some(at) = self.own.messages.iter().position(waits) else { return };
+        let Some(at) = self.own_messages.messages.iter().position(waits) else { return };
         // If the message is the one that is queued in flow control, that layer withdraws it.
         let in_flow_control =
             self.in_flow_control.as_ref().is_some_and(|l| matches!(l.origin, Origin::OwnMessages));
-        if in_flow_control && at == self.own.sent_count {
+        if in_flow_control && at == self.own_messages.sent_count {
             return;
         }
         let why = cause.refusal(|| self.sequencer().into_iter().collect());
-        self.own.give_up(at, &why, cx);
+        self.own_messages.refuse_at(at, &why, cx);
         self.notify_writable(cx);
     }
 }
@@ -453,7 +467,12 @@ pub(super) fn restart_view(m: &wire::Message) -> Option<i64> {
 }
 
 /// Wraps the message in a unicast to the sequencer.
-fn forward(to: Uuid, entry: &OwnMessage, one_by_one: bool, announced: Option<i64>) -> Message {
+fn forward(
+    to: Uuid,
+    entry: &OwnMessage,
+    stop_and_wait: bool,
+    pending_restart_view: Option<i64>,
+) -> Message {
     let inner = entry.message.clone().with_header(
         ProtId::SEQUENCER,
         Sequencer::header(SequencerKind::WrappedBcast, entry.seqno, false),
@@ -462,13 +481,13 @@ fn forward(to: Uuid, entry: &OwnMessage, one_by_one: bool, announced: Option<i64
     inner.encode(&mut counted);
     let mut bytes = Vec::with_capacity(counted.0);
     inner.encode(&mut bytes);
-    let kind = if one_by_one { SequencerKind::Flush } else { SequencerKind::Forward };
+    let kind = if stop_and_wait { SequencerKind::Flush } else { SequencerKind::Forward };
     let mut m = wire::Message::unicast(to, Body::bytes(Bytes::from(bytes)))
         .with_header(ProtId::SEQUENCER, Sequencer::header(kind, entry.seqno, false));
-    if one_by_one {
+    if stop_and_wait {
         m.flags |= Flags::DONT_BUNDLE;
     }
-    if let Some(view) = announced {
+    if let Some(view) = pending_restart_view {
         let restart_view =
             Header::Sequencer2(Sequencer2Header { kind: RESTART, seqno: view, count: 0 });
         m = m.with_header(ProtId::SEQUENCER2, restart_view);

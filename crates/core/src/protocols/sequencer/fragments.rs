@@ -17,7 +17,7 @@ fn header(m: &wire::Message) -> Option<FragHeader> {
 }
 
 /// Returns whether `m` is a fragment other than the last.
-pub(super) fn is_partial(m: &wire::Message) -> bool {
+pub(super) fn is_non_final_fragment(m: &wire::Message) -> bool {
     header(m).is_some_and(|f| f.frag < f.total.saturating_sub(1))
 }
 

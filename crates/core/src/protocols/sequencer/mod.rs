@@ -44,10 +44,10 @@ use crate::{
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
-use delivering::Delivering;
-use forwarding::{OwnMessages, Pace};
-use ordering::{Forwarded, Ordering};
-use uniform::{ADVANCE, Uniform};
+use delivering::DeliveryState;
+use forwarding::{ForwardingMode, OwnMessages};
+use ordering::{Forwarded, OrderingQueue};
+use uniform::{ADVANCE, UniformDelivery};
 
 crate::attributes! {
     /// Total order of multicasts (`SEQUENCER`).
@@ -75,7 +75,7 @@ const REPEAT: TimerKey = TimerKey(0);
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
 
 /// The key of the token that resumes sending. The keys of messages start at 1.
-const PUMP: u64 = 0;
+const RESUME_SENDING: u64 = 0;
 
 /// Maximum payload bytes queued in this layer; further messages wait above it.
 pub(crate) const MAX_WAITING_BYTES: u64 = 2_000_000;
@@ -87,10 +87,10 @@ pub struct Sequencer {
     config: SequencerConfig,
     /// The installed view; `None` before the first.
     view: Option<Arc<View>>,
-    own: OwnMessages,
-    ordering: Ordering,
-    delivering: Delivering,
-    uniform: Uniform,
+    own_messages: OwnMessages,
+    ordering: OrderingQueue,
+    delivering: DeliveryState,
+    uniform: UniformDelivery,
     /// The message that was passed to flow control and is not admitted yet.
     in_flow_control: Option<BlockedMessage>,
     next_key: u64,
@@ -122,7 +122,7 @@ enum Origin {
     Forwarded(Forwarded),
     /// A message of this member that has meanwhile come back in the ordered stream, so nothing
     /// remains to be done when flow control admits or refuses it.
-    Nothing,
+    AlreadyOrdered,
 }
 
 #[derive(Debug, Default)]
@@ -136,7 +136,7 @@ struct Counters {
     /// Forwards that were repeated after a timeout.
     repeated: u64,
     /// This member's messages that the sequencer skipped.
-    passed_over: u64,
+    skipped_by_sequencer: u64,
     /// Forwards that were dropped because they were sent before a merge.
     outdated: u64,
 }
@@ -146,12 +146,12 @@ impl Sequencer {
     #[must_use]
     pub fn new(config: SequencerConfig) -> Self {
         Self {
-            delivering: Delivering::new(config.delivery_table_max_size),
-            uniform: Uniform::new(config.uniform),
+            delivering: DeliveryState::new(config.delivery_table_max_size),
+            uniform: UniformDelivery::new(config.uniform),
             config,
             view: None,
-            own: OwnMessages::default(),
-            ordering: Ordering::default(),
+            own_messages: OwnMessages::default(),
+            ordering: OrderingQueue::default(),
             in_flow_control: None,
             next_key: 1,
             refused: FragmentRefusal::default(),
@@ -167,23 +167,24 @@ impl Sequencer {
     }
 
     /// Returns whether `local` is the sequencer.
-    fn orders(&self, local: Uuid) -> bool {
+    fn is_sequencer(&self, local: Uuid) -> bool {
         self.sequencer() == Some(local)
     }
 
     /// Returns whether this layer has processed the view that GMS has installed.
-    fn is_settled(&self, cx: &Cx<'_>) -> bool {
+    fn has_current_view(&self, cx: &Cx<'_>) -> bool {
         let here = self.view.as_ref().map(|v| v.id);
         here.is_some() && here == cx.group().view.as_ref().map(|v| v.id)
     }
 
     /// Sends queued messages until one blocks in flow control.
-    fn pump(&mut self, cx: &mut Cx<'_>) {
-        if self.in_flow_control.is_none() && self.is_settled(cx) {
-            let orders = self.orders(cx.local());
+    fn send_queued(&mut self, cx: &mut Cx<'_>) {
+        if self.in_flow_control.is_none() && self.has_current_view(cx) {
+            let is_sequencer = self.is_sequencer(cx.local());
             #[cfg(feature = "mutants")]
-            let orders = orders || cx.mutant(crate::stack::mutants::Mutant::EverybodyOrders);
-            match orders {
+            let is_sequencer =
+                is_sequencer || cx.mutant(crate::stack::mutants::Mutant::EverybodyOrders);
+            match is_sequencer {
                 true => self.order_waiting(cx),
                 false => self.forward_waiting(cx),
             }
@@ -191,23 +192,23 @@ impl Sequencer {
         self.notify_writable(cx);
     }
 
-    /// Schedules [`Sequencer::pump`] for after the stack has processed the events and messages that
-    /// the current handler has emitted.
+    /// Schedules [`Sequencer::send_queued`] for after the stack has processed the events and
+    /// messages that the current handler has emitted.
     ///
     /// An emitted view or delivery can make the layers above send a new message. If queued messages
     /// were sent right away, the new one could overtake them, and receivers would then discard them
     /// as duplicates because of their lower seqnos.
-    fn pump_after_emissions(&mut self, cx: &mut Cx<'_>) {
-        if self.own.waiting() == 0 && self.ordering.waiting() == 0 {
+    fn schedule_send_queued(&mut self, cx: &mut Cx<'_>) {
+        if self.own_messages.waiting() == 0 && self.ordering.waiting() == 0 {
             return self.notify_writable(cx);
         }
-        let token = cx.own_token_for(PUMP, None);
+        let token = cx.own_token_for(RESUME_SENDING, None);
         cx.resolve(token, Ok(()));
     }
 
     /// Emits `Writable` when the queue stops being full.
     fn notify_writable(&mut self, cx: &mut Cx<'_>) {
-        let full = self.own.is_full();
+        let full = self.own_messages.is_full();
         if core::mem::replace(&mut self.was_full, full) && !full {
             cx.raise(Dir::Up, FlowEvent::Writable);
         }
@@ -215,10 +216,10 @@ impl Sequencer {
 
     /// Returns this layer's capacity for application messages.
     fn capacity(&self) -> SendCapacity {
-        let immediate = self.in_flow_control.is_none() && self.own.waiting() == 0;
-        let (free_bytes, free_messages) = self.own.free();
+        let immediate = self.in_flow_control.is_none() && self.own_messages.waiting() == 0;
+        let (free_bytes, free_messages) = self.own_messages.free();
         SendCapacity {
-            queue_open: !self.own.is_full(),
+            queue_open: !self.own_messages.is_full(),
             immediate,
             credit: if immediate { free_bytes } else { 0 },
             free_bytes,
@@ -237,8 +238,8 @@ impl Sequencer {
         let key = self.next_key;
         self.next_key += 1;
         let op = match origin {
-            Origin::OwnMessages => self.own.next_op(),
-            Origin::Forwarded(_) | Origin::Nothing => None,
+            Origin::OwnMessages => self.own_messages.next_op(),
+            Origin::Forwarded(_) | Origin::AlreadyOrdered => None,
         };
         let dest = m.dest.as_ref().and_then(wire::Address::uuid);
         let by = capacity_below(dest, m.length(), cx).map(|r| r.limited_by).unwrap_or_default();
@@ -262,50 +263,54 @@ impl Sequencer {
         // its earlier term. Without tail repair it cannot tell them from new ones, so this member
         // announces below that it restarts its forwarding.
         let returns =
-            self.delivering.is_departed_sequencer(next) && !capabilities::repairs_tails(local);
+            self.delivering.is_past_sequencer(next) && !capabilities::repairs_tails(local);
         if let Some(before) = before.as_deref().filter(|_| former == Some(local) && next != local) {
             self.ordering.end_term(before);
             stale_order::announce_end_of_term(view, cx);
         }
-        self.delivering.enter(former, view, local);
+        self.delivering.on_view(former, view, local);
         self.ordering.forget_leavers(view, cx);
-        self.ordering.reunite(view, cx);
+        self.ordering.await_restarts(view, cx);
         self.deliver_view(before.as_deref(), view, cx);
         // Forwarding restarts if the sequencer has changed. It also restarts if a merge reunites
         // this member with the same sequencer, which has missed the forwards sent during the
         // partition.
-        if former != Some(next) || view.reunites(local, next) {
+        if former != Some(next) || view.merges_from_different_views(local, next) {
             if let Some(BlockedMessage { origin: Origin::Forwarded(f), .. }) =
                 self.in_flow_control.take()
             {
-                f.settle(cx);
+                f.return_credit(cx);
             }
             self.ordering.resign(cx);
             let kept = former.is_none() || self.config.flush_forward_table;
             #[cfg(feature = "mutants")]
             let kept = kept && !cx.mutant(crate::stack::mutants::Mutant::ForwardedOnce);
-            let announced =
-                (view.reunites(local, next) || returns) && capabilities::is_rgroups(next);
-            let announced = announced.then(|| ordering::view_number(view));
+            let pending_restart_view = (view.merges_from_different_views(local, next) || returns)
+                && capabilities::is_rgroups(next);
+            let pending_restart_view = pending_restart_view.then(|| ordering::view_number(view));
             let rewinds = kept;
             #[cfg(feature = "mutants")]
             let rewinds =
                 rewinds && !cx.mutant(crate::stack::mutants::Mutant::FragmentsNotRepeated);
             if rewinds {
-                self.own.rewind();
+                self.own_messages.rewind();
             }
-            self.own.restart(kept, Pace::towards(next), announced);
+            self.own_messages.restart(
+                kept,
+                ForwardingMode::for_sequencer(next),
+                pending_restart_view,
+            );
             cx.disarm(REPEAT);
             if next == local {
-                self.ordering.take_over(self.own.waiting());
+                self.ordering.take_over(self.own_messages.waiting());
             }
         }
-        self.deliver_early(cx);
+        self.deliver_buffered(cx);
         self.drop_held_and_delivered(cx);
         if next == local {
             self.ordering.order_held();
         }
-        self.pump_after_emissions(cx);
+        self.schedule_send_queued(cx);
     }
 
     fn header(kind: SequencerKind, seqno: i64, flush_ack: bool) -> Header {
@@ -325,7 +330,7 @@ fn capacity_below(dest: Option<Uuid>, bytes: usize, cx: &Cx<'_>) -> Option<SendC
 
 /// The credit that can be spent without querying flow control again.
 #[derive(Debug)]
-struct Budget {
+struct CreditBudget {
     dest: Option<Uuid>,
     /// The remaining credit in bytes, or `None` before flow control is first queried.
     left: Option<u64>,
@@ -334,7 +339,7 @@ struct Budget {
 /// The minimum cost of a message between rgroups members, in bytes.
 const MIN_COST: u64 = 128;
 
-impl Budget {
+impl CreditBudget {
     fn of(dest: Option<Uuid>) -> Self {
         Self { dest, left: None }
     }
@@ -381,15 +386,15 @@ impl Protocol for Sequencer {
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
-        self.own.close(cx);
+        self.own_messages.close(cx);
         self.ordering.close(cx);
         self.delivering.close(cx);
         if let Some(BlockedMessage { origin: Origin::Forwarded(f), .. }) =
             self.in_flow_control.take()
         {
-            f.settle(cx);
+            f.return_credit(cx);
         }
-        self.uniform = Uniform::new(self.config.uniform);
+        self.uniform = UniformDelivery::new(self.config.uniform);
         self.view = None;
     }
 
@@ -446,15 +451,15 @@ impl Protocol for Sequencer {
     }
 
     fn on_sent(&mut self, key: u64, result: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
-        if key == PUMP {
-            return self.pump(cx);
+        if key == RESUME_SENDING {
+            return self.send_queued(cx);
         }
         let Some(BlockedMessage { origin, .. }) = self.in_flow_control.take_if(|l| l.key == key)
         else {
             return;
         };
         match (origin, result) {
-            (Origin::OwnMessages, Ok(())) => self.own.admitted(cx),
+            (Origin::OwnMessages, Ok(())) => self.own_messages.admitted(cx),
             // The sequencer is gone, so the message goes to the next one.
             (Origin::OwnMessages, Err(SendRefusal::NotMember(_) | SendRefusal::Closed)) => {}
             // Flow control refused the queued message because the view changed. It is the first to
@@ -462,19 +467,19 @@ impl Protocol for Sequencer {
             (Origin::OwnMessages, Err(SendRefusal::WouldBlock { .. })) => {
                 self.ordering.requeue_own()
             }
-            (Origin::OwnMessages, Err(why)) => self.own.give_up_next(why, cx),
+            (Origin::OwnMessages, Err(why)) => self.own_messages.refuse_next(why, cx),
             (Origin::Forwarded(f), Err(SendRefusal::WouldBlock { .. })) => {
                 self.requeue(f, cx);
             }
-            (Origin::Forwarded(f), _) => f.settle(cx),
-            (Origin::Nothing, _) => {}
+            (Origin::Forwarded(f), _) => f.return_credit(cx),
+            (Origin::AlreadyOrdered, _) => {}
         }
-        self.pump(cx);
+        self.send_queued(cx);
     }
 
     fn on_consumed(&mut self, consumed: &Consumed, cx: &mut Cx<'_>) {
-        if let Some(owed) = self.delivering.owed(consumed) {
-            cx.mark_consumed(owed);
+        if let Some(sequencer_credit) = self.delivering.sequencer_credit(consumed) {
+            cx.mark_consumed(sequencer_credit);
         }
     }
 
@@ -488,15 +493,17 @@ impl Protocol for Sequencer {
             {
                 self.uniform.delivered().and_then(|value| reply.send(value))
             }
-            Query::Unsent(reply) if self.own.len() > 0 || self.uniform.holds(group.local) => {
+            Query::Unsent(reply)
+                if self.own_messages.len() > 0 || self.uniform.holds(group.local) =>
+            {
                 let by = match &self.in_flow_control {
                     Some(blocked) => blocked.by.clone(),
                     None => self.sequencer().into_iter().collect(),
                 };
-                reply.send(Outstanding { count: self.own.len() as u64, by })
+                reply.send(Outstanding { count: self.own_messages.len() as u64, by })
             }
             Query::Queued(filter, reply) if filter.dest.is_none() => {
-                filter.answer(reply, self.own.queued())
+                filter.answer(reply, self.own_messages.queued())
             }
             Query::HeldForView(of, reply) if self.delivering.holds(*of, self.sequencer()) => {
                 reply.send(true)
@@ -512,23 +519,23 @@ impl Protocol for Sequencer {
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         let c = &self.counters;
         out("is_coord", u64::from(self.ordering.is_sequencer()));
-        out("ack_mode", u64::from(self.own.acks().is_some()));
-        out("num_acks", u64::from(self.own.acks().unwrap_or(0)));
+        out("ack_mode", u64::from(self.own_messages.stop_and_wait_acks().is_some()));
+        out("num_acks", u64::from(self.own_messages.stop_and_wait_acks().unwrap_or(0)));
         out("forwarded_msgs", c.forwarded);
         out("bcast_msgs", c.broadcast);
         out("received_forwards", c.received_forwards);
         out("received_bcasts", c.received_broadcasts);
         out("delivered_bcasts", c.delivered);
-        out("forward_table_size", self.own.len() as u64);
-        out("waiting_messages", self.own.waiting() as u64);
-        out("waiting_bytes", self.own.waiting_bytes());
+        out("forward_table_size", self.own_messages.len() as u64);
+        out("waiting_messages", self.own_messages.waiting() as u64);
+        out("waiting_bytes", self.own_messages.waiting_bytes());
         out("waiting_forwards", self.ordering.waiting() as u64);
         out("held_forwards", self.ordering.held() as u64);
-        out("held_bcasts", self.delivering.early() as u64);
+        out("held_bcasts", self.delivering.buffered_before_view() as u64);
         out("waiting_for_all", self.uniform.len() as u64);
         out("duplicates", c.duplicates);
         out("forwards_repeated", c.repeated);
-        out("passed_over", c.passed_over);
+        out("passed_over", c.skipped_by_sequencer);
         out("outdated_forwards", c.outdated);
     }
 }

@@ -4,7 +4,7 @@
 //! sequencer yet can receive forwards from a sender that has already installed the next view. It
 //! holds them until it installs that view, or until they are delivered through another sequencer.
 
-use super::{Budget, Origin, Sequencer, forwarding, runs};
+use super::{CreditBudget, Origin, Sequencer, forwarding, runs};
 use crate::types::capabilities;
 use crate::types::message_run::{MessageRun, Order};
 use crate::wire::header::{SequencerHeader, SequencerKind};
@@ -25,18 +25,18 @@ const MAX_RUN_BYTES: usize = 256_000;
 
 /// The messages that wait to be ordered.
 #[derive(Debug, Default)]
-pub(super) struct Ordering {
+pub(super) struct OrderingQueue {
     /// At the sequencer: the messages to multicast, in order.
-    queue: VecDeque<Slot>,
+    queue: VecDeque<QueueEntry>,
     is_sequencer: bool,
     /// At other members: the forwards that arrived before their view.
     held: VecDeque<Forwarded>,
-    /// The members that the merged view numbered `since` reunited with this sequencer, and that
-    /// have not yet announced a restart of their forwarding. Their forwards are dropped until then:
-    /// earlier ones may have been lost in the partition, and the restart resends all of them in
-    /// order.
+    /// The members that the merged view numbered `merge_view_number` reunited with this sequencer,
+    /// and that have not yet announced a restart of their forwarding. Their forwards are dropped
+    /// until then: earlier ones may have been lost in the partition, and the restart resends all of
+    /// them in order.
     awaiting_restart: BTreeSet<Uuid>,
-    since: i64,
+    merge_view_number: i64,
     /// Members that forwarded to this member before it was replaced as the sequencer, until they
     /// restart their forwarding.
     former_clients: BTreeSet<Uuid>,
@@ -46,11 +46,11 @@ pub(super) struct Ordering {
 
 /// An entry in the sequencer's queue.
 #[derive(Debug)]
-enum Slot {
+enum QueueEntry {
     /// This member's next message.
     OwnMessages,
     /// Another member's message.
-    Of(Forwarded),
+    Forwarded(Forwarded),
 }
 
 /// A message that a member has forwarded.
@@ -63,7 +63,7 @@ pub(super) struct Forwarded {
     /// The view number, if the sender restarts its forwarding with this message.
     restart_view: Option<i64>,
     /// Whether the message was meant for an earlier term of this member as the sequencer.
-    late: bool,
+    for_earlier_term: bool,
     payload: Body,
     receipt: Receipt,
 }
@@ -73,21 +73,22 @@ impl Forwarded {
         Consumed::one(self.from, self.receipt)
     }
 
-    /// Adds the message's credit to `settled`, the credit that the caller returns in one step.
-    fn add_to(&self, settled: &mut Vec<Consumed>) {
+    /// Adds the message's credit to `credit_to_return`, the credit that the caller returns in one
+    /// step.
+    fn add_to(&self, credit_to_return: &mut Vec<Consumed>) {
         let c = self.consumed();
-        if c.pool != Pool::Exempt && !settled.last_mut().is_some_and(|l| l.absorb(&c)) {
-            settled.push(c);
+        if c.pool != Pool::Exempt && !credit_to_return.last_mut().is_some_and(|l| l.absorb(&c)) {
+            credit_to_return.push(c);
         }
     }
 
     /// Returns the message's credit, once it is sent or dropped.
-    pub(super) fn settle(&self, cx: &mut Cx<'_>) {
-        settle(self.consumed(), cx);
+    pub(super) fn return_credit(&self, cx: &mut Cx<'_>) {
+        return_credit(self.consumed(), cx);
     }
 
     /// Returns the payload if it fully describes the message, so that it can be part of a run.
-    fn bare(&self) -> Option<&Bytes> {
+    fn plain_payload(&self) -> Option<&Bytes> {
         let Body::Bytes(Some(bytes)) = &self.payload else { return None };
         (!self.acknowledge && Wrapped::read(bytes)?.seqno == self.seqno).then_some(bytes)
     }
@@ -104,7 +105,7 @@ impl Forwarded {
     }
 }
 
-impl Ordering {
+impl OrderingQueue {
     pub(super) fn is_sequencer(&self) -> bool {
         self.is_sequencer
     }
@@ -118,26 +119,26 @@ impl Ordering {
     }
 
     pub(super) fn queue_own(&mut self) {
-        self.queue.push_back(Slot::OwnMessages);
+        self.queue.push_back(QueueEntry::OwnMessages);
     }
 
     /// Requeues this member's message that had no credit in the previous view.
     pub(super) fn requeue_own(&mut self) {
         if self.is_sequencer {
-            self.queue.push_front(Slot::OwnMessages);
+            self.queue.push_front(QueueEntry::OwnMessages);
         }
     }
 
     /// Makes this member the sequencer, and queues its `own` waiting messages first.
     pub(super) fn take_over(&mut self, own: usize) {
         self.is_sequencer = true;
-        self.queue.extend((0..own).map(|_| Slot::OwnMessages));
+        self.queue.extend((0..own).map(|_| QueueEntry::OwnMessages));
     }
 
     /// Queues the forwards that arrived before the view.
     pub(super) fn order_held(&mut self) {
         let held = core::mem::take(&mut self.held);
-        self.queue.extend(held.into_iter().map(Slot::Of));
+        self.queue.extend(held.into_iter().map(QueueEntry::Forwarded));
     }
 
     /// Stops ordering and drops the queued forwards. Their senders forward them to the next
@@ -145,8 +146,8 @@ impl Ordering {
     pub(super) fn resign(&mut self, cx: &mut Cx<'_>) {
         self.is_sequencer = false;
         for slot in core::mem::take(&mut self.queue) {
-            if let Slot::Of(f) = slot {
-                f.settle(cx);
+            if let QueueEntry::Forwarded(f) = slot {
+                f.return_credit(cx);
             }
         }
     }
@@ -160,33 +161,35 @@ impl Ordering {
     /// them.
     pub(super) fn forget_leavers(&mut self, view: &View, cx: &mut Cx<'_>) {
         self.queue.retain(|t| match t {
-            Slot::OwnMessages => true,
-            Slot::Of(f) => retain_or_settle(f, view, cx),
+            QueueEntry::OwnMessages => true,
+            QueueEntry::Forwarded(f) => retain_or_return_credit(f, view, cx),
         });
-        self.held.retain(|f| retain_or_settle(f, view, cx));
+        self.held.retain(|f| retain_or_return_credit(f, view, cx));
         self.former_clients.retain(|m| view.contains(*m));
     }
 
     /// Drops the forwards of the members that `view` reunites with the sequencer, until they
     /// announce a restart. JGroups members never do, so they are exempt.
-    pub(super) fn reunite(&mut self, view: &View, cx: &mut Cx<'_>) {
+    pub(super) fn await_restarts(&mut self, view: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
-        let is_reunited = |m: &&Uuid| capabilities::is_rgroups(**m) && view.reunites(local, **m);
+        let is_reunited = |m: &&Uuid| {
+            capabilities::is_rgroups(**m) && view.merges_from_different_views(local, **m)
+        };
         self.awaiting_restart = match view.coordinator() == local {
             true => view.members.iter().filter(is_reunited).copied().collect(),
             false => BTreeSet::new(),
         };
-        self.since = view_number(view);
+        self.merge_view_number = view_number(view);
         for slot in core::mem::take(&mut self.queue) {
             match slot {
-                Slot::Of(f) if !self.is_current(&f) => f.settle(cx),
+                QueueEntry::Forwarded(f) if !self.is_current(&f) => f.return_credit(cx),
                 slot => self.queue.push_back(slot),
             }
         }
         for f in core::mem::take(&mut self.held) {
             match self.is_current(&f) {
                 true => self.held.push_back(f),
-                false => f.settle(cx),
+                false => f.return_credit(cx),
             }
         }
     }
@@ -194,7 +197,7 @@ impl Ordering {
     /// Returns whether `f` is current: its sender has restarted its forwarding since the merge, or
     /// did not have to.
     fn is_current(&mut self, f: &Forwarded) -> bool {
-        if f.restart_view == Some(self.since) {
+        if f.restart_view == Some(self.merge_view_number) {
             self.awaiting_restart.remove(&f.from);
         }
         !self.awaiting_restart.contains(&f.from)
@@ -203,7 +206,7 @@ impl Ordering {
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) {
         self.resign(cx);
         for f in core::mem::take(&mut self.held) {
-            f.settle(cx);
+            f.return_credit(cx);
         }
     }
 }
@@ -214,16 +217,16 @@ pub(super) fn view_number(view: &View) -> i64 {
 }
 
 /// Returns whether the sender of `f` is in `view`. If not, returns the credit of `f` to it.
-fn retain_or_settle(f: &Forwarded, view: &View, cx: &mut Cx<'_>) -> bool {
+fn retain_or_return_credit(f: &Forwarded, view: &View, cx: &mut Cx<'_>) -> bool {
     let is_member = view.contains(f.from);
     if !is_member {
-        f.settle(cx);
+        f.return_credit(cx);
     }
     is_member
 }
 
 /// Marks `c` as consumed, which returns its credit, unless it is exempt from flow control.
-fn settle(c: Consumed, cx: &mut Cx<'_>) {
+fn return_credit(c: Consumed, cx: &mut Cx<'_>) {
     if c.pool != Pool::Exempt {
         cx.mark_consumed(c);
     }
@@ -256,14 +259,14 @@ impl Sequencer {
             if restart_view.is_some() {
                 self.ordering.former_clients.remove(&src);
             }
-            let late = self.ordering.former_clients.contains(&src);
+            let for_earlier_term = self.ordering.former_clients.contains(&src);
             let (mut rest, mut seqno) = (bytes.clone(), seqno);
             let forwarded = |seqno, bytes, receipt| Forwarded {
                 from: src,
                 seqno,
                 acknowledge,
                 restart_view,
-                late,
+                for_earlier_term,
                 payload: Body::Bytes(Some(bytes)),
                 receipt,
             };
@@ -280,7 +283,7 @@ impl Sequencer {
             self.drop_held_and_delivered(cx);
         }
         if self.ordering.waiting() > waited {
-            self.pump(cx);
+            self.send_queued(cx);
         }
     }
 
@@ -288,13 +291,13 @@ impl Sequencer {
         self.counters.received_forwards += 1;
         if !self.ordering.is_current(&f) {
             self.counters.outdated += 1;
-            f.settle(cx);
-        } else if self.orders(cx.local()) {
-            self.ordering.queue.push_back(Slot::Of(f));
+            f.return_credit(cx);
+        } else if self.is_sequencer(cx.local()) {
+            self.ordering.queue.push_back(QueueEntry::Forwarded(f));
         } else if self.ordering.held.len() < MAX_HELD {
             self.ordering.held.push_back(f);
         } else {
-            f.settle(cx);
+            f.return_credit(cx);
             cx.drop_from_peer(DropReason::OverLimit, Some(f.from));
         }
     }
@@ -313,9 +316,9 @@ impl Sequencer {
             if !seen.has(f.from, f.seqno) {
                 return true;
             }
-            f.settle(cx);
+            f.return_credit(cx);
             f.receipt = Receipt::default();
-            !capabilities::repairs_tails(f.from) && !f.late
+            !capabilities::repairs_tails(f.from) && !f.for_earlier_term
         });
     }
 
@@ -324,34 +327,35 @@ impl Sequencer {
     pub(super) fn requeue(&mut self, f: Forwarded, cx: &mut Cx<'_>) {
         let of_member = self.view.as_ref().is_some_and(|v| v.contains(f.from));
         match of_member && self.ordering.is_sequencer {
-            true => self.ordering.queue.push_front(Slot::Of(f)),
-            false => f.settle(cx),
+            true => self.ordering.queue.push_front(QueueEntry::Forwarded(f)),
+            false => f.return_credit(cx),
         }
     }
 
     /// Multicasts the queued messages in order.
     pub(super) fn order_waiting(&mut self, cx: &mut Cx<'_>) {
-        let mut budget = Budget::of(None);
-        let mut settled: Vec<Consumed> = Vec::new();
+        let mut budget = CreditBudget::of(None);
+        let mut credit_to_return: Vec<Consumed> = Vec::new();
         loop {
-            if self.ordering.waiting() > 1 && self.order_run(&mut budget, &mut settled, cx) {
+            if self.ordering.waiting() > 1 && self.order_run(&mut budget, &mut credit_to_return, cx)
+            {
                 continue;
             }
             let Some(slot) = self.ordering.queue.pop_front() else { break };
             match slot {
-                Slot::OwnMessages => {
+                QueueEntry::OwnMessages => {
                     // A withdrawn message leaves its slot in the queue, so there may be no message
                     // for this slot.
-                    let Some(m) = self.own.broadcast_next() else { continue };
+                    let Some(m) = self.own_messages.broadcast_next() else { continue };
                     self.counters.broadcast += 1;
                     if !budget.admits(m.length(), cx) {
                         self.send_blocked(m, Origin::OwnMessages, cx);
                         break;
                     }
                     cx.send_down(m);
-                    self.own.admitted(cx);
+                    self.own_messages.admitted(cx);
                 }
-                Slot::Of(mut f) => {
+                QueueEntry::Forwarded(mut f) => {
                     let m = f.broadcast();
                     self.counters.broadcast += 1;
                     if !budget.admits(m.length(), cx) {
@@ -360,35 +364,35 @@ impl Sequencer {
                         break;
                     }
                     cx.send_down(m);
-                    f.add_to(&mut settled);
+                    f.add_to(&mut credit_to_return);
                 }
             }
         }
-        settled.into_iter().for_each(|c| cx.mark_consumed(c));
+        credit_to_return.into_iter().for_each(|c| cx.mark_consumed(c));
     }
 
     /// Multicasts the next messages as a run, as far as they qualify. Returns whether any were
     /// sent.
     fn order_run(
         &mut self,
-        budget: &mut Budget,
-        settled: &mut Vec<Consumed>,
+        budget: &mut CreditBudget,
+        credit_to_return: &mut Vec<Consumed>,
         cx: &mut Cx<'_>,
     ) -> bool {
         let (mut payloads, mut bytes) = (Vec::new(), 0);
         while let Some(slot) = self.ordering.queue.front().filter(|_| bytes < MAX_RUN_BYTES) {
             let payload = match slot {
-                Slot::Of(f) => f.bare().cloned(),
-                Slot::OwnMessages => self
-                    .own
+                QueueEntry::Forwarded(f) => f.plain_payload().cloned(),
+                QueueEntry::OwnMessages => self
+                    .own_messages
                     .next_plain_messages()
                     .next()
                     .map(|own| wrap(own, &mut self.ordering.chunk)),
             };
             let Some(payload) = payload.filter(|p| budget.admits(p.len(), cx)) else { break };
             match slot {
-                Slot::Of(f) => f.add_to(settled),
-                Slot::OwnMessages => self.own.admitted(cx),
+                QueueEntry::Forwarded(f) => f.add_to(credit_to_return),
+                QueueEntry::OwnMessages => self.own_messages.admitted(cx),
             }
             self.ordering.queue.pop_front();
             bytes += payload.len();
@@ -414,5 +418,5 @@ fn wrap(own: Wrapped<'_>, chunk: &mut BytesMut) -> Bytes {
 
 fn refuse(src: Uuid, m: &Message, why: DropReason, cx: &mut Cx<'_>) {
     cx.drop_from_peer(why, Some(src));
-    settle(Consumed::one(src, m.receipt), cx);
+    return_credit(Consumed::one(src, m.receipt), cx);
 }

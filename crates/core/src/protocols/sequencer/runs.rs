@@ -4,8 +4,8 @@
 //! sequencer. The sequencer multicasts each separately, as JGroups does, but they pass through the
 //! layers as a run.
 
-use super::delivering::settle;
-use super::{Budget, Sequencer};
+use super::delivering::return_credit;
+use super::{CreditBudget, Sequencer};
 use crate::protocols::flow::FragmentRefusal;
 use crate::types::capabilities;
 use crate::types::message_run::{Account, Order, message_of};
@@ -20,10 +20,10 @@ const PACKET_OVERHEAD: usize = 160;
 
 /// Splits off the first message of a forward, and returns it with the seqno of the next. Returns
 /// `None` if no other message follows.
-pub(super) fn split_off_first(several: &mut Bytes) -> Option<(Bytes, i64)> {
-    let (_, rest) = Wrapped::split(several)?;
-    let (next, length) = (Wrapped::split(rest)?.0.seqno, several.len() - rest.len());
-    Some((several.split_to(length), next))
+pub(super) fn split_off_first(batched: &mut Bytes) -> Option<(Bytes, i64)> {
+    let (_, rest) = Wrapped::split(batched)?;
+    let (next, length) = (Wrapped::split(rest)?.0.seqno, batched.len() - rest.len());
+    Some((batched.split_to(length), next))
 }
 
 impl Sequencer {
@@ -37,19 +37,19 @@ impl Sequencer {
         for payload in run.payloads.drain(..) {
             self.queue(Message { serial: run.serial, ..message_of(payload, false).into() }, cx);
         }
-        self.pump(cx);
+        self.send_queued(cx);
         RunFlow::Pass
     }
 
     /// Forwards as many messages in one unicast as the packet size and the credit allow. Returns
     /// whether any were sent.
-    pub(super) fn forward_together(
+    pub(super) fn forward_batched(
         &mut self,
         to: Uuid,
-        budget: &mut Budget,
+        budget: &mut CreditBudget,
         cx: &mut Cx<'_>,
     ) -> bool {
-        if self.own.waiting() < 2 || !capabilities::is_rgroups(to) {
+        if self.own_messages.waiting() < 2 || !capabilities::is_rgroups(to) {
             return false;
         }
         let max_len = match cx.ask_below(|reply| Query::PacketSize(reply)) {
@@ -59,7 +59,7 @@ impl Sequencer {
             _ => return false,
         };
         let (mut together, mut length) = (Vec::new(), 0);
-        for own in self.own.next_plain_messages() {
+        for own in self.own_messages.next_plain_messages() {
             let more = own.encoded_len();
             if length + more > max_len || !budget.admits(more, cx) {
                 break;
@@ -75,7 +75,7 @@ impl Sequencer {
             wire::Message::unicast(to, Body::bytes(bytes)).with_header(ProtId::SEQUENCER, header),
         );
         self.counters.forwarded += together.len() as u64;
-        (0..together.len()).for_each(|_| self.own.admitted(cx));
+        (0..together.len()).for_each(|_| self.own_messages.admitted(cx));
         true
     }
 
@@ -91,20 +91,21 @@ impl Sequencer {
             };
             let (receipt, wrapping) =
                 (run.account.receipt(&payload), (payload.len() - inner.len()) as u32);
-            let unwanted = sender == cx.local() && self.own.is_unwanted(seqno);
+            let loopback_disabled =
+                sender == cx.local() && self.own_messages.is_loopback_disabled(seqno);
             let deliverable = self.accept(sender, seqno, false, false, cx);
             let continues = |r: &MessageRun| {
                 (r.src, r.account.wrapping) == (sender, wrapping)
-                    && r.own_span().is_some_and(|(_, last)| last.wrapping_add(1) == seqno)
+                    && r.sender_seqno_range().is_some_and(|(_, last)| last.wrapping_add(1) == seqno)
             };
             if let Some(finished) = current.take_if(|r| !deliverable || !continues(r)) {
                 self.uniform.deliver_run(finished, cx);
             }
-            if unwanted {
+            if loopback_disabled {
                 cx.raise(Dir::Up, Event::skipped(run.src, first.wrapping_add(i)));
             }
             if !deliverable {
-                settle(run.src, receipt, cx);
+                return_credit(run.src, receipt, cx);
                 continue;
             }
             let current = current.get_or_insert_with(|| {
@@ -117,7 +118,7 @@ impl Sequencer {
                         wrapping,
                         ..run.account
                     },
-                    order: Order::By { sequencer: run.src, own: seqno },
+                    order: Order::By { sequencer: run.src, sender_seqno: seqno },
                     ..MessageRun::sent(sender, Vec::new())
                 }
             });
@@ -129,7 +130,7 @@ impl Sequencer {
         }
         self.stream_advanced(cx);
         self.delivering.drop_outdated(cx);
-        self.pump_after_emissions(cx);
+        self.schedule_send_queued(cx);
         RunFlow::Pass
     }
 
@@ -139,7 +140,7 @@ impl Sequencer {
         let of_member = |p: &Bytes| Wrapped::read(p).is_some_and(|w| cx.is_member(w.sender));
         run.order == Order::Wrapped
             && self.sequencer() == Some(run.src)
-            && !self.delivering.waits()
+            && !self.delivering.is_waiting_for_view()
             && run.payloads.iter().all(of_member)
     }
 }

@@ -14,7 +14,7 @@ const MAX_FORMER: usize = 256;
 
 /// The delivered seqnos of all senders.
 #[derive(Debug)]
-pub(super) struct Seen {
+pub(super) struct DeliveredSeqnos {
     /// The number of seqnos recorded individually per JGroups sender.
     window: usize,
     senders: BTreeMap<Uuid, Seqnos>,
@@ -31,7 +31,7 @@ struct Seqnos {
     last: VecDeque<bool>,
 }
 
-impl Seen {
+impl DeliveredSeqnos {
     pub(super) fn new(window: u32) -> Self {
         let window = usize::try_from(window).unwrap_or(usize::MAX).max(1);
         Self { window, senders: BTreeMap::new(), former: VecDeque::new() }
@@ -53,7 +53,7 @@ impl Seen {
     }
 
     /// Records the delivery of `seqno`. Returns false if it is a duplicate.
-    pub(super) fn note(&mut self, sender: Uuid, seqno: i64) -> bool {
+    pub(super) fn record(&mut self, sender: Uuid, seqno: i64) -> bool {
         let in_order = capabilities::is_rgroups(sender);
         if in_order && let Some(seqnos) = self.senders.get_mut(&sender) {
             let before = seqnos.highest;
@@ -86,7 +86,7 @@ impl Seen {
     }
 
     /// Updates the departed members for a new view, and forgets the oldest beyond the limit.
-    pub(super) fn enter(&mut self, view: &View) {
+    pub(super) fn on_view(&mut self, view: &View) {
         self.former.retain(|m| !view.contains(*m));
         for m in self.senders.keys() {
             if !view.contains(*m) && !self.former.contains(m) {
@@ -104,47 +104,47 @@ impl Seen {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::cluster::tagged;
+    use crate::testing::cluster::rgroups_uuid;
     use crate::testing::test_stack::id;
 
     #[test]
     fn lower_seqnos_of_rgroups_sender_count_as_delivered() {
-        let mut seen = Seen::new(10);
-        assert!(seen.note(tagged(1), 5) && seen.note(tagged(1), 7));
-        assert!([5, 6, 7, i64::MIN].iter().all(|n| seen.has(tagged(1), *n)));
-        assert!(!seen.note(tagged(1), 6) && seen.note(tagged(1), 8));
+        let mut seen = DeliveredSeqnos::new(10);
+        assert!(seen.record(rgroups_uuid(1), 5) && seen.record(rgroups_uuid(1), 7));
+        assert!([5, 6, 7, i64::MIN].iter().all(|n| seen.has(rgroups_uuid(1), *n)));
+        assert!(!seen.record(rgroups_uuid(1), 6) && seen.record(rgroups_uuid(1), 8));
     }
 
     #[test]
     fn jgroups_seqnos_may_arrive_out_of_order() {
-        let mut seen = Seen::new(10);
+        let mut seen = DeliveredSeqnos::new(10);
         for n in [5, 7, 3, 6, 4] {
-            assert!(seen.note(id(1), n), "{n}");
-            assert!(!seen.note(id(1), n), "{n}");
+            assert!(seen.record(id(1), n), "{n}");
+            assert!(!seen.record(id(1), n), "{n}");
         }
         assert!(!seen.has(id(1), 2) && !seen.has(id(1), 8));
     }
 
     #[test]
     fn seqnos_older_than_the_table_count_as_delivered() {
-        let mut seen = Seen::new(4);
-        assert!((1..=10).all(|n| seen.note(id(1), n)));
-        assert!(seen.note(id(1), i64::MAX), "a jump evicts earlier seqnos");
-        assert!(!seen.note(id(1), 11));
-        assert!(seen.note(id(1), i64::MAX - 3) && !seen.note(id(1), i64::MAX - 4));
+        let mut seen = DeliveredSeqnos::new(4);
+        assert!((1..=10).all(|n| seen.record(id(1), n)));
+        assert!(seen.record(id(1), i64::MAX), "a jump evicts earlier seqnos");
+        assert!(!seen.record(id(1), 11));
+        assert!(seen.record(id(1), i64::MAX - 3) && !seen.record(id(1), i64::MAX - 4));
     }
 
     #[test]
     fn departed_members_are_remembered_up_to_a_limit() {
-        let mut seen = Seen::new(4);
-        seen.note(tagged(1), 5);
-        seen.enter(&View::new(1, tagged(9), [tagged(9)]));
-        assert!(!seen.note(tagged(1), 5));
+        let mut seen = DeliveredSeqnos::new(4);
+        seen.record(rgroups_uuid(1), 5);
+        seen.on_view(&View::new(1, rgroups_uuid(9), [rgroups_uuid(9)]));
+        assert!(!seen.record(rgroups_uuid(1), 5));
         for n in 100..100 + MAX_FORMER as u64 {
-            seen.note(tagged(n), 1);
+            seen.record(rgroups_uuid(n), 1);
         }
-        seen.enter(&View::new(2, tagged(9), [tagged(9)]));
+        seen.on_view(&View::new(2, rgroups_uuid(9), [rgroups_uuid(9)]));
         assert_eq!(seen.senders.len(), MAX_FORMER);
-        assert!(!seen.has(tagged(1), 5));
+        assert!(!seen.has(rgroups_uuid(1), 5));
     }
 }

@@ -22,8 +22,9 @@ pub(crate) fn void_if_sequencer_replaced(m: &mut wire::Message, cx: &Cx<'_>) {
     let members = cx.group().members();
     // An author that a merge brings back forwards the message again, unless its partition has
     // delivered it.
-    let reunited =
-        |author| cx.group().view.as_ref().is_some_and(|v| v.reunites(cx.local(), author));
+    let reunited = |author| {
+        cx.group().view.as_ref().is_some_and(|v| v.merges_from_different_views(cx.local(), author))
+    };
     if let Some((author, _)) = origin(cx.local(), m)
         && (members.first() != Some(&cx.local()) || reunited(author))
         && members.iter().all(|m| capabilities::is_rgroups(*m))

@@ -1,13 +1,14 @@
 //! Uniform total order: a message is delivered only once every member has received it (decision
 //! 039; "safe" delivery in Totem and Spread).
 //!
-//! Members report their position in the sequencer's stream once per turn (one event-loop
+//! A member's *position* is the highest seqno up to which it has received the sequencer's
+//! multicasts. Members report their position to the sequencer once per turn (one event-loop
 //! iteration), and the sequencer multicasts the minimum. Reporting is on demand: a member with
 //! `uniform` set reports first in each view, and the others follow. Messages that are still held
 //! when the view ends are delivered after [`AppEvent::NotUniform`].
 
 use crate::types::capabilities;
-use crate::types::message::multicast_number;
+use crate::types::message::multicast_seqno;
 use crate::wire::header::Sequencer2Header;
 use crate::wire::{Body, Flags, Header, ProtId};
 use crate::{
@@ -20,35 +21,35 @@ pub(super) const ADVANCE: TimerKey = TimerKey(2);
 
 /// The header type of a position report, in addition to SEQUENCER2's own types. A member reports
 /// its own position, and the sequencer the minimum of all.
-const POSITION: u8 = 3;
+const PROGRESS_REPORT: u8 = 3;
 /// A position below every seqno.
-const NO_POSITION: i64 = -1;
+const NOTHING_RECEIVED: i64 = -1;
 
 /// A view number, and a position in the stream of that view's sequencer.
-type Position = (u64, i64);
+type ViewAndSeqno = (u64, i64);
 
 /// The held messages and the reported positions.
 #[derive(Debug, Default)]
-pub(super) struct Uniform {
+pub(super) struct UniformDelivery {
     enabled: bool,
-    held: VecDeque<Held>,
-    /// The latest position that each member has reported. `of_sequencers` likewise holds the latest
-    /// minimum that each sequencer has announced. Both may refer to a view that is not installed
-    /// yet.
-    of_members: BTreeMap<Uuid, Position>,
-    of_sequencers: BTreeMap<Uuid, Position>,
-    in_view: InView,
+    held: VecDeque<HeldMessages>,
+    /// The latest position that each member has reported. `sequencer_minimums` likewise holds the
+    /// latest minimum that each sequencer has announced. Both may refer to a view that is not
+    /// installed yet.
+    member_reports: BTreeMap<Uuid, ViewAndSeqno>,
+    sequencer_minimums: BTreeMap<Uuid, ViewAndSeqno>,
+    in_view: PerViewState,
     /// The seqno of each member's last multicast that bypassed total order. It is kept across
     /// views, because such a message from the next sequencer can be delivered before the view in
     /// which that member becomes the sequencer.
-    passed: BTreeMap<Uuid, i64>,
+    last_unordered_seqno: BTreeMap<Uuid, i64>,
 }
 
 /// The state that is reset at each view change.
 #[derive(Debug, Default)]
-struct InView {
+struct PerViewState {
     /// Whether this member has reported its position and no ordered message has arrived since.
-    acknowledged: bool,
+    reported: bool,
     /// At the sequencer: the minimum position that it last multicast.
     announced: Option<i64>,
     /// Whether [`AppEvent::NotUniform`] was emitted.
@@ -57,8 +58,8 @@ struct InView {
 
 /// Consecutive ordered messages that wait until every member has received them.
 #[derive(Debug)]
-struct Held {
-    messages: Ordered,
+struct HeldMessages {
+    messages: OrderedMessages,
     /// The first seqno in the sequencer's stream. Like `last`, it is 0 for messages left over from
     /// an earlier sequencer.
     first: i64,
@@ -66,35 +67,35 @@ struct Held {
 }
 
 #[derive(Debug)]
-enum Ordered {
+enum OrderedMessages {
     Batch(Batch),
     Run(MessageRun),
 }
 
-impl Ordered {
+impl OrderedMessages {
     fn deliver(self, cx: &mut Cx<'_>) {
         match self {
-            Ordered::Batch(batch) => cx.deliver_up(batch),
-            Ordered::Run(run) => cx.run_up(run),
+            OrderedMessages::Batch(batch) => cx.deliver_up(batch),
+            OrderedMessages::Run(run) => cx.run_up(run),
         }
     }
 
     fn src(&self) -> Uuid {
         match self {
-            Ordered::Batch(batch) => batch.src,
-            Ordered::Run(run) => run.src,
+            OrderedMessages::Batch(batch) => batch.src,
+            OrderedMessages::Run(run) => run.src,
         }
     }
 
     fn len(&self) -> usize {
         match self {
-            Ordered::Batch(batch) => batch.len(),
-            Ordered::Run(run) => run.len(),
+            OrderedMessages::Batch(batch) => batch.len(),
+            OrderedMessages::Run(run) => run.len(),
         }
     }
 }
 
-impl Uniform {
+impl UniformDelivery {
     pub(super) fn new(enabled: bool) -> Self {
         Self { enabled, ..Self::default() }
     }
@@ -106,27 +107,29 @@ impl Uniform {
         }
         let sequencer = cx.group().members().first();
         let number = |m: Option<&crate::Message>| {
-            let place = m.and_then(|m| m.numbered(batch.src));
-            place.filter(|(by, _)| Some(by) == sequencer).map_or(0, |(_, n)| n)
+            let sender_and_seqno = m.and_then(|m| m.numbered(batch.src));
+            sender_and_seqno.filter(|(by, _)| Some(by) == sequencer).map_or(0, |(_, n)| n)
         };
         let (first, last) = (number(batch.messages().first()), number(batch.messages().last()));
-        self.held.push_back(Held { messages: Ordered::Batch(batch), first, last });
+        self.held.push_back(HeldMessages { messages: OrderedMessages::Batch(batch), first, last });
     }
 
-    /// Like [`Uniform::deliver`], for a run (consecutive multicasts processed as a unit).
+    /// Like [`UniformDelivery::deliver`], for a run (consecutive multicasts processed as a unit).
     pub(super) fn deliver_run(&mut self, run: MessageRun, cx: &mut Cx<'_>) {
         match run.span().filter(|_| self.enabled) {
-            Some((_, first, last)) => {
-                self.held.push_back(Held { messages: Ordered::Run(run), first, last })
-            }
+            Some((_, first, last)) => self.held.push_back(HeldMessages {
+                messages: OrderedMessages::Run(run),
+                first,
+                last,
+            }),
             None => cx.run_up(run),
         }
     }
 
     /// Schedules a report after the stream has advanced or a view has begun.
     pub(super) fn schedule_report(&mut self, cx: &mut Cx<'_>) {
-        self.in_view.acknowledged = false;
-        if self.enabled || !self.of_members.is_empty() || !self.of_sequencers.is_empty() {
+        self.in_view.reported = false;
+        if self.enabled || !self.member_reports.is_empty() || !self.sequencer_minimums.is_empty() {
             cx.arm(ADVANCE, cx.now);
         }
     }
@@ -134,17 +137,18 @@ impl Uniform {
     /// Takes the position reports out of a batch.
     pub(super) fn receive(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
-        let known = if batch.multicast { &mut self.of_sequencers } else { &mut self.of_members };
+        let reports =
+            if batch.multicast { &mut self.sequencer_minimums } else { &mut self.member_reports };
         batch.retain(|m| {
-            let Some(Header::Sequencer2(Sequencer2Header { kind: POSITION, seqno, .. })) =
+            let Some(Header::Sequencer2(Sequencer2Header { kind: PROGRESS_REPORT, seqno, .. })) =
                 m.headers.get(ProtId::SEQUENCER2)
             else {
                 return true;
             };
             match m.body.as_bytes().and_then(|b| b[..].try_into().ok()) {
                 Some(view) => {
-                    let position = (u64::from_be_bytes(view), *seqno);
-                    known.entry(src).and_modify(|r| *r = position.max(*r)).or_insert(position);
+                    let progress = (u64::from_be_bytes(view), *seqno);
+                    reports.entry(src).and_modify(|r| *r = progress.max(*r)).or_insert(progress);
                     cx.arm(ADVANCE, cx.now);
                 }
                 None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
@@ -156,10 +160,10 @@ impl Uniform {
 
     /// Records multicasts that bypass total order.
     pub(super) fn record_bypassing(&mut self, batch: &Batch) {
-        let numbers = batch.messages().iter().filter_map(|m| multicast_number(m));
+        let numbers = batch.messages().iter().filter_map(|m| multicast_seqno(m));
         if let Some(last) = numbers.max() {
-            let passed = self.passed.entry(batch.src).or_default();
-            *passed = last.max(*passed);
+            let last_unordered_seqno = self.last_unordered_seqno.entry(batch.src).or_default();
+            *last_unordered_seqno = last.max(*last_unordered_seqno);
         }
     }
 
@@ -169,40 +173,40 @@ impl Uniform {
             return self.release_held(cx);
         }
         let (sequencer, number) = (view.coordinator(), view.id.id);
-        let here = cx
+        let received_locally = cx
             .ask_below(|reply| Query::DeliveredUpTo { of: sequencer, multicast: true, reply })
             .unwrap_or_default();
-        let everywhere = position(&self.of_sequencers, sequencer, view);
+        let received_by_all = progress(&self.sequencer_minimums, sequencer, view);
         if sequencer == cx.local() {
-            let others = view.members[1..].iter().map(|m| position(&self.of_members, *m, view));
+            let others = view.members[1..].iter().map(|m| progress(&self.member_reports, *m, view));
             let enabled = self.enabled || others.clone().any(|n| n.is_some());
             // The sequencer updates its own position only after new ordered messages. Its
             // announcements also advance its stream, so otherwise each announcement would trigger
             // another one.
-            if !core::mem::replace(&mut self.in_view.acknowledged, true) {
-                self.of_members.insert(sequencer, (number, here));
+            if !core::mem::replace(&mut self.in_view.reported, true) {
+                self.member_reports.insert(sequencer, (number, received_locally));
             }
-            let all = view.members.iter().map(|m| position(&self.of_members, *m, view));
-            let lowest = all.min().flatten().unwrap_or(NO_POSITION);
+            let all = view.members.iter().map(|m| progress(&self.member_reports, *m, view));
+            let lowest = all.min().flatten().unwrap_or(NOTHING_RECEIVED);
             if enabled && self.in_view.announced.replace(lowest) != Some(lowest) {
                 cx.send_down(message(None, (number, lowest)));
             }
-        } else if (self.enabled || everywhere.is_some())
-            && !core::mem::replace(&mut self.in_view.acknowledged, true)
+        } else if (self.enabled || received_by_all.is_some())
+            && !core::mem::replace(&mut self.in_view.reported, true)
         {
-            cx.send_down(message(Some(sequencer), (number, here)));
+            cx.send_down(message(Some(sequencer), (number, received_locally)));
         }
-        let safe = self.held.iter().take_while(|h| Some(h.last) <= everywhere).count();
+        let safe = self.held.iter().take_while(|h| Some(h.last) <= received_by_all).count();
         self.held.drain(..safe).for_each(|h| h.messages.deliver(cx));
     }
 
     /// Delivers the held messages at the end of a view, and resets the state for `next`.
     pub(super) fn leave_view(&mut self, next: &View, cx: &mut Cx<'_>) {
         self.release_held(cx);
-        self.in_view = InView::default();
-        self.passed.retain(|m, _| next.contains(*m));
-        for known in [&mut self.of_members, &mut self.of_sequencers] {
-            known.retain(|m, (view, _)| next.contains(*m) && *view >= next.id.id);
+        self.in_view = PerViewState::default();
+        self.last_unordered_seqno.retain(|m, _| next.contains(*m));
+        for reports in [&mut self.member_reports, &mut self.sequencer_minimums] {
+            reports.retain(|m, (view, _)| next.contains(*m) && *view >= next.id.id);
         }
         self.schedule_report(cx);
     }
@@ -221,8 +225,10 @@ impl Uniform {
 
     /// Returns whether a multicast of `sequencer` has overtaken the held messages.
     pub(super) fn is_overtaken(&self, sequencer: Option<Uuid>) -> bool {
-        let passed = sequencer.and_then(|m| self.passed.get(&m));
-        self.delivered().zip(passed).is_some_and(|(delivered, passed)| delivered < *passed)
+        let last_unordered_seqno = sequencer.and_then(|m| self.last_unordered_seqno.get(&m));
+        self.delivered()
+            .zip(last_unordered_seqno)
+            .is_some_and(|(delivered, last_unordered_seqno)| delivered < *last_unordered_seqno)
     }
 
     /// Returns whether messages of this author are held.
@@ -237,15 +243,15 @@ impl Uniform {
 }
 
 /// Returns the position that `of` has reported in `view`, if any.
-fn position(known: &BTreeMap<Uuid, Position>, of: Uuid, view: &View) -> Option<i64> {
-    known.get(&of).filter(|(number, _)| *number == view.id.id).map(|(_, n)| *n)
+fn progress(reports: &BTreeMap<Uuid, ViewAndSeqno>, of: Uuid, view: &View) -> Option<i64> {
+    reports.get(&of).filter(|(number, _)| *number == view.id.id).map(|(_, n)| *n)
 }
 
 /// Builds a position report. It is sent as control traffic, which bypasses flow control, because
 /// the held messages may have used up all credit and cannot be released without the report.
-fn message(to: Option<Uuid>, (view, seqno): Position) -> wire::Message {
+fn message(to: Option<Uuid>, (view, seqno): ViewAndSeqno) -> wire::Message {
     let mut m = wire::Message::multicast(Body::bytes(view.to_be_bytes().to_vec()));
     m.dest = to.map(Into::into);
-    let header = Header::Sequencer2(Sequencer2Header { kind: POSITION, seqno, count: 0 });
+    let header = Header::Sequencer2(Sequencer2Header { kind: PROGRESS_REPORT, seqno, count: 0 });
     m.into_control().with_flags(Flags::OOB).with_header(ProtId::SEQUENCER2, header)
 }

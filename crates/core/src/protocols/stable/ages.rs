@@ -12,11 +12,11 @@ use alloc::collections::BTreeMap;
 
 /// The unstable multicasts of each sender.
 #[derive(Debug, Default)]
-pub(super) struct Ages(BTreeMap<Uuid, Age>);
+pub(super) struct UnstableAges(BTreeMap<Uuid, UnstableAge>);
 
 /// The unstable multicasts of one sender.
 #[derive(Debug)]
-struct Age {
+struct UnstableAge {
     /// The lowest unstable sequence number.
     oldest: i64,
     /// The arrival time of `oldest`, or an earlier time.
@@ -30,10 +30,11 @@ struct Age {
     reported: bool,
 }
 
-impl Ages {
+impl UnstableAges {
     /// Records the arrival of multicasts `lowest..=highest` from `sender`.
-    pub(super) fn seen(&mut self, sender: Uuid, lowest: i64, highest: i64, now: Time) {
-        let fresh = || Age { oldest: lowest, since: now, highest, newer: None, reported: false };
+    pub(super) fn record_arrivals(&mut self, sender: Uuid, lowest: i64, highest: i64, now: Time) {
+        let fresh =
+            || UnstableAge { oldest: lowest, since: now, highest, newer: None, reported: false };
         let age = self.0.entry(sender).or_insert_with(fresh);
         age.highest = age.highest.max(highest);
         age.oldest = age.oldest.min(lowest);
@@ -66,14 +67,17 @@ impl Ages {
     }
 
     /// Forgets the senders that are not in `view`.
-    pub(super) fn keep(&mut self, view: &View) {
+    pub(super) fn retain_members(&mut self, view: &View) {
         self.0.retain(|m, _| view.contains(*m));
     }
 
     /// Returns the oldest unstable multicast.
     pub(super) fn oldest(&self) -> Option<Unstable> {
-        let of =
-            |(m, age): (&Uuid, &Age)| Unstable { sender: *m, oldest: age.oldest, since: age.since };
+        let of = |(m, age): (&Uuid, &UnstableAge)| Unstable {
+            sender: *m,
+            oldest: age.oldest,
+            since: age.since,
+        };
         self.0.iter().map(of).min_by_key(|u| u.since)
     }
 }
@@ -89,7 +93,7 @@ mod tests {
         Time::ZERO + Duration::from_secs(seconds)
     }
 
-    fn stable_up_to(ages: &mut Ages, delivered: i64) {
+    fn stable_up_to(ages: &mut UnstableAges, delivered: i64) {
         let v = view(1, &[1]);
         let pairs = [SeqnoPair { delivered, received: delivered }];
         let digest = ReferenceDigest::from_pairs(&v, pairs.to_vec()).expect("one member");
@@ -98,27 +102,27 @@ mod tests {
 
     #[test]
     fn stable_messages_have_no_age() {
-        let mut ages = Ages::default();
-        ages.seen(id(1), 1, 3, at(1));
+        let mut ages = UnstableAges::default();
+        ages.record_arrivals(id(1), 1, 3, at(1));
         stable_up_to(&mut ages, 3);
         assert_eq!(ages.oldest(), None);
     }
 
     #[test]
     fn remaining_messages_keep_the_first_arrival_time() {
-        let mut ages = Ages::default();
-        ages.seen(id(1), 1, 3, at(1));
-        ages.seen(id(1), 4, 5, at(9));
+        let mut ages = UnstableAges::default();
+        ages.record_arrivals(id(1), 1, 3, at(1));
+        ages.record_arrivals(id(1), 4, 5, at(9));
         stable_up_to(&mut ages, 2);
         assert_eq!(ages.oldest(), Some(Unstable { sender: id(1), oldest: 3, since: at(1) }));
     }
 
     #[test]
     fn messages_after_a_report_get_their_own_age() {
-        let mut ages = Ages::default();
-        ages.seen(id(1), 1, 3, at(1));
+        let mut ages = UnstableAges::default();
+        ages.record_arrivals(id(1), 1, 3, at(1));
         ages.reported();
-        ages.seen(id(1), 4, 5, at(9));
+        ages.record_arrivals(id(1), 4, 5, at(9));
         stable_up_to(&mut ages, 3);
         assert_eq!(ages.oldest(), Some(Unstable { sender: id(1), oldest: 4, since: at(9) }));
     }

@@ -7,9 +7,9 @@
 //! report is its *vote*, and `base` is the number of the earlier vector against which the report is
 //! encoded as a delta (0: none).
 
-use super::form::Form;
 use super::round::Round;
-use super::{RESEND_PAUSE, Stable, form};
+use super::wire_format::WireFormat;
+use super::{RESEND_PAUSE, Stable, wire_format};
 use crate::wire::Hints;
 use crate::wire::header::StableKind;
 use crate::{Cx, ReferenceDigest, Time, Uuid, View, wire};
@@ -53,15 +53,15 @@ impl Stable {
         stable: &ReferenceDigest,
         cx: &mut Cx<'_>,
     ) {
-        match self.form {
-            Form::Named => {
+        match self.wire_format {
+            WireFormat::JGroups => {
                 let Some(full) = stable.resolve(view) else { return };
-                let mut m = form::named(StableKind::Stability, view, &full);
+                let mut m = wire_format::jgroups_message(StableKind::Stability, view, &full);
                 m.hints |= Hints::DONT_LOOPBACK;
                 self.count_result(&m);
                 cx.send_down(m);
             }
-            Form::Reference => {
+            WireFormat::Reference => {
                 // Encode the result once per base vector. There are at most three payloads, because
                 // a report is based on one of the two retained vectors or on none.
                 let mut payloads: Vec<(u64, Bytes)> = Vec::new();
@@ -72,12 +72,14 @@ impl Stable {
                     let payload = match payloads.iter().find(|(b, _)| *b == base) {
                         Some((_, payload)) => payload.clone(),
                         None => {
-                            let payload = form::vector(number, self.vectors.changes(base, stable));
+                            let payload =
+                                wire_format::vector(number, self.vectors.changes(base, stable));
                             payloads.push((base, payload.clone()));
                             payload
                         }
                     };
-                    let m = form::by_reference(*m, StableKind::Stability, view, payload);
+                    let m =
+                        wire_format::reference_message(*m, StableKind::Stability, view, payload);
                     self.count_result(&m);
                     cx.send_down(m);
                 }
@@ -95,7 +97,7 @@ impl Stable {
     /// resent. Or the round is still waiting for a vote, so this member casts its own if it has not
     /// yet.
     fn handle_repeated_report(&mut self, view: &View, from: Uuid, base: u64, cx: &mut Cx<'_>) {
-        if self.form == Form::Named || base != self.vectors.number() {
+        if self.wire_format == WireFormat::JGroups || base != self.vectors.number() {
             self.resend_vector(view, from, base, cx);
         }
         let own = view.rank(cx.local());
@@ -111,18 +113,18 @@ impl Stable {
         if self.resent_at.get(&to).is_some_and(recently) {
             return;
         }
-        let m = match self.form {
-            Form::Named => {
+        let m = match self.wire_format {
+            WireFormat::JGroups => {
                 let Some(full) = last.resolve(view) else { return };
-                let mut m = form::named(StableKind::Stability, view, &full);
+                let mut m = wire_format::jgroups_message(StableKind::Stability, view, &full);
                 m.dest = Some(to.into());
                 m
             }
-            Form::Reference => {
+            WireFormat::Reference => {
                 let number = self.vectors.number();
                 let base = if base < number { base } else { 0 };
-                let payload = form::vector(number, self.vectors.changes(base, last));
-                form::by_reference(to, StableKind::Stability, view, payload)
+                let payload = wire_format::vector(number, self.vectors.changes(base, last));
+                wire_format::reference_message(to, StableKind::Stability, view, payload)
             }
         };
         self.resent_at.insert(to, cx.now);
@@ -134,9 +136,9 @@ impl Stable {
     /// Handles a request from `from` for multicasts that were purged as stable. If the view uses
     /// the reference format, replies with the last vector. Otherwise sends no reply, like JGroups.
     pub(super) fn answer_late_request(&mut self, from: Uuid, cx: &mut Cx<'_>) {
-        self.counters.asked_for_stable += 1;
+        self.counters.requests_for_purged += 1;
         let Some(view) = self.view.clone() else { return };
-        if self.form == Form::Reference && view.contains(from) {
+        if self.wire_format == WireFormat::Reference && view.contains(from) {
             self.resend_vector(&view, from, 0, cx);
         }
     }

@@ -11,7 +11,7 @@
 //! If all members of the view support it, a report contains only sequence numbers, as a delta
 //! against a numbered vector ([`vectors`]). The new vector is then unicast to each member, as a
 //! delta against the base of that member's report. Otherwise both use the JGroups format
-//! ([`form`]).
+//! ([`wire_format`]).
 //!
 //! STABLE messages are unreliable. A report triggered by volume is repeated until a stability
 //! follows. While the send window is full, a member reports immediately and then every second. The
@@ -20,16 +20,16 @@
 
 mod ages;
 mod collecting;
-mod form;
 mod round;
 mod vectors;
+mod wire_format;
 
-use super::reliable::{LEAST_COST, memory_cost};
+use super::reliable::{MIN_MESSAGE_COST, memory_cost};
 use crate::stack::query::{HeldBack, StabilityGauge};
 use crate::types::attributes::ByteSize;
-use crate::types::batch::Marks;
+use crate::types::batch::ProtIdSet;
 use crate::types::capabilities;
-use crate::types::message::multicast_number;
+use crate::types::message::multicast_seqno;
 use crate::types::suspensions::Suspensions;
 use crate::wire::header::{StableHeader, StableKind};
 use crate::wire::{Flags, Header, Hints, ProtId};
@@ -38,13 +38,13 @@ use crate::{
     MembershipEvent, Message, MessageRun, Protocol, Query, ReferenceDigest, Replied, RunFlow, Spec,
     StabilityEvent, Time, TimerKey, Trace, Traffic, Uuid, View, ViewId,
 };
-use ages::Ages;
+use ages::UnstableAges;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use form::{Decoded, Form};
 use round::Round;
 use vectors::{DeltaError, Vectors};
+use wire_format::{Decoded, WireFormat};
 
 crate::attributes! {
     /// Agreement on the multicasts that all members have delivered, so that they can be purged
@@ -66,7 +66,7 @@ const GOSSIP: TimerKey = TimerKey(1);
 /// full send window).
 const REPEAT: TimerKey = TimerKey(2);
 /// Timer for a deferred report by volume.
-const VOLUME: TimerKey = TimerKey(3);
+const VOLUME_REPORT: TimerKey = TimerKey(3);
 /// Initial delay before a report by volume is repeated if no stability follows. It doubles with
 /// each repetition.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
@@ -83,7 +83,7 @@ pub struct Stable {
     config: StableConfig,
     view: Option<Arc<View>>,
     /// The wire format used in the current view.
-    form: Form,
+    wire_format: WireFormat,
     /// The view changes, merges and state transfers that currently suspend STABLE.
     suspensions: Suspensions,
     /// Multicast payload bytes since the last stability or report by volume.
@@ -103,7 +103,7 @@ pub struct Stable {
     /// The last stability vectors, which serve as bases for deltas.
     vectors: Vectors,
     /// The age of each sender's oldest unstable multicast.
-    ages: Ages,
+    ages: UnstableAges,
     /// When the last vector was most recently resent to each member.
     resent_at: BTreeMap<Uuid, Time>,
     counters: Counters,
@@ -116,8 +116,8 @@ struct Counters {
     stability_sent: u64,
     stability_received: u64,
     /// The reports sent by format: JGroups (this field), full and delta.
-    named_reports: u64,
-    whole_reports: u64,
+    jgroups_reports: u64,
+    full_reports: u64,
     delta_reports: u64,
     /// Total size of the digests in sent reports and results, in bytes.
     digest_bytes: u64,
@@ -127,7 +127,7 @@ struct Counters {
     malformed: u64,
     vectors_resent: u64,
     /// Number of retransmission requests for messages that were already purged.
-    asked_for_stable: u64,
+    requests_for_purged: u64,
     /// Number of reports skipped because the windows did not match the view.
     incomplete: u64,
 }
@@ -139,7 +139,7 @@ impl Stable {
         Self {
             config,
             view: None,
-            form: Form::default(),
+            wire_format: WireFormat::default(),
             suspensions: Suspensions::default(),
             bytes: 0,
             since_vote: None,
@@ -148,7 +148,7 @@ impl Stable {
             round: None,
             held_back: Vec::new(),
             vectors: Vectors::default(),
-            ages: Ages::default(),
+            ages: UnstableAges::default(),
             resent_at: BTreeMap::new(),
             counters: Counters::default(),
         }
@@ -157,7 +157,7 @@ impl Stable {
     fn reset(&mut self, cx: &mut Cx<'_>) {
         cx.disarm(GOSSIP);
         cx.disarm(REPEAT);
-        cx.disarm(VOLUME);
+        cx.disarm(VOLUME_REPORT);
         *self = Self::new(self.config.clone());
     }
 
@@ -165,7 +165,7 @@ impl Stable {
         if self.suspensions.expire(now) {
             self.begin_round();
         }
-        self.suspensions.hold(now)
+        self.suspensions.is_active(now)
     }
 
     /// Starts a new round, discarding all votes. Called when a suspension ends: a result computed
@@ -198,9 +198,15 @@ impl Stable {
 
     /// Records received multicasts, given their lowest and highest sequence numbers, and reports if
     /// the volume is reached.
-    fn seen(&mut self, from: Uuid, numbers: Option<(i64, i64)>, bytes: u64, cx: &mut Cx<'_>) {
+    fn record_arrivals(
+        &mut self,
+        from: Uuid,
+        numbers: Option<(i64, i64)>,
+        bytes: u64,
+        cx: &mut Cx<'_>,
+    ) {
         if let Some((lowest, highest)) = numbers {
-            self.ages.seen(from, lowest, highest, cx.now);
+            self.ages.record_arrivals(from, lowest, highest, cx.now);
         }
         if bytes > 0 && self.count(bytes) {
             self.report_volume(cx);
@@ -218,7 +224,7 @@ impl Stable {
         if self.is_suspended(cx.now) {
             // Retry by timer. Senders may be blocked until this report is sent, so no further
             // traffic would trigger it.
-            return cx.arm(VOLUME, cx.now + REPEAT_AFTER);
+            return cx.arm(VOLUME_REPORT, cx.now + REPEAT_AFTER);
         }
         self.bytes = 0;
         self.pause = REPEAT_AFTER;
@@ -244,21 +250,26 @@ impl Stable {
             return self.vote(&view, cx.local(), self.vectors.number(), &digest, cx);
         }
         let coordinator = view.coordinator();
-        let m = match self.form {
-            Form::Named => {
+        let m = match self.wire_format {
+            WireFormat::JGroups => {
                 let Some(full) = digest.resolve(&view) else { return };
-                self.counters.named_reports += 1;
-                let mut m = form::named(StableKind::Gossip, &view, &full);
+                self.counters.jgroups_reports += 1;
+                let mut m = wire_format::jgroups_message(StableKind::Gossip, &view, &full);
                 m.dest = Some(coordinator.into());
                 m
             }
-            Form::Reference => {
+            WireFormat::Reference => {
                 let changes = self.vectors.changes(self.vectors.number(), &digest);
                 match changes.base() {
-                    0 => self.counters.whole_reports += 1,
+                    0 => self.counters.full_reports += 1,
                     _ => self.counters.delta_reports += 1,
                 }
-                form::by_reference(coordinator, StableKind::Gossip, &view, form::report(changes))
+                wire_format::reference_message(
+                    coordinator,
+                    StableKind::Gossip,
+                    &view,
+                    wire_format::report(changes),
+                )
             }
         };
         self.counters.digest_bytes += m.length() as u64;
@@ -286,9 +297,9 @@ impl Stable {
         // If another report is needed, send it from a timer, so that the layer below has purged its
         // windows by then.
         if self.is_due() {
-            cx.arm(VOLUME, cx.now);
+            cx.arm(VOLUME_REPORT, cx.now);
         } else if self.window_full {
-            cx.arm(VOLUME, cx.now + WINDOW_FULL_PAUSE);
+            cx.arm(VOLUME_REPORT, cx.now + WINDOW_FULL_PAUSE);
         }
     }
 
@@ -296,7 +307,7 @@ impl Stable {
     fn set_window_full(&mut self, full: bool, cx: &mut Cx<'_>) {
         self.window_full = full;
         if full {
-            cx.arm(VOLUME, cx.now);
+            cx.arm(VOLUME_REPORT, cx.now);
         }
     }
 
@@ -315,8 +326,8 @@ impl Stable {
         }
         let coordinator = view.coordinator();
         let (collects, is_member) = (coordinator == cx.local(), view.contains(from));
-        match form::read(header.kind, m, &view) {
-            Some(Decoded::NamedReport(digest)) if collects && is_member => {
+        match wire_format::read(header.kind, m, &view) {
+            Some(Decoded::JGroupsReport(digest)) if collects && is_member => {
                 self.handle_report(&view, from, 0, &digest, cx);
             }
             Some(Decoded::Report(changes)) if collects && is_member => {
@@ -329,7 +340,7 @@ impl Stable {
                     Err(DeltaError::Malformed) => self.malformed(from, cx),
                 }
             }
-            Some(Decoded::NamedResult(digest)) if from == coordinator => {
+            Some(Decoded::JGroupsResult(digest)) if from == coordinator => {
                 self.counters.stability_received += 1;
                 self.apply_stability(&view, &digest, cx);
             }
@@ -357,8 +368,8 @@ impl Stable {
             }
             None => self.malformed(from, cx),
             Some(
-                Decoded::NamedReport(_)
-                | Decoded::NamedResult(_)
+                Decoded::JGroupsReport(_)
+                | Decoded::JGroupsResult(_)
                 | Decoded::Report(_)
                 | Decoded::Vector(..),
             ) => cx.drop_from_peer(DropReason::Stale, Some(from)),
@@ -375,13 +386,13 @@ impl Stable {
             self.gossip_later(cx);
         }
         self.view = Some(Arc::clone(view));
-        self.form = Form::of(view);
+        self.wire_format = WireFormat::of(view);
         let collects = view.coordinator() == cx.local();
         self.round = collects.then(|| Round::new(view.members.len()));
         self.held_back.clear();
         self.since_vote = None;
         self.vectors = Vectors::default();
-        self.ages.keep(view);
+        self.ages.retain_members(view);
         self.resent_at.clear();
     }
 
@@ -445,7 +456,7 @@ impl Protocol for Stable {
         let counts = msg.hints.contains(Hints::DONT_LOOPBACK) && !msg.has(Flags::NO_RELIABILITY);
         if counts && self.count(memory_cost(msg)) {
             // Defer the report: the message has no sequence number yet and would not be included.
-            cx.arm(VOLUME, cx.now);
+            cx.arm(VOLUME_REPORT, cx.now);
         }
         Flow::Pass
     }
@@ -454,7 +465,7 @@ impl Protocol for Stable {
         let from = batch.src;
         let mut bytes = 0;
         let mut numbers: Option<(i64, i64)> = None;
-        if batch.marks().meets(Marks::of(ProtId::STABLE)) {
+        if batch.header_ids().intersects(ProtIdSet::of(ProtId::STABLE)) {
             batch.retain(|m| {
                 let Some(Header::Stable(h)) = m.headers.get(ProtId::STABLE) else { return true };
                 self.receive(from, h, m, cx);
@@ -464,13 +475,13 @@ impl Protocol for Stable {
         for m in batch.messages() {
             if m.is_multicast() && !m.has(Flags::NO_RELIABILITY) {
                 bytes += memory_cost(m);
-                if let Some(n) = multicast_number(m) {
+                if let Some(n) = multicast_seqno(m) {
                     let (lowest, highest) = numbers.unwrap_or((n, n));
                     numbers = Some((lowest.min(n), highest.max(n)));
                 }
             }
         }
-        self.seen(from, numbers, bytes, cx);
+        self.record_arrivals(from, numbers, bytes, cx);
     }
 
     fn run_down(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
@@ -480,7 +491,7 @@ impl Protocol for Stable {
 
     fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
         let numbers = run.span().map(|(_, first, last)| (first, last));
-        self.seen(run.src, numbers, run.cost(LEAST_COST), cx);
+        self.record_arrivals(run.src, numbers, run.cost(MIN_MESSAGE_COST), cx);
         RunFlow::Pass
     }
 
@@ -496,7 +507,7 @@ impl Protocol for Stable {
                     self.begin_round();
                 }
             }
-            (Dir::Up, Event::Flow(FlowEvent::OwnWindow { full })) => {
+            (Dir::Up, Event::Flow(FlowEvent::SendWindowStatus { full })) => {
                 self.set_window_full(*full, cx)
             }
             (Dir::Up, Event::Stability(StabilityEvent::PurgedRequested(from))) => {
@@ -509,8 +520,8 @@ impl Protocol for Stable {
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
-            VOLUME if self.window_full || self.is_due() => self.report_volume(cx),
-            VOLUME => {}
+            VOLUME_REPORT if self.window_full || self.is_due() => self.report_volume(cx),
+            VOLUME_REPORT => {}
             REPEAT => self.repeat(cx),
             _ => {
                 self.report(cx);
@@ -544,12 +555,12 @@ impl Protocol for Stable {
         out("stable_received", c.reports_received);
         out("stability_sent", c.stability_sent);
         out("stability_received", c.stability_received);
-        out("named_reports_sent", c.named_reports);
-        out("whole_reports_sent", c.whole_reports);
+        out("named_reports_sent", c.jgroups_reports);
+        out("whole_reports_sent", c.full_reports);
         out("delta_reports_sent", c.delta_reports);
         out("stability_told_again", c.vectors_resent);
         out("digest_bytes_sent", c.digest_bytes);
-        out("asked_for_stable", c.asked_for_stable);
+        out("asked_for_stable", c.requests_for_purged);
         out("stable_discarded_view_mismatch", c.view_mismatch);
         out("stable_discarded_unknown_base", c.unknown_base);
         out("stable_discarded_unknown_payload", c.unknown_payload);

@@ -6,7 +6,7 @@ use crate::wire::SeqnoPair;
 use crate::{ReferenceDigest, Uuid, View};
 use alloc::vec::Vec;
 
-/// The votes (reported digests) of one round. `votes` and `marks` are indexed by rank in the view.
+/// The votes (reported digests) of one round. `votes` and `tallies` are indexed by rank in the view.
 #[derive(Debug)]
 pub(super) struct Round {
     /// The number of the stability vector against which each member encoded its vote (0: none), or
@@ -14,23 +14,23 @@ pub(super) struct Round {
     votes: Vec<Option<u64>>,
     /// Number of members that have voted.
     voted: usize,
-    marks: Vec<Mark>,
+    tallies: Vec<SenderTally>,
 }
 
 /// The tally for one sender.
 #[derive(Clone, Copy, Debug, Default)]
-struct Mark {
+struct SenderTally {
     /// The lowest delivered and the highest received sequence number reported so far.
     pair: SeqnoPair,
     /// The rank of a member that reported the lowest delivered sequence number.
-    least_at: usize,
+    slowest_rank: usize,
 }
 
 impl Round {
     /// Creates an empty round for a view of size `members`.
     pub(super) fn new(members: usize) -> Self {
-        let marks = (0..members).map(|_| Mark::default()).collect();
-        Self { votes: (0..members).map(|_| None).collect(), voted: 0, marks }
+        let tallies = (0..members).map(|_| SenderTally::default()).collect();
+        Self { votes: (0..members).map(|_| None).collect(), voted: 0, tallies }
     }
 
     /// Adds the vote of the member at rank `by`, based on vector `base`. Returns `false` if that
@@ -40,16 +40,16 @@ impl Round {
             return false;
         }
         self.votes[by] = Some(base);
-        for (mark, pair) in self.marks.iter_mut().zip(digest.pairs()) {
+        for (tally, pair) in self.tallies.iter_mut().zip(digest.pairs()) {
             if self.voted == 0 {
-                *mark = Mark { pair: *pair, least_at: by };
+                *tally = SenderTally { pair: *pair, slowest_rank: by };
                 continue;
             }
-            if pair.delivered < mark.pair.delivered {
-                mark.pair.delivered = pair.delivered;
-                mark.least_at = by;
+            if pair.delivered < tally.pair.delivered {
+                tally.pair.delivered = pair.delivered;
+                tally.slowest_rank = by;
             }
-            mark.pair.received = mark.pair.received.max(pair.received);
+            tally.pair.received = tally.pair.received.max(pair.received);
         }
         self.voted += 1;
         true
@@ -74,19 +74,19 @@ impl Round {
 
     /// Returns the stability vector. It is meaningful only once all members have voted.
     pub(super) fn result(&self, view: &View) -> Option<ReferenceDigest> {
-        ReferenceDigest::from_pairs(view, self.marks.iter().map(|m| m.pair).collect())
+        ReferenceDigest::from_pairs(view, self.tallies.iter().map(|m| m.pair).collect())
     }
 
     /// Returns the senders with unstable messages, each with the member that has delivered the
     /// fewest of them.
     pub(super) fn held_back(&self, members: &[Uuid]) -> Vec<HeldBack> {
-        let held = |(sender, m): (&Uuid, &Mark)| {
+        let held = |(sender, m): (&Uuid, &SenderTally)| {
             (m.pair.delivered < m.pair.received).then(|| HeldBack {
                 sender: *sender,
                 oldest: m.pair.delivered.wrapping_add(1),
-                by: members[m.least_at],
+                by: members[m.slowest_rank],
             })
         };
-        members.iter().zip(&self.marks).filter_map(held).collect()
+        members.iter().zip(&self.tallies).filter_map(held).collect()
     }
 }

@@ -18,7 +18,7 @@ const MAX_FORMER: usize = 64;
 /// The highest applied seqno of each rgroups sender. JGroups senders are not tracked, because their
 /// seqnos do not arrive in order.
 #[derive(Debug, Default)]
-pub(super) struct Applied {
+pub(super) struct AppliedOrderedSeqnos {
     senders: BTreeMap<Uuid, Sender>,
 }
 
@@ -29,23 +29,23 @@ struct Sender {
     absent: u32,
 }
 
-impl Applied {
+impl AppliedOrderedSeqnos {
     /// Creates the table from the seqnos of a fetched state.
-    pub(super) fn of(numbers: &Digest) -> Self {
+    pub(super) fn of(digest: &Digest) -> Self {
         let sender = |p: SeqnoPair| Sender { highest: p.delivered, absent: 0 };
-        Self { senders: numbers.iter().map(|(m, p)| (m, sender(p))).collect() }
+        Self { senders: digest.iter().map(|(m, p)| (m, sender(p))).collect() }
     }
 
     /// Returns the highest applied seqno of each sender, as a digest.
-    pub(super) fn numbers(&self) -> Digest {
+    pub(super) fn digest(&self) -> Digest {
         let pair = |s: &Sender| SeqnoPair { delivered: s.highest, received: s.highest };
         self.senders.iter().map(|(m, s)| (*m, pair(s))).collect()
     }
 
     /// Returns whether the application has applied the message to which `sender` gave the seqno
-    /// `own`, or a later one.
-    pub(super) fn has(&self, sender: Uuid, own: i64) -> bool {
-        self.senders.get(&sender).is_some_and(|s| own <= s.highest)
+    /// `sender_seqno`, or a later one.
+    pub(super) fn has(&self, sender: Uuid, sender_seqno: i64) -> bool {
+        self.senders.get(&sender).is_some_and(|s| sender_seqno <= s.highest)
     }
 
     /// Records the messages `first..=last` as applied. Returns `false`, and records nothing, if
@@ -79,17 +79,17 @@ impl Applied {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::cluster::tagged;
+    use crate::testing::cluster::rgroups_uuid;
 
     #[test]
     fn members_and_recent_former_members_are_retained() {
-        let mut applied = Applied::default();
+        let mut applied = AppliedOrderedSeqnos::default();
         for n in 1..=100 {
-            assert!(applied.advance(tagged(n), 1, 5));
-            applied.enter(&View::new(n, tagged(1), [tagged(1)]));
+            assert!(applied.advance(rgroups_uuid(n), 1, 5));
+            applied.enter(&View::new(n, rgroups_uuid(1), [rgroups_uuid(1)]));
         }
-        let mut restored = Applied::of(&applied.numbers());
-        let is_new = [1, 36, 37, 100].map(|n| restored.advance(tagged(n), 5, 5));
+        let mut restored = AppliedOrderedSeqnos::of(&applied.digest());
+        let is_new = [1, 36, 37, 100].map(|n| restored.advance(rgroups_uuid(n), 5, 5));
         assert_eq!(is_new, [false, true, false, false]);
     }
 }

@@ -1,6 +1,6 @@
 //! Configuration of STATE_TRANSFER, STATE and STATE_SOCK.
 
-use super::dialect::Dialect;
+use super::variant::ProtocolVariant;
 use crate::types::attributes::ByteSize;
 use crate::types::bind_addr::BindAddr;
 use core::net::IpAddr;
@@ -71,7 +71,7 @@ crate::attributes! {
 /// configurations.
 #[derive(Clone, Debug)]
 pub struct StateSettings {
-    pub(super) dialect: Dialect,
+    pub(super) variant: ProtocolVariant,
     pub(super) max_held_bytes: u64,
     pub(super) chunk_size: usize,
     pub(super) max_pool: usize,
@@ -87,7 +87,7 @@ fn at_least_one(n: u64) -> usize {
 impl From<StateTransferConfig> for StateSettings {
     fn from(c: StateTransferConfig) -> Self {
         Self {
-            dialect: Dialect::Whole,
+            variant: ProtocolVariant::SingleMessage,
             max_held_bytes: c.max_held_bytes.0,
             chunk_size: usize::MAX,
             max_pool: usize::MAX,
@@ -100,7 +100,7 @@ impl From<StateTransferConfig> for StateSettings {
 impl From<StateConfig> for StateSettings {
     fn from(c: StateConfig) -> Self {
         Self {
-            dialect: Dialect::Streamed,
+            variant: ProtocolVariant::Streamed,
             max_held_bytes: c.max_held_bytes.0,
             chunk_size: at_least_one(c.buffer_size.0),
             max_pool: at_least_one(c.max_pool),
@@ -113,7 +113,7 @@ impl From<StateConfig> for StateSettings {
 impl From<StateSockConfig> for StateSettings {
     fn from(c: StateSockConfig) -> Self {
         Self {
-            dialect: Dialect::Socket,
+            variant: ProtocolVariant::Socket,
             max_held_bytes: c.max_held_bytes.0,
             chunk_size: at_least_one(c.buffer_size.0),
             max_pool: at_least_one(c.max_pool),

@@ -7,14 +7,14 @@
 //!
 //! A streamed transfer completes when the application has consumed the whole state
 //! ([`super::receive`]). If the provider leaves, refuses or stops responding, the transfer restarts
-//! from the beginning with the next member, because that member's state has a different cut (the
-//! seqnos that the state includes).
+//! from the beginning with the next member, because that member's state has a different snapshot
+//! boundary (the seqnos that the state includes).
 
-use super::applied::Applied;
-use super::cut::{Cut, PartialMessages};
-use super::dialect::{Dialect, ParsedHeader};
-use super::held::{Held, Item};
-use super::incoming::Incoming;
+use super::applied::AppliedOrderedSeqnos;
+use super::boundary::{PartialMessages, SnapshotBoundary};
+use super::held::{FetchBuffer, Item};
+use super::incoming::IncomingStream;
+use super::variant::{ParsedHeader, ProtocolVariant};
 use super::{FETCH, StateTransfer, own_digest};
 use crate::stack::app::{
     FetchState, FetchedState, StateAttempt, StateEnd, StateFailure, StateOutcome,
@@ -32,7 +32,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-pub(super) use super::held::Contained;
+pub(super) use super::held::FetchedStateFilter;
 
 /// Maximum number of retries after a provider responds with a stale state. [`RETRY_DELAY`] gives
 /// the provider time to receive the messages in flight.
@@ -59,36 +59,37 @@ pub(super) struct Fetching {
     /// The deadline of the whole operation.
     pub(super) until: Time,
     /// The timeout from which `until` was computed.
-    pub(super) lasts: Duration,
+    pub(super) effective_timeout: Duration,
     /// The digest of the messages delivered to the application before the operation started.
     initial_digest: Digest,
     /// The last view delivered to the application.
     view: Option<Arc<View>>,
-    pub(super) step: Step,
+    pub(super) phase: FetchPhase,
     /// The failed attempts so far.
     tried: Vec<StateAttempt>,
     /// The multicasts and views that are buffered until the operation ends.
-    pub(super) held: Held,
+    pub(super) held: FetchBuffer,
 }
 
 /// The phase of the current attempt.
 #[derive(Debug)]
-pub(super) enum Step {
-    /// A request is sent at `until`: to the provider `again`, or else to the next candidate.
-    Pausing { again: Option<Uuid>, until: Time },
+pub(super) enum FetchPhase {
+    /// A request is sent at `until`: to the provider `retry_provider`, or else to the next
+    /// candidate.
+    Delaying { retry_provider: Option<Uuid>, until: Time },
     /// A request was sent, and the response is pending.
-    Asked { provider: Uuid, since: Time },
+    Requested { provider: Uuid, since: Time },
     /// The provider is streaming its state.
-    Receiving(Incoming),
+    Receiving(IncomingStream),
 }
 
-impl Step {
+impl FetchPhase {
     /// Returns the current provider, if any.
     fn provider(&self) -> Option<Uuid> {
         match self {
-            Step::Pausing { again, .. } => *again,
-            Step::Asked { provider, .. } => Some(*provider),
-            Step::Receiving(incoming) => Some(incoming.provider),
+            FetchPhase::Delaying { retry_provider, .. } => *retry_provider,
+            FetchPhase::Requested { provider, .. } => Some(*provider),
+            FetchPhase::Receiving(incoming) => Some(incoming.provider),
         }
     }
 }
@@ -97,37 +98,40 @@ impl Fetch {
     /// Returns whether the application does not know `sender` as a member yet, because the view
     /// that adds it is held.
     pub(super) fn holds_view_of(&self, sender: Uuid) -> bool {
-        let Fetch::Fetching(a) = self else { return false };
-        !a.view.as_ref().is_some_and(|v| v.contains(sender)) && a.held.has_view_with(sender)
+        let Fetch::Fetching(fetching) = self else { return false };
+        !fetching.view.as_ref().is_some_and(|v| v.contains(sender))
+            && fetching.held.has_view_with(sender)
     }
 
     pub(super) fn held_messages(&self) -> u64 {
         match self {
             Fetch::Idle | Fetch::Waiting(_) => 0,
-            Fetch::Fetching(a) => a.held.len(),
+            Fetch::Fetching(fetching) => fetching.held.len(),
         }
     }
 }
 
 impl Fetching {
     /// Returns whether this operation has sent a request to `m`.
-    fn asked(&self, m: Uuid) -> bool {
-        let now = matches!(self.step, Step::Asked { provider, .. } if provider == m);
+    fn has_requested_from(&self, m: Uuid) -> bool {
+        let now = matches!(self.phase, FetchPhase::Requested { provider, .. } if provider == m);
         now || self.tried.iter().any(|t| t.provider == m)
     }
 
     /// Records a failed attempt with `provider`.
-    pub(super) fn note(&mut self, provider: Uuid, outcome: StateOutcome) {
-        let bytes = match &self.step {
-            Step::Receiving(i) if i.provider == provider => i.arrived(),
-            Step::Receiving(_) | Step::Asked { .. } | Step::Pausing { .. } => 0,
+    pub(super) fn record_failed_attempt(&mut self, provider: Uuid, outcome: StateOutcome) {
+        let bytes = match &self.phase {
+            FetchPhase::Receiving(i) if i.provider == provider => i.arrived(),
+            FetchPhase::Receiving(_)
+            | FetchPhase::Requested { .. }
+            | FetchPhase::Delaying { .. } => 0,
         };
         self.tried.push(StateAttempt { provider, bytes, outcome });
     }
 
     /// Returns whether an untried member could replace `provider`.
-    pub(super) fn has_other(&self, provider: Uuid, cx: &Cx<'_>) -> bool {
-        let other = |m: &Uuid| *m != provider && *m != cx.local() && !self.asked(*m);
+    pub(super) fn has_untried_provider(&self, provider: Uuid, cx: &Cx<'_>) -> bool {
+        let other = |m: &Uuid| *m != provider && *m != cx.local() && !self.has_requested_from(*m);
         self.operation.from.is_none() && cx.group().members().iter().any(other)
     }
 
@@ -158,7 +162,7 @@ impl StateTransfer {
             }
             None => {
                 self.start(operation.clone(), cx);
-                self.ask_next(cx);
+                self.request_from_next(cx);
             }
         }
     }
@@ -167,25 +171,25 @@ impl StateTransfer {
     fn start(&mut self, operation: FetchState, cx: &mut Cx<'_>) {
         // BARRIER.max_close_time limits the total duration only if the state is sent in one
         // message. A streamed transfer may take longer, as long as it makes progress.
-        let max_close_time = match self.settings.dialect {
-            Dialect::Whole => self.max_close_time(cx),
-            Dialect::Streamed | Dialect::Socket => Duration::ZERO,
+        let max_close_time = match self.settings.variant {
+            ProtocolVariant::SingleMessage => self.max_close_time(cx),
+            ProtocolVariant::Streamed | ProtocolVariant::Socket => Duration::ZERO,
         };
-        let lasts = if max_close_time.is_zero() {
+        let effective_timeout = if max_close_time.is_zero() {
             operation.timeout
         } else {
             operation.timeout.min(max_close_time)
         };
-        let until = cx.now + lasts;
+        let until = cx.now + effective_timeout;
         self.fetch = Fetch::Fetching(Fetching {
             operation,
             until,
-            lasts,
+            effective_timeout,
             initial_digest: self.highest_delivered(cx),
             view: cx.group().view.clone(),
-            step: Step::Pausing { again: None, until: cx.now },
+            phase: FetchPhase::Delaying { retry_provider: None, until: cx.now },
             tried: Vec::new(),
-            held: Held::default(),
+            held: FetchBuffer::default(),
         });
         cx.arm(FETCH, cx.now);
     }
@@ -195,50 +199,50 @@ impl StateTransfer {
     /// state must contain them.
     fn highest_delivered(&self, cx: &Cx<'_>) -> Digest {
         let raise = |(m, pair): (Uuid, SeqnoPair)| {
-            let delivered = pair.delivered.max(self.contained.contents.highest(m));
+            let delivered = pair.delivered.max(self.state_filter.contents.highest(m));
             (m, SeqnoPair { delivered, received: pair.received.max(delivered) })
         };
         own_digest(cx).iter().map(raise).collect()
     }
 
     /// Requests the state from the next candidate, or ends the operation if there is none.
-    pub(super) fn ask_next(&mut self, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(a) = &self.fetch else { return };
+    pub(super) fn request_from_next(&mut self, cx: &mut Cx<'_>) {
+        let Fetch::Fetching(fetching) = &self.fetch else { return };
         let local = cx.local();
-        let next = match a.operation.from {
+        let next = match fetching.operation.from {
             Some(p) if p == local => return self.end_without_state(cx),
-            Some(p) => Some(p).filter(|p| !a.asked(*p)),
+            Some(p) => Some(p).filter(|p| !fetching.has_requested_from(*p)),
             None => {
                 let members = cx.group().members();
-                members.iter().copied().find(|m| *m != local && !a.asked(*m))
+                members.iter().copied().find(|m| *m != local && !fetching.has_requested_from(*m))
             }
         };
-        let alone = a.tried.is_empty() && cx.group().members().len() < 2;
+        let alone = fetching.tried.is_empty() && cx.group().members().len() < 2;
         match next {
-            Some(p) if cx.is_member(p) => self.ask(p, cx),
+            Some(p) if cx.is_member(p) => self.request_from(p, cx),
             None if alone => self.end_without_state(cx),
             Some(_) | None => self.end_fetch(StateEnd::NoProvider, cx),
         }
     }
 
-    fn ask(&mut self, provider: Uuid, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(a) = &mut self.fetch else { return };
-        a.step = Step::Asked { provider, since: cx.now };
+    fn request_from(&mut self, provider: Uuid, cx: &mut Cx<'_>) {
+        let Fetch::Fetching(fetching) = &mut self.fetch else { return };
+        fetching.phase = FetchPhase::Requested { provider, since: cx.now };
         self.attempts += 1;
         self.counters.requests_sent += 1;
         cx.trace(|| Trace::State { what: "asked", with: provider });
         // Add the senders of held messages that joined after the operation started. They get seqno
         // 0, because the application has received none of their messages.
-        for m in a.held.highest().into_keys() {
-            a.initial_digest.set(m, a.initial_digest.get(m).unwrap_or_default());
+        for m in fetching.held.highest().into_keys() {
+            fetching.initial_digest.set(m, fetching.initial_digest.get(m).unwrap_or_default());
         }
-        // An rgroups provider delays its cut until it has caught up with this digest.
-        let initial_digest = capabilities::is_rgroups(provider).then_some(&a.initial_digest);
-        let dialect = self.settings.dialect;
+        // An rgroups provider delays its snapshot until it has caught up with this digest.
+        let initial_digest = capabilities::is_rgroups(provider).then_some(&fetching.initial_digest);
+        let variant = self.settings.variant;
         let mut m =
-            dialect.message(provider, StreamingKind::Request, initial_digest, None, Body::Empty);
+            variant.message(provider, StreamingKind::Request, initial_digest, None, Body::Empty);
         m.flags |= Flags::DONT_BUNDLE | Flags::OOB | Flags::SKIP_BARRIER;
-        super::outgoing::exempt(&mut m, provider);
+        super::outgoing::exempt_from_flow_control(&mut m, provider);
         if capabilities::is_rgroups(provider) {
             PartialMessages::now(cx).add_to(&mut m);
         }
@@ -247,25 +251,29 @@ impl StateTransfer {
     }
 
     pub(super) fn fetch_timer(&mut self, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(a) = &mut self.fetch else { return };
-        if cx.now >= a.until {
-            let after = a.lasts;
+        let Fetch::Fetching(fetching) = &mut self.fetch else { return };
+        if cx.now >= fetching.until {
+            let after = fetching.effective_timeout;
             return self.time_out(StateEnd::TimedOut { after }, cx);
         }
-        match &a.step {
-            Step::Asked { .. } | Step::Receiving(_) => self.check_progress(cx),
-            Step::Pausing { until, .. } if cx.now < *until => self.arm_fetch_timer(cx),
-            Step::Pausing { again, .. } => match again.filter(|p| cx.is_member(*p)) {
-                Some(p) => self.ask(p, cx),
-                None => self.ask_next(cx),
-            },
+        match &fetching.phase {
+            FetchPhase::Requested { .. } | FetchPhase::Receiving(_) => self.check_progress(cx),
+            FetchPhase::Delaying { until, .. } if cx.now < *until => self.arm_fetch_timer(cx),
+            FetchPhase::Delaying { retry_provider, .. } => {
+                match retry_provider.filter(|p| cx.is_member(*p)) {
+                    Some(p) => self.request_from(p, cx),
+                    None => self.request_from_next(cx),
+                }
+            }
         }
     }
 
     pub(super) fn time_out(&mut self, end: StateEnd, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(a) = &mut self.fetch else { return };
-        if let Step::Asked { provider, .. } | Step::Receiving(Incoming { provider, .. }) = a.step {
-            a.note(provider, StateOutcome::Unanswered);
+        let Fetch::Fetching(fetching) = &mut self.fetch else { return };
+        if let FetchPhase::Requested { provider, .. }
+        | FetchPhase::Receiving(IncomingStream { provider, .. }) = fetching.phase
+        {
+            fetching.record_failed_attempt(provider, StateOutcome::Unanswered);
         }
         self.end_fetch(end, cx);
     }
@@ -278,43 +286,47 @@ impl StateTransfer {
         m: &Message,
         cx: &mut Cx<'_>,
     ) {
-        let expected = match (&self.fetch, self.settings.dialect) {
+        let expected = match (&self.fetch, self.settings.variant) {
             (Fetch::Idle | Fetch::Waiting(_), _) => false,
-            (Fetch::Fetching(a), Dialect::Whole) => a.asked(src),
+            (Fetch::Fetching(fetching), ProtocolVariant::SingleMessage) => {
+                fetching.has_requested_from(src)
+            }
             // Accept a streamed response only from the current provider. Otherwise the chunks of an
             // earlier provider would be mixed with those of the current one.
-            (Fetch::Fetching(a), Dialect::Streamed | Dialect::Socket) => {
-                matches!(a.step, Step::Asked { provider, .. } if provider == src)
+            (Fetch::Fetching(fetching), ProtocolVariant::Streamed | ProtocolVariant::Socket) => {
+                matches!(fetching.phase, FetchPhase::Requested { provider, .. } if provider == src)
             }
         };
-        let Fetch::Fetching(a) = &mut self.fetch else {
+        let Fetch::Fetching(fetching) = &mut self.fetch else {
             return self.drop_unsolicited(src, cx);
         };
         if !expected {
             return self.drop_unsolicited(src, cx);
         }
-        let Some(cut) = Cut::read(h, m) else {
-            return self.provider_failed(src, "the response has no valid digest".into(), cx);
+        let Some(boundary) = SnapshotBoundary::read(h, m) else {
+            return self.provider_failed(src, "the state response has no valid digest".into(), cx);
         };
-        if a.is_ahead_of(&cut.digest, cx) {
+        if fetching.is_ahead_of(&boundary.digest, cx) {
             return self.on_stale_state(src, cx);
         }
-        if self.settings.dialect != Dialect::Whole {
-            return self.state_begins(src, cut, h.socket, cx);
+        if self.settings.variant != ProtocolVariant::SingleMessage {
+            return self.on_stream_start(src, boundary, h.socket, cx);
         }
         let state = m.body.as_bytes().cloned();
-        self.fetched(src, &cut, state, cx);
+        self.complete_fetch(src, &boundary, state, cx);
     }
 
     /// Completes the operation after the whole state was received.
-    pub(super) fn fetched(
+    pub(super) fn complete_fetch(
         &mut self,
         src: Uuid,
-        Cut { digest, applied, contents }: &Cut,
+        SnapshotBoundary { digest, applied, contents }: &SnapshotBoundary,
         state: Option<bytes::Bytes>,
         cx: &mut Cx<'_>,
     ) {
-        let Fetch::Fetching(a) = core::mem::replace(&mut self.fetch, Fetch::Idle) else { return };
+        let Fetch::Fetching(fetching) = core::mem::replace(&mut self.fetch, Fetch::Idle) else {
+            return;
+        };
         cx.disarm(FETCH);
         self.counters.states_received += 1;
         cx.trace(|| Trace::State { what: "received", with: src });
@@ -323,50 +335,56 @@ impl StateTransfer {
             // provider omits members that have left from its digest, although its state contains
             // the messages that it received from them. Treat all held messages of such members as
             // contained.
-            let unlisted = |m: Uuid| a.initial_digest.get(m).is_some() && digest.get(m).is_none();
-            let left =
-                a.held.highest().into_iter().filter(|(m, _)| unlisted(*m) && !cx.is_member(*m));
+            let unlisted =
+                |m: Uuid| fetching.initial_digest.get(m).is_some() && digest.get(m).is_none();
+            let left = fetching
+                .held
+                .highest()
+                .into_iter()
+                .filter(|(m, _)| unlisted(*m) && !cx.is_member(*m));
             Contents::up_to(digest.iter().map(|(m, p)| (m, p.delivered)).chain(left))
         });
-        self.contained.set(contains.clone());
-        self.contained.applied = Applied::of(applied);
+        self.state_filter.set(contains.clone());
+        self.state_filter.applied = AppliedOrderedSeqnos::of(applied);
         // If the provider was in another partition before a merge, its state lacks the ordered
         // messages that arrived here before that merge. It may not know this partition's sequencer,
         // and so cannot list them as a gap. Record the gap here, so that a later message of the
         // same author does not make them appear to be contained in the state.
-        for (sequencer, n) in a.held.ordered_before(|view| view.reunites(cx.local(), src)) {
-            self.contained.skip(sequencer, n - 1, n);
+        for (sequencer, n) in
+            fetching.held.ordered_before(|view| view.merges_from_different_views(cx.local(), src))
+        {
+            self.state_filter.skip(sequencer, n - 1, n);
         }
         let fetched = FetchedState { provider: src, state, contains };
-        cx.answer_fetch(a.operation.op, Ok(Some(fetched)));
-        self.release(a.held, cx);
+        cx.answer_fetch(fetching.operation.op, Ok(Some(fetched)));
+        self.release(fetching.held, cx);
     }
 
     fn on_stale_state(&mut self, src: Uuid, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(a) = &mut self.fetch else { return };
+        let Fetch::Fetching(fetching) = &mut self.fetch else { return };
         let same = |t: &&StateAttempt| t.provider == src && t.outcome == StateOutcome::Behind;
-        let exhausted = a.tried.iter().filter(same).count() >= MAX_STALE_RETRIES;
-        a.note(src, StateOutcome::Behind);
-        if !matches!(a.step, Step::Asked { provider, .. } if provider == src) {
+        let exhausted = fetching.tried.iter().filter(same).count() >= MAX_STALE_RETRIES;
+        fetching.record_failed_attempt(src, StateOutcome::Behind);
+        if !matches!(fetching.phase, FetchPhase::Requested { provider, .. } if provider == src) {
             return;
         }
         if exhausted {
-            return self.ask_next(cx);
+            return self.request_from_next(cx);
         }
         let until = cx.now + RETRY_DELAY;
-        a.step = Step::Pausing { again: Some(src), until };
-        cx.arm(FETCH, until.min(a.until));
+        fetching.phase = FetchPhase::Delaying { retry_provider: Some(src), until };
+        cx.arm(FETCH, until.min(fetching.until));
     }
 
-    /// Handles the provider's notice that it cannot take its cut until the rest of a fragmented
-    /// message arrives. The sender of that message may be waiting for the credit of the multicasts
-    /// held here, so this returns their credit early. Those multicasts then count towards
-    /// `max_held_bytes`. They may use only half of it; the other half is reserved for messages
-    /// without flow control.
-    pub(super) fn cut_delayed(&mut self, src: Uuid, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(a) = &mut self.fetch else { return };
-        if matches!(a.step, Step::Asked { provider, .. } if provider == src) {
-            for credit in a.held.take_credit(self.settings.max_held_bytes / 2) {
+    /// Handles the provider's notice that it cannot take its snapshot until the rest of a
+    /// fragmented message arrives. The sender of that message may be waiting for the credit of the
+    /// multicasts held here, so this returns their credit early. Those multicasts then count
+    /// towards `max_held_bytes`. They may use only half of it; the other half is reserved for
+    /// messages without flow control.
+    pub(super) fn on_delay_notice(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+        let Fetch::Fetching(fetching) = &mut self.fetch else { return };
+        if matches!(fetching.phase, FetchPhase::Requested { provider, .. } if provider == src) {
+            for credit in fetching.held.take_credit(self.settings.max_held_bytes / 2) {
                 cx.mark_consumed(credit);
             }
         }
@@ -381,22 +399,24 @@ impl StateTransfer {
     }
 
     pub(super) fn provider_failed(&mut self, src: Uuid, why: Arc<str>, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(a) = &mut self.fetch else {
+        let Fetch::Fetching(fetching) = &mut self.fetch else {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
-        match &a.step {
-            Step::Asked { provider: p, .. } if *p == src => {}
-            Step::Receiving(i) if i.provider == src => {}
-            Step::Asked { .. } | Step::Receiving(_) | Step::Pausing { .. } => {
+        match &fetching.phase {
+            FetchPhase::Requested { provider: p, .. } if *p == src => {}
+            FetchPhase::Receiving(i) if i.provider == src => {}
+            FetchPhase::Requested { .. }
+            | FetchPhase::Receiving(_)
+            | FetchPhase::Delaying { .. } => {
                 return cx.drop_from_peer(DropReason::Stale, Some(src));
             }
         }
-        self.ask_another(StateOutcome::Refused(why), cx);
+        self.fail_over(StateOutcome::Refused(why), cx);
     }
 
     /// Handles a view. During a fetch, holds it with the messages and checks that the provider is
     /// still a member.
-    pub(super) fn fetch_in_view(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) -> Flow {
+    pub(super) fn on_view_during_fetch(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) -> Flow {
         match &mut self.fetch {
             Fetch::Idle => Flow::Pass,
             // The first view is delivered immediately. Holding starts after it.
@@ -405,17 +425,17 @@ impl StateTransfer {
                 self.start(operation, cx);
                 Flow::Pass
             }
-            Fetch::Fetching(a) => {
-                a.held.view(Arc::clone(view));
+            Fetch::Fetching(fetching) => {
+                fetching.held.view(Arc::clone(view));
                 cx.trace(|| Trace::ViewHeld(Arc::clone(view)));
                 // The provider is lost if it left the view, and also if this view merges it back
                 // in: it had then excluded this member and discarded the request.
-                let lost = |p| !view.contains(p) || view.reunites(cx.local(), p);
-                let provider_lost = a.step.provider().is_some_and(lost);
+                let lost = |p| !view.contains(p) || view.merges_from_different_views(cx.local(), p);
+                let provider_lost = fetching.phase.provider().is_some_and(lost);
                 // The provider is no longer needed once it has sent the whole state.
-                let needed = !matches!(&a.step, Step::Receiving(i) if i.sent_all);
+                let needed = !matches!(&fetching.phase, FetchPhase::Receiving(i) if i.eof_received);
                 if provider_lost && needed {
-                    self.ask_another(StateOutcome::Left, cx);
+                    self.fail_over(StateOutcome::Left, cx);
                 }
                 Flow::Stop
             }
@@ -423,15 +443,15 @@ impl StateTransfer {
     }
 
     /// Records the failure of the current provider and tries the next one.
-    pub(super) fn ask_another(&mut self, outcome: StateOutcome, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(a) = &mut self.fetch else { return };
-        if let Some(p) = a.step.provider() {
-            a.note(p, outcome);
+    pub(super) fn fail_over(&mut self, outcome: StateOutcome, cx: &mut Cx<'_>) {
+        let Fetch::Fetching(fetching) = &mut self.fetch else { return };
+        if let Some(p) = fetching.phase.provider() {
+            fetching.record_failed_attempt(p, outcome);
         }
-        let pausing = Step::Pausing { again: None, until: cx.now };
-        let step = core::mem::replace(&mut a.step, pausing);
-        self.give_up(step, cx);
-        self.ask_next(cx);
+        let pausing = FetchPhase::Delaying { retry_provider: None, until: cx.now };
+        let phase = core::mem::replace(&mut fetching.phase, pausing);
+        self.abort_attempt(phase, cx);
+        self.request_from_next(cx);
     }
 
     /// Cancels the fetch operation if its id is `op`.
@@ -439,7 +459,7 @@ impl StateTransfer {
         let is_current = match &self.fetch {
             Fetch::Idle => false,
             Fetch::Waiting(operation) => operation.op == op,
-            Fetch::Fetching(a) => a.operation.op == op,
+            Fetch::Fetching(fetching) => fetching.operation.op == op,
         };
         if !is_current {
             return Flow::Pass;
@@ -450,10 +470,12 @@ impl StateTransfer {
 
     /// Completes the operation without a state, because there is no other member to provide one.
     fn end_without_state(&mut self, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(a) = core::mem::replace(&mut self.fetch, Fetch::Idle) else { return };
+        let Fetch::Fetching(fetching) = core::mem::replace(&mut self.fetch, Fetch::Idle) else {
+            return;
+        };
         cx.disarm(FETCH);
-        cx.answer_fetch(a.operation.op, Ok(None));
-        self.release(a.held, cx);
+        cx.answer_fetch(fetching.operation.op, Ok(None));
+        self.release(fetching.held, cx);
     }
 
     /// Fails the operation and delivers the held messages as if no state had been requested.
@@ -464,10 +486,13 @@ impl StateTransfer {
             Fetch::Waiting(operation) => {
                 cx.answer_fetch(operation.op, Err(StateFailure { end, tried: Vec::new() }));
             }
-            Fetch::Fetching(a) => {
-                self.give_up(a.step, cx);
-                cx.answer_fetch(a.operation.op, Err(StateFailure { end, tried: a.tried }));
-                self.release(a.held, cx);
+            Fetch::Fetching(fetching) => {
+                self.abort_attempt(fetching.phase, cx);
+                cx.answer_fetch(
+                    fetching.operation.op,
+                    Err(StateFailure { end, tried: fetching.tried }),
+                );
+                self.release(fetching.held, cx);
             }
         }
     }
@@ -475,32 +500,32 @@ impl StateTransfer {
     /// Holds multicasts, and unicasts that must follow a held view. Outside a fetch, filters out
     /// the messages that the last state contains.
     pub(super) fn hold(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(a) = &mut self.fetch else {
+        let Fetch::Fetching(fetching) = &mut self.fetch else {
             return self.filter_batch(batch, cx);
         };
         let mut taken = batch.like();
         batch.take_all().into_iter().for_each(|m| taken.push(m));
-        a.held.messages(taken);
+        fetching.held.messages(taken);
         let limit = self.settings.max_held_bytes;
-        if a.held.exempt() > limit {
+        if fetching.held.exempt_bytes() > limit {
             self.end_fetch(StateEnd::Overflow { limit }, cx);
         }
     }
 
     /// Returns whether multicasts of `src` may have to be held or filtered.
     pub(super) fn filters_sender(&self, src: Uuid) -> bool {
-        matches!(self.fetch, Fetch::Fetching(_)) || self.contained.filters_sender(src)
+        matches!(self.fetch, Fetch::Fetching(_)) || self.state_filter.filters_sender(src)
     }
 
     /// Discards the messages that the state contains, and reports those that are missing from it.
     fn filter_batch(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        let left_out = self.contained.filter_batch(batch);
-        for owed in left_out.owed {
-            self.counters.left_out += 1;
-            cx.mark_consumed(owed);
+        let discarded = self.state_filter.filter_batch(batch);
+        for pending_credit in discarded.pending_credit {
+            self.counters.discarded += 1;
+            cx.mark_consumed(pending_credit);
         }
-        if left_out.missing > 0 {
-            report_missing(batch.src, left_out.missing, cx);
+        if discarded.missing > 0 {
+            report_missing(batch.src, discarded.missing, cx);
         }
     }
 
@@ -509,15 +534,16 @@ impl StateTransfer {
     /// state since the first delivery, the message is reported as missing: the provider delivers it
     /// now and this member does not, so the two diverge.
     pub(super) fn ordered_again(&mut self, author: Uuid, seqno: i64, cx: &mut Cx<'_>) {
-        if let Fetch::Fetching(a) = &mut self.fetch {
-            a.held.ordered_again(author, seqno);
-        } else if self.counters.states_received > 0 && !self.contained.applied.has(author, seqno) {
+        if let Fetch::Fetching(fetching) = &mut self.fetch {
+            fetching.held.ordered_again(author, seqno);
+        } else if self.counters.states_received > 0 && !self.state_filter.applied.has(author, seqno)
+        {
             report_missing(author, 1, cx);
         }
     }
 
     /// Delivers the held messages and views in order, without the messages that the state contains.
-    fn release(&mut self, held: Held, cx: &mut Cx<'_>) {
+    fn release(&mut self, held: FetchBuffer, cx: &mut Cx<'_>) {
         for item in held.into_items() {
             match item {
                 Item::Messages(mut batch) => {
@@ -543,6 +569,6 @@ fn failure_reason(m: &Message) -> Arc<str> {
     let bytes = m.body.as_bytes().cloned().unwrap_or_default();
     let exception = Exception::decode_nullable(&mut Reader::new(bytes)).ok().flatten();
     let reason = exception.and_then(|e| e.message.or(e.class));
-    let reason = reason.unwrap_or_else(|| String::from("no reason given"));
+    let reason = reason.unwrap_or_else(|| String::from("state request refused without a reason"));
     reason.chars().take(MAX_REASON_CHARS).collect::<String>().into()
 }

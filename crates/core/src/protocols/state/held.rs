@@ -1,7 +1,7 @@
 //! Buffers ("holds") multicasts and views, in order, while this member fetches a state. Afterwards,
 //! filters out the multicasts that the fetched state already contains.
 
-use super::applied::Applied;
+use super::applied::AppliedOrderedSeqnos;
 use crate::types::state_contents::{Contents, Inclusion};
 use crate::wire::{Hints, SeqnoPair};
 use crate::{Batch, Consumed, Digest, Disposition, Message, Pool, Receipt, Uuid, View};
@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 /// too.
 const MIN_COST: u64 = 128;
 
-/// An entry of [`Held`].
+/// An entry of [`FetchBuffer`].
 #[derive(Debug)]
 pub(super) enum Item {
     Messages(Batch),
@@ -26,14 +26,14 @@ pub(super) enum Item {
 /// The queue of held messages and views. Messages with flow control do not count towards its limit,
 /// because their senders get no new credit until they are consumed.
 #[derive(Debug, Default)]
-pub(super) struct Held {
+pub(super) struct FetchBuffer {
     items: VecDeque<Item>,
     /// Bytes of messages without flow control.
-    exempt: u64,
+    exempt_bytes: u64,
     messages: u64,
 }
 
-impl Held {
+impl FetchBuffer {
     pub(super) fn view(&mut self, v: Arc<View>) {
         self.items.push_back(Item::View(v));
     }
@@ -43,8 +43,8 @@ impl Held {
     }
 
     pub(super) fn messages(&mut self, batch: Batch) {
-        let exempt = batch.messages().iter().filter(|m| m.receipt.pool == Pool::Exempt);
-        self.exempt += exempt.map(|m| (m.length() as u64).max(MIN_COST)).sum::<u64>();
+        let exempt_bytes = batch.messages().iter().filter(|m| m.receipt.pool == Pool::Exempt);
+        self.exempt_bytes += exempt_bytes.map(|m| (m.length() as u64).max(MIN_COST)).sum::<u64>();
         self.messages += batch.len() as u64;
         if !batch.is_empty() {
             self.items.push_back(Item::Messages(batch));
@@ -52,9 +52,9 @@ impl Held {
     }
 
     /// Removes the flow-control credit from held messages and returns it, so that their senders can
-    /// continue. Flow control no longer bounds those messages, so they are added to `exempt`, which
-    /// is kept within `limit` bytes. Synchronous sends among them are still acknowledged only when
-    /// they are consumed.
+    /// continue. Flow control no longer bounds those messages, so they are added to `exempt_bytes`,
+    /// which is kept within `limit` bytes. Synchronous sends among them are still acknowledged only
+    /// when they are consumed.
     pub(super) fn take_credit(&mut self, limit: u64) -> Vec<Consumed> {
         let mut credit = Vec::new();
         for item in &mut self.items {
@@ -62,11 +62,14 @@ impl Held {
             let src = batch.src;
             batch.retain(|m| {
                 let cost = (m.length() as u64).max(MIN_COST);
-                if m.receipt.pool != Pool::Exempt && self.exempt + cost <= limit {
-                    self.exempt += cost;
-                    let Receipt { rsvp, place, .. } = m.receipt;
-                    credit.push(Consumed::one(src, Receipt { rsvp: None, place: 0, ..m.receipt }));
-                    m.receipt = Receipt { rsvp, place, ..Receipt::default() };
+                if m.receipt.pool != Pool::Exempt && self.exempt_bytes + cost <= limit {
+                    self.exempt_bytes += cost;
+                    let Receipt { rsvp, segment_id, .. } = m.receipt;
+                    credit.push(Consumed::one(
+                        src,
+                        Receipt { rsvp: None, segment_id: 0, ..m.receipt },
+                    ));
+                    m.receipt = Receipt { rsvp, segment_id, ..Receipt::default() };
                 }
                 true
             });
@@ -80,8 +83,8 @@ impl Held {
     }
 
     /// Returns the bytes of held messages without flow control.
-    pub(super) fn exempt(&self) -> u64 {
-        self.exempt
+    pub(super) fn exempt_bytes(&self) -> u64 {
+        self.exempt_bytes
     }
 
     /// Returns the highest held seqno of each sender.
@@ -107,7 +110,10 @@ impl Held {
             Item::Messages(batch) => Some(batch.messages()),
             Item::View(_) | Item::OrderedAgain(..) => None,
         });
-        batches.flatten().filter_map(|m| m.ordered.as_ref().map(|o| (o.by, o.number))).collect()
+        batches
+            .flatten()
+            .filter_map(|m| m.ordered.as_ref().map(|o| (o.by, o.sequencer_seqno)))
+            .collect()
     }
 
     /// Returns all entries in arrival order.
@@ -126,14 +132,14 @@ impl Held {
 /// View changes do not affect it: a departed member may return in a merge, with messages that the
 /// state contains.
 #[derive(Debug, Default)]
-pub(super) struct Contained {
+pub(super) struct FetchedStateFilter {
     /// The highest seqno in the state, for each sender whose messages are still filtered.
-    upto: BTreeMap<Uuid, i64>,
+    highest_in_state: BTreeMap<Uuid, i64>,
     /// Senders from which a regular message beyond the state arrived in this turn (one event-loop
     /// iteration).
-    passed: Vec<Uuid>,
+    caught_up_senders: Vec<Uuid>,
     /// The totally ordered messages that were applied, by their original senders' seqnos.
-    pub(super) applied: Applied,
+    pub(super) applied: AppliedOrderedSeqnos,
     /// The multicasts that the application's state currently contains: those of the last fetched
     /// state, and those delivered since.
     pub(super) contents: Contents,
@@ -143,16 +149,16 @@ pub(super) struct Contained {
 #[derive(Debug, Default)]
 pub(super) struct Filtered {
     /// Their credit, which must still be returned to the sender.
-    pub(super) owed: Vec<Consumed>,
+    pub(super) pending_credit: Vec<Consumed>,
     /// The number of these messages that are [`Inclusion::Missing`].
     pub(super) missing: u64,
 }
 
-impl Contained {
+impl FetchedStateFilter {
     /// Records the contents of a newly fetched state.
     pub(super) fn set(&mut self, state: Contents) {
-        self.passed.clear();
-        self.upto = state.senders().collect();
+        self.caught_up_senders.clear();
+        self.highest_in_state = state.senders().collect();
         self.contents.replace(state);
     }
 
@@ -160,7 +166,7 @@ impl Contained {
     /// passed to the application; see [`StateEvent::Skipped`](crate::StateEvent::Skipped). Those
     /// that the last fetched state contains are not recorded as missing.
     pub(super) fn skip(&mut self, of: Uuid, after: i64, last: i64) {
-        let in_state = self.upto.get(&of).copied().unwrap_or(0);
+        let in_state = self.highest_in_state.get(&of).copied().unwrap_or(0);
         self.contents.skip(of, after.max(in_state), last);
     }
 
@@ -170,13 +176,13 @@ impl Contained {
 
     /// Raises `delivered` to cover messages that this member's fetched state contains but that have
     /// not been delivered here yet.
-    pub(super) fn added_to(&self, mut delivered: Digest) -> Digest {
-        for (m, upto) in &self.upto {
+    pub(super) fn extend_digest(&self, mut delivered: Digest) -> Digest {
+        for (m, highest_in_state) in &self.highest_in_state {
             if let Some(pair) = delivered.get(*m)
-                && pair.delivered < *upto
+                && pair.delivered < *highest_in_state
             {
-                let received = pair.received.max(*upto);
-                delivered.set(*m, SeqnoPair { delivered: *upto, received });
+                let received = pair.received.max(*highest_in_state);
+                delivered.set(*m, SeqnoPair { delivered: *highest_in_state, received });
             }
         }
         delivered
@@ -184,26 +190,29 @@ impl Contained {
 
     /// Returns whether messages of `src` must still be checked against the state.
     pub(super) fn filters_sender(&self, src: Uuid) -> bool {
-        self.upto.contains_key(&src)
+        self.highest_in_state.contains_key(&src)
     }
 
     /// Removes from `batch` the messages that the state contains or that can no longer be delivered
     /// in order. RPC requests are marked instead, because their callers wait for a response.
     pub(super) fn filter_batch(&mut self, batch: &mut Batch) -> Filtered {
         let (src, oob) = (batch.src, batch.oob);
-        let mut left_out = Filtered::default();
-        if !oob && self.upto.is_empty() && batch.messages().iter().all(|m| m.ordered.is_none()) {
+        let mut discarded = Filtered::default();
+        if !oob
+            && self.highest_in_state.is_empty()
+            && batch.messages().iter().all(|m| m.ordered.is_none())
+        {
             if let Some((of, n)) = batch.messages().iter().filter_map(|m| m.numbered(src)).max() {
                 self.contents.add(of, n);
             }
-            return left_out;
+            return discarded;
         }
         batch.retain(|m| {
             let (hint, disposition) = match self.receive(src, oob, m) {
                 Inclusion::Later => return true,
                 Inclusion::Included => (Hints::IN_STATE, Disposition::Handled),
                 Inclusion::Missing => {
-                    left_out.missing += 1;
+                    discarded.missing += 1;
                     (Hints::MISSING_FROM_STATE, Disposition::Failed)
                 }
             };
@@ -211,19 +220,22 @@ impl Contained {
                 m.hints |= hint;
                 return true;
             }
-            left_out.owed.push(Consumed { disposition, ..Consumed::one(src, m.receipt) });
+            discarded
+                .pending_credit
+                .push(Consumed { disposition, ..Consumed::one(src, m.receipt) });
             false
         });
-        left_out
+        discarded
     }
 
     /// Classifies a multicast of `src`, and records it if it is to be delivered.
     fn receive(&mut self, src: Uuid, oob: bool, m: &Message) -> Inclusion {
         let Some((of, n)) = m.numbered(src) else { return Inclusion::Later };
-        let upto = self.upto.get(&of).copied();
-        let own = m.ordered.as_ref().map(|o| o.own);
-        let superseded_by_state =
-            upto.is_some_and(|upto| n <= upto) || own.is_some_and(|n| self.applied.has(src, n));
+        let highest_in_state = self.highest_in_state.get(&of).copied();
+        let own = m.ordered.as_ref().map(|o| o.sender_seqno);
+        let superseded_by_state = highest_in_state
+            .is_some_and(|highest_in_state| n <= highest_in_state)
+            || own.is_some_and(|n| self.applied.has(src, n));
         if superseded_by_state && self.contents.is_skipped(of, n) {
             return Inclusion::Missing;
         }
@@ -234,8 +246,8 @@ impl Contained {
             return Inclusion::Included;
         }
         self.contents.add(of, n);
-        if upto.is_some() && !oob && self.passed.last() != Some(&of) {
-            self.passed.push(of);
+        if highest_in_state.is_some() && !oob && self.caught_up_senders.last() != Some(&of) {
+            self.caught_up_senders.push(of);
         }
         Inclusion::Later
     }
@@ -248,8 +260,8 @@ impl Contained {
     /// one: it can reach this layer after the regular one, within the same turn. Filtering
     /// therefore continues until the end of the turn.
     pub(super) fn end_turn(&mut self) {
-        for src in self.passed.drain(..) {
-            self.upto.remove(&src);
+        for src in self.caught_up_senders.drain(..) {
+            self.highest_in_state.remove(&src);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The requester's accounting for a streamed state: bytes received, bytes consumed by the
 //! application, and the window granted to the provider.
 
-use super::cut::Cut;
+use super::boundary::SnapshotBoundary;
 use super::window::{WindowAction, WindowUpdate};
 use crate::types::capabilities;
 use crate::{Consumed, Message, Time, Uuid};
@@ -16,41 +16,41 @@ const UPDATE_DIVISOR: u64 = 4;
 
 /// One attempt to fetch a state from one provider.
 #[derive(Debug)]
-pub(super) struct Incoming {
+pub(super) struct IncomingStream {
     pub(super) provider: Uuid,
     pub(super) attempt: u64,
     /// The messages that the state contains.
-    pub(super) cut: Cut,
+    pub(super) boundary: SnapshotBoundary,
     /// Bytes received. With STATE_SOCK, the application reads the connection and reports this
     /// count.
     arrived: u64,
     /// Bytes that the application has consumed.
-    taken: u64,
+    consumed: u64,
     /// The byte offset up to which the provider was allowed to send.
     granted: u64,
     /// The flow-control credit to return for each unconsumed chunk, with the chunk's end offset.
-    owed: VecDeque<(u64, Consumed)>,
+    pending_credit: VecDeque<(u64, Consumed)>,
     /// Whether STATE_EOF has arrived.
-    pub(super) sent_all: bool,
+    pub(super) eof_received: bool,
     /// Whether the application has consumed the whole state.
-    pub(super) taken_all: bool,
+    pub(super) fully_consumed: bool,
     /// The last time that data arrived or was consumed.
     pub(super) last_progress: Time,
     last_update: Time,
 }
 
-impl Incoming {
-    pub(super) fn new(provider: Uuid, attempt: u64, cut: Cut, now: Time) -> Self {
+impl IncomingStream {
+    pub(super) fn new(provider: Uuid, attempt: u64, boundary: SnapshotBoundary, now: Time) -> Self {
         Self {
             provider,
             attempt,
-            cut,
+            boundary,
             arrived: 0,
-            taken: 0,
+            consumed: 0,
             granted: 0,
-            owed: VecDeque::new(),
-            sent_all: false,
-            taken_all: false,
+            pending_credit: VecDeque::new(),
+            eof_received: false,
+            fully_consumed: false,
             last_progress: now,
             last_update: now,
         }
@@ -61,9 +61,9 @@ impl Incoming {
     }
 
     /// Records the arrival of a chunk of `bytes` bytes.
-    pub(super) fn part(&mut self, bytes: u64, owed: Consumed, now: Time) {
+    pub(super) fn record_chunk(&mut self, bytes: u64, pending_credit: Consumed, now: Time) {
         self.arrived += bytes;
-        self.owed.push_back((self.arrived, owed));
+        self.pending_credit.push_back((self.arrived, pending_credit));
         self.last_progress = now;
     }
 
@@ -79,24 +79,24 @@ impl Incoming {
             self.arrived = self.arrived.max(upto);
         }
         let upto = upto.min(self.arrived);
-        if upto > self.taken {
-            (self.taken, self.last_progress) = (upto, now);
+        if upto > self.consumed {
+            (self.consumed, self.last_progress) = (upto, now);
         }
-        let done = self.owed.iter().take_while(|(end, _)| *end <= upto).count();
-        self.owed.drain(..done).map(|(_, owed)| owed).collect()
+        let done = self.pending_credit.iter().take_while(|(end, _)| *end <= upto).count();
+        self.pending_credit.drain(..done).map(|(_, pending_credit)| pending_credit).collect()
     }
 
     /// Abandons the attempt and returns the credit of all unconsumed chunks.
-    pub(super) fn give_up(self) -> impl Iterator<Item = Consumed> {
-        self.owed.into_iter().map(|(_, owed)| owed)
+    pub(super) fn abort_attempt(self) -> impl Iterator<Item = Consumed> {
+        self.pending_credit.into_iter().map(|(_, pending_credit)| pending_credit)
     }
 
     /// Returns whether progress depends on the provider rather than on the application.
     pub(super) fn awaits_provider(&self) -> bool {
-        if self.sent_all {
+        if self.eof_received {
             return false;
         }
-        let idle = self.arrived == self.taken;
+        let idle = self.arrived == self.consumed;
         // An rgroups provider can also send while part of its window is unused. A JGroups provider
         // is limited by flow control, whose credit is not visible here, so it counts as the cause
         // of a delay only once the application has consumed everything that arrived.
@@ -105,24 +105,24 @@ impl Incoming {
 
     /// Returns whether the whole state was sent and consumed.
     pub(super) fn complete(&self) -> bool {
-        self.sent_all && self.taken_all
+        self.eof_received && self.fully_consumed
     }
 
     /// Returns when the window update must be repeated, or `None` if the provider needs no updates.
     pub(super) fn repeat_at(&self) -> Option<Time> {
-        let needs_updates = capabilities::is_rgroups(self.provider) && !self.sent_all;
+        let needs_updates = capabilities::is_rgroups(self.provider) && !self.eof_received;
         needs_updates.then(|| self.last_update.max(self.last_progress) + REPEAT_INTERVAL)
     }
 
     /// Returns a window update, if one is due.
     pub(super) fn window_update(&mut self, window: u64, now: Time) -> Option<Message> {
         let due = self.repeat_at()? <= now || self.granted == 0;
-        let upto = self.taken + window;
+        let upto = self.consumed + window;
         if !due && upto < self.granted + window / UPDATE_DIVISOR {
             return None;
         }
         (self.granted, self.last_update) = (upto, now);
-        let update = WindowUpdate { attempt: self.attempt, action: WindowAction::Upto(upto) };
+        let update = WindowUpdate { attempt: self.attempt, action: WindowAction::SendUpTo(upto) };
         Some(update.message(self.provider))
     }
 }

@@ -1,13 +1,14 @@
 //! State transfer: JGroups `STATE_TRANSFER`, `STATE` and `STATE_SOCK`.
 //!
-//! The provider *cuts* its history: at the end of a turn (one event-loop iteration), it takes the
-//! digest of the delivered messages and appends the request to the event queue. When the
-//! application reads the request, it has therefore seen exactly the messages in the digest
-//! ([`serve`]). [`cut`] decides when a cut is possible.
+//! The provider fixes the *snapshot boundary*, the point in each sender's multicasts up to which
+//! the state includes them: at the end of a turn (one event-loop iteration), it takes the digest of
+//! the delivered messages and appends the request to the event queue. When the application reads
+//! the request, it has therefore seen exactly the messages in the digest ([`serve`]). [`boundary`]
+//! decides when a snapshot is possible.
 //!
 //! The requester holds multicasts and views from the time of its request. It discards the messages
 //! that the state contains, whether they are held or arrive later, and delivers the others after
-//! the state ([`fetch`]). No receive window is moved, so the cut is exact without any
+//! the state ([`fetch`]). No receive window is moved, so the snapshot boundary is exact without any
 //! retransmission.
 //!
 //! The state is sent in one message (STATE_TRANSFER), in chunks limited by the requester's window
@@ -18,28 +19,28 @@
 //! overwrites its receive windows with the digest.
 
 mod applied;
+mod boundary;
 mod config;
-mod cut;
-mod dialect;
 mod fetch;
 mod held;
 mod incoming;
 mod outgoing;
 mod receive;
 mod serve;
+mod variant;
 mod window;
 
 pub use self::config::{StateConfig, StateSettings, StateSockConfig, StateTransferConfig};
 pub use crate::types::state_contents::{Contents, Inclusion};
 
-use self::dialect::Dialect;
 use self::fetch::Fetch;
-use self::serve::Serving;
+use self::serve::ProviderRequests;
+use self::variant::ProtocolVariant;
 use self::window::WindowUpdate;
 use crate::stack::app::StateEnd;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
-use crate::stack::size::LARGEST;
-use crate::types::batch::Marks;
+use crate::stack::size::MAX_PAYLOAD_LEN;
+use crate::types::batch::ProtIdSet;
 use crate::wire::Flags;
 use crate::wire::header::StreamingKind;
 use crate::{
@@ -51,9 +52,9 @@ use alloc::vec::Vec;
 
 /// The requester's next deadline (see [`fetch`]).
 const FETCH: TimerKey = TimerKey(0);
-/// The next deadline of a request that waits for a cut (see [`serve`]). It is named after
-/// BARRIER.flush_timeout, which limits the wait.
-const FLUSH: TimerKey = TimerKey(1);
+/// The next deadline of a request that waits until a snapshot is possible (see [`serve`]). It is
+/// named after BARRIER.flush_timeout, which limits the wait.
+const REQUEST_WAIT: TimerKey = TimerKey(1);
 /// The next idle timeout of an outgoing stream.
 const STREAMS: TimerKey = TimerKey(2);
 /// Resumes outgoing streams after flow control has admitted chunks.
@@ -70,9 +71,9 @@ pub struct StateTransfer {
     /// send STATE_EOF or STATE_EX, which must not be attributed to the next request.
     aborted_providers: BTreeSet<Uuid>,
     /// The messages that the last fetched state contains, some of which may still arrive.
-    contained: fetch::Contained,
+    state_filter: fetch::FetchedStateFilter,
     /// The requests for which this member is the provider.
-    serving: Serving,
+    serving: ProviderRequests,
     counters: Counters,
 }
 
@@ -84,7 +85,7 @@ struct Counters {
     states_received: u64,
     refused: u64,
     /// The number of multicasts that were discarded because of a fetched state.
-    left_out: u64,
+    discarded: u64,
     bytes_sent: u64,
     bytes_received: u64,
 }
@@ -98,8 +99,8 @@ impl StateTransfer {
             fetch: Fetch::Idle,
             attempts: 0,
             aborted_providers: BTreeSet::new(),
-            contained: fetch::Contained::default(),
-            serving: Serving::default(),
+            state_filter: fetch::FetchedStateFilter::default(),
+            serving: ProviderRequests::default(),
             counters: Counters::default(),
         }
     }
@@ -107,7 +108,7 @@ impl StateTransfer {
     /// Removes this layer's messages from a batch and handles them.
     fn receive(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
-        let id = self.settings.dialect.id();
+        let id = self.settings.variant.id();
         let mut taken = Vec::new();
         batch.retain(|m| match m.headers.remove(id) {
             None => true,
@@ -117,7 +118,7 @@ impl StateTransfer {
             }
         });
         for (header, m) in taken {
-            let Some(parsed) = self.settings.dialect.read(header) else {
+            let Some(parsed) = self.settings.variant.read(header) else {
                 cx.mark_consumed(Consumed::one(src, m.receipt));
                 cx.drop_from_peer(DropReason::Malformed, Some(src));
                 continue;
@@ -129,7 +130,7 @@ impl StateTransfer {
             }
             cx.mark_consumed(Consumed::one(src, m.receipt));
             if parsed.kind == StreamingKind::Failure && m.has(Flags::NO_RELIABILITY) {
-                self.cut_delayed(src, cx);
+                self.on_delay_notice(src, cx);
                 continue;
             }
             let end = matches!(parsed.kind, StreamingKind::Eof | StreamingKind::Failure);
@@ -160,7 +161,7 @@ impl StateTransfer {
         for token in self.serving.close() {
             cx.resolve(token, Err(SendRefusal::Closed));
         }
-        for timer in [FETCH, FLUSH, STREAMS, RESUME_STREAMS] {
+        for timer in [FETCH, REQUEST_WAIT, STREAMS, RESUME_STREAMS] {
             cx.disarm(timer);
         }
     }
@@ -169,8 +170,8 @@ impl StateTransfer {
 impl Protocol for StateTransfer {
     fn spec(&self) -> Spec {
         Spec {
-            name: self.settings.dialect.name(),
-            id: Some(self.settings.dialect.id()),
+            name: self.settings.variant.name(),
+            id: Some(self.settings.variant.id()),
             interests: Interests {
                 up: Traffic::Both,
                 events: true,
@@ -188,12 +189,12 @@ impl Protocol for StateTransfer {
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
-        self.contained.clear();
+        self.state_filter.clear();
         self.close(cx);
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        if batch.marks().meets(Marks::of(self.settings.dialect.id())) {
+        if batch.header_ids().intersects(ProtIdSet::of(self.settings.variant.id())) {
             self.receive(batch, cx);
         }
         if batch.multicast || self.fetch.holds_view_of(batch.src) {
@@ -203,14 +204,14 @@ impl Protocol for StateTransfer {
 
     fn run_up(&mut self, run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
         let passes = !self.filters_sender(run.numbered_by())
-            && run
-                .own_span()
-                .is_none_or(|(first, last)| self.contained.applied.advance(run.src, first, last));
+            && run.sender_seqno_range().is_none_or(|(first, last)| {
+                self.state_filter.applied.advance(run.src, first, last)
+            });
         if !passes {
             return RunFlow::Split;
         }
         if let Some((_, _, last)) = run.span() {
-            self.contained.contents.add(run.numbered_by(), last);
+            self.state_filter.contents.add(run.numbered_by(), last);
         }
         RunFlow::Pass
     }
@@ -222,7 +223,7 @@ impl Protocol for StateTransfer {
                 Flow::Stop
             }
             (Dir::Down, Event::State(StateEvent::AnswerState(a))) => {
-                self.answer_request(a, cx);
+                self.on_application_response(a, cx);
                 Flow::Stop
             }
             (Dir::Down, Event::State(StateEvent::TakeState(t))) => {
@@ -241,7 +242,7 @@ impl Protocol for StateTransfer {
                 Flow::Pass
             }
             (Dir::Up, Event::State(StateEvent::Skipped { of, after, last })) => {
-                self.contained.skip(*of, *after, *last);
+                self.state_filter.skip(*of, *after, *last);
                 Flow::Stop
             }
             (Dir::Up, Event::State(StateEvent::OrderedAgain { author, seqno })) => {
@@ -249,13 +250,13 @@ impl Protocol for StateTransfer {
                 Flow::Stop
             }
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
-                self.contained.contents.enter(view);
-                self.contained.applied.enter(view);
+                self.state_filter.contents.enter(view);
+                self.state_filter.applied.enter(view);
                 self.aborted_providers.retain(|m| view.contains(*m));
                 for requester in self.serving.take_departed(view) {
                     self.abandon(requester, "the requester left the group", cx);
                 }
-                self.fetch_in_view(view, cx)
+                self.on_view_during_fetch(view, cx)
             }
             _ => Flow::Pass,
         }
@@ -264,29 +265,30 @@ impl Protocol for StateTransfer {
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
             FETCH => self.fetch_timer(cx),
-            STREAMS => self.watch_streams(cx),
-            RESUME_STREAMS => self.pump_all(cx),
+            STREAMS => self.check_idle_streams(cx),
+            RESUME_STREAMS => self.resume_streams(cx),
             // FLUSH only forces a turn; `end_turn` then checks the waiting requests.
             _ => {}
         }
     }
 
     fn on_sent(&mut self, key: u64, how: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
-        self.answer_sent(key, how, cx);
+        self.on_response_sent(key, how, cx);
     }
 
-    /// Takes cuts for waiting requests. Only at the end of a turn, when no message is in transit
-    /// through the stack, is it known exactly which messages the application was given.
+    /// Fixes the snapshot boundary for waiting requests. Only at the end of a turn, when no message
+    /// is in transit through the stack, is it known exactly which messages the application was
+    /// given.
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
-        self.contained.end_turn();
-        self.cut_where_possible(cx);
+        self.state_filter.end_turn();
+        self.serve_ready_requests(cx);
     }
 
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
-            Query::StateLimit(reply) => reply.send(match self.settings.dialect {
-                Dialect::Whole => LARGEST,
-                Dialect::Streamed | Dialect::Socket => u64::MAX,
+            Query::StateLimit(reply) => reply.send(match self.settings.variant {
+                ProtocolVariant::SingleMessage => MAX_PAYLOAD_LEN,
+                ProtocolVariant::Streamed | ProtocolVariant::Socket => u64::MAX,
             }),
             _ => None,
         }
@@ -299,8 +301,8 @@ impl Protocol for StateTransfer {
         out("states_sent", c.states_sent);
         out("states_received", c.states_received);
         out("state_reqs_refused", c.refused);
-        out("messages_left_out", c.left_out);
-        if self.settings.dialect != Dialect::Whole {
+        out("messages_left_out", c.discarded);
+        if self.settings.variant != ProtocolVariant::SingleMessage {
             out("num_bytes_sent", c.bytes_sent);
             out("num_bytes_received", c.bytes_received);
         }

@@ -5,8 +5,8 @@
 //! state. Chunks for a JGroups requester are ordinary messages that wait for its credit.
 
 use super::StateTransfer;
-use super::dialect::Dialect;
-use super::serve::Step;
+use super::serve::RequestPhase;
+use super::variant::ProtocolVariant;
 use super::window::{WindowAction, WindowUpdate};
 use crate::stack::size::payload_limit_below;
 use crate::types::capabilities;
@@ -36,7 +36,7 @@ pub(super) const CHUNK_TOKEN_BIT: u64 = 1 << 63;
 
 /// The stream that responds to one request.
 #[derive(Debug)]
-pub(super) struct Outgoing {
+pub(super) struct OutgoingStream {
     pub(super) request: u64,
     queue: VecDeque<Bytes>,
     /// Bytes sent so far.
@@ -73,7 +73,7 @@ enum End {
     After(Option<SendToken>),
 }
 
-impl Outgoing {
+impl OutgoingStream {
     /// Returns whether progress depends on the requester.
     fn awaits_requester(&self) -> bool {
         match self.limit {
@@ -101,15 +101,23 @@ impl StateTransfer {
         in_one_piece: bool,
         cx: &mut Cx<'_>,
     ) {
-        let Some(Step::Asked { request, cut }) = self.serving.open.remove(&to) else { return };
-        #[cfg(feature = "mutants")]
-        let cut = match cx.mutant(crate::stack::mutants::Mutant::StateCutTooLate) {
-            true => super::cut::Cut { digest: super::own_digest(cx), contents: None, ..cut },
-            false => cut,
+        let Some(RequestPhase::AwaitingApplication { request, boundary }) =
+            self.serving.open.remove(&to)
+        else {
+            return;
         };
-        let mut m = cut.answer(self.settings.dialect, to, socket, Body::Empty);
+        #[cfg(feature = "mutants")]
+        let boundary = match cx.mutant(crate::stack::mutants::Mutant::StateCutTooLate) {
+            true => super::boundary::SnapshotBoundary {
+                digest: super::own_digest(cx),
+                contents: None,
+                ..boundary
+            },
+            false => boundary,
+        };
+        let mut m = boundary.to_response(self.settings.variant, to, socket, Body::Empty);
         let is_rgroups = capabilities::is_rgroups(to);
-        exempt(&mut m, to);
+        exempt_from_flow_control(&mut m, to);
         cx.send_down(m);
         let limit = match is_rgroups {
             true => {
@@ -118,7 +126,7 @@ impl StateTransfer {
             }
             false => SendLimit::Credit { unadmitted: 0 },
         };
-        let out = Outgoing {
+        let out = OutgoingStream {
             request,
             queue: VecDeque::new(),
             sent: 0,
@@ -128,36 +136,36 @@ impl StateTransfer {
             last_activity: cx.now,
             renewed: cx.now,
         };
-        self.serving.open.insert(to, Step::Streaming(out));
-        self.watch_streams(cx);
+        self.serving.open.insert(to, RequestPhase::Streaming(out));
+        self.check_idle_streams(cx);
     }
 
     /// Queues more data from the application.
     pub(super) fn queue_chunk(&mut self, to: Uuid, bytes: &Bytes, cx: &mut Cx<'_>) {
-        let Some(Step::Streaming(out)) = self.serving.open.get_mut(&to) else { return };
+        let Some(RequestPhase::Streaming(out)) = self.serving.open.get_mut(&to) else { return };
         if let SendLimit::Credit { unadmitted: 0 } = out.limit {
             out.last_activity = cx.now;
         }
         if !bytes.is_empty() {
             out.queue.push_back(bytes.clone());
         }
-        self.pump(to, cx);
+        self.send_chunks(to, cx);
     }
 
     /// Marks the end of the application's data.
     pub(super) fn queue_end(&mut self, to: Uuid, token: Option<SendToken>, cx: &mut Cx<'_>) {
-        if let Some(Step::Streaming(out)) = self.serving.open.get_mut(&to) {
+        if let Some(RequestPhase::Streaming(out)) = self.serving.open.get_mut(&to) {
             out.end = End::After(token);
         }
-        self.pump(to, cx);
+        self.send_chunks(to, cx);
     }
 
     /// Sends as many queued chunks as the send limit allows.
-    fn pump(&mut self, to: Uuid, cx: &mut Cx<'_>) {
+    fn send_chunks(&mut self, to: Uuid, cx: &mut Cx<'_>) {
         let max_chunk =
             payload_limit_below(&Headers::default(), cx).min(self.settings.chunk_size as u64);
-        let dialect = self.settings.dialect;
-        let Some(Step::Streaming(out)) = self.serving.open.get_mut(&to) else { return };
+        let variant = self.settings.variant;
+        let Some(RequestPhase::Streaming(out)) = self.serving.open.get_mut(&to) else { return };
         let before = out.sent;
         while let Some(next) = out.queue.front_mut() {
             let limit = match &out.limit {
@@ -179,9 +187,9 @@ impl StateTransfer {
             }
             out.sent += n;
             let body = Body::Bytes(Some(piece));
-            let mut m = dialect.message(to, StreamingKind::Part, None, None, body);
+            let mut m = variant.message(to, StreamingKind::Part, None, None, body);
             match &mut out.limit {
-                SendLimit::Window { .. } => exempt(&mut m, to),
+                SendLimit::Window { .. } => exempt_from_flow_control(&mut m, to),
                 SendLimit::Credit { unadmitted } => {
                     *unadmitted += 1;
                     m.token = Some(cx.own_token(CHUNK_TOKEN_BIT | out.request));
@@ -210,9 +218,9 @@ impl StateTransfer {
 
     /// Sends STATE_EOF after the last chunk.
     fn end_stream(&mut self, to: Uuid, cx: &mut Cx<'_>) {
-        let Some(Step::Streaming(out)) = self.serving.open.remove(&to) else { return };
-        let mut m = self.settings.dialect.message(to, StreamingKind::Eof, None, None, Body::Empty);
-        exempt(&mut m, to);
+        let Some(RequestPhase::Streaming(out)) = self.serving.open.remove(&to) else { return };
+        let mut m = self.settings.variant.message(to, StreamingKind::Eof, None, None, Body::Empty);
+        exempt_from_flow_control(&mut m, to);
         cx.send_down(m);
         self.counters.states_sent += 1;
         cx.trace(|| Trace::State { what: "sent", with: to });
@@ -229,9 +237,10 @@ impl StateTransfer {
         cx: &mut Cx<'_>,
     ) {
         let request = key & !CHUNK_TOKEN_BIT;
-        let of = |s: &Step| matches!(s, Step::Streaming(out) if out.request == request);
+        let of =
+            |s: &RequestPhase| matches!(s, RequestPhase::Streaming(out) if out.request == request);
         let found = self.serving.open.iter_mut().find(|(_, s)| of(s));
-        let Some((to, Step::Streaming(out))) = found else { return };
+        let Some((to, RequestPhase::Streaming(out))) = found else { return };
         let to = *to;
         out.last_activity = cx.now;
         match (how, &mut out.limit) {
@@ -242,19 +251,19 @@ impl StateTransfer {
                 cx.arm(super::RESUME_STREAMS, cx.now);
             }
             (Ok(()), SendLimit::Window { .. }) => {}
-            (Err(_), _) => self.abandon(to, "failed to send a chunk", cx),
+            (Err(_), _) => self.abandon(to, "the stack refused to send a chunk of the state", cx),
         }
     }
 
     /// Resumes all streams after flow control has admitted chunks.
-    pub(super) fn pump_all(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn resume_streams(&mut self, cx: &mut Cx<'_>) {
         let requesters: Vec<Uuid> = self.serving.open.keys().copied().collect();
-        requesters.into_iter().for_each(|to| self.pump(to, cx));
+        requesters.into_iter().for_each(|to| self.send_chunks(to, cx));
     }
 
     /// Handles a window update from a requester.
     pub(super) fn on_window_update(&mut self, src: Uuid, update: WindowUpdate, cx: &mut Cx<'_>) {
-        let Some(Step::Streaming(out)) = self.serving.open.get_mut(&src) else {
+        let Some(RequestPhase::Streaming(out)) = self.serving.open.get_mut(&src) else {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
         let SendLimit::Window { attempt, upto } = &mut out.limit else { return };
@@ -265,11 +274,11 @@ impl StateTransfer {
         out.last_activity = cx.now;
         let same = update.attempt == *attempt;
         match update.action {
-            WindowAction::Upto(offset) => {
+            WindowAction::SendUpTo(offset) => {
                 *upto = if same { offset.max(*upto) } else { offset.max(1) };
                 *attempt = update.attempt;
                 self.serving.attempts.insert(src, update.attempt);
-                self.pump(src, cx);
+                self.send_chunks(src, cx);
             }
             WindowAction::Stop => {
                 self.serving.attempts.insert(src, update.attempt);
@@ -283,32 +292,34 @@ impl StateTransfer {
     pub(super) fn abandon(&mut self, to: Uuid, why: &str, cx: &mut Cx<'_>) {
         let why: Arc<str> = why.into();
         match self.serving.open.remove(&to) {
-            Some(Step::Streaming(out)) => {
+            Some(RequestPhase::Streaming(out)) => {
                 cx.trace(|| Trace::State { what: "abandoned", with: to });
                 cx.notify_app(AppEvent::StateAbandoned { request: out.request, why });
                 if let Some(token) = out.token() {
                     cx.resolve(token, Err(SendRefusal::NotMember(to)));
                 }
             }
-            Some(Step::Asked { request, .. }) => {
+            Some(RequestPhase::AwaitingApplication { request, .. }) => {
                 cx.notify_app(AppEvent::StateAbandoned { request, why });
             }
-            Some(Step::Waiting { .. }) | None => {}
+            Some(RequestPhase::Waiting { .. }) | None => {}
         }
     }
 
     /// Aborts streams whose requester has been silent for too long. The requester is sent a
     /// refusal, so that it can try another provider if it is still alive.
-    pub(super) fn watch_streams(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn check_idle_streams(&mut self, cx: &mut Cx<'_>) {
         let idle_timeout = self.max_close_time(cx);
-        if self.settings.dialect != Dialect::Streamed || idle_timeout.is_zero() {
+        if self.settings.variant != ProtocolVariant::Streamed || idle_timeout.is_zero() {
             return;
         }
         let streaming = self.serving.open.iter().filter_map(|(to, s)| match s {
-            Step::Streaming(out) if out.awaits_requester() => {
+            RequestPhase::Streaming(out) if out.awaits_requester() => {
                 Some((*to, out.last_activity + idle_timeout))
             }
-            Step::Streaming(_) | Step::Waiting { .. } | Step::Asked { .. } => None,
+            RequestPhase::Streaming(_)
+            | RequestPhase::Waiting { .. }
+            | RequestPhase::AwaitingApplication { .. } => None,
         });
         let (late, waiting): (Vec<_>, Vec<_>) = streaming.partition(|(_, at)| *at <= cx.now);
         for (to, _) in late {
@@ -324,7 +335,7 @@ impl StateTransfer {
 
 /// Marks `m` as control traffic, which is exempt from flow control, if `to` is an rgroups member.
 /// For a streamed state, the requester's window (`STATE.window`) limits the data in flight instead.
-pub(super) fn exempt(m: &mut wire::Message, to: Uuid) {
+pub(super) fn exempt_from_flow_control(m: &mut wire::Message, to: Uuid) {
     if capabilities::is_rgroups(to) {
         m.mark_control();
     }

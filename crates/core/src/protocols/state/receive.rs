@@ -4,10 +4,10 @@
 //! provider sends at most one window beyond that, so the window bounds the memory for a state of
 //! any size.
 
-use super::cut::Cut;
-use super::dialect::Dialect;
-use super::fetch::{Fetch, Step};
-use super::incoming::Incoming;
+use super::boundary::SnapshotBoundary;
+use super::fetch::{Fetch, FetchPhase};
+use super::incoming::IncomingStream;
+use super::variant::ProtocolVariant;
 use super::window::{WindowAction, WindowUpdate};
 use super::{FETCH, StateTransfer};
 use crate::stack::app::{StateEnd, StateOutcome, TakeState, Taken};
@@ -29,19 +29,23 @@ impl StateTransfer {
     }
 
     /// Handles the STATE_RSP of a streamed state. Chunks follow, or can be read from `socket`.
-    pub(super) fn state_begins(
+    pub(super) fn on_stream_start(
         &mut self,
         src: Uuid,
-        cut: Cut,
+        boundary: SnapshotBoundary,
         socket: Option<SocketAddr>,
         cx: &mut Cx<'_>,
     ) {
-        if self.settings.dialect == Dialect::Socket && socket.is_none() {
-            return self.provider_failed(src, "the response has no socket address".into(), cx);
+        if self.settings.variant == ProtocolVariant::Socket && socket.is_none() {
+            return self.provider_failed(
+                src,
+                "the state response has no socket address".into(),
+                cx,
+            );
         }
-        let Fetch::Fetching(a) = &mut self.fetch else { return };
-        let (op, attempt) = (a.operation.op, self.attempts);
-        a.step = Step::Receiving(Incoming::new(src, attempt, cut, cx.now));
+        let Fetch::Fetching(fetching) = &mut self.fetch else { return };
+        let (op, attempt) = (fetching.operation.op, self.attempts);
+        fetching.phase = FetchPhase::Receiving(IncomingStream::new(src, attempt, boundary, cx.now));
         cx.trace(|| Trace::State { what: "begins", with: src });
         cx.notify_app(AppEvent::StateBegins { op, attempt, provider: src, socket });
         self.update_window(cx);
@@ -50,24 +54,28 @@ impl StateTransfer {
 
     /// Handles STATE_PART.
     pub(super) fn on_chunk(&mut self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
-        let owed = Consumed::one(src, m.receipt);
-        let Fetch::Fetching(a) = &mut self.fetch else {
-            cx.mark_consumed(owed);
+        let pending_credit = Consumed::one(src, m.receipt);
+        let Fetch::Fetching(fetching) = &mut self.fetch else {
+            cx.mark_consumed(pending_credit);
             return self.drop_unsolicited(src, cx);
         };
-        match &mut a.step {
-            Step::Receiving(i) if i.provider == src && !i.sent_all => {
+        match &mut fetching.phase {
+            FetchPhase::Receiving(i) if i.provider == src && !i.eof_received => {
                 let bytes = m.body.as_bytes().cloned().unwrap_or_default();
-                i.part(bytes.len() as u64, owed, cx.now);
+                i.record_chunk(bytes.len() as u64, pending_credit, cx.now);
                 self.counters.bytes_received += bytes.len() as u64;
-                cx.notify_app(AppEvent::StatePart { op: a.operation.op, bytes });
+                cx.notify_app(AppEvent::StatePart { op: fetching.operation.op, bytes });
             }
             // This chunk belongs to the provider's response to an earlier request. Discard it
             // without telling the provider to stop, because the response to the current request
             // follows.
-            Step::Asked { provider, .. } if *provider == src => cx.mark_consumed(owed),
-            Step::Receiving(_) | Step::Asked { .. } | Step::Pausing { .. } => {
-                cx.mark_consumed(owed);
+            FetchPhase::Requested { provider, .. } if *provider == src => {
+                cx.mark_consumed(pending_credit)
+            }
+            FetchPhase::Receiving(_)
+            | FetchPhase::Requested { .. }
+            | FetchPhase::Delaying { .. } => {
+                cx.mark_consumed(pending_credit);
                 self.drop_unsolicited(src, cx);
             }
         }
@@ -75,17 +83,19 @@ impl StateTransfer {
 
     /// Handles STATE_EOF.
     pub(super) fn on_eof(&mut self, src: Uuid, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(a) = &mut self.fetch else {
+        let Fetch::Fetching(fetching) = &mut self.fetch else {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
-        let op = a.operation.op;
-        match &mut a.step {
-            Step::Receiving(i) if i.provider == src => {
-                (i.sent_all, i.last_progress) = (true, cx.now);
+        let op = fetching.operation.op;
+        match &mut fetching.phase {
+            FetchPhase::Receiving(i) if i.provider == src => {
+                (i.eof_received, i.last_progress) = (true, cx.now);
                 cx.notify_app(AppEvent::StateEnds { op });
                 self.complete(cx);
             }
-            Step::Receiving(_) | Step::Asked { .. } | Step::Pausing { .. } => {
+            FetchPhase::Receiving(_)
+            | FetchPhase::Requested { .. }
+            | FetchPhase::Delaying { .. } => {
                 cx.drop_from_peer(DropReason::Stale, Some(src));
             }
         }
@@ -93,45 +103,45 @@ impl StateTransfer {
 
     /// Handles the application's report of its progress in reading the state.
     pub(super) fn take(&mut self, t: &TakeState, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(a) = &mut self.fetch else { return };
-        let Step::Receiving(i) = &mut a.step else { return };
-        if t.op != a.operation.op || t.attempt != i.attempt {
+        let Fetch::Fetching(fetching) = &mut self.fetch else { return };
+        let FetchPhase::Receiving(i) = &mut fetching.phase else { return };
+        if t.op != fetching.operation.op || t.attempt != i.attempt {
             return;
         }
         match &t.taken {
             Taken::Bytes(upto) => {
-                let by_socket = self.settings.dialect == Dialect::Socket;
-                for owed in i.on_consumed_up_to(*upto, by_socket, cx.now) {
-                    cx.mark_consumed(owed);
+                let by_socket = self.settings.variant == ProtocolVariant::Socket;
+                for pending_credit in i.on_consumed_up_to(*upto, by_socket, cx.now) {
+                    cx.mark_consumed(pending_credit);
                 }
                 self.update_window(cx);
             }
             Taken::All => {
-                (i.taken_all, i.last_progress) = (true, cx.now);
-                for owed in i.on_consumed_up_to(u64::MAX, false, cx.now) {
-                    cx.mark_consumed(owed);
+                (i.fully_consumed, i.last_progress) = (true, cx.now);
+                for pending_credit in i.on_consumed_up_to(u64::MAX, false, cx.now) {
+                    cx.mark_consumed(pending_credit);
                 }
                 self.complete(cx);
             }
-            Taken::Failed(why) => self.ask_another(StateOutcome::Refused(why.clone()), cx),
+            Taken::Failed(why) => self.fail_over(StateOutcome::Refused(why.clone()), cx),
         }
     }
 
     /// Completes the operation if the whole state was sent and consumed.
     fn complete(&mut self, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(a) = &mut self.fetch else { return };
-        let Step::Receiving(i) = &mut a.step else { return };
+        let Fetch::Fetching(fetching) = &mut self.fetch else { return };
+        let FetchPhase::Receiving(i) = &mut fetching.phase else { return };
         if i.complete() {
-            let (provider, cut) = (i.provider, core::mem::take(&mut i.cut));
-            self.fetched(provider, &cut, None, cx);
+            let (provider, boundary) = (i.provider, core::mem::take(&mut i.boundary));
+            self.complete_fetch(provider, &boundary, None, cx);
         }
     }
 
     fn update_window(&mut self, cx: &mut Cx<'_>) {
         let window = self.settings.window;
-        let streamed = self.settings.dialect == Dialect::Streamed;
-        let Fetch::Fetching(a) = &mut self.fetch else { return };
-        if let (true, Step::Receiving(i)) = (streamed, &mut a.step)
+        let streamed = self.settings.variant == ProtocolVariant::Streamed;
+        let Fetch::Fetching(fetching) = &mut self.fetch else { return };
+        if let (true, FetchPhase::Receiving(i)) = (streamed, &mut fetching.phase)
             && let Some(m) = i.window_update(window, cx.now)
         {
             cx.send_down(m);
@@ -142,7 +152,7 @@ impl StateTransfer {
     /// rgroups member to stop sending.
     pub(super) fn drop_unsolicited(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         cx.drop_from_peer(DropReason::Stale, Some(src));
-        if self.settings.dialect == Dialect::Streamed && capabilities::is_rgroups(src) {
+        if self.settings.variant == ProtocolVariant::Streamed && capabilities::is_rgroups(src) {
             let stop = WindowUpdate { attempt: self.attempts, action: WindowAction::Stop };
             cx.send_down(stop.message(src));
         }
@@ -150,14 +160,14 @@ impl StateTransfer {
 
     /// Ends an attempt without a state: returns the credit of its chunks and stops the provider, if
     /// possible.
-    pub(super) fn give_up(&mut self, step: Step, cx: &mut Cx<'_>) {
-        let Step::Receiving(i) = step else { return };
+    pub(super) fn abort_attempt(&mut self, phase: FetchPhase, cx: &mut Cx<'_>) {
+        let FetchPhase::Receiving(i) = phase else { return };
         let (provider, attempt) = (i.provider, i.attempt);
-        if !i.sent_all && !capabilities::is_rgroups(provider) && cx.is_member(provider) {
+        if !i.eof_received && !capabilities::is_rgroups(provider) && cx.is_member(provider) {
             self.aborted_providers.insert(provider);
         }
-        i.give_up().for_each(|owed| cx.mark_consumed(owed));
-        let streamed = self.settings.dialect == Dialect::Streamed;
+        i.abort_attempt().for_each(|pending_credit| cx.mark_consumed(pending_credit));
+        let streamed = self.settings.variant == ProtocolVariant::Streamed;
         if streamed && capabilities::is_rgroups(provider) && cx.is_member(provider) {
             let stop = WindowUpdate { attempt, action: WindowAction::Stop };
             cx.send_down(stop.message(provider));
@@ -167,18 +177,18 @@ impl StateTransfer {
     /// Checks whether the provider or the application has been idle for too long.
     pub(super) fn check_progress(&mut self, cx: &mut Cx<'_>) {
         let max_close_time = self.max_close_time(cx);
-        let Fetch::Fetching(a) = &self.fetch else { return };
-        let (provider, since, awaited) = match &a.step {
-            Step::Asked { provider, since } => (*provider, *since, true),
-            Step::Receiving(i) => (i.provider, i.last_progress, i.awaits_provider()),
-            Step::Pausing { .. } => return,
+        let Fetch::Fetching(fetching) = &self.fetch else { return };
+        let (provider, since, awaited) = match &fetching.phase {
+            FetchPhase::Requested { provider, since } => (*provider, *since, true),
+            FetchPhase::Receiving(i) => (i.provider, i.last_progress, i.awaits_provider()),
+            FetchPhase::Delaying { .. } => return,
         };
         let silent = cx.now.since(since);
-        let streaming = self.settings.dialect != Dialect::Whole;
+        let streaming = self.settings.variant != ProtocolVariant::SingleMessage;
         let takeover_after = self.settings.takeover_after;
         let too_long = !takeover_after.is_zero() && silent >= takeover_after;
-        if streaming && awaited && too_long && a.has_other(provider, cx) {
-            return self.ask_another(StateOutcome::Unanswered, cx);
+        if streaming && awaited && too_long && fetching.has_untried_provider(provider, cx) {
+            return self.fail_over(StateOutcome::Unanswered, cx);
         }
         if streaming && !max_close_time.is_zero() && silent >= max_close_time {
             let end = match awaited {
@@ -194,20 +204,26 @@ impl StateTransfer {
     /// Arms the timer for the requester's next deadline.
     pub(super) fn arm_fetch_timer(&mut self, cx: &mut Cx<'_>) {
         let max_close_time = self.max_close_time(cx);
-        let Fetch::Fetching(a) = &self.fetch else { return };
-        let streaming = self.settings.dialect != Dialect::Whole;
-        let since = match &a.step {
-            Step::Pausing { until, .. } => return cx.arm(FETCH, (*until).min(a.until)),
-            Step::Asked { since, .. } => *since,
-            Step::Receiving(i) => i.last_progress,
+        let Fetch::Fetching(fetching) = &self.fetch else { return };
+        let streaming = self.settings.variant != ProtocolVariant::SingleMessage;
+        let since = match &fetching.phase {
+            FetchPhase::Delaying { until, .. } => {
+                return cx.arm(FETCH, (*until).min(fetching.until));
+            }
+            FetchPhase::Requested { since, .. } => *since,
+            FetchPhase::Receiving(i) => i.last_progress,
         };
-        let repeat = match &a.step {
-            Step::Receiving(i) if self.settings.dialect == Dialect::Streamed => i.repeat_at(),
-            Step::Receiving(_) | Step::Asked { .. } | Step::Pausing { .. } => None,
+        let repeat = match &fetching.phase {
+            FetchPhase::Receiving(i) if self.settings.variant == ProtocolVariant::Streamed => {
+                i.repeat_at()
+            }
+            FetchPhase::Receiving(_)
+            | FetchPhase::Requested { .. }
+            | FetchPhase::Delaying { .. } => None,
         };
         let limits = [self.settings.takeover_after, max_close_time].into_iter();
         let limits = limits.filter(|l| streaming && !l.is_zero()).map(|l| since + l);
         let next = limits.filter(|at| *at > cx.now).chain(repeat).min();
-        cx.arm(FETCH, next.map_or(a.until, |at| at.min(a.until)));
+        cx.arm(FETCH, next.map_or(fetching.until, |at| at.min(fetching.until)));
     }
 }

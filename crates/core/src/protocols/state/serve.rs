@@ -1,18 +1,19 @@
 //! The provider's side of a state transfer.
 //!
-//! A request waits until the provider can take a cut, that is, fix the seqnos that the state
-//! includes ([`super::cut`]). It also waits while this member is fetching a state itself, because
-//! its application has not yet seen the messages buffered during that fetch. Both waits have a
-//! timeout. The provider then takes the cut and requests the state from the application.
+//! A request waits until the provider can fix the snapshot boundary, that is, the seqnos that the
+//! state includes ([`super::boundary`]). It also waits while this member is fetching a state
+//! itself, because its application has not yet seen the messages buffered during that fetch. Both
+//! waits have a timeout. The provider then fixes the boundary and requests the state from the
+//! application.
 //!
-//! Several requesters are served concurrently, each with its own cut and at most one request.
-//! [`super::outgoing`] sends streamed states.
+//! Several requesters are served concurrently, each with its own snapshot boundary and at most one
+//! request. [`super::outgoing`] sends streamed states.
 
-use super::cut::{Cut, DeliveryProgress, Obstacle, PartialMessages};
-use super::dialect::{Dialect, ParsedHeader};
+use super::boundary::{DelayReason, DeliveryProgress, PartialMessages, SnapshotBoundary};
 use super::fetch::Fetch;
-use super::outgoing::{CHUNK_TOKEN_BIT, Outgoing, exempt};
-use super::{FLUSH, StateTransfer};
+use super::outgoing::{CHUNK_TOKEN_BIT, OutgoingStream, exempt_from_flow_control};
+use super::variant::{ParsedHeader, ProtocolVariant};
+use super::{REQUEST_WAIT, StateTransfer};
 use crate::stack::app::{AnswerState, StateAnswer};
 use crate::stack::size;
 use crate::types::capabilities;
@@ -43,8 +44,8 @@ const STABLE_SUSPENSION_AFTER_SEND: Duration = Duration::from_secs(1);
 /// consume until it has the state (decision 064).
 const MAX_EXEMPT: usize = 2_000_000;
 
-/// While a cut waits for a fragmented message, the requester is notified after this delay, and then
-/// every [`NOTICE_INTERVAL`].
+/// While a snapshot waits for a fragmented message, the requester is notified after this delay, and
+/// then every [`NOTICE_INTERVAL`].
 const FIRST_NOTICE: Duration = Duration::from_millis(100);
 const NOTICE_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -52,17 +53,17 @@ const NOTICE_INTERVAL: Duration = Duration::from_millis(20);
 /// it has buffered, so that the sender of an incomplete message can send the remaining fragments.
 /// The notice is an unreliable STATE_EX, whereas a refusal is a reliable one
 /// (docs/reference/wire-extensions.md).
-fn delay_notice(dialect: Dialect, to: Uuid) -> Message {
-    let mut m = dialect.message(to, StreamingKind::Failure, None, None, Body::Empty);
+fn delay_notice(variant: ProtocolVariant, to: Uuid) -> Message {
+    let mut m = variant.message(to, StreamingKind::Failure, None, None, Body::Empty);
     m.flags |= Flags::OOB | Flags::NO_RELIABILITY | Flags::NO_FC | Flags::DONT_BUNDLE;
     m
 }
 
 /// The requests that this member is serving.
 #[derive(Debug, Default)]
-pub(super) struct Serving {
+pub(super) struct ProviderRequests {
     /// The progress of each requester's pending request.
-    pub(super) open: BTreeMap<Uuid, Step>,
+    pub(super) open: BTreeMap<Uuid, RequestPhase>,
     /// The id of the latest fetch attempt seen from each requester, used to ignore stale window
     /// updates.
     pub(super) attempts: BTreeMap<Uuid, u64>,
@@ -74,8 +75,8 @@ pub(super) struct Serving {
 
 /// The phase of a request at the provider.
 #[derive(Debug)]
-pub(super) enum Step {
-    /// The request waits for a cut, at most until `until`.
+pub(super) enum RequestPhase {
+    /// The request waits until a snapshot is possible, at most until `until`.
     Waiting {
         /// The requester's digest at the time of its request.
         requester_delivered: Digest,
@@ -86,19 +87,19 @@ pub(super) enum Step {
         notify_at: Time,
     },
     /// The state was requested from the application.
-    Asked { request: u64, cut: Cut },
+    AwaitingApplication { request: u64, boundary: SnapshotBoundary },
     /// The state is being streamed.
-    Streaming(Outgoing),
+    Streaming(OutgoingStream),
 }
 
-impl Serving {
+impl ProviderRequests {
     pub(super) fn len(&self) -> usize {
         self.open.len()
     }
 
     /// Returns the number of requests that occupy a slot of `max_pool`.
     fn in_progress(&self) -> usize {
-        self.open.values().filter(|s| !matches!(s, Step::Waiting { .. })).count()
+        self.open.values().filter(|s| !matches!(s, RequestPhase::Waiting { .. })).count()
     }
 
     /// Returns the requesters that are not in `view`, and forgets their attempts.
@@ -124,10 +125,10 @@ impl StateTransfer {
         self.counters.requests_received += 1;
         match self.serving.open.get(&src) {
             // The requester gave up on its previous request before the response was complete.
-            Some(Step::Asked { .. } | Step::Streaming(_)) => {
-                self.abandon(src, "superseded by a new request", cx);
+            Some(RequestPhase::AwaitingApplication { .. } | RequestPhase::Streaming(_)) => {
+                self.abandon(src, "the requester replaced its state request with a new one", cx);
             }
-            Some(Step::Waiting { .. }) | None => {}
+            Some(RequestPhase::Waiting { .. }) | None => {}
         }
         let flush = match cx.ask_below(|reply| Query::Barrier(reply)) {
             Some((flush, _)) => flush,
@@ -138,17 +139,22 @@ impl StateTransfer {
         let partial = PartialMessages::read(m);
         self.serving.open.insert(
             src,
-            Step::Waiting { requester_delivered, partial, until, notify_at: cx.now + FIRST_NOTICE },
+            RequestPhase::Waiting {
+                requester_delivered,
+                partial,
+                until,
+                notify_at: cx.now + FIRST_NOTICE,
+            },
         );
-        if cx.armed(FLUSH).is_none_or(|at| at > until) {
-            cx.arm(FLUSH, until);
+        if cx.armed(REQUEST_WAIT).is_none_or(|at| at > until) {
+            cx.arm(REQUEST_WAIT, until);
         }
     }
 
-    /// Takes a cut for each waiting request that is ready. Runs at the end of a turn (one
-    /// event-loop iteration).
-    pub(super) fn cut_where_possible(&mut self, cx: &mut Cx<'_>) {
-        if !self.serving.open.values().any(|s| matches!(s, Step::Waiting { .. })) {
+    /// Fixes the snapshot boundary for each waiting request that is ready. Runs at the end of a
+    /// turn (one event-loop iteration).
+    pub(super) fn serve_ready_requests(&mut self, cx: &mut Cx<'_>) {
+        if !self.serving.open.values().any(|s| matches!(s, RequestPhase::Waiting { .. })) {
             return;
         }
         if matches!(self.fetch, Fetch::Fetching(_)) {
@@ -158,41 +164,50 @@ impl StateTransfer {
         let mut refused = Vec::new();
         let mut next: Option<Time> = None;
         let mut free_slots = self.settings.max_pool.saturating_sub(self.serving.in_progress());
-        for (requester, step) in &mut self.serving.open {
-            let Step::Waiting { requester_delivered, partial, until, notify_at } = step else {
+        for (requester, phase) in &mut self.serving.open {
+            let RequestPhase::Waiting { requester_delivered, partial, until, notify_at } = phase
+            else {
                 continue;
             };
-            match progress.obstacle(*requester, requester_delivered, partial, &self.contained, cx) {
-                Some(obstacle) if cx.now < *until => {
+            match progress.delay_reason(
+                *requester,
+                requester_delivered,
+                partial,
+                &self.state_filter,
+                cx,
+            ) {
+                Some(delay_reason) if cx.now < *until => {
                     let mut wake = *until;
-                    if matches!(obstacle, Obstacle::MissedFragments(_)) {
+                    if matches!(delay_reason, DelayReason::MissedFragments(_)) {
                         if cx.now >= *notify_at {
                             *notify_at = cx.now + NOTICE_INTERVAL;
-                            cx.send_down(delay_notice(self.settings.dialect, *requester));
+                            cx.send_down(delay_notice(self.settings.variant, *requester));
                         }
                         wake = wake.min(*notify_at);
                     }
                     next = Some(next.map_or(wake, |n| n.min(wake)));
                     continue;
                 }
-                Some(Obstacle::MissedFragments(of)) => {
+                Some(DelayReason::MissedFragments(of)) => {
                     let why = format!(
-                        "a fragmented message from {of} that the state needs is incomplete"
+                        "cannot take a state snapshot: timed out waiting for the remaining \
+                         fragments of a message from {of}"
                     );
                     refused.push((*requester, why));
                     continue;
                 }
-                Some(Obstacle::OobOutOfOrder) => {
-                    let why =
-                        "an OOB message was delivered ahead of messages that are still missing";
+                Some(DelayReason::OobOutOfOrder) => {
+                    let why = "cannot take a state snapshot: timed out waiting for missing messages \
+                         that precede an already delivered out-of-band (OOB) message";
                     refused.push((*requester, why.into()));
                     continue;
                 }
-                Some(Obstacle::HeldForView) => {
-                    refused.push((*requester, "multicasts are held for a pending view".into()));
+                Some(DelayReason::HeldForView) => {
+                    let why = "cannot take a state snapshot: timed out waiting for a view change";
+                    refused.push((*requester, why.into()));
                     continue;
                 }
-                Some(Obstacle::Transient) | None => {}
+                Some(DelayReason::Transient) | None => {}
             }
             if free_slots == 0 {
                 // The request stays queued until another transfer ends.
@@ -211,19 +226,21 @@ impl StateTransfer {
             }
             cx.trace(|| Trace::State { what: "cut", with: *requester });
             cx.notify_app(AppEvent::StateRequested { request, by: *requester });
-            let digest =
-                self.contained.added_to(progress.digest_for(*requester, requester_delivered));
-            let contents = Some(self.contained.contents.capped(&digest, cx.group().members()));
-            let cut = Cut { digest, applied: self.contained.applied.numbers(), contents };
-            *step = Step::Asked { request, cut };
+            let digest = self
+                .state_filter
+                .extend_digest(progress.digest_for(*requester, requester_delivered));
+            let contents = Some(self.state_filter.contents.capped(&digest, cx.group().members()));
+            let boundary =
+                SnapshotBoundary { digest, applied: self.state_filter.applied.digest(), contents };
+            *phase = RequestPhase::AwaitingApplication { request, boundary };
         }
         for (requester, why) in refused {
             self.serving.open.remove(&requester);
             self.refuse(requester, &why, cx);
         }
         match next {
-            Some(at) => cx.arm(FLUSH, at),
-            None => cx.disarm(FLUSH),
+            Some(at) => cx.arm(REQUEST_WAIT, at),
+            None => cx.disarm(REQUEST_WAIT),
         }
     }
 
@@ -231,8 +248,8 @@ impl StateTransfer {
     /// requesters then try another member.
     fn wait_for_own_state(&mut self, cx: &mut Cx<'_>) {
         let waiting = self.serving.open.iter().filter_map(|(m, s)| match s {
-            Step::Waiting { until, .. } => Some((*m, *until)),
-            Step::Asked { .. } | Step::Streaming(_) => None,
+            RequestPhase::Waiting { until, .. } => Some((*m, *until)),
+            RequestPhase::AwaitingApplication { .. } | RequestPhase::Streaming(_) => None,
         });
         let (late, others): (Vec<_>, Vec<_>) = waiting.partition(|(_, until)| *until <= cx.now);
         for (m, _) in late {
@@ -240,22 +257,29 @@ impl StateTransfer {
             self.refuse(m, "the provider is fetching a state itself", cx);
         }
         if let Some(at) = others.into_iter().map(|(_, until)| until).min() {
-            cx.arm(FLUSH, at);
+            cx.arm(REQUEST_WAIT, at);
         }
     }
 
     /// Handles the application's response to a request, or one step of a streamed response.
-    pub(super) fn answer_request(&mut self, a: &AnswerState, cx: &mut Cx<'_>) {
+    pub(super) fn on_application_response(&mut self, a: &AnswerState, cx: &mut Cx<'_>) {
         let token = a.op.map(|op| cx.app_token(op));
-        let dialect = self.settings.dialect;
+        let variant = self.settings.variant;
         let begun = match self.serving.open.get(&a.to) {
-            Some(Step::Asked { request, .. }) if *request == a.request => false,
-            Some(Step::Streaming(out)) if out.request == a.request => true,
-            Some(Step::Asked { .. } | Step::Streaming(_) | Step::Waiting { .. }) | None => {
+            Some(RequestPhase::AwaitingApplication { request, .. }) if *request == a.request => {
+                false
+            }
+            Some(RequestPhase::Streaming(out)) if out.request == a.request => true,
+            Some(
+                RequestPhase::AwaitingApplication { .. }
+                | RequestPhase::Streaming(_)
+                | RequestPhase::Waiting { .. },
+            )
+            | None => {
                 return self.reject_stale_response(a, token, cx);
             }
         };
-        match (&a.answer, dialect, begun) {
+        match (&a.answer, variant, begun) {
             (StateAnswer::Refused(why), ..) => {
                 self.refuse(a.to, why, cx);
                 self.serving.open.remove(&a.to);
@@ -263,18 +287,22 @@ impl StateTransfer {
                     cx.resolve(token, Ok(()));
                 }
             }
-            (StateAnswer::Whole(state), Dialect::Whole, false) => {
+            (StateAnswer::Whole(state), ProtocolVariant::SingleMessage, false) => {
                 self.send_state_message(a, state.as_ref(), token, cx);
             }
-            (StateAnswer::Whole(state), Dialect::Streamed, false) => {
+            (StateAnswer::Whole(state), ProtocolVariant::Streamed, false) => {
                 self.begin_stream(a.to, None, true, cx);
                 self.queue_chunk(a.to, &state.clone().unwrap_or_default(), cx);
                 self.queue_end(a.to, token, cx);
             }
-            (StateAnswer::Begins { socket }, Dialect::Streamed | Dialect::Socket, false) => {
+            (
+                StateAnswer::Begins { socket },
+                ProtocolVariant::Streamed | ProtocolVariant::Socket,
+                false,
+            ) => {
                 self.begin_stream(a.to, *socket, false, cx);
             }
-            (StateAnswer::Part(bytes), Dialect::Streamed, true) => {
+            (StateAnswer::Part(bytes), ProtocolVariant::Streamed, true) => {
                 self.queue_chunk(a.to, bytes, cx);
             }
             (StateAnswer::Ends, _, true) => self.queue_end(a.to, token, cx),
@@ -286,7 +314,7 @@ impl StateTransfer {
                 | StateAnswer::Ends,
                 ..,
             ) => {
-                self.refuse(a.to, "the provider's application responded incorrectly", cx);
+                self.refuse(a.to, "the provider's application sent an invalid state response", cx);
                 self.abandon(a.to, "invalid response for this state transfer protocol", cx);
                 if let Some(token) = token {
                     cx.resolve(token, Err(SendRefusal::Withdrawn));
@@ -301,7 +329,7 @@ impl StateTransfer {
         token: Option<SendToken>,
         cx: &mut Cx<'_>,
     ) {
-        let (request, why) = (a.request, "the request is no longer pending".into());
+        let (request, why) = (a.request, "the state request is no longer pending".into());
         cx.notify_app(AppEvent::StateAbandoned { request, why });
         if let Some(token) = token {
             cx.resolve(token, Err(SendRefusal::NotMember(a.to)));
@@ -315,18 +343,27 @@ impl StateTransfer {
         token: Option<SendToken>,
         cx: &mut Cx<'_>,
     ) {
-        let Some(Step::Asked { request, cut }) = self.serving.open.remove(&a.to) else { return };
-        #[cfg(feature = "mutants")]
-        let cut = match cx.mutant(crate::stack::mutants::Mutant::StateCutTooLate) {
-            true => Cut { digest: super::own_digest(cx), contents: None, ..cut },
-            false => cut,
+        let Some(RequestPhase::AwaitingApplication { request, boundary }) =
+            self.serving.open.remove(&a.to)
+        else {
+            return;
         };
-        let mut m = cut.answer(Dialect::Whole, a.to, None, Body::Bytes(state.cloned()));
+        #[cfg(feature = "mutants")]
+        let boundary = match cx.mutant(crate::stack::mutants::Mutant::StateCutTooLate) {
+            true => SnapshotBoundary { digest: super::own_digest(cx), contents: None, ..boundary },
+            false => boundary,
+        };
+        let mut m = boundary.to_response(
+            ProtocolVariant::SingleMessage,
+            a.to,
+            None,
+            Body::Bytes(state.cloned()),
+        );
         if let Some(why) = size::too_large(&m, cx) {
             return self.not_sent(a.to, token, why, cx);
         }
         if m.length() <= MAX_EXEMPT {
-            exempt(&mut m, a.to);
+            exempt_from_flow_control(&mut m, a.to);
         }
         m.token = Some(cx.own_token_for(request, a.op));
         self.serving.sending.insert(request, (a.to, token));
@@ -334,7 +371,7 @@ impl StateTransfer {
     }
 
     /// Handles the result of sending a state or chunk: admitted by flow control, or refused.
-    pub(super) fn answer_sent(
+    pub(super) fn on_response_sent(
         &mut self,
         request: u64,
         how: Result<(), SendRefusal>,
@@ -368,7 +405,8 @@ impl StateTransfer {
     fn not_sent(&mut self, to: Uuid, token: Option<SendToken>, why: SendRefusal, cx: &mut Cx<'_>) {
         match &why {
             SendRefusal::TooLarge { size, limit } => {
-                self.refuse(to, &format!("the state has {size} bytes; the limit is {limit}"), cx);
+                let why = format!("cannot send a state of {size} bytes: the limit is {limit}");
+                self.refuse(to, &why, cx);
             }
             // The requester cannot be notified.
             SendRefusal::NotMember(_) | SendRefusal::Closed => {}
@@ -400,8 +438,8 @@ impl StateTransfer {
         let mut body = BytesMut::new();
         Exception::encode_nullable(Some(&exception), &mut body);
         let body = Body::Bytes(Some(body.freeze()));
-        let mut m = self.settings.dialect.message(to, StreamingKind::Failure, None, None, body);
-        exempt(&mut m, to);
+        let mut m = self.settings.variant.message(to, StreamingKind::Failure, None, None, body);
+        exempt_from_flow_control(&mut m, to);
         cx.send_down(m);
     }
 }

@@ -5,7 +5,7 @@
 //! (docs/reference/wire-extensions.md). Updates are repeated while no data arrives, so they may be
 //! lost.
 
-use super::dialect::Dialect;
+use super::variant::ProtocolVariant;
 use crate::wire::header::StreamingKind;
 use crate::wire::{Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Reader, Writer};
 use crate::{Message, Uuid};
@@ -17,7 +17,7 @@ const VERSION: u8 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WindowAction {
     /// Send chunks up to this byte offset from the start of the state.
-    Upto(u64),
+    SendUpTo(u64),
     /// Stop sending.
     Stop,
 }
@@ -33,7 +33,7 @@ impl WindowUpdate {
     /// Builds the message that carries this update to `to`.
     pub(super) fn message(&self, to: Uuid) -> Message {
         let body = Body::bytes(self.to_bytes());
-        let mut m = Dialect::Streamed.message(to, StreamingKind::Part, None, None, body);
+        let mut m = ProtocolVariant::Streamed.message(to, StreamingKind::Part, None, None, body);
         m.flags |= Flags::OOB | Flags::NO_RELIABILITY | Flags::NO_FC | Flags::DONT_BUNDLE;
         m
     }
@@ -47,7 +47,7 @@ impl WindowUpdate {
 impl Encode for WindowUpdate {
     fn encode(&self, w: &mut impl Writer) {
         let (step, upto) = match self.action {
-            WindowAction::Upto(upto) => (1, upto),
+            WindowAction::SendUpTo(upto) => (1, upto),
             WindowAction::Stop => (2, 0),
         };
         w.u8(VERSION);
@@ -66,7 +66,7 @@ impl Decode for WindowUpdate {
         let attempt = r.i64("attempt")? as u64;
         let upto = r.i64("limit")? as u64;
         let action = match step {
-            1 => WindowAction::Upto(upto),
+            1 => WindowAction::SendUpTo(upto),
             2 => WindowAction::Stop,
             _ => return Err(r.error("step", DecodeErrorKind::BadValue)),
         };
@@ -81,7 +81,7 @@ mod tests {
     /// The vectors of docs/reference/wire-extensions.md.
     #[test]
     fn window_update_matches_documented_vectors() {
-        let update = WindowUpdate { attempt: 3, action: WindowAction::Upto(2_000_000) };
+        let update = WindowUpdate { attempt: 3, action: WindowAction::SendUpTo(2_000_000) };
         let bytes = [1, 1, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0x1e, 0x84, 0x80];
         assert_eq!(update.to_bytes()[..], bytes);
         assert_eq!(WindowUpdate::from_bytes(bytes.to_vec().into()), Ok(update));
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn truncated_or_unknown_window_update_is_rejected() {
-        let encoded = WindowUpdate { attempt: 3, action: WindowAction::Upto(7) }.to_bytes();
+        let encoded = WindowUpdate { attempt: 3, action: WindowAction::SendUpTo(7) }.to_bytes();
         for n in 0..encoded.len() {
             assert!(WindowUpdate::from_bytes(encoded.slice(..n)).is_err(), "{n} bytes");
         }

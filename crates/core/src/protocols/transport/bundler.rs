@@ -14,7 +14,7 @@ use bytes::Bytes;
 use core::net::SocketAddr;
 
 /// Maximum number of messages per frame, regardless of `max_size`. Well below the decoder's limit.
-const MAX_LISTED: usize = crate::wire::MAX_MESSAGES / 4;
+const MAX_FRAME_MESSAGES: usize = crate::wire::MAX_MESSAGES / 4;
 
 /// The destination of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,7 +84,7 @@ struct OpenFrame {
     size: usize,
     /// Whether the frame has regular messages with a payload, and so may be sent after control
     /// traffic.
-    bulk: bool,
+    framed_payload_len: bool,
 }
 
 impl Bundler {
@@ -103,13 +103,13 @@ impl Bundler {
     ) -> Option<ClosedFrame> {
         let writer = FrameWriter::new(message.dest.as_ref(), src, cluster);
         let len = writer.listed_len(&message);
-        let bulk = !message.has(Flags::OOB) && message.length() > 0;
+        let framed_payload_len = !message.has(Flags::OOB) && message.length() > 0;
         if let Some(open) = self.open.get_mut(&target)
             && open.size + len <= self.max_size
-            && open.content.len() < MAX_LISTED
+            && open.content.len() < MAX_FRAME_MESSAGES
         {
             open.size += len;
-            open.bulk |= bulk;
+            open.framed_payload_len |= framed_payload_len;
             open.push(message);
             return None;
         }
@@ -119,7 +119,8 @@ impl Bundler {
         let expected = self.open.get(&target).map_or(1, |full| full.content.len());
         let mut messages = Vec::with_capacity(expected);
         messages.push(message);
-        let fresh = OpenFrame { dest, content: Content::Messages(messages), size, bulk };
+        let fresh =
+            OpenFrame { dest, content: Content::Messages(messages), size, framed_payload_len };
         self.open.insert(target, fresh).map(|full| full.close(target))
     }
 
@@ -135,8 +136,9 @@ impl Bundler {
         let mut seqno = first;
         for payload in run.payloads {
             let len = start.listed_len(seqno, &payload);
-            let full =
-                |o: &mut OpenFrame| o.size + len > self.max_size || o.content.len() >= MAX_LISTED;
+            let full = |o: &mut OpenFrame| {
+                o.size + len > self.max_size || o.content.len() >= MAX_FRAME_MESSAGES
+            };
             if let Some(full) = open.take_if(full) {
                 closed.push(full.close(Target::Group));
             }
@@ -146,11 +148,11 @@ impl Bundler {
                     dest: None,
                     content: Content::Run(at(seqno), Vec::new()),
                     size,
-                    bulk: true,
+                    framed_payload_len: true,
                 }
             });
             open.size += len;
-            open.bulk = true;
+            open.framed_payload_len = true;
             open.push_numbered(&start, seqno, payload);
             seqno = seqno.wrapping_add(1);
         }
@@ -168,7 +170,7 @@ impl Bundler {
     pub(super) fn close_all(&mut self) -> Vec<ClosedFrame> {
         let mut all: Vec<(Target, OpenFrame)> =
             core::mem::take(&mut self.open).into_iter().collect();
-        all.sort_by_key(|(_, open)| open.bulk);
+        all.sort_by_key(|(_, open)| open.framed_payload_len);
         all.into_iter().map(|(target, open)| open.close(target)).collect()
     }
 }

@@ -17,7 +17,7 @@ mod unresolved;
 pub use config::{InProcessConfig, TcpConfig, TransportConfig, UdpConfig};
 
 use crate::stack::net::{NetEvent, NetOp};
-use crate::stack::size::{HEADROOM, LARGEST};
+use crate::stack::size::{HEADROOM, MAX_PAYLOAD_LEN};
 use crate::wire::header::{Rtt, TpHeader};
 use crate::wire::{Header, ProtId};
 use crate::{
@@ -30,7 +30,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bundler::{Bundler, ClosedFrame, Target};
 use core::time::Duration;
-use unresolved::Unresolved;
+use unresolved::UnresolvedQueues;
 
 /// Retries the resolution of unknown addresses.
 const TICK: TimerKey = TimerKey(1);
@@ -47,13 +47,13 @@ pub struct Transport {
     running: bool,
     bundler: Bundler,
     /// Unicasts that wait for the physical address of their destination.
-    unresolved: Unresolved,
+    unresolved: UnresolvedQueues,
     /// The last view that was passed down to this layer. It changes only when the view event
     /// arrives here, so multicasts bundled before that event still go to the members of the
     /// previous view.
     view: Option<Arc<View>>,
     /// Departed members and the time they left. Entries expire after [`LEAVE_GRACE`].
-    leavers: BTreeMap<Uuid, Time>,
+    departed: BTreeMap<Uuid, Time>,
     counters: Counters,
 }
 
@@ -90,9 +90,9 @@ impl Transport {
             bundler: Bundler::new(config.max_size()),
             config,
             running: false,
-            unresolved: Unresolved::default(),
+            unresolved: UnresolvedQueues::default(),
             view: None,
-            leavers: BTreeMap::new(),
+            departed: BTreeMap::new(),
             counters: Counters::default(),
         }
     }
@@ -104,10 +104,10 @@ impl Transport {
         }
         let old = self.view.replace(Arc::clone(view));
         for m in old.iter().flat_map(|v| v.without(view)) {
-            self.leavers.insert(m, cx.now);
+            self.departed.insert(m, cx.now);
         }
-        self.leavers.retain(|m, _| !view.contains(*m));
-        self.unresolved.retain_asked(|m| view.contains(m));
+        self.departed.retain(|m, _| !view.contains(*m));
+        self.unresolved.retain_multicast_lookups(|m| view.contains(m));
         if cx.armed(RETAIN).is_none() {
             cx.arm(RETAIN, cx.now + LEAVE_GRACE);
         }
@@ -119,21 +119,21 @@ impl Transport {
         let Some(view) = view else { return };
         let now = cx.now;
         let gone: alloc::vec::Vec<Uuid> = self
-            .leavers
+            .departed
             .iter()
             .filter(|(_, left)| now.since(**left) >= LEAVE_GRACE)
             .map(|(m, _)| *m)
             .collect();
         for m in gone {
-            self.leavers.remove(&m);
+            self.departed.remove(&m);
             let dropped = self.unresolved.forget(m);
             self.count_unreachable(dropped, m, cx);
         }
-        let wanted = view.members.iter().chain(self.leavers.keys());
+        let wanted = view.members.iter().chain(self.departed.keys());
         let peers = wanted.filter(|m| **m != cx.local()).filter_map(|m| self.address_of(*m, cx));
         let peers = peers.collect();
         cx.net(NetOp::RetainPeers(peers));
-        if let Some(next) = self.leavers.values().min() {
+        if let Some(next) = self.departed.values().min() {
             cx.arm(RETAIN, *next + LEAVE_GRACE);
         }
     }
@@ -197,8 +197,8 @@ impl Protocol for Transport {
         }
         self.flush(cx);
         self.running = false;
-        self.unresolved = Unresolved::default();
-        self.leavers.clear();
+        self.unresolved = UnresolvedQueues::default();
+        self.departed.clear();
         self.view = None;
         cx.net(NetOp::Shutdown);
     }
@@ -257,7 +257,7 @@ impl Protocol for Transport {
             Query::PacketSize(reply) => reply.send(self.config.max_size() as u64),
             Query::MaxPayload(reply) => {
                 let overhead = HEADROOM + group.cluster.len() as u64;
-                reply.send(self.config.frame_limit()?.saturating_sub(overhead).min(LARGEST))
+                reply.send(self.config.frame_limit()?.saturating_sub(overhead).min(MAX_PAYLOAD_LEN))
             }
             _ => None,
         }

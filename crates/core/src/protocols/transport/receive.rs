@@ -125,7 +125,7 @@ impl Transport {
     ) -> Option<Uuid> {
         let src = m.src.as_ref().and_then(Address::uuid);
         let verdict = match src {
-            _ if !is_for_us(m.dest.as_ref(), cx) => Err(DropReason::NotForUs),
+            _ if !is_local_destination(m.dest.as_ref(), cx) => Err(DropReason::NotForUs),
             _ if foreign.is_some() && !needs_own_batch(m) => Err(DropReason::WrongCluster),
             _ if names_other_cluster(m, cx) => Err(DropReason::WrongCluster),
             None => Err(DropReason::BadSender),
@@ -197,7 +197,7 @@ impl Transport {
 }
 
 /// Returns whether `dest` is the group, this member, or its physical address.
-fn is_for_us(dest: Option<&Address>, cx: &Cx<'_>) -> bool {
+fn is_local_destination(dest: Option<&Address>, cx: &Cx<'_>) -> bool {
     match dest {
         None => true,
         Some(Address::Ip(at)) => {

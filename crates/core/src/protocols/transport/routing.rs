@@ -2,7 +2,7 @@
 //! queue for unresolved addresses.
 
 use super::bundler::{ClosedFrame, Content, Target};
-use super::unresolved::Unresolved;
+use super::unresolved::UnresolvedQueues;
 use super::{TICK, Transport};
 use crate::stack::net::{NetOp, OutFrame, OutRun, Route};
 use crate::wire::Address;
@@ -107,11 +107,11 @@ impl Transport {
         cx.foreign_traffic().unresolved(to, now);
         let dropped = self.unresolved.queue(to, m, len, cx.now);
         self.count_unreachable(dropped, to, cx);
-        if self.unresolved.ask(to, cx.now) {
+        if self.unresolved.start_lookup_if_due(to, cx.now) {
             cx.raise(Dir::Up, DiscoveryEvent::AddressNeeded(to));
         }
         if cx.armed(TICK).is_none() {
-            cx.arm(TICK, cx.now + Unresolved::ASK_EVERY);
+            cx.arm(TICK, cx.now + UnresolvedQueues::LOOKUP_INTERVAL);
         }
     }
 
@@ -135,12 +135,12 @@ impl Transport {
         for m in self.unresolved.members() {
             if let Some(at) = self.address_of(m, cx) {
                 self.release(m, at, cx);
-            } else if self.unresolved.ask(m, cx.now) {
+            } else if self.unresolved.start_lookup_if_due(m, cx.now) {
                 cx.raise(Dir::Up, DiscoveryEvent::AddressNeeded(m));
             }
         }
         if !self.unresolved.is_empty() {
-            cx.arm(TICK, cx.now + Unresolved::ASK_EVERY);
+            cx.arm(TICK, cx.now + UnresolvedQueues::LOOKUP_INTERVAL);
         }
     }
 
@@ -191,7 +191,7 @@ impl Transport {
                 None => {
                     let now = cx.now;
                     cx.foreign_traffic().unresolved(*m, now);
-                    if self.unresolved.ask_for_multicast(*m, cx.now) {
+                    if self.unresolved.start_multicast_lookup_if_due(*m, cx.now) {
                         cx.raise(Dir::Up, DiscoveryEvent::AddressNeeded(*m));
                     }
                 }

@@ -10,10 +10,10 @@ use core::time::Duration;
 
 /// The queues, by member.
 #[derive(Debug, Default)]
-pub(super) struct Unresolved {
+pub(super) struct UnresolvedQueues {
     queues: BTreeMap<Uuid, Queue>,
     /// The time of the last lookup that a multicast triggered, by member.
-    asked_for_multicast: BTreeMap<Uuid, Time>,
+    last_multicast_lookup: BTreeMap<Uuid, Time>,
 }
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ struct Queue {
     last_lookup: Option<Time>,
 }
 
-impl Unresolved {
+impl UnresolvedQueues {
     /// Maximum number of queued messages per member.
     pub(super) const MAX_MESSAGES: usize = 128;
     /// Maximum queued bytes per member.
@@ -36,9 +36,9 @@ impl Unresolved {
     /// A queue older than this is dropped.
     pub(super) const MAX_AGE: Duration = Duration::from_secs(60);
     /// Minimum interval between lookups of a member.
-    pub(super) const ASK_EVERY: Duration = Duration::from_secs(2);
+    pub(super) const LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
     /// Minimum interval between lookups that multicasts trigger.
-    pub(super) const ASK_FOR_MULTICAST_EVERY: Duration = Duration::from_secs(10);
+    pub(super) const MULTICAST_LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 
     /// Queues a message for `m`. Returns the number of older messages that were evicted, oldest
     /// first.
@@ -67,9 +67,9 @@ impl Unresolved {
     }
 
     /// Returns whether a lookup of `m` is due because of its queued messages, and records it if so.
-    pub(super) fn ask(&mut self, m: Uuid, now: Time) -> bool {
+    pub(super) fn start_lookup_if_due(&mut self, m: Uuid, now: Time) -> bool {
         let Some(q) = self.queues.get_mut(&m) else { return false };
-        let due = q.last_lookup.is_none_or(|at| now.since(at) >= Self::ASK_EVERY);
+        let due = q.last_lookup.is_none_or(|at| now.since(at) >= Self::LOOKUP_INTERVAL);
         if due {
             q.last_lookup = Some(now);
         }
@@ -77,27 +77,27 @@ impl Unresolved {
     }
 
     /// Returns whether a lookup of `m` is due because it missed a multicast, and records it if so.
-    pub(super) fn ask_for_multicast(&mut self, m: Uuid, now: Time) -> bool {
+    pub(super) fn start_multicast_lookup_if_due(&mut self, m: Uuid, now: Time) -> bool {
         let due = self
-            .asked_for_multicast
+            .last_multicast_lookup
             .get(&m)
-            .is_none_or(|at| now.since(*at) >= Self::ASK_FOR_MULTICAST_EVERY);
+            .is_none_or(|at| now.since(*at) >= Self::MULTICAST_LOOKUP_INTERVAL);
         if due {
-            self.asked_for_multicast.insert(m, now);
+            self.last_multicast_lookup.insert(m, now);
         }
         due
     }
 
     /// Removes and returns the messages queued for `m`, in order.
     pub(super) fn release(&mut self, m: Uuid) -> Vec<Message> {
-        self.asked_for_multicast.remove(&m);
+        self.last_multicast_lookup.remove(&m);
         let queue = self.queues.remove(&m);
         queue.into_iter().flat_map(|q| q.messages).map(|(message, _)| message).collect()
     }
 
     /// Drops the messages queued for `m` and returns their number.
     pub(super) fn forget(&mut self, m: Uuid) -> usize {
-        self.asked_for_multicast.remove(&m);
+        self.last_multicast_lookup.remove(&m);
         self.queues.remove(&m).map_or(0, |q| q.messages.len())
     }
 
@@ -113,8 +113,8 @@ impl Unresolved {
     }
 
     /// Forgets the multicast lookup times of the members that `keep` rejects.
-    pub(super) fn retain_asked(&mut self, keep: impl Fn(Uuid) -> bool) {
-        self.asked_for_multicast.retain(|m, _| keep(*m));
+    pub(super) fn retain_multicast_lookups(&mut self, keep: impl Fn(Uuid) -> bool) {
+        self.last_multicast_lookup.retain(|m, _| keep(*m));
     }
 
     /// Returns the members that have queued messages.
@@ -147,8 +147,8 @@ mod tests {
 
     #[test]
     fn full_unresolved_queue_evicts_oldest_message() {
-        let mut u = Unresolved::default();
-        for n in 0..Unresolved::MAX_MESSAGES as u32 {
+        let mut u = UnresolvedQueues::default();
+        for n in 0..UnresolvedQueues::MAX_MESSAGES as u32 {
             assert_eq!(u.queue(id(2), numbered(n), 10, Time::ZERO), 0);
         }
         assert_eq!(u.queue(id(2), numbered(999), 10, Time::ZERO), 1);
@@ -158,24 +158,24 @@ mod tests {
 
     #[test]
     fn single_message_of_any_size_is_queued() {
-        let mut u = Unresolved::default();
-        assert_eq!(u.queue(id(2), numbered(0), 2 * Unresolved::MAX_BYTES, Time::ZERO), 0);
+        let mut u = UnresolvedQueues::default();
+        assert_eq!(u.queue(id(2), numbered(0), 2 * UnresolvedQueues::MAX_BYTES, Time::ZERO), 0);
         assert_eq!(u.queue(id(2), numbered(1), 10, Time::ZERO), 1);
         assert_eq!(u.len(), 1);
     }
 
     #[test]
     fn address_lookups_are_rate_limited() {
-        let mut u = Unresolved::default();
+        let mut u = UnresolvedQueues::default();
         u.queue(id(2), numbered(0), 10, Time::ZERO);
-        assert!(u.ask(id(2), Time::ZERO));
-        assert!(!u.ask(id(2), Time::ZERO + Duration::from_millis(1_999)));
-        assert!(u.ask(id(2), Time::ZERO + Duration::from_secs(2)));
+        assert!(u.start_lookup_if_due(id(2), Time::ZERO));
+        assert!(!u.start_lookup_if_due(id(2), Time::ZERO + Duration::from_millis(1_999)));
+        assert!(u.start_lookup_if_due(id(2), Time::ZERO + Duration::from_secs(2)));
     }
 
     #[test]
     fn unresolved_queue_expires_after_a_minute() {
-        let mut u = Unresolved::default();
+        let mut u = UnresolvedQueues::default();
         u.queue(id(2), numbered(0), 10, Time::ZERO);
         assert_eq!(u.expire(Time::ZERO + Duration::from_millis(59_999)), 0);
         assert_eq!(u.expire(Time::ZERO + Duration::from_secs(60)), 1);
@@ -184,8 +184,8 @@ mod tests {
 
     #[test]
     fn oldest_queue_is_evicted_at_member_limit() {
-        let mut u = Unresolved::default();
-        for n in 0..Unresolved::MAX_MEMBERS as u64 {
+        let mut u = UnresolvedQueues::default();
+        for n in 0..UnresolvedQueues::MAX_MEMBERS as u64 {
             u.queue(id(n), numbered(0), 10, Time(n));
         }
         assert_eq!(u.queue(id(9_999), numbered(0), 10, Time(9_999)), 1);

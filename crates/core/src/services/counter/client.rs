@@ -20,7 +20,7 @@ pub(super) type LocalRequest = (CounterOwner, String, CounterOperation);
 pub(super) struct Client {
     timeout: Duration,
     /// The last assigned request id.
-    last: i64,
+    last_request_id: i64,
     pending: BTreeMap<i64, Pending>,
     /// Requests for the coordinator, if that is this member.
     to_self: Vec<LocalRequest>,
@@ -33,7 +33,7 @@ pub(super) struct Client {
 
 #[derive(Debug, Default)]
 struct Counters {
-    asked: u64,
+    requests: u64,
     resent: u64,
     timed_out: u64,
     /// Operations that ended with [`CounterFailure::Unknown`].
@@ -49,11 +49,11 @@ struct Pending {
     name: String,
     initial: i64,
     action: CounterAction,
-    step: RequestPhase,
+    phase: RequestPhase,
     /// The deadline.
-    until: Time,
+    deadline: Time,
     /// The coordinator to which the request was last sent, and when.
-    asked: Option<(Uuid, Time)>,
+    last_sent: Option<(Uuid, Time)>,
     /// Whether a request for the action may be in flight.
     in_flight: bool,
 }
@@ -62,7 +62,7 @@ struct Pending {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RequestPhase {
     /// Performing the action.
-    Act,
+    Execute,
     /// Creating the missing counter first, with this separate request id. The action keeps its
     /// original id: if another member creates the counter, a delayed duplicate of the action may be
     /// executed, and the coordinator must then recognize the retry as the same request.
@@ -71,26 +71,26 @@ enum RequestPhase {
 
 impl Pending {
     /// Returns the request to send in the current phase.
-    fn ask(&self) -> CounterOperation {
-        match (self.step, self.action) {
+    fn operation(&self) -> CounterOperation {
+        match (self.phase, self.action) {
             (RequestPhase::Create(_), _) => CounterOperation::GetOrCreate(self.initial),
-            (RequestPhase::Act, CounterAction::Get) => CounterOperation::AddAndGet(0),
-            (RequestPhase::Act, CounterAction::Set(v)) => CounterOperation::Set(v),
-            (RequestPhase::Act, CounterAction::AddAndGet(d)) => CounterOperation::AddAndGet(d),
-            (RequestPhase::Act, CounterAction::CompareAndSwap { expected, update }) => {
+            (RequestPhase::Execute, CounterAction::Get) => CounterOperation::AddAndGet(0),
+            (RequestPhase::Execute, CounterAction::Set(v)) => CounterOperation::Set(v),
+            (RequestPhase::Execute, CounterAction::AddAndGet(d)) => CounterOperation::AddAndGet(d),
+            (RequestPhase::Execute, CounterAction::CompareAndSwap { expected, update }) => {
                 CounterOperation::CompareAndSet { expected, update }
             }
-            (RequestPhase::Act, CounterAction::Delete) => CounterOperation::Delete,
+            (RequestPhase::Execute, CounterAction::Delete) => CounterOperation::Delete,
         }
     }
 
     /// Returns whether executing the request twice is the same as executing it once.
     fn is_idempotent(&self) -> bool {
-        match (self.step, self.action) {
+        match (self.phase, self.action) {
             (_, CounterAction::Get | CounterAction::AddAndGet(0)) => true,
             (RequestPhase::Create(_), _) => !self.in_flight,
             (
-                RequestPhase::Act,
+                RequestPhase::Execute,
                 CounterAction::Set(_)
                 | CounterAction::AddAndGet(_)
                 | CounterAction::CompareAndSwap { .. }
@@ -103,7 +103,7 @@ impl Pending {
     /// execution.
     fn may_send(&self, coordinator: Uuid) -> bool {
         let deduplicates = |m| capabilities::replicates_counters(m);
-        match self.asked {
+        match self.last_sent {
             None => true,
             Some((before, _)) => {
                 self.is_idempotent() || (deduplicates(before) && deduplicates(coordinator))
@@ -122,7 +122,7 @@ impl Client {
     pub(super) fn new(timeout: Duration) -> Self {
         Self {
             timeout,
-            last: 0,
+            last_request_id: 0,
             pending: BTreeMap::new(),
             to_self: Vec::new(),
             view: None,
@@ -147,7 +147,7 @@ impl Client {
         cx: &mut Cx<'_>,
     ) {
         let token = cx.app_token(op);
-        let oldest = self.pending.first_key_value().map_or(self.last + 1, |(id, _)| *id);
+        let oldest = self.pending.first_key_value().map_or(self.last_request_id + 1, |(id, _)| *id);
         let primary = cx.group().primary.map(|c| c.at(cx.now));
         let refused = if self.view.is_none() {
             Some(CounterFailure::Closed)
@@ -155,7 +155,7 @@ impl Client {
             Some(CounterFailure::NameTooLong { limit: MAX_NAME as u64 })
         } else if primary == Some(PrimaryStatus::No) {
             Some(CounterFailure::NotPrimary)
-        } else if self.last + 1 - oldest >= MAX_OUTCOMES as i64 {
+        } else if self.last_request_id + 1 - oldest >= MAX_OUTCOMES as i64 {
             Some(CounterFailure::TooMany { limit: MAX_OUTCOMES as u64 })
         } else {
             None
@@ -163,25 +163,25 @@ impl Client {
         if let Some(why) = refused {
             return cx.complete::<CounterCall>(token, Err(why));
         }
-        self.counters.asked += 1;
+        self.counters.requests += 1;
         let pending = Pending {
             token,
             op,
             name: call.name.clone(),
             initial: call.initial,
             action: call.action,
-            step: RequestPhase::Act,
-            until: cx.now + timeout.unwrap_or(self.timeout),
-            asked: None,
+            phase: RequestPhase::Execute,
+            deadline: cx.now + timeout.unwrap_or(self.timeout),
+            last_sent: None,
             in_flight: false,
         };
-        self.last += 1;
-        self.pending.insert(self.last, pending);
-        self.ask(self.last, cx);
+        self.last_request_id += 1;
+        self.pending.insert(self.last_request_id, pending);
+        self.send_request(self.last_request_id, cx);
     }
 
     /// Sends a request to the coordinator, if that is currently possible and safe.
-    fn ask(&mut self, id: i64, cx: &mut Cx<'_>) {
+    fn send_request(&mut self, id: i64, cx: &mut Cx<'_>) {
         let Some(coordinator) = self.view.as_ref().map(|v| v.coordinator()) else { return };
         if self.not_before.is_some() {
             return;
@@ -191,14 +191,14 @@ impl Client {
         if !p.may_send(coordinator) {
             return;
         }
-        if p.asked.is_some() {
+        if p.last_sent.is_some() {
             self.counters.resent += 1;
         }
-        p.asked = Some((coordinator, cx.now));
-        p.in_flight |= p.step == RequestPhase::Act;
-        let (name, ask) = (p.name.clone(), p.ask());
-        let request = match p.step {
-            RequestPhase::Act => id,
+        p.last_sent = Some((coordinator, cx.now));
+        p.in_flight |= p.phase == RequestPhase::Execute;
+        let (name, ask) = (p.name.clone(), p.operation());
+        let request = match p.phase {
+            RequestPhase::Execute => id,
             RequestPhase::Create(number) => number,
         };
         let owner = CounterOwner { member: Some(local.into()), request };
@@ -219,7 +219,7 @@ impl Client {
     fn send_all(&mut self, cx: &mut Cx<'_>) {
         let ids: Vec<i64> = self.pending.keys().copied().collect();
         for id in ids {
-            self.ask(id, cx);
+            self.send_request(id, cx);
         }
     }
 
@@ -230,11 +230,11 @@ impl Client {
             return;
         }
         self.not_before = None;
-        let lost = |p: &Pending| match p.asked {
+        let lost = |p: &Pending| match p.last_sent {
             Some((asked, _)) if !p.may_send(coordinator) => Some(CounterFailure::Unknown { asked }),
             Some(_) | None => None,
         };
-        self.end_where(lost, cx);
+        self.fail_matching(lost, cx);
         if capabilities::replicates_counters(coordinator) {
             // A member that takes over as coordinator sends `ResendPending` when it is ready, so
             // the requests wait for that. In this member's first view no such message may come, so
@@ -273,16 +273,16 @@ impl Client {
         if !capabilities::replicates_counters(coordinator) {
             return;
         }
-        let due = |p: &Pending| p.asked.is_none_or(|(_, at)| at + RESEND_AFTER <= cx.now);
+        let due = |p: &Pending| p.last_sent.is_none_or(|(_, at)| at + RESEND_AFTER <= cx.now);
         let ids: Vec<i64> = self.pending.iter().filter(|(_, p)| due(p)).map(|(i, _)| *i).collect();
         for id in ids {
-            self.ask(id, cx);
+            self.send_request(id, cx);
         }
     }
 
     /// Handles a response from the coordinator.
-    pub(super) fn answered(&mut self, answer: CounterPayload, cx: &mut Cx<'_>) {
-        let (owner, result) = match answer {
+    pub(super) fn on_response(&mut self, response: CounterPayload, cx: &mut Cx<'_>) {
+        let (owner, result) = match response {
             CounterPayload::Value { owner, value, .. } => (owner, Ok(value)),
             CounterPayload::Failed { owner, error } => (owner, Err(error.unwrap_or_default())),
             CounterPayload::FunctionResult { owner } => {
@@ -300,15 +300,15 @@ impl Client {
             self.counters.late += 1;
             return;
         };
-        let is_creation = p.step == RequestPhase::Create(owner.request);
+        let is_creation = p.phase == RequestPhase::Create(owner.request);
         let missing = matches!(&result, Err(why) if *why == not_found(&p.name));
         match (result, p.action) {
-            (Ok(_), _) if is_creation => self.enter_phase(id, RequestPhase::Act, cx),
-            (Err(_), CounterAction::Delete) if missing => self.end_with(id, Ok(0), cx),
-            (Err(_), _) if missing => match p.step {
-                RequestPhase::Act => {
-                    self.last += 1;
-                    self.enter_phase(id, RequestPhase::Create(self.last), cx);
+            (Ok(_), _) if is_creation => self.enter_phase(id, RequestPhase::Execute, cx),
+            (Err(_), CounterAction::Delete) if missing => self.complete_by_id(id, Ok(0), cx),
+            (Err(_), _) if missing => match p.phase {
+                RequestPhase::Execute => {
+                    self.last_request_id += 1;
+                    self.enter_phase(id, RequestPhase::Create(self.last_request_id), cx);
                 }
                 // A duplicate of an earlier request also found no counter. The creation is already
                 // in progress, so ignore the response.
@@ -316,7 +316,7 @@ impl Client {
             },
             (result, _) => {
                 let result = result.map_err(|why| CounterFailure::Refused { why });
-                self.end_with(id, result, cx);
+                self.complete_by_id(id, result, cx);
             }
         }
     }
@@ -326,25 +326,25 @@ impl Client {
         if self.pending.contains_key(&request) {
             return Some(request);
         }
-        let is_creation_of = |(_, p): &(&i64, &Pending)| p.step == RequestPhase::Create(request);
+        let is_creation_of = |(_, p): &(&i64, &Pending)| p.phase == RequestPhase::Create(request);
         self.pending.iter().find(is_creation_of).map(|(id, _)| *id)
     }
 
-    fn enter_phase(&mut self, id: i64, step: RequestPhase, cx: &mut Cx<'_>) {
+    fn enter_phase(&mut self, id: i64, phase: RequestPhase, cx: &mut Cx<'_>) {
         if let Some(p) = self.pending.get_mut(&id) {
-            p.step = step;
+            p.phase = phase;
             // A coordinator that does not deduplicate was sent the request only once and has
             // responded, so nothing is in flight any more. A deduplicating coordinator may have
             // been sent duplicates that are still in flight, so its record is kept.
-            if p.asked.is_some_and(|(m, _)| !capabilities::replicates_counters(m)) {
-                p.asked = None;
+            if p.last_sent.is_some_and(|(m, _)| !capabilities::replicates_counters(m)) {
+                p.last_sent = None;
                 p.in_flight = false;
             }
         }
-        self.ask(id, cx);
+        self.send_request(id, cx);
     }
 
-    fn end_with(&mut self, id: i64, result: Result<i64, CounterFailure>, cx: &mut Cx<'_>) {
+    fn complete_by_id(&mut self, id: i64, result: Result<i64, CounterFailure>, cx: &mut Cx<'_>) {
         if let Some(p) = self.pending.remove(&id) {
             self.end(p, result, cx);
         }
@@ -352,11 +352,11 @@ impl Client {
 
     /// Fails all pending operations because the view is not primary.
     pub(super) fn fail_not_primary(&mut self, cx: &mut Cx<'_>) {
-        let why = |p: &Pending| match p.asked {
+        let why = |p: &Pending| match p.last_sent {
             Some((asked, _)) if !p.is_idempotent() => Some(CounterFailure::Unknown { asked }),
             Some(_) | None => Some(CounterFailure::NotPrimary),
         };
-        self.end_where(why, cx);
+        self.fail_matching(why, cx);
     }
 
     pub(super) fn withdraw(&mut self, op: OpId, cx: &mut Cx<'_>) -> bool {
@@ -369,14 +369,14 @@ impl Client {
     pub(super) fn expire(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now;
         let why = |p: &Pending| {
-            let asked = p.asked.map(|(m, _)| m);
-            (p.until <= now).then_some(CounterFailure::TimedOut { asked })
+            let asked = p.last_sent.map(|(m, _)| m);
+            (p.deadline <= now).then_some(CounterFailure::TimedOut { asked })
         };
-        self.end_where(why, cx);
+        self.fail_matching(why, cx);
     }
 
     pub(super) fn rearm(&self, cx: &mut Cx<'_>) {
-        match self.pending.values().map(|p| p.until).min() {
+        match self.pending.values().map(|p| p.deadline).min() {
             Some(at) => cx.arm(DEADLINE, at),
             None => cx.disarm(DEADLINE),
         }
@@ -385,11 +385,11 @@ impl Client {
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) {
         self.view = None;
         self.not_before = None;
-        self.end_where(|_| Some(CounterFailure::Closed), cx);
+        self.fail_matching(|_| Some(CounterFailure::Closed), cx);
         self.rearm(cx);
     }
 
-    fn end_where(&mut self, why: impl Fn(&Pending) -> Option<CounterFailure>, cx: &mut Cx<'_>) {
+    fn fail_matching(&mut self, why: impl Fn(&Pending) -> Option<CounterFailure>, cx: &mut Cx<'_>) {
         let ids: Vec<i64> = self.pending.keys().copied().collect();
         for id in ids {
             let Some(failure) = self.pending.get(&id).and_then(&why) else { continue };
@@ -410,7 +410,7 @@ impl Client {
 
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         let c = &self.counters;
-        out("requests", c.asked);
+        out("requests", c.requests);
         out("requests_pending", self.pending.len() as u64);
         out("requests_repeated", c.resent);
         out("requests_timed_out", c.timed_out);

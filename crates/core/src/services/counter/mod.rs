@@ -193,8 +193,8 @@ impl Counter {
             for (owner, name, ask) in requests {
                 self.server.request(local, owner, name, ask, cx);
             }
-            for answer in responses {
-                self.client.answered(answer, cx);
+            for response in responses {
+                self.client.on_response(response, cx);
             }
         }
         self.client.rearm(cx);
@@ -204,9 +204,9 @@ impl Counter {
     }
 
     fn dispatch(&mut self, from: Uuid, bytes: &bytes::Bytes, cx: &mut Cx<'_>) {
-        if ExtensionPayload::is_ours(bytes) {
+        if ExtensionPayload::is_extension(bytes) {
             match ExtensionPayload::from_bytes(bytes.clone()) {
-                Ok(payload) => self.server.step(from, payload, cx),
+                Ok(payload) => self.server.on_extension_message(from, payload, cx),
                 Err(_) => self.drop_malformed(from, cx),
             }
             return;
@@ -217,15 +217,17 @@ impl Counter {
             }
             Ok(CounterPayload::Update(c)) => self.server.update(from, &c, cx),
             Ok(CounterPayload::Reconcile(list)) => self.server.reconcile(from, &list, cx),
-            Ok(CounterPayload::ReconcileResponse(list)) => self.server.newer(from, list, cx),
+            Ok(CounterPayload::ReconcileResponse(list)) => {
+                self.server.on_reconcile_response(from, list, cx)
+            }
             Ok(CounterPayload::ResendPending) => self.client.resend(from, cx),
             Ok(
-                answer @ (CounterPayload::Value { .. }
+                response @ (CounterPayload::Value { .. }
                 | CounterPayload::Failed { .. }
                 | CounterPayload::FunctionResult { .. }),
             ) => {
                 if Some(from) == cx.group().coordinator() {
-                    self.client.answered(answer, cx);
+                    self.client.on_response(response, cx);
                 }
             }
             Err(_) => self.drop_malformed(from, cx),
@@ -332,10 +334,10 @@ impl ExtensionMessage {
     /// Returns whether the message is addressed to a coordinator.
     fn is_for_coordinator(&self) -> bool {
         match self {
-            ExtensionMessage::Have(_) | ExtensionMessage::Acked(_) => true,
-            ExtensionMessage::Ask
-            | ExtensionMessage::All { .. }
-            | ExtensionMessage::Next { .. } => false,
+            ExtensionMessage::SnapshotResponse(_) | ExtensionMessage::Acked(_) => true,
+            ExtensionMessage::SnapshotRequest
+            | ExtensionMessage::FullSync { .. }
+            | ExtensionMessage::Replicate { .. } => false,
         }
     }
 }

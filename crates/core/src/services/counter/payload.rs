@@ -15,13 +15,13 @@ const TAG: u8 = 3;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ExtensionMessage {
     /// From a new coordinator: requests the member's snapshot.
-    Ask,
+    SnapshotRequest,
     /// To a new coordinator: the member's snapshot.
-    Have(Snapshot),
+    SnapshotResponse(Snapshot),
     /// From the coordinator to a backup: the full snapshot as of change `seq`.
-    All { seq: u64, snapshot: Snapshot },
+    FullSync { seq: u64, snapshot: Snapshot },
     /// From the coordinator to a backup: the next change.
-    Next { seq: u64, change: Change },
+    Replicate { seq: u64, change: Change },
     /// From a backup: acknowledges all changes up to this seqno.
     Acked(u64),
 }
@@ -32,7 +32,7 @@ pub(super) struct Snapshot {
     /// Whether the table derives from a coordinator that had the complete state.
     pub(super) complete: bool,
     /// The number of the view in which the table last changed.
-    pub(super) stamp: u64,
+    pub(super) changed_in_view: u64,
     pub(super) table: Table,
 }
 
@@ -40,12 +40,12 @@ pub(super) struct Snapshot {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ExtensionPayload {
     pub(super) view: ViewId,
-    pub(super) step: ExtensionMessage,
+    pub(super) content: ExtensionMessage,
 }
 
 impl ExtensionPayload {
     /// Returns whether a payload belongs to the extension rather than to JGroups' format.
-    pub(super) fn is_ours(bytes: &Bytes) -> bool {
+    pub(super) fn is_extension(bytes: &Bytes) -> bool {
         bytes.first() == Some(&TAG)
     }
 
@@ -65,31 +65,31 @@ pub(super) fn message(to: Uuid, payload: Bytes) -> wire::Message {
 /// | bytes | field |
 /// |-------|-------|
 /// | 1 | 3 |
-/// | 1 | step: 1 ask, 2 have, 3 all, 4 next, 5 acknowledged |
+/// | 1 | message type: 1 snapshot request, 2 snapshot response, 3 full sync, 4 change, 5 acknowledgement |
 /// | 24 | the view: creator, u64 number |
 /// | … | 2: snapshot; 3: u64 seqno of the last change, snapshot; 4: u64 seqno, change; 5: u64 seqno |
 ///
-/// A snapshot is u8 complete, u64 stamp, table.
+/// A snapshot is u8 complete, u64 number of the view of its last change, table.
 impl Encode for ExtensionPayload {
     fn encode(&self, w: &mut impl Writer) {
         w.u8(TAG);
-        w.u8(match &self.step {
-            ExtensionMessage::Ask => 1,
-            ExtensionMessage::Have(_) => 2,
-            ExtensionMessage::All { .. } => 3,
-            ExtensionMessage::Next { .. } => 4,
+        w.u8(match &self.content {
+            ExtensionMessage::SnapshotRequest => 1,
+            ExtensionMessage::SnapshotResponse(_) => 2,
+            ExtensionMessage::FullSync { .. } => 3,
+            ExtensionMessage::Replicate { .. } => 4,
             ExtensionMessage::Acked(_) => 5,
         });
         self.view.creator.encode(w);
         w.u64(self.view.id);
-        match &self.step {
-            ExtensionMessage::Ask => {}
-            ExtensionMessage::Have(snapshot) => snapshot.encode(w),
-            ExtensionMessage::All { seq, snapshot } => {
+        match &self.content {
+            ExtensionMessage::SnapshotRequest => {}
+            ExtensionMessage::SnapshotResponse(snapshot) => snapshot.encode(w),
+            ExtensionMessage::FullSync { seq, snapshot } => {
                 w.u64(*seq);
                 snapshot.encode(w);
             }
-            ExtensionMessage::Next { seq, change } => {
+            ExtensionMessage::Replicate { seq, change } => {
                 w.u64(*seq);
                 change.encode(w);
             }
@@ -104,25 +104,27 @@ impl Decode for ExtensionPayload {
         if kind != TAG {
             return Err(r.error("COUNTER payload", DecodeErrorKind::BadTag(u32::from(kind))));
         }
-        let step = r.u8("step")?;
+        let content = r.u8("step")?;
         let creator = Uuid::decode(r)?;
         let view = ViewId { creator, id: r.u64("view")? };
-        let step = match step {
-            1 => ExtensionMessage::Ask,
-            2 => ExtensionMessage::Have(Snapshot::decode(r)?),
-            3 => ExtensionMessage::All { seq: r.u64("change")?, snapshot: Snapshot::decode(r)? },
-            4 => ExtensionMessage::Next { seq: r.u64("change")?, change: Change::decode(r)? },
+        let content = match content {
+            1 => ExtensionMessage::SnapshotRequest,
+            2 => ExtensionMessage::SnapshotResponse(Snapshot::decode(r)?),
+            3 => {
+                ExtensionMessage::FullSync { seq: r.u64("change")?, snapshot: Snapshot::decode(r)? }
+            }
+            4 => ExtensionMessage::Replicate { seq: r.u64("change")?, change: Change::decode(r)? },
             5 => ExtensionMessage::Acked(r.u64("change")?),
             n => return Err(r.error("step", DecodeErrorKind::BadTag(u32::from(n)))),
         };
-        Ok(ExtensionPayload { view, step })
+        Ok(ExtensionPayload { view, content })
     }
 }
 
 impl Encode for Snapshot {
     fn encode(&self, w: &mut impl Writer) {
         w.bool(self.complete);
-        w.u64(self.stamp);
+        w.u64(self.changed_in_view);
         self.table.encode(w);
     }
 }
@@ -131,7 +133,7 @@ impl Decode for Snapshot {
     fn decode(r: &mut Reader) -> Decoded<Self> {
         Ok(Snapshot {
             complete: r.bool("complete")?,
-            stamp: r.u64("stamp")?,
+            changed_in_view: r.u64("stamp")?,
             table: Table::decode(r)?,
         })
     }

@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 const MAX_HELD: usize = 4_096;
 /// Maximum number of buffered messages for views that are not installed yet. Further messages are
 /// dropped and later retransmitted.
-const MAX_EARLY: usize = 256;
+const MAX_FUTURE_VIEW_MESSAGES: usize = 256;
 
 /// A member's counter table and its role in replication.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(super) struct Server {
     /// Requests held until the coordinator is ready.
     held: VecDeque<(Uuid, CounterOwner, String, CounterOperation)>,
     /// Messages for views that are not installed yet.
-    early: Vec<(Uuid, ExtensionPayload)>,
+    future_view_messages: Vec<(Uuid, ExtensionPayload)>,
     local_responses: Vec<CounterPayload>,
     /// Whether the local client must resend its pending requests.
     local_resend: bool,
@@ -51,9 +51,9 @@ struct Counters {
 #[derive(Debug)]
 enum Role {
     /// Another member is the coordinator. `applied` is the seqno of its last change applied here.
-    Backup { applied: Option<u64>, owes_ack: bool },
+    Backup { applied: Option<u64>, ack_pending: bool },
     /// This member is the coordinator and waits for the tables of the listed members.
-    Gathering { rgroups: Vec<Uuid>, java: Vec<Uuid>, java_until: Time, snapshots: Vec<Snapshot> },
+    Gathering { rgroups: Vec<Uuid>, java: Vec<Uuid>, java_deadline: Time, snapshots: Vec<Snapshot> },
     /// This member is the coordinator and serves requests.
     Serving(Coordinator),
 }
@@ -79,9 +79,9 @@ struct Backup {
 enum BackupKind {
     /// An rgroups backup, which acknowledges changes.
     Rgroups,
-    /// A JGroups backup. `asked` is the seqno and time of its pending reconciliation request.
+    /// A JGroups backup. `pending_reconcile` is the seqno and time of its pending reconciliation request.
     /// `silent` is set once that request has timed out; responses then no longer wait for it.
-    Java { asked: Option<(u64, Time)>, silent: bool },
+    Java { pending_reconcile: Option<(u64, Time)>, silent: bool },
 }
 
 impl Coordinator {
@@ -100,9 +100,9 @@ impl Server {
             config,
             snapshot: Snapshot::default(),
             view: None,
-            role: Role::Backup { applied: None, owes_ack: false },
+            role: Role::Backup { applied: None, ack_pending: false },
             held: VecDeque::new(),
-            early: Vec::new(),
+            future_view_messages: Vec::new(),
             local_responses: Vec::new(),
             local_resend: false,
             counters: Counters::default(),
@@ -131,9 +131,9 @@ impl Server {
         self.view.as_ref().map(|v| v.id)
     }
 
-    fn send(&self, to: Uuid, step: ExtensionMessage, cx: &mut Cx<'_>) {
+    fn send(&self, to: Uuid, content: ExtensionMessage, cx: &mut Cx<'_>) {
         if let Some(view) = self.id() {
-            cx.send_down(ExtensionPayload { view, step }.message(to));
+            cx.send_down(ExtensionPayload { view, content }.message(to));
         }
     }
 
@@ -149,19 +149,19 @@ impl Server {
         // member's table always counts as complete.
         self.snapshot.complete |= !capabilities::is_rgroups(view.coordinator());
         if view.coordinator() != local {
-            self.role = Role::Backup { applied: None, owes_ack: false };
+            self.role = Role::Backup { applied: None, ack_pending: false };
             self.held.clear();
         } else if matches!(self.role, Role::Serving(_)) && !view.is_merge() {
             self.choose_backups(cx);
         } else {
             self.gather(cx);
         }
-        let (now, later): (Vec<_>, Vec<_>) = core::mem::take(&mut self.early)
+        let (now, later): (Vec<_>, Vec<_>) = core::mem::take(&mut self.future_view_messages)
             .into_iter()
             .partition(|(_, p)| p.view.id <= view.id.id);
-        self.early = later;
+        self.future_view_messages = later;
         for (from, payload) in now {
-            self.step(from, payload, cx);
+            self.on_extension_message(from, payload, cx);
         }
         self.acknowledge(cx);
     }
@@ -174,43 +174,45 @@ impl Server {
         let rgroups: Vec<Uuid> =
             others().filter(|m| capabilities::replicates_counters(*m)).collect();
         let java: Vec<Uuid> = others().filter(|m| !capabilities::is_rgroups(*m)).collect();
-        let java_until = cx.now + self.config.reconciliation_timeout;
+        let java_deadline = cx.now + self.config.reconciliation_timeout;
         self.counters.gathered += 1;
-        self.role = Role::Gathering { rgroups, java, java_until, snapshots: Vec::new() };
+        self.role = Role::Gathering { rgroups, java, java_deadline, snapshots: Vec::new() };
         self.request_snapshots(cx);
         self.end_gathering(cx);
     }
 
     fn request_snapshots(&mut self, cx: &mut Cx<'_>) {
         let Role::Gathering { rgroups, java, .. } = &self.role else { return };
-        let reconcile_request = CounterPayload::Reconcile(self.snapshot.table.named()).to_bytes();
+        let reconcile_request =
+            CounterPayload::Reconcile(self.snapshot.table.to_named_counters()).to_bytes();
         for m in java {
             cx.send_down(message(*m, reconcile_request.clone()));
         }
         for m in rgroups {
-            self.send(*m, ExtensionMessage::Ask, cx);
+            self.send(*m, ExtensionMessage::SnapshotRequest, cx);
         }
     }
 
     /// Merges the collected tables and starts serving, once all members have responded or timed
     /// out.
     fn end_gathering(&mut self, cx: &mut Cx<'_>) {
-        let Role::Gathering { rgroups, java, java_until, snapshots } = &mut self.role else {
+        let Role::Gathering { rgroups, java, java_deadline, snapshots } = &mut self.role else {
             return;
         };
-        if !rgroups.is_empty() || (!java.is_empty() && cx.now < *java_until) {
+        if !rgroups.is_empty() || (!java.is_empty() && cx.now < *java_deadline) {
             return;
         }
         let mut snapshots = core::mem::take(snapshots);
         snapshots.push(core::mem::take(&mut self.snapshot));
         let primary = cx.group().primary.is_some();
-        let newest = snapshots.iter().map(|p| p.stamp).max().unwrap_or(0);
-        let mut snapshot = Snapshot { complete: false, stamp: newest, table: Default::default() };
+        let newest = snapshots.iter().map(|p| p.changed_in_view).max().unwrap_or(0);
+        let mut snapshot =
+            Snapshot { complete: false, changed_in_view: newest, table: Default::default() };
         for other in &snapshots {
             snapshot.complete |= other.complete;
             // With PRIMARY, merge only the tables that changed in the most recent view. The others
             // are stale, even if their counters have higher versions.
-            if !primary || other.stamp == newest {
+            if !primary || other.changed_in_view == newest {
                 snapshot.table.merge(&other.table);
             }
         }
@@ -260,7 +262,7 @@ impl Server {
         // resynchronized.
         c.seq += 1;
         for m in chosen {
-            let java = BackupKind::Java { asked: None, silent: false };
+            let java = BackupKind::Java { pending_reconcile: None, silent: false };
             let kind =
                 if capabilities::replicates_counters(m) { BackupKind::Rgroups } else { java };
             c.backups.entry(m).or_insert(Backup { acked: 0, kind }).acked = 0;
@@ -269,7 +271,7 @@ impl Server {
         for m in to {
             self.send_table(m, cx);
         }
-        self.flush(cx);
+        self.send_replicated_responses(cx);
     }
 
     /// Sends the full table to a backup.
@@ -277,10 +279,10 @@ impl Server {
         let Role::Serving(c) = &self.role else { return };
         let seq = c.seq;
         if capabilities::replicates_counters(to) {
-            self.send(to, ExtensionMessage::All { seq, snapshot: self.snapshot.clone() }, cx);
+            self.send(to, ExtensionMessage::FullSync { seq, snapshot: self.snapshot.clone() }, cx);
             return;
         }
-        for c in self.snapshot.table.named() {
+        for c in self.snapshot.table.to_named_counters() {
             cx.send_down(message(to, CounterPayload::Update(c).to_bytes()));
         }
         self.request_java_ack(to, cx);
@@ -291,13 +293,14 @@ impl Server {
     fn request_java_ack(&mut self, to: Uuid, cx: &mut Cx<'_>) {
         let Role::Serving(c) = &mut self.role else { return };
         let seq = c.seq;
-        let Some(Backup { kind: BackupKind::Java { asked, .. }, acked }) = c.backups.get_mut(&to)
+        let Some(Backup { kind: BackupKind::Java { pending_reconcile, .. }, acked }) =
+            c.backups.get_mut(&to)
         else {
             return;
         };
-        if asked.is_none() && *acked < seq {
-            *asked = Some((seq, cx.now));
-            let all = CounterPayload::Reconcile(self.snapshot.table.named());
+        if pending_reconcile.is_none() && *acked < seq {
+            *pending_reconcile = Some((seq, cx.now));
+            let all = CounterPayload::Reconcile(self.snapshot.table.to_named_counters());
             cx.send_down(message(to, all.to_bytes()));
         }
     }
@@ -353,7 +356,7 @@ impl Server {
         if ask == CounterOperation::Delete && !capabilities::is_rgroups(from) {
             return;
         }
-        let answer = match outcome {
+        let response = match outcome {
             _ if ask == CounterOperation::Function => {
                 let error = "the coordinator is an rgroups member and cannot run a Java function";
                 CounterPayload::Failed { owner, error: Some(error.into()) }
@@ -361,29 +364,29 @@ impl Server {
             Outcome::Done { value, version } => CounterPayload::Value { owner, value, version },
             Outcome::NotFound => CounterPayload::Failed { owner, error: Some(not_found(name)) },
         };
-        self.respond_when_replicated(from, answer, cx);
+        self.respond_when_replicated(from, response, cx);
     }
 
-    fn respond_when_replicated(&mut self, to: Uuid, answer: CounterPayload, cx: &mut Cx<'_>) {
+    fn respond_when_replicated(&mut self, to: Uuid, response: CounterPayload, cx: &mut Cx<'_>) {
         let Role::Serving(c) = &mut self.role else { return };
         let after = c.seq;
         #[cfg(feature = "mutants")]
         let after = if cx.mutant(Mutant::AnsweredBeforeBackup) { 0 } else { after };
-        c.responses.push_back((after, to, answer));
-        self.flush(cx);
+        c.responses.push_back((after, to, response));
+        self.send_replicated_responses(cx);
     }
 
     fn change(&mut self, change: Change, cx: &mut Cx<'_>) {
         self.counters.executed += 1;
         self.snapshot.table.apply(&change);
-        self.snapshot.stamp = self.id().map_or(0, |v| v.id);
+        self.snapshot.changed_in_view = self.id().map_or(0, |v| v.id);
         let Role::Serving(c) = &mut self.role else { return };
         c.seq += 1;
         let seq = c.seq;
         let to: Vec<Uuid> = c.backups.keys().copied().collect();
         for m in to {
             if capabilities::replicates_counters(m) {
-                self.send(m, ExtensionMessage::Next { seq, change: change.clone() }, cx);
+                self.send(m, ExtensionMessage::Replicate { seq, change: change.clone() }, cx);
                 continue;
             }
             if let Some(value) = change.state.value {
@@ -396,22 +399,22 @@ impl Server {
     }
 
     /// Sends the responses whose changes the backups have acknowledged.
-    fn flush(&mut self, cx: &mut Cx<'_>) {
+    fn send_replicated_responses(&mut self, cx: &mut Cx<'_>) {
         if !cx.group().may_serve(self.view.as_deref(), cx.now) {
             return;
         }
         let local = cx.local();
         let Role::Serving(c) = &mut self.role else { return };
         let replicated_seqno = c.replicated_seqno();
-        while let Some((seq, to, answer)) = c.responses.pop_front() {
+        while let Some((seq, to, response)) = c.responses.pop_front() {
             if seq > replicated_seqno {
-                c.responses.push_front((seq, to, answer));
+                c.responses.push_front((seq, to, response));
                 return;
             }
             if to == local {
-                self.local_responses.push(answer);
+                self.local_responses.push(response);
             } else if cx.is_member(to) {
-                cx.send_down(message(to, answer.to_bytes()));
+                cx.send_down(message(to, response.to_bytes()));
             }
         }
     }
@@ -433,31 +436,36 @@ impl Server {
         self.snapshot.complete |= cx.group().primary.is_some_and(|claim| claim.is_first);
         self.end_gathering(cx);
         self.serve_held(cx);
-        self.flush(cx);
+        self.send_replicated_responses(cx);
     }
 
     /// Handles an extension message from `from`.
-    pub(super) fn step(&mut self, from: Uuid, payload: ExtensionPayload, cx: &mut Cx<'_>) {
+    pub(super) fn on_extension_message(
+        &mut self,
+        from: Uuid,
+        payload: ExtensionPayload,
+        cx: &mut Cx<'_>,
+    ) {
         let Some(view) = self.view.clone() else { return };
         if payload.view.id > view.id.id {
-            if self.early.len() < MAX_EARLY {
-                self.early.push((from, payload));
+            if self.future_view_messages.len() < MAX_FUTURE_VIEW_MESSAGES {
+                self.future_view_messages.push((from, payload));
             }
             return;
         }
-        let to_coordinator = payload.step.is_for_coordinator();
-        let fits = to_coordinator == (view.coordinator() == cx.local())
+        let to_coordinator = payload.content.is_for_coordinator();
+        let has_valid_roles = to_coordinator == (view.coordinator() == cx.local())
             && (to_coordinator || view.coordinator() == from);
-        if payload.view != view.id || !fits {
+        if payload.view != view.id || !has_valid_roles {
             self.counters.dropped += 1;
             return;
         }
-        match payload.step {
-            ExtensionMessage::Ask => {
+        match payload.content {
+            ExtensionMessage::SnapshotRequest => {
                 let snapshot = self.snapshot.clone();
-                self.send(from, ExtensionMessage::Have(snapshot), cx);
+                self.send(from, ExtensionMessage::SnapshotResponse(snapshot), cx);
             }
-            ExtensionMessage::Have(snapshot) => {
+            ExtensionMessage::SnapshotResponse(snapshot) => {
                 if let Role::Gathering { rgroups, snapshots, .. } = &mut self.role
                     && let Some(at) = rgroups.iter().position(|m| *m == from)
                 {
@@ -466,17 +474,17 @@ impl Server {
                     self.end_gathering(cx);
                 }
             }
-            ExtensionMessage::All { seq, snapshot } => {
+            ExtensionMessage::FullSync { seq, snapshot } => {
                 self.snapshot = snapshot;
-                self.role = Role::Backup { applied: Some(seq), owes_ack: true };
+                self.role = Role::Backup { applied: Some(seq), ack_pending: true };
             }
-            ExtensionMessage::Next { seq, change } => {
-                if let Role::Backup { applied: Some(applied), owes_ack } = &mut self.role {
-                    *owes_ack = true;
+            ExtensionMessage::Replicate { seq, change } => {
+                if let Role::Backup { applied: Some(applied), ack_pending } = &mut self.role {
+                    *ack_pending = true;
                     if seq == *applied + 1 {
                         *applied = seq;
                         self.snapshot.table.apply(&change);
-                        self.snapshot.stamp = view.id.id;
+                        self.snapshot.changed_in_view = view.id.id;
                     }
                 }
             }
@@ -485,7 +493,7 @@ impl Server {
                     && let Some(backup) = c.backups.get_mut(&from)
                 {
                     backup.acked = backup.acked.max(seq);
-                    self.flush(cx);
+                    self.send_replicated_responses(cx);
                 }
             }
         }
@@ -493,8 +501,8 @@ impl Server {
 
     /// Sends one cumulative acknowledgement for the changes received since the last one.
     pub(super) fn acknowledge(&mut self, cx: &mut Cx<'_>) {
-        let Role::Backup { applied: Some(seq), owes_ack } = &mut self.role else { return };
-        if !core::mem::take(owes_ack) {
+        let Role::Backup { applied: Some(seq), ack_pending } = &mut self.role else { return };
+        if !core::mem::take(ack_pending) {
             return;
         }
         let seq = *seq;
@@ -506,7 +514,9 @@ impl Server {
     /// Applies a JGroups-format update, if it comes from the current coordinator.
     pub(super) fn update(&mut self, from: Uuid, c: &NamedCounter, _cx: &mut Cx<'_>) {
         if self.view.as_ref().is_some_and(|v| v.coordinator() == from) {
-            self.snapshot.table.take(&c.name, State { value: Some(c.value), version: c.version });
+            self.snapshot
+                .table
+                .store_if_newer(&c.name, State { value: Some(c.value), version: c.version });
         }
     }
 
@@ -517,7 +527,12 @@ impl Server {
     }
 
     /// Handles a JGroups member's reconciliation response, which lists its newer counters.
-    pub(super) fn newer(&mut self, from: Uuid, list: Vec<NamedCounter>, cx: &mut Cx<'_>) {
+    pub(super) fn on_reconcile_response(
+        &mut self,
+        from: Uuid,
+        list: Vec<NamedCounter>,
+        cx: &mut Cx<'_>,
+    ) {
         match &mut self.role {
             Role::Gathering { java, .. } => {
                 let Some(at) = java.iter().position(|m| *m == from) else { return };
@@ -525,21 +540,21 @@ impl Server {
                 if cx.group().primary.is_none() {
                     for c in &list {
                         let state = State { value: Some(c.value), version: c.version };
-                        self.snapshot.table.take(&c.name, state);
+                        self.snapshot.table.store_if_newer(&c.name, state);
                     }
                 }
                 self.end_gathering(cx);
             }
             Role::Serving(c) => {
                 let Some(backup) = c.backups.get_mut(&from) else { return };
-                if let BackupKind::Java { asked, silent } = &mut backup.kind {
+                if let BackupKind::Java { pending_reconcile, silent } = &mut backup.kind {
                     *silent = false;
-                    if let Some((seq, _)) = asked.take() {
+                    if let Some((seq, _)) = pending_reconcile.take() {
                         backup.acked = backup.acked.max(seq);
                     }
                 }
                 self.request_java_ack(from, cx);
-                self.flush(cx);
+                self.send_replicated_responses(cx);
             }
             Role::Backup { .. } => self.counters.dropped += 1,
         }
@@ -550,7 +565,7 @@ impl Server {
     pub(super) fn retry(&mut self, cx: &mut Cx<'_>) {
         if let Role::Gathering { rgroups, .. } = &self.role {
             for m in rgroups.clone() {
-                self.send(m, ExtensionMessage::Ask, cx);
+                self.send(m, ExtensionMessage::SnapshotRequest, cx);
             }
             return self.end_gathering(cx);
         }
@@ -561,7 +576,9 @@ impl Server {
             match &mut backup.kind {
                 BackupKind::Rgroups if backup.acked < c.seq => behind.push(*m),
                 BackupKind::Rgroups => {}
-                BackupKind::Java { asked: Some((_, at)), silent } if *at + timeout <= cx.now => {
+                BackupKind::Java { pending_reconcile: Some((_, at)), silent }
+                    if *at + timeout <= cx.now =>
+                {
                     self.counters.backups_silent += u64::from(!*silent);
                     *silent = true;
                 }
@@ -571,20 +588,20 @@ impl Server {
         for m in behind {
             self.send_table(m, cx);
         }
-        self.flush(cx);
+        self.send_replicated_responses(cx);
     }
 
     pub(super) fn close(&mut self) {
         self.view = None;
         self.snapshot = Snapshot::default();
-        self.role = Role::Backup { applied: None, owes_ack: false };
+        self.role = Role::Backup { applied: None, ack_pending: false };
         self.held.clear();
-        self.early.clear();
+        self.future_view_messages.clear();
     }
 
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         let c = &self.counters;
-        out("counters", self.snapshot.table.named().len() as u64);
+        out("counters", self.snapshot.table.to_named_counters().len() as u64);
         out("changes", c.executed);
         out("requests_known", c.duplicates);
         out("requests_held", self.held.len() as u64);

@@ -54,13 +54,13 @@ pub(super) struct Change {
 pub(super) struct Table {
     pub(super) counters: BTreeMap<String, State>,
     /// The returned value and version, by requesting member and request id.
-    answered: BTreeMap<Uuid, BTreeMap<i64, (i64, i64)>>,
+    recorded_outcomes: BTreeMap<Uuid, BTreeMap<i64, (i64, i64)>>,
 }
 
 impl Table {
     /// Returns the outcome of a request that was already executed.
     pub(super) fn outcome(&self, owner: Uuid, request: i64) -> Option<Outcome> {
-        let (value, version) = *self.answered.get(&owner)?.get(&request)?;
+        let (value, version) = *self.recorded_outcomes.get(&owner)?.get(&request)?;
         Some(Outcome::Done { value, version })
     }
 
@@ -70,19 +70,19 @@ impl Table {
         owner: Uuid,
         request: i64,
         name: &str,
-        ask: CounterOperation,
+        operation: CounterOperation,
     ) -> (Outcome, Option<Change>) {
         let known = self.counters.get(name).copied();
         let version = known.map_or(0, |s| s.version);
-        let changed = |after: Option<i64>, answer: i64| {
+        let changed = |after: Option<i64>, result: i64| {
             let state = State { value: after, version: version.saturating_add(1) };
-            let (name, value) = (name.into(), answer);
+            let (name, value) = (name.into(), result);
             let outcome = Outcome::Done { value, version: state.version };
             (outcome, Some(Change { name, state, owner, request, value }))
         };
         let same = |value| (Outcome::Done { value, version }, None);
         let Some(value) = known.and_then(|s| s.value) else {
-            return match ask {
+            return match operation {
                 CounterOperation::GetOrCreate(initial) => changed(Some(initial), initial),
                 CounterOperation::Delete => (Outcome::Done { value: 0, version }, None),
                 CounterOperation::Set(_)
@@ -91,7 +91,7 @@ impl Table {
                 | CounterOperation::Function => (Outcome::NotFound, None),
             };
         };
-        match ask {
+        match operation {
             CounterOperation::GetOrCreate(_)
             | CounterOperation::AddAndGet(0)
             | CounterOperation::Function => same(value),
@@ -116,9 +116,9 @@ impl Table {
     }
 
     pub(super) fn apply(&mut self, change: &Change) {
-        self.take(&change.name, change.state);
+        self.store_if_newer(&change.name, change.state);
         let outcome = (change.value, change.state.version);
-        let of_owner = self.answered.entry(change.owner).or_default();
+        let of_owner = self.recorded_outcomes.entry(change.owner).or_default();
         of_owner.insert(change.request, outcome);
         while of_owner.len() > MAX_OUTCOMES {
             of_owner.pop_first();
@@ -127,7 +127,7 @@ impl Table {
 
     /// Stores `state` if it is newer. If the versions are equal, the greater value wins, so that
     /// all members choose the same state.
-    pub(super) fn take(&mut self, name: &str, state: State) {
+    pub(super) fn store_if_newer(&mut self, name: &str, state: State) {
         match self.counters.get_mut(name) {
             Some(known) => {
                 if (state.version, state.value) > (known.version, known.value) {
@@ -143,10 +143,10 @@ impl Table {
     /// Merges the newer counters and the retained outcomes of `other` into this table.
     pub(super) fn merge(&mut self, other: &Table) {
         for (name, state) in &other.counters {
-            self.take(name, *state);
+            self.store_if_newer(name, *state);
         }
-        for (owner, outcomes) in &other.answered {
-            let mine = self.answered.entry(*owner).or_default();
+        for (owner, outcomes) in &other.recorded_outcomes {
+            let mine = self.recorded_outcomes.entry(*owner).or_default();
             for (request, outcome) in outcomes {
                 mine.entry(*request).or_insert(*outcome);
             }
@@ -159,8 +159,8 @@ impl Table {
     /// Enforces the limits on retained members and tombstones. Only members for which `is_member`
     /// returns false are evicted.
     pub(super) fn prune(&mut self, is_member: impl Fn(Uuid) -> bool) {
-        if self.answered.len() > MAX_OWNERS {
-            self.answered.retain(|m, _| is_member(*m));
+        if self.recorded_outcomes.len() > MAX_OWNERS {
+            self.recorded_outcomes.retain(|m, _| is_member(*m));
         }
         let deleted = self.counters.values().filter(|s| s.value.is_none()).count();
         let mut excess = deleted.saturating_sub(MAX_TOMBSTONES);
@@ -174,7 +174,7 @@ impl Table {
     }
 
     /// Returns the existing counters in JGroups' format.
-    pub(super) fn named(&self) -> Vec<NamedCounter> {
+    pub(super) fn to_named_counters(&self) -> Vec<NamedCounter> {
         let existing = |(name, s): (&String, &State)| {
             let value = s.value?;
             Some(NamedCounter { name: name.clone(), value, version: s.version })
@@ -187,7 +187,7 @@ impl Table {
         let known: BTreeMap<&str, i64> =
             theirs.iter().map(|c| (c.name.as_str(), c.version)).collect();
         let newer = |c: &NamedCounter| known.get(c.name.as_str()).is_none_or(|v| c.version > *v);
-        self.named().into_iter().filter(newer).collect()
+        self.to_named_counters().into_iter().filter(newer).collect()
     }
 }
 
@@ -237,8 +237,8 @@ impl Encode for Table {
             w.utf(name);
             state.encode(w);
         }
-        w.u32(self.answered.len() as u32);
-        for (owner, outcomes) in &self.answered {
+        w.u32(self.recorded_outcomes.len() as u32);
+        for (owner, outcomes) in &self.recorded_outcomes {
             owner.encode(w);
             // The length is at most `MAX_OUTCOMES`, so it fits.
             w.u16(outcomes.len() as u16);
@@ -271,7 +271,7 @@ impl Decode for Table {
                 let request = r.i64("request id")?;
                 outcomes.insert(request, (r.i64("result")?, r.i64("version")?));
             }
-            table.answered.insert(owner, outcomes);
+            table.recorded_outcomes.insert(owner, outcomes);
         }
         Ok(table)
     }

@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 pub(super) struct Client {
     max_requests: u32,
     /// The last assigned request id.
-    last: RequestId,
+    last_request_id: RequestId,
     requests: BTreeMap<RequestId, Request>,
     view: Option<Arc<View>>,
     server: Option<Uuid>,
@@ -50,21 +50,21 @@ struct Request {
 }
 
 /// The phase of a request. `token` completes the application's operation, `fence` is the fencing
-/// token, `ticket` is the position in the server's queue, and `until` is the deadline.
+/// token, `queue_position` is the position in the server's queue, and `deadline` is the deadline.
 #[derive(Debug)]
 enum State {
     Waiting {
         token: SendToken,
-        ticket: Option<u64>,
+        queue_position: Option<u64>,
         no_wait: bool,
-        until: Option<Time>,
+        deadline: Option<Time>,
     },
     /// The server has granted the request, but the view is not yet known to be primary.
     Granted {
         token: SendToken,
         fence: u64,
-        ticket: Option<u64>,
-        until: Option<Time>,
+        queue_position: Option<u64>,
+        deadline: Option<Time>,
     },
     Held {
         fence: u64,
@@ -80,7 +80,7 @@ impl Client {
     pub(super) fn new(max_requests: u32) -> Self {
         Self {
             max_requests,
-            last: 0,
+            last_request_id: 0,
             requests: BTreeMap::new(),
             view: None,
             server: None,
@@ -118,7 +118,7 @@ impl Client {
         if let (Some(op), Some(request)) = (op, body.get()) {
             self.acquire(op, request, timeout, cx);
         } else if let (Some(op), Some(GetStatus { name })) = (op, body.get()) {
-            self.ask(op, name, timeout.unwrap_or(ROUND_TRIP_TIMEOUT), cx);
+            self.query_status(op, name, timeout.unwrap_or(ROUND_TRIP_TIMEOUT), cx);
         } else if let Some(Release { hold }) = body.get() {
             self.release(op, *hold, cx);
         } else {
@@ -135,11 +135,12 @@ impl Client {
         let no_wait = !request.wait;
         // A non-waiting request does not queue for the lock, but still needs a round trip to the
         // server, so it gets a fixed timeout.
-        let until = if no_wait { Some(ROUND_TRIP_TIMEOUT) } else { timeout }.map(|t| cx.now + t);
-        self.last += 1;
-        let state = State::Waiting { token, ticket: None, no_wait, until };
-        self.requests.insert(self.last, Request { op, name: name.clone(), sent: false, state });
-        self.send_request(self.last, cx);
+        let deadline = if no_wait { Some(ROUND_TRIP_TIMEOUT) } else { timeout }.map(|t| cx.now + t);
+        self.last_request_id += 1;
+        let state = State::Waiting { token, queue_position: None, no_wait, deadline };
+        self.requests
+            .insert(self.last_request_id, Request { op, name: name.clone(), sent: false, state });
+        self.send_request(self.last_request_id, cx);
     }
 
     /// Returns the reason why a new request cannot be accepted, if any.
@@ -159,12 +160,12 @@ impl Client {
     }
 
     /// Starts a status query.
-    fn ask(&mut self, op: OpId, name: &LockName, timeout: Duration, cx: &mut Cx<'_>) {
+    fn query_status(&mut self, op: OpId, name: &LockName, timeout: Duration, cx: &mut Cx<'_>) {
         if let Some(why) = self.refusal(name, cx) {
             let token = cx.app_token(op);
             return cx.complete::<GetStatus>(token, Err(why));
         }
-        let content = self.queries.ask(op, name, cx.now + timeout, cx);
+        let content = self.queries.register(op, name, cx.now + timeout, cx);
         if self.is_ready() {
             self.send(content, cx);
         }
@@ -219,12 +220,15 @@ impl Client {
         self.view = Some(Arc::clone(view));
         self.server = server;
         self.to_self.clear();
-        if view.is_merge() && cx.group().primary.is_none() && !keeps_in_merge(view, cx.local()) {
+        if view.is_merge()
+            && cx.group().primary.is_none()
+            && !keeps_locks_in_merge(view, cx.local())
+        {
             self.lose_all(LockLoss::Merged, cx);
         }
         // A process that was paused may receive the view before its lease timer fires. Give up
         // expired locks first, so that they are not claimed in the new view.
-        self.check_trust(cx);
+        self.check_lease_expiry(cx);
         let mut claims = Vec::new();
         for (request_id, entry) in &mut self.requests {
             entry.revert_grant();
@@ -242,7 +246,7 @@ impl Client {
             self.send(LockMessage::Claims(claims), cx);
         }
         self.resend_queries(cx);
-        self.take_granted(cx);
+        self.complete_grants(cx);
     }
 
     /// Returns whether the retry timer is needed.
@@ -267,11 +271,13 @@ impl Client {
                     self.resend_queries(cx);
                 }
             }
-            LockMessage::Queued { request_id, ticket } => {
-                if let Some(Request { state: State::Waiting { ticket: position, .. }, .. }) =
-                    self.requests.get_mut(&request_id)
+            LockMessage::Queued { request_id, queue_position } => {
+                if let Some(Request {
+                    state: State::Waiting { queue_position: position, .. },
+                    ..
+                }) = self.requests.get_mut(&request_id)
                 {
-                    *position = Some(ticket);
+                    *position = Some(queue_position);
                 }
             }
             LockMessage::Granted { request_id, token } => self.granted(request_id, token, cx),
@@ -287,7 +293,7 @@ impl Client {
             }
             LockMessage::Lost(request_id) => self.lose(request_id, LockLoss::Taken, false, cx),
             LockMessage::Status { request_id, status } => {
-                self.queries.answered(request_id, status, cx)
+                self.queries.on_response(request_id, status, cx)
             }
             LockMessage::Claims(_)
             | LockMessage::Acquire(_)
@@ -300,17 +306,17 @@ impl Client {
         let Some(entry) = self.requests.remove(&request_id) else { return };
         let Request { op, name, sent, state } = entry;
         let state = match state {
-            State::Waiting { token, ticket, until, .. } => {
-                State::Granted { token, fence, ticket, until }
+            State::Waiting { token, queue_position, deadline, .. } => {
+                State::Granted { token, fence, queue_position, deadline }
             }
             other @ (State::Granted { .. } | State::Held { .. } | State::Releasing { .. }) => other,
         };
         self.requests.insert(request_id, Request { op, name, sent, state });
-        self.take_granted(cx);
+        self.complete_grants(cx);
     }
 
     /// Completes the granted acquisitions, once the view is known to be primary.
-    fn take_granted(&mut self, cx: &mut Cx<'_>) {
+    fn complete_grants(&mut self, cx: &mut Cx<'_>) {
         if !cx.group().may_serve(self.view.as_deref(), cx.now) {
             return;
         }
@@ -374,23 +380,23 @@ impl Client {
         let Some(claim) = cx.group().primary else { return };
         match claim.at(cx.now) {
             PrimaryStatus::Yes => {
-                self.take_granted(cx);
+                self.complete_grants(cx);
                 self.resend_queries(cx);
             }
             PrimaryStatus::Unknown => {}
             PrimaryStatus::No => {
                 self.lose_all(LockLoss::NotPrimary, cx);
-                self.give_up_where(|_| Some(LockFailure::NotPrimary), cx);
+                self.abort_acquires_where(|_| Some(LockFailure::NotPrimary), cx);
                 self.queries.end_all(&LockFailure::NotPrimary, cx);
             }
         }
-        self.check_trust(cx);
+        self.check_lease_expiry(cx);
     }
 
     /// With PRIMARY, gives up all held locks once this member's lease on the last primary view has
     /// expired. From then on, a primary view without this member may grant them to other members.
-    pub(super) fn check_trust(&mut self, cx: &mut Cx<'_>) {
-        if is_lease(cx) && cx.group().trusted_until <= cx.now {
+    pub(super) fn check_lease_expiry(&mut self, cx: &mut Cx<'_>) {
+        if locks_are_leased(cx) && cx.group().lease_expiry <= cx.now {
             self.lose_all(LockLoss::NotPrimary, cx);
         }
     }
@@ -401,7 +407,7 @@ impl Client {
             |w: &Request| matches!(w.state, State::Waiting { .. } | State::Granted { .. });
         let found = self.requests.iter().find(|(_, w)| w.op == op && is_waiting(w));
         if let Some(request_id) = found.map(|(n, _)| *n) {
-            self.give_up(request_id, LockFailure::Withdrawn, cx);
+            self.abort_acquire(request_id, LockFailure::Withdrawn, cx);
             return true;
         }
         if self.queries.withdraw(op, cx) {
@@ -421,7 +427,7 @@ impl Client {
     }
 
     /// Fails a pending acquisition and cancels its request at the server.
-    fn give_up(&mut self, request_id: RequestId, why: LockFailure, cx: &mut Cx<'_>) {
+    fn abort_acquire(&mut self, request_id: RequestId, why: LockFailure, cx: &mut Cx<'_>) {
         let Some(entry) = self.requests.get_mut(&request_id) else { return };
         let was = core::mem::replace(&mut entry.state, State::Releasing { token: None });
         match was {
@@ -433,32 +439,42 @@ impl Client {
         }
     }
 
-    fn give_up_where(&mut self, why: impl Fn(&Request) -> Option<LockFailure>, cx: &mut Cx<'_>) {
+    fn abort_acquires_where(
+        &mut self,
+        why: impl Fn(&Request) -> Option<LockFailure>,
+        cx: &mut Cx<'_>,
+    ) {
         let all: Vec<(RequestId, LockFailure)> =
             self.requests.iter().filter_map(|(n, w)| Some((*n, why(w)?))).collect();
-        all.into_iter().for_each(|(n, why)| self.give_up(n, why, cx));
+        all.into_iter().for_each(|(n, why)| self.abort_acquire(n, why, cx));
     }
 
     pub(super) fn expire(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now;
-        let is_expired = |w: &Request| w.until().is_some_and(|at| at <= now);
+        let is_expired = |w: &Request| w.deadline().is_some_and(|at| at <= now);
         let expired: Vec<RequestId> =
             self.requests.iter().filter(|(_, w)| is_expired(w)).map(|(n, _)| *n).collect();
         for request_id in expired {
             self.counters.timed_out += 1;
-            self.give_up(request_id, LockFailure::TimedOut, cx);
+            self.abort_acquire(request_id, LockFailure::TimedOut, cx);
         }
         self.queries.expire(cx);
     }
 
     pub(super) fn rearm(&self, cx: &mut Cx<'_>) {
-        match self.requests.values().filter_map(Request::until).chain(self.queries.until()).min() {
+        match self
+            .requests
+            .values()
+            .filter_map(Request::deadline)
+            .chain(self.queries.deadline())
+            .min()
+        {
             Some(at) => cx.arm(DEADLINE, at),
             None => cx.disarm(DEADLINE),
         }
         let holds = self.requests.values().any(|w| matches!(w.state, State::Held { .. }));
-        if is_lease(cx) && holds {
-            cx.arm(LEASE_EXPIRY, cx.group().trusted_until);
+        if locks_are_leased(cx) && holds {
+            cx.arm(LEASE_EXPIRY, cx.group().lease_expiry);
         } else {
             cx.disarm(LEASE_EXPIRY);
         }
@@ -508,8 +524,8 @@ impl Request {
     fn claim(&self, request_id: RequestId) -> Option<Claim> {
         let state = match self.state {
             State::Waiting { no_wait: true, .. } => ClaimState::NoWait,
-            State::Waiting { ticket, .. } => ClaimState::Waiting { ticket },
-            State::Granted { ticket, .. } => ClaimState::Waiting { ticket },
+            State::Waiting { queue_position, .. } => ClaimState::Waiting { queue_position },
+            State::Granted { queue_position, .. } => ClaimState::Waiting { queue_position },
             State::Held { fence } => ClaimState::Held { token: fence },
             State::Releasing { .. } => return None,
         };
@@ -520,19 +536,19 @@ impl Request {
     fn revert_grant(&mut self) {
         if let State::Granted { fence, .. } = self.state {
             let was = core::mem::replace(&mut self.state, State::Held { fence });
-            if let State::Granted { token, ticket, until, .. } = was {
+            if let State::Granted { token, queue_position, deadline, .. } = was {
                 // A non-waiting request has no queue position, so it is resubmitted as a waiting
                 // one with its fencing token as the position.
-                let (ticket, no_wait) = (ticket.or(Some(fence)), false);
-                self.state = State::Waiting { token, ticket, no_wait, until };
+                let (queue_position, no_wait) = (queue_position.or(Some(fence)), false);
+                self.state = State::Waiting { token, queue_position, no_wait, deadline };
             }
         }
     }
 
     /// Returns the deadline of a pending acquisition.
-    fn until(&self) -> Option<Time> {
+    fn deadline(&self) -> Option<Time> {
         match self.state {
-            State::Waiting { until, .. } | State::Granted { until, .. } => until,
+            State::Waiting { deadline, .. } | State::Granted { deadline, .. } => deadline,
             State::Held { .. } | State::Releasing { .. } => None,
         }
     }
@@ -540,7 +556,7 @@ impl Request {
 
 /// Returns whether held locks expire when this member's lease on the last primary view does, which
 /// is the case if the stack has PRIMARY.
-fn is_lease(cx: &Cx<'_>) -> bool {
+fn locks_are_leased(cx: &Cx<'_>) -> bool {
     #[cfg(feature = "mutants")]
     if cx.mutant(crate::stack::mutants::Mutant::LockOutlivesLease) {
         return false;
@@ -550,7 +566,7 @@ fn is_lease(cx: &Cx<'_>) -> bool {
 
 /// Returns whether the partition of `local` keeps its locks in a merge. The largest partition wins.
 /// Ties go to the partition of the merged view's coordinator, or else to the lowest view id.
-fn keeps_in_merge(view: &View, local: Uuid) -> bool {
+fn keeps_locks_in_merge(view: &View, local: Uuid) -> bool {
     let size = |s: &View| s.members.iter().filter(|m| view.contains(**m)).count();
     let order = |s: &View| (size(s), s.contains(view.coordinator()), core::cmp::Reverse(s.id));
     let Some(winner) = view.subgroups.iter().max_by_key(|s| order(s)) else { return true };

@@ -253,7 +253,7 @@ impl Lock {
         // further event reports that status, so check it now.
         if cx.group().is_primary(cx.now) {
             self.client.primary_status_changed(cx);
-            self.server.pump(cx);
+            self.server.grant_waiters(cx);
         }
         self.process_loopback(cx);
     }
@@ -330,7 +330,7 @@ impl Protocol for Lock {
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => self.install(view, cx),
             (Dir::Up, Event::Membership(MembershipEvent::Primary(_))) => {
                 self.client.primary_status_changed(cx);
-                self.server.pump(cx);
+                self.server.grant_waiters(cx);
                 self.process_loopback(cx);
             }
             _ => {}
@@ -341,10 +341,10 @@ impl Protocol for Lock {
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
             DEADLINE => self.client.expire(cx),
-            LEASE_EXPIRY => self.client.check_trust(cx),
+            LEASE_EXPIRY => self.client.check_lease_expiry(cx),
             _ => {
                 self.client.retry(cx);
-                self.server.pump(cx);
+                self.server.grant_waiters(cx);
             }
         }
         self.process_loopback(cx);

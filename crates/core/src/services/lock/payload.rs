@@ -26,8 +26,8 @@ pub(super) struct Claim {
 /// The status of a claimed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClaimState {
-    /// The request is waiting. `ticket` is its queue position, if a server has assigned one.
-    Waiting { ticket: Option<u64> },
+    /// The request is waiting. `queue_position` is its queue position, if a server has assigned one.
+    Waiting { queue_position: Option<u64> },
     /// The request must be granted immediately or refused.
     NoWait,
     /// The lock is held, with this fencing token.
@@ -46,7 +46,7 @@ pub(super) enum LockMessage {
     /// From the server: all members have reported their claims.
     Ready,
     /// From the server: the request's queue position.
-    Queued { request_id: RequestId, ticket: u64 },
+    Queued { request_id: RequestId, queue_position: u64 },
     /// From the server: the request is granted, with this fencing token.
     Granted { request_id: RequestId, token: u64 },
     /// From the server: the request cannot be granted immediately.
@@ -140,7 +140,7 @@ impl Encode for LockPayload {
             | LockMessage::Released(n)
             | LockMessage::Lost(n) => w.u64(*n),
             LockMessage::Ready => {}
-            LockMessage::Queued { request_id, ticket: value }
+            LockMessage::Queued { request_id, queue_position: value }
             | LockMessage::Granted { request_id, token: value } => {
                 w.u64(*request_id);
                 w.u64(*value);
@@ -184,7 +184,9 @@ impl Decode for LockPayload {
             2 => LockMessage::Acquire(Claim::decode(r)?),
             3 => LockMessage::Release(request_id(r)?),
             4 => LockMessage::Ready,
-            5 => LockMessage::Queued { request_id: request_id(r)?, ticket: r.u64("ticket")? },
+            5 => {
+                LockMessage::Queued { request_id: request_id(r)?, queue_position: r.u64("ticket")? }
+            }
             6 => LockMessage::Granted { request_id: request_id(r)?, token: r.u64("token")? },
             7 => LockMessage::Busy(request_id(r)?),
             8 => LockMessage::Released(request_id(r)?),
@@ -208,7 +210,7 @@ impl Encode for Claim {
         w.u64(self.request_id);
         self.name.encode(w);
         let (state, value) = match self.state {
-            ClaimState::Waiting { ticket } => (0, ticket.unwrap_or(0)),
+            ClaimState::Waiting { queue_position } => (0, queue_position.unwrap_or(0)),
             ClaimState::NoWait => (1, 0),
             ClaimState::Held { token } => (2, token),
         };
@@ -224,7 +226,7 @@ impl Decode for Claim {
         let state = r.u8("state")?;
         let value = r.u64("ticket or token")?;
         let state = match state {
-            0 => ClaimState::Waiting { ticket: (value > 0).then_some(value) },
+            0 => ClaimState::Waiting { queue_position: (value > 0).then_some(value) },
             1 => ClaimState::NoWait,
             2 => ClaimState::Held { token: value },
             n => return Err(r.error("state", DecodeErrorKind::BadTag(u32::from(n)))),

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 
 /// Maximum number of buffered messages for views that are not installed yet. Clients retransmit
 /// claims that are dropped beyond this limit.
-const MAX_EARLY: usize = 1_024;
+const MAX_FUTURE_VIEW_MESSAGES: usize = 1_024;
 /// The number of low bits that count fencing tokens and queue positions within a view. The high
 /// bits are the view number, so values exceed those of earlier views.
 const VIEW_SHIFT: u32 = 32;
@@ -22,12 +22,12 @@ pub(super) struct Server {
     view: Option<Arc<View>>,
     role: Role,
     /// The last assigned fencing token or queue position.
-    last: u64,
+    last_assigned: u64,
     /// The times of this server's grants in the previous view, by fencing token. They are carried
     /// over to the holders of the next view.
     granted_at: BTreeMap<u64, Time>,
     /// Messages for views that are not installed yet.
-    early: Vec<(Uuid, LockPayload)>,
+    future_view_messages: Vec<(Uuid, LockPayload)>,
     /// Messages for this member's own client.
     to_self: Vec<LockPayload>,
     granted: u64,
@@ -117,7 +117,7 @@ impl Server {
     pub(super) fn install(&mut self, view: &Arc<View>, server: Option<Uuid>, cx: &mut Cx<'_>) {
         self.view = Some(Arc::clone(view));
         self.to_self.clear();
-        self.last = self.last.max(view.id.id << VIEW_SHIFT);
+        self.last_assigned = self.last_assigned.max(view.id.id << VIEW_SHIFT);
         if let Role::Active(table) = core::mem::take(&mut self.role) {
             let own = table.values().flat_map(|e| &e.holders).filter(|h| !h.inherited);
             self.granted_at = own.map(|h| (h.token, h.since)).collect();
@@ -127,10 +127,10 @@ impl Server {
                 view.members.iter().copied().filter(|m| capabilities::locks(*m)).collect();
             self.role = Role::Collecting { missing, claims: Vec::new() };
         }
-        let (now, later): (Vec<_>, Vec<_>) = core::mem::take(&mut self.early)
+        let (now, later): (Vec<_>, Vec<_>) = core::mem::take(&mut self.future_view_messages)
             .into_iter()
             .partition(|(_, p)| p.view.id <= view.id.id);
-        self.early = later;
+        self.future_view_messages = later;
         for (from, payload) in now {
             self.receive(from, payload, cx);
         }
@@ -139,8 +139,8 @@ impl Server {
     pub(super) fn receive(&mut self, from: Uuid, payload: LockPayload, cx: &mut Cx<'_>) {
         let Some(view) = self.view.clone() else { return };
         if payload.view.id > view.id.id {
-            if self.early.len() < MAX_EARLY {
-                self.early.push((from, payload));
+            if self.future_view_messages.len() < MAX_FUTURE_VIEW_MESSAGES {
+                self.future_view_messages.push((from, payload));
             }
             return;
         }
@@ -151,13 +151,13 @@ impl Server {
             LockMessage::Claims(list) => self.claims(from, list, cx),
             LockMessage::Acquire(claim) => {
                 self.acquire(from, claim, cx);
-                self.pump(cx);
+                self.grant_waiters(cx);
             }
             LockMessage::Release(request_id) => {
                 if let Role::Active(table) = &mut self.role {
                     release(table, (from, request_id));
                     self.send(from, LockMessage::Released(request_id), cx);
-                    self.pump(cx);
+                    self.grant_waiters(cx);
                 }
             }
             LockMessage::Query { request_id, name } => {
@@ -216,14 +216,14 @@ impl Server {
                 }
                 if missing.is_empty() {
                     let claims = core::mem::take(claims);
-                    self.begin(claims, cx);
+                    self.build_table(claims, cx);
                 }
             }
         }
     }
 
     /// Builds the lock table once all members have reported their claims.
-    fn begin(&mut self, mut claims: Vec<(Uuid, Claim)>, cx: &mut Cx<'_>) {
+    fn build_table(&mut self, mut claims: Vec<(Uuid, Claim)>, cx: &mut Cx<'_>) {
         let Some(view) = self.view.clone() else { return };
         self.role = Role::Active(BTreeMap::new());
         // Enter held locks first, highest fencing token first. If two members claim the same lock,
@@ -232,8 +232,10 @@ impl Server {
         let rank = |m: Uuid| view.rank(m).unwrap_or(usize::MAX);
         claims.sort_by_key(|(from, c)| match c.state {
             ClaimState::Held { token } => (0, u64::MAX - token, rank(*from), c.request_id),
-            ClaimState::Waiting { ticket: Some(ticket) } => (1, ticket, rank(*from), c.request_id),
-            ClaimState::Waiting { ticket: None } | ClaimState::NoWait => {
+            ClaimState::Waiting { queue_position: Some(queue_position) } => {
+                (1, queue_position, rank(*from), c.request_id)
+            }
+            ClaimState::Waiting { queue_position: None } | ClaimState::NoWait => {
                 (2, 0, rank(*from), c.request_id)
             }
         });
@@ -244,7 +246,7 @@ impl Server {
             self.acquire(from, claim, cx);
         }
         self.granted_at.clear();
-        self.pump(cx);
+        self.grant_waiters(cx);
     }
 
     /// Returns whether a grant is pending because the view is not known to be primary.
@@ -255,8 +257,8 @@ impl Server {
 
     /// Assigns the next fencing token or queue position.
     fn next(&mut self) -> u64 {
-        self.last += 1;
-        self.last
+        self.last_assigned += 1;
+        self.last_assigned
     }
 
     /// Enters a claim in the table, as a holder or a waiter.
@@ -264,15 +266,16 @@ impl Server {
         let Claim { request_id, name, state } = claim;
         let permits = name.permits.unwrap_or(1);
         let position = match state {
-            ClaimState::Waiting { ticket: Some(ticket) } => ticket,
+            ClaimState::Waiting { queue_position: Some(queue_position) } => queue_position,
             ClaimState::Held { token } => token,
-            ClaimState::Waiting { ticket: None } | ClaimState::NoWait => self.next(),
+            ClaimState::Waiting { queue_position: None } | ClaimState::NoWait => self.next(),
         };
         // Fencing tokens and queue positions assigned from now on must exceed the claimed one, so
         // raise the counter to it. The counter is raised at most to the middle of this view's
         // range, so that a very high claim cannot use up the range.
-        let highest_of_view = ((self.last >> VIEW_SHIFT) << VIEW_SHIFT) | u64::from(u32::MAX >> 1);
-        self.last = self.last.max(position.min(highest_of_view));
+        let highest_of_view =
+            ((self.last_assigned >> VIEW_SHIFT) << VIEW_SHIFT) | u64::from(u32::MAX >> 1);
+        self.last_assigned = self.last_assigned.max(position.min(highest_of_view));
         let Role::Active(table) = &mut self.role else { return };
         let entry = table.entry(key(&name)).or_insert_with(|| Entry {
             permits,
@@ -304,15 +307,15 @@ impl Server {
                 let no_wait = state == ClaimState::NoWait;
                 let free = (position..).find(|p| !entry.queue.contains_key(p)).unwrap_or(position);
                 entry.queue.insert(free, Waiter { requester, no_wait });
-                if state == (ClaimState::Waiting { ticket: None }) {
-                    self.send(from, LockMessage::Queued { request_id, ticket: free }, cx);
+                if state == (ClaimState::Waiting { queue_position: None }) {
+                    self.send(from, LockMessage::Queued { request_id, queue_position: free }, cx);
                 }
             }
         }
     }
 
     /// Grants free locks and permits in queue order.
-    pub(super) fn pump(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn grant_waiters(&mut self, cx: &mut Cx<'_>) {
         if !cx.group().may_serve(self.view.as_deref(), cx.now) {
             return;
         }
@@ -322,16 +325,16 @@ impl Server {
             while entry.holders.len() < entry.permits as usize
                 && let Some((_, waiter)) = entry.queue.pop_first()
             {
-                self.last += 1;
+                self.last_assigned += 1;
                 self.granted += 1;
                 entry.holders.push(Holder {
-                    token: self.last,
+                    token: self.last_assigned,
                     requester: waiter.requester,
                     since: cx.now,
                     inherited: false,
                 });
                 let (to, request_id) = waiter.requester;
-                replies.push((to, LockMessage::Granted { request_id, token: self.last }));
+                replies.push((to, LockMessage::Granted { request_id, token: self.last_assigned }));
             }
             entry.queue.retain(|_, w| {
                 if w.no_wait {

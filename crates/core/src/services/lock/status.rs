@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 #[derive(Debug, Default)]
 pub(super) struct Queries {
     /// The last assigned query id.
-    last: RequestId,
+    last_request_id: RequestId,
     open: BTreeMap<RequestId, PendingQuery>,
 }
 
@@ -23,7 +23,7 @@ struct PendingQuery {
     token: SendToken,
     name: LockName,
     /// The deadline.
-    until: Time,
+    deadline: Time,
 }
 
 impl Queries {
@@ -32,17 +32,17 @@ impl Queries {
     }
 
     /// Registers a query and returns the message for the server.
-    pub(super) fn ask(
+    pub(super) fn register(
         &mut self,
         op: OpId,
         name: &LockName,
-        until: Time,
+        deadline: Time,
         cx: &mut Cx<'_>,
     ) -> LockMessage {
-        self.last += 1;
-        let query = PendingQuery { op, token: cx.app_token(op), name: name.clone(), until };
-        self.open.insert(self.last, query);
-        LockMessage::Query { request_id: self.last, name: name.clone() }
+        self.last_request_id += 1;
+        let query = PendingQuery { op, token: cx.app_token(op), name: name.clone(), deadline };
+        self.open.insert(self.last_request_id, query);
+        LockMessage::Query { request_id: self.last_request_id, name: name.clone() }
     }
 
     /// Returns the messages of all pending queries, for retransmission.
@@ -54,7 +54,12 @@ impl Queries {
         self.open.iter().map(content).collect()
     }
 
-    pub(super) fn answered(&mut self, request_id: RequestId, status: LockStatus, cx: &mut Cx<'_>) {
+    pub(super) fn on_response(
+        &mut self,
+        request_id: RequestId,
+        status: LockStatus,
+        cx: &mut Cx<'_>,
+    ) {
         if let Some(q) = self.open.remove(&request_id) {
             cx.complete::<GetStatus>(q.token, Ok(status));
         }
@@ -62,32 +67,32 @@ impl Queries {
 
     /// Cancels the query of operation `op`. Returns whether there was one.
     pub(super) fn withdraw(&mut self, op: OpId, cx: &mut Cx<'_>) -> bool {
-        self.end(|q| q.op == op, &LockFailure::Withdrawn, cx)
+        self.fail_matching(|q| q.op == op, &LockFailure::Withdrawn, cx)
     }
 
     pub(super) fn expire(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now;
-        self.end(|q| q.until <= now, &LockFailure::NoAnswer, cx);
+        self.fail_matching(|q| q.deadline <= now, &LockFailure::NoAnswer, cx);
     }
 
     pub(super) fn end_all(&mut self, why: &LockFailure, cx: &mut Cx<'_>) {
-        self.end(|_| true, why, cx);
+        self.fail_matching(|_| true, why, cx);
     }
 
     /// Returns the earliest deadline.
-    pub(super) fn until(&self) -> Option<Time> {
-        self.open.values().map(|q| q.until).min()
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.open.values().map(|q| q.deadline).min()
     }
 
-    /// Fails the queries that `is` selects. Returns whether there were any.
-    fn end(
+    /// Fails the queries that `predicate` selects. Returns whether there were any.
+    fn fail_matching(
         &mut self,
-        is: impl Fn(&PendingQuery) -> bool,
+        predicate: impl Fn(&PendingQuery) -> bool,
         why: &LockFailure,
         cx: &mut Cx<'_>,
     ) -> bool {
         let ended: Vec<RequestId> =
-            self.open.iter().filter(|(_, q)| is(q)).map(|(n, _)| *n).collect();
+            self.open.iter().filter(|(_, q)| predicate(q)).map(|(n, _)| *n).collect();
         for q in ended.iter().filter_map(|n| self.open.remove(n)) {
             cx.complete::<GetStatus>(q.token, Err(why.clone()));
         }

@@ -113,7 +113,7 @@ impl Locks {
     }
 
     /// Starts a status query at member `i`.
-    fn ask(&mut self, i: usize, timeout: Duration) -> OpId {
+    fn start_query(&mut self, i: usize, timeout: Duration) -> OpId {
         self.last_op += 1;
         let op = OpId(self.last_op);
         self.submit(i, GetStatus { name: lock("l") }.command(op, Some(timeout)));
@@ -122,7 +122,7 @@ impl Locks {
 
     /// Queries the status and expects an immediate response.
     fn status(&mut self, i: usize) -> LockStatus {
-        let op = self.ask(i, SECOND);
+        let op = self.start_query(i, SECOND);
         match self.last(i, op) {
             Some(Outcome::Status(Ok(status))) => status,
             other => panic!("{other:?}"),
@@ -434,19 +434,19 @@ fn status_query_is_retried_until_response_or_timeout() {
     let mut g = Locks::new(3);
     let (a, c) = (g.id(0), g.id(2));
     g.lose = Box::new(move |from, to, _| (from, to) == (c, a));
-    let (short, long) = (g.ask(2, 3 * SECOND), g.ask(2, 10 * SECOND));
+    let (short, long) = (g.start_query(2, 3 * SECOND), g.start_query(2, 10 * SECOND));
     g.run(3 * SECOND - Duration::from_millis(1));
     assert_eq!((g.last(2, short), g.last(2, long)), (None, None));
     g.run(Duration::from_millis(1));
     assert_eq!(g.last(2, short), Some(Outcome::Status(Err(LockFailure::NoAnswer))));
-    let next = g.ask(2, 60 * SECOND);
+    let next = g.start_query(2, 60 * SECOND);
     g.lose = Box::new(|_, _, _| false);
     g.run(2 * SECOND);
     let free = Some(Outcome::Status(Ok(LockStatus::default())));
     assert_eq!((g.last(2, long), g.last(2, next)), (free.clone(), free.clone()));
     // The next server responds once it has all claims.
     g.lose = Box::new(move |from, to, _| (from, to) == (c, a));
-    let at_next = g.ask(2, 60 * SECOND);
+    let at_next = g.start_query(2, 60 * SECOND);
     g.install(2, &[1, 2]);
     assert_eq!(g.last(2, at_next), free);
 }
@@ -455,20 +455,20 @@ fn status_query_is_retried_until_response_or_timeout() {
 fn status_query_requires_primary_view() {
     let mut g = Locks::new(2);
     (0..2).for_each(|i| g.claim(i, PrimaryStatus::Unknown, Duration::ZERO));
-    let (waiter, cancelled) = (g.ask(1, 60 * SECOND), g.ask(1, 60 * SECOND));
+    let (waiter, cancelled) = (g.start_query(1, 60 * SECOND), g.start_query(1, 60 * SECOND));
     assert_eq!(g.last(1, waiter), None, "the server's view is not known to be primary");
     g.submit(1, Command::Cancel(cancelled));
     assert_eq!(g.last(1, cancelled), Some(Outcome::Status(Err(LockFailure::Withdrawn))));
     (0..2).for_each(|i| g.claim(i, PrimaryStatus::Yes, 60 * SECOND));
     assert_eq!(g.last(1, waiter), Some(Outcome::Status(Ok(LockStatus::default()))));
     (0..2).for_each(|i| g.claim(i, PrimaryStatus::Unknown, Duration::ZERO));
-    let refused = g.ask(1, 60 * SECOND);
+    let refused = g.start_query(1, 60 * SECOND);
     g.claim(1, PrimaryStatus::No, Duration::ZERO);
     assert_eq!(g.last(1, refused), Some(Outcome::Status(Err(LockFailure::NotPrimary))));
-    let at_once = g.ask(1, 60 * SECOND);
+    let at_once = g.start_query(1, 60 * SECOND);
     assert_eq!(g.last(1, at_once), Some(Outcome::Status(Err(LockFailure::NotPrimary))));
     g.claim(1, PrimaryStatus::Unknown, Duration::ZERO);
-    let closed = g.ask(1, 60 * SECOND);
+    let closed = g.start_query(1, 60 * SECOND);
     g.submit(1, Command::Disconnect);
     assert_eq!(g.last(1, closed), Some(Outcome::Status(Err(LockFailure::Closed))));
 }
@@ -510,11 +510,11 @@ fn lock_payloads_round_trip_and_reject_truncation() {
         ),
         LockMessage::Acquire(Claim {
             name: LockName { name: "s".into(), permits: Some(3) },
-            ..claim(3, ClaimState::Waiting { ticket: Some(5) })
+            ..claim(3, ClaimState::Waiting { queue_position: Some(5) })
         }),
         LockMessage::Release(4),
         LockMessage::Ready,
-        LockMessage::Queued { request_id: 5, ticket: 6 },
+        LockMessage::Queued { request_id: 5, queue_position: 6 },
         LockMessage::Granted { request_id: 7, token: 8 },
         LockMessage::Busy(9),
         LockMessage::Released(10),

@@ -78,9 +78,9 @@ pub enum Unusable {
 impl fmt::Display for Unusable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Unusable::Null => "a key or value cannot be null",
-            Unusable::Object => "a key cannot be a JGroups or Java object",
-            Unusable::TooLong => "a string over 32,767 bytes must be ASCII",
+            Unusable::Null => "a map key or value cannot be null",
+            Unusable::Object => "a map key cannot be a JGroups or Java object",
+            Unusable::TooLong => "a string over 32,767 bytes must be ASCII to be stored in a map",
             Unusable::Reserved => "the key has a prefix that is reserved for named maps",
             Unusable::Call => "unknown map method or invalid arguments",
             Unusable::NoMap => {

@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 pub struct Commit {
     local: Uuid,
     change: MethodCall,
-    stage: CommitPhase,
+    phase: CommitPhase,
     /// The status of the replica when the current RPC was started.
     before: SyncStatus,
 }
@@ -64,15 +64,15 @@ impl Commit {
     ///
     /// Fails if a key or value cannot be in a map.
     pub fn new(local: Uuid, change: &Change, now: SyncStatus) -> Result<Self, Unusable> {
-        let stage =
-            if now.in_step.is_some() { CommitPhase::Changing } else { CommitPhase::Waiting };
-        Ok(Self { local, change: change.to_call()?, stage, before: now })
+        let phase =
+            if now.in_sync_view.is_some() { CommitPhase::Changing } else { CommitPhase::Waiting };
+        Ok(Self { local, change: change.to_call()?, phase, before: now })
     }
 
     /// Returns the next RPC. It must target all members and wait for all responses.
     #[must_use]
     pub fn call(&self) -> MethodCall {
-        match self.stage {
+        match self.phase {
             CommitPhase::Changing => self.change.clone(),
             CommitPhase::Waiting | CommitPhase::Confirming(_) => Change::probe(),
         }
@@ -82,7 +82,7 @@ impl Commit {
     /// change is [`CommitFailure::Uncertain`] in this case, and was never made otherwise.
     #[must_use]
     pub fn was_applied(&self) -> bool {
-        matches!(self.stage, CommitPhase::Confirming(_))
+        matches!(self.phase, CommitPhase::Confirming(_))
     }
 
     /// Handles the end of the current RPC, given its responses and the replica's current status.
@@ -90,25 +90,25 @@ impl Commit {
         let before = core::mem::replace(&mut self.before, now);
         let missing: Vec<MemberResponse> =
             responses.iter().filter(|r| !is_settled(r)).cloned().collect();
-        let answer = match &self.stage {
+        let result = match &self.phase {
             CommitPhase::Waiting if !missing.is_empty() => Err(CommitFailure::NotInStep),
             CommitPhase::Waiting => {
-                if now.in_step.is_some() {
-                    self.stage = CommitPhase::Changing;
+                if now.in_sync_view.is_some() {
+                    self.phase = CommitPhase::Changing;
                 }
                 return Next::Call;
             }
             _ if before.generation != now.generation => Err(CommitFailure::Uncertain),
-            CommitPhase::Changing => self.answer(responses, missing, before != now),
+            CommitPhase::Changing => self.result(responses, missing, before != now),
             CommitPhase::Confirming(_) if !missing.is_empty() => Err(CommitFailure::Uncertain),
-            CommitPhase::Confirming(answer) => Ok(answer.clone()),
+            CommitPhase::Confirming(result) => Ok(result.clone()),
         };
-        let steady = before == now
-            && now.in_step.is_some()
+        let is_view_stable = before == now
+            && now.in_sync_view.is_some()
             && responses.iter().all(|r| r.status != Status::Left);
-        match answer {
-            Ok(answer) if !steady => {
-                self.stage = CommitPhase::Confirming(answer);
+        match result {
+            Ok(result) if !is_view_stable => {
+                self.phase = CommitPhase::Confirming(result);
                 Next::Call
             }
             end => Next::End(end),
@@ -116,7 +116,7 @@ impl Commit {
     }
 
     /// Derives the change's result from the responses. `missing` lists the unsuccessful ones.
-    fn answer(
+    fn result(
         &self,
         responses: &[MemberResponse],
         missing: Vec<MemberResponse>,
@@ -136,7 +136,7 @@ impl Commit {
             Status::Answered(_) if view_changed && responses.iter().any(differs) => {
                 Err(CommitFailure::Uncertain)
             }
-            Status::Answered(Reply::Value(answer)) => Ok(answer.clone()),
+            Status::Answered(Reply::Value(result)) => Ok(result.clone()),
             _ if is_settled(own) => Err(CommitFailure::Uncertain),
             _ => Err(CommitFailure::NotHere(own.clone())),
         }

@@ -3,7 +3,7 @@
 //! Every member multicasts two announcements in total order. [`Announcement::Ready`] follows all messages
 //! that the member sent before the view. The last of these announcements is delivered at the same
 //! position at all members. At that position, each member computes the [`Summary`] of its replica and
-//! announces it. All members receive the same summaries and therefore make the same [`Choice`].
+//! announces it. All members receive the same summaries and therefore make the same [`SurvivingReplica`].
 
 use crate::wire::{Method, MethodCall, Value};
 use crate::{Uuid, View, ViewId};
@@ -21,10 +21,10 @@ pub(super) struct Summary {
     /// The number of the last primary view in which this replica, or the one that it was copied
     /// from, was in sync, plus one. 0 if there is none. The replica with the highest value is
     /// preferred.
-    pub(super) lineage: u64,
+    pub(super) last_primary_view: u64,
     /// Whether this replica gives way to others of the same lineage, because the member was
     /// excluded, or was in a partition whose replica a merge discards.
-    pub(super) yields: bool,
+    pub(super) is_stale: bool,
     /// The hash of the replica's entries.
     pub(super) fingerprint: u64,
 }
@@ -40,7 +40,7 @@ impl Announcement {
     pub(super) fn to_call(self, view: ViewId) -> MethodCall {
         let mut numbers = vec![view.id, view.creator.msb, view.creator.lsb];
         if let Announcement::Summary(m) = self {
-            numbers.extend([m.lineage, u64::from(m.yields), m.fingerprint]);
+            numbers.extend([m.last_primary_view, u64::from(m.is_stale), m.fingerprint]);
         }
         let args = numbers.into_iter().map(|n| Value::Long(n.cast_signed())).collect();
         MethodCall { method: Method::Numbered(COMPARE), args }
@@ -55,9 +55,11 @@ impl Announcement {
         let (&[id, msb, lsb], rest) = numbers.split_first_chunk()?;
         let announcement = match *rest {
             [] => Announcement::Ready,
-            [lineage, flag, fingerprint] => {
-                Announcement::Summary(Summary { lineage, yields: flag != 0, fingerprint })
-            }
+            [last_primary_view, flag, fingerprint] => Announcement::Summary(Summary {
+                last_primary_view,
+                is_stale: flag != 0,
+                fingerprint,
+            }),
             _ => return None,
         };
         Some((ViewId { id, creator: Uuid::new(msb, lsb) }, announcement))
@@ -66,8 +68,8 @@ impl Announcement {
 
 /// The surviving replica.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Choice {
-    pub(super) lineage: u64,
+pub(super) struct SurvivingReplica {
+    pub(super) last_primary_view: u64,
     /// The members that have it, in view order.
     pub(super) holders: Vec<Uuid>,
 }
@@ -82,7 +84,7 @@ impl Announcements {
         self.0.insert(from, (view, announcement));
     }
 
-    pub(super) fn forget_leavers(&mut self, view: &View) {
+    pub(super) fn remove_departed(&mut self, view: &View) {
         self.0.retain(|m, _| view.contains(*m));
     }
 
@@ -91,16 +93,16 @@ impl Announcements {
     }
 
     /// Returns the members that have made no announcement in `view`.
-    pub(super) fn silent(&self, view: &View) -> Vec<Uuid> {
+    pub(super) fn not_announced(&self, view: &View) -> Vec<Uuid> {
         view.members.iter().copied().filter(|m| self.of(*m, view).is_none()).collect()
     }
 
     /// Selects the surviving replica, once all summaries have arrived.
     ///
-    /// The replica with the highest `lineage` wins. Ties go to a replica whose `yields` is not set,
+    /// The replica with the highest `last_primary_view` wins. Ties go to a replica whose `is_stale` is not set,
     /// then to the replica that most members have, and finally to that of the member that is first
     /// in the view.
-    pub(super) fn choice(&self, view: &View) -> Option<Choice> {
+    pub(super) fn choice(&self, view: &View) -> Option<SurvivingReplica> {
         let summary = |m: &Uuid| match self.of(*m, view)? {
             Announcement::Summary(summary) => Some((*m, summary)),
             Announcement::Ready => None,
@@ -109,9 +111,13 @@ impl Announcements {
             view.members.iter().map(summary).collect::<Option<_>>()?;
         let holders =
             |of: Summary| summaries.iter().filter(move |(_, m)| m.fingerprint == of.fingerprint);
-        let rank = |m: Summary| (Reverse(m.lineage), m.yields, Reverse(holders(m).count()));
+        let rank =
+            |m: Summary| (Reverse(m.last_primary_view), m.is_stale, Reverse(holders(m).count()));
         let (_, best) = *summaries.iter().min_by_key(|(_, m)| rank(*m))?;
-        Some(Choice { lineage: best.lineage, holders: holders(best).map(|(m, _)| *m).collect() })
+        Some(SurvivingReplica {
+            last_primary_view: best.last_primary_view,
+            holders: holders(best).map(|(m, _)| *m).collect(),
+        })
     }
 }
 
@@ -123,12 +129,12 @@ mod tests {
     fn chosen(summaries: [(u64, bool, u64); 3]) -> Vec<Uuid> {
         let view = View::new(9, id(1), [id(1), id(2), id(3)]);
         let mut announcements = Announcements::default();
-        for (m, (lineage, yields, fingerprint)) in view.members.iter().zip(summaries) {
+        for (m, (last_primary_view, is_stale, fingerprint)) in view.members.iter().zip(summaries) {
             assert_eq!(announcements.choice(&view), None);
             announcements.record(
                 *m,
                 view.id,
-                Announcement::Summary(Summary { lineage, yields, fingerprint }),
+                Announcement::Summary(Summary { last_primary_view, is_stale, fingerprint }),
             );
         }
         announcements.choice(&view).expect("all summaries have arrived").holders
@@ -145,8 +151,11 @@ mod tests {
     #[test]
     fn announcement_has_three_or_six_arguments() {
         let view = ViewId { id: 7, creator: Uuid::new(1, 2) };
-        let summary =
-            Announcement::Summary(Summary { lineage: 5, yields: true, fingerprint: u64::MAX });
+        let summary = Announcement::Summary(Summary {
+            last_primary_view: 5,
+            is_stale: true,
+            fingerprint: u64::MAX,
+        });
         let args = summary.to_call(view).args;
         assert_eq!(args, [7, 1, 2, 5, 1, -1].map(Value::Long));
         let read = |n| Announcement::of_call(&args[..n]);

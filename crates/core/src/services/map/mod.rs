@@ -27,5 +27,5 @@ pub use change::{Change, Unusable};
 pub use commit::{Commit, CommitFailure, Next};
 pub use merging::{Partition, surviving_partition};
 pub use namespace::Namespace;
-pub use replica::{Applied, Difference, Lost, Replica, Unsuitable};
+pub use replica::{Applied, Difference, Lost, Replica, SnapshotError};
 pub use replicator::{Replicator, ReplicatorAction, SyncStatus};

@@ -57,7 +57,7 @@ pub struct Lost {
 
 /// The reason why a snapshot cannot be created or installed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unsuitable {
+pub enum SnapshotError {
     /// The replica contains Java objects.
     Objects,
     /// The state is not a `java.util.HashMap` of supported values.
@@ -66,17 +66,17 @@ pub enum Unsuitable {
     Entry(Unusable),
 }
 
-impl fmt::Display for Unsuitable {
+impl fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Unsuitable::Objects => {
+            SnapshotError::Objects => {
                 f.write_str("the map contains Java objects, which only Java can serialize")
             }
-            Unsuitable::Unreadable => f.write_str(
+            SnapshotError::Unreadable => f.write_str(
                 "the state is not a java.util.HashMap of boxed numbers, booleans, characters, \
                  strings and byte arrays",
             ),
-            Unsuitable::Entry(why) => f.write_str(&why.to_string()),
+            SnapshotError::Entry(why) => f.write_str(&why.to_string()),
         }
     }
 }
@@ -188,9 +188,9 @@ impl Replica {
     /// # Errors
     ///
     /// Fails if the replica contains values that only Java can serialize.
-    pub fn snapshot(&self) -> Result<Bytes, Unsuitable> {
+    pub fn snapshot(&self) -> Result<Bytes, SnapshotError> {
         java_map::write(self.entries.values().map(|e| (&e.key, &e.value)))
-            .map_err(|_| Unsuitable::Objects)
+            .map_err(|_| SnapshotError::Objects)
     }
 
     /// Replaces the replica with another member's state, and returns the entries that differ.
@@ -198,18 +198,18 @@ impl Replica {
     /// # Errors
     ///
     /// Fails if the state is not a valid map. The replica is then unchanged.
-    pub fn install(&mut self, state: &Bytes) -> Result<Vec<Lost>, Unsuitable> {
-        let entries = java_map::read(state).map_err(|_| Unsuitable::Unreadable)?;
+    pub fn install(&mut self, state: &Bytes) -> Result<Vec<Lost>, SnapshotError> {
+        let entries = java_map::read(state).map_err(|_| SnapshotError::Unreadable)?;
         let all = Change::PutAll(entries);
-        all.check().map_err(Unsuitable::Entry)?;
+        all.check().map_err(SnapshotError::Entry)?;
         let mut new = Replica::default();
         new.apply(all);
         let old = core::mem::replace(self, new);
-        Ok(old.lost_to(self))
+        Ok(old.diff_against(self))
     }
 
     /// Returns the entries in which this replica differs from `new`, which replaces it.
-    fn lost_to(self, new: &Replica) -> Vec<Lost> {
+    fn diff_against(self, new: &Replica) -> Vec<Lost> {
         let added =
             new.entries.iter().filter(|(encoded_key, _)| !self.entries.contains_key(*encoded_key));
         let added = added.map(|(_, e)| Lost {

@@ -4,8 +4,8 @@
 //! this replica is known to be the surviving one. Until then they may be wrong, and a response
 //! tells the caller that the change is safe at this member.
 
-use super::comparison::{Announcement, Announcements, COMPARE, Choice, Summary};
-use super::{Change, Difference, Lost, Replica, Unsuitable, Unusable, surviving_partition};
+use super::comparison::{Announcement, Announcements, COMPARE, Summary, SurvivingReplica};
+use super::{Change, Difference, Lost, Replica, SnapshotError, Unusable, surviving_partition};
 use crate::services::rpc::{
     Call, CallAnswer, Failure, Invocation, MAX_RUNNING, Reply, Requested, Wait,
 };
@@ -31,7 +31,7 @@ pub enum ReplicatorAction {
     Answer(u64, CallAnswer),
     /// Make this RPC without a timeout: it is not repeated. Its outcome is ignored.
     Call(Call),
-    /// Fetch this member's state, then call [`Replicator::take`] or [`Replicator::not_fetched`].
+    /// Fetch this member's state, then call [`Replicator::take`] or [`Replicator::fetch_failed`].
     Fetch(Uuid),
     /// Notify the application that a key has changed.
     Changed(Difference),
@@ -46,7 +46,7 @@ pub enum ReplicatorAction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SyncStatus {
     /// The current view, if the replica is known to be the surviving one in that view.
-    pub in_step: Option<ViewId>,
+    pub in_sync_view: Option<ViewId>,
     /// The number of times that the replica, or its history, was replaced by another member's.
     pub generation: u64,
 }
@@ -57,16 +57,16 @@ pub struct SyncStatus {
 enum SyncPhase {
     /// A view was installed. Announcements wait until any running fetch has ended and it is known
     /// whether the view is primary.
-    Entered,
+    ViewInstalled,
     /// Waiting for all members to announce that they are ready.
     Ready,
     /// Waiting for the summaries of all members.
-    Summarized,
+    AwaitingSummaries,
     /// Fetching the state from each member that has the surviving replica in succession, with the
     /// reasons for the failures so far.
-    Fetching(Choice, Vec<String>),
+    Fetching(SurvivingReplica, Vec<String>),
     /// No holder provided the state. The fetch is retried on the next change.
-    FetchFailed(Choice),
+    FetchFailed(SurvivingReplica),
     InSync,
 }
 
@@ -87,8 +87,8 @@ pub struct Replicator {
     /// Whether a fetch is in progress, possibly from an earlier view.
     fetch_running: bool,
     /// See [`Summary`] for this field and the next.
-    lineage: u64,
-    yields: bool,
+    last_primary_view: u64,
+    is_stale: bool,
     generation: u64,
     /// The surviving partition of a merge that has not been reported to the application yet.
     merged: Option<Vec<Uuid>>,
@@ -111,11 +111,11 @@ impl Replicator {
             replica: Replica::default(),
             view: None,
             primary_status: None,
-            stage: SyncPhase::Entered,
+            stage: SyncPhase::ViewInstalled,
             announcements: Announcements::default(),
             fetch_running: true,
-            lineage: 0,
-            yields: false,
+            last_primary_view: 0,
+            is_stale: false,
             generation: 0,
             merged: None,
             sources: Vec::new(),
@@ -132,16 +132,16 @@ impl Replicator {
 
     /// Returns the replica's synchronization status.
     #[must_use]
-    pub fn standing(&self) -> SyncStatus {
+    pub fn sync_status(&self) -> SyncStatus {
         let view = self.view.as_ref().filter(|_| matches!(self.stage, SyncPhase::InSync));
-        SyncStatus { in_step: view.map(|v| v.id), generation: self.generation }
+        SyncStatus { in_sync_view: view.map(|v| v.id), generation: self.generation }
     }
 
     /// Returns the members that the replica is known to be waiting for before it is in sync.
     #[must_use]
     pub fn waits_for(&self) -> Vec<Uuid> {
         match (&self.stage, &self.view) {
-            (SyncPhase::Ready, Some(view)) => self.announcements.silent(view),
+            (SyncPhase::Ready, Some(view)) => self.announcements.not_announced(view),
             (SyncPhase::Fetching(choice, _) | SyncPhase::FetchFailed(choice), _) => {
                 choice.holders.clone()
             }
@@ -157,12 +157,12 @@ impl Replicator {
     /// Returns whether a request is for the map.
     #[must_use]
     pub fn handles(r: &Requested) -> bool {
-        r.ask.number().is_some_and(|n| n == COMPARE || Change::methods().contains(&n))
+        r.invocation.number().is_some_and(|n| n == COMPARE || Change::methods().contains(&n))
     }
 
     /// Handles a request from any member.
     pub fn requested(&mut self, r: Requested) {
-        let answer = match r.ask {
+        let answer = match r.invocation {
             Invocation::Values(MethodCall { method: Method::Numbered(COMPARE), args }) => {
                 Announcement::of_call(&args).map_or(
                     failed(Unusable::Call),
@@ -200,7 +200,7 @@ impl Replicator {
                 failed("the replica is not in sync yet"),
             ));
         }
-        self.stage = match core::mem::replace(&mut self.stage, SyncPhase::Entered) {
+        self.stage = match core::mem::replace(&mut self.stage, SyncPhase::ViewInstalled) {
             SyncPhase::FetchFailed(choice) => self.fetch(choice, Vec::new()),
             other => other,
         };
@@ -210,7 +210,7 @@ impl Replicator {
     /// Handles the installation of a view.
     pub fn installed(&mut self, view: &View) {
         if let Some(partition) = surviving_partition(view) {
-            self.yields |= !partition.members.contains(&self.local);
+            self.is_stale |= !partition.members.contains(&self.local);
             let keeps = |m: &Uuid| !partition.members.contains(m) && !capabilities::is_rgroups(*m);
             let java: Vec<Uuid> = view.members.iter().copied().filter(keeps).collect();
             if !java.is_empty() {
@@ -219,9 +219,9 @@ impl Replicator {
             }
             self.merged = Some(partition.members);
         }
-        self.announcements.forget_leavers(view);
+        self.announcements.remove_departed(view);
         self.view = Some(view.clone());
-        self.stage = SyncPhase::Entered;
+        self.stage = SyncPhase::ViewInstalled;
         self.advance();
     }
 
@@ -235,7 +235,7 @@ impl Replicator {
 
     /// Marks the replica as stale, because this member was excluded and is rejoining.
     pub fn excluded(&mut self) {
-        self.yields = true;
+        self.is_stale = true;
     }
 
     /// Installs the fetched state. Call this at the state's position among the requests and views.
@@ -244,7 +244,7 @@ impl Replicator {
     ///
     /// Fails if the state is not a valid map. The replica is then unchanged, and the caller must
     /// still end the fetch.
-    pub fn take(&mut self, state: &Bytes) -> Result<(), Unsuitable> {
+    pub fn take(&mut self, state: &Bytes) -> Result<(), SnapshotError> {
         let lost = self.replica.install(state)?;
         self.fetch_running = false;
         self.generation += 1;
@@ -256,17 +256,17 @@ impl Replicator {
         }
         if let SyncPhase::Fetching(choice, _) = &self.stage {
             self.merged = None;
-            self.stage = self.enter_sync(choice.lineage);
+            self.stage = self.enter_sync(choice.last_primary_view);
         }
         self.advance();
         Ok(())
     }
 
     /// Ends the running fetch without a state.
-    pub fn not_fetched(&mut self, why: String) {
+    pub fn fetch_failed(&mut self, why: String) {
         self.fetch_running = false;
         if let SyncPhase::Fetching(choice, mut failures) =
-            core::mem::replace(&mut self.stage, SyncPhase::Entered)
+            core::mem::replace(&mut self.stage, SyncPhase::ViewInstalled)
         {
             failures.push(why);
             self.stage = self.fetch(choice, failures);
@@ -276,7 +276,7 @@ impl Replicator {
 
     /// Returns whether replicas are compared. That requires total order, for a common point of
     /// comparison, and a view without JGroups members, which do not take part.
-    fn compares(&self) -> bool {
+    fn compares_replicas(&self) -> bool {
         self.has_sequencer
             && self.view.iter().flat_map(|v| v.members.iter()).all(|m| capabilities::is_rgroups(*m))
     }
@@ -285,25 +285,25 @@ impl Replicator {
         let Some(view) = self.view.clone().filter(|_| !self.fetch_running) else { return };
         let decided = !self.has_primary || self.primary_status.is_some_and(|(of, _)| of == view.id);
         match self.stage {
-            SyncPhase::Entered if !self.compares() => {
-                self.stage = self.follow(self.choice_from_views(&view))
+            SyncPhase::ViewInstalled if !self.compares_replicas() => {
+                self.stage = self.adopt(self.choice_from_views(&view))
             }
-            SyncPhase::Entered if decided => {
+            SyncPhase::ViewInstalled if decided => {
                 self.announce(Announcement::Ready, &view);
                 self.stage = SyncPhase::Ready;
             }
-            SyncPhase::Ready if self.announcements.silent(&view).is_empty() => {
-                let Self { lineage, yields, .. } = *self;
+            SyncPhase::Ready if self.announcements.not_announced(&view).is_empty() => {
+                let Self { last_primary_view, is_stale, .. } = *self;
                 let fingerprint = self.replica.fingerprint();
                 self.announce(
-                    Announcement::Summary(Summary { lineage, yields, fingerprint }),
+                    Announcement::Summary(Summary { last_primary_view, is_stale, fingerprint }),
                     &view,
                 );
-                self.stage = SyncPhase::Summarized;
+                self.stage = SyncPhase::AwaitingSummaries;
             }
-            SyncPhase::Summarized => {
+            SyncPhase::AwaitingSummaries => {
                 if let Some(choice) = self.announcements.choice(&view) {
-                    self.stage = self.follow(choice);
+                    self.stage = self.adopt(choice);
                 }
             }
             _ => {}
@@ -318,58 +318,60 @@ impl Replicator {
     }
 
     fn announce(&mut self, announcement: Announcement, view: &View) {
-        let ask = Invocation::Values(announcement.to_call(view.id));
-        let call = Call { to: None, ask, wait: Wait::None, flags: Flags::empty(), filter: None };
+        let invocation = Invocation::Values(announcement.to_call(view.id));
+        let call =
+            Call { to: None, invocation, wait: Wait::None, flags: Flags::empty(), filter: None };
         self.pending_actions.push_back(ReplicatorAction::Call(call));
     }
 
     /// Derives the choice from the views alone, for groups that do not compare replicas.
-    fn choice_from_views(&self, view: &View) -> Choice {
+    fn choice_from_views(&self, view: &View) -> SurvivingReplica {
         let mut holders = self.merged.clone().unwrap_or_else(|| view.members.to_vec());
-        holders.retain(|m| view.contains(*m) && !(self.yields && *m == self.local));
+        holders.retain(|m| view.contains(*m) && !(self.is_stale && *m == self.local));
         if holders.is_empty() {
             holders.push(self.local);
         }
-        Choice { lineage: self.lineage, holders }
+        SurvivingReplica { last_primary_view: self.last_primary_view, holders }
     }
 
     /// Adopts the chosen replica, and fetches it unless this member already has it.
-    fn follow(&mut self, choice: Choice) -> SyncPhase {
+    fn adopt(&mut self, choice: SurvivingReplica) -> SyncPhase {
         if !choice.holders.contains(&self.local) {
             return self.fetch(choice, Vec::new());
         }
         // This member already has the chosen entries, but may have reached them through a different
         // sequence of changes. Its earlier responses may then contradict the surviving history, so
         // this counts as a replacement of the replica, which makes pending commits uncertain.
-        self.generation += u64::from(self.yields || self.lineage < choice.lineage);
+        self.generation +=
+            u64::from(self.is_stale || self.last_primary_view < choice.last_primary_view);
         if self.merged.take().is_some() {
             self.pending_actions.push_back(ReplicatorAction::Merged(choice.holders, Vec::new()));
         }
-        self.enter_sync(choice.lineage)
+        self.enter_sync(choice.last_primary_view)
     }
 
-    fn fetch(&mut self, choice: Choice, failures: Vec<String>) -> SyncPhase {
+    fn fetch(&mut self, choice: SurvivingReplica, failures: Vec<String>) -> SyncPhase {
         if let Some(next) = choice.holders.get(failures.len()) {
             self.pending_actions.push_back(ReplicatorAction::Fetch(*next));
             self.sources.clone_from(&choice.holders);
-            (self.fetch_running, self.yields) = (true, true);
+            (self.fetch_running, self.is_stale) = (true, true);
             return SyncPhase::Fetching(choice, failures);
         }
         let why = format!("failed to fetch the surviving replica: {}", failures.join("; "));
         self.pending_actions.push_back(ReplicatorAction::Diverged(choice.holders.clone(), why));
-        if self.compares() {
+        if self.compares_replicas() {
             return SyncPhase::FetchFailed(choice);
         }
         // Continue with the local replica, as JGroups members do.
-        (self.merged, self.yields) = (None, false);
+        (self.merged, self.is_stale) = (None, false);
         SyncPhase::InSync
     }
 
-    fn enter_sync(&mut self, lineage: u64) -> SyncPhase {
+    fn enter_sync(&mut self, last_primary_view: u64) -> SyncPhase {
         let primary =
             self.view.as_ref().filter(|v| self.primary_status == Some((v.id, PrimaryStatus::Yes)));
-        self.lineage = lineage.max(primary.map_or(0, |v| v.id.id + 1));
-        self.yields = false;
+        self.last_primary_view = last_primary_view.max(primary.map_or(0, |v| v.id.id + 1));
+        self.is_stale = false;
         SyncPhase::InSync
     }
 }

@@ -167,8 +167,8 @@ fn invalid_state_leaves_the_replica_unchanged() {
     let before = r.clone();
     let null: Vec<(Value, Value)> = vec![(text("k"), Value::Null)];
     let null = java_map::write(null.iter().map(|(k, v)| (k, v))).expect("written");
-    assert_eq!(r.install(&null), Err(Unsuitable::Entry(Unusable::Null)));
-    assert_eq!(r.install(&Bytes::from_static(b"x")), Err(Unsuitable::Unreadable));
+    assert_eq!(r.install(&null), Err(SnapshotError::Entry(Unusable::Null)));
+    assert_eq!(r.install(&Bytes::from_static(b"x")), Err(SnapshotError::Unreadable));
     assert_eq!(r, before);
 }
 
@@ -178,7 +178,7 @@ fn java_objects_are_stored_but_prevent_snapshots() {
     let blob = Value::Java(Bytes::from_static(b"\xac\xed\0\x05x"));
     r.apply(Change::Put { key: text("k"), value: blob.clone() });
     assert_eq!(r.get(&text("k")), Some(&blob));
-    assert_eq!(r.snapshot(), Err(Unsuitable::Objects));
+    assert_eq!(r.snapshot(), Err(SnapshotError::Objects));
 }
 
 fn merged(members: &[u64], partitions: &[&[u64]]) -> View {

@@ -5,7 +5,7 @@
 //! targets are resolved, when its [`Wait`] mode is satisfied, at its deadline, or when the channel
 //! closes. Later responses are dropped and counted.
 
-use super::forms::Form;
+use super::forms::PayloadFormat;
 use super::{
     Call, CallAnswer, CallOutcome, Filter, Invocation, MAX_CALLS, MemberResponse, Status,
     Unreachable, Wait, forms,
@@ -28,7 +28,7 @@ type Members = smallvec::SmallVec<[Uuid; 4]>;
 
 /// The pending RPCs of this member.
 #[derive(Debug, Default)]
-pub(crate) struct Calls {
+pub(crate) struct RpcClient {
     last_id: i64,
     pending: BTreeMap<i64, Pending>,
     by_op: BTreeMap<OpId, i64>,
@@ -61,7 +61,7 @@ struct Pending {
     wait: Wait,
     filter: Option<Filter>,
     /// The wire format of the request and its responses.
-    form: Form,
+    payload_format: PayloadFormat,
     targets: Vec<Target>,
     /// The view from which the targets were taken.
     view: Option<ViewId>,
@@ -81,18 +81,18 @@ enum State {
     /// The request waits for flow control.
     Waiting,
     /// The request was sent.
-    Called,
+    Sent,
     /// The target is resolved, with this result.
-    Decided(Status),
+    Resolved(Status),
 }
 
 impl Target {
-    fn is_open(&self) -> bool {
-        !matches!(self.state, State::Decided(_))
+    fn is_unresolved(&self) -> bool {
+        !matches!(self.state, State::Resolved(_))
     }
 }
 
-impl Calls {
+impl RpcClient {
     /// Returns whether another RPC can be started.
     pub(crate) fn has_capacity(&self) -> bool {
         self.pending.len() < MAX_CALLS
@@ -111,16 +111,18 @@ impl Calls {
         self.counters.begun += 1;
         self.last_id += 1;
         let id = self.last_id;
-        let (form, targets) = targets(&call, cx);
-        let open: Members = targets.iter().filter(|t| t.is_open()).map(|t| t.member).collect();
-        let named = targets.len();
+        let (payload_format, targets) = targets(&call, cx);
+        let open: Members =
+            targets.iter().filter(|t| t.is_unresolved()).map(|t| t.member).collect();
+        let target_count = targets.len();
         let wait = call.wait;
         let (filter, view) = (call.filter.clone(), cx.group().view.as_ref().map(|v| v.id));
-        let pending = Pending { token, op, wait, filter, form, targets, view, unadmitted: 0 };
+        let pending =
+            Pending { token, op, wait, filter, payload_format, targets, view, unadmitted: 0 };
         self.pending.insert(id, pending);
         self.by_op.insert(op, id);
-        let body = forms::write_request(&call.ask, form, timeout);
-        let requests = self.requests(id, &call, (form, body), &open, named, cx);
+        let body = forms::write_request(&call.invocation, payload_format, timeout);
+        let requests = self.requests(id, &call, (payload_format, body), &open, target_count, cx);
         self.end_if_done(id, cx);
         requests
     }
@@ -135,16 +137,18 @@ impl Calls {
         &mut self,
         id: i64,
         call: &Call,
-        (form, body): (Form, Body),
+        (payload_format, body): (PayloadFormat, Body),
         open: &[Uuid],
-        named: usize,
+        target_count: usize,
         cx: &mut Cx<'_>,
     ) -> Vec<Message> {
         let members = cx.group().members();
         // The rgroups format is multicast only if the view has no JGroups member.
-        let common = form != Form::Native || members.iter().all(|m| capabilities::is_rgroups(*m));
+        let common = payload_format != PayloadFormat::Rgroups
+            || members.iter().all(|m| capabilities::is_rgroups(*m));
         let local = cx.local();
-        let all = members.iter().all(|m| *m == local || open.contains(m)) && named == open.len();
+        let all =
+            members.iter().all(|m| *m == local || open.contains(m)) && target_count == open.len();
         #[cfg(feature = "mutants")]
         let all = all || cx.mutant(Mutant::SubsetIsMulticast) && 2 * open.len() > members.len();
         if common && open.len() > 1 && all {
@@ -205,16 +209,16 @@ impl Calls {
         let Some((id, to)) = self.unadmitted.remove(&key) else { return };
         let Some(pending) = self.pending.get_mut(&id) else { return };
         pending.unadmitted -= 1;
-        let concerned = |t: &&mut Target| t.is_open() && to.is_none_or(|m| m == t.member);
+        let concerned = |t: &&mut Target| t.is_unresolved() && to.is_none_or(|m| m == t.member);
         let refused = match how {
             Ok(()) => {
-                let called = |t: &mut Target| t.state = State::Called;
+                let called = |t: &mut Target| t.state = State::Sent;
                 pending.targets.iter_mut().filter(concerned).for_each(called);
                 return self.end_if_done(id, cx);
             }
             Err(why) => why,
         };
-        let none_sent = !pending.targets.iter().any(|t| matches!(t.state, State::Called));
+        let none_sent = !pending.targets.iter().any(|t| matches!(t.state, State::Sent));
         let affects_all = matches!(
             refused,
             SendRefusal::Closed | SendRefusal::NotPrimary | SendRefusal::TooLarge { .. }
@@ -226,7 +230,7 @@ impl Calls {
             return;
         }
         for t in pending.targets.iter_mut().filter(concerned) {
-            t.state = State::Decided(match &refused {
+            t.state = State::Resolved(match &refused {
                 SendRefusal::NotMember(_) => Status::Left,
                 _ => Status::TimedOut { sent: false },
             });
@@ -235,7 +239,7 @@ impl Calls {
     }
 
     /// Decodes and handles a response message from `from`.
-    pub(crate) fn arrived(
+    pub(crate) fn on_response_message(
         &mut self,
         from: Uuid,
         header: &CorrelatorHeader,
@@ -249,7 +253,7 @@ impl Calls {
             *counter += 1;
             return;
         };
-        match forms::read_response(pending.form, header.kind, body) {
+        match forms::read_response(pending.payload_format, header.kind, body) {
             Some(answer) => self.answered(from, header.request, answer, cx),
             None => self.counters.unreadable += 1,
         }
@@ -265,12 +269,12 @@ impl Calls {
             self.counters.foreign += 1;
             return;
         };
-        if !target.is_open() {
+        if !target.is_unresolved() {
             self.counters.late += 1;
             return;
         }
         self.counters.answers += 1;
-        target.state = State::Decided(match answer {
+        target.state = State::Resolved(match answer {
             CallAnswer::Done(reply)
                 if pending.filter.as_ref().is_some_and(|f| !f.0(from, &reply)) =>
             {
@@ -287,7 +291,7 @@ impl Calls {
     /// merge, because they will not respond.
     pub(crate) fn install(&mut self, view: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
-        let survives = |m: Uuid| view.contains(m) && !view.reunites(local, m);
+        let survives = |m: Uuid| view.contains(m) && !view.merges_from_different_views(local, m);
         #[cfg(feature = "mutants")]
         let merged = cx.mutant(Mutant::MergedTargetsAwaited);
         #[cfg(feature = "mutants")]
@@ -299,8 +303,9 @@ impl Calls {
             // left.
             let is_newer = |p: &&mut Pending| p.view.is_none_or(|v| v.id < view.id.id);
             let Some(pending) = self.pending.get_mut(&id).filter(is_newer) else { continue };
-            for t in pending.targets.iter_mut().filter(|t| t.is_open() && !survives(t.member)) {
-                t.state = State::Decided(Status::Left);
+            for t in pending.targets.iter_mut().filter(|t| t.is_unresolved() && !survives(t.member))
+            {
+                t.state = State::Resolved(Status::Left);
             }
             self.end_if_done(id, cx);
         }
@@ -315,10 +320,10 @@ impl Calls {
         for t in &mut pending.targets {
             let sent = match t.state {
                 State::Waiting => false,
-                State::Called => true,
-                State::Decided(_) => continue,
+                State::Sent => true,
+                State::Resolved(_) => continue,
             };
-            t.state = State::Decided(Status::TimedOut { sent });
+            t.state = State::Resolved(Status::TimedOut { sent });
         }
         let waits = pending.unadmitted > 0;
         self.end(id, cx);
@@ -364,12 +369,12 @@ impl Calls {
         let response = |t: Target| MemberResponse {
             member: t.member,
             status: match t.state {
-                State::Decided(status) => status,
-                State::Waiting | State::Called => Status::NotAwaited,
+                State::Resolved(status) => status,
+                State::Waiting | State::Sent => Status::NotAwaited,
             },
         };
-        let rows = pending.targets.into_iter().map(response).collect();
-        cx.complete::<Call>(pending.token, CallOutcome { rows });
+        let responses = pending.targets.into_iter().map(response).collect();
+        cx.complete::<Call>(pending.token, CallOutcome { responses });
     }
 
     fn remove(&mut self, id: i64, cx: &mut Cx<'_>) -> Option<Pending> {
@@ -395,8 +400,8 @@ impl Calls {
 impl Pending {
     /// Returns whether the wait mode is satisfied or all targets are resolved.
     fn is_done(&self) -> bool {
-        let open = self.targets.iter().any(Target::is_open);
-        let value = |t: &&Target| matches!(t.state, State::Decided(Status::Answered(_)));
+        let open = self.targets.iter().any(Target::is_unresolved);
+        let value = |t: &&Target| matches!(t.state, State::Resolved(Status::Answered(_)));
         let values = || self.targets.iter().filter(value).count();
         !open
             || match self.wait {
@@ -411,7 +416,7 @@ impl Pending {
 #[cfg(feature = "mutants")]
 impl Pending {
     fn has_first_error(&self) -> bool {
-        let error = |t: &Target| matches!(t.state, State::Decided(Status::Failed(_)));
+        let error = |t: &Target| matches!(t.state, State::Resolved(Status::Failed(_)));
         self.wait == Wait::First && self.targets.iter().any(error)
     }
 }
@@ -427,7 +432,7 @@ pub(crate) fn correlator(
 }
 
 /// Returns the request format that all reachable targets understand, and the deduplicated targets.
-fn targets(call: &Call, cx: &Cx<'_>) -> (Form, Vec<Target>) {
+fn targets(call: &Call, cx: &Cx<'_>) -> (PayloadFormat, Vec<Target>) {
     let mut members = Members::new();
     match &call.to {
         None => members.extend_from_slice(cx.group().members()),
@@ -439,19 +444,21 @@ fn targets(call: &Call, cx: &Cx<'_>) -> (Form, Vec<Target>) {
     }
     let all_rgroups =
         members.iter().filter(|m| cx.is_member(**m)).all(|m| capabilities::is_rgroups(*m));
-    let form = match call.ask {
-        Invocation::Values(_) if !all_rgroups => Form::Object,
-        Invocation::Values(_) | Invocation::Bytes { .. } => Form::Native,
+    let payload_format = match call.invocation {
+        Invocation::Values(_) if !all_rgroups => PayloadFormat::Object,
+        Invocation::Values(_) | Invocation::Bytes { .. } => PayloadFormat::Rgroups,
     };
     let target = |member: Uuid| {
-        let unreachable = match form {
+        let unreachable = match payload_format {
             _ if !cx.is_member(member) => Some(Unreachable::NotMember),
-            Form::Native if !capabilities::is_rgroups(member) => Some(Unreachable::OnlyValues),
-            Form::Native | Form::Object | Form::Plain => None,
+            PayloadFormat::Rgroups if !capabilities::is_rgroups(member) => {
+                Some(Unreachable::OnlyValues)
+            }
+            PayloadFormat::Rgroups | PayloadFormat::Object | PayloadFormat::DispatcherBytes => None,
         };
         let state =
-            unreachable.map_or(State::Waiting, |why| State::Decided(Status::Unreachable(why)));
+            unreachable.map_or(State::Waiting, |why| State::Resolved(Status::Unreachable(why)));
         Target { member, state }
     };
-    (form, members.into_iter().map(target).collect())
+    (payload_format, members.into_iter().map(target).collect())
 }

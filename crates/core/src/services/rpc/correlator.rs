@@ -3,8 +3,8 @@
 //! It sits above admission, so requests wait in the same queues as all other messages and keep
 //! their order with them.
 
-use super::client::Calls;
-use super::server::Serving;
+use super::client::RpcClient;
+use super::server::RpcServer;
 use super::{Call, MAX_CALLS, Respond, SERVICE};
 use crate::stack::size::too_large;
 use crate::wire::header::CorrelatorKind;
@@ -23,8 +23,8 @@ const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 3600);
 /// that id.
 #[derive(Debug, Default)]
 pub struct Correlator {
-    client: Calls,
-    server: Serving,
+    client: RpcClient,
+    server: RpcServer,
 }
 
 impl Correlator {
@@ -48,7 +48,7 @@ impl Correlator {
         }
         // Control RPCs are exempt from the limits below. The pending RPCs that have reached a limit
         // may be unable to complete until this one does, so refusing it could deadlock.
-        if call.ask.is_control() {
+        if call.invocation.is_control() {
             return None;
         }
         if !self.client.has_capacity() {
@@ -94,16 +94,16 @@ impl Protocol for Correlator {
                 None => cx.reject(Some(op), SERVICE),
             }
         } else if let Some(Respond { request, answer }) = body.take()
-            && let Some(own) = self.server.answer(request, answer, cx)
+            && let Some(local_response) = self.server.answer(request, answer, cx)
         {
-            self.client.answered(cx.local(), own.id, own.answer, cx);
+            self.client.answered(cx.local(), local_response.id, local_response.answer, cx);
         }
     }
 
     /// Consumes requests and responses. The application never reads them as messages.
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let from = batch.src;
-        let mut owed: Vec<Consumed> = Vec::new();
+        let mut consumed: Vec<Consumed> = Vec::new();
         batch.retain(|m| {
             let header = match m.headers.get(ProtId::REQUEST_CORRELATOR) {
                 // Other correlator ids belong to the application.
@@ -114,21 +114,21 @@ impl Protocol for Correlator {
             };
             match header.kind {
                 CorrelatorKind::Request => {
-                    if let Some(own) = self.server.request(from, &header, m, cx) {
-                        self.client.answered(from, own.id, own.answer, cx);
+                    if let Some(local_response) = self.server.request(from, &header, m, cx) {
+                        self.client.answered(from, local_response.id, local_response.answer, cx);
                     }
                 }
                 CorrelatorKind::Response | CorrelatorKind::Failure => {
-                    self.client.arrived(from, &header, &m.body, cx);
+                    self.client.on_response_message(from, &header, &m.body, cx);
                 }
             }
             let one = Consumed::one(from, m.receipt);
-            if !owed.iter_mut().rev().take(2).any(|sum| sum.absorb(&one)) {
-                owed.push(one);
+            if !consumed.iter_mut().rev().take(2).any(|sum| sum.absorb(&one)) {
+                consumed.push(one);
             }
             false
         });
-        owed.into_iter().for_each(|sum| cx.mark_consumed(sum));
+        consumed.into_iter().for_each(|sum| cx.mark_consumed(sum));
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {

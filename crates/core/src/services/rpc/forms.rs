@@ -29,13 +29,13 @@ use core::time::Duration;
 
 /// The format of a request, which its response also uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum PayloadFormat {
     /// The rgroups format.
-    Native,
+    Rgroups,
     /// A MethodCall in an ObjectMessage.
     Object,
     /// The bytes of a `MessageDispatcher`.
-    Plain,
+    DispatcherBytes,
 }
 
 const BYTES: u8 = 1;
@@ -47,30 +47,37 @@ const UNREADABLE: u8 = 3;
 const IN_STATE: u8 = 4;
 const MISSING_FROM_STATE: u8 = 5;
 
-/// Encodes the payload of a request. The caller must have checked that `form` can express `ask`.
-pub(crate) fn write_request(ask: &Invocation, form: Form, remaining: Duration) -> Body {
+/// Encodes the payload of a request. The caller must have checked that `payload_format` can express `invocation`.
+pub(crate) fn write_request(
+    invocation: &Invocation,
+    payload_format: PayloadFormat,
+    remaining: Duration,
+) -> Body {
     let head = |kind: u8, capacity: usize| {
         let mut out = Vec::with_capacity(16 + capacity);
         out.u8(kind);
         out.clong(i64::try_from(remaining.as_millis()).unwrap_or(i64::MAX));
         out
     };
-    match (ask, form) {
-        (Invocation::Bytes { method, args }, Form::Native) => {
+    match (invocation, payload_format) {
+        (Invocation::Bytes { method, args }, PayloadFormat::Rgroups) => {
             let mut out = head(BYTES, method.len() + args.len());
             out.str(Some(method));
             out.put(args);
             Body::bytes(out)
         }
-        (Invocation::Values(call), Form::Native) => {
+        (Invocation::Values(call), PayloadFormat::Rgroups) => {
             let mut out = head(VALUES, 64);
             call.encode(&mut out);
             Body::bytes(out)
         }
-        (Invocation::Values(call), Form::Object | Form::Plain) => Body::object(call.to_object()),
-        (Invocation::Bytes { args, .. }, Form::Object | Form::Plain) => {
-            Body::Bytes(Some(args.clone()))
+        (Invocation::Values(call), PayloadFormat::Object | PayloadFormat::DispatcherBytes) => {
+            Body::object(call.to_object())
         }
+        (
+            Invocation::Bytes { args, .. },
+            PayloadFormat::Object | PayloadFormat::DispatcherBytes,
+        ) => Body::Bytes(Some(args.clone())),
     }
 }
 
@@ -79,37 +86,40 @@ pub(crate) fn write_request(ask: &Invocation, form: Form, remaining: Duration) -
 pub(crate) fn read_request(
     from_rgroups: bool,
     body: &Body,
-) -> (Form, Option<(Invocation, Option<Duration>)>) {
+) -> (PayloadFormat, Option<(Invocation, Option<Duration>)>) {
     match body {
         Body::Bytes(Some(bytes)) | Body::Nio { bytes: Some(bytes), .. } if from_rgroups => {
-            (Form::Native, read_native(bytes))
+            (PayloadFormat::Rgroups, read_rgroups_request(bytes))
         }
         Body::Bytes(bytes) | Body::Nio { bytes, .. } => {
             let args = bytes.clone().unwrap_or_default();
-            (Form::Plain, Some((Invocation::Bytes { method: String::new(), args }, None)))
+            (
+                PayloadFormat::DispatcherBytes,
+                Some((Invocation::Bytes { method: String::new(), args }, None)),
+            )
         }
         Body::Empty => {
-            let ask = Invocation::Bytes { method: String::new(), args: Bytes::new() };
-            (Form::Plain, Some((ask, None)))
+            let invocation = Invocation::Bytes { method: String::new(), args: Bytes::new() };
+            (PayloadFormat::DispatcherBytes, Some((invocation, None)))
         }
         Body::Object(Some(object)) => {
             let call = MethodCall::from_object(object).and_then(Result::ok);
-            (Form::Object, call.map(|call| (Invocation::Values(call), None)))
+            (PayloadFormat::Object, call.map(|call| (Invocation::Values(call), None)))
         }
         Body::Object(None)
         | Body::Long(_)
         | Body::Composite(_)
         | Body::Fragment(_)
         | Body::Batch { .. }
-        | Body::User(..) => (Form::Object, None),
+        | Body::User(..) => (PayloadFormat::Object, None),
     }
 }
 
-fn read_native(bytes: &Bytes) -> Option<(Invocation, Option<Duration>)> {
+fn read_rgroups_request(bytes: &Bytes) -> Option<(Invocation, Option<Duration>)> {
     let mut r = Reader::new(bytes.clone());
     let kind = r.u8("request").ok()?;
     let remaining = u64::try_from(r.clong("deadline").ok()?).ok()?;
-    let ask = match kind {
+    let invocation = match kind {
         BYTES => {
             let method = r.str("method").ok()??;
             Invocation::Bytes { method, args: r.rest() }
@@ -121,32 +131,41 @@ fn read_native(bytes: &Bytes) -> Option<(Invocation, Option<Duration>)> {
         }
         _ => return None,
     };
-    Some((ask, Some(Duration::from_millis(remaining))))
+    Some((invocation, Some(Duration::from_millis(remaining))))
 }
 
 /// Encodes a response into its header kind and payload.
-pub(crate) fn write_response(answer: &CallAnswer, form: Form) -> (CorrelatorKind, Body) {
+pub(crate) fn write_response(
+    answer: &CallAnswer,
+    payload_format: PayloadFormat,
+) -> (CorrelatorKind, Body) {
     let kind = match answer {
         CallAnswer::Done(_) => CorrelatorKind::Response,
         CallAnswer::Failed(_) | CallAnswer::NoSuchMethod => CorrelatorKind::Failure,
     };
-    let body = match (answer, form) {
-        (CallAnswer::Done(reply), Form::Native) => Body::bytes(encode_reply(reply)),
-        (CallAnswer::Done(Reply::Value(value)), Form::Object) => value_body(value),
-        (CallAnswer::Done(Reply::Bytes(bytes)), Form::Object) => {
+    let body = match (answer, payload_format) {
+        (CallAnswer::Done(reply), PayloadFormat::Rgroups) => Body::bytes(encode_reply(reply)),
+        (CallAnswer::Done(Reply::Value(value)), PayloadFormat::Object) => value_body(value),
+        (CallAnswer::Done(Reply::Bytes(bytes)), PayloadFormat::Object) => {
             value_body(&Value::Bytes(bytes.clone()))
         }
         (
             CallAnswer::Done(Reply::Bytes(bytes) | Reply::Value(Value::Bytes(bytes))),
-            Form::Plain,
+            PayloadFormat::DispatcherBytes,
         ) => Body::Bytes(Some(bytes.clone())),
-        (CallAnswer::Done(Reply::Value(value)), Form::Plain) => Body::Bytes(Some(buffer(value))),
-        (CallAnswer::Failed(failure), Form::Native) => Body::bytes(encode_failure(failure)),
-        (CallAnswer::NoSuchMethod, Form::Native) => Body::bytes([NO_SUCH_METHOD].to_vec()),
-        (CallAnswer::Failed(_) | CallAnswer::NoSuchMethod, Form::Object) => {
+        (CallAnswer::Done(Reply::Value(value)), PayloadFormat::DispatcherBytes) => {
+            Body::Bytes(Some(buffer(value)))
+        }
+        (CallAnswer::Failed(failure), PayloadFormat::Rgroups) => {
+            Body::bytes(encode_failure(failure))
+        }
+        (CallAnswer::NoSuchMethod, PayloadFormat::Rgroups) => {
+            Body::bytes([NO_SUCH_METHOD].to_vec())
+        }
+        (CallAnswer::Failed(_) | CallAnswer::NoSuchMethod, PayloadFormat::Object) => {
             value_body(&exception(answer))
         }
-        (CallAnswer::Failed(_) | CallAnswer::NoSuchMethod, Form::Plain) => {
+        (CallAnswer::Failed(_) | CallAnswer::NoSuchMethod, PayloadFormat::DispatcherBytes) => {
             Body::Bytes(Some(buffer(&exception(answer))))
         }
     };
@@ -155,12 +174,16 @@ pub(crate) fn write_response(answer: &CallAnswer, form: Form) -> (CorrelatorKind
 
 /// Returns whether JGroups must treat a response's payload as a serialized object. This applies to
 /// non-null ObjectMessages, and to `MessageDispatcher` responses other than plain bytes.
-pub(crate) fn is_serialized(answer: &CallAnswer, form: Form, body: &Body) -> bool {
+pub(crate) fn is_serialized(
+    answer: &CallAnswer,
+    payload_format: PayloadFormat,
+    body: &Body,
+) -> bool {
     let plain = matches!(answer, CallAnswer::Done(Reply::Bytes(_) | Reply::Value(Value::Bytes(_))));
-    match form {
-        Form::Native => false,
-        Form::Object => matches!(body, Body::Object(Some(_))),
-        Form::Plain => !plain,
+    match payload_format {
+        PayloadFormat::Rgroups => false,
+        PayloadFormat::Object => matches!(body, Body::Object(Some(_))),
+        PayloadFormat::DispatcherBytes => !plain,
     }
 }
 
@@ -239,11 +262,15 @@ fn buffer(value: &Value) -> Bytes {
     out.into()
 }
 
-/// Decodes a response. Returns `None` if it is not valid for a request in the format `form`.
-pub(crate) fn read_response(form: Form, kind: CorrelatorKind, body: &Body) -> Option<CallAnswer> {
-    let thrown = match (form, kind) {
+/// Decodes a response. Returns `None` if it is not valid for a request in the format `payload_format`.
+pub(crate) fn read_response(
+    payload_format: PayloadFormat,
+    kind: CorrelatorKind,
+    body: &Body,
+) -> Option<CallAnswer> {
+    let thrown = match (payload_format, kind) {
         (_, CorrelatorKind::Request) => return None,
-        (Form::Native, CorrelatorKind::Response) => {
+        (PayloadFormat::Rgroups, CorrelatorKind::Response) => {
             let mut r = Reader::new(body.as_bytes()?.clone());
             return Some(CallAnswer::Done(match r.u8("response").ok()? {
                 BYTES => Reply::Bytes(r.rest()),
@@ -255,11 +282,13 @@ pub(crate) fn read_response(form: Form, kind: CorrelatorKind, body: &Body) -> Op
                 _ => return None,
             }));
         }
-        (Form::Native, CorrelatorKind::Failure) => return read_failure(body.as_bytes()?),
-        (Form::Object | Form::Plain, CorrelatorKind::Response) => {
+        (PayloadFormat::Rgroups, CorrelatorKind::Failure) => return read_failure(body.as_bytes()?),
+        (PayloadFormat::Object | PayloadFormat::DispatcherBytes, CorrelatorKind::Response) => {
             return value_of(body).map(|v| CallAnswer::Done(Reply::Value(v)));
         }
-        (Form::Object | Form::Plain, CorrelatorKind::Failure) => value_of(body)?,
+        (PayloadFormat::Object | PayloadFormat::DispatcherBytes, CorrelatorKind::Failure) => {
+            value_of(body)?
+        }
     };
     let thrown = match &thrown {
         Value::Java(stream) => throwable::read(stream),

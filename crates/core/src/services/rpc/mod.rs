@@ -51,7 +51,7 @@ pub struct Call {
     /// The targets, or `None` for all members of the view.
     pub to: Option<Vec<Uuid>>,
     /// The method and its arguments.
-    pub ask: Invocation,
+    pub invocation: Invocation,
     /// The responses to wait for.
     pub wait: Wait,
     /// The message flags of the request and its responses.
@@ -151,7 +151,7 @@ pub enum Wait {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallOutcome {
     /// One entry per target, in view order or in the order that the caller listed them.
-    pub rows: Vec<MemberResponse>,
+    pub responses: Vec<MemberResponse>,
 }
 
 /// The final result of an RPC at one target.
@@ -249,7 +249,7 @@ pub struct Requested {
     /// The caller.
     pub from: Uuid,
     /// The method and its arguments.
-    pub ask: Invocation,
+    pub invocation: Invocation,
     /// The caller's deadline, if the request carries one.
     pub until: Option<Time>,
     /// Whether the caller waits for the response.

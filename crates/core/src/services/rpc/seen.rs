@@ -17,7 +17,7 @@ const MAX_FORMER: usize = 256;
 
 /// The request ids seen from all callers.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct RequestDeduplicator {
     callers: BTreeMap<Uuid, SeenIds>,
     /// The highest request id of each departed caller.
     former: BTreeMap<Uuid, i64>,
@@ -29,40 +29,40 @@ pub(crate) struct Seen {
 #[derive(Debug, Default)]
 struct SeenIds {
     /// All ids up to and including this one count as seen.
-    floor: i64,
-    /// The seen ids above `floor`, in ascending order. Nearly all insertions are at the end.
+    seen_up_to: i64,
+    /// The seen ids above `seen_up_to`, in ascending order. Nearly all insertions are at the end.
     above: VecDeque<i64>,
 }
 
 impl SeenIds {
-    fn first_time(&mut self, request_id: i64) -> bool {
+    fn insert_if_new(&mut self, request_id: i64) -> bool {
         let index = match self.above.back() {
             Some(last) if *last >= request_id => self.above.binary_search(&request_id).err(),
             Some(_) | None => Some(self.above.len()),
         };
-        let Some(index) = index.filter(|_| request_id > self.floor) else { return false };
+        let Some(index) = index.filter(|_| request_id > self.seen_up_to) else { return false };
         self.above.insert(index, request_id);
         if self.above.len() > WINDOW
             && let Some(oldest) = self.above.pop_front()
         {
-            self.floor = oldest;
+            self.seen_up_to = oldest;
         }
         true
     }
 }
 
-impl Seen {
+impl RequestDeduplicator {
     /// Records request `request_id` of `caller`. Returns whether it is new.
-    pub(crate) fn first_time(&mut self, caller: Uuid, request_id: i64) -> bool {
+    pub(crate) fn insert_if_new(&mut self, caller: Uuid, request_id: i64) -> bool {
         let Self { callers, former, left } = self;
         let ids = callers.entry(caller).or_insert_with(|| {
-            let floor = former.remove(&caller);
-            if floor.is_some() {
+            let seen_up_to = former.remove(&caller);
+            if seen_up_to.is_some() {
                 left.retain(|m| *m != caller);
             }
-            SeenIds { floor: floor.unwrap_or(0), above: VecDeque::new() }
+            SeenIds { seen_up_to: seen_up_to.unwrap_or(0), above: VecDeque::new() }
         });
-        ids.first_time(request_id)
+        ids.insert_if_new(request_id)
     }
 
     /// Installs a view. Retains only the highest id of each caller that has left.
@@ -71,7 +71,7 @@ impl Seen {
         let left: Vec<Uuid> = self.callers.keys().filter(left).copied().collect();
         for caller in left {
             let Some(ids) = self.callers.remove(&caller) else { continue };
-            let highest = ids.above.back().copied().unwrap_or(0).max(ids.floor);
+            let highest = ids.above.back().copied().unwrap_or(0).max(ids.seen_up_to);
             self.former.insert(caller, highest);
             self.left.push_back(caller);
         }
@@ -90,40 +90,40 @@ mod tests {
 
     #[test]
     fn request_id_is_new_once_in_any_order() {
-        let mut seen = Seen::default();
+        let mut seen = RequestDeduplicator::default();
         for n in [5, 2, 9, 3] {
-            assert!(seen.first_time(id(1), n));
+            assert!(seen.insert_if_new(id(1), n));
         }
         for n in [2, 3, 5, 9] {
-            assert!(!seen.first_time(id(1), n));
+            assert!(!seen.insert_if_new(id(1), n));
         }
-        assert!(seen.first_time(id(2), 5), "callers are tracked separately");
+        assert!(seen.insert_if_new(id(2), 5), "callers are tracked separately");
     }
 
     #[test]
     fn request_id_below_the_window_counts_as_seen() {
-        let mut seen = Seen::default();
+        let mut seen = RequestDeduplicator::default();
         for n in 0..WINDOW as i64 {
-            assert!(seen.first_time(id(1), 2 * n + 10));
+            assert!(seen.insert_if_new(id(1), 2 * n + 10));
         }
-        assert!(seen.first_time(id(1), 9), "accepted at the limit");
-        assert!(!seen.first_time(id(1), 8), "the window is full now");
+        assert!(seen.insert_if_new(id(1), 9), "accepted at the limit");
+        assert!(!seen.insert_if_new(id(1), 8), "the window is full now");
     }
 
     #[test]
     fn requests_of_returning_caller_are_deduplicated() {
-        let mut seen = Seen::default();
-        assert!(seen.first_time(id(1), 7));
+        let mut seen = RequestDeduplicator::default();
+        assert!(seen.insert_if_new(id(1), 7));
         seen.install(&View::new(1, id(2), [id(2)]));
-        assert!(!seen.first_time(id(1), 7));
-        assert!(seen.first_time(id(1), 8));
+        assert!(!seen.insert_if_new(id(1), 7));
+        assert!(seen.insert_if_new(id(1), 8));
     }
 
     #[test]
     fn former_callers_are_forgotten_beyond_a_limit() {
-        let mut seen = Seen::default();
+        let mut seen = RequestDeduplicator::default();
         for caller in 0..2 * MAX_FORMER as u64 {
-            assert!(seen.first_time(id(caller + 10), 1));
+            assert!(seen.insert_if_new(id(caller + 10), 1));
         }
         seen.install(&View::new(1, id(2), [id(2)]));
         assert_eq!((seen.callers.len(), seen.former.len()), (0, MAX_FORMER));
@@ -131,17 +131,17 @@ mod tests {
 
     #[test]
     fn earliest_departed_caller_is_evicted_first() {
-        let mut seen = Seen::default();
+        let mut seen = RequestDeduplicator::default();
         let alone = View::new(1, id(1), [id(1)]);
         // The member that leaves last has the lowest UUID. The member that left first returns and
         // leaves again in between.
         let rest: Vec<u64> = (100..100 + MAX_FORMER as u64 - 1).collect();
         for caller in [900, 901].into_iter().chain(rest).chain([900, 2]) {
-            assert!(seen.first_time(id(caller), i64::try_from(seen.left.len()).unwrap() + 1));
+            assert!(seen.insert_if_new(id(caller), i64::try_from(seen.left.len()).unwrap() + 1));
             seen.install(&alone);
         }
-        assert!(!seen.first_time(id(2), 1), "the last to leave is retained");
-        assert!(!seen.first_time(id(900), 1), "the latest departure counts");
-        assert!(seen.first_time(id(901), 1), "one beyond the limit is forgotten");
+        assert!(!seen.insert_if_new(id(2), 1), "the last to leave is retained");
+        assert!(!seen.insert_if_new(id(900), 1), "the latest departure counts");
+        assert!(seen.insert_if_new(id(901), 1), "one beyond the limit is forgotten");
     }
 }

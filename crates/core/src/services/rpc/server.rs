@@ -5,8 +5,8 @@
 //! memory use.
 
 use super::client::correlator;
-use super::forms::Form;
-use super::seen::Seen;
+use super::forms::PayloadFormat;
+use super::seen::RequestDeduplicator;
 use super::{
     CallAnswer, Failure, Invocation, MAX_RUNNING, MAX_RUNNING_BYTES, Reply, Requested, Respond,
     SERVICE, forms,
@@ -24,13 +24,13 @@ use alloc::string::String;
 
 /// The running requests of all callers.
 #[derive(Debug, Default)]
-pub(crate) struct Serving {
+pub(crate) struct RpcServer {
     /// The last local id assigned to a request.
     last: u64,
     running: BTreeMap<u64, Running>,
     running_bytes: u64,
     /// The request ids seen from each caller, for deduplication.
-    seen: Seen,
+    seen: RequestDeduplicator,
     counters: Counters,
 }
 
@@ -59,7 +59,7 @@ struct Caller {
     member: Uuid,
     /// The caller's id of the RPC, or 0 if no response is expected.
     id: i64,
-    form: Form,
+    payload_format: PayloadFormat,
     flags: Flags,
 }
 
@@ -70,7 +70,7 @@ pub(crate) struct LocalResponse {
     pub(crate) answer: CallAnswer,
 }
 
-impl Serving {
+impl RpcServer {
     /// Handles a request from `from`. An immediate response is sent, or returned if the caller is
     /// this member.
     pub(crate) fn request(
@@ -85,18 +85,18 @@ impl Serving {
         if excluded {
             return None;
         }
-        if header.request != 0 && !self.seen.first_time(from, header.request) {
+        if header.request != 0 && !self.seen.insert_if_new(from, header.request) {
             self.counters.duplicates += 1;
             return None;
         }
-        let (form, read) = forms::read_request(capabilities::is_rgroups(from), &m.body);
-        let caller = Caller { member: from, id: header.request, form, flags: m.flags };
-        let Some((ask, remaining)) = read else {
+        let (payload_format, read) = forms::read_request(capabilities::is_rgroups(from), &m.body);
+        let caller = Caller { member: from, id: header.request, payload_format, flags: m.flags };
+        let Some((invocation, remaining)) = read else {
             self.counters.unreadable += 1;
             return caller.answer(CallAnswer::Failed(Failure::Unreadable), cx);
         };
         let replaced = Hints::IN_STATE | Hints::MISSING_FROM_STATE;
-        if m.hints.intersects(replaced) && !ask.is_control() {
+        if m.hints.intersects(replaced) && !invocation.is_control() {
             let included = m.hints.contains(Hints::IN_STATE);
             let failure =
                 if included { Failure::CoveredByState } else { Failure::MissingFromState };
@@ -113,14 +113,21 @@ impl Serving {
         let until = remaining.map(|remaining| cx.now + remaining);
         self.running_bytes += bytes;
         self.running.insert(self.last, Running { to: caller, until, bytes });
-        self.emit_request(ask, caller, until, cx);
+        self.emit_request(invocation, caller, until, cx);
         None
     }
 
-    fn emit_request(&self, ask: Invocation, caller: Caller, until: Option<Time>, cx: &mut Cx<'_>) {
+    fn emit_request(
+        &self,
+        invocation: Invocation,
+        caller: Caller,
+        until: Option<Time>,
+        cx: &mut Cx<'_>,
+    ) {
         let (request, from, awaited) = (self.last, caller.member, caller.id != 0);
         let oob = caller.flags.contains(Flags::OOB);
-        let notice = Notice::new(SERVICE, Requested { request, from, ask, until, awaited, oob });
+        let notice =
+            Notice::new(SERVICE, Requested { request, from, invocation, until, awaited, oob });
         cx.notify_app(AppEvent::Notice(Notice { fallback: Some(no_such_method), ..notice }));
     }
 
@@ -161,7 +168,7 @@ impl Caller {
     }
 
     fn answer(self, answer: CallAnswer, cx: &mut Cx<'_>) -> Option<LocalResponse> {
-        let Caller { member, id, form, flags } = self;
+        let Caller { member, id, payload_format, flags } = self;
         if id == 0 {
             return None;
         }
@@ -176,9 +183,9 @@ impl Caller {
         {
             return self.fail(format!("failed to encode the result: it is {why}"), cx);
         }
-        let (kind, body) = forms::write_response(&answer, form);
+        let (kind, body) = forms::write_response(&answer, payload_format);
         let mut flags = flags - Flags::RSVP - Flags::RSVP_NB - Flags::SERIALIZED;
-        if forms::is_serialized(&answer, form, &body) {
+        if forms::is_serialized(&answer, payload_format, &body) {
             flags |= Flags::SERIALIZED;
         }
         // A response is exempt from flow control (decision 053). Waiting for credit could deadlock,

@@ -1,11 +1,11 @@
 //! Tests of RPC completion and request execution, in virtual time.
 //!
-//! `tagged(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
+//! `rgroups_uuid(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
 
 use super::client::correlator;
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
-use crate::testing::cluster::{Cluster, tagged};
+use crate::testing::cluster::{Cluster, rgroups_uuid};
 use crate::testing::test_stack::id;
 use crate::types::attributes::ByteSize;
 use crate::types::time::Time;
@@ -41,22 +41,22 @@ fn answered(reply: &'static [u8]) -> Status {
 
 struct CallSpec {
     to: Option<Vec<Uuid>>,
-    ask: Invocation,
+    invocation: Invocation,
     wait: Wait,
     timeout: Duration,
 }
 
 impl Default for CallSpec {
     fn default() -> Self {
-        Self { to: None, ask: bytes(b"x"), wait: Wait::All, timeout: 10 * SECOND }
+        Self { to: None, invocation: bytes(b"x"), wait: Wait::All, timeout: 10 * SECOND }
     }
 }
 
 /// Starts an RPC at member `i`.
 fn call(c: &mut Cluster, i: usize, spec: CallSpec) -> OpId {
     let op = c.next_op();
-    let CallSpec { to, ask, wait, timeout } = spec;
-    let call = Call { to, ask, wait, flags: Flags::empty(), filter: None };
+    let CallSpec { to, invocation, wait, timeout } = spec;
+    let call = Call { to, invocation, wait, flags: Flags::empty(), filter: None };
     c.command(i, call.command(op, Some(timeout)));
     c.step();
     op
@@ -77,7 +77,7 @@ fn answer(c: &mut Cluster, i: usize, answer: CallAnswer) {
 /// Returns the status of each target, if the RPC `op` of member `i` has ended.
 fn ended(c: &Cluster, i: usize, op: OpId) -> Option<Vec<Status>> {
     let outcome = c.result(i, op)?.clone().output::<Call>().expect("the RPC was not refused");
-    Some(outcome.rows.into_iter().map(|r| r.status).collect())
+    Some(outcome.responses.into_iter().map(|r| r.status).collect())
 }
 
 /// Injects a message from `from` at member `to`.
@@ -117,7 +117,7 @@ fn request_carries_caller_invocation_and_deadline() {
     c.run(SECOND);
     call(&mut c, 0, CallSpec { timeout: 3 * SECOND, ..CallSpec::default() });
     let r = &c.requested[1][0];
-    assert_eq!((r.from, &r.ask, r.awaited), (c.id(0), &bytes(b"x"), true));
+    assert_eq!((r.from, &r.invocation, r.awaited), (c.id(0), &bytes(b"x"), true));
     assert_eq!(r.until, Some(Time::ZERO + 4 * SECOND));
 }
 
@@ -190,7 +190,7 @@ fn request_blocked_until_the_deadline_is_never_sent() {
         c.unicast(0, 1, 1000, fill);
     }
     // One request is queued in flow control, the other above it.
-    let to = || Some(vec![tagged(2)]);
+    let to = || Some(vec![rgroups_uuid(2)]);
     let held = call(&mut c, 0, CallSpec { to: to(), timeout: SECOND, ..CallSpec::default() });
     let waiting = call(&mut c, 0, CallSpec { to: to(), timeout: SECOND, ..CallSpec::default() });
     c.run(SECOND * 3 / 2);
@@ -262,11 +262,11 @@ fn merged_target_is_reported_as_left() {
 fn rpc_without_reachable_target_ends_immediately() {
     let mut c = cluster(2);
     let non_member = Status::Unreachable(Unreachable::NotMember);
-    let op = call(&mut c, 0, CallSpec { to: Some(vec![tagged(77)]), ..CallSpec::default() });
+    let op = call(&mut c, 0, CallSpec { to: Some(vec![rgroups_uuid(77)]), ..CallSpec::default() });
     assert_eq!(ended(&c, 0, op), Some([non_member.clone()].into()));
     let op = call(&mut c, 0, CallSpec { to: Some(vec![]), ..CallSpec::default() });
     assert_eq!(ended(&c, 0, op), Some(vec![]));
-    let both = Some(vec![tagged(77), tagged(2), tagged(77)]);
+    let both = Some(vec![rgroups_uuid(77), rgroups_uuid(2), rgroups_uuid(77)]);
     let op = call(&mut c, 0, CallSpec { to: both, ..CallSpec::default() });
     assert_eq!(ended(&c, 0, op), None);
     answer(&mut c, 1, done(b"v"));
@@ -389,7 +389,7 @@ fn close_fails_all_pending_rpcs() {
 #[test]
 fn request_beyond_the_limit_fails_as_overloaded() {
     let mut c = cluster(2);
-    let to = || Some(vec![tagged(2)]);
+    let to = || Some(vec![rgroups_uuid(2)]);
     for _ in 0..MAX_RUNNING {
         call(&mut c, 0, CallSpec { to: to(), wait: Wait::None, ..CallSpec::default() });
     }
@@ -444,26 +444,26 @@ fn values() -> MethodCall {
 
 #[test]
 fn jgroups_members_are_called_with_values_only() {
-    let mut c = cluster_of(vec![tagged(1), tagged(2), id(3)]);
+    let mut c = cluster_of(vec![rgroups_uuid(1), rgroups_uuid(2), id(3)]);
     let op = call(&mut c, 0, CallSpec::default());
     assert!(c.requested[2].is_empty());
     answer(&mut c, 0, done(b"0"));
     answer(&mut c, 1, done(b"1"));
     let only_values = Status::Unreachable(Unreachable::OnlyValues);
     assert_eq!(ended(&c, 0, op), Some([answered(b"0"), answered(b"1"), only_values].into()));
-    call(&mut c, 0, CallSpec { ask: Invocation::Values(values()), ..CallSpec::default() });
+    call(&mut c, 0, CallSpec { invocation: Invocation::Values(values()), ..CallSpec::default() });
     for i in 0..3 {
-        assert_eq!(c.requested[i][0].ask, Invocation::Values(values()), "{i}");
+        assert_eq!(c.requested[i][0].invocation, Invocation::Values(values()), "{i}");
     }
 }
 
 #[test]
 fn native_request_is_not_multicast_in_a_mixed_view() {
-    for (third, multicast) in [(id(3), false), (tagged(3), true)] {
-        let mut c = cluster_of(vec![tagged(1), tagged(2), third]);
+    for (third, multicast) in [(id(3), false), (rgroups_uuid(3), true)] {
+        let mut c = cluster_of(vec![rgroups_uuid(1), rgroups_uuid(2), third]);
         let op = c.next_op();
-        let (ask, wait, timeout) = (bytes(b"x"), Wait::All, SECOND);
-        let call = Call { to: None, ask, wait, flags: Flags::empty(), filter: None };
+        let (invocation, wait, timeout) = (bytes(b"x"), Wait::All, SECOND);
+        let call = Call { to: None, invocation, wait, flags: Flags::empty(), filter: None };
         c.command(0, call.command(op, Some(timeout)));
         let sent = c.members[0].sent();
         assert!(!sent.is_empty());
@@ -473,18 +473,18 @@ fn native_request_is_not_multicast_in_a_mixed_view() {
 
 #[test]
 fn only_rpc_to_all_or_all_others_is_multicast() {
-    let non_member = tagged(9);
+    let non_member = rgroups_uuid(9);
     for (to, multicasts) in [
         (None, true),
-        (Some(vec![tagged(1), tagged(2), tagged(3)]), true),
-        (Some(vec![tagged(2), tagged(3)]), true),
-        (Some(vec![tagged(1), tagged(3)]), false),
-        (Some(vec![tagged(2), tagged(3), non_member]), false),
+        (Some(vec![rgroups_uuid(1), rgroups_uuid(2), rgroups_uuid(3)]), true),
+        (Some(vec![rgroups_uuid(2), rgroups_uuid(3)]), true),
+        (Some(vec![rgroups_uuid(1), rgroups_uuid(3)]), false),
+        (Some(vec![rgroups_uuid(2), rgroups_uuid(3), non_member]), false),
     ] {
         let mut c = cluster(3);
         let op = c.next_op();
-        let (ask, wait, timeout) = (bytes(b"x"), Wait::All, SECOND);
-        let call = Call { to: to.clone(), ask, wait, flags: Flags::empty(), filter: None };
+        let (invocation, wait, timeout) = (bytes(b"x"), Wait::All, SECOND);
+        let call = Call { to: to.clone(), invocation, wait, flags: Flags::empty(), filter: None };
         c.command(0, call.command(op, Some(timeout)));
         let sent = c.members[0].sent();
         assert!(!sent.is_empty());
@@ -497,7 +497,7 @@ fn jgroups_response_is_a_value_or_an_exception() {
     use wire::throwable::{
         JavaException, {self},
     };
-    let mut c = cluster_of(vec![tagged(1), id(3)]);
+    let mut c = cluster_of(vec![rgroups_uuid(1), id(3)]);
     let wrapped = |exception, text| {
         let mut buffer = Vec::new();
         Value::Java(throwable::write(exception, text)).encode_buffer(&mut buffer);
@@ -515,7 +515,7 @@ fn jgroups_response_is_a_value_or_an_exception() {
     for (n, (kind, body, status)) in cases.into_iter().enumerate() {
         let spec = CallSpec {
             to: Some(vec![id(3)]),
-            ask: Invocation::Values(values()),
+            invocation: Invocation::Values(values()),
             ..CallSpec::default()
         };
         let op = call(&mut c, 0, spec);
@@ -532,7 +532,7 @@ impl From<Value> for Status {
 
 #[test]
 fn response_to_jgroups_uses_the_request_format() {
-    let mut c = cluster_of(vec![tagged(1), id(3)]);
+    let mut c = cluster_of(vec![rgroups_uuid(1), id(3)]);
     let answers = [
         (CallAnswer::Done(Reply::Value(Value::Int(7))), CorrelatorKind::Response),
         (CallAnswer::Done(Reply::Value(Value::Null)), CorrelatorKind::Response),
@@ -542,7 +542,7 @@ fn response_to_jgroups_uses_the_request_format() {
         let header = correlator(CorrelatorKind::Request, n as i64 + 1, None);
         arrive(&mut c, id(3), 0, header, Body::object(values().to_object()));
         let request = c.requested[0].remove(0);
-        assert_eq!((request.ask, request.until), (Invocation::Values(values()), None));
+        assert_eq!((request.invocation, request.until), (Invocation::Values(values()), None));
         let null = answer == CallAnswer::Done(Reply::Value(Value::Null));
         c.command(0, Respond { request: request.request, answer }.detached());
         let sent = c.members[0].sent();

@@ -40,7 +40,7 @@ impl StateError {
             StateEnd::NotMember(m) => StateError::NotMember(Address(m)),
             StateEnd::Busy => StateError::Busy,
             StateEnd::NotInStack => StateError::NotInStack,
-            StateEnd::NotTaken { after } => StateError::NotTaken { after, tried },
+            StateEnd::NotTaken { after } => StateError::ReaderStalled { after, tried },
             StateEnd::Overflow { limit } => StateError::Overflow { limit },
             _ => StateError::Closed,
         }

@@ -4,14 +4,14 @@
 //! not affect the API. An application can fetch or provide a state either whole or as a stream of
 //! chunks.
 
-mod cut;
+mod digest;
 mod error;
 mod mode;
 mod provider;
 mod requester;
 mod socket;
 
-pub(crate) use cut::Cut;
+pub(crate) use digest::StateDigest;
 pub(crate) use mode::TransferMode;
 pub(crate) use provider::SendProgress;
 pub use provider::{StateResponder, StateWriter};

@@ -254,7 +254,7 @@ impl StateWriter {
     /// writes.
     ///
     /// # Errors
-    /// Returns [`StateError::NotWanted`] if the requester has left or cancelled the transfer, and
+    /// Returns [`StateError::Aborted`] if the requester has left or cancelled the transfer, and
     /// [`StateError::Closed`] if the channel is closed. Stop writing in either case.
     ///
     /// # Cancel safety
@@ -355,7 +355,7 @@ impl StateWriter {
             return StateError::Closed;
         }
         let by = self.handle.shared.label(self.handle.by);
-        StateError::NotWanted { by, why: why.to_owned() }
+        StateError::Aborted { by, why: why.to_owned() }
     }
 
     fn to_result(&self, result: Option<OpResult>) -> Result<(), StateError> {

@@ -78,7 +78,7 @@ impl Drop for ChunkQueue {
         if let (true, Some(Ok(Some(_)))) = (state.abandoned, &state.outcome)
             && let Some(shared) = self.shared.upgrade()
         {
-            shared.cuts.last().inspect(|cut| cut.discard());
+            shared.latest_state_digest.last().inspect(|digest| digest.discard());
             shared.events.push(vec![Item::Event(crate::Event::StateDiscarded)]);
         }
     }
@@ -260,7 +260,7 @@ impl StateReader {
 
     /// Returns the total number of bytes read, including those of failed attempts.
     #[must_use]
-    pub fn bytes_in_all(&self) -> u64 {
+    pub fn total_bytes(&self) -> u64 {
         self.total
     }
 

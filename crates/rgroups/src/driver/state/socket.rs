@@ -140,21 +140,21 @@ pub(super) struct SocketWriter {
     /// The size of each write, in bytes.
     pub(super) buffer: usize,
     /// Passes chunks to the thread. Dropping it marks the end of the state.
-    pieces: Option<mpsc::Sender<Bytes>>,
+    chunk_tx: Option<mpsc::Sender<Bytes>>,
     done: Option<oneshot::Receiver<()>>,
 }
 
 impl SocketWriter {
     pub(super) fn write(&self, bytes: Bytes) {
-        if let Some(pieces) = &self.pieces {
+        if let Some(chunk_tx) = &self.chunk_tx {
             // This fails only if the thread has ended, which [`SendProgress`] reports.
-            let _ = pieces.send(bytes);
+            let _ = chunk_tx.send(bytes);
         }
     }
 
     /// Waits until all chunks are written or the connection has failed.
     pub(super) async fn finish(&mut self) {
-        self.pieces = None;
+        self.chunk_tx = None;
         if let Some(done) = self.done.take() {
             let _ = done.await;
         }
@@ -167,9 +167,10 @@ pub(super) fn offer(
     settings: &SocketSettings,
     progress: Arc<SendProgress>,
 ) -> SocketWriter {
-    let (pieces, chunks) = mpsc::channel();
+    let (chunk_tx, chunks) = mpsc::channel();
     let (done, finished) = oneshot::channel();
-    let conn = SocketWriter { buffer: settings.buffer, pieces: Some(pieces), done: Some(finished) };
+    let conn =
+        SocketWriter { buffer: settings.buffer, chunk_tx: Some(chunk_tx), done: Some(finished) };
     let fail = |why: String| {
         progress.abort(why.as_str().into());
         handle.respond(StateAnswer::Refused(why.into()));

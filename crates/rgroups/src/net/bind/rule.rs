@@ -60,13 +60,13 @@ impl Rule {
 
     /// Returns the first matching address.
     ///
-    /// If this is the only rule (`alone`), a literal address is accepted unchecked. In a list, it
+    /// If `is_only_rule` is set, a literal address is accepted unchecked. In a list, it
     /// must be an address of this host.
     pub(super) fn find(
         &self,
         all: &[NetInterface],
         version: Option<IpVersion>,
-        alone: bool,
+        is_only_rule: bool,
     ) -> Result<LocalIp, NoMatch> {
         let wanted = |ip: IpAddr| version.is_none_or(|v| v == IpVersion::of(ip));
         let first = |matches: &dyn Fn(&NetInterface) -> bool| {
@@ -81,7 +81,7 @@ impl Rule {
                 });
                 match listed {
                     Some(i) => Ok(local_ip(i)),
-                    None if alone || ip.is_loopback() => Ok((*ip).into()),
+                    None if is_only_rule || ip.is_loopback() => Ok((*ip).into()),
                     None => Err(Some("no local interface has this address".into())),
                 }
             }
@@ -101,7 +101,7 @@ impl Rule {
                 let local = known.iter().find_map(|ip| all.iter().find(|i| i.ip == *ip));
                 match (local, known.first()) {
                     (Some(i), _) => Ok(local_ip(i)),
-                    (None, Some(ip)) if alone || ip.is_loopback() => Ok((*ip).into()),
+                    (None, Some(ip)) if is_only_rule || ip.is_loopback() => Ok((*ip).into()),
                     (None, Some(ip)) => Err(Some(format!("resolves to non-local address {ip}"))),
                     (None, None) => Err(Some("unknown interface or host name".into())),
                 }

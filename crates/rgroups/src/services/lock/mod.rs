@@ -1,11 +1,11 @@
 //! Distributed locks and semaphores. One member, the lock server, grants all requests.
 
-mod holds;
+mod loss_notifier;
 
 use crate::driver::command_queue::Request;
 use crate::types::error::Diagnose;
 use crate::{Address, Channel, SendError};
-use holds::Holds;
+use loss_notifier::LossNotifier;
 use rgroups_core::services::lock::{
     Acquire, GetStatus, LockFailure, LockLoss as CoreLoss, LockName, LockStatus as CoreStatus,
     Release,
@@ -49,7 +49,7 @@ pub struct Semaphore(Lock);
 #[derive(Debug)]
 #[must_use = "the lock is released when the guard is dropped"]
 pub struct LockGuard {
-    hold: Hold,
+    hold: ReleaseOnDrop,
     token: u64,
     /// Receives the reason if the lock is lost.
     lost: watch::Receiver<Option<CoreLoss>>,
@@ -87,16 +87,25 @@ pub struct LockHolder {
 #[non_exhaustive]
 pub enum LockLoss {
     /// This member's view is not primary, or is no longer known to be (PRIMARY).
-    #[error("this member may no longer be in the primary partition")]
+    #[error(
+        "the lock was revoked: this member may be cut off from the primary partition (the \
+         members allowed to keep working after a network split)"
+    )]
     NotPrimary,
     /// This member's partition merged into a larger one, whose locks take precedence.
-    #[error("partitions merged, and the locks of the other partition take precedence")]
+    #[error(
+        "the lock was revoked: the cluster reunited after a network split, and only the locks \
+         granted on the other side of the split remain valid"
+    )]
     Merged,
     /// The lock was granted to another holder.
-    #[error("the lock was granted to another holder")]
+    #[error(
+        "the lock was revoked: the member that manages the locks granted it to another \
+         requester"
+    )]
     Taken,
     /// The channel is closed.
-    #[error("the channel is closed")]
+    #[error("the lock was revoked: the connection to the cluster is closed")]
     Closed,
 }
 
@@ -108,10 +117,13 @@ pub enum LockError {
     #[error("lock operation failed: the LOCK protocol is not in the channel's stack")]
     NotInStack,
     /// The channel is closed.
-    #[error("the channel is closed")]
+    #[error("lock operation failed: the connection to the cluster is closed")]
     Closed,
     /// This member's view is not primary.
-    #[error("lock request was refused: this member is not in the primary partition")]
+    #[error(
+        "lock request was refused: this member is not in the primary partition (the members \
+         allowed to keep working after a network split)"
+    )]
     NotPrimary,
     /// The lock is held, and the request had a timeout of zero.
     #[error("failed to acquire the lock: it is already held")]
@@ -120,31 +132,40 @@ pub enum LockError {
     #[error("timed out acquiring the lock")]
     Timeout,
     /// The lock server did not respond to a status request in time.
-    #[error("timed out waiting for the lock status")]
-    NoAnswer,
+    #[error(
+        "failed to query who holds the lock: the member that manages the locks did not respond \
+         before the timeout"
+    )]
+    StatusTimeout,
     /// Another member uses the semaphore with a different number of permits.
     #[error(
         "failed to acquire the semaphore: it is in use with {permits} permits, but this request \
          specifies a different number"
     )]
-    OtherPermits {
+    PermitMismatch {
         /// The number of permits that the semaphore has.
         permits: u32,
     },
     /// This member has reached its limit of held and pending requests (`LOCK.max_requests`).
-    #[error("too many held or pending lock requests (limit {limit})")]
+    #[error(
+        "failed to acquire the lock: this member already holds or awaits the maximum of \
+         {limit} locks (LOCK.max_requests)"
+    )]
     TooMany {
         /// The maximum number of requests.
         limit: u64,
     },
     /// The lock name is too long.
-    #[error("the lock name is longer than {limit} bytes")]
+    #[error("lock operation failed: the lock name is longer than {limit} bytes")]
     NameTooLong {
         /// The maximum length in bytes.
         limit: u64,
     },
     /// The lock was lost before it was released.
-    #[error("the lock was lost before it was released; another member may hold it now")]
+    #[error(
+        "failed to release the lock: it had already been revoked (for example, after a network \
+         split), so another member may have held it at the same time"
+    )]
     Lost,
 }
 
@@ -172,10 +193,10 @@ impl Diagnose for LockError {
             LockError::Closed => SendError::Closed.code(),
             LockError::NotPrimary => SendError::NotPrimary.code(),
             LockError::Taken | LockError::Timeout => "RG0912",
-            LockError::OtherPermits { .. } => "RG0913",
+            LockError::PermitMismatch { .. } => "RG0913",
             LockError::TooMany { .. } | LockError::NameTooLong { .. } => "RG0914",
             LockError::Lost => "RG0915",
-            LockError::NoAnswer => "RG0916",
+            LockError::StatusTimeout => "RG0916",
         }
     }
 
@@ -211,7 +232,7 @@ impl Lock {
         self.acquire(None).await
     }
 
-    /// Like [`Lock::lock`], but waits for at most `within`.
+    /// Like [`Lock::lock`], but waits for at most `timeout`.
     ///
     /// With [`Duration::ZERO`], the lock is acquired only if it has no holder and no waiting
     /// request. This still takes a round trip to the lock server.
@@ -222,33 +243,33 @@ impl Lock {
     ///
     /// # Cancel safety
     /// This method is cancel safe, like [`Lock::lock`].
-    pub async fn try_lock(&self, within: Duration) -> Result<LockGuard, LockError> {
-        self.acquire(Some(within)).await
+    pub async fn try_lock(&self, timeout: Duration) -> Result<LockGuard, LockError> {
+        self.acquire(Some(timeout)).await
     }
 
-    /// Queries the lock server for the current holder, waiting for at most `within`.
+    /// Queries the lock server for the current holder, waiting for at most `timeout`.
     ///
     /// The result may be stale when it arrives. Use it for display and logging, never to decide on
     /// access to the protected resource.
     ///
     /// # Errors
-    /// Returns [`LockError::NoAnswer`] if the lock server does not respond in time.
+    /// Returns [`LockError::StatusTimeout`] if the lock server does not respond in time.
     ///
     /// # Cancel safety
     /// This method is cancel safe. It has no side effects.
-    pub async fn status(&self, within: Duration) -> Result<LockStatus, LockError> {
+    pub async fn status(&self, timeout: Duration) -> Result<LockStatus, LockError> {
         let op = self.channel.shared().commands.next_op();
         let request = GetStatus { name: self.name.clone() };
-        flatten(self.channel.perform(op, request, Some(within)).await).map(LockStatus::from)
+        flatten(self.channel.perform(op, request, Some(timeout)).await).map(LockStatus::from)
     }
 
     async fn acquire(&self, timeout: Option<Duration>) -> Result<LockGuard, LockError> {
         let shared = self.channel.shared();
         let op = shared.commands.next_op();
-        let lost = shared.services.get_or_default::<Holds>().watch(op);
-        // Create the `Hold` before sending the request. If this future is dropped, dropping the
-        // `Hold` withdraws the request, or releases the lock if it was already granted.
-        let hold = Hold { channel: self.channel.clone(), op, released: false };
+        let lost = shared.services.get_or_default::<LossNotifier>().watch(op);
+        // Create the `ReleaseOnDrop` before sending the request. If this future is dropped, it
+        // withdraws the request, or releases the lock if it was already granted.
+        let hold = ReleaseOnDrop { channel: self.channel.clone(), op, released: false };
         let request = Acquire { name: self.name.clone(), wait: timeout != Some(Duration::ZERO) };
         let token = flatten(self.channel.perform(op, request, timeout).await)?;
         Ok(LockGuard { hold, token, lost })
@@ -272,15 +293,15 @@ impl Semaphore {
         self.0.lock().await
     }
 
-    /// Waits for a permit for at most `within`. See [`Lock::try_lock`] for errors and cancel
+    /// Waits for a permit for at most `timeout`. See [`Lock::try_lock`] for errors and cancel
     /// safety.
-    pub async fn try_acquire(&self, within: Duration) -> Result<LockGuard, LockError> {
-        self.0.try_lock(within).await
+    pub async fn try_acquire(&self, timeout: Duration) -> Result<LockGuard, LockError> {
+        self.0.try_lock(timeout).await
     }
 
     /// Queries the lock server for the permit holders. See [`Lock::status`].
-    pub async fn status(&self, within: Duration) -> Result<LockStatus, LockError> {
-        self.0.status(within).await
+    pub async fn status(&self, timeout: Duration) -> Result<LockStatus, LockError> {
+        self.0.status(timeout).await
     }
 }
 
@@ -333,13 +354,13 @@ impl LockGuard {
 
 /// A requested or granted lock. Dropping it withdraws the request or releases the lock.
 #[derive(Debug)]
-struct Hold {
+struct ReleaseOnDrop {
     channel: Channel,
     op: OpId,
     released: bool,
 }
 
-impl Drop for Hold {
+impl Drop for ReleaseOnDrop {
     fn drop(&mut self) {
         if !self.released {
             let release = Release { hold: self.op }.detached();
@@ -372,17 +393,17 @@ impl From<CoreLoss> for LockLoss {
 }
 
 fn flatten<T>(result: Result<Result<T, LockFailure>, SendRefusal>) -> Result<T, LockError> {
-    result.unwrap_or_else(|refusal| Err(refusal.into())).map_err(failure)
+    result.unwrap_or_else(|refusal| Err(refusal.into())).map_err(to_lock_error)
 }
 
-fn failure(f: LockFailure) -> LockError {
+fn to_lock_error(f: LockFailure) -> LockError {
     match f {
         LockFailure::NotInStack => LockError::NotInStack,
         LockFailure::NotPrimary => LockError::NotPrimary,
         LockFailure::Taken => LockError::Taken,
         LockFailure::TimedOut => LockError::Timeout,
-        LockFailure::NoAnswer => LockError::NoAnswer,
-        LockFailure::PermitMismatch { permits } => LockError::OtherPermits { permits },
+        LockFailure::NoAnswer => LockError::StatusTimeout,
+        LockFailure::PermitMismatch { permits } => LockError::PermitMismatch { permits },
         LockFailure::TooMany { limit } => LockError::TooMany { limit },
         LockFailure::NameTooLong { limit } => LockError::NameTooLong { limit },
         LockFailure::NotHeld => LockError::Lost,

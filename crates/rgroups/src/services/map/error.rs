@@ -9,7 +9,10 @@ use crate::{Address, ConnectError};
 #[non_exhaustive]
 pub enum MapError {
     /// The stack has no SEQUENCER, so replicas could diverge.
-    #[error("failed to open the map: the stack has no SEQUENCER, so replicas could diverge")]
+    #[error(
+        "failed to open the map: the SEQUENCER protocol, which gives changes the same order on \
+         all members, is not configured"
+    )]
     NoTotalOrder,
     /// Joining the cluster or fetching the state failed.
     #[error(transparent)]
@@ -22,10 +25,10 @@ pub enum MapError {
     },
     /// The key or value cannot be stored, or the map was opened with `Map::named` and the view
     /// contains a JGroups member, which does not support named maps. The operation had no effect.
-    #[error("map operation {what} failed: {why}")]
+    #[error("map operation {operation} failed: {why}")]
     Unusable {
         /// The name of the operation.
-        what: &'static str,
+        operation: &'static str,
         /// The reason for the rejection.
         why: String,
     },
@@ -43,14 +46,14 @@ pub enum MapError {
     /// This member applied the change, but other members have not confirmed it. The change is still
     /// in flight to them.
     #[error("map change was applied locally but not confirmed by all members: {}", listed(.missing))]
-    NotEverywhere {
+    Unconfirmed {
         /// The members that have not confirmed, each with its error.
         missing: Vec<(Address, RpcError)>,
     },
     /// After a view change, the members compare their replicas and fetch a new one if they differ.
     /// That did not finish before the change timed out. The operation had no effect.
     #[error("map change was not applied: replicas are not in sync (waiting for {})", .waiting_for.join(", "))]
-    NotInStep {
+    NotSynchronized {
         /// The names of the members that have not reported or provided their replica.
         waiting_for: Vec<String>,
     },
@@ -58,8 +61,8 @@ pub enum MapError {
     /// to replace its replica. The replica that the group keeps has applied the change either once
     /// or not at all; read the key to find out.
     #[error(
-        "the outcome of the map change is unknown: the view changed while it was in \
-                 flight"
+        "the map change may or may not have been applied: the cluster membership changed while \
+         it was in progress"
     )]
     Uncertain,
 }
@@ -76,8 +79,8 @@ impl Diagnose for MapError {
             MapError::NoTotalOrder => "RG1001",
             MapError::State { .. } => "RG1002",
             MapError::Unusable { .. } | MapError::Type { .. } => "RG1003",
-            MapError::NotEverywhere { .. } => "RG1004",
-            MapError::NotInStep { .. } => "RG1005",
+            MapError::Unconfirmed { .. } => "RG1004",
+            MapError::NotSynchronized { .. } => "RG1005",
             MapError::Uncertain => "RG1007",
         }
     }

@@ -115,7 +115,7 @@ impl<K: Item, V: Item> MapBuilder<K, V> {
         }
         if state.is_none() {
             replica.drive(channel.shared(), |replicator| {
-                replicator.not_fetched("there is no other member".to_owned())
+                replicator.fetch_failed("there is no other member".to_owned())
             });
         }
         Ok(Map {
@@ -160,7 +160,7 @@ impl<K: Item, V: Item> Map<K, V> {
     /// Returns [`MapError::Unusable`] if the key cannot be encoded, and [`MapError::Type`] if the
     /// stored value is not a `V`.
     pub fn get(&self, key: &K) -> Result<Option<V>, MapError> {
-        let Ok(key) = self.namespace.store(value_of("get", key)?) else { return Ok(None) };
+        let Ok(key) = self.namespace.store(encode_for_wire("get", key)?) else { return Ok(None) };
         let found = self.inner.replica.read(|r| r.get(&key).cloned());
         optional(found.map(ObjectValue::from_value))
     }
@@ -204,49 +204,50 @@ impl<K: Item, V: Item> Map<K, V> {
 
     /// Sets the value of `key`. Returns the previous value.
     pub async fn put(&self, key: K, value: V) -> Result<Option<V>, MapError> {
-        let (key, value) = (value_of("put", &key)?, value_of("put", &value)?);
+        let (key, value) = (encode_for_wire("put", &key)?, encode_for_wire("put", &value)?);
         previous(self.change(Change::Put { key, value }).await?)
     }
 
     /// Sets the value of `key` if it is absent. Returns the existing value, or `None` if the entry
     /// was inserted.
     pub async fn put_if_absent(&self, key: K, value: V) -> Result<Option<V>, MapError> {
-        let (key, value) = (value_of("put", &key)?, value_of("put", &value)?);
+        let (key, value) = (encode_for_wire("put", &key)?, encode_for_wire("put", &value)?);
         previous(self.change(Change::PutIfAbsent { key, value }).await?)
     }
 
     /// Sets all the given entries in one atomic change.
     pub async fn put_all(&self, entries: impl IntoIterator<Item = (K, V)>) -> Result<(), MapError> {
-        let one = |(k, v): (K, V)| Ok((value_of("put", &k)?, value_of("put", &v)?));
+        let one = |(k, v): (K, V)| Ok((encode_for_wire("put", &k)?, encode_for_wire("put", &v)?));
         let entries = entries.into_iter().map(one).collect::<Result<Vec<_>, MapError>>()?;
         self.change(Change::PutAll(entries)).await.map(|_| ())
     }
 
     /// Removes `key`. Returns its previous value.
     pub async fn remove(&self, key: K) -> Result<Option<V>, MapError> {
-        let key = value_of("remove", &key)?;
+        let key = encode_for_wire("remove", &key)?;
         previous(self.change(Change::Remove { key }).await?)
     }
 
     /// Removes `key` if its value equals `value`. Returns `true` if it was removed.
     pub async fn remove_if(&self, key: K, value: V) -> Result<bool, MapError> {
-        let (key, value) = (value_of("remove", &key)?, value_of("remove", &value)?);
-        Ok(is_done(&self.change(Change::RemoveIfEquals { key, value }).await?))
+        let (key, value) = (encode_for_wire("remove", &key)?, encode_for_wire("remove", &value)?);
+        Ok(was_applied(&self.change(Change::RemoveIfEquals { key, value }).await?))
     }
 
     /// Sets the value of `key` if it is present. Returns the previous value, or `None` if nothing
     /// changed.
     pub async fn replace(&self, key: K, value: V) -> Result<Option<V>, MapError> {
-        let (key, value) = (value_of("replace", &key)?, value_of("replace", &value)?);
+        let (key, value) = (encode_for_wire("replace", &key)?, encode_for_wire("replace", &value)?);
         previous(self.change(Change::Replace { key, value }).await?)
     }
 
     /// Sets the value of `key` if it currently equals `expected`. Returns `true` if it was
     /// replaced.
     pub async fn replace_if(&self, key: K, expected: V, value: V) -> Result<bool, MapError> {
-        let key = value_of("replace", &key)?;
-        let (expected, value) = (value_of("replace", &expected)?, value_of("replace", &value)?);
-        Ok(is_done(&self.change(Change::ReplaceIfEquals { key, expected, value }).await?))
+        let key = encode_for_wire("replace", &key)?;
+        let (expected, value) =
+            (encode_for_wire("replace", &expected)?, encode_for_wire("replace", &value)?);
+        Ok(was_applied(&self.change(Change::ReplaceIfEquals { key, expected, value }).await?))
     }
 
     /// Removes all entries.
@@ -262,20 +263,20 @@ impl<K: Item, V: Item> Map<K, V> {
     /// Applies a change on every member. Returns the local result, which in total order is the same
     /// on all members.
     async fn change(&self, change: Change) -> Result<ObjectValue, MapError> {
-        let what = change.name();
+        let operation = change.name();
         let unusable = |why: rgroups_core::services::map::Unusable| MapError::Unusable {
-            what,
+            operation,
             why: why.to_string(),
         };
         let Inner { channel, replica, timeout } = &*self.inner;
         let has_jgroups = || channel.view().members().iter().any(|m| !is_rgroups(m.0));
         if self.namespace.name().is_some() && has_jgroups() {
             let why = "named maps are not supported in a view with JGroups members".to_owned();
-            return Err(MapError::Unusable { what, why });
+            return Err(MapError::Unusable { operation, why });
         }
         let change = self.namespace.scope(change).map_err(unusable)?;
         let local = self.channel().address().0;
-        let mut commit = Commit::new(local, &change, replica.standing()).map_err(unusable)?;
+        let mut commit = Commit::new(local, &change, replica.sync_status()).map_err(unusable)?;
         let began = Instant::now();
         loop {
             let timeout = timeout.saturating_sub(began.elapsed());
@@ -287,19 +288,19 @@ impl<K: Item, V: Item> Map<K, V> {
                     Err(_) if commit.was_applied() => return Err(MapError::Uncertain),
                     responses => responses?,
                 };
-            if let Next::End(end) = commit.ended(&responses, replica.standing()) {
+            if let Next::End(end) = commit.ended(&responses, replica.sync_status()) {
                 return end
                     .map(ObjectValue::from_value)
-                    .map_err(|why| self.error(why, what, responses));
+                    .map_err(|why| self.error(why, operation, responses));
             }
         }
     }
 
-    /// Converts the failure of the change called `what` into the public error. `last` holds the
+    /// Converts the failure of the change `operation` into the public error. `last` holds the
     /// responses to its last RPC.
-    fn error(&self, why: CommitFailure, what: &str, last: Vec<MemberResponse>) -> MapError {
+    fn error(&self, why: CommitFailure, operation: &str, last: Vec<MemberResponse>) -> MapError {
         let errors = |responses| {
-            let responses = Responses::new(responses, what, |_| Ok(())).into_iter();
+            let responses = Responses::new(responses, operation, |_| Ok(())).into_iter();
             responses.filter_map(|(member, response)| Some((member, response.err()?)))
         };
         match why {
@@ -309,26 +310,29 @@ impl<K: Item, V: Item> Map<K, V> {
                     members.extend(errors(last).map(|(member, _)| member));
                 }
                 let name = |m| self.channel().shared().label(m).to_string();
-                MapError::NotInStep { waiting_for: members.into_iter().map(name).collect() }
+                MapError::NotSynchronized { waiting_for: members.into_iter().map(name).collect() }
             }
             CommitFailure::NotHere(response) => {
                 errors(vec![response]).next().map_or(MapError::Uncertain, |(_, e)| e.into())
             }
             CommitFailure::NotEverywhere(responses) => {
-                MapError::NotEverywhere { missing: errors(responses).collect() }
+                MapError::Unconfirmed { missing: errors(responses).collect() }
             }
             CommitFailure::Uncertain => MapError::Uncertain,
         }
     }
 }
 
-fn encode_item<T: Item>(what: &'static str, item: &T) -> Result<ObjectValue, MapError> {
-    item.to_value().map_err(|why| MapError::Unusable { what, why })
+fn encode_item<T: Item>(operation: &'static str, item: &T) -> Result<ObjectValue, MapError> {
+    item.to_value().map_err(|why| MapError::Unusable { operation, why })
 }
 
-/// Encodes a key or value for the wire. `what` names the operation in the error.
-fn value_of<T: Item>(what: &'static str, of: &T) -> Result<rgroups_core::wire::Value, MapError> {
-    encode_item(what, of).map(ObjectValue::into_value)
+/// Encodes a key or value for the wire. `operation` names the operation in the error.
+fn encode_for_wire<T: Item>(
+    operation: &'static str,
+    of: &T,
+) -> Result<rgroups_core::wire::Value, MapError> {
+    encode_item(operation, of).map(ObjectValue::into_value)
 }
 
 fn decode_item<T: Item>(value: ObjectValue) -> Result<T, MapError> {
@@ -345,6 +349,6 @@ fn previous<T: Item>(reply: ObjectValue) -> Result<Option<T>, MapError> {
 }
 
 /// Returns whether the reply to a conditional change says that it was applied.
-fn is_done(reply: &ObjectValue) -> bool {
+fn was_applied(reply: &ObjectValue) -> bool {
     *reply == ObjectValue::Bool(true)
 }

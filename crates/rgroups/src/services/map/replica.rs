@@ -94,8 +94,8 @@ impl MapReplica {
     }
 
     /// Returns the replica's synchronization status.
-    pub(super) fn standing(&self) -> SyncStatus {
-        self.lock().replicator.standing()
+    pub(super) fn sync_status(&self) -> SyncStatus {
+        self.lock().replicator.sync_status()
     }
 
     /// Returns the members that have not yet reported or provided their replica.
@@ -161,7 +161,7 @@ impl MapReplica {
             (Err(why), _) => why.to_string(),
         };
         self.drive(shared, |replicator| {
-            replicator.not_fetched(format!("{}: {why}", shared.label(from)))
+            replicator.fetch_failed(format!("{}: {why}", shared.label(from)))
         });
     }
 }

@@ -290,8 +290,8 @@ impl Dispatcher {
         options: CallOptions,
     ) -> Result<Responses<T>, RpcError> {
         let args = super::typed::write(&args).map_err(|why| RpcError::Encode { why })?;
-        let ask = Invocation::Bytes { method: method.to_owned(), args };
-        let responses = invoke(self.channel(), to, ask, options).await?;
+        let invocation = Invocation::Bytes { method: method.to_owned(), args };
+        let responses = invoke(self.channel(), to, invocation, options).await?;
         let read = |reply| super::typed::read::<T>(&bytes_of(reply)?);
         Ok(Responses::new(responses, method, read))
     }
@@ -312,8 +312,8 @@ impl Dispatcher {
         args: impl Into<Bytes>,
         options: CallOptions,
     ) -> Result<Responses<Bytes>, RpcError> {
-        let ask = Invocation::Bytes { method: method.to_owned(), args: args.into() };
-        let responses = invoke(self.channel(), to.into(), ask, options).await?;
+        let invocation = Invocation::Bytes { method: method.to_owned(), args: args.into() };
+        let responses = invoke(self.channel(), to.into(), invocation, options).await?;
         Ok(Responses::new(responses, method, bytes_of))
     }
 
@@ -348,10 +348,10 @@ impl Dispatcher {
 pub(crate) async fn invoke(
     channel: &Channel,
     to: Targets,
-    ask: Invocation,
+    invocation: Invocation,
     options: CallOptions,
 ) -> Result<Vec<MemberResponse>, RpcError> {
-    let writable = match &ask {
+    let writable = match &invocation {
         Invocation::Bytes { method, .. } => rgroups_core::wire::check_name(method),
         Invocation::Values(call) => call.check(),
     };
@@ -367,9 +367,9 @@ pub(crate) async fn invoke(
             Some(called.map(|m| m.0).collect())
         }
     };
-    let call = Call { to, ask, wait, flags, filter };
+    let call = Call { to, invocation, wait, flags, filter };
     match channel.perform(channel.shared().commands.next_op(), call, Some(timeout)).await {
-        Ok(outcome) => Ok(outcome.rows),
+        Ok(outcome) => Ok(outcome.responses),
         Err(SendRefusal::TooManyCalls { limit }) => Err(RpcError::TooManyCalls { limit }),
         Err(why) => Err(refusal(why).into()),
     }

@@ -64,17 +64,17 @@ pub enum RpcError {
     },
     /// The target left the group during the RPC, or was in another partition and rejoined through a
     /// merge. It may or may not have executed the request.
-    #[error("{0} left the group during the RPC")]
+    #[error("RPC to {0} got no response: that member left the cluster during the RPC")]
     Left(Address),
     /// The target is not in the view. The request was not sent to it.
-    #[error("{0} is not in the view")]
+    #[error("RPC was not sent: {0} is not a current member of the cluster")]
     NotMember(Address),
     /// The target is a JGroups member, which cannot decode typed or byte arguments. Use a
     /// [`ValueCall`](super::ValueCall) instead. The request was not sent to it.
     #[error("RPC to {0} was not sent: JGroups members cannot decode typed or byte arguments")]
     OnlyValues(Address),
     /// The target has no handler with this name.
-    #[error("{from} has no method {method}")]
+    #[error("RPC failed: {from} has no method {method}")]
     NoSuchMethod {
         /// The target.
         from: Address,
@@ -92,21 +92,25 @@ pub enum RpcError {
         message: String,
     },
     /// The target has reached its limit of concurrent requests. It did not execute the request.
-    #[error("{0} is overloaded: it has reached its limit of concurrent requests")]
+    #[error("{0} did not execute the RPC: it has reached its limit of concurrent requests")]
     Overloaded(Address),
     /// The target could not decode the request. It did not execute the request.
     #[error("{0} did not execute the RPC: failed to decode the request")]
     Unreadable(Address),
     /// The target has just joined or rejoined, and the state that it fetched already contains the
     /// effect of the request. It did not execute the request and has no result.
-    #[error("{0} skipped the RPC: its fetched state already contains the effect")]
+    #[error(
+        "{0} did not execute the RPC because that would apply it twice: it had just copied the \
+         data of a member that had already executed the RPC"
+    )]
     CoveredByState(Address),
     /// The target did not execute the request. It has just fetched a state that lacks the request's
     /// effect but includes later messages from the caller, so executing the request now would
     /// violate the caller's order.
     #[error(
-        "{0} did not execute the RPC: a state transfer skipped the request, and the fetched state \
-         does not include the request's effect"
+        "{0} did not execute the RPC because that would break the sending order: it had just \
+         copied another member's data, which reflects the caller's later messages but not this \
+         RPC"
     )]
     MissingFromState(Address),
     /// The response does not have the expected type.
@@ -119,7 +123,10 @@ pub enum RpcError {
     },
     /// The RPC completed before the target responded, because it had enough responses
     /// ([`CallOptions::wait`]).
-    #[error("the RPC completed before {0} responded")]
+    #[error(
+        "no RPC response from {0}: the RPC returned as soon as enough other members had \
+         responded"
+    )]
     NotAwaited(Address),
     /// [`CallOptions::filter`] rejected the target's response.
     #[error("the RPC's response filter rejected the response from {0}")]

@@ -142,8 +142,8 @@ impl Handlers {
 
     /// Spawns the handler for a request. This runs on the driver, so it must not block.
     fn accept(&self, shared: &Arc<Shared>, requested: Requested) {
-        let Requested { request, from, ask, until, awaited, oob } = requested;
-        let name = match &ask {
+        let Requested { request, from, invocation, until, awaited, oob } = requested;
+        let name = match &invocation {
             Invocation::Bytes { method, .. } => MethodName::Named(method.clone()),
             Invocation::Values(call) => match &call.method {
                 Method::Named { name, .. } => MethodName::Named(name.clone()),
@@ -165,7 +165,7 @@ impl Handlers {
             if let Some(ticket) = &mut ticket {
                 ticket.wait().await;
             }
-            let outcome = match (&*handler, ask) {
+            let outcome = match (&*handler, invocation) {
                 (Handler::Bytes(h), Invocation::Bytes { args, .. }) => h(caller, args).await,
                 (Handler::Values(h), Invocation::Values(call)) => {
                     h(caller, call.args.into_iter().map(ObjectValue::from_value).collect()).await

@@ -3,7 +3,7 @@
 //! An RPC ends in time, with one result per target that matches the events at that target. No
 //! member executes an RPC twice, and every response arrives.
 
-mod rows;
+mod results;
 
 use super::faults::{Faults, member_violation, run_lasted_until};
 use super::transfers::Transfers;
@@ -11,11 +11,11 @@ use super::validity::credit_waits;
 use super::{Conditions, Exemption, Violation, primary, tally};
 use crate::cluster::{RpcBehaviour, has_taken_effect, rpc_index};
 use crate::connections::Incarnation;
-use crate::history::{CallEnd, EventKind, History, Phase, ResponseKind, RpcRecord};
+use crate::history::{EventKind, History, Phase, ResponseKind, RpcRecord, RpcResult};
+use results::EndedRpc;
 use rgroups_core::services::rpc::{Failure, MemberResponse, Status, Wait};
 use rgroups_core::types::group::Minority;
 use rgroups_core::{Duration, OpId, PrimaryStatus, SendRefusal, Time, Trace, Uuid, View};
-use rows::EndedRpc;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -23,18 +23,18 @@ use std::sync::Arc;
 struct Rpc<'a> {
     op: OpId,
     record: &'a RpcRecord,
-    /// The position at which the RPC was submitted to the stack.
+    /// The history index at which the RPC was submitted to the stack.
     began: usize,
-    /// The position (index in `History::facts`) at which the RPC ended, and its result.
-    ended: Option<(usize, &'a CallEnd)>,
+    /// The history index at which the RPC ended, and its result.
+    ended: Option<(usize, &'a RpcResult)>,
 }
 
 /// The executions and responses of all RPCs, by RPC and target.
 #[derive(Default)]
 struct Executions {
-    /// The position of each execution, and the caller that the target saw.
+    /// The history index of each execution, and the caller that the target saw.
     executed: BTreeMap<(OpId, Uuid), Vec<(usize, Uuid)>>,
-    /// The position and the kind of the first response.
+    /// The history index and the kind of the first response.
     responded: BTreeMap<(OpId, Uuid), (usize, ResponseKind)>,
 }
 
@@ -52,7 +52,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
         found.extend(not_after_leaving(h, rpc));
         match rpc.ended {
             Some((to, Ok(outcome))) => {
-                let ended = EndedRpc { rpc, rows: &outcome.rows, to, transfers: &transfers };
+                let ended = EndedRpc { rpc, rows: &outcome.responses, to, transfers: &transfers };
                 found.extend(ended.violations(h, &executions));
             }
             Some((_, result)) => found.extend(refused(h, rpc, result)),
@@ -68,7 +68,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
 fn collect_rpcs(h: &History) -> (Vec<Rpc<'_>>, Executions) {
     let mut rpcs: BTreeMap<OpId, Rpc<'_>> = BTreeMap::new();
     let mut executions = Executions::default();
-    for (i, f) in h.facts.iter().enumerate() {
+    for (i, f) in h.entries.iter().enumerate() {
         match (&f.event, f.incarnation) {
             (EventKind::RpcStarted(op), _) => {
                 let record = &h.calls[rpc_index(*op) as usize];
@@ -98,10 +98,10 @@ fn violation(h: &History, c: &Rpc<'_>, invariant: &'static str, text: &str) -> V
 
 /// J1: an RPC ends by its deadline, unless the caller is paused.
 fn in_time(h: &History, c: &Rpc<'_>, faults: &Faults) -> Option<Violation> {
-    let began = h.facts[c.began].at;
+    let began = h.entries[c.began].at;
     let ended = match (c.ended, h.end_of(c.record.caller)) {
-        (Some((i, _)), _) | (None, Some(i)) => h.facts[i].at,
-        (None, None) => h.facts.last()?.at,
+        (Some((i, _)), _) | (None, Some(i)) => h.entries[i].at,
+        (None, None) => h.entries.last()?.at,
     };
     let late = faults.is_late(h, "J1", c.record.caller, began..ended, c.record.within);
     let text =
@@ -112,16 +112,16 @@ fn in_time(h: &History, c: &Rpc<'_>, faults: &Faults) -> Option<Violation> {
 /// J1: no RPC is pending after its caller has left.
 fn not_after_leaving(h: &History, c: &Rpc<'_>) -> Option<Violation> {
     let left =
-        h.facts_of(c.record.caller).find(|(_, f)| matches!(f.event, EventKind::Left { .. }))?.0;
+        h.entries_of(c.record.caller).find(|(_, f)| matches!(f.event, EventKind::Left { .. }))?.0;
     let pending_after_leave = left > c.began && c.ended.is_none_or(|(i, _)| i > left);
     pending_after_leave.then(|| violation(h, c, "J1", "still pending when its caller left"))
 }
 
 /// J2: an RPC is refused only if the caller is not yet or no longer a member, or if the PRIMARY
 /// protocol refuses it because the caller's view is not primary.
-fn refused(h: &History, c: &Rpc<'_>, result: &CallEnd) -> Option<Violation> {
+fn refused(h: &History, c: &Rpc<'_>, result: &RpcResult) -> Option<Violation> {
     let end = c.ended.map_or(usize::MAX, |(i, _)| i);
-    let known = || h.facts_of(c.record.caller).take_while(|(i, _)| *i <= end);
+    let known = || h.entries_of(c.record.caller).take_while(|(i, _)| *i <= end);
     // The caller is not a member if it is leaving or rejoining, or had no view when the RPC began.
     let is_non_member = || {
         known().any(|(_, f)| matches!(f.event, EventKind::LeaveRequested | EventKind::Rejoining(_)))
@@ -136,7 +136,7 @@ fn refused(h: &History, c: &Rpc<'_>, result: &CallEnd) -> Option<Violation> {
     let justified = match result {
         Err(SendRefusal::Closed) => is_non_member(),
         Err(SendRefusal::NotPrimary) => {
-            h.facts.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::Primary { .. })))
+            h.entries.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::Primary { .. })))
         }
         _ => false,
     };
@@ -184,14 +184,14 @@ fn is_outside_full_view(view: &View, to: &[Uuid], caller: Uuid, m: Uuid) -> bool
     all && to.iter().all(|x| view.contains(*x)) && !view.contains(m)
 }
 
-/// Returns the views in which an RPC may have begun. A view that is installed in the same turn (one
-/// event-loop iteration) may precede or follow the RPC.
+/// Returns the views in which an RPC may have begun. A view that is installed in the same
+/// event-loop iteration may precede or follow the RPC.
 fn first_views(h: &History, c: &Rpc<'_>) -> Vec<Arc<View>> {
-    let (all, began) = (h.views_of(c.record.caller), h.facts[c.began].at);
+    let (all, began) = (h.views_of(c.record.caller), h.entries[c.began].at);
     let before = all.iter().filter(|(i, _)| *i < c.began).count();
     let mut possible: Vec<Arc<View>> = Vec::new();
     for (k, (i, v)) in all.into_iter().enumerate().skip(before.saturating_sub(1)) {
-        if k < before || h.facts[i].at == began {
+        if k < before || h.entries[i].at == began {
             possible.push(v);
         }
     }
@@ -215,13 +215,13 @@ fn responses_arrive(
     let mut found = Vec::new();
     for ((op, m), (i, _)) in &executions.responded {
         let Some(rpc) = by_op.get(op) else { continue };
-        let (Some(callee), at) = (h.incarnation_of(*m), h.facts[*i].at) else { continue };
+        let (Some(callee), at) = (h.incarnation_of(*m), h.entries[*i].at) else { continue };
         let deadline = at + bounds.delivery(false);
         let since = Time(at.0.saturating_sub(RECOVERY.as_nanos() as u64));
         let Some((to, Ok(outcome))) = rpc.ended else { continue };
         let caller = rpc.record.caller;
         let held = blocked.iter().any(|w| w.overlaps(callee, at, deadline));
-        let ended_early = h.facts[to].at <= deadline || rpc.record.wait == Wait::None;
+        let ended_early = h.entries[to].at <= deadline || rpc.record.wait == Wait::None;
         let exemption = (!stay_in_common_view(h, caller, callee, since, deadline))
             .then_some(Exemption::SeparatedMembers);
         let exemption = exemption.or(held.then_some(Exemption::Backpressure));
@@ -231,7 +231,7 @@ fn responses_arrive(
             let status = &r.status;
             matches!(status, Status::Answered(_) | Status::Failed(_) | Status::NoSuchMethod)
         };
-        let received = outcome.rows.iter().any(|r| r.member == *m && arrived(r));
+        let received = outcome.responses.iter().any(|r| r.member == *m && arrived(r));
         // A missing response proves nothing if the RPC or the run ended before the deadline.
         if !received && (ended_early || !run_lasted_until(h, deadline)) {
             continue;
@@ -249,9 +249,9 @@ fn responses_arrive(
 fn stay_in_common_view(h: &History, a: Incarnation, b: Incarnation, from: Time, to: Time) -> bool {
     [(a, b), (b, a)].into_iter().all(|(own, other)| {
         let views = h.views_of(own);
-        let changes = views.iter().any(|(i, _)| (from..=to).contains(&h.facts[*i].at));
-        let leaves = h.departure_of(own).is_some_and(|i| h.facts[i].at <= to);
-        let before = views.iter().rev().find(|(i, _)| h.facts[*i].at < from);
+        let changes = views.iter().any(|(i, _)| (from..=to).contains(&h.entries[*i].at));
+        let leaves = h.departure_of(own).is_some_and(|i| h.entries[i].at <= to);
+        let before = views.iter().rev().find(|(i, _)| h.entries[*i].at < from);
         !changes && !leaves && before.is_some_and(|(_, v)| v.contains(h.id(other)))
     })
 }
@@ -272,7 +272,7 @@ fn completes_at_rest(h: &History, conditions: &Conditions, c: &Rpc<'_>) -> Optio
         return None;
     }
     let all_rows = |is: fn(&Status) -> bool| match c.ended {
-        Some((_, Ok(o))) => o.rows.iter().all(|r| is(&r.status)),
+        Some((_, Ok(o))) => o.responses.iter().all(|r| is(&r.status)),
         _ => false,
     };
     let all = all_rows(has_taken_effect);

@@ -47,7 +47,7 @@ fn end_at(h: &mut History, moment: Time, op: OpId, rows: &[(Incarnation, Status)
         member: id(*process),
         status: status.clone(),
     };
-    let outcome = CallOutcome { rows: rows.iter().map(row).collect() };
+    let outcome = CallOutcome { responses: rows.iter().map(row).collect() };
     let caller = h.calls[rpc_index(op) as usize].caller;
     let event = EventKind::RpcEnded(op, Ok(outcome));
     push_at(h, moment, Some(caller), event);
@@ -66,7 +66,7 @@ const TIMED_OUT: Status = Status::TimedOut { sent: true };
 
 #[test]
 fn rpc_with_all_responses_passes() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     let op = call(&mut h, A, None, Wait::All);
     for process in [A, B, C] {
         execute(&mut h, process, op, ResponseKind::Value);
@@ -78,7 +78,7 @@ fn rpc_with_all_responses_passes() {
 #[test]
 fn late_rpc_violates_j1() {
     for (ended, violates) in [(2, false), (3, true)] {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let op = call(&mut h, A, Some(&[B]), Wait::All);
         end_at(&mut h, at(ended), op, &[(B, TIMED_OUT)]);
         assert_eq!(found(&h) == ["J1"], violates, "{ended} s");
@@ -88,7 +88,7 @@ fn late_rpc_violates_j1() {
 #[test]
 fn rpc_on_a_slow_host_may_be_two_turns_late() {
     for (late, violates) in [(380, false), (700, true)] {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let again = Incarnation(3);
         push(&mut h, A, EventKind::Slowed(Duration::from_millis(200)));
         h.add_incarnation(crate::network::Host(A.0), "A.2".into(), id(again));
@@ -101,13 +101,13 @@ fn rpc_on_a_slow_host_may_be_two_turns_late() {
 
 #[test]
 fn pending_rpc_of_a_running_caller_violates_j1() {
-    let frozen = EventKind::Frozen(true);
+    let frozen = EventKind::Paused(true);
     for (event, violates) in [
         (EventKind::Network("on".into()), true),
         (EventKind::Died { power_off: false }, false),
         (frozen, false),
     ] {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         call(&mut h, A, Some(&[B]), Wait::All);
         push_at(&mut h, at(1), Some(A), event);
         push_at(&mut h, at(9), None, EventKind::Network("on".into()));
@@ -117,7 +117,7 @@ fn pending_rpc_of_a_running_caller_violates_j1() {
 
 #[test]
 fn rpc_pending_after_leave_violates_j1() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     call(&mut h, A, Some(&[B]), Wait::All);
     push(&mut h, A, EventKind::LeaveRequested);
     push(&mut h, A, EventKind::Left { confirmed: true });
@@ -150,7 +150,7 @@ fn wrong_target_status_violates_j2() {
         (None, unsent.clone(), 2, true),
         (Some(ResponseKind::Value), unsent, 2, false),
     ] {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let op = call(&mut h, A, Some(&[B]), Wait::All);
         given.into_iter().for_each(|g| execute(&mut h, B, op, g));
         let moment = if when == 0 { now(&h) } else { at(when) };
@@ -174,7 +174,7 @@ fn wrong_duplicate_or_missing_targets_violate_j2() {
         (Some(&[C, B]), &[B, C], false),
         (Some(&[B]), &[C], false),
     ] {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let op = call(&mut h, A, to, Wait::All);
         of.iter().for_each(|process| execute(&mut h, *process, op, ResponseKind::Value));
         end(&mut h, op, &rows(of, op));
@@ -185,7 +185,7 @@ fn wrong_duplicate_or_missing_targets_violate_j2() {
 #[test]
 fn refused_rpc_violates_j2_unless_caller_is_leaving() {
     for leaves in [true, false] {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         if leaves {
             push(&mut h, A, EventKind::LeaveRequested);
         }
@@ -199,7 +199,7 @@ fn refused_rpc_violates_j2_unless_caller_is_leaving() {
 /// A sends an RPC to B and C. C responds, and the next view removes B or, with `merge`, brings it
 /// back from another partition.
 fn without_b(merge: bool) -> (History, OpId) {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     let op = call(&mut h, A, Some(&[B, C]), Wait::All);
     execute(&mut h, C, op, ResponseKind::Value);
     if merge {
@@ -235,7 +235,7 @@ fn response_after_exclusion_violates_j3() {
 
 #[test]
 fn rpc_outliving_all_targets_violates_j3() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     let op = call(&mut h, A, Some(&[B]), Wait::All);
     install(&mut h, A, 4, A, &[A, C]);
     end_at(&mut h, at(1), op, &[(B, Status::Left)]);
@@ -251,7 +251,7 @@ fn rpc_ended_early_by_an_error_violates_j4() {
         (Wait::Majority, [ResponseKind::Value, ResponseKind::Error], false),
         (Wait::All, [ResponseKind::Value, ResponseKind::Value], false),
     ] {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let op = call(&mut h, A, None, wait);
         let mut rows = Vec::new();
         for (process, g) in [A, B].into_iter().zip(given) {
@@ -272,7 +272,7 @@ fn rpc_ended_early_by_an_error_violates_j4() {
 
 #[test]
 fn duplicate_execution_violates_j5() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     let op = call(&mut h, A, Some(&[B]), Wait::All);
     execute(&mut h, B, op, ResponseKind::Value);
     execute(&mut h, B, op, ResponseKind::Value);
@@ -282,7 +282,7 @@ fn duplicate_execution_violates_j5() {
 
 #[test]
 fn execution_by_non_target_violates_j5() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     let op = call(&mut h, A, Some(&[B]), Wait::All);
     execute(&mut h, B, op, ResponseKind::Value);
     execute(&mut h, C, op, ResponseKind::Value);
@@ -299,7 +299,7 @@ fn joining_member_may_execute_only_rpcs_to_all() {
         (Some(&[A]), false),
         (Some(&[B, C]), false),
     ] {
-        let mut h = trio();
+        let mut h = three_started_nodes();
         for process in [A, B] {
             install(&mut h, process, 3, A, &[A, B]);
         }
@@ -322,7 +322,7 @@ fn joining_member_may_execute_only_rpcs_to_all() {
 #[test]
 fn lost_response_violates_j5() {
     for (given_after, violates) in [(Duration::ZERO, true), (Duration::from_secs(11), false)] {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let began = at(20);
         push_at(&mut h, began, None, EventKind::Network("on".into()));
         let op = call(&mut h, A, Some(&[B]), Wait::All);
@@ -346,7 +346,7 @@ fn missing_nested_response_at_rest_violates_j6() {
 }
 
 fn unanswered_at_rest(behaviour: RpcBehaviour) -> Vec<&'static str> {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     phase(&mut h, Phase::FinalRound);
     let op = call_with(&mut h, A, Some(&[B]), Wait::All, behaviour);
     end_at(&mut h, at(2), op, &[(B, TIMED_OUT)]);

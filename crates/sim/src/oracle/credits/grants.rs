@@ -21,10 +21,10 @@ pub(super) type Grants = BTreeMap<(Pool, Uuid, Uuid), Vec<Grant>>;
 
 /// Matches each credit that a sender applied with an unused grant of the same size, in any order,
 /// because the network may reorder grants. Credit without a matching grant is a violation.
-pub(super) fn pair_up(h: &History) -> (Grants, Vec<Violation>) {
+pub(super) fn match_grants(h: &History) -> (Grants, Vec<Violation>) {
     let mut grants = Grants::new();
     let mut found = Vec::new();
-    for f in &h.facts {
+    for f in &h.entries {
         let Some(incarnation) = f.incarnation else { continue };
         let local = h.id(incarnation);
         match &f.event {
@@ -63,13 +63,13 @@ pub(super) fn from_non_members(h: &History) -> Vec<Violation> {
         let views: BTreeMap<ViewId, _> =
             h.views_of(incarnation).into_iter().map(|(_, v)| (v.id, v)).collect();
         let mut current = None;
-        for (_, f) in h.facts_of(incarnation) {
+        for (_, f) in h.entries_of(incarnation) {
             match &f.event {
                 // The current view is taken from the layers' trace, not from the application's view
-                // event. Within a turn (one event-loop iteration), all facts of the layers are
+                // event. Within an event-loop iteration, all history entries of the layers are
                 // recorded before those of the application, so only the trace is in the right order
                 // relative to the credit.
-                EventKind::Trace(Trace::ViewPassed { view, .. }) => {
+                EventKind::Trace(Trace::ViewReachedLayer { view, .. }) => {
                     current = views.get(view).or(current)
                 }
                 EventKind::Trace(Trace::Credited { from, pool, bytes })

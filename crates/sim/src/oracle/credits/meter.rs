@@ -4,9 +4,9 @@
 //! The traffic is taken from the stack's trace, because it includes RPCs, state transfers and total
 //! order messages, whose sizes applications do not know.
 //!
-//! All events of one turn (one event-loop iteration) have the same time. Traffic in the turn in
-//! which an account is opened may therefore precede or follow the opening, and the checks allow for
-//! both.
+//! All events of one event-loop iteration have the same time. Traffic in the event-loop iteration
+//! in which an account is opened may therefore precede or follow the opening, and the checks allow
+//! for both.
 
 use super::super::{Violation, tally};
 use crate::connections::Incarnation;
@@ -17,7 +17,7 @@ use rgroups_core::{Pool, Time, Trace, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The minimum cost of a message between rgroups members, in bytes.
-pub(super) const COST_FLOOR: u64 = 128;
+pub(super) const MIN_MESSAGE_COST: u64 = 128;
 
 /// The protocols that wrap application data in messages of their own.
 const WRAPPING_PROTOCOLS: [ProtId; 6] = [
@@ -50,7 +50,7 @@ struct SentCharge<'a> {
 
 /// All metered traffic of a run.
 #[derive(Debug)]
-pub(super) struct Meter<'a> {
+pub(super) struct FlowControlTraffic<'a> {
     h: &'a History,
     /// Admitted messages, by sender and destination.
     sent_charges: BTreeMap<(Incarnation, Option<Uuid>), Vec<SentCharge<'a>>>,
@@ -58,15 +58,15 @@ pub(super) struct Meter<'a> {
     counted_charges: BTreeMap<(Pool, Uuid, Incarnation), Vec<Charge>>,
 }
 
-impl<'a> Meter<'a> {
+impl<'a> FlowControlTraffic<'a> {
     pub(super) fn new(h: &'a History) -> Self {
         let mut meter = Self { h, sent_charges: BTreeMap::new(), counted_charges: BTreeMap::new() };
         // Only the first fragment carries the headers of the whole message, so remember the ids of
         // wrapped messages in order to classify their later fragments.
         let mut wrapped_ids = BTreeSet::new();
-        for f in &h.metered {
+        for f in &h.flow_control_entries {
             let Some(incarnation) = f.incarnation else { continue };
-            let charge = |bytes: u64| Charge { at: f.at, cost: bytes.max(COST_FLOOR) };
+            let charge = |bytes: u64| Charge { at: f.at, cost: bytes.max(MIN_MESSAGE_COST) };
             match &f.event {
                 EventKind::Trace(Trace::Admitted(message)) => {
                     let original = message.fragment_of.map(|id| (incarnation, id));
@@ -117,9 +117,9 @@ impl<'a> Meter<'a> {
         self.sent_charges(pool, from, to).map(|d| d.charge)
     }
 
-    /// Returns the part of [`Meter::sent`] that does not belong to RPCs, state transfers or total
-    /// order.
-    pub(super) fn plain(
+    /// Returns the part of [`FlowControlTraffic::sent`] that does not belong to RPCs, state
+    /// transfers or total order.
+    pub(super) fn unwrapped(
         &self,
         pool: Pool,
         from: Incarnation,

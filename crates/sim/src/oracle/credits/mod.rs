@@ -5,23 +5,23 @@
 //! up the account's balance, and the receiver grants the credit back as its application reads. A
 //! run is *at rest* once faults and sends have ended and no message is in flight.
 
-mod epochs;
+mod conservation;
 mod grants;
-mod ledger;
 mod meter;
-mod rest;
+mod send_costs;
 #[cfg(test)]
 mod tests;
+mod view_changes;
 
 use super::{Conditions, Violation, exclusions, tally};
 use crate::connections::Incarnation;
-use crate::history::{EventKind, Fact, History, Phase};
+use crate::history::{EventKind, History, HistoryEntry, Phase};
+use conservation::AccountEnds;
 use grants::Grants;
-use ledger::Ledger;
-use meter::Meter;
-use rest::AccountEnds;
+use meter::FlowControlTraffic;
 use rgroups_core::stack::query::CreditAccount;
 use rgroups_core::{Pool, Time, Uuid, View};
+use send_costs::SendCosts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -32,20 +32,20 @@ use std::sync::Arc;
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
-    for f in &h.facts {
+    for f in &h.entries {
         if let (Some(incarnation), EventKind::Credits(pool, accounts)) = (f.incarnation, &f.event) {
             found.extend(within_bounds(h, c, incarnation, *pool, accounts, f.at));
         }
     }
     found.extend(receiver_memory(h, c));
-    let meter = Meter::new(h);
+    let meter = FlowControlTraffic::new(h);
     found.extend(meter.protocol_traffic());
-    let (grants, unpaired) = grants::pair_up(h);
+    let (grants, unpaired) = grants::match_grants(h);
     found.extend(unpaired);
     found.extend(grants::from_non_members(h));
-    found.extend(epochs::check(h, &meter));
-    if let Some(rest) = h.phase(Phase::AtRest) {
-        found.extend(at_rest(h, &Ledger::new(h, c), &meter, &grants, rest));
+    found.extend(view_changes::check(h, &meter));
+    if let Some(at_rest_index) = h.phase(Phase::AtRest) {
+        found.extend(at_rest(h, &SendCosts::new(h, c), &meter, &grants, at_rest_index));
     }
     found
 }
@@ -94,7 +94,7 @@ fn receiver_memory(h: &History, c: &Conditions) -> Vec<Violation> {
         .filter(|(.., from, bytes, exempt)| tally::violates("E7", *bytes <= limit(*from), *exempt));
     over.map(|(i, incarnation, from, bytes, _)| {
         let limit = limit(from);
-        let (name, from, at) = (h.name(incarnation), h.name_of(from), h.facts[i].at);
+        let (name, from, at) = (h.name(incarnation), h.name_of(from), h.entries[i].at);
         let text = format!("{name} at {at}: {bytes} unread bytes from {from}, limit {limit}");
         Violation::new("E7", text)
     })
@@ -105,23 +105,27 @@ fn receiver_memory(h: &History, c: &Conditions) -> Vec<Violation> {
 /// accounts (E3), lost credit (E4) and credit used by protocol messages (E6).
 fn at_rest(
     h: &History,
-    ledger: &Ledger<'_>,
-    meter: &Meter<'_>,
+    send_costs: &SendCosts<'_>,
+    meter: &FlowControlTraffic<'_>,
     grants: &Grants,
-    rest: usize,
+    at_rest_index: usize,
 ) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut accounts: BTreeMap<(Pool, Incarnation, Incarnation), CreditAccount> = BTreeMap::new();
     let mut sampled: BTreeSet<(Pool, Incarnation)> = BTreeSet::new();
-    for Fact { incarnation, event, .. } in &h.facts[rest..] {
+    for HistoryEntry { incarnation, event, .. } in &h.entries[at_rest_index..] {
         let (Some(incarnation), EventKind::Credits(pool, list)) = (incarnation, event) else {
             continue;
         };
         if !sampled.insert((*pool, *incarnation)) {
             continue;
         }
-        let view =
-            h.views_of(*incarnation).into_iter().rev().find(|(i, _)| *i < rest).map(|(_, v)| v);
+        let view = h
+            .views_of(*incarnation)
+            .into_iter()
+            .rev()
+            .find(|(i, _)| *i < at_rest_index)
+            .map(|(_, v)| v);
         found.extend(accounts_match_view(h, *incarnation, *pool, list, view));
         for a in list {
             if let Some(peer) = h.incarnation_of(a.peer) {
@@ -133,7 +137,7 @@ fn at_rest(
         let (pool, sender, receiver) = (*pool, *sender, *receiver);
         let Some(at_receiver) = accounts.get(&(pool, receiver, sender)) else { continue };
         let pair = AccountEnds { pool, sender, receiver, at_sender, at_receiver };
-        found.extend(rest::check(h, ledger, meter, grants, &pair, rest));
+        found.extend(conservation::check(h, send_costs, meter, grants, &pair, at_rest_index));
     }
     found
 }

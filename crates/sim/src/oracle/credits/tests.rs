@@ -40,8 +40,8 @@ fn sample_full(h: &mut History, at: Incarnation) {
     sample(h, at, A, |_| {});
 }
 
-fn trace(h: &mut History, at: Incarnation, fact: Trace) {
-    push(h, at, EventKind::Trace(fact));
+fn trace(h: &mut History, at: Incarnation, entry: Trace) {
+    push(h, at, EventKind::Trace(entry));
 }
 
 fn grant(h: &mut History, at: Incarnation, to: Incarnation, bytes: u64) {
@@ -60,9 +60,13 @@ fn multicast(h: &mut History, from: Incarnation, size: usize) -> MessageId {
     m
 }
 
-fn meter(h: &mut History, at: Incarnation, fact: Trace) {
-    let time = h.facts.last().expect("a started run").at;
-    h.metered.push(Fact { at: time, incarnation: Some(at), event: EventKind::Trace(fact) });
+fn meter(h: &mut History, at: Incarnation, entry: Trace) {
+    let time = h.entries.last().expect("a started run").at;
+    h.flow_control_entries.push(HistoryEntry {
+        at: time,
+        incarnation: Some(at),
+        event: EventKind::Trace(entry),
+    });
 }
 
 /// Records that flow control admitted a multicast with these headers.
@@ -79,7 +83,7 @@ fn count(h: &mut History, at: Incarnation, from: Incarnation, bytes: u64) {
 /// Returns a history in which A makes an RPC, and a merge then restarts the accounts between A and
 /// B.
 fn merged_after_an_rpc() -> History {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     push(&mut h, A, EventKind::RpcStarted(OpId(1)));
     admit(&mut h, A, 300, &[ProtId::REQUEST_CORRELATOR]);
     count(&mut h, B, A, 300);
@@ -110,7 +114,7 @@ fn found(h: &History) -> Vec<&'static str> {
 
 #[test]
 fn full_accounts_pass() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     phase(&mut h, Phase::AtRest);
     for incarnation in [A, B, C] {
         sample_full(&mut h, incarnation);
@@ -120,14 +124,14 @@ fn full_accounts_pass() {
 
 #[test]
 fn balance_above_maximum_violates_e1() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     sample(&mut h, A, B, |a| a.balance = 1_001);
     assert_eq!(found(&h), ["E1"]);
 }
 
 #[test]
 fn duplicated_credit_violates_e2() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     come_to_rest(&mut h);
     sample_full(&mut h, A);
     sample(&mut h, B, A, |a| a.ungranted = 1);
@@ -136,7 +140,7 @@ fn duplicated_credit_violates_e2() {
 
 #[test]
 fn excess_credit_is_bounded_by_traffic_in_flight() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     let crossing = multicast(&mut h, A, 300);
     merge(&mut h, A, 5);
     merge(&mut h, B, 5);
@@ -144,38 +148,38 @@ fn excess_credit_is_bounded_by_traffic_in_flight() {
     count(&mut h, B, A, 300);
     come_to_rest(&mut h);
     sample_full(&mut h, A);
-    let end = h.facts.len();
+    let end = h.entries.len();
     sample(&mut h, B, A, |a| a.ungranted = 300);
     assert!(found(&h).is_empty());
-    h.facts.truncate(end);
+    h.entries.truncate(end);
     sample(&mut h, B, A, |a| a.ungranted = 301);
     assert_eq!(found(&h), ["E2"]);
 }
 
 #[test]
 fn extra_or_missing_account_violates_e3() {
-    let mut h = trio();
+    let mut h = three_started_nodes();
     install(&mut h, A, 1, A, &[A]);
     phase(&mut h, Phase::AtRest);
     push(&mut h, A, EventKind::Credits(MULTICAST, vec![account(A), account(B)]));
     assert_eq!(found(&h), ["E3"]);
-    h.facts.pop();
+    h.entries.pop();
     push(&mut h, A, EventKind::Credits(MULTICAST, Vec::new()));
     assert_eq!(found(&h), ["E3"]);
 }
 
 #[test]
 fn lost_credit_violates_e4() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     let m = multicast(&mut h, A, 300);
     for incarnation in [A, B, C] {
         count(&mut h, incarnation, A, 300);
         deliver(&mut h, incarnation, m);
     }
     phase(&mut h, Phase::AtRest);
-    let end = h.facts.len();
+    let end = h.entries.len();
     for ungranted_bytes in [300, 299] {
-        h.facts.truncate(end);
+        h.entries.truncate(end);
         sample(&mut h, A, B, |a| (a.balance, a.charged) = (700, 300));
         sample(&mut h, B, A, |a| a.ungranted = ungranted_bytes);
         assert_eq!(found(&h), if ungranted_bytes == 300 { vec![] } else { vec!["E4"] });
@@ -184,7 +188,7 @@ fn lost_credit_violates_e4() {
 
 #[test]
 fn lost_grant_does_not_violate_e4() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     let m = multicast(&mut h, A, 300);
     deliver(&mut h, B, m);
     grant(&mut h, B, A, 300);
@@ -196,13 +200,13 @@ fn lost_grant_does_not_violate_e4() {
 
 #[test]
 fn partly_used_new_account_violates_e5() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     let m = multicast(&mut h, A, 300);
     deliver(&mut h, B, m);
     merge(&mut h, A, 5);
     sample(&mut h, A, B, |a| a.balance = 700);
     assert_eq!(found(&h), ["E5"], "the sender's end");
-    h.facts.pop();
+    h.entries.pop();
     merge(&mut h, B, 5);
     sample(&mut h, B, A, |a| a.ungranted = 300);
     assert_eq!(found(&h), ["E5"], "the receiver's end");
@@ -210,18 +214,18 @@ fn partly_used_new_account_violates_e5() {
 
 #[test]
 fn waiting_for_a_departed_member_violates_e5() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     let m = send(&mut h, A, Some(C));
-    let resolved = h.facts.pop();
+    let resolved = h.entries.pop();
     install(&mut h, A, 4, A, &[A, B]);
     assert_eq!(found(&h), ["E5"]);
-    h.facts.extend(resolved);
+    h.entries.extend(resolved);
     assert!(found(&h).is_empty(), "#{} ended immediately", m.0);
 }
 
 #[test]
 fn charged_protocol_message_violates_e6() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     let m = multicast(&mut h, A, 300);
     deliver(&mut h, B, m);
     admit(&mut h, A, 200, &[]);
@@ -233,7 +237,7 @@ fn charged_protocol_message_violates_e6() {
 
 #[test]
 fn admitted_protocol_header_violates_e6() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     admit(&mut h, A, 0, &[ProtId::GMS]);
     assert_eq!(found(&h), ["E6"]);
 }
@@ -270,7 +274,7 @@ fn message_counted_twice_is_not_drift() {
 #[test]
 fn only_messages_before_account_start_may_be_uncounted() {
     for early in [true, false] {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         merge(&mut h, A, 5);
         if early {
             multicast(&mut h, A, 300);
@@ -288,16 +292,16 @@ fn only_messages_before_account_start_may_be_uncounted() {
 
 #[test]
 fn too_many_unread_bytes_violate_e7() {
-    let mut h = together();
-    push(&mut h, A, EventKind::Unread(vec![(id(B), 6_000)]));
+    let mut h = three_members_in_one_view();
+    push(&mut h, A, EventKind::UnreadBytes(vec![(id(B), 6_000)]));
     assert!(found(&h).is_empty());
-    push(&mut h, A, EventKind::Unread(vec![(id(B), 6_001)]));
+    push(&mut h, A, EventKind::UnreadBytes(vec![(id(B), 6_001)]));
     assert_eq!(found(&h), ["E7"]);
 }
 
 #[test]
 fn grant_applied_twice_violates_e9() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     grant(&mut h, B, A, 300);
     credit(&mut h, A, B, 300);
     assert!(found(&h).is_empty());
@@ -307,9 +311,9 @@ fn grant_applied_twice_violates_e9() {
 
 #[test]
 fn credit_from_non_member_violates_e9() {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     install(&mut h, A, 4, A, &[A, B]);
-    trace(&mut h, A, Trace::ViewPassed { layer: 10, view: view(4, A, &[A, B]).id });
+    trace(&mut h, A, Trace::ViewReachedLayer { layer: 10, view: view(4, A, &[A, B]).id });
     grant(&mut h, C, A, 300);
     credit(&mut h, A, C, 300);
     assert_eq!(found(&h), ["E9"]);

@@ -14,7 +14,7 @@ use super::faults::{FaultKind, Faults};
 use super::transfers::Transfers;
 use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::{EventKind, Fact, History, MessageId};
+use crate::history::{EventKind, History, HistoryEntry, MessageId};
 use crate::network::Host;
 use rgroups_core::types::capabilities;
 use rgroups_core::{Duration, OpResult, Time, Trace, Uuid, View, ViewId};
@@ -26,7 +26,7 @@ struct Transition {
     incarnation: Incarnation,
     from: Arc<View>,
     to: Arc<View>,
-    /// The position at which the member installed `to`.
+    /// The history index at which the member installed `to`.
     at: usize,
     /// The time at which the wait for `to` began; see [`waited_since`].
     waited_since: Time,
@@ -65,7 +65,7 @@ const RECOVERY: Duration = Duration::from_secs(2);
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let run = TailChecker::of(h, false);
-    [run.disagreements(), run.false_events()].concat()
+    [run.disagreements(), run.false_alarms()].concat()
 }
 
 /// Checks that the survivors delivered the same tails.
@@ -74,16 +74,16 @@ pub(super) fn check_deliveries(h: &History, c: &Conditions) -> Vec<Violation> {
 }
 
 /// Checks that no `FlushIncomplete` event was raised without cause. In `h`, each view must be at
-/// the position at which the stack installed it, not where the application saw it.
+/// the history index at which the stack installed it, not where the application saw it.
 pub(super) fn check_events(h: &History, c: &Conditions) -> Vec<Violation> {
-    TailChecker::of(h, c.ordered).false_events()
+    TailChecker::of(h, c.ordered).false_alarms()
 }
 
 /// The data about a run that the checks need.
 struct TailChecker<'a> {
     h: &'a History,
     transitions: Vec<Transition>,
-    /// The position at which each message was handed to the stack.
+    /// The history index at which each message was handed to the stack.
     sent: BTreeMap<MessageId, usize>,
     transfers: Transfers,
     faults: Faults,
@@ -112,7 +112,7 @@ impl<'a> TailChecker<'a> {
     }
 
     /// Returns all transitions into the same view as `p`, including `p`.
-    fn together(&self, p: &Transition) -> Vec<&Transition> {
+    fn transitions_into_same_view(&self, p: &Transition) -> Vec<&Transition> {
         self.transitions.iter().filter(|q| q.to.id == p.to.id).collect()
     }
 
@@ -120,7 +120,10 @@ impl<'a> TailChecker<'a> {
         let mut found = Vec::new();
         for p in &self.transitions {
             for s in p.from.without(&p.to) {
-                let others = self.together(p).into_iter().filter(|q| q.incarnation < p.incarnation);
+                let others = self
+                    .transitions_into_same_view(p)
+                    .into_iter()
+                    .filter(|q| q.incarnation < p.incarnation);
                 found.extend(others.filter_map(|q| self.disagreement(p, q, s)));
             }
         }
@@ -128,22 +131,23 @@ impl<'a> TailChecker<'a> {
     }
 
     /// Reports the `FlushIncomplete` events that had no cause.
-    fn false_events(&self) -> Vec<Violation> {
+    fn false_alarms(&self) -> Vec<Violation> {
         let cases = self.transitions.iter().filter_map(|p| {
             let removed = p.from.without(&p.to);
             let is_case =
                 p.incomplete.is_some() || !removed.is_empty() && p.survivors().count() > 1;
             is_case.then_some((p, removed))
         });
-        let discards = self.h.facts.iter().enumerate().filter_map(|(at, f)| {
-            self.false_discard(
+        let discards = self.h.entries.iter().enumerate().filter_map(|(at, f)| {
+            self.false_discard_alarm(
                 f.incarnation?,
                 at,
                 self.h.incarnation_of(discarded_tail(&f.event)?)?,
             )
         });
-        let events =
-            cases.filter_map(|(p, removed)| self.false_event(p, removed, &self.together(p)));
+        let events = cases.filter_map(|(p, removed)| {
+            self.false_alarm(p, removed, &self.transitions_into_same_view(p))
+        });
         events.chain(discards).collect()
     }
 
@@ -154,7 +158,9 @@ impl<'a> TailChecker<'a> {
             return None;
         }
         let sender = h.incarnation_of(s)?;
-        let since = start(h, p, sender).zip(start(h, q, sender)).map(|(a, b)| a.max(b));
+        let since = required_from_index(h, p, sender)
+            .zip(required_from_index(h, q, sender))
+            .map(|(a, b)| a.max(b));
         let difference = self.difference(p, q, sender, since.unwrap_or(0), true);
         let reported = |p: &Transition| {
             let mut of = p.incomplete.iter().flat_map(|flush_event| &flush_event.of);
@@ -166,21 +172,22 @@ impl<'a> TailChecker<'a> {
         // A difference is exempt if the two members cannot repair tails for each other, if one
         // reported the tail as incomplete, if they were separated, or if the sequencer explains
         // it.
-        let exemption = if !capabilities::share_tails(h.id(p.incarnation), h.id(q.incarnation)) {
-            Some(Exemption::NoTailRepair)
-        } else if reported(p) || reported(q) {
-            Some(Exemption::UnknownTail)
-        } else if since.is_none() || !had_in_view(p, q) && !had_in_view(q, p) {
-            Some(Exemption::SeparatedMembers)
-        } else if difference.is_some_and(|(m, ..)| self.lost_with_sequencer(m, [p, q])) {
-            Some(Exemption::LostSequencerTail)
-        } else if difference.is_some_and(|(.., lacking_member)| {
-            self.lagged_behind_sequencer(if lacking_member == p.incarnation { p } else { q }, s)
-        }) {
-            Some(Exemption::NoTailRepair)
-        } else {
-            None
-        };
+        let exemption =
+            if !capabilities::exchange_tail_reports(h.id(p.incarnation), h.id(q.incarnation)) {
+                Some(Exemption::NoTailRepair)
+            } else if reported(p) || reported(q) {
+                Some(Exemption::FlushIncompleteReported)
+            } else if since.is_none() || !had_in_view(p, q) && !had_in_view(q, p) {
+                Some(Exemption::SeparatedMembers)
+            } else if difference.is_some_and(|(m, ..)| self.lost_with_sequencer(m, [p, q])) {
+                Some(Exemption::LostSequencerTail)
+            } else if difference.is_some_and(|(.., lacking_member)| {
+                self.lagged_behind_sequencer(if lacking_member == p.incarnation { p } else { q }, s)
+            }) {
+                Some(Exemption::NoTailRepair)
+            } else {
+                None
+            };
         let violated = tally::violates("C11a", difference.is_none(), exemption);
         let (m, deliverer, lacking_member) = difference.filter(|_| violated)?;
         let (deliverer, sender, lacking_member) =
@@ -199,7 +206,8 @@ impl<'a> TailChecker<'a> {
         if !self.ordered || capabilities::repairs_tails(h.id(p.incarnation)) || s == sequencer {
             return false;
         }
-        let later = || h.facts_of(p.incarnation).filter(|(i, _)| *i >= p.at).map(|(_, f)| &f.event);
+        let later =
+            || h.entries_of(p.incarnation).filter(|(i, _)| *i >= p.at).map(|(_, f)| &f.event);
         let same_stream = |event: &&EventKind| match event {
             EventKind::View(v) => v.coordinator() == sequencer && !v.is_merge(),
             _ => true,
@@ -210,13 +218,13 @@ impl<'a> TailChecker<'a> {
             }
             _ => false,
         });
-        !caught_up || h.facts_of(p.incarnation).any(|(_, f)| discarded_tail(&f.event) == Some(s))
+        !caught_up || h.entries_of(p.incarnation).any(|(_, f)| discarded_tail(&f.event) == Some(s))
     }
 
     /// Checks a `FlushIncomplete` that `incarnation` raised after a view because it discarded an
     /// ordered message of the removed member `sender`. The event is justified if another member
     /// delivered a message of `sender` that `incarnation` did not.
-    fn false_discard(
+    fn false_discard_alarm(
         &self,
         incarnation: Incarnation,
         at: usize,
@@ -224,25 +232,28 @@ impl<'a> TailChecker<'a> {
     ) -> Option<Violation> {
         let h = self.h;
         let delivered_by = |incarnation: Incarnation| -> BTreeSet<MessageId> {
-            let delivered = h.facts_of(incarnation).filter_map(|(i, f)| match f.event {
+            let delivered = h.entries_of(incarnation).filter_map(|(i, f)| match f.event {
                 EventKind::Delivered { message, .. } => Some(message).filter(|_| i < at),
                 _ => None,
             });
             delivered.collect()
         };
-        let own = delivered_by(incarnation);
+        let local = delivered_by(incarnation);
         let missed = |m: &MessageId| {
             let message = h.message(*m);
-            message.sender == sender && message.to.is_none() && message.ordered && !own.contains(m)
+            message.sender == sender
+                && message.to.is_none()
+                && message.ordered
+                && !local.contains(m)
         };
         let holds = h.all_incarnations().any(|other| delivered_by(other).iter().any(missed));
         // The discarded multicast may be one whose delivery the history does not record, such as an
         // RPC or a map change. The event cannot be refuted if the sender may have sent one.
-        let may_be_hidden = h.facts_of(sender).any(|(_, f)| match &f.event {
+        let may_be_hidden = h.entries_of(sender).any(|(_, f)| match &f.event {
             EventKind::Sent(m) => missed(m) || h.message(*m).sync.is_some(),
             EventKind::RpcStarted(_)
             | EventKind::Map(_)
-            | EventKind::Flushes(..)
+            | EventKind::FlushStarted(..)
             | EventKind::ObjectOpStarted(_) => true,
             _ => false,
         });
@@ -316,17 +327,17 @@ impl<'a> TailChecker<'a> {
 
     /// Checks that the `FlushIncomplete` of `p` had a cause. If `p` has no such event, only records
     /// in the statistics whether an exemption would have excused one for the members in `removed`.
-    fn false_event(
+    fn false_alarm(
         &self,
         p: &Transition,
         removed: Vec<Uuid>,
-        together: &[&Transition],
+        peers: &[&Transition],
     ) -> Option<Violation> {
         let h = self.h;
         let hypothetical =
-            FlushIncompleteEvent { at: h.facts[p.at].at, since: p.waited_since, of: removed };
+            FlushIncompleteEvent { at: h.entries[p.at].at, since: p.waited_since, of: removed };
         let incomplete = p.incomplete.as_ref().unwrap_or(&hypothetical);
-        let holds = p.incomplete.is_none() || self.deliveries_differ(p, incomplete, together);
+        let holds = p.incomplete.is_none() || self.deliveries_differ(p, incomplete, peers);
         tally::violates("C11a/event", holds, self.exemption(p, incomplete)).then(|| {
             let (name, view) = (h.name(p.incarnation), p.to.id.id);
             let text = format!("{name} raised FlushIncomplete before view {view} without cause");
@@ -335,25 +346,29 @@ impl<'a> TailChecker<'a> {
     }
 
     /// Returns the members whose multicasts are in the tails that `incomplete` names.
-    fn authors(&self, p: &Transition, incomplete: &FlushIncompleteEvent) -> Vec<Incarnation> {
+    fn original_senders(
+        &self,
+        p: &Transition,
+        incomplete: &FlushIncompleteEvent,
+    ) -> Vec<Incarnation> {
         let sequencer = self.ordered && incomplete.of.contains(&p.from.coordinator());
-        let authors = if sequencer { &p.from.members[..] } else { &incomplete.of[..] };
-        authors.iter().filter_map(|m| self.h.incarnation_of(*m)).collect()
+        let original_senders = if sequencer { &p.from.members[..] } else { &incomplete.of[..] };
+        original_senders.iter().filter_map(|m| self.h.incarnation_of(*m)).collect()
     }
 
     fn deliveries_differ(
         &self,
         p: &Transition,
         incomplete: &FlushIncompleteEvent,
-        together: &[&Transition],
+        peers: &[&Transition],
     ) -> bool {
         let h = self.h;
-        let pairs = together.iter().flat_map(|a| together.iter().map(move |b| (*a, *b)));
+        let pairs = peers.iter().flat_map(|a| peers.iter().map(move |b| (*a, *b)));
         let mut pairs = pairs.filter(|(a, b)| a.incarnation < b.incarnation);
-        let authors = self.authors(p, incomplete);
+        let original_senders = self.original_senders(p, incomplete);
         pairs.any(|(a, b)| {
-            authors.iter().any(|s| {
-                let since = start(h, a, *s).max(start(h, b, *s));
+            original_senders.iter().any(|s| {
+                let since = required_from_index(h, a, *s).max(required_from_index(h, b, *s));
                 self.difference(a, b, *s, since.unwrap_or(0), false).is_some()
             })
         })
@@ -362,24 +377,24 @@ impl<'a> TailChecker<'a> {
     /// Returns the exemption under which `p` may raise `incomplete` although the survivors
     /// delivered the same messages.
     fn exemption(&self, p: &Transition, incomplete: &FlushIncompleteEvent) -> Option<Exemption> {
-        let (h, own) = (self.h, self.h.id(p.incarnation));
+        let (h, local) = (self.h, self.h.id(p.incarnation));
         let incarnations: Vec<Incarnation> =
             p.survivors().filter_map(|m| h.incarnation_of(m)).collect();
         let timed_out = incomplete.at >= incomplete.since + MIN_REPORT_WAIT;
         if p.survivors().any(|m| !capabilities::is_rgroups(m)) {
             Some(Exemption::JavaMembers)
-        } else if p.survivors().any(|m| p.to.reunites(own, m)) {
+        } else if p.survivors().any(|m| p.to.merges_from_different_views(local, m)) {
             Some(Exemption::TailInMerge)
         } else if timed_out
             && was_unreachable(h, &self.faults, &incarnations, incomplete.since, incomplete.at)
             || self.was_reported_before(p, incomplete, &incarnations)
         {
-            Some(Exemption::UnknownTail)
+            Some(Exemption::FlushIncompleteReported)
         } else if timed_out && self.followed_another_view(p, incomplete, &incarnations) {
             Some(Exemption::ConcurrentViews)
         } else if self.lacks_common_start(p, incomplete, &incarnations) {
             Some(Exemption::TailWithoutCommonStart)
-        } else if self.positions_differ(p, incomplete, &incarnations)
+        } else if self.last_seqnos_differ(p, incomplete, &incarnations)
             || self.merge_replaced_sequencer(p, incomplete)
         {
             Some(Exemption::NoTailRepair)
@@ -421,18 +436,18 @@ impl<'a> TailChecker<'a> {
             incarnations.contains(&q.incarnation)
                 && q.to.id == p.from.id
                 && q.to.is_merge()
-                && self.h.facts[q.at].at >= incomplete.since + MIN_REPORT_WAIT
+                && self.h.entries[q.at].at >= incomplete.since + MIN_REPORT_WAIT
         };
         self.transitions.iter().any(still_merging)
             || (incarnations.iter().copied().chain(self.joined_by_skipped_merge(p)))
-                .any(|q| was_in_rival_view(self.h, q, p, incomplete))
+                .any(|q| was_in_competing_view(self.h, q, p, incomplete))
     }
 
     /// Returns the members that are both in the view that `p` installs and in a merged view that
     /// `p` waited for but never installed. `p` expects tail reports from these members too.
     fn joined_by_skipped_merge(&self, p: &Transition) -> Vec<Incarnation> {
         let waited_for = |id: ViewId| {
-            self.h.facts_of(p.incarnation).take_while(|(i, _)| *i < p.at).any(|(_, f)| {
+            self.h.entries_of(p.incarnation).take_while(|(i, _)| *i < p.at).any(|(_, f)| {
                 matches!(f.event, EventKind::Trace(Trace::TailRepair { view, step: "frozen" }) if view == id)
             })
         };
@@ -454,7 +469,7 @@ impl<'a> TailChecker<'a> {
         let h = self.h;
         // Find when the member began to wait for this particular view. `incomplete.since` may be
         // earlier, because it includes the wait for a superseded view.
-        let announced = h.facts_of(p.incarnation).find_map(|(_, f)| match f.event {
+        let announced = h.entries_of(p.incarnation).find_map(|(_, f)| match f.event {
             EventKind::Trace(Trace::TailRepair { view, step: "frozen" }) if view == p.to.id => {
                 Some(f.at)
             }
@@ -462,19 +477,19 @@ impl<'a> TailChecker<'a> {
         });
         let had_excluded = |sender: &Uuid| {
             let views = h.incarnation_of(*sender).map(|s| h.views_of(s)).unwrap_or_default();
-            let last = views.into_iter().rfind(|(i, _)| Some(h.facts[*i].at) <= announced);
+            let last = views.into_iter().rfind(|(i, _)| Some(h.entries[*i].at) <= announced);
             last.is_some_and(|(_, v)| !v.contains(h.id(p.incarnation)))
         };
         // Windows start at different points only if a survivor joined or merged while messages were
         // being lost. Otherwise a repair fails only by a timeout.
         let started_late = |q: &Incarnation| {
             let views =
-                h.views_of(*q).into_iter().take_while(|(i, _)| h.facts[*i].at <= incomplete.at);
+                h.views_of(*q).into_iter().take_while(|(i, _)| h.entries[*i].at <= incomplete.at);
             let start = views.enumerate().filter(|(n, (_, v))| *n == 0 || v.is_merge()).last();
             start.is_some_and(|(_, (i, _))| {
                 self.link_outages
                     .iter()
-                    .any(|c| c.0 <= h.facts[i].at && c.1 + RECOVERY >= h.facts[i].at)
+                    .any(|c| c.0 <= h.entries[i].at && c.1 + RECOVERY >= h.entries[i].at)
             })
         };
         let may_fail = incomplete.at >= incomplete.since + MIN_REPORT_WAIT
@@ -498,35 +513,35 @@ impl<'a> TailChecker<'a> {
             && p.to.is_merge()
             && p.to.contains(sequencer)
             && (p.to.coordinator() != sequencer
-                || p.to.reunites(self.h.id(p.incarnation), sequencer))
+                || p.to.merges_from_different_views(self.h.id(p.incarnation), sequencer))
             && incomplete.of.contains(&sequencer)
     }
 
     /// Returns whether survivors that keep no copies stopped at different seqnos of a removed
     /// member. Seqnos also count multicasts that are not recorded as deliveries, such as fragments
     /// and RPCs.
-    fn positions_differ(
+    fn last_seqnos_differ(
         &self,
         p: &Transition,
         incomplete: &FlushIncompleteEvent,
         incarnations: &[Incarnation],
     ) -> bool {
-        let position = |incarnation: Incarnation, member: Uuid| {
-            let before = self.h.facts_of(incarnation).take_while(|(_, f)| f.at <= incomplete.at);
-            let positions = before.filter_map(|(_, f)| match &f.event {
-                EventKind::Trace(Trace::TailPosition { view, of, delivered, ahead })
+        let last_seqnos = |incarnation: Incarnation, member: Uuid| {
+            let before = self.h.entries_of(incarnation).take_while(|(_, f)| f.at <= incomplete.at);
+            let reported_seqnos = before.filter_map(|(_, f)| match &f.event {
+                EventKind::Trace(Trace::DeliveryStoppedAt { view, of, delivered, ahead })
                     if *of == member && view.id > p.from.id.id =>
                 {
                     Some((*delivered, ahead))
                 }
                 _ => None,
             });
-            positions.last()
+            reported_seqnos.last()
         };
         incomplete.of.iter().any(|member| {
-            let positions =
-                incarnations.iter().filter_map(|incarnation| position(*incarnation, *member));
-            positions.collect::<BTreeSet<_>>().len() > 1
+            let reported_seqnos =
+                incarnations.iter().filter_map(|incarnation| last_seqnos(*incarnation, *member));
+            reported_seqnos.collect::<BTreeSet<_>>().len() > 1
         })
     }
 }
@@ -559,10 +574,10 @@ pub(super) fn was_unreachable(
     until: Time,
 ) -> bool {
     let departed =
-        |process: &Incarnation| h.departure_of(*process).is_some_and(|i| h.facts[i].at <= until);
+        |process: &Incarnation| h.departure_of(*process).is_some_and(|i| h.entries[i].at <= until);
     let overlaps = |from: Time, to: Time| from <= until && to + RECOVERY >= since;
     let stopped = faults.spans().iter().any(|s| {
-        matches!(s.kind, FaultKind::Frozen | FaultKind::Slow)
+        matches!(s.kind, FaultKind::Paused | FaultKind::Slow)
             && s.of.is_some_and(|process| members.contains(&process))
             && overlaps(s.from, s.to)
     });
@@ -577,41 +592,41 @@ pub(super) fn was_unreachable(
 /// `incarnation` began to wait for an earlier pending view that `view` superseded. The trace step
 /// "frozen" marks the start of a wait.
 ///
-/// Only facts before `end` are considered. `entered` is the position at which `incarnation`
-/// installed its previous view.
+/// Only history entries before `end` are considered. `previous_view_index` is the history index at
+/// which `incarnation` installed its previous view.
 pub(super) fn waited_since(
     h: &History,
     incarnation: Incarnation,
     view: ViewId,
-    entered: usize,
+    previous_view_index: usize,
     end: usize,
 ) -> Time {
-    let began = |(n, f): &(usize, &Fact)| match &f.event {
+    let began = |(n, f): &(usize, &HistoryEntry)| match &f.event {
         EventKind::Trace(Trace::TailRepair { view: pending, step: "frozen" }) => {
-            *pending == view || f.incarnation == Some(incarnation) && *n > entered
+            *pending == view || f.incarnation == Some(incarnation) && *n > previous_view_index
         }
         _ => false,
     };
-    h.facts[..end].iter().enumerate().find(began).map_or(h.facts[end].at, |(_, f)| f.at)
+    h.entries[..end].iter().enumerate().find(began).map_or(h.entries[end].at, |(_, f)| f.at)
 }
 
 /// Returns whether any member raised `FlushIncomplete`.
 #[must_use]
 pub(crate) fn any_flush_incomplete(h: &History) -> bool {
-    h.facts.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. })))
+    h.entries.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. })))
 }
 
 /// Returns whether the survivor `q` was following a competing view while the member of `p` waited
 /// for its report. That is the case if:
 /// - `q` was in a view that does not contain that member, or
 /// - during a partition, `q` installed or waited for a view of another coordinator.
-fn was_in_rival_view(
+fn was_in_competing_view(
     h: &History,
     q: Incarnation,
     p: &Transition,
     incomplete: &FlushIncompleteEvent,
 ) -> bool {
-    let own = h.id(p.incarnation);
+    let local = h.id(p.incarnation);
     let member = |host: Host| {
         p.from
             .members
@@ -620,31 +635,35 @@ fn was_in_rival_view(
             .any(|process| h.incarnations[process.0].host == host)
     };
     // The partition must overlap the wait, or the arrival of the other coordinator's view.
-    let is_partitioned = |rival: Time| {
+    let is_partitioned = |competing_view_time: Time| {
         link_outages(h).into_iter().any(|(from, to, a, b)| {
-            from <= incomplete.at && to >= incomplete.since.min(rival) && member(a) && member(b)
+            from <= incomplete.at
+                && to >= incomplete.since.min(competing_view_time)
+                && member(a)
+                && member(b)
         })
     };
     let views = h.views_of(q);
-    let end_of = |i: usize| views.get(i + 1).map_or(Time(u64::MAX), |(at, _)| h.facts[*at].at);
+    let end_of = |i: usize| views.get(i + 1).map_or(Time(u64::MAX), |(at, _)| h.entries[*at].at);
     // The awaited view may have been announced again with a higher number, so a competing view is
     // recognized by its creator, not by its number.
-    let is_rival = |v: ViewId| v.id > p.from.id.id && v.creator != p.to.id.creator;
-    let waits_for_rival = h.facts_of(q).any(|(_, f)| {
+    let is_competing = |v: ViewId| v.id > p.from.id.id && v.creator != p.to.id.creator;
+    let waits_for_competing_view = h.entries_of(q).any(|(_, f)| {
         let EventKind::Trace(Trace::TailRepair { view, step: "frozen" }) = f.event else {
             return false;
         };
         q != p.incarnation
             && f.at <= incomplete.at
             && view.id >= p.to.id.id
-            && is_rival(view)
+            && is_competing(view)
             && is_partitioned(f.at)
     });
-    waits_for_rival
+    waits_for_competing_view
         || views.iter().enumerate().any(|(i, (at, v))| {
-            let came = h.facts[*at].at;
-            let current = came <= incomplete.at + LONGEST_WAIT && end_of(i) >= incomplete.since;
-            current && (!v.contains(own) || is_rival(v.id) && is_partitioned(came))
+            let installed_at = h.entries[*at].at;
+            let current =
+                installed_at <= incomplete.at + LONGEST_WAIT && end_of(i) >= incomplete.since;
+            current && (!v.contains(local) || is_competing(v.id) && is_partitioned(installed_at))
         })
 }
 
@@ -657,7 +676,7 @@ fn missed_a_merge(
     incomplete: &FlushIncompleteEvent,
 ) -> bool {
     let current =
-        h.views_of(q).into_iter().take_while(|(i, _)| h.facts[*i].at <= incomplete.at).last();
+        h.views_of(q).into_iter().take_while(|(i, _)| h.entries[*i].at <= incomplete.at).last();
     let Some((_, current)) = current else { return false };
     let merges = h.views_of(p.incarnation).into_iter().filter(|(i, v)| *i < p.at && v.is_merge());
     let missed = |v: &View| v.contains(h.id(q)) && v.id.id > current.id.id;
@@ -672,7 +691,8 @@ fn skipped_previous_view(
     p: &Transition,
     incomplete: &FlushIncompleteEvent,
 ) -> bool {
-    let mut before = h.views_of(q).into_iter().take_while(|(i, _)| h.facts[*i].at <= incomplete.at);
+    let mut before =
+        h.views_of(q).into_iter().take_while(|(i, _)| h.entries[*i].at <= incomplete.at);
     incomplete.of.iter().any(|s| p.from.contains(*s)) && before.all(|(_, v)| v.id != p.from.id)
 }
 
@@ -694,7 +714,7 @@ fn was_lost_in_partition(
             |c: &(Time, Time, Host, Host), q| [(c.2, c.3), (c.3, c.2)].contains(&(host(sender), q));
         link_outages.iter().any(|c| c.0 <= at && at <= c.1 && hosts().any(|q| is_link(c, q)))
     };
-    let before = || h.facts.iter().take_while(|f| f.at <= until);
+    let before = || h.entries.iter().take_while(|f| f.at <= until);
     let mut unreached_sends: BTreeSet<MessageId> = before()
         .filter(|f| f.incarnation == Some(sender) && unreached(f.at))
         .filter_map(|f| match f.event {
@@ -728,10 +748,10 @@ fn was_lost_in_partition(
 /// Returns every outage of a network link as (start, end, source host, destination host).
 fn link_outages(h: &History) -> Vec<(Time, Time, Host, Host)> {
     let mut link_outages: Vec<(Time, Time, Host, Host)> = Vec::new();
-    for f in &h.facts {
-        let EventKind::Split(links) = &f.event else { continue };
-        for cut in link_outages.iter_mut().filter(|c| c.1 == Time(u64::MAX)) {
-            cut.1 = f.at;
+    for f in &h.entries {
+        let EventKind::Partitioned(links) = &f.event else { continue };
+        for outage in link_outages.iter_mut().filter(|c| c.1 == Time(u64::MAX)) {
+            outage.1 = f.at;
         }
         link_outages.extend(links.iter().map(|(a, b)| (f.at, Time(u64::MAX), *a, *b)));
     }
@@ -740,7 +760,7 @@ fn link_outages(h: &History) -> Vec<(Time, Time, Host, Host)> {
 
 fn transitions(h: &History, incarnation: Incarnation) -> Vec<Transition> {
     let views = h.views_of(incarnation);
-    let raised = h.facts_of(incarnation).filter_map(|(i, f)| match &f.event {
+    let raised = h.entries_of(incarnation).filter_map(|(i, f)| match &f.event {
         EventKind::Trace(Trace::FlushIncomplete { of }) => Some((i, f.at, of)),
         _ => None,
     });
@@ -758,20 +778,20 @@ fn transitions(h: &History, incarnation: Incarnation) -> Vec<Transition> {
     views.windows(2).map(transition).collect()
 }
 
-/// Returns the position at which each message was handed to the stack.
+/// Returns the history index at which each message was handed to the stack.
 fn sent(h: &History) -> BTreeMap<MessageId, usize> {
-    let sent = h.facts.iter().enumerate().filter_map(|(i, f)| match f.event {
+    let sent = h.entries.iter().enumerate().filter_map(|(i, f)| match f.event {
         EventKind::Sent(m) => Some((m, i)),
         _ => None,
     });
     sent.collect()
 }
 
-/// Returns the position from which `p` must have the multicasts of `s`: the first view of `s` that
-/// contains both, or their last merge if that is later.
+/// Returns the history index from which `p` must have the multicasts of `s`: the first view of `s`
+/// that contains both, or their last merge if that is later.
 ///
 /// Returns `None` if `s` never installed such a view, or if their last merges differ.
-fn start(h: &History, p: &Transition, s: Incarnation) -> Option<usize> {
+fn required_from_index(h: &History, p: &Transition, s: Incarnation) -> Option<usize> {
     let own_id = h.id(p.incarnation);
     let of_s = h.views_of(s);
     let joined = of_s.iter().find(|(i, v)| v.contains(own_id) && *i < p.at).map(|(i, _)| *i)?;
@@ -789,7 +809,7 @@ fn start(h: &History, p: &Transition, s: Incarnation) -> Option<usize> {
 
 /// Returns the reliable multicasts of `s` that the member had delivered when it installed the view.
 fn delivered(h: &History, p: &Transition, s: Uuid) -> BTreeSet<MessageId> {
-    h.facts_of(p.incarnation)
+    h.entries_of(p.incarnation)
         .take_while(|(i, _)| *i < p.at)
         .filter_map(|(_, f)| match f.event {
             EventKind::Delivered { message, from, multicast: true } if from == s => {

@@ -1,22 +1,22 @@
 use super::super::fixtures::{
-    A, B, C, deliver, id, install, names, now, push, push_at, send, together, view,
+    A, B, C, deliver, id, install, names, now, push, push_at, send, three_members_in_one_view, view,
 };
 use super::*;
 
 /// A sends one message and departs. B delivers it, and so does C if `both`. C is briefly paused
-/// if `frozen`, and raises `FlushIncomplete` if `unknown`.
-fn after_a_departs(both: bool, frozen: bool, unknown: bool) -> Vec<Violation> {
-    let mut h = together();
+/// if `frozen`, and raises `FlushIncomplete` if `reports_incomplete`.
+fn after_a_departs(both: bool, frozen: bool, reports_incomplete: bool) -> Vec<Violation> {
+    let mut h = three_members_in_one_view();
     let m = send(&mut h, A, None);
     deliver(&mut h, B, m);
     if both {
         deliver(&mut h, C, m);
     }
     if frozen {
-        push(&mut h, C, EventKind::Frozen(true));
-        push(&mut h, C, EventKind::Frozen(false));
+        push(&mut h, C, EventKind::Paused(true));
+        push(&mut h, C, EventKind::Paused(false));
     }
-    if unknown {
+    if reports_incomplete {
         push(&mut h, C, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
     }
     for member in [B, C] {
@@ -37,7 +37,7 @@ fn different_tails_violate_c11a() {
 
 /// A sends one message in a view of A and `others`, and departs. Only B delivers the message.
 fn sent_in_view_with(others: &[Incarnation]) -> Vec<Violation> {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     let members: Vec<Incarnation> = core::iter::once(A).chain(others.iter().copied()).collect();
     install(&mut h, A, 8, A, &members);
     let m = send(&mut h, A, None);
@@ -76,7 +76,7 @@ fn different_deliveries_justify_flush_incomplete() {
 
 /// Runs `happens`, after which B and C both raise `FlushIncomplete` for the departed member A.
 fn both_report_incomplete(happens: impl FnOnce(&mut History)) -> Vec<Violation> {
-    let mut h = together();
+    let mut h = three_members_in_one_view();
     happens(&mut h);
     let later = now(&h) + RECOVERY;
     wait_for_view(&mut h, later);
@@ -96,27 +96,27 @@ fn flush_incomplete_without_faults_violates_c11a() {
 
 #[test]
 fn only_faults_of_survivors_justify_flush_incomplete() {
-    let cut = |a: usize, b: usize| {
-        move |h: &mut History| push(h, A, EventKind::Split([(Host(a), Host(b))].into()))
+    let partition = |a: usize, b: usize| {
+        move |h: &mut History| push(h, A, EventKind::Partitioned([(Host(a), Host(b))].into()))
     };
-    assert!(both_report_incomplete(cut(1, 2)).is_empty());
-    assert_eq!(both_report_incomplete(cut(0, 2)).len(), 2, "A is not a survivor");
-    assert!(both_report_incomplete(|h| push(h, C, EventKind::Frozen(true))).is_empty());
-    assert_eq!(both_report_incomplete(|h| push(h, A, EventKind::Frozen(true))).len(), 2);
+    assert!(both_report_incomplete(partition(1, 2)).is_empty());
+    assert_eq!(both_report_incomplete(partition(0, 2)).len(), 2, "A is not a survivor");
+    assert!(both_report_incomplete(|h| push(h, C, EventKind::Paused(true))).is_empty());
+    assert_eq!(both_report_incomplete(|h| push(h, A, EventKind::Paused(true))).len(), 2);
 }
 
 #[test]
 fn competing_view_justifies_flush_incomplete_if_partitioned() {
-    let rival = |cut: bool| {
+    let competing_view = |partition: bool| {
         both_report_incomplete(move |h| {
-            if cut {
-                push(h, A, EventKind::Split([(Host(0), Host(1))].into()));
+            if partition {
+                push(h, A, EventKind::Partitioned([(Host(0), Host(1))].into()));
             }
             install(h, C, 9, C, &[C, B]);
         })
     };
     // C's own event is unjustified in both cases.
-    assert_eq!((rival(false).len(), rival(true).len()), (2, 1));
+    assert_eq!((competing_view(false).len(), competing_view(true).len()), (2, 1));
 }
 
 #[test]
@@ -148,15 +148,15 @@ fn skipped_previous_view_justifies_flush_incomplete() {
 
 #[test]
 fn competing_view_justifies_flush_incomplete_after_healing() {
-    let waits_later = |cut: bool| {
-        let mut h = together();
+    let waits_later = |partition: bool| {
+        let mut h = three_members_in_one_view();
         push(
             &mut h,
             A,
-            EventKind::Split(if cut { [(Host(0), Host(1))].into() } else { [].into() }),
+            EventKind::Partitioned(if partition { [(Host(0), Host(1))].into() } else { [].into() }),
         );
         install(&mut h, C, 9, C, &[C, B]);
-        push(&mut h, A, EventKind::Split([].into()));
+        push(&mut h, A, EventKind::Partitioned([].into()));
         let later = now(&h) + LONGEST_WAIT;
         wait_for_view(&mut h, later);
         let later = later + MIN_REPORT_WAIT;
@@ -176,10 +176,10 @@ fn competing_view_justifies_flush_incomplete_after_healing() {
 fn multicast_lost_in_partition_justifies_flush_incomplete() {
     let lost_in_partition = |to: usize, had_by: Option<Incarnation>| {
         both_report_incomplete(move |h| {
-            push(h, A, EventKind::Split([(Host(0), Host(to))].into()));
+            push(h, A, EventKind::Partitioned([(Host(0), Host(to))].into()));
             let m = send(h, A, None);
             deliver(h, A, m);
-            push(h, A, EventKind::Split([].into()));
+            push(h, A, EventKind::Partitioned([].into()));
             if let Some(member) = had_by {
                 deliver(h, member, m);
             }
@@ -193,9 +193,9 @@ fn multicast_lost_in_partition_justifies_flush_incomplete() {
 #[test]
 fn past_fault_does_not_justify_flush_incomplete() {
     let found = both_report_incomplete(|h| {
-        push(h, C, EventKind::Frozen(true));
-        push(h, C, EventKind::Frozen(false));
-        push(h, C, EventKind::Consumes(None));
+        push(h, C, EventKind::Paused(true));
+        push(h, C, EventKind::Paused(false));
+        push(h, C, EventKind::ConsumptionRate(None));
     });
     assert_eq!(names(&found), ["C11a"]);
 }
@@ -203,10 +203,10 @@ fn past_fault_does_not_justify_flush_incomplete() {
 #[test]
 fn flush_incomplete_without_repair_needs_different_seqnos() {
     let violations = |of_c: (i64, Vec<i64>)| {
-        let mut h = together();
+        let mut h = three_members_in_one_view();
         let view = view(9, B, &[B, C]).id;
         for (incarnation, (delivered, ahead)) in [(B, (5, Vec::new())), (C, of_c)] {
-            let position = Trace::TailPosition { view, of: id(A), delivered, ahead };
+            let position = Trace::DeliveryStoppedAt { view, of: id(A), delivered, ahead };
             push(&mut h, incarnation, EventKind::Trace(position));
         }
         push(&mut h, B, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
@@ -244,7 +244,7 @@ fn only_discarded_ordered_tails_are_reported() {
         let next = send(&mut h, A, None);
         deliver(&mut h, C, next);
         let run = TailChecker::of(&h, true);
-        run.disagreements().len() + run.false_events().len()
+        run.disagreements().len() + run.false_alarms().len()
     };
     assert_eq!([violations(true, true), violations(false, false)], [0, 0]);
     assert_eq!([violations(true, false), violations(false, true)], [1, 1]);
@@ -252,21 +252,21 @@ fn only_discarded_ordered_tails_are_reported() {
 
 #[test]
 fn flush_incomplete_for_skipped_view_may_be_repeated() {
-    let unknown = |h: &mut History, member| {
+    let reports_incomplete = |h: &mut History, member| {
         push(h, member, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
     };
-    let mut h = together();
-    push(&mut h, C, EventKind::Frozen(true));
+    let mut h = three_members_in_one_view();
+    push(&mut h, C, EventKind::Paused(true));
     let frozen = Trace::TailRepair { view: view(8, B, &[B, C]).id, step: "frozen" };
     push(&mut h, B, EventKind::Trace(frozen));
     let timeout = now(&h) + MIN_REPORT_WAIT;
-    push_at(&mut h, timeout, Some(B), EventKind::Consumes(None));
-    unknown(&mut h, B);
+    push_at(&mut h, timeout, Some(B), EventKind::ConsumptionRate(None));
+    reports_incomplete(&mut h, B);
     install(&mut h, B, 8, B, &[B, C]);
-    push(&mut h, C, EventKind::Frozen(false));
+    push(&mut h, C, EventKind::Paused(false));
     let later = now(&h) + RECOVERY * 2;
-    push_at(&mut h, later, Some(C), EventKind::Consumes(None));
-    unknown(&mut h, C);
+    push_at(&mut h, later, Some(C), EventKind::ConsumptionRate(None));
+    reports_incomplete(&mut h, C);
     install(&mut h, C, 9, B, &[B, C]);
     assert!(check(&h).is_empty());
 }

@@ -30,14 +30,14 @@ impl Action {
             | Action::ForeignTraffic(n, _)
             | Action::Send(n, _)
             | Action::Flush(n, _)
-            | Action::Fail(n, _)
-            | Action::Call(n, _)
-            | Action::Count(n, ..)
-            | Action::Change(n, ..)
-            | Action::Fetch(n, ..)
-            | Action::Provide(n, _)
+            | Action::SetFailing(n, _)
+            | Action::Rpc(n, _)
+            | Action::CounterOp(n, ..)
+            | Action::UpdateMap(n, ..)
+            | Action::FetchState(n, ..)
+            | Action::SetStatePolicy(n, _)
             | Action::Lock(n, ..) => Some(n),
-            Action::Partition(_) | Action::Cut(..) | Action::Heal => None,
+            Action::Partition(_) | Action::BlockLink(..) | Action::Heal => None,
         }
     }
 }
@@ -60,19 +60,19 @@ impl fmt::Display for Action {
                 let groups: Vec<String> = groups.iter().map(|g| g.join(" ")).collect();
                 write!(f, "cut {}", groups.join(" | "))
             }
-            Action::Cut(from, to) => write!(f, "cut {from} > {to}"),
+            Action::BlockLink(from, to) => write!(f, "cut {from} > {to}"),
             Action::Heal => f.write_str("heal"),
             Action::Reset(n) => write!(f, "reset {n}"),
             Action::ForeignTraffic(n, times) => write!(f, "garbage {n} {times}"),
             Action::Send(from, m) => write_send(f, from, m),
             Action::Flush(n, None) => write!(f, "flush {n}"),
             Action::Flush(n, Some(timeout)) => write!(f, "flush {n} within {}", Seconds(*timeout)),
-            Action::Fail(n, on) => write!(f, "fail {n} {}", if *on { "on" } else { "off" }),
-            Action::Call(from, call) => write_call(f, from, call),
+            Action::SetFailing(n, on) => write!(f, "fail {n} {}", if *on { "on" } else { "off" }),
+            Action::Rpc(from, call) => write_call(f, from, call),
             Action::Lock(n, lock, within, hold) => {
                 write!(f, "lock {n} {lock} within {} for {}", Seconds(*within), Seconds(*hold))
             }
-            Action::Change(n, change, within) => {
+            Action::UpdateMap(n, change, within) => {
                 write!(f, "change {n} ")?;
                 match change {
                     Change::Put { key: Value::Int(k), value: Value::Int(v) } => {
@@ -86,7 +86,7 @@ impl fmt::Display for Action {
                 }?;
                 write!(f, " within {}", Seconds(*within))
             }
-            Action::Count(n, counter, action, within) => {
+            Action::CounterOp(n, counter, action, within) => {
                 write!(f, "count {n} {counter} ")?;
                 match action {
                     CounterAction::Get => write!(f, "get"),
@@ -99,16 +99,16 @@ impl fmt::Display for Action {
                 }?;
                 write!(f, " within {}", Seconds(*within))
             }
-            Action::Fetch(n, from, within) => {
+            Action::FetchState(n, from, within) => {
                 write!(f, "fetch {n}")?;
                 if let Some(from) = from {
                     write!(f, " from {from}")?;
                 }
                 write!(f, " within {}", Seconds(*within))
             }
-            Action::Provide(n, StatePolicy::Provides) => write!(f, "state {n} on"),
-            Action::Provide(n, StatePolicy::Refuses) => write!(f, "state {n} off"),
-            Action::Provide(n, StatePolicy::Silent) => write!(f, "state {n} silent"),
+            Action::SetStatePolicy(n, StatePolicy::Provides) => write!(f, "state {n} on"),
+            Action::SetStatePolicy(n, StatePolicy::Refuses) => write!(f, "state {n} off"),
+            Action::SetStatePolicy(n, StatePolicy::Silent) => write!(f, "state {n} silent"),
         }
     }
 }
@@ -204,13 +204,13 @@ mod tests {
         let groups = vec![vec!["A".to_owned(), "B".to_owned()], vec!["C".to_owned()]];
         for (action, text) in [
             (Action::Send("A".into(), m), "send A to B 100 oob"),
-            (Action::Call("A".into(), call), "call A to B C 20 nest 2 wait first within 1s"),
+            (Action::Rpc("A".into(), call), "call A to B C 20 nest 2 wait first within 1s"),
             (Action::Partition(groups), "cut A B | C"),
             (
-                Action::Fetch("A".into(), Some("B".into()), Duration::from_secs(2)),
+                Action::FetchState("A".into(), Some("B".into()), Duration::from_secs(2)),
                 "fetch A from B within 2s",
             ),
-            (Action::Provide("A".into(), StatePolicy::Silent), "state A silent"),
+            (Action::SetStatePolicy("A".into(), StatePolicy::Silent), "state A silent"),
             (Action::Slow("A".into(), Duration::from_millis(50)), "slow A 0.05s"),
             (Action::Consumption("A".into(), Consumption::Stopped), "consume A off"),
         ] {

@@ -40,26 +40,26 @@ impl Action {
             "send" => Action::Send(n, send(w)?),
             "flush" if w.next_if("within") => Action::Flush(n, Some(time(w)?)),
             "flush" => Action::Flush(n, None),
-            "fail" => Action::Fail(n, one_of(w, &[(true, "on"), (false, "off")])?),
-            "call" => Action::Call(n, call(w)?),
+            "fail" => Action::SetFailing(n, one_of(w, &[(true, "on"), (false, "off")])?),
+            "call" => Action::Rpc(n, call(w)?),
             "lock" => {
                 let lock = one_of(w, &LOCKS.map(|l| (l, l)))?;
                 Action::Lock(n, lock, after(w, "within")?, after(w, "for")?)
             }
-            "change" => Action::Change(n, change(w)?, after(w, "within")?),
+            "change" => Action::UpdateMap(n, change(w)?, after(w, "within")?),
             "count" => {
                 let counter = one_of(w, &COUNTERS.map(|c| (c, c)))?;
-                Action::Count(n, counter, count(w)?, after(w, "within")?)
+                Action::CounterOp(n, counter, count(w)?, after(w, "within")?)
             }
-            "fetch" => Action::Fetch(n, member_after(w, "from")?, after(w, "within")?),
+            "fetch" => Action::FetchState(n, member_after(w, "from")?, after(w, "within")?),
             "state" => {
                 use StatePolicy::{Provides, Refuses, Silent};
-                Action::Provide(
+                Action::SetStatePolicy(
                     n,
                     one_of(w, &[(Provides, "on"), (Refuses, "off"), (Silent, "silent")])?,
                 )
             }
-            other => return Err(format!("unknown event {other:?}")),
+            other => return Err(format!("unknown scenario event {other:?}")),
         })
     }
 }
@@ -92,7 +92,7 @@ fn one_of<T: Copy>(w: &mut Words<'_>, choices: &[(T, &str)]) -> Result<T, String
 /// Parses a one-way link failure (`A > B`) or a partition (`A B | C`).
 fn cut(words: &[String]) -> Action {
     match words {
-        [from, arrow, to] if arrow == ">" => Action::Cut(from.clone(), to.clone()),
+        [from, arrow, to] if arrow == ">" => Action::BlockLink(from.clone(), to.clone()),
         _ => Action::Partition(words.split(|w| w == "|").map(<[String]>::to_vec).collect()),
     }
 }
@@ -143,7 +143,7 @@ fn call(w: &mut Words<'_>) -> Result<OutgoingRpc, String> {
         "unknown" => RpcBehaviour::Unknown,
         "hang" => RpcBehaviour::Hang,
         "nest" => RpcBehaviour::Nest(w.number("the depth")?),
-        other => return Err(format!("unknown handler behaviour {other:?}")),
+        other => return Err(format!("unknown RPC handler behaviour {other:?}")),
     };
     one_of(w, &[((), "wait")])?;
     let waits = [

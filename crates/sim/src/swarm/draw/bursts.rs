@@ -11,11 +11,11 @@ impl ScheduleBuilder {
     /// Adds bursts of multicasts, most of them close in time to another scheduled event.
     pub(super) fn bursts(&mut self) {
         let events = self.schedule.iter().filter(|(_, a)| !matches!(a, Action::Send(..)));
-        let moments: Vec<Duration> = events.map(|(at, _)| *at).collect();
+        let event_times: Vec<Duration> = events.map(|(at, _)| *at).collect();
         for _ in 0..BURSTS {
             // Most bursts start between 3 ms before an event and 1 or 40 ms after it. They are thus
             // in flight during the event, or are sent during the view change that it causes.
-            let when = match self.rng.pick(&moments).copied() {
+            let when = match self.rng.pick(&event_times).copied() {
                 Some(at) if self.rng.chance(0.7) => {
                     let after = if self.rng.chance(0.5) { 1 } else { 40 };
                     let from = at.saturating_sub(Duration::from_millis(3));

@@ -8,7 +8,7 @@ impl ScheduleBuilder {
     /// Adds several nearly simultaneous faults that suit `profile`: many one-way link failures for
     /// the one-way, star and partition profiles, graceful leaves for the profiles without process
     /// faults, and a mix of leaves and crashes for all others.
-    pub(super) fn cascade(&mut self, profile: Profile) {
+    pub(super) fn correlated_faults(&mut self, profile: Profile) {
         match profile {
             Profile::OneWay | Profile::Star | Profile::Partition => self.many_one_way_cuts(),
             Profile::Lan | Profile::Lossy | Profile::ColdStart => self.departures(0.0),
@@ -43,7 +43,7 @@ impl ScheduleBuilder {
         let names = self.names.clone();
         for (from, to) in names.iter().flat_map(|a| names.iter().map(move |b| (a, b))) {
             if from != to && self.rng.chance(0.3) {
-                self.at(when, Action::Cut(from.clone(), to.clone()));
+                self.at(when, Action::BlockLink(from.clone(), to.clone()));
             }
         }
         let heal = self.random_duration(when + Duration::from_secs(12), FAULTS_UNTIL);

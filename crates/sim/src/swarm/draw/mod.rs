@@ -1,4 +1,4 @@
-//! Generates ("draws") the random configuration of a run from its seed. All load and faults are
+//! Generates the random configuration of a run from its seed. All load and faults are
 //! scheduled before the run starts.
 
 mod bursts;
@@ -6,8 +6,8 @@ mod cascades;
 mod shared;
 mod variety;
 
-use super::plan::Tuning;
-use super::{Profile, Task, node_name};
+use super::plan::StackParams;
+use super::{Profile, RunSpec, node_name};
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
 use crate::network::Link;
 use rgroups_core::services::counter::CounterAction;
@@ -22,9 +22,9 @@ pub struct Configuration {
     /// The seed of the configuration, which also seeds the network and the nodes.
     pub seed: u64,
     /// The fault profile, stack and features that the configuration was drawn for.
-    pub task: Task,
+    pub run_spec: RunSpec,
     /// The stack parameters.
-    pub tuning: Tuning,
+    pub stack_params: StackParams,
     /// The delay, loss, duplication and reordering of the network during the fault phase.
     pub link: Link,
     /// The clock rate error of each node, in parts per million.
@@ -61,8 +61,8 @@ pub enum Action {
     /// Partitions the network into these groups of nodes.
     Partition(Vec<Vec<String>>),
     /// Drops all packets from the first node to the second (a one-way cut).
-    Cut(String, String),
-    /// Ends all partitions and cuts.
+    BlockLink(String, String),
+    /// Ends all partitions and unblocks all links.
     Heal,
     /// Resets the node's connections.
     Reset(String),
@@ -73,17 +73,17 @@ pub enum Action {
     /// Calls `flush`, with an optional timeout.
     Flush(String, Option<Duration>),
     /// Makes the application fail to process messages (`true`), or recover.
-    Fail(String, bool),
+    SetFailing(String, bool),
     /// Issues an RPC.
-    Call(String, OutgoingRpc),
+    Rpc(String, OutgoingRpc),
     /// Runs an operation on the named counter, with this timeout.
-    Count(String, &'static str, CounterAction, Duration),
+    CounterOp(String, &'static str, CounterAction, Duration),
     /// Updates the replicated map, with this timeout.
-    Change(String, Change, Duration),
+    UpdateMap(String, Change, Duration),
     /// Fetches the state from this member, or from any provider, with this timeout.
-    Fetch(String, Option<String>, Duration),
+    FetchState(String, Option<String>, Duration),
     /// Sets how the application responds to state requests.
-    Provide(String, StatePolicy),
+    SetStatePolicy(String, StatePolicy),
     /// Acquires a lock. The durations are the timeout and the hold time.
     Lock(String, &'static str, Duration, Duration),
 }
@@ -126,93 +126,96 @@ const FAULTS_UNTIL: Duration = Duration::from_secs(36);
 impl Configuration {
     /// Draws the configuration of `seed`.
     #[must_use]
-    pub fn draw(seed: u64, task: &Task) -> Self {
+    pub fn draw(seed: u64, run_spec: &RunSpec) -> Self {
         // The run uses the same seed, so derive a different random stream here.
         let mut rng = Rng::new(seed ^ 0x5eed_0000_0000_0001);
-        let mut tuning = Tuning::draw(&mut rng, task.stack);
-        tuning.transport = task.transport.unwrap_or(tuning.transport);
-        let names: Vec<String> = (0..task.members).map(node_name).collect();
+        let mut stack_params = StackParams::draw(&mut rng, run_spec.stack);
+        stack_params.transport = run_spec.transport.unwrap_or(stack_params.transport);
+        let names: Vec<String> = (0..run_spec.members).map(node_name).collect();
         let mut draw = ScheduleBuilder { rng, names, schedule: Vec::new() };
-        let link = draw.link(task.profile);
-        let drift = draw.drift(task.profile);
-        draw.starts(task.profile);
+        let link = draw.link(run_spec.profile);
+        let drift = draw.drift(run_spec.profile);
+        draw.starts(run_spec.profile);
         let mut largest = draw.messages(Workload {
             messages: 120,
             from: Duration::from_secs(2),
             until: FAULTS_UNTIL,
         });
-        draw.faults(task.profile);
-        if matches!(task.profile, Profile::Lan | Profile::Lossy) {
+        draw.faults(run_spec.profile);
+        if matches!(run_spec.profile, Profile::Lan | Profile::Lossy) {
             // A separate random stream leaves the seed's other draws unchanged.
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0002);
             draw.unreliable_messages();
         }
-        if task.sends {
+        if run_spec.sends {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0003);
             draw.synchronous_sends();
-            tuning = tuning.with_unaligned_limits(&mut draw.rng);
+            stack_params = stack_params.with_unaligned_limits(&mut draw.rng);
             draw.subsets();
         }
-        if task.calls {
+        if run_spec.calls {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0004);
             draw.calls();
         }
-        if task.counters {
+        if run_spec.counters {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0005);
             draw.counter_ops();
         }
         let mut padding = 0;
-        if task.states {
+        if run_spec.states {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0006);
             padding = draw.states();
-            if task.maps {
+            if run_spec.maps {
                 // A channel transfers only one application state, and here that is the replicated
                 // map. The map requests and serves its own transfers, so the scheduled ones are
                 // removed.
-                draw.schedule
-                    .retain(|(_, a)| !matches!(a, Action::Fetch(..) | Action::Provide(..)));
+                draw.schedule.retain(|(_, a)| {
+                    !matches!(a, Action::FetchState(..) | Action::SetStatePolicy(..))
+                });
             }
-            tuning.state_window = draw.rng.chance(0.5).then(|| draw.rng.between(10_000, 100_000));
-            if tuning.state_window.is_none() {
+            stack_params.state_window =
+                draw.rng.chance(0.5).then(|| draw.rng.between(10_000, 100_000));
+            if stack_params.state_window.is_none() {
                 // Without STATE, STATE_TRANSFER sends the whole application state in a single
                 // message, so keep the padding below half of the flow control credit.
-                padding %= tuning.max_credits as usize / 2;
+                padding %= stack_params.max_credits as usize / 2;
             }
         }
-        if task.locks {
+        if run_spec.locks {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0007);
             draw.lock_ops();
         }
         draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0008);
-        tuning.uniform = task.is_ordered() && draw.rng.chance(0.5);
-        tuning.uniform = task.is_ordered() && task.uniform.unwrap_or(tuning.uniform);
-        if task.maps {
+        stack_params.uniform = run_spec.is_ordered() && draw.rng.chance(0.5);
+        stack_params.uniform =
+            run_spec.is_ordered() && run_spec.uniform.unwrap_or(stack_params.uniform);
+        if run_spec.maps {
             draw.map_changes();
         }
-        if task.bursts {
+        if run_spec.bursts {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0009);
             draw.bursts();
         }
-        if task.flags {
+        if run_spec.flags {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_000a);
             draw.flags();
         }
-        if task.payloads {
+        if run_spec.payloads {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_000b);
-            largest = largest.max(draw.payloads(tuning.frag_size));
+            largest = largest.max(draw.payloads(stack_params.frag_size));
         }
-        if task.sends {
+        if run_spec.sends {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0020);
             draw.flushes_and_failures();
         }
-        if task.cascades {
+        if run_spec.cascades {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0030);
-            draw.cascade(task.profile);
+            draw.correlated_faults(run_spec.profile);
         }
         let mut schedule = draw.schedule;
         schedule.sort_by_key(|(at, _)| *at);
-        let task = task.clone();
-        Configuration { seed, task, tuning, link, drift, schedule, largest, padding }
+        let run_spec = run_spec.clone();
+        Configuration { seed, run_spec, stack_params, link, drift, schedule, largest, padding }
     }
 }
 
@@ -257,10 +260,10 @@ impl ScheduleBuilder {
             | Profile::Slow
             | Profile::ColdStart
             | Profile::Partition
-            | Profile::Burst
+            | Profile::Outages
             | Profile::Frozen
             | Profile::Star
-            | Profile::Apart
+            | Profile::LongPartition
             | Profile::Foreign
             | Profile::OneWay => lan,
             Profile::Lossy => lossy(1.0),
@@ -357,9 +360,9 @@ impl ScheduleBuilder {
     /// Adds flushes that closely follow sends, and periods in which an application fails.
     fn flushes_and_failures(&mut self) {
         let sends = self.schedule.iter().filter(|(_, a)| matches!(a, Action::Send(..)));
-        let moments: Vec<Duration> = sends.map(|(at, _)| *at).collect();
+        let event_times: Vec<Duration> = sends.map(|(at, _)| *at).collect();
         for _ in 0..self.rng.between(2, 10) {
-            let after = self.rng.pick(&moments).copied().unwrap_or(FAULTS_FROM);
+            let after = self.rng.pick(&event_times).copied().unwrap_or(FAULTS_FROM);
             let when = self.random_duration(after, after + Duration::from_millis(3));
             let timeout = self.random_duration(Duration::from_millis(1), Duration::from_secs(20));
             let flush = Action::Flush(self.random_node(), self.rng.chance(0.7).then_some(timeout));
@@ -369,8 +372,8 @@ impl ScheduleBuilder {
             let (when, name) =
                 (self.random_duration(FAULTS_FROM, FAULTS_UNTIL), self.random_node());
             let until = self.random_duration(when, when + Duration::from_secs(3));
-            self.at(when, Action::Fail(name.clone(), true));
-            self.at(until.min(FAULTS_UNTIL), Action::Fail(name, false));
+            self.at(when, Action::SetFailing(name.clone(), true));
+            self.at(until.min(FAULTS_UNTIL), Action::SetFailing(name, false));
         }
     }
 
@@ -399,7 +402,7 @@ impl ScheduleBuilder {
             // Simultaneous RPCs share packets, and their responses interleave.
             let burst = if self.rng.chance(0.1) { self.rng.between(2, 5) } else { 1 };
             for _ in 0..burst {
-                self.at(when, Action::Call(from.clone(), call.clone()));
+                self.at(when, Action::Rpc(from.clone(), call.clone()));
             }
         }
     }
@@ -462,10 +465,10 @@ impl ScheduleBuilder {
             Profile::Churn => self.churn(3, 8),
             Profile::Partition => self.partitions(),
             Profile::Slow => self.slowness(2, 5),
-            Profile::Burst => self.outages(),
+            Profile::Outages => self.outages(),
             Profile::Frozen => self.frozen(),
             Profile::Star => self.star_partitions(),
-            Profile::Apart => {
+            Profile::LongPartition => {
                 self.long_partition();
                 self.churn(0, 2);
             }
@@ -509,7 +512,7 @@ impl ScheduleBuilder {
         while when < FAULTS_UNTIL - Duration::from_secs(2) {
             if self.rng.chance(0.3) {
                 let (a, b) = (self.random_node(), self.random_node());
-                self.at(when, Action::Cut(a, b));
+                self.at(when, Action::BlockLink(a, b));
             } else {
                 let groups = self.groups();
                 self.at(when, Action::Partition(groups));
@@ -545,7 +548,7 @@ impl ScheduleBuilder {
         let when = FAULTS_FROM + self.random_duration(Duration::ZERO, Duration::from_secs(4));
         for _ in 0..self.rng.between(1, 2) {
             let (a, b) = (self.random_node(), self.random_node());
-            self.at(when, Action::Cut(a, b));
+            self.at(when, Action::BlockLink(a, b));
         }
         let lasts = self.random_duration(Duration::from_secs(12), Duration::from_secs(24));
         self.at((when + lasts).min(FAULTS_UNTIL), Action::Heal);
@@ -588,7 +591,7 @@ impl ScheduleBuilder {
         let outer: Vec<String> = self.names.iter().filter(|n| **n != hub).cloned().collect();
         for a in &outer {
             for b in outer.iter().filter(|b| *b != a) {
-                self.at(when, Action::Cut(a.clone(), b.clone()));
+                self.at(when, Action::BlockLink(a.clone(), b.clone()));
             }
         }
         let lasts = self.random_duration(Duration::from_secs(3), Duration::from_secs(20));

@@ -29,7 +29,7 @@ impl ScheduleBuilder {
                 _ => CounterAction::AddAndGet(self.rng.between(1, 1_000) as i64),
             };
             let timeout = self.random_duration(Duration::from_millis(50), Duration::from_secs(20));
-            self.at(when, Action::Count(name, counter, action, timeout));
+            self.at(when, Action::CounterOp(name, counter, action, timeout));
         }
     }
 
@@ -51,7 +51,7 @@ impl ScheduleBuilder {
                 let name = self.random_node();
                 let timeout =
                     self.random_duration(Duration::from_millis(50), Duration::from_secs(20));
-                self.at(when, Action::Change(name, change, timeout));
+                self.at(when, Action::UpdateMap(name, change, timeout));
             }
         }
     }
@@ -71,7 +71,7 @@ impl ScheduleBuilder {
             self.at(when, action);
             if let Some(name) = begins.filter(|_| self.rng.chance(0.7)) {
                 let timeout = self.random_duration(shortest, longest).min(FAULTS_UNTIL - when);
-                self.at(when, Action::Fetch(name, None, timeout));
+                self.at(when, Action::FetchState(name, None, timeout));
             }
         }
         for _ in 0..FETCHES {
@@ -82,15 +82,15 @@ impl ScheduleBuilder {
             let timeout = self.random_duration(shortest, longest).min(FAULTS_UNTIL - when);
             let name = self.random_node();
             let from = self.rng.chance(0.3).then(|| self.random_node());
-            self.at(when, Action::Fetch(name, from, timeout));
+            self.at(when, Action::FetchState(name, from, timeout));
         }
         if self.rng.chance(0.3) {
             let (name, from) =
                 (self.random_node(), self.random_duration(FAULTS_FROM, FAULTS_UNTIL));
             let refuses = self.rng.chance(0.5);
             let how = if refuses { StatePolicy::Refuses } else { StatePolicy::Silent };
-            self.at(from, Action::Provide(name.clone(), how));
-            self.at(FAULTS_UNTIL, Action::Provide(name, StatePolicy::Provides));
+            self.at(from, Action::SetStatePolicy(name.clone(), how));
+            self.at(FAULTS_UNTIL, Action::SetStatePolicy(name, StatePolicy::Provides));
         }
         match self.rng.below(3) {
             0 => 0,

@@ -1,7 +1,7 @@
 //! Varies the flags, payload kinds and sizes of the messages that are already scheduled.
 
 use super::{Action, ScheduleBuilder};
-use crate::payload::{Kind, SMALLEST};
+use crate::payload::{Kind, MIN_LEN};
 use rgroups_core::wire::Flags;
 
 /// Maximum payload size in bytes. The limit keeps the running time of a seed short.
@@ -53,7 +53,7 @@ impl ScheduleBuilder {
                     0
                 }
                 3..=5 => 0,
-                6..=9 => self.rng.below(SMALLEST as u64),
+                6..=9 => self.rng.below(MIN_LEN as u64),
                 _ if message.unreliable => continue,
                 10..=13 => frag_size * self.rng.between(1, 2) + self.rng.below(3) - 1,
                 14 => frag_size * self.rng.between(3, 100),

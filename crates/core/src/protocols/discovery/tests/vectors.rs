@@ -222,7 +222,7 @@ fn mping_node(me: (Uuid, &str, u16)) -> Node {
 fn mping_request() -> Bytes {
     let mut b = mping_node((B, "B", 7801));
     let datagrams = core::iter::from_fn(|| b.poll_raw()).filter_map(|op| match op {
-        RawOp::Datagram { to: crate::node::Cast::Discovery, bytes, .. } => Some(bytes),
+        RawOp::Datagram { to: crate::node::DatagramDest::Discovery, bytes, .. } => Some(bytes),
         _ => None,
     });
     let [request] = <[Bytes; 1]>::try_from(datagrams.collect::<Vec<_>>()).unwrap();

@@ -44,7 +44,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
 use core::time::Duration;
-use search::{ProbeOutcome, Search, SearchPurpose};
+use search::{PortScan, ProbeOutcome, ScanPurpose};
 
 attributes! {
     /// Failure detection through a ring of TCP connections (JGroups `FD_SOCK2`).
@@ -86,7 +86,7 @@ pub struct FdSock2 {
     watch: Watch,
     /// Searches in progress. A search tries each monitor port of a member in turn, either to watch
     /// the member or to check that it still listens.
-    searches: Vec<Search>,
+    searches: Vec<PortScan>,
     /// The first suspicion of each suspected member, from any accuser. Contains only members of the
     /// view.
     suspects: BTreeMap<Uuid, Suspicion>,
@@ -94,7 +94,7 @@ pub struct FdSock2 {
     /// until the view changes.
     accused: BTreeSet<Uuid>,
     /// Members that were found alive after a suspicion.
-    cleared: BTreeMap<Uuid, Cleared>,
+    cleared: BTreeMap<Uuid, SuspicionBackoff>,
     leaving: bool,
     next_conn: u64,
     suspect_events: u64,
@@ -128,7 +128,7 @@ impl Watch {
 
 /// The backoff state of a member that was suspected wrongly.
 #[derive(Debug)]
-struct Cleared {
+struct SuspicionBackoff {
     /// The number of false suspicions.
     times: u32,
     backoff_until: Time,
@@ -189,7 +189,7 @@ impl FdSock2 {
         match self.watch {
             Watch::None => {}
             Watch::Searching { neighbour } => {
-                self.give_up_search(neighbour, SearchPurpose::Watch, cx)
+                self.give_up_search(neighbour, ScanPurpose::Watch, cx)
             }
             Watch::Connected { conn, .. } => stream(StreamOp::Close { conn }, cx),
             Watch::Waiting { .. } => cx.disarm(RETRY),
@@ -198,7 +198,7 @@ impl FdSock2 {
     }
 
     fn connect_to(&mut self, neighbour: Uuid, cx: &mut Cx<'_>) {
-        if self.search(neighbour, SearchPurpose::Watch, cx) {
+        if self.search(neighbour, ScanPurpose::Watch, cx) {
             self.watch = Watch::Searching { neighbour };
         } else {
             // An unknown address is no evidence of failure. Request it through discovery.
@@ -217,15 +217,15 @@ impl FdSock2 {
     }
 
     /// Starts a search for `member`. Returns `false` if its address is unknown.
-    fn search(&mut self, member: Uuid, purpose: SearchPurpose, cx: &mut Cx<'_>) -> bool {
+    fn search(&mut self, member: Uuid, purpose: ScanPurpose, cx: &mut Cx<'_>) -> bool {
         let Some(at) = cx.group().addresses.physical(member) else { return false };
-        let search = Search::new(member, at, purpose);
+        let search = PortScan::new(member, at, purpose);
         self.dial(search, cx);
         true
     }
 
     /// Tries the next port of a search.
-    fn dial(&mut self, mut search: Search, cx: &mut Cx<'_>) {
+    fn dial(&mut self, mut search: PortScan, cx: &mut Cx<'_>) {
         let conn = ConnId(self.next_conn);
         self.next_conn += 1;
         let to = search.dial(conn, self.config.offset);
@@ -234,14 +234,14 @@ impl FdSock2 {
         self.searches.push(search);
     }
 
-    fn take_search(&mut self, conn: ConnId, cx: &mut Cx<'_>) -> Option<Search> {
+    fn take_search(&mut self, conn: ConnId, cx: &mut Cx<'_>) -> Option<PortScan> {
         let i = self.searches.iter().position(|s| s.conn == conn)?;
         cx.disarm(TimerKey(SEARCH + conn.0));
         Some(self.searches.swap_remove(i))
     }
 
-    fn give_up_search(&mut self, member: Uuid, purpose: SearchPurpose, cx: &mut Cx<'_>) {
-        let of = |s: &&Search| s.member == member && s.purpose == purpose;
+    fn give_up_search(&mut self, member: Uuid, purpose: ScanPurpose, cx: &mut Cx<'_>) {
+        let of = |s: &&PortScan| s.member == member && s.purpose == purpose;
         if let Some(conn) = self.searches.iter().find(of).map(|s| s.conn) {
             self.take_search(conn, cx);
             stream(StreamOp::Close { conn }, cx);
@@ -254,13 +254,13 @@ impl FdSock2 {
         match outcome {
             ProbeOutcome::Refused | ProbeOutcome::Closed => {}
             ProbeOutcome::Silent | ProbeOutcome::OtherMember | ProbeOutcome::Member => {
-                if outcome != ProbeOutcome::Member || search.purpose != SearchPurpose::Watch {
+                if outcome != ProbeOutcome::Member || search.purpose != ScanPurpose::Watch {
                     stream(StreamOp::Close { conn }, cx);
                 }
             }
         }
         if outcome == ProbeOutcome::Member {
-            if search.purpose == SearchPurpose::Watch {
+            if search.purpose == ScanPurpose::Watch {
                 self.watch = Watch::Connected { neighbour: search.member, conn };
             }
             return;
@@ -269,24 +269,24 @@ impl FdSock2 {
             return self.dial(search, cx);
         }
         match (search.purpose, search.absent) {
-            (SearchPurpose::Watch | SearchPurpose::Coordinator, true) => {
-                self.lost(search.member, Evidence::NotListening, cx);
+            (ScanPurpose::Watch | ScanPurpose::Coordinator, true) => {
+                self.on_failure_evidence(search.member, Evidence::NotListening, cx);
             }
-            (SearchPurpose::Watch, false) => {
+            (ScanPurpose::Watch, false) => {
                 self.unreachable += 1;
                 let member = search.member;
                 cx.trace(|| Trace::MonitorUnreachable { member });
                 self.wait(search.member, self.config.suspect_msg_interval, cx);
             }
-            (SearchPurpose::Verify, true) => {
+            (ScanPurpose::Verify, true) => {
                 cx.raise(Dir::Up, FailureEvent::AllPortsRefused(search.member))
             }
-            (SearchPurpose::Verify | SearchPurpose::Coordinator, false) => {}
+            (ScanPurpose::Verify | ScanPurpose::Coordinator, false) => {}
         }
     }
 
     /// Handles evidence that `member` has failed.
-    fn lost(&mut self, member: Uuid, why: Evidence, cx: &mut Cx<'_>) {
+    fn on_failure_evidence(&mut self, member: Uuid, why: Evidence, cx: &mut Cx<'_>) {
         let backoff = self.cleared.get(&member).map(|c| c.backoff_until);
         let watched = self.watch.neighbour() == Some(member);
         if let Some(until) = backoff.filter(|until| cx.now < *until) {
@@ -302,7 +302,7 @@ impl FdSock2 {
         self.suspects.insert(member, Suspicion { member, by, why });
         self.accused.insert(member);
         self.accused.extend(self.ring(cx.group()).0);
-        cx.trace(|| Trace::Accused { member, by, why });
+        cx.trace(|| Trace::UnverifiedSuspicion { member, by, why });
         self.announce(cx);
         self.update_neighbour(cx);
     }
@@ -355,7 +355,7 @@ impl FdSock2 {
         let Some(acting) = acting.filter(|m| *m != group.local && *m != accuser) else { return };
         let known = self.searches.iter().any(|s| s.member == acting) || self.is_watched(acting);
         if !known && !self.leaving {
-            self.search(acting, SearchPurpose::Coordinator, cx);
+            self.search(acting, ScanPurpose::Coordinator, cx);
         }
     }
 
@@ -367,11 +367,13 @@ impl FdSock2 {
     fn clear(&mut self, list: impl IntoIterator<Item = Uuid>, cx: &mut Cx<'_>) -> Vec<Uuid> {
         let mut cleared = Vec::new();
         for m in list {
-            self.give_up_search(m, SearchPurpose::Verify, cx);
+            self.give_up_search(m, ScanPurpose::Verify, cx);
             if self.suspects.remove(&m).is_some() {
                 self.accused.remove(&m);
-                let entry =
-                    self.cleared.entry(m).or_insert(Cleared { times: 0, backoff_until: cx.now });
+                let entry = self
+                    .cleared
+                    .entry(m)
+                    .or_insert(SuspicionBackoff { times: 0, backoff_until: cx.now });
                 let time = SUSPICION_BACKOFF * 2u32.saturating_pow(entry.times.min(8));
                 entry.times += 1;
                 entry.backoff_until = cx.now + time.min(MAX_SUSPICION_BACKOFF);
@@ -395,8 +397,8 @@ impl FdSock2 {
         let gone: Vec<Uuid> =
             self.searches.iter().map(|s| s.member).filter(|m| !group.is_member(*m)).collect();
         for m in gone {
-            self.give_up_search(m, SearchPurpose::Verify, cx);
-            self.give_up_search(m, SearchPurpose::Coordinator, cx);
+            self.give_up_search(m, ScanPurpose::Verify, cx);
+            self.give_up_search(m, ScanPurpose::Coordinator, cx);
         }
         if self.accused.is_empty() {
             cx.disarm(REPEAT);
@@ -449,7 +451,7 @@ impl FdSock2 {
                     // Most likely a leave, whose view is in flight.
                     self.wait(neighbour, GRACE, cx);
                 } else {
-                    self.lost(neighbour, Evidence::ConnectionClosed, cx);
+                    self.on_failure_evidence(neighbour, Evidence::ConnectionClosed, cx);
                 }
             }
             _ => self.on_probe_outcome(conn, ProbeOutcome::Closed, cx),
@@ -555,9 +557,9 @@ impl Protocol for FdSock2 {
                     let known = self
                         .searches
                         .iter()
-                        .any(|s| s.member == *m && s.purpose == SearchPurpose::Verify);
+                        .any(|s| s.member == *m && s.purpose == ScanPurpose::Verify);
                     if !known && !self.leaving && cx.is_member(*m) {
-                        self.search(*m, SearchPurpose::Verify, cx);
+                        self.search(*m, ScanPurpose::Verify, cx);
                     }
                 }
             }

@@ -17,7 +17,7 @@ pub fn monitor_port(port: u16, offset: u16, index: u16) -> u16 {
 
 /// The purpose of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SearchPurpose {
+pub(super) enum ScanPurpose {
     /// Keep the connection to watch the member.
     Watch,
     /// Only check whether a suspect still listens.
@@ -44,9 +44,9 @@ pub(super) enum ProbeOutcome {
 
 /// A search in progress.
 #[derive(Debug)]
-pub(super) struct Search {
+pub(super) struct PortScan {
     pub(super) member: Uuid,
-    pub(super) purpose: SearchPurpose,
+    pub(super) purpose: ScanPurpose,
     pub(super) conn: ConnId,
     /// Whether every port so far has shown that the member is absent.
     pub(super) absent: bool,
@@ -65,9 +65,9 @@ pub(super) struct Search {
 /// Number of retries, per search, after a connection closes without a response.
 const TRIES: u8 = 3;
 
-impl Search {
+impl PortScan {
     /// Starts at the first port. `transport` is the address of the member's transport.
-    pub(super) fn new(member: Uuid, transport: SocketAddr, purpose: SearchPurpose) -> Self {
+    pub(super) fn new(member: Uuid, transport: SocketAddr, purpose: ScanPurpose) -> Self {
         let (conn, absent) = (ConnId(0), true);
         Self {
             member,

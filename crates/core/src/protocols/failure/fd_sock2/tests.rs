@@ -37,14 +37,14 @@ fn ring(n: usize, seed: u64, layers: fn() -> Vec<Box<dyn Protocol>>) -> Net {
 /// Returns each traced suspicion as the accuser's index and the suspect.
 fn accused(net: &Net) -> Vec<(usize, Uuid)> {
     let of = |(accuser, _, t): &(usize, Time, Trace)| match t {
-        Trace::Accused { member, .. } => Some((*accuser, *member)),
+        Trace::UnverifiedSuspicion { member, .. } => Some((*accuser, *member)),
         _ => None,
     };
     net.traces.iter().filter_map(of).collect()
 }
 
 /// Returns how often a monitor port was traced as unreachable.
-fn diagnoses(net: &Net) -> usize {
+fn unreachable_count(net: &Net) -> usize {
     let is = |t: &Trace| matches!(t, Trace::MonitorUnreachable { .. });
     net.traces.iter().filter(|(_, _, t)| is(t)).count()
 }
@@ -143,7 +143,7 @@ fn filtered_port_causes_no_suspicion() {
     net.filtered = (0..8).map(monitor).collect();
     net.install(1, &[0, 1, 2]);
     net.run(ms(4_100));
-    assert_eq!(diagnoses(&net), 3);
+    assert_eq!(unreachable_count(&net), 3);
     net.run(ms(60_000));
     assert!(accused(&net).is_empty());
     net.filtered.clear();

@@ -20,7 +20,7 @@ const HELPERS: usize = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Payload {
     /// Asks the receiver to probe this member and report if it responds.
-    Ask(Uuid),
+    ProbeRequest(Uuid),
     /// Reports that this member has responded to the sender.
     Alive(Uuid),
 }
@@ -35,7 +35,7 @@ impl Payload {
 impl Encode for Payload {
     fn encode(&self, w: &mut impl Writer) {
         let (kind, member) = match self {
-            Payload::Ask(m) => (1, m),
+            Payload::ProbeRequest(m) => (1, m),
             Payload::Alive(m) => (2, m),
         };
         w.u8(kind);
@@ -48,7 +48,7 @@ impl Decode for Payload {
         let kind = r.u8("kind")?;
         let member = Uuid::decode(r)?;
         match kind {
-            1 => Ok(Payload::Ask(member)),
+            1 => Ok(Payload::ProbeRequest(member)),
             2 => Ok(Payload::Alive(member)),
             _ => Err(r.error("kind", DecodeErrorKind::BadValue)),
         }
@@ -58,13 +58,13 @@ impl Decode for Payload {
 /// The probes that this member runs for others: for each suspect, the requesters and the time of
 /// their request. Suspects and requesters are members of the view.
 #[derive(Debug, Default)]
-pub(super) struct Helper {
-    asked: BTreeMap<Uuid, BTreeMap<Uuid, Time>>,
+pub(super) struct IndirectProbes {
+    requesters_by_suspect: BTreeMap<Uuid, BTreeMap<Uuid, Time>>,
 }
 
-impl Helper {
+impl IndirectProbes {
     pub(super) fn retain(&mut self, is_member: impl Fn(Uuid) -> bool) {
-        self.asked.retain(|suspect, requesters| {
+        self.requesters_by_suspect.retain(|suspect, requesters| {
             requesters.retain(|requester, _| is_member(*requester));
             is_member(*suspect) && !requesters.is_empty()
         });
@@ -85,7 +85,7 @@ impl VerifySuspect2 {
         let helpers: Vec<Uuid> =
             after.iter().chain(before).filter(helps).take(HELPERS).copied().collect();
         for helper in helpers {
-            self.send_payload(helper, VerifyKind::AreYouDead, Payload::Ask(suspect), cx);
+            self.send_payload(helper, VerifyKind::AreYouDead, Payload::ProbeRequest(suspect), cx);
         }
     }
 
@@ -103,11 +103,11 @@ impl VerifySuspect2 {
             return cx.drop_from_peer(DropReason::NotAMember, Some(src));
         }
         match payload {
-            Payload::Ask(suspect) => {
+            Payload::ProbeRequest(suspect) => {
                 if suspect == cx.local() || suspect == src || !cx.is_member(suspect) {
                     return cx.drop_from_peer(DropReason::Stale, Some(src));
                 }
-                self.helper.asked.entry(suspect).or_default().insert(src, cx.now);
+                self.helper.requesters_by_suspect.entry(suspect).or_default().insert(src, cx.now);
                 probe(self.config.id, suspect, cx);
             }
             Payload::Alive(suspect) => self.extend_timeout(suspect, src, cx),
@@ -116,7 +116,7 @@ impl VerifySuspect2 {
 
     /// Notifies the members that recently requested a probe that `suspect` has responded.
     pub(super) fn notify_requesters(&mut self, suspect: Uuid, cx: &mut Cx<'_>) {
-        let Some(requesters) = self.helper.asked.remove(&suspect) else { return };
+        let Some(requesters) = self.helper.requesters_by_suspect.remove(&suspect) else { return };
         for (requester, since) in requesters {
             if cx.now.since(since) <= self.config.timeout {
                 self.send_payload(requester, VerifyKind::IAmNotDead, Payload::Alive(suspect), cx);

@@ -26,7 +26,7 @@ use crate::{
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
-use indirect_probe::{Helper, Payload};
+use indirect_probe::{IndirectProbes, Payload};
 
 attributes! {
     /// Verifies that a suspected member is unresponsive before it is excluded (JGroups
@@ -102,13 +102,13 @@ pub struct VerifySuspect2 {
     config: Verification,
     suspects: BTreeMap<Uuid, Suspect>,
     /// The probes that this member runs on behalf of other members.
-    helper: Helper,
+    helper: IndirectProbes,
     /// The number of suspicions that were confirmed and passed up.
     verified: u64,
     /// The number of suspects that responded.
     cleared: u64,
     /// The number of reports that a suspect responded to another member.
-    vouched: u64,
+    indirect_responses: u64,
 }
 
 impl VerifySuspect2 {
@@ -118,10 +118,10 @@ impl VerifySuspect2 {
         Self {
             config: config.into(),
             suspects: BTreeMap::new(),
-            helper: Helper::default(),
+            helper: IndirectProbes::default(),
             verified: 0,
             cleared: 0,
-            vouched: 0,
+            indirect_responses: 0,
         }
     }
 
@@ -130,7 +130,7 @@ impl VerifySuspect2 {
     }
 
     fn suspect(&mut self, list: &[Suspicion], cx: &mut Cx<'_>) {
-        let mut asked = Vec::new();
+        let mut probed = Vec::new();
         let since = cx.running_time();
         for Suspicion { member, by, why } in list.iter().copied() {
             let known = self.suspects.contains_key(&member);
@@ -146,10 +146,10 @@ impl VerifySuspect2 {
             };
             self.suspects.insert(member, Suspect { by, why, since, deadline, next_probe });
             probe(self.config.id, member, cx);
-            asked.push(member);
+            probed.push(member);
         }
-        if !asked.is_empty() {
-            cx.raise(Dir::Down, FailureEvent::Verify(asked));
+        if !probed.is_empty() {
+            cx.raise(Dir::Down, FailureEvent::Verify(probed));
             self.schedule(cx);
         }
     }
@@ -216,8 +216,8 @@ impl VerifySuspect2 {
     fn extend_timeout(&mut self, member: Uuid, by: Uuid, cx: &mut Cx<'_>) {
         let (now, timeout) = (cx.running_time(), self.config.timeout);
         let Some(s) = self.suspects.get_mut(&member) else { return };
-        self.vouched += 1;
-        cx.trace(|| Trace::Vouched { member, by });
+        self.indirect_responses += 1;
+        cx.trace(|| Trace::SuspectSeenAlive { member, by });
         s.deadline = s.deadline.max((now + timeout).min(s.since + timeout * (1 + MAX_EXTENSIONS)));
         self.schedule(cx);
     }
@@ -264,7 +264,7 @@ impl Protocol for VerifySuspect2 {
 
     fn stop(&mut self, _cx: &mut Cx<'_>) {
         self.suspects.clear();
-        self.helper = Helper::default();
+        self.helper = IndirectProbes::default();
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
@@ -320,6 +320,6 @@ impl Protocol for VerifySuspect2 {
         out("num_suspects", self.suspects.len() as u64);
         out("num_verified", self.verified);
         out("num_cleared", self.cleared);
-        out("num_vouched_for", self.vouched);
+        out("num_vouched_for", self.indirect_responses);
     }
 }

@@ -180,18 +180,18 @@ fn local_pause_does_not_expire_verification() {
 }
 
 /// Returns the UUID of member `n`, with the capability flag for indirect probes.
-fn tagged(n: u64) -> Uuid {
+fn member_uuid(n: u64) -> Uuid {
     capabilities::tagged(n << 32, n, capabilities::INDIRECT_PROBES)
 }
 
 /// Returns members 1 to `n` in one view, all with the verification capability.
 fn group(n: u64) -> Vec<TestStack> {
-    let ids: Vec<Uuid> = (1..=n).map(tagged).collect();
+    let ids: Vec<Uuid> = (1..=n).map(member_uuid).collect();
     let view = Arc::new(View::new(1, ids[0], ids));
     let start = |i| {
         let config = VerifySuspect2Config { timeout: Duration::from_millis(1500), num_msgs: 3 };
         let layers = [Box::new(VerifySuspect2::new(config)) as Box<dyn Protocol>].into();
-        let mut s = TestStack::without_top_probe(i, tagged(i), layers);
+        let mut s = TestStack::without_top_probe(i, member_uuid(i), layers);
         s.install(Arc::clone(&view));
         s
     };
@@ -199,7 +199,11 @@ fn group(n: u64) -> Vec<TestStack> {
 }
 
 fn accuse(group: &mut [TestStack], m: u64) {
-    let s = Suspicion { member: tagged(m), by: tagged(1), why: Evidence::Silence(Duration::ZERO) };
+    let s = Suspicion {
+        member: member_uuid(m),
+        by: member_uuid(1),
+        why: Evidence::Silence(Duration::ZERO),
+    };
     group[0].event_up(Event::Failure(FailureEvent::Suspect([s].into())));
 }
 
@@ -211,7 +215,7 @@ fn verified_at(group: &mut [TestStack]) -> Option<Time> {
 
 /// Returns a filter that drops all messages from `from` to `to`.
 fn drop_link(from: u64, to: u64) -> impl Fn(Uuid, Uuid, &WireMessage) -> bool {
-    move |a, b, _| (a, b) == (tagged(from), tagged(to))
+    move |a, b, _| (a, b) == (member_uuid(from), member_uuid(to))
 }
 
 #[test]
@@ -237,7 +241,7 @@ fn timeout_extensions_are_bounded() {
 fn verification_timeout_is_not_extended_for_dead_suspect() {
     let mut g = group(4);
     accuse(&mut g, 2);
-    pass_time(&mut g, Duration::from_secs(20), |from, _, _| from == tagged(2));
+    pass_time(&mut g, Duration::from_secs(20), |from, _, _| from == member_uuid(2));
     assert_eq!(verified_at(&mut g), Some(Time::ZERO + Duration::from_millis(1500)));
 }
 
@@ -246,12 +250,14 @@ fn indirect_response_from_non_member_is_ignored() {
     let mut g = group(3);
     accuse(&mut g, 2);
     let header = VerifyHeader { kind: VerifyKind::IAmNotDead, from: Some(id(9).into()) };
-    let mut forged =
-        WireMessage::unicast(tagged(1), Body::bytes(Payload::Alive(tagged(2)).to_bytes()))
-            .with_header(ProtId::VERIFY_SUSPECT2, Header::Verify(header));
+    let mut forged = WireMessage::unicast(
+        member_uuid(1),
+        Body::bytes(Payload::Alive(member_uuid(2)).to_bytes()),
+    )
+    .with_header(ProtId::VERIFY_SUSPECT2, Header::Verify(header));
     forged.src = Some(id(9).into());
     g[0].arrive(9, forged);
-    pass_time(&mut g, Duration::from_secs(20), |from, _, _| from == tagged(2));
+    pass_time(&mut g, Duration::from_secs(20), |from, _, _| from == member_uuid(2));
     assert_eq!(verified_at(&mut g), Some(Time::ZERO + Duration::from_millis(1500)));
 }
 
@@ -262,7 +268,7 @@ fn encoding_matches_documented_vectors() {
     // JGroups writes the least significant half first.
     bytes.extend(2u64.to_be_bytes());
     bytes.extend(1u64.to_be_bytes());
-    assert_eq!(Payload::Ask(Uuid::new(1, 2)).to_bytes()[..], bytes[..]);
+    assert_eq!(Payload::ProbeRequest(Uuid::new(1, 2)).to_bytes()[..], bytes[..]);
     bytes[0] = 2;
     assert_eq!(Payload::Alive(Uuid::new(1, 2)).to_bytes()[..], bytes[..]);
     assert_eq!(Payload::from_bytes(bytes.clone().into()), Ok(Payload::Alive(Uuid::new(1, 2))));

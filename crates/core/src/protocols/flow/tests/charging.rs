@@ -7,7 +7,7 @@ fn both_ends_start_at_maximum_and_count_equally() {
     let mut c = cluster(2, 1_000_000, 0.1);
     assert_eq!(c.account(0, Pool::Multicast, 1).balance, 1_000_000);
     c.consuming[1] = false;
-    c.cast(0, 1000, 1);
+    c.multicast_filled(0, 1000, 1);
     c.step();
     assert_eq!(c.account(0, Pool::Multicast, 1).balance, 999_000);
     assert_eq!(c.account(1, Pool::Multicast, 0).unconsumed, 1000);
@@ -17,7 +17,7 @@ fn both_ends_start_at_maximum_and_count_equally() {
 fn multicast_is_charged_to_every_member() {
     let mut c = cluster(3, 1_000_000, 0.1);
     for _ in 0..10 {
-        c.cast(0, 10_000, 1);
+        c.multicast_filled(0, 10_000, 1);
     }
     c.step();
     for peer in 0..3 {
@@ -28,11 +28,11 @@ fn multicast_is_charged_to_every_member() {
 #[test]
 fn message_above_max_credits_is_refused() {
     let mut c = cluster(2, 1_000_000, 0.1);
-    let op = c.cast(0, 1_000_001, 1);
+    let op = c.multicast_filled(0, 1_000_001, 1);
     c.step();
     let expected = SendRefusal::TooLarge { size: 1_000_001, limit: 1_000_000 };
     assert_eq!(c.refusal(0, op), Some(&expected));
-    let largest = c.cast(0, 1_000_000, 1);
+    let largest = c.multicast_filled(0, 1_000_000, 1);
     c.step();
     assert!(c.sent(0, largest));
 }
@@ -67,17 +67,17 @@ fn unicast_to_self_is_charged_despite_dont_loopback() {
 }
 
 #[test]
-fn empty_message_costs_floor_except_with_jgroups() {
+fn empty_message_costs_minimum_except_with_jgroups() {
     let mut c = cluster(2, 100_000, 0.1);
     c.consuming[1] = false;
-    c.cast(0, 0, 0);
+    c.multicast_filled(0, 0, 0);
     c.step();
     assert_eq!(c.account(0, Pool::Multicast, 1).balance, 100_000 - 128);
     assert_eq!(c.account(1, Pool::Multicast, 0).unconsumed, 128);
     let java = [crate::testing::test_stack::id(1), crate::testing::test_stack::id(2)].into();
     let mut c = Cluster::of(java, &mfc(100_000, 0.1), &ufc(100_000, 0.1), 60_000);
-    c.cast(0, 0, 0);
-    c.cast(0, 5, 0);
+    c.multicast_filled(0, 0, 0);
+    c.multicast_filled(0, 5, 0);
     c.step();
     assert_eq!(c.account(0, Pool::Multicast, 1).balance, 100_000 - 5);
 }

@@ -427,7 +427,7 @@ fn late_java_receiver() -> Account {
     assert_eq!(a.outgoing.request(2_000, true, None, &LIMITS), Some(2_000));
     a.outgoing.credit(2_000, &LIMITS);
     a.outgoing.spend(2_000);
-    assert!(a.outgoing.needs_claim());
+    assert!(a.outgoing.needs_request_cap());
     a
 }
 
@@ -450,7 +450,7 @@ fn stalled_jgroups_receiver_is_asked_once_per_block_time() {
 fn unprompted_jgroups_grant_stops_eager_requests() {
     let mut a = late_java_receiver();
     a.outgoing.credit(6_000, &LIMITS);
-    assert!(!a.outgoing.needs_claim());
+    assert!(!a.outgoing.needs_request_cap());
 }
 
 #[test]
@@ -464,9 +464,9 @@ fn maxima_above_32_bits_work() {
 }
 
 #[test]
-fn cost_has_a_floor_between_rgroups_members() {
-    let costs = |floored: bool| -> Vec<u64> {
-        let a = Account::new(&LIMITS, 1, floored);
+fn cost_has_a_minimum_between_rgroups_members() {
+    let costs = |both_rgroups: bool| -> Vec<u64> {
+        let a = Account::new(&LIMITS, 1, both_rgroups);
         [0, 1, 128, 129].map(|n| a.cost(n)).into()
     };
     assert_eq!(costs(true), [128, 128, 128, 129]);

@@ -6,12 +6,12 @@ use super::*;
 fn receivers_grant_once_when_the_threshold_is_reached() {
     let mut c = cluster(3, 1_000_000, 0.1);
     for _ in 0..8 {
-        c.cast(0, 100_000, 1);
+        c.multicast_filled(0, 100_000, 1);
     }
     c.step();
     let sender = c.id(0);
     assert_eq!(granted(&c, 1, sender), []);
-    c.cast(0, 100_000, 1);
+    c.multicast_filled(0, 100_000, 1);
     c.step();
     assert_eq!(granted(&c, 1, sender), [900_000]);
     assert_eq!(granted(&c, 2, sender), [900_000]);
@@ -20,8 +20,8 @@ fn receivers_grant_once_when_the_threshold_is_reached() {
 #[test]
 fn insufficient_credit_is_requested_immediately() {
     let mut c = cluster(2, 1_000_000, 0.2);
-    c.cast(0, 700_000, 1);
-    let second = c.cast(0, 500_000, 2);
+    c.multicast_filled(0, 700_000, 1);
+    let second = c.multicast_filled(0, 500_000, 2);
     c.step();
     assert!(c.sent(0, second));
 }
@@ -47,7 +47,7 @@ fn min_credits_alone_is_the_threshold() {
     };
     let mut c = Cluster::new(2, &config, &ufc(1_000_000, 0.1), 10_000_000);
     for _ in 0..7 {
-        c.cast(0, 100_000, 1);
+        c.multicast_filled(0, 100_000, 1);
     }
     c.step();
     assert_eq!(granted(&c, 1, c.id(0)), [700_000]);
@@ -69,7 +69,7 @@ fn first_request_is_sent_after_max_block_time() {
     let mut c = cluster(2, 1_000_000, 0.1);
     c.lose = Box::new(|_, _, m| is_fc(m, FcHeader::Replenish));
     for _ in 0..11 {
-        c.cast(0, 100_000, 1);
+        c.multicast_filled(0, 100_000, 1);
     }
     c.run(6 * SECOND);
     let b = c.id(1);
@@ -82,7 +82,7 @@ fn requests_repeat_until_each_blocker_grants() {
     let ids: Vec<Uuid> = (0..4).map(|i| c.id(i)).collect();
     (c.consuming[2], c.consuming[3]) = (false, false);
     for _ in 0..11 {
-        c.cast(0, 100_000, 1);
+        c.multicast_filled(0, 100_000, 1);
     }
     c.run(6 * SECOND);
     c.resume(2);
@@ -163,7 +163,7 @@ fn foreign_and_malformed_credit_messages_are_ignored() {
         m.src = Some(from.into());
         m
     };
-    let non_member = crate::testing::cluster::tagged(9);
+    let non_member = crate::testing::cluster::rgroups_uuid(9);
     for m in [
         control(non_member, FcHeader::Replenish, Body::Long(50_000)),
         control(non_member, FcHeader::CreditRequest, Body::Long(50_000)),
@@ -201,11 +201,11 @@ fn granting_twice_is_visible_in_the_accounts() {
 fn unneeded_overdraft_is_not_lost() {
     let mut c = cluster(2, 100_000, 0.4);
     // A send of member 1 is blocked by its unconsumed loopback messages while member 0 sends.
-    let own = c.cast(1, 100_000, 1);
+    let own = c.multicast_filled(1, 100_000, 1);
     c.consuming[1] = false;
-    c.cast(1, 10, 1);
-    c.cast(0, 50_000, 2);
-    c.cast(0, 60_000, 2);
+    c.multicast_filled(1, 10, 1);
+    c.multicast_filled(0, 50_000, 2);
+    c.multicast_filled(0, 60_000, 2);
     c.step();
     assert!(c.sent(1, own));
     c.resume(1);

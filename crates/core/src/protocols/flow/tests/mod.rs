@@ -48,7 +48,7 @@ fn granted(c: &Cluster, i: usize, to: Uuid) -> Vec<u64> {
 
 /// Returns the times at which member 0 requested credit from `of`.
 fn request_times(c: &Cluster, of: Uuid) -> Vec<Time> {
-    c.times(0, |t| matches!(t, Trace::CreditAsked { of: m, .. } if *m == of))
+    c.times(0, |t| matches!(t, Trace::CreditRequested { of: m, .. } if *m == of))
 }
 
 fn is_fc(m: &Message, kind: FcHeader) -> bool {

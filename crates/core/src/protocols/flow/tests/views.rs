@@ -6,8 +6,8 @@ use super::*;
 fn multicast_unblocks_when_slow_receiver_leaves_the_view() {
     let mut c = cluster(3, 100_000, 0.1);
     c.consuming[2] = false;
-    c.cast(0, 100_000, 1);
-    let waiting = c.cast(0, 50_000, 2);
+    c.multicast_filled(0, 100_000, 1);
+    let waiting = c.multicast_filled(0, 50_000, 2);
     c.step();
     assert_eq!(c.result(0, waiting), None);
     c.install(&[0, 1]);

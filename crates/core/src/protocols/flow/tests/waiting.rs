@@ -7,9 +7,9 @@ fn send_blocks_until_credit_arrives() {
     let mut c = cluster(2, 1_000_000, 0.1);
     c.lose = Box::new(|_, _, m| is_fc(m, FcHeader::Replenish));
     for _ in 0..10 {
-        c.cast(0, 100_000, 1);
+        c.multicast_filled(0, 100_000, 1);
     }
-    let waiting = c.cast(0, 100_000, 2);
+    let waiting = c.multicast_filled(0, 100_000, 2);
     c.run(60 * SECOND);
     assert_eq!(c.result(0, waiting), None);
     // Nothing is queued or in flight, so a request that gets through repairs the loss.
@@ -22,7 +22,7 @@ fn send_blocks_until_credit_arrives() {
 fn slowest_member_blocks_the_group_and_is_reported() {
     let mut c = cluster(3, 1_000_000, 0.1);
     c.consuming[2] = false;
-    let ops: Vec<_> = (0..20).map(|_| c.cast(0, 100_000, 1)).collect();
+    let ops: Vec<_> = (0..20).map(|_| c.multicast_filled(0, 100_000, 1)).collect();
     c.run(2 * SECOND);
     assert_eq!(c.delivered[1].len(), 10);
     assert_eq!(c.blocked[0], [(Some(ops[10]), [c.id(2)].into())]);
@@ -40,7 +40,7 @@ fn unconsumed_loopback_blocks_the_sender() {
     let mut c = cluster(2, 1_000_000, 0.1);
     c.consuming[0] = false;
     for _ in 0..11 {
-        c.cast(0, 100_000, 1);
+        c.multicast_filled(0, 100_000, 1);
     }
     c.run(2 * SECOND);
     assert_eq!(c.blocked[0][0].1, [c.id(0)]);
@@ -53,8 +53,8 @@ fn blocked_try_send_reports_blockers_and_sends_nothing() {
     c.unicast(0, 1, 90_000, 1);
     let to = c.id(1);
     let m = |n: usize| Message::unicast(to, Body::bytes([2].repeat(n)));
-    let beyond = c.send_how(0, m(10_001), |s| s.try_only = true);
-    let at_limit = c.send_how(0, m(10_000), |s| s.try_only = true);
+    let beyond = c.send_with(0, m(10_001), |s| s.try_only = true);
+    let at_limit = c.send_with(0, m(10_000), |s| s.try_only = true);
     c.step();
     assert_eq!(c.refusal(0, beyond), Some(&SendRefusal::WouldBlock { by: [to].into() }));
     assert!(c.sent(0, at_limit));
@@ -68,7 +68,7 @@ fn expired_send_reports_the_blocker() {
     c.unicast(0, 1, 100_000, 1);
     let to = c.id(1);
     let m = Message::unicast(to, Body::bytes([2].repeat(10)));
-    let op = c.send_how(0, m, |s| s.deadline = Some(Time::ZERO + SECOND));
+    let op = c.send_with(0, m, |s| s.deadline = Some(Time::ZERO + SECOND));
     c.run(SECOND);
     assert_eq!(c.refusal(0, op), Some(&SendRefusal::NotSent { by: [to].into() }));
     c.resume(1);
@@ -149,7 +149,7 @@ fn queue_overflow_waits_in_admission_in_order() {
     let mut c = Cluster::new(2, &config, &ufc(100_000, 0.1), 1_000_000);
     c.consuming[1] = false;
     for fill in 0..30 {
-        c.cast(0, 50_000, fill);
+        c.multicast_filled(0, 50_000, fill);
     }
     c.step();
     assert_eq!(c.gauge(0, "MFC", "waiting_messages"), 3);

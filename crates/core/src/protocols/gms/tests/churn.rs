@@ -8,11 +8,11 @@ pub(super) fn detect_failures(c: &mut Cluster) {
     let all: Vec<Uuid> = c.members.iter().map(|s| s.stack.local()).collect();
     let alive: Vec<Uuid> = all.into_iter().filter(|m| !c.dead.contains(m)).collect();
     for m in alive.iter().map(|m| m.lsb) {
-        let seen = c.seen_by(m);
+        let seen = c.view_members(m);
         let gone: Vec<u64> = seen
             .iter()
             .copied()
-            .filter(|o| c.dead.contains(&id(*o)) || c.cut.contains(&(id(m), id(*o))))
+            .filter(|o| c.dead.contains(&id(*o)) || c.blocked_links.contains(&(id(m), id(*o))))
             .collect();
         let first = seen.iter().find(|o| !gone.contains(o));
         if !gone.is_empty() && first == Some(&m) {
@@ -21,14 +21,14 @@ pub(super) fn detect_failures(c: &mut Cluster) {
     }
 }
 
-/// Divides members 1 to `n` into up to three partitions. `c.cut` holds the blocked links.
+/// Divides members 1 to `n` into up to three partitions. `c.blocked_links` holds the blocked links.
 pub(super) fn split_at_random(c: &mut Cluster, n: u64, rng: &mut Rng) {
-    c.cut.clear();
+    c.blocked_links.clear();
     let side: Vec<u64> = (0..n).map(|_| rng.below(3)).collect();
     for a in 1..=n {
         for b in 1..=n {
             if side[a as usize - 1] != side[b as usize - 1] {
-                c.cut.insert((id(a), id(b)));
+                c.blocked_links.insert((id(a), id(b)));
             }
         }
     }
@@ -60,7 +60,7 @@ fn random_partitions_heal() {
             split_at_random(&mut c, 6, &mut rng);
             run_with_detection(&mut c, 1 + rng.below(20));
         }
-        c.cut.clear();
+        c.blocked_links.clear();
         run_with_detection(&mut c, 200);
         expect_one_group(&mut c, &[1, 2, 3, 4, 5, 6], seed);
     }
@@ -75,7 +75,7 @@ fn survivors_converge_after_crashes_during_merges() {
         for _ in 0..3 {
             split_at_random(&mut c, 6, &mut rng);
             run_with_detection(&mut c, 1 + rng.below(20));
-            c.cut.clear();
+            c.blocked_links.clear();
             run_with_detection(&mut c, rng.below(20));
             if alive.len() > 3 {
                 let victim = alive.remove(rng.below(alive.len() as u64) as usize);
@@ -94,7 +94,7 @@ fn partitions_merge_under_message_loss() {
         let mut c = Cluster::formed(5);
         split_at_random(&mut c, 5, &mut rng);
         run_with_detection(&mut c, 10);
-        c.cut.clear();
+        c.blocked_links.clear();
         for _ in 0..80 {
             detect_failures(&mut c);
             c.run_losing(ms(250), |_, _, _| rng.chance(0.1));

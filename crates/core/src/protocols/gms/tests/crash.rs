@@ -10,7 +10,7 @@ fn the_coordinator_excludes_a_suspect() {
     c.kill(3);
     c.suspect(1, &[3]);
     c.settle();
-    assert_eq!((c.seen_by(1), c.seen_by(2)), (Vec::from([1, 2]), Vec::from([1, 2])));
+    assert_eq!((c.view_members(1), c.view_members(2)), (Vec::from([1, 2]), Vec::from([1, 2])));
 }
 
 #[test]
@@ -34,8 +34,8 @@ fn simultaneous_suspicions_create_one_view() {
             c.suspect(4, &[m]);
         }
         c.settle();
-        assert_eq!(numbers(&c.at(3).app_events()), [4]);
-        assert_eq!((c.seen_by(3), c.view(3)), (Vec::from([3, 4]), c.view(4)));
+        assert_eq!(view_numbers(&c.at(3).app_events()), [4]);
+        assert_eq!((c.view_members(3), c.view(3)), (Vec::from([3, 4]), c.view(4)));
     }
 }
 
@@ -51,7 +51,7 @@ fn successor_numbers_its_view_above_missed_views() {
             c.run_losing(ms(3_000), |_, to, _| to == id(3));
         }
         assert_eq!(
-            (c.view(3).members.len(), c.seen_by(4)),
+            (c.view(3).members.len(), c.view_members(4)),
             (4 + missed as usize, [1, 2, 3, 4].into())
         );
         let theirs = c.view(4).id.id;
@@ -72,7 +72,7 @@ fn only_first_survivor_acts_on_suspicion() {
     let mut c = Cluster::formed(3);
     c.suspect(3, &[1]);
     c.settle();
-    assert_eq!(c.seen_by(3), [1, 2, 3]);
+    assert_eq!(c.view_members(3), [1, 2, 3]);
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn withdrawn_suspicion_has_no_effect() {
     c.suspect(1, &[3]);
     c.at(1).event_up(Event::Failure(FailureEvent::Unsuspect(Vec::from([id(3)]))));
     c.settle();
-    assert_eq!(c.seen_by(1), [1, 2, 3]);
+    assert_eq!(c.view_members(1), [1, 2, 3]);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn suspicions_of_self_and_non_members_are_ignored() {
     let mut c = Cluster::formed(2);
     c.suspect(1, &[1, 9]);
     c.run(ms(100));
-    assert_eq!(c.seen_by(1), [1, 2]);
+    assert_eq!(c.view_members(1), [1, 2]);
 }
 
 #[test]
@@ -103,17 +103,17 @@ fn view_ack_of_suspect_is_not_awaited() {
     // These two are suspected while their acknowledgements of the view {1, 4, 5} are outstanding.
     c.suspect(1, &[4, 5]);
     c.run(ms(10));
-    assert_eq!(c.seen_by(1), [1]);
+    assert_eq!(c.view_members(1), [1]);
 }
 
 #[test]
 fn successor_responds_to_joiner_of_crashed_coordinator() {
     let mut c = Cluster::formed(2);
-    c.world.lock().unwrap().push(found(2, true, true));
+    c.discovery_results.lock().unwrap().push(found(2, true, true));
     c.members.push(TestStack::new(
         9,
         Vec::from([
-            Box::new(Below::default()) as Box<dyn Protocol>,
+            Box::new(StubLayer::default()) as Box<dyn Protocol>,
             Box::new(Gms::new(GmsConfig::default())),
         ]),
     ));
@@ -138,5 +138,5 @@ fn request_during_ack_round_is_not_lost() {
     c.at(1).arrive(8, payload::join_request(id(1), id(8)).wire);
     c.at(1).arrive(9, payload::view_ack(id(1)).wire);
     c.settle();
-    assert_eq!(c.seen_by(1), [1, 2, 3, 9, 8]);
+    assert_eq!(c.view_members(1), [1, 2, 3, 9, 8]);
 }

@@ -39,7 +39,7 @@ fn view_precedes_held_unicasts() {
 #[test]
 fn joiner_holds_unicasts_until_first_view() {
     let mut c = Cluster::idle(0);
-    c.world.lock().unwrap().push(found(1, true, true));
+    c.discovery_results.lock().unwrap().push(found(1, true, true));
     c.add(9, GmsConfig::default());
     c.at(9).arrive(1, to(9, 1));
     assert!(payloads(&mut c, 9).is_empty());
@@ -68,7 +68,7 @@ fn held_unicasts_expire_after_a_minute() {
     c.at(1).run(ms(60_000));
     c.at(1).arrive(3, payload::join_request(id(1), id(3)).wire);
     c.settle();
-    assert_eq!(c.seen_by(1), [1, 3]);
+    assert_eq!(c.view_members(1), [1, 3]);
     assert!(payloads(&mut c, 1).is_empty());
 }
 
@@ -90,8 +90,8 @@ fn unicast_from_member_excluded_after_merge_is_dropped() {
     c.suspect(1, &[3]);
     c.suspect(3, &[1, 2]);
     c.settle();
-    c.cut.clear();
-    while c.seen_by(1) != [1, 2, 3] {
+    c.blocked_links.clear();
+    while c.view_members(1) != [1, 2, 3] {
         c.run(ms(100));
     }
     c.kill(3);

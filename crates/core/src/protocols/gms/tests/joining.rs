@@ -17,7 +17,7 @@ fn digest_of(v: &View) -> Digest {
 /// Returns a cluster in which member 9 has sent a join request to member 1.
 fn joiner() -> Cluster {
     let mut c = Cluster::idle(0);
-    c.world.lock().unwrap().push(found(1, true, true));
+    c.discovery_results.lock().unwrap().push(found(1, true, true));
     c.add(9, GmsConfig::default());
     c
 }
@@ -27,7 +27,7 @@ fn first_member_forms_group() {
     let mut c = Cluster::idle(1);
     let v = c.view(1);
     assert_eq!((v.id.id, v.id.creator, &v.members[..]), (0, id(1), &[id(1)][..]));
-    assert_eq!(numbers(&c.at(1).app_events()), [0]);
+    assert_eq!(view_numbers(&c.at(1).app_events()), [0]);
 }
 
 #[test]
@@ -48,8 +48,8 @@ fn joiners_of_one_turn_share_one_view() {
         c.at(1).arrive(from.src.as_ref().unwrap().uuid().unwrap().lsb, from.clone());
     }
     c.settle();
-    assert_eq!(c.seen_by(1), [1, 5, 6, 7]);
-    assert_eq!(numbers(&c.at(1).app_events()), [1]);
+    assert_eq!(c.view_members(1), [1, 5, 6, 7]);
+    assert_eq!(view_numbers(&c.at(1).app_events()), [1]);
 }
 
 fn joiner_address(m: &wire::Message) -> wire::Address {
@@ -68,9 +68,9 @@ fn joiners_during_ack_round_share_next_view() {
         c.at(1).arrive(m + 10, payload::join_request(id(1), id(m + 10)).wire);
         c.at(1).run(ms(1));
     }
-    assert_eq!(c.seen_by(1), [1, 2, 5]);
+    assert_eq!(c.view_members(1), [1, 2, 5]);
     c.run(ms(2100));
-    assert_eq!(c.seen_by(1), [1, 2, 5, 15, 6, 16]);
+    assert_eq!(c.view_members(1), [1, 2, 5, 15, 6, 16]);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn view_and_join_response_may_reorder_and_repeat() {
         for m in order.into_iter().chain(order) {
             c.at(9).arrive(1, m.clone());
         }
-        assert_eq!(numbers(&c.at(9).app_events()), [4], "view first: {view_first}");
+        assert_eq!(view_numbers(&c.at(9).app_events()), [4], "view first: {view_first}");
     }
 }
 
@@ -146,7 +146,7 @@ fn late_join_response_is_accepted() {
     c.run(ms(2100));
     let v = view(4, &[1, 9]);
     c.at(9).arrive(1, join_rsp(&v, &digest_of(&v)));
-    assert_eq!(c.seen_by(9), [1, 9]);
+    assert_eq!(c.view_members(9), [1, 9]);
 }
 
 #[test]
@@ -155,39 +155,42 @@ fn unresponsive_coordinator_is_tried_twice() {
     c.run(ms(6500));
     let asked = c.traces(9).iter().filter(|t| matches!(t, Trace::JoinAttempt { .. })).count();
     assert_eq!(asked, 2);
-    assert_eq!(c.seen_by(9), [9]);
+    assert_eq!(c.view_members(9), [9]);
 }
 
 #[test]
 fn live_coordinator_is_retried_until_join_succeeds() {
     let mut c = Cluster::idle(0);
-    c.world.lock().unwrap().push(responder(1, true, true));
+    c.discovery_results.lock().unwrap().push(responder(1, true, true));
     c.add(9, GmsConfig::default());
     c.run(ms(25_000));
     assert!(c.at(9).stack.group().view.is_none(), "a second group must not be formed");
     let v = view(4, &[1, 9]);
     c.at(9).arrive(1, join_rsp(&v, &digest_of(&v)));
-    assert_eq!(c.seen_by(9), [1, 9]);
+    assert_eq!(c.view_members(9), [1, 9]);
 }
 
 #[test]
 fn recently_seen_coordinator_is_retried() {
     let mut c = Cluster::idle(0);
-    c.world.lock().unwrap().push(responder(1, true, true));
+    c.discovery_results.lock().unwrap().push(responder(1, true, true));
     c.add(9, GmsConfig::default());
-    c.world.lock().unwrap().clear();
+    c.discovery_results.lock().unwrap().clear();
     c.run(ms(9_000));
     assert!(c.at(9).stack.group().view.is_none(), "the responses may have been lost");
     let asked = c.traces(9).iter().filter(|t| matches!(t, Trace::JoinAttempt { .. })).count();
     assert!(asked >= 4, "{asked}");
     c.run(ms(5_000));
-    assert_eq!(c.seen_by(9), [9], "the coordinator now counts as dead");
+    assert_eq!(c.view_members(9), [9], "the coordinator now counts as dead");
 }
 
 #[test]
 fn join_failure_lists_discovered_members() {
     let mut c = Cluster::idle(0);
-    c.world.lock().unwrap().extend([responder(1, true, true), responder(2, true, false)]);
+    c.discovery_results
+        .lock()
+        .unwrap()
+        .extend([responder(1, true, true), responder(2, true, false)]);
     c.add(9, GmsConfig::default());
     c.run(ms(35_000));
     let failed = c.at(9).app_events().into_iter().find_map(|e| match e {
@@ -202,7 +205,7 @@ fn join_failure_lists_discovered_members() {
 #[test]
 fn founded_event_describes_discovery() {
     let mut c = Cluster::idle(0);
-    c.world.lock().unwrap().push(found(1, true, true));
+    c.discovery_results.lock().unwrap().push(found(1, true, true));
     c.add(9, GmsConfig::default());
     c.run(ms(6_500));
     let events = c.at(9).app_events();
@@ -232,20 +235,20 @@ fn view_without_join_response_triggers_early_retry() {
 #[test]
 fn joiner_finds_live_coordinator_beside_dead_one() {
     let mut c = Cluster::idle(1);
-    *c.world.lock().unwrap() = Vec::from([found(7, true, true), found(1, true, true)]);
+    *c.discovery_results.lock().unwrap() = Vec::from([found(7, true, true), found(1, true, true)]);
     c.add(2, GmsConfig::default());
     c.run(ms(2100));
-    assert_eq!(c.seen_by(2), [1, 2]);
+    assert_eq!(c.view_members(2), [1, 2]);
 }
 
 #[test]
 fn concurrent_joiners_form_one_group_without_merge() {
     let mut c = Cluster::idle(0);
-    *c.world.lock().unwrap() = (1..=4).map(|m| found(m, false, false)).collect();
+    *c.discovery_results.lock().unwrap() = (1..=4).map(|m| found(m, false, false)).collect();
     for m in (1..=4).rev() {
         c.add(m, GmsConfig::default());
     }
-    *c.world.lock().unwrap() = Vec::from([found(1, true, true)]);
+    *c.discovery_results.lock().unwrap() = Vec::from([found(1, true, true)]);
     c.run(ms(500));
     for m in 1..=4 {
         assert_eq!(c.view(m).members.len(), 4);
@@ -256,21 +259,21 @@ fn concurrent_joiners_form_one_group_without_merge() {
 #[test]
 fn joiner_forms_group_if_lowest_joiner_does_not() {
     let mut c = Cluster::idle(0);
-    *c.world.lock().unwrap() = Vec::from([found(1, false, false)]);
+    *c.discovery_results.lock().unwrap() = Vec::from([found(1, false, false)]);
     c.add(2, GmsConfig::default());
     c.run(ms(250));
     assert!(c.at(2).stack.group().view.is_none(), "the lower joiner may form the group");
     c.run(ms(150));
-    assert_eq!(c.seen_by(2), [2]);
+    assert_eq!(c.view_members(2), [2]);
 }
 
 #[test]
 fn joiner_forms_group_if_no_coordinator_is_reachable() {
     let mut c = Cluster::idle(0);
-    *c.world.lock().unwrap() = Vec::from([found(1, true, false)]);
+    *c.discovery_results.lock().unwrap() = Vec::from([found(1, true, false)]);
     c.add(2, GmsConfig::default());
     c.run(ms(2300));
-    assert_eq!(c.seen_by(2), [2]);
+    assert_eq!(c.view_members(2), [2]);
 }
 
 #[test]
@@ -279,7 +282,7 @@ fn slow_coordinator_still_admits_joiner() {
     c.run(ms(5500));
     let v = view(4, &[1, 9]);
     c.at(9).arrive(1, join_rsp(&v, &digest_of(&v)));
-    assert_eq!(c.seen_by(9), [1, 9]);
+    assert_eq!(c.view_members(9), [1, 9]);
 }
 
 #[test]
@@ -297,7 +300,7 @@ fn only_coordinator_admits_members() {
     let mut c = Cluster::formed(2);
     c.at(2).arrive(9, payload::join_request(id(2), id(9)).wire);
     c.settle();
-    assert_eq!(c.seen_by(2), [1, 2]);
+    assert_eq!(c.view_members(2), [1, 2]);
 }
 
 #[test]

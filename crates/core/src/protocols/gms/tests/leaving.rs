@@ -11,7 +11,7 @@ fn a_member_leaves() {
     c.leave(3);
     c.settle();
     assert_eq!(c.left(3), Some(true));
-    assert_eq!((c.seen_by(1), c.seen_by(2)), (Vec::from([1, 2]), Vec::from([1, 2])));
+    assert_eq!((c.view_members(1), c.view_members(2)), (Vec::from([1, 2]), Vec::from([1, 2])));
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn leaves_continue_with_next_coordinator() {
     for m in 6..=10 {
         assert_eq!(c.left(m), Some(true), "member {m}");
     }
-    assert_eq!(c.seen_by(2), [2, 3, 4, 5]);
+    assert_eq!(c.view_members(2), [2, 3, 4, 5]);
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn oldest_members_can_leave_concurrently() {
             }
             for m in k + 1..=n {
                 let rest: Vec<u64> = (k + 1..=n).collect();
-                assert_eq!(c.seen_by(m), rest, "{k} of {n} leave");
+                assert_eq!(c.view_members(m), rest, "{k} of {n} leave");
             }
         }
     }
@@ -131,7 +131,7 @@ fn consecutive_leaves_are_confirmed_in_any_order() {
         for m in order {
             assert_eq!(c.left(m), Some(true), "order {order:?}, member {m}");
         }
-        assert_eq!(c.seen_by(4), [4]);
+        assert_eq!(c.view_members(4), [4]);
     }
 }
 
@@ -145,7 +145,7 @@ fn coordinator_finishes_view_before_leaving() {
     // later one.
     c.at(1).arrive(4, payload::view_ack(id(1)).wire);
     c.settle();
-    assert_eq!((c.view(2).id.id, c.seen_by(3)), (4, Vec::from([2, 3, 4])));
+    assert_eq!((c.view(2).id.id, c.view_members(3)), (4, Vec::from([2, 3, 4])));
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn duplicate_leave_requests_create_one_view() {
         c.at(1).arrive(3, payload::leave_request(id(1), id(3)).wire);
     }
     c.settle();
-    assert_eq!(numbers(&c.at(1).app_events()), [3]);
+    assert_eq!(view_numbers(&c.at(1).app_events()), [3]);
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn non_member_cannot_remove_members() {
     let mut c = Cluster::formed(3);
     c.at(1).arrive(9, payload::leave_request(id(1), id(3)).wire);
     c.settle();
-    assert_eq!(c.seen_by(1), [1, 2, 3]);
+    assert_eq!(c.view_members(1), [1, 2, 3]);
 }
 
 #[test]
@@ -178,9 +178,9 @@ fn survivor_recovers_view_missed_after_leave() {
     let mut c = Cluster::formed(3);
     c.leave(1);
     c.settle_losing(|from, to, m| from == id(2) && to == id(3) && kind(m) == Some(GmsKind::View));
-    assert_eq!(c.seen_by(3), [1, 2, 3]);
+    assert_eq!(c.view_members(3), [1, 2, 3]);
     c.run(ms(1100));
-    assert_eq!(c.seen_by(3), [2, 3]);
+    assert_eq!(c.view_members(3), [2, 3]);
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn coordinator_excludes_directly_and_notifies_member() {
     let mut c = Cluster::formed(3);
     c.at(1).event_down(Event::Membership(MembershipEvent::Exclude([id(3), id(77)].into())));
     c.settle();
-    assert_eq!((c.seen_by(1), c.seen_by(2)), (Vec::from([1, 2]), Vec::from([1, 2])));
+    assert_eq!((c.view_members(1), c.view_members(2)), (Vec::from([1, 2]), Vec::from([1, 2])));
     let events = c.at(3).app_events();
     assert!(events.iter().any(|e| matches!(e, AppEvent::Rejoining { .. })), "{events:?}");
 }

@@ -1,4 +1,5 @@
-//! Tests of merging partitions. `c.cut.clear()` heals the network by restoring all blocked links.
+//! Tests of merging partitions. `c.blocked_links.clear()` heals the network by restoring all
+//! blocked links.
 
 use super::*;
 use crate::protocols::gms::payload;
@@ -15,7 +16,7 @@ fn split(n: u64, partition: &[u64]) -> Cluster {
     c.suspect(others[0], partition);
     c.run(ms(20));
     for (m, side) in [(partition[0], partition), (others[0], &others[..])] {
-        assert_eq!(c.seen_by(m), side);
+        assert_eq!(c.view_members(m), side);
         c.at(m).app_events();
     }
     c
@@ -34,7 +35,7 @@ fn merge_views(events: &[AppEvent]) -> Vec<Arc<View>> {
 #[test]
 fn merged_view_lists_both_subgroups() {
     let mut c = split(4, &[3, 4]);
-    c.cut.clear();
+    c.blocked_links.clear();
     c.run(ms(8000));
     let v = c.view(1);
     assert_eq!(v.members[..], [id(1), id(2), id(3), id(4)]);
@@ -48,7 +49,7 @@ fn merged_view_lists_both_subgroups() {
 #[test]
 fn healed_partition_creates_one_merged_view() {
     let mut c = split(3, &[3]);
-    c.cut.clear();
+    c.blocked_links.clear();
     c.run(ms(60_000));
     for m in 1..=3 {
         assert_eq!(merge_views(&c.at(m).app_events()).len(), 1, "member {m}");
@@ -58,9 +59,9 @@ fn healed_partition_creates_one_merged_view() {
 #[test]
 fn partition_heals_within_seconds() {
     let mut c = split(3, &[3]);
-    c.cut.clear();
+    c.blocked_links.clear();
     c.run(ms(6500));
-    assert_eq!(c.seen_by(3), [1, 2, 3]);
+    assert_eq!(c.view_members(3), [1, 2, 3]);
 }
 
 #[test]
@@ -74,8 +75,8 @@ fn several_partitions_merge() {
     c.suspect(3, &[1, 2, 5]);
     c.suspect(5, &[1, 2, 3, 4]);
     c.run(ms(3000));
-    assert_eq!((c.seen_by(2), c.seen_by(4)), (Vec::from([2]), Vec::from([3, 4])));
-    c.cut.clear();
+    assert_eq!((c.view_members(2), c.view_members(4)), (Vec::from([2]), Vec::from([3, 4])));
+    c.blocked_links.clear();
     c.run(ms(20_000));
     let v = c.view(1);
     assert_eq!(v.members.len(), 5);
@@ -88,7 +89,7 @@ fn several_partitions_merge() {
 fn merged_view_has_highest_number() {
     let mut c = split(3, &[3]);
     let before = [c.view(1).id.id, c.view(3).id.id];
-    c.cut.clear();
+    c.blocked_links.clear();
     c.run(ms(8000));
     assert!(before.iter().all(|n| *n < c.view(1).id.id));
 }
@@ -96,10 +97,13 @@ fn merged_view_has_highest_number() {
 #[test]
 fn merge_omits_unresponsive_members() {
     let mut c = split(4, &[3, 4]);
-    c.cut.clear();
+    c.blocked_links.clear();
     c.kill(4);
     c.run(ms(12_000));
-    assert_eq!((c.seen_by(1), c.seen_by(3)), (Vec::from([1, 2, 3]), Vec::from([1, 2, 3])));
+    assert_eq!(
+        (c.view_members(1), c.view_members(3)),
+        (Vec::from([1, 2, 3]), Vec::from([1, 2, 3]))
+    );
 }
 
 #[test]
@@ -110,12 +114,12 @@ fn merge_times_out_after_leader_crash() {
     c.settle();
     c.at(3).arrive(9, payload::join_request(id(3), id(9)).wire);
     c.run(ms(5000));
-    assert_eq!(c.seen_by(3), [3, 4], "requests wait for the merge");
+    assert_eq!(c.view_members(3), [3, 4], "requests wait for the merge");
     for _ in 0..6 {
         c.at(3).arrive(9, payload::join_request(id(3), id(9)).wire);
         c.run(ms(1000));
     }
-    assert_eq!(c.seen_by(3), [3, 4, 9]);
+    assert_eq!(c.view_members(3), [3, 4, 9]);
 }
 
 #[test]
@@ -126,7 +130,7 @@ fn stale_join_request_is_discarded() {
     c.settle();
     c.at(3).arrive(9, payload::join_request(id(3), id(9)).wire);
     c.run(ms(11_000));
-    assert_eq!(c.seen_by(3), [3, 4], "the joiner may be in another group by now");
+    assert_eq!(c.view_members(3), [3, 4], "the joiner may be in another group by now");
 }
 
 #[test]
@@ -183,7 +187,7 @@ fn merged_view_with_wrong_merge_id_is_ignored() {
     let digest = v.members.iter().map(|m| (*m, SeqnoPair::default())).collect();
     let stray = MergeId { initiator: id(1).into(), id: 99 };
     c.at(3).arrive(1, payload::merge_installation(id(3), &stray, &v, &digest).wire);
-    assert_eq!(c.seen_by(3), [3, 4]);
+    assert_eq!(c.view_members(3), [3, 4]);
 }
 
 #[test]
@@ -211,9 +215,9 @@ fn missed_view_is_retransmitted_instead_of_merged() {
     let mut c = Cluster::formed(3);
     c.at(1).arrive(4, payload::join_request(id(1), id(4)).wire);
     c.run_losing(ms(2500), |_, to, m| to == id(3) && matches!(kind(m), Some(GmsKind::View)));
-    assert_eq!(c.seen_by(3), [1, 2, 3]);
+    assert_eq!(c.view_members(3), [1, 2, 3]);
     c.run(ms(10_000));
-    assert_eq!(c.seen_by(3), [1, 2, 3, 4]);
+    assert_eq!(c.view_members(3), [1, 2, 3, 4]);
     assert!(!c.view(3).is_merge());
 }
 
@@ -222,7 +226,7 @@ fn stable_group_creates_no_views() {
     let mut c = Cluster::formed(3);
     c.run(ms(60_000));
     for m in 1..=3 {
-        assert!(numbers(&c.at(m).app_events()).is_empty());
+        assert!(view_numbers(&c.at(m).app_events()).is_empty());
     }
 }
 
@@ -231,7 +235,7 @@ fn unaware_excluded_member_returns_by_merge() {
     let mut c = Cluster::formed(3);
     c.suspect(1, &[3]);
     c.settle();
-    assert_eq!((c.seen_by(1), c.seen_by(3)), (Vec::from([1, 2]), Vec::from([1, 2, 3])));
+    assert_eq!((c.view_members(1), c.view_members(3)), (Vec::from([1, 2]), Vec::from([1, 2, 3])));
     c.run(ms(10_000));
     assert_eq!((c.view(1).members.len(), c.view(3)), (3, c.view(1)));
 }
@@ -240,7 +244,7 @@ fn unaware_excluded_member_returns_by_merge() {
 /// missed both views.
 fn merge_missed_by_four() -> Cluster {
     let mut c = split(4, &[3, 4]);
-    c.cut.clear();
+    c.blocked_links.clear();
     let views_to_4 =
         |_: Uuid, to: Uuid, m: &wire::Message| to == id(4) && kind(m) == Some(GmsKind::View);
     while !c.view(1).is_merge() {
@@ -248,7 +252,7 @@ fn merge_missed_by_four() -> Cluster {
     }
     c.at(1).arrive(5, payload::join_request(id(1), id(5)).wire);
     c.run_losing(ms(20), views_to_4);
-    assert_eq!((c.seen_by(1).len(), c.seen_by(4)), (5, Vec::from([3, 4])));
+    assert_eq!((c.view_members(1).len(), c.view_members(4)), (5, Vec::from([3, 4])));
     c.at(4).app_events();
     c
 }
@@ -257,7 +261,7 @@ fn merge_missed_by_four() -> Cluster {
 fn missed_merged_view_precedes_its_successor() {
     let mut c = merge_missed_by_four();
     // Member 1 is not in the view of 4, so 4 accepts views only from 3.
-    let merge = payload::view_inquiry(id(3), c.view(4).id).wire;
+    let merge = payload::conditional_view_request(id(3), c.view(4).id).wire;
     c.at(3).arrive(4, merge);
     let sent: Vec<_> =
         c.at(3).sent().into_iter().filter(|m| m.dest == Some(id(4).into())).collect();
@@ -268,7 +272,7 @@ fn missed_merged_view_precedes_its_successor() {
     c.at(4).arrive_all(3, sent);
     let events = c.at(4).app_events();
     assert_eq!(merge_views(&events).len(), 1, "{events:?}");
-    assert_eq!(numbers(&events).len(), 2);
+    assert_eq!(view_numbers(&events).len(), 2);
     assert_eq!(c.view(4), c.view(1));
 }
 
@@ -279,7 +283,7 @@ fn known_merged_view_is_not_retransmitted() {
         AppEvent::View(v) if v.is_merge() => Some(v.id),
         _ => None,
     });
-    c.at(3).arrive(4, payload::view_inquiry(id(3), merge.unwrap()).wire);
+    c.at(3).arrive(4, payload::conditional_view_request(id(3), merge.unwrap()).wire);
     let sent = c.at(3).sent().into_iter().filter(|m| m.dest == Some(id(4).into()));
     assert_eq!(sent.count(), 1);
 }

@@ -35,17 +35,17 @@ use core::time::Duration;
 use std::sync::Mutex;
 
 /// The members that every joiner's discovery finds.
-type World = Arc<Mutex<Vec<Found>>>;
+type DiscoveryResults = Arc<Mutex<Vec<Found>>>;
 
 /// A stub for discovery, which responds immediately, and for reliable multicast, in whose digests
 /// every member has sent `sent` messages.
 #[derive(Debug, Default)]
-struct Below {
-    world: World,
+struct StubLayer {
+    discovery_results: DiscoveryResults,
     sent: Arc<Mutex<i64>>,
 }
 
-impl Protocol for Below {
+impl Protocol for StubLayer {
     fn spec(&self) -> Spec {
         let interests = Interests { events: true, ..Interests::default() };
         let (provides, needs_below, needs_above) = (&[][..], &[][..], &[][..]);
@@ -58,7 +58,7 @@ impl Protocol for Below {
             Event::Discovery(DiscoveryEvent::FindMembers { purpose: Purpose::Join, .. }),
         ) = (dir, ev)
         {
-            let members = self.world.lock().unwrap().clone();
+            let members = self.discovery_results.lock().unwrap().clone();
             cx.raise(Dir::Up, DiscoveryEvent::Found { purpose: Purpose::Join, members });
         }
         Flow::Pass
@@ -99,9 +99,9 @@ enum Layers {
 struct Cluster {
     layers: Layers,
     members: Vec<TestStack>,
-    world: World,
+    discovery_results: DiscoveryResults,
     /// The (sender, receiver) pairs between which all messages are lost.
-    cut: BTreeSet<(Uuid, Uuid)>,
+    blocked_links: BTreeSet<(Uuid, Uuid)>,
     /// The crashed members.
     dead: BTreeSet<Uuid>,
 }
@@ -129,8 +129,8 @@ impl Cluster {
         Cluster {
             layers,
             members: Vec::new(),
-            world: World::default(),
-            cut: BTreeSet::new(),
+            discovery_results: DiscoveryResults::default(),
+            blocked_links: BTreeSet::new(),
             dead: BTreeSet::new(),
         }
     }
@@ -141,9 +141,10 @@ impl Cluster {
             max_interval: ms(3000),
             ..Merge3Config::default()
         };
-        let mut layers: Vec<Box<dyn Protocol>> =
-            Vec::from([Box::new(Below { world: Arc::clone(&self.world), ..Below::default() })
-                as Box<dyn Protocol>]);
+        let mut layers: Vec<Box<dyn Protocol>> = Vec::from([Box::new(StubLayer {
+            discovery_results: Arc::clone(&self.discovery_results),
+            ..StubLayer::default()
+        }) as Box<dyn Protocol>]);
         layers.push(Box::new(Merge3::new(merge3)));
         if self.layers == Layers::Reliable {
             layers.push(Box::new(ReliableMulticast::new(Nakack2Config::default())));
@@ -167,7 +168,7 @@ impl Cluster {
     fn formed_over(layers: Layers, n: u64, config: &GmsConfig) -> Self {
         let mut c = Self::over(layers);
         c.add(1, config.clone());
-        c.world.lock().unwrap().push(found(1, true, true));
+        c.discovery_results.lock().unwrap().push(found(1, true, true));
         for m in 2..=n {
             c.add(m, config.clone());
         }
@@ -188,7 +189,7 @@ impl Cluster {
     }
 
     /// Returns the members of `m`'s view.
-    fn seen_by(&mut self, m: u64) -> Vec<u64> {
+    fn view_members(&mut self, m: u64) -> Vec<u64> {
         let view = self.at(m).stack.group().view.clone();
         view.iter().flat_map(|v| v.members.iter().map(|m| m.lsb)).collect()
     }
@@ -200,10 +201,10 @@ impl Cluster {
 
     /// Like `settle`, but drops the messages for which `lose` returns true.
     fn settle_losing(&mut self, mut lose: impl FnMut(Uuid, Uuid, &wire::Message) -> bool) {
-        let (cut, dead) = (&self.cut, &self.dead);
+        let (blocked_links, dead) = (&self.blocked_links, &self.dead);
         exchange(&mut self.members, |from, to, m| {
             let silent = dead.contains(&from) || dead.contains(&to);
-            silent || cut.contains(&(from, to)) || lose(from, to, m)
+            silent || blocked_links.contains(&(from, to)) || lose(from, to, m)
         });
     }
 
@@ -233,7 +234,7 @@ impl Cluster {
         for s in &self.members {
             let other = s.stack.local();
             for m in partition.iter().map(|m| id(*m)).filter(|_| !partition.contains(&other.lsb)) {
-                self.cut.extend([(m, other), (other, m)]);
+                self.blocked_links.extend([(m, other), (other, m)]);
             }
         }
     }
@@ -269,7 +270,7 @@ impl Cluster {
 }
 
 /// Returns the view numbers of the view events in `events`.
-fn numbers(events: &[AppEvent]) -> Vec<u64> {
+fn view_numbers(events: &[AppEvent]) -> Vec<u64> {
     events
         .iter()
         .filter_map(|e| match e {

@@ -75,7 +75,7 @@ fn multicasts_resume_after_merge() {
             }
         }
         c.run(ms(1000));
-        c.cut.clear();
+        c.blocked_links.clear();
         run_with_detection(&mut c, 60);
         expect_one_group(&mut c, &[1, 2, 3, 4], seed);
         for m in 1..=4 {
@@ -100,7 +100,7 @@ fn group_recovers_from_partitions_crashes_and_loss() {
         for _ in 0..3 {
             split_at_random(&mut c, 5, &mut rng);
             run_with_detection(&mut c, 1 + rng.below(12));
-            c.cut.clear();
+            c.blocked_links.clear();
             for _ in 0..rng.below(12) {
                 super::churn::detect_failures(&mut c);
                 c.run_losing(ms(250), |_, _, _| rng.chance(0.1));

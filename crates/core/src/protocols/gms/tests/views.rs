@@ -16,7 +16,7 @@ fn later_views_are_sent_as_deltas() {
             for m in [2, 3, 4] {
                 c.at(1).arrive(m, payload::view_ack(id(1)).wire);
             }
-            matches!(payload::read_view(&v.body), Some(payload::Announced::Delta(_)))
+            matches!(payload::read_view(&v.body), Some(payload::ViewAnnouncement::Delta(_)))
         })
         .into();
     assert_eq!(is_delta, [true, true]);
@@ -28,21 +28,21 @@ fn view_without_higher_number_is_ignored() {
     for n in [0, 1] {
         c.at(2).arrive(1, payload::view_multicast(&view(n, &[1, 2, 7]), None).wire);
     }
-    assert_eq!(c.seen_by(2), [1, 2]);
+    assert_eq!(c.view_members(2), [1, 2]);
 }
 
 #[test]
 fn a_view_without_this_member_is_ignored() {
     let mut c = Cluster::formed(3);
     c.at(3).arrive(1, payload::view_multicast(&view(9, &[1, 2]), None).wire);
-    assert_eq!(c.seen_by(3), [1, 2, 3]);
+    assert_eq!(c.view_members(3), [1, 2, 3]);
 }
 
 #[test]
 fn view_from_non_member_is_ignored() {
     let mut c = Cluster::formed(2);
     c.at(2).arrive(7, payload::view_multicast(&view(9, &[7, 2]), None).wire);
-    assert_eq!(c.seen_by(2), [1, 2]);
+    assert_eq!(c.view_members(2), [1, 2]);
 }
 
 #[test]
@@ -55,10 +55,10 @@ fn delta_with_wrong_base_triggers_view_request() {
     for m in [2, 3, 4] {
         c.at(1).arrive(m, payload::view_ack(id(1)).wire);
     }
-    assert_eq!(c.seen_by(2), [1, 2, 3]);
+    assert_eq!(c.view_members(2), [1, 2, 3]);
     c.at(1).arrive(5, payload::join_request(id(1), id(5)).wire);
     c.settle();
-    assert_eq!(c.seen_by(2), [1, 2, 3, 4, 5]);
+    assert_eq!(c.view_members(2), [1, 2, 3, 4, 5]);
 }
 
 #[test]
@@ -66,9 +66,9 @@ fn unacknowledged_view_is_retransmitted() {
     let mut c = Cluster::formed(2);
     c.at(1).arrive(3, payload::join_request(id(1), id(3)).wire);
     c.settle_losing(|_, to, m| to == id(2) && kind(m) == Some(GmsKind::View));
-    assert_eq!(c.seen_by(2), [1, 2]);
+    assert_eq!(c.view_members(2), [1, 2]);
     c.run(ms(1100));
-    assert_eq!(c.seen_by(2), [1, 2, 3]);
+    assert_eq!(c.view_members(2), [1, 2, 3]);
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn view_without_its_sender_is_acknowledged_first() {
     let sent = c.at(3).sent();
     let ack = sent.iter().find(|m| kind(m) == Some(GmsKind::ViewAck)).unwrap();
     assert_eq!(ack.dest, Some(id(1).into()));
-    assert_eq!(c.seen_by(3), [2, 3]);
+    assert_eq!(c.view_members(3), [2, 3]);
 }
 
 /// A gap in the view numbers may mean that the member missed a merged view. Only that view
@@ -137,7 +137,7 @@ fn views_in_one_batch_are_installed_in_order() {
     let one = payload::view_multicast(&view(2, &[1, 2, 3]), None).wire;
     let two = payload::view_multicast(&view(3, &[1, 2]), Some(&view(2, &[1, 2, 3]))).wire;
     c.at(2).arrive_all(1, [one, two]);
-    assert_eq!(numbers(&c.at(2).app_events()), [2, 3]);
+    assert_eq!(view_numbers(&c.at(2).app_events()), [2, 3]);
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn malformed_gms_payloads_are_ignored() {
             c.at(2).arrive(1, m);
         }
     }
-    assert_eq!(c.seen_by(2), [1, 2]);
+    assert_eq!(c.view_members(2), [1, 2]);
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn missing_earlier_ack_delays_at_most_one_round() {
 }
 
 /// Returns the members from which `m` requests the current view within the given time.
-fn inquiries(c: &mut Cluster, m: u64, duration: Duration) -> Vec<Uuid> {
+fn view_requests(c: &mut Cluster, m: u64, duration: Duration) -> Vec<Uuid> {
     c.at(m).run(duration);
     let sent = c.at(m).sent();
     let is_view_request = |s: &&wire::Message| kind(s) == Some(GmsKind::GetCurrentView);
@@ -251,10 +251,10 @@ fn inquiries(c: &mut Cluster, m: u64, duration: Duration) -> Vec<Uuid> {
 fn newer_view_is_requested_from_its_reporter() {
     let mut c = Cluster::formed(3);
     c.at(2).event_up(Event::Membership(MembershipEvent::NewerView(id(3))));
-    assert_eq!(inquiries(&mut c, 2, ms(400)), [], "the view may be in flight");
-    assert_eq!(inquiries(&mut c, 2, ms(200)), [id(3)]);
+    assert_eq!(view_requests(&mut c, 2, ms(400)), [], "the view may be in flight");
+    assert_eq!(view_requests(&mut c, 2, ms(200)), [id(3)]);
     c.at(2).event_up(Event::Membership(MembershipEvent::NewerView(id(7))));
-    assert_eq!(inquiries(&mut c, 2, ms(1100)), [id(1)], "a non-member cannot respond");
+    assert_eq!(view_requests(&mut c, 2, ms(1100)), [id(1)], "a non-member cannot respond");
 }
 
 #[test]
@@ -263,7 +263,7 @@ fn view_requests_back_off() {
     let mut asked = 0;
     for _ in 0..100 {
         c.at(2).event_up(Event::Membership(MembershipEvent::NewerView(id(7))));
-        asked += inquiries(&mut c, 2, ms(1000)).len();
+        asked += view_requests(&mut c, 2, ms(1000)).len();
     }
     assert!((5..=10).contains(&asked), "{asked}");
 }
@@ -274,15 +274,15 @@ fn missed_view_is_recovered_promptly() {
     c.at(1).arrive(5, payload::join_request(id(1), id(5)).wire);
     let lost = |_, to, m: &wire::Message| to == id(2) && kind(m) == Some(GmsKind::View);
     c.settle_losing(lost);
-    assert_eq!(c.seen_by(2), [1, 2]);
+    assert_eq!(c.view_members(2), [1, 2]);
     c.at(2).event_up(Event::Membership(MembershipEvent::NewerView(id(1))));
     c.run(ms(600));
-    assert_eq!(c.seen_by(2), [1, 2, 5]);
+    assert_eq!(c.view_members(2), [1, 2, 5]);
 }
 
 #[test]
 fn coordinator_does_not_request_views() {
     let mut c = Cluster::formed(2);
     c.at(1).event_up(Event::Membership(MembershipEvent::NewerView(id(2))));
-    assert_eq!(inquiries(&mut c, 1, ms(5000)), []);
+    assert_eq!(view_requests(&mut c, 1, ms(5000)), []);
 }

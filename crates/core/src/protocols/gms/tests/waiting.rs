@@ -29,8 +29,8 @@ impl Harness {
     /// Starts member `n`, which joins `coordinator` or forms its own group.
     fn new(n: u64, coordinator: Option<u64>) -> Self {
         let found = |c| Found { member: survivor(c), ..responder(c, true, true) };
-        let world = Arc::new(Mutex::new(coordinator.map(found).into_iter().collect()));
-        let below = Below { world, ..Below::default() };
+        let discovery_results = Arc::new(Mutex::new(coordinator.map(found).into_iter().collect()));
+        let below = StubLayer { discovery_results, ..StubLayer::default() };
         let sent = Arc::clone(&below.sent);
         let layers: [Box<dyn Protocol>; 2] =
             [Box::new(below), Box::new(Gms::new(GmsConfig::default()))];

@@ -11,8 +11,8 @@
 //! coordinator has resumed can still purge such messages. It then instructs the new member to skip
 //! them.
 
+use super::super::ack_tracker::{AckTracker, Capacity, in_window};
 use super::super::backlog::Backlog;
-use super::super::intake::{Capacity, Intake, in_window};
 use super::super::window::Window;
 use super::ReliableMulticast;
 use crate::stack::query::{Outstanding, SendCapacity};
@@ -34,7 +34,7 @@ pub(super) struct Acks {
     /// The highest sequence number that each other member of the view has acknowledged.
     table: BTreeMap<Uuid, i64>,
     /// The consumption of this member's loopback messages.
-    own: Intake,
+    loopback_tracker: AckTracker,
     /// The multicasts that wait for window capacity.
     pub(super) backlog: Backlog,
     /// Whether all members also acknowledge by byte count.
@@ -56,7 +56,7 @@ impl Acks {
         Self {
             capacity,
             table: BTreeMap::new(),
-            own: Intake::new(0, 0),
+            loopback_tracker: AckTracker::new(0, 0),
             backlog: Backlog::new(Pool::Multicast),
             counts_bytes: false,
             counts_consumption: true,
@@ -77,7 +77,7 @@ impl Acks {
     }
 
     fn is_suspended(&self, now: Time) -> bool {
-        self.suspensions.hold(now)
+        self.suspensions.is_active(now)
     }
 
     /// Returns the flow control pool that messages from `src` are charged to. Messages from
@@ -100,7 +100,8 @@ impl Acks {
         // This member is a blocker if it has not consumed its own messages. It is also named if no
         // other member is behind, because it has then suspended purging for a view change or a
         // merge.
-        let own = self.own.ackable(window.delivered(), None) <= low || behind.clone().count() == 0;
+        let own = self.loopback_tracker.ackable(window.delivered(), None) <= low
+            || behind.clone().count() == 0;
         own.then_some(local).into_iter().chain(behind).collect()
     }
 
@@ -123,7 +124,7 @@ impl Acks {
         out("acks_sent", self.sent);
         out("acks_received", self.received);
         out("num_unacked_messages", in_window(window));
-        out("unconsumed_own_messages", self.own.unconsumed());
+        out("unconsumed_own_messages", self.loopback_tracker.unconsumed());
         self.backlog.inspect(out);
     }
 }
@@ -133,7 +134,7 @@ impl ReliableMulticast {
     /// [`Capacity::exempts`] for the messages that bypass a full window.
     pub(super) fn admit(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
         let Some(acks) = &mut self.acks else { return Flow::Pass };
-        let window = &self.own.window;
+        let window = &self.send_state.window;
         if acks.capacity.exempts(msg, in_window(window)) {
             return Flow::Pass;
         }
@@ -147,10 +148,10 @@ impl ReliableMulticast {
     }
 
     /// Creates the acknowledgement state for a new receive window.
-    pub(super) fn new_intake(&mut self, delivered: i64) -> Intake {
-        let Some(acks) = &mut self.acks else { return Intake::new(0, delivered) };
+    pub(super) fn new_ack_tracker(&mut self, delivered: i64) -> AckTracker {
+        let Some(acks) = &mut self.acks else { return AckTracker::new(0, delivered) };
         acks.last_epoch = acks.last_epoch.wrapping_add(1);
-        Intake::new(acks.last_epoch, delivered)
+        AckTracker::new(acks.last_epoch, delivered)
     }
 
     /// Counts batches from `src` that are about to be delivered, and sends an acknowledgement if
@@ -165,16 +166,16 @@ impl ReliableMulticast {
         let Some(sender) = self.senders.get_mut(&src) else { return };
         let pool = acks.pool(src, cx);
         for b in batches {
-            sender.intake.pass_up(b, pool);
+            sender.ack_tracker.pass_up(b, pool);
         }
         self.acknowledge_if_due(src, cx);
     }
 
     /// Counts a loopback batch that is about to be delivered.
-    pub(super) fn count_own(&mut self, batch: &mut Batch, cx: &Cx<'_>) {
+    pub(super) fn count_loopback(&mut self, batch: &mut Batch, cx: &Cx<'_>) {
         if let Some(acks) = &mut self.acks {
             let pool = acks.pool(batch.src, cx);
-            acks.own.pass_up(batch, pool);
+            acks.loopback_tracker.pass_up(batch, pool);
         }
     }
 
@@ -185,10 +186,10 @@ impl ReliableMulticast {
         }
         let Some(acks) = &mut self.acks else { return };
         if receipts.from == cx.local() {
-            acks.own.consumed(receipts);
-            self.purge_own(cx);
+            acks.loopback_tracker.consumed(receipts);
+            self.purge_send_window(cx);
         } else if let Some(sender) = self.senders.get_mut(&receipts.from) {
-            sender.intake.consumed(receipts);
+            sender.ack_tracker.consumed(receipts);
             self.acknowledge_if_due(receipts.from, cx);
         }
     }
@@ -197,10 +198,10 @@ impl ReliableMulticast {
     /// round.
     fn acknowledge_if_due(&mut self, to: Uuid, cx: &mut Cx<'_>) {
         let (Some(acks), Some(sender)) = (&self.acks, self.senders.get(&to)) else { return };
-        let upto = sender.intake.ackable(sender.window.delivered(), acks.ahead(cx));
-        if sender.intake.is_due(upto, &acks.capacity) && !acks.is_suspended(cx.now) {
+        let upto = sender.ack_tracker.ackable(sender.window.delivered(), acks.ahead(cx));
+        if sender.ack_tracker.is_due(upto, &acks.capacity) && !acks.is_suspended(cx.now) {
             self.acknowledge(to, upto, cx);
-        } else if sender.intake.is_ack_pending(upto) {
+        } else if sender.ack_tracker.is_ack_pending(upto) {
             self.schedule.tick_later(cx);
         }
     }
@@ -209,7 +210,7 @@ impl ReliableMulticast {
         let (Some(acks), Some(sender)) = (&mut self.acks, self.senders.get_mut(&to)) else {
             return;
         };
-        sender.intake.record_ack(upto);
+        sender.ack_tracker.record_ack(upto);
         acks.sent += 1;
         let header = Header::NakAck(NakAckHeader::Ack(upto));
         let ack = wire::Message::unicast(to, Body::Empty).with_flags(Flags::OOB);
@@ -223,13 +224,13 @@ impl ReliableMulticast {
             return self.schedule.tick_later(cx);
         }
         if acks.suspensions.expire(cx.now) {
-            self.purge_own(cx);
+            self.purge_send_window(cx);
         }
         let Some(acks) = &self.acks else { return };
         let ahead = acks.ahead(cx);
         let pending = self.senders.iter().filter_map(|(m, s)| {
-            let upto = s.intake.ackable(s.window.delivered(), ahead);
-            s.intake.is_ack_pending(upto).then_some((*m, upto))
+            let upto = s.ack_tracker.ackable(s.window.delivered(), ahead);
+            s.ack_tracker.is_ack_pending(upto).then_some((*m, upto))
         });
         for (to, upto) in pending.collect::<Vec<_>>() {
             self.acknowledge(to, upto, cx);
@@ -240,14 +241,14 @@ impl ReliableMulticast {
     pub(super) fn acknowledged(&mut self, from: Uuid, upto: i64, cx: &mut Cx<'_>) {
         let Some(acks) = &mut self.acks else { return };
         acks.received += 1;
-        if upto > self.own.window.received() {
+        if upto > self.send_state.window.received() {
             return cx.drop_from_peer(DropReason::Malformed, Some(from));
         }
         match acks.table.get_mut(&from) {
             None => cx.drop_from_peer(DropReason::NotAMember, Some(from)),
             Some(known) if upto > *known => {
                 *known = upto;
-                self.purge_own(cx);
+                self.purge_send_window(cx);
             }
             Some(_) => {}
         }
@@ -255,19 +256,19 @@ impl ReliableMulticast {
 
     /// Purges the messages that all members have acknowledged, and sends the queued messages that
     /// now fit.
-    pub(super) fn purge_own(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn purge_send_window(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         loop {
             let Some(acks) = &mut self.acks else { return };
-            let window = &mut self.own.window;
-            let own = acks.own.ackable(window.delivered(), acks.ahead(cx));
-            acks.own.record_ack(own);
+            let window = &mut self.send_state.window;
+            let own = acks.loopback_tracker.ackable(window.delivered(), acks.ahead(cx));
+            acks.loopback_tracker.record_ack(own);
             let least = acks.table.values().copied().min().map_or(own, |least| least.min(own));
             let moved = if acks.is_suspended(cx.now) { None } else { window.purge(least) };
             if let Some(upto) = moved {
                 cx.trace(|| Trace::Purged { of: local, upto });
                 self.resent.forget_upto(upto);
-                for id in self.syncs.covered(upto) {
+                for id in self.syncs.take_acknowledged(upto) {
                     cx.raise(Dir::Up, AckEvent::SyncCovered { id, by: None });
                 }
             }
@@ -283,16 +284,16 @@ impl ReliableMulticast {
     pub(super) fn expect_acks(&mut self, v: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
         let Some(acks) = &mut self.acks else { return };
-        let low = self.own.window.low();
+        let low = self.send_state.window.low();
         acks.table.retain(|m, _| v.contains(*m));
         for m in v.members.iter().filter(|m| **m != local) {
             acks.table.entry(*m).or_insert(low);
         }
         acks.counts_bytes = v.members.iter().all(|m| capabilities::is_rgroups(*m));
-        if !acks.all_others_have(self.own.window.received()) {
+        if !acks.all_others_have(self.send_state.window.received()) {
             self.announce_again(cx);
         }
-        self.purge_own(cx);
+        self.purge_send_window(cx);
     }
 
     /// Handles the events from above that affect acknowledgements.
@@ -313,9 +314,9 @@ impl ReliableMulticast {
             }
             Event::Flow(FlowEvent::CallsPending(true)) => self.acknowledge_due(cx),
             Event::Flow(FlowEvent::Withdraw { op, cause }) => {
-                let by = acks.blockers(&self.own.window, cx.local());
+                let by = acks.blockers(&self.send_state.window, cx.local());
                 acks.backlog.withdraw(*op, *cause, |_| by.clone(), cx);
-                self.purge_own(cx);
+                self.purge_send_window(cx);
             }
             _ => {}
         }
@@ -326,20 +327,20 @@ impl ReliableMulticast {
         for m in self.senders.keys().copied().collect::<Vec<_>>() {
             self.acknowledge_if_due(m, cx);
         }
-        self.purge_own(cx);
+        self.purge_send_window(cx);
     }
 
     /// Notifies the application of multicasts that have been blocked for too long.
     pub(super) fn report(&mut self, cx: &mut Cx<'_>) {
         let Some(acks) = &mut self.acks else { return };
-        let by = acks.blockers(&self.own.window, cx.local());
+        let by = acks.blockers(&self.send_state.window, cx.local());
         acks.backlog.report(|_| by.clone(), cx);
     }
 
     /// Returns the capacity for a multicast of `length` bytes, or `None` with NAKACK2.
     pub(super) fn send_capacity(&self, length: u64, local: Uuid) -> Option<SendCapacity> {
         let acks = self.acks.as_ref()?;
-        let window = &self.own.window;
+        let window = &self.send_state.window;
         let by = || acks.blockers(window, local);
         Some(acks.backlog.send_capacity(
             None,

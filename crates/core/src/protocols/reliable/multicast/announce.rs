@@ -6,7 +6,7 @@
 //! the message, so that no outage outlasts the announcements and a healthy group becomes quiet.
 //! JGroups members cannot be polled; for them the multicasts continue until the message is stable.
 
-use super::super::window::{LEAST_COST, Window};
+use super::super::window::{MIN_MESSAGE_COST, Window};
 use super::ReliableMulticast;
 use super::config::{MulticastSettings, Purging};
 use crate::types::capabilities;
@@ -45,11 +45,11 @@ pub(super) struct SendState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Announcing {
     /// Nothing to announce.
-    Quiet,
+    Idle,
     /// A burst is in progress, and the timer checks whether it has ended.
     Sending,
     /// The number of remaining announcements.
-    Left(u32),
+    Remaining(u32),
     /// The announcements are over, and these members have confirmed the last message.
     Confirming(BTreeSet<Uuid>),
 }
@@ -60,7 +60,7 @@ impl Default for SendState {
             window: Window::for_sending(),
             last_sent: Time::ZERO,
             pause: Duration::ZERO,
-            announcing: Announcing::Quiet,
+            announcing: Announcing::Idle,
             to_confirm: 0,
             full: false,
         }
@@ -94,7 +94,7 @@ impl SendState {
     }
 
     /// Returns the time at which the current burst counts as finished.
-    fn silent_at(&self, s: &MulticastSettings) -> Time {
+    fn burst_ends_at(&self, s: &MulticastSettings) -> Time {
         let pause = s.announce_delay.max(self.pause * 2).min(s.xmit_interval);
         self.last_sent + pause
     }
@@ -103,11 +103,11 @@ impl SendState {
 impl ReliableMulticast {
     /// Returns how many more bytes may be multicast before the send window is full, or `None` with
     /// NAKACK4.
-    pub(super) fn own_capacity(&self, group: &Group) -> Option<u64> {
+    pub(super) fn send_window_capacity(&self, group: &Group) -> Option<u64> {
         match self.settings.purging {
             Purging::ByStability { own_limit: 0 } => Some(u64::MAX),
             Purging::ByStability { own_limit } => {
-                Some(own_limit.saturating_sub(self.own_cost(group)))
+                Some(own_limit.saturating_sub(self.send_window_cost(group)))
             }
             Purging::ByAcknowledgement(_) => None,
         }
@@ -115,14 +115,14 @@ impl ReliableMulticast {
 
     /// Returns the memory cost of the send window, in bytes.
     ///
-    /// Each message counts as at least `LEAST_COST` bytes, but only if all members are rgroups
+    /// Each message counts as at least `MIN_MESSAGE_COST` bytes, but only if all members are rgroups
     /// members. A JGroups member sends its STABLE report after a given number of actual payload
     /// bytes. With the minimum cost, small messages would fill the window and block the sender long
     /// before that report is sent.
-    fn own_cost(&self, group: &Group) -> u64 {
-        let window = &self.own.window;
+    fn send_window_cost(&self, group: &Group) -> u64 {
+        let window = &self.send_state.window;
         let least = match group.members().iter().all(|m| capabilities::is_rgroups(*m)) {
-            true => window.messages() * LEAST_COST,
+            true => window.messages() * MIN_MESSAGE_COST,
             false => 0,
         };
         window.bytes().max(least)
@@ -130,49 +130,49 @@ impl ReliableMulticast {
 
     /// Notifies the layers above when the send window becomes full or has capacity again. Only
     /// stability empties the window, so senders must wait if STABLE messages are lost.
-    pub(super) fn watch_own_window(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn report_send_window_state(&mut self, cx: &mut Cx<'_>) {
         let limit = match self.settings.purging {
             Purging::ByStability { own_limit } if own_limit > 0 => own_limit,
             Purging::ByStability { .. } | Purging::ByAcknowledgement(_) => return,
         };
-        let cost = self.own_cost(cx.group());
-        let full = cost >= if self.own.full { limit - limit / 4 } else { limit };
-        if full != self.own.full {
-            self.own.full = full;
-            cx.trace(|| Trace::OwnWindow { full });
-            cx.raise(Dir::Up, FlowEvent::OwnWindow { full });
+        let cost = self.send_window_cost(cx.group());
+        let full = cost >= if self.send_state.full { limit - limit / 4 } else { limit };
+        if full != self.send_state.full {
+            self.send_state.full = full;
+            cx.trace(|| Trace::SendWindowStatus { full });
+            cx.raise(Dir::Up, FlowEvent::SendWindowStatus { full });
         }
     }
 
     /// Handles the announcement timer.
     pub(super) fn announce(&mut self, cx: &mut Cx<'_>) {
-        let left = match self.own.announcing {
-            Announcing::Quiet => return,
+        let left = match self.send_state.announcing {
+            Announcing::Idle => return,
             Announcing::Sending => {
-                let silent_at = self.own.silent_at(&self.settings);
-                if cx.now < silent_at {
-                    return cx.arm(ANNOUNCE, silent_at);
+                let burst_ends_at = self.send_state.burst_ends_at(&self.settings);
+                if cx.now < burst_ends_at {
+                    return cx.arm(ANNOUNCE, burst_ends_at);
                 }
                 self.deliver_lost_loopback(cx);
                 // With NAKACK4, announcements continue while any acknowledgement is missing,
                 // because it may have been lost.
                 if self.acks.is_some() { u32::MAX } else { ANNOUNCEMENTS }
             }
-            Announcing::Left(n) => n,
+            Announcing::Remaining(n) => n,
             Announcing::Confirming(_) => return self.poll_unconfirmed(cx),
         };
-        let window = &self.own.window;
+        let window = &self.send_state.window;
         let all_have_last = match &self.acks {
             None => window.low() == window.received(),
             Some(acks) => acks.all_others_have(window.received()),
         };
         if left == 0 || all_have_last || cx.group().members().len() < 2 {
-            self.own.announcing = Announcing::Quiet;
+            self.send_state.announcing = Announcing::Idle;
             return;
         }
-        self.own.announcing = match left - 1 {
+        self.send_state.announcing = match left - 1 {
             0 => Announcing::Confirming(BTreeSet::new()),
-            left => Announcing::Left(left),
+            left => Announcing::Remaining(left),
         };
         self.multicast_last_seqno(cx);
         cx.arm(ANNOUNCE, cx.now + self.settings.xmit_interval);
@@ -180,9 +180,9 @@ impl ReliableMulticast {
 
     /// Polls the members that have not confirmed this member's last multicast, until all have.
     fn poll_unconfirmed(&mut self, cx: &mut Cx<'_>) {
-        let Announcing::Confirming(confirmed) = &self.own.announcing else { return };
-        let last = self.own.to_confirm;
-        let stable = last.wrapping_sub(self.own.window.low()) <= 0;
+        let Announcing::Confirming(confirmed) = &self.send_state.announcing else { return };
+        let last = self.send_state.to_confirm;
+        let stable = last.wrapping_sub(self.send_state.window.low()) <= 0;
         #[cfg(feature = "mutants")]
         let stable = stable || cx.mutant(crate::stack::mutants::Mutant::TailNotConfirmed);
         let lacks = |m: &Uuid| !stable && *m != cx.local() && !confirmed.contains(m);
@@ -194,7 +194,7 @@ impl ReliableMulticast {
             .filter(lacks)
             .partition(|m| capabilities::is_rgroups(*m));
         if rgroups.is_empty() && jgroups.is_empty() {
-            self.own.announcing = Announcing::Quiet;
+            self.send_state.announcing = Announcing::Idle;
             return;
         }
         rgroups.into_iter().for_each(|m| self.request_confirmation(m, last, cx));
@@ -206,7 +206,7 @@ impl ReliableMulticast {
 
     fn multicast_last_seqno(&mut self, cx: &mut Cx<'_>) {
         self.counters.announcements += 1;
-        let header = Header::NakAck(NakAckHeader::HighestSeqno(self.own.window.received()));
+        let header = Header::NakAck(NakAckHeader::HighestSeqno(self.send_state.window.received()));
         let m = wire::Message::multicast(Body::Empty)
             .with_flags(Flags::OOB | Flags::NO_FC)
             .with_header(self.settings.id, header);
@@ -217,15 +217,15 @@ impl ReliableMulticast {
 
     /// Restarts the announcements because a member's response is overdue. The last messages and all
     /// their announcements may have been lost.
-    pub(super) fn remind(&mut self, cx: &mut Cx<'_>) {
-        let left = match self.own.announcing {
+    pub(super) fn restart_announcements(&mut self, cx: &mut Cx<'_>) {
+        let left = match self.send_state.announcing {
             // The current burst will be announced when it ends.
             Announcing::Sending => return,
-            Announcing::Quiet | Announcing::Confirming(_) => ANNOUNCEMENTS,
-            Announcing::Left(n) => n.max(ANNOUNCEMENTS),
+            Announcing::Idle | Announcing::Confirming(_) => ANNOUNCEMENTS,
+            Announcing::Remaining(n) => n.max(ANNOUNCEMENTS),
         };
         if self.settings.announces {
-            self.own.announcing = Announcing::Left(left);
+            self.send_state.announcing = Announcing::Remaining(left);
             self.announce(cx);
         }
     }
@@ -234,19 +234,19 @@ impl ReliableMulticast {
     /// sender must not miss its own messages.
     pub(super) fn deliver_lost_loopback(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
-        while let Some(m) = self.own.window.release() {
+        while let Some(m) = self.send_state.window.release() {
             let mut batch = Batch::of(local, m.into());
-            self.count_own(&mut batch, cx);
+            self.count_loopback(&mut batch, cx);
             cx.deliver_up(batch);
         }
-        self.purge_own(cx);
+        self.purge_send_window(cx);
     }
 
     /// Resumes the announcements after a view change, for a new member that has not acknowledged
     /// the earlier messages.
     pub(super) fn announce_again(&mut self, cx: &mut Cx<'_>) {
-        if self.own.announcing == Announcing::Quiet {
-            self.own.announcing = Announcing::Left(u32::MAX);
+        if self.send_state.announcing == Announcing::Idle {
+            self.send_state.announcing = Announcing::Remaining(u32::MAX);
             cx.arm(ANNOUNCE, cx.now + self.settings.xmit_interval);
         }
     }

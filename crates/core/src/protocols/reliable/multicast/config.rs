@@ -1,6 +1,6 @@
 //! The NAKACK2 and NAKACK4 configurations, and the settings derived from either.
 
-use super::super::intake::Capacity;
+use super::super::ack_tracker::Capacity;
 use super::super::window::Limits;
 use crate::types::attributes::ByteSize;
 use crate::wire::ProtId;
@@ -132,7 +132,10 @@ impl From<Nakack2Config> for MulticastSettings {
             announces: c.resend_last_seqno,
             use_mcast_xmit: c.use_mcast_xmit,
             max_xmit_req_size: c.max_xmit_req_size,
-            limits: Limits { held: bytes, kept: (!c.discard_delivered_msgs).then_some(bytes) },
+            limits: Limits {
+                max_buffered_bytes: bytes,
+                max_retained_bytes: (!c.discard_delivered_msgs).then_some(bytes),
+            },
             early_messages: c.become_server_queue_size as usize,
         }
     }
@@ -154,7 +157,7 @@ impl From<Nakack4Config> for MulticastSettings {
             announces: true,
             use_mcast_xmit: c.use_mcast_xmit,
             max_xmit_req_size: c.max_xmit_req_size,
-            limits: Limits { held: capacity.bytes, kept: None },
+            limits: Limits { max_buffered_bytes: capacity.bytes, max_retained_bytes: None },
             early_messages: c.become_server_queue_size as usize,
         }
     }

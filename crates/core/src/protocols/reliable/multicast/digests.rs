@@ -4,7 +4,7 @@
 //! A digest never moves the send window, because this member is the authority on the messages it
 //! has sent.
 
-use super::super::syncs::Arrivals;
+use super::super::syncs::SyncArrivalTracker;
 use super::super::window::Window;
 use super::{Phase, ReliableMulticast, Sender};
 use crate::protocols::sequencer::void_if_sequencer_replaced;
@@ -23,8 +23,8 @@ impl ReliableMulticast {
             Event::Flush(FlushEvent::Freeze { view, synchronous }) => {
                 self.freeze(view, *synchronous, cx)
             }
-            Event::Flush(FlushEvent::Thaw) => self.release_held_multicasts(cx),
-            Event::Ack(AckEvent::Confirm(None)) => self.ask_to_confirm(cx),
+            Event::Flush(FlushEvent::ReleaseHeldMessages) => self.release_held_multicasts(cx),
+            Event::Ack(AckEvent::Confirm(None)) => self.request_leave_confirmation(cx),
             Event::Flush(FlushEvent::ViewOvertaken) => self.repair.expedite(cx.now),
             Event::Membership(MembershipEvent::BecomeServer) => self.become_server(cx),
             Event::Stability(StabilityEvent::SetDigest(d)) => {
@@ -71,7 +71,7 @@ impl ReliableMulticast {
             Event::Stability(StabilityEvent::Stable(_)) if self.repair.awaits_merge() => {}
             Event::Stability(StabilityEvent::Stable(d)) if self.acks.is_none() => self.purge(d, cx),
             Event::Stability(StabilityEvent::Stable(_)) => {}
-            Event::Ack(AckEvent::Unacknowledged(_)) => self.remind(cx),
+            Event::Ack(AckEvent::Unacknowledged(_)) => self.restart_announcements(cx),
             Event::Ack(AckEvent::RepeatSync { id, to }) => self.repeat(*id, to, cx),
             other => self.handle_ack_event(other, cx),
         }
@@ -84,7 +84,7 @@ impl ReliableMulticast {
             return;
         }
         let mut window = Window::new(pair.delivered, self.settings.limits);
-        let intake = self.new_intake(pair.delivered);
+        let ack_tracker = self.new_ack_tracker(pair.delivered);
         let seen = self.non_members.take(m).unwrap_or(pair.received);
         let old = self.senders.remove(&m);
         let delivered = old.as_ref().map(|s| &s.window).or(self.repair.window(m));
@@ -94,13 +94,14 @@ impl ReliableMulticast {
             cx.raise(Dir::Up, StateEvent::Skipped { of: m, after, last: pair.delivered });
         }
         if let Some(old) = old {
-            window.take_over(old.window, cx.now);
+            window.inherit_deliveries(old.window, cx.now);
         }
         window.note_highest(pair.received.max(seen), cx.now);
         self.schedule.watch(&window.gaps, cx);
-        let arrivals = Arrivals::default();
+        let sync_arrivals = SyncArrivalTracker::default();
         let start = pair.delivered;
-        let sender = Sender { window, start, intake, arrivals, unanswered: 0, evicting: false };
+        let sender =
+            Sender { window, start, ack_tracker, sync_arrivals, unanswered: 0, evicting: false };
         self.senders.insert(m, sender);
     }
 
@@ -133,30 +134,31 @@ impl ReliableMulticast {
         }
         self.restore_windows(&v.members, cx);
         self.add_members(v, cx);
-        let leavers = self.repair.excluded().chain(&self.senders).filter(|(m, _)| !v.contains(**m));
-        let leavers: Vec<_> = leavers.collect();
-        for &(&of, sender) in &leavers {
-            for (after, last) in sender.window.overtaken() {
+        let departed =
+            self.repair.excluded().chain(&self.senders).filter(|(m, _)| !v.contains(**m));
+        let departed: Vec<_> = departed.collect();
+        for &(&of, sender) in &departed {
+            for (after, last) in sender.window.undelivered_ranges() {
                 cx.raise(Dir::Up, StateEvent::Skipped { of, after, last });
             }
         }
-        self.non_members.left(leavers.into_iter().map(|(m, s)| (*m, s.window.delivered())));
+        self.non_members.left(departed.into_iter().map(|(m, s)| (*m, s.window.delivered())));
         self.repair_installed(v, cx);
         self.senders.retain(|m, _| v.contains(*m));
         self.stable_received.retain(|m, _| v.contains(*m));
-        self.unfinished.enter(v, cx.local());
+        self.partly_sent.enter(v, cx.local());
         if v.is_merge() {
-            self.repeat_unfinished(cx);
+            self.resend_partly_sent(cx);
         } else {
             self.merged_at.clear();
         }
-        self.watch_own_window(cx);
+        self.report_send_window_state(cx);
         self.expect_acks(v, cx);
     }
 
-    /// Resends the first fragments of unfinished messages, ahead of the remaining ones.
-    fn repeat_unfinished(&mut self, cx: &mut Cx<'_>) {
-        let fragments = self.unfinished.repeat(cx);
+    /// Resends the first fragments of partly sent messages, ahead of the remaining ones.
+    fn resend_partly_sent(&mut self, cx: &mut Cx<'_>) {
+        let fragments = self.partly_sent.repeat(cx);
         if let Some(acks) = &mut self.acks {
             return acks.backlog.prepend(None, fragments, cx);
         }
@@ -168,7 +170,7 @@ impl ReliableMulticast {
 
     /// Completes the join and passes the queued multicasts through the normal receive path.
     fn become_server(&mut self, cx: &mut Cx<'_>) {
-        if let Phase::Joining(early) = core::mem::replace(&mut self.phase, Phase::Serving) {
+        if let Phase::Joining(early) = core::mem::replace(&mut self.phase, Phase::Joined) {
             for mut batch in early.into_batches() {
                 self.receive(&mut batch, cx);
                 cx.deliver_up(batch);
@@ -186,7 +188,7 @@ impl ReliableMulticast {
         self.repair_stable();
         for (m, pair) in d.iter() {
             let window = match self.senders.get_mut(&m) {
-                _ if m == local => &mut self.own.window,
+                _ if m == local => &mut self.send_state.window,
                 Some(s) => &mut s.window,
                 None => continue,
             };
@@ -208,7 +210,7 @@ impl ReliableMulticast {
                 self.schedule.watch(&window.gaps, cx);
             }
         }
-        self.watch_own_window(cx);
+        self.report_send_window_state(cx);
     }
 
     /// Returns the digest of all windows, with the members first and in view order.
@@ -219,7 +221,7 @@ impl ReliableMulticast {
         let mut d: Digest =
             members.iter().filter_map(known).chain(others.filter_map(known)).collect();
         if !group.is_member(group.local) {
-            d.set(group.local, self.own.window.pair());
+            d.set(group.local, self.send_state.window.pair());
         }
         d
     }
@@ -229,10 +231,10 @@ impl ReliableMulticast {
         self.pair(m, group).map(|p| (m, p)).into_iter().collect()
     }
 
-    /// Returns the delivered and received marks of the window of `m`.
+    /// Returns the delivered and received watermarks of the window of `m`.
     pub(super) fn pair(&self, m: Uuid, group: &Group) -> Option<SeqnoPair> {
         if m == group.local {
-            return Some(self.own.window.pair());
+            return Some(self.send_state.window.pair());
         }
         let window = self.senders.get(&m).map(|s| &s.window);
         window.or_else(|| self.repair.window(m)).map(Window::pair)

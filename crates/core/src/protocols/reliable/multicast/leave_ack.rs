@@ -33,7 +33,7 @@ struct Unconfirmed {
 
 impl ReliableMulticast {
     /// Sends or repeats the confirmation requests of a leaving member.
-    pub(super) fn ask_to_confirm(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn request_leave_confirmation(&mut self, cx: &mut Cx<'_>) {
         let mut leave_ack = self.leave_ack.take().unwrap_or_else(|| self.unconfirmed_streams(cx));
         // Stop waiting for the multicasts of a sequencer that has left the view. When it is
         // removed, the surviving members either agree on its last multicasts, or the application is
@@ -57,8 +57,8 @@ impl ReliableMulticast {
             }
         };
         let mut streams = BTreeMap::new();
-        let last = self.own.window.received();
-        if self.own.window.low() != last {
+        let last = self.send_state.window.received();
+        if self.send_state.window.low() != last {
             streams.insert(None, up_to(last, local));
         }
         if let Some(sequencer) = cx.ask_above(|reply| Query::Sequencer(reply))
@@ -91,7 +91,7 @@ impl ReliableMulticast {
             Some((REQUEST, _)) => cx.drop_from_peer(DropReason::Stale, Some(from)),
             Some((RESPONSE, stream)) => {
                 if stream.is_none() && cx.is_member(from) {
-                    self.own.confirmed(from, last);
+                    self.send_state.confirmed(from, last);
                 }
                 let asked = self.leave_ack.as_mut().and_then(|f| f.0.get_mut(&stream));
                 if let Some(asked) = asked.filter(|asked| asked.last == last) {
@@ -143,7 +143,7 @@ impl ReliableMulticast {
     /// reported as blocked by the coordinator.
     pub(super) fn unsent(&self, group: &Group) -> Option<Outstanding> {
         match self.repair.held_back().len() as u64 {
-            0 => self.acks.as_ref()?.unsent(&self.own.window, group.local),
+            0 => self.acks.as_ref()?.unsent(&self.send_state.window, group.local),
             count => {
                 Some(Outstanding { count, by: group.members().iter().copied().take(1).collect() })
             }

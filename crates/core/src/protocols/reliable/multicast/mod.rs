@@ -15,7 +15,7 @@ mod acks;
 mod announce;
 mod config;
 mod digests;
-mod early;
+mod early_multicasts;
 mod leave_ack;
 mod receive;
 pub(super) mod repair;
@@ -25,13 +25,13 @@ mod sync;
 
 pub use config::{MulticastSettings, Nakack2Config, Nakack4Config};
 
+use super::ack_tracker::AckTracker;
 use super::backlog::REPORT;
-use super::intake::Intake;
+use super::partly_sent::PartlySentMessages;
 use super::payload_arena::PayloadArena;
 use super::retransmit;
-use super::retransmit::{EARLY, RetransmitBudget, Schedule, TICK};
-use super::syncs::{Arrivals, OwnSyncs};
-use super::unfinished::Unfinished;
+use super::retransmit::{EARLY, RequestSchedule, RetransmitBudget, TICK};
+use super::syncs::{SentSyncMessages, SyncArrivalTracker};
 use super::window::Window;
 use crate::stack::query::{StreamPosition, WindowKind};
 use crate::wire::header::NakAckHeader;
@@ -45,21 +45,21 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use announce::{ANNOUNCE, SendState};
 use config::Purging;
-use early::{Early, NonMembers};
+use early_multicasts::{EarlyMulticasts, NonMembers};
 use leave_ack::LeaveAck;
 use repair::{REPAIR, Repair};
-use responder::Resent;
+use responder::RecentRetransmissions;
 
 /// The reliable multicast layer (JGroups `NAKACK2` or `NAKACK4`).
 #[derive(Debug)]
 pub struct ReliableMulticast {
     settings: MulticastSettings,
     /// The send window of this member's own multicasts.
-    own: SendState,
+    send_state: SendState,
     /// This member's unacknowledged synchronous sends.
-    syncs: OwnSyncs,
+    syncs: SentSyncMessages,
     /// The sent fragments of messages that are not completely sent, for resending after a merge.
-    unfinished: Unfinished,
+    partly_sent: PartlySentMessages,
     /// The acknowledgement state (NAKACK4 only).
     acks: Option<Acks>,
     senders: BTreeMap<Uuid, Sender>,
@@ -73,7 +73,7 @@ pub struct ReliableMulticast {
     /// of its multicasts resumed.
     merged_at: BTreeMap<Uuid, i64>,
     /// The recent retransmissions by multicast.
-    resent: Resent,
+    resent: RecentRetransmissions,
     budget: RetransmitBudget,
     /// The state of tail repair (agreement on the last multicasts of departed members).
     repair: Repair,
@@ -81,7 +81,7 @@ pub struct ReliableMulticast {
     leave_ack: Option<LeaveAck>,
     arena: PayloadArena,
     /// The timers for retransmission requests.
-    schedule: Schedule,
+    schedule: RequestSchedule,
     requests: retransmit::Counters,
     counters: Counters,
 }
@@ -90,9 +90,9 @@ pub struct ReliableMulticast {
 #[derive(Debug)]
 enum Phase {
     /// The join is not complete, so multicasts are queued.
-    Joining(Early),
+    Joining(EarlyMulticasts),
     /// The join is complete, and multicasts are delivered.
-    Serving,
+    Joined,
 }
 
 /// The receive state for the multicasts of one other member.
@@ -102,9 +102,9 @@ struct Sender {
     /// The window began after this sequence number. Earlier messages may have been skipped.
     start: i64,
     /// The acknowledgement state (NAKACK4 only).
-    intake: Intake,
+    ack_tracker: AckTracker,
     /// Partly received synchronous messages.
-    arrivals: Arrivals,
+    sync_arrivals: SyncArrivalTracker,
     /// Number of consecutive request rounds without a response.
     unanswered: u32,
     /// Whether the eviction of unstable messages has been reported.
@@ -132,20 +132,20 @@ impl ReliableMulticast {
     fn with(settings: MulticastSettings) -> Self {
         let s = &settings;
         Self {
-            schedule: Schedule::new(s.xmit_interval, s.gap_delay, s.max_xmit_req_size),
+            schedule: RequestSchedule::new(s.xmit_interval, s.gap_delay, s.max_xmit_req_size),
             acks: match s.purging {
                 Purging::ByStability { .. } => None,
                 Purging::ByAcknowledgement(capacity) => Some(Acks::new(capacity)),
             },
-            own: SendState::default(),
-            syncs: OwnSyncs::default(),
-            unfinished: Unfinished::default(),
+            send_state: SendState::default(),
+            syncs: SentSyncMessages::default(),
+            partly_sent: PartlySentMessages::default(),
             senders: BTreeMap::new(),
-            phase: Phase::Joining(Early::default()),
+            phase: Phase::Joining(EarlyMulticasts::default()),
             non_members: NonMembers::default(),
             stable_received: BTreeMap::new(),
             merged_at: BTreeMap::new(),
-            resent: Resent::default(),
+            resent: RecentRetransmissions::default(),
             budget: RetransmitBudget::default(),
             repair: Repair::default(),
             leave_ack: None,
@@ -169,22 +169,22 @@ impl ReliableMulticast {
     /// Assigns the next sequence number to a multicast and retains a copy.
     fn assign_seqno(&mut self, msg: &mut Message, cx: &mut Cx<'_>) {
         let id = self.settings.id;
-        self.unfinished.note(msg, cx.local());
-        let seqno = self.own.window.append(&mut msg.wire, |n, m| {
+        self.partly_sent.note(msg, cx.local());
+        let seqno = self.send_state.window.append(&mut msg.wire, |n, m| {
             m.headers.put(id, Header::NakAck(NakAckHeader::Msg(n)));
         });
         self.syncs.note(&msg.wire, seqno);
         if msg.hints.contains(Hints::DONT_LOOPBACK) {
             // There will be no loopback, so the message counts as delivered now.
-            self.own.window.mark_delivered(seqno);
+            self.send_state.window.mark_delivered(seqno);
             cx.raise(Dir::Up, Event::skipped(cx.local(), seqno));
         }
         self.counters.sent += 1;
         cx.trace(|| Trace::Multicast { seqno });
-        if self.acks.is_some() && super::intake::is_control(msg) {
+        if self.acks.is_some() && super::ack_tracker::is_control(msg) {
             cx.trace(|| Trace::Control { to: None, bytes: msg.length() as u64 });
         }
-        self.own.sent(Some(msg), &self.settings, cx);
+        self.send_state.sent(Some(msg), &self.settings, cx);
     }
 
     /// Sends the retransmission requests that are due, either early ones (shortly after a gap is
@@ -279,9 +279,9 @@ impl Protocol for ReliableMulticast {
         }
         self.assign_seqno(msg, cx);
         if msg.hints.contains(Hints::DONT_LOOPBACK) {
-            self.purge_own(cx);
+            self.purge_send_window(cx);
         }
-        self.watch_own_window(cx);
+        self.report_send_window_state(cx);
         Flow::Pass
     }
 
@@ -289,7 +289,7 @@ impl Protocol for ReliableMulticast {
         if !batch.multicast {
             self.receive_unicasts(batch, cx);
         } else if batch.src == cx.local() {
-            self.receive_own(batch, cx);
+            self.receive_loopback(batch, cx);
         } else if let Phase::Joining(early) = &mut self.phase {
             let (id, limit) = (self.settings.id, self.settings.early_messages);
             early.buffer_early(batch, id, limit, &mut self.arena, cx);
@@ -325,7 +325,7 @@ impl Protocol for ReliableMulticast {
                 self.request_missing(cx, false);
             }
             REPORT => self.report(cx),
-            REPAIR => self.proceed(cx),
+            REPAIR => self.advance_repair(cx),
             _ => self.announce(cx),
         }
     }
@@ -346,7 +346,8 @@ impl Protocol for ReliableMulticast {
             }
             Query::DeliveredAhead(reply) => {
                 let mut all = self.senders.iter().chain(self.repair.excluded());
-                let ahead = all.any(|(m, s)| group.is_member(*m) && s.window.is_ahead());
+                let ahead =
+                    all.any(|(m, s)| group.is_member(*m) && s.window.has_out_of_order_delivery());
                 reply.send(ahead)
             }
             Query::MergeBoundary(of, reply) => {
@@ -361,14 +362,14 @@ impl Protocol for ReliableMulticast {
             }
             Query::Unconfirmed(reply) => self.unconfirmed().and_then(|value| reply.send(value)),
             Query::SendWindowCapacity(reply) => {
-                self.own_capacity(group).and_then(|value| reply.send(value))
+                self.send_window_capacity(group).and_then(|value| reply.send(value))
             }
             Query::SendCapacity { dest: None, bytes, reply, .. } => {
                 self.send_capacity(*bytes as u64, group.local).and_then(|value| reply.send(value))
             }
             Query::Windows(reply) => {
                 let gauge = |m: &Uuid, w: &Window| w.gauge(*m, WindowKind::Multicast);
-                let own = gauge(&group.local, &self.own.window);
+                let own = gauge(&group.local, &self.send_state.window);
                 let others = self.senders.iter().map(|(m, s)| gauge(m, &s.window));
                 reply.send(core::iter::once(own).chain(others).collect())
             }
@@ -387,16 +388,19 @@ impl Protocol for ReliableMulticast {
         out("not_found", c.not_found);
         out("announcements", c.announcements);
         out("non_member_messages", c.from_non_members);
-        out("current_seqno", self.own.window.received() as u64);
+        out("current_seqno", self.send_state.window.received() as u64);
         out("xmit_table_missing_messages", windows().map(|w| w.gaps.count()).sum());
-        let own = &self.own.window;
+        let own = &self.send_state.window;
         out("xmit_table_num_current_rows", windows().count() as u64 + 1);
         out("size_of_all_messages", own.bytes() + windows().map(Window::bytes).sum::<u64>());
         out("num_kept_messages", own.messages() + windows().map(Window::messages).sum::<u64>());
         out("evicted_unstable_messages", windows().map(Window::evicted).sum());
         if let Some(acks) = &self.acks {
             acks.inspect(own, out);
-            out("unconsumed_messages", self.senders.values().map(|s| s.intake.unconsumed()).sum());
+            out(
+                "unconsumed_messages",
+                self.senders.values().map(|s| s.ack_tracker.unconsumed()).sum(),
+            );
         }
         let r = &self.repair;
         out("tail_repairs", r.counters.runs);

@@ -24,7 +24,7 @@ impl ReliableMulticast {
             return self.drop_foreign(batch, cx);
         };
         let window = &mut sender.window;
-        let arrivals = &mut sender.arrivals;
+        let sync_arrivals = &mut sender.sync_arrivals;
         let arena = &mut self.arena;
         let received = &mut self.counters.received;
         // Whether the batch contains a synchronous message, whose sender waits for it.
@@ -39,14 +39,16 @@ impl ReliableMulticast {
             None => true,
             Some(NakAckHeader::Msg(n)) => {
                 // Present if the message belongs to a synchronous send.
-                let mark = syncs::mark(m);
+                let sync_headers = syncs::sync_headers(m);
                 let acceptance = match multicasts_held {
                     true => window.hold_arrival(*n, m, cx.now, arena),
                     false => window.accept(*n, m, cx.now, arena),
                 };
-                if let (Some(mark), Acceptance::Deliver | Acceptance::Held) = (mark, acceptance) {
+                if let (Some(sync_headers), Acceptance::Deliver | Acceptance::Held) =
+                    (sync_headers, acceptance)
+                {
                     awaited = true;
-                    if let Some(id) = arrivals.note(mark) {
+                    if let Some(id) = sync_arrivals.note(sync_headers) {
                         cx.raise(Dir::Up, AckEvent::SyncArrived { from: src, id });
                     }
                 }
@@ -64,7 +66,7 @@ impl ReliableMulticast {
             }
             Some(NakAckHeader::HighestSeqno(n)) => {
                 window.note_highest(*n, cx.now);
-                sender.intake.repeat_ack();
+                sender.ack_tracker.repeat_ack();
                 false
             }
             Some(NakAckHeader::XmitRsp(_) | NakAckHeader::XmitReq(_) | NakAckHeader::Ack(_)) => {
@@ -92,7 +94,7 @@ impl ReliableMulticast {
         self.count_and_acknowledge(src, [batch, &mut released], cx);
         cx.deliver_up(released);
         if multicasts_held {
-            self.complete(cx);
+            self.try_complete_synchronous_change(cx);
         }
     }
 
@@ -113,8 +115,8 @@ impl ReliableMulticast {
     }
 
     /// Receives this member's loopback multicasts, which are already in the send window.
-    pub(super) fn receive_own(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        let window = &mut self.own.window;
+    pub(super) fn receive_loopback(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
+        let window = &mut self.send_state.window;
         let (src, id) = (batch.src, self.settings.id);
         let mut oob_first = Batch::new(src, true, true);
         let mut upto = window.delivered();
@@ -147,9 +149,9 @@ impl ReliableMulticast {
             to.push(m.into());
         }
         for b in [&mut oob_first, &mut released, batch] {
-            self.count_own(b, cx);
+            self.count_loopback(b, cx);
         }
-        self.purge_own(cx);
+        self.purge_send_window(cx);
         cx.deliver_up(oob_first);
         cx.deliver_up(released);
     }

@@ -22,7 +22,7 @@ const MAX_REMEMBERED: usize = 8192;
 
 /// The time and requester of the last multicast retransmission, by sequence number.
 #[derive(Debug, Default)]
-pub(super) struct Resent(BTreeMap<i64, (Time, Uuid)>);
+pub(super) struct RecentRetransmissions(BTreeMap<i64, (Time, Uuid)>);
 
 /// How to respond to the request for one message.
 enum ResendMode {
@@ -32,7 +32,7 @@ enum ResendMode {
     InFlight,
 }
 
-impl Resent {
+impl RecentRetransmissions {
     /// Chooses how to retransmit `seqno`, and records the choice if it is a multicast.
     fn mode(&mut self, seqno: i64, requester: Uuid, now: Time, interval: Duration) -> ResendMode {
         if let Some((at, last_requester)) = self.0.get(&seqno) {
@@ -80,7 +80,7 @@ impl ReliableMulticast {
         }
         let own = of == cx.local();
         let window = match self.senders.get(&of) {
-            _ if own => &self.own.window,
+            _ if own => &self.send_state.window,
             Some(s) => &s.window,
             None => match self.repair.window(of) {
                 Some(window) => window,
@@ -121,7 +121,7 @@ impl ReliableMulticast {
         if purged {
             cx.raise(Dir::Up, StabilityEvent::PurgedRequested(requester));
             if own && self.acks.is_some() && capabilities::is_rgroups(requester) {
-                self.report_purged(requester, self.own.window.low(), cx);
+                self.report_purged(requester, self.send_state.window.low(), cx);
             }
         }
     }

@@ -13,14 +13,14 @@ impl ReliableMulticast {
             return RunFlow::Split;
         }
         let id = self.settings.id;
-        let first = self.own.window.append_run(id, run);
+        let first = self.send_state.window.append_run(id, run);
         run.numbers = Some((id, first));
         self.counters.sent += run.len() as u64;
         for i in 0..run.len() as i64 {
             cx.trace(|| Trace::Multicast { seqno: first.wrapping_add(i) });
         }
-        self.own.sent(None, &self.settings, cx);
-        self.watch_own_window(cx);
+        self.send_state.sent(None, &self.settings, cx);
+        self.report_send_window_state(cx);
         RunFlow::Pass
     }
 
@@ -32,7 +32,7 @@ impl ReliableMulticast {
             return RunFlow::Split;
         }
         if run.src == cx.local() {
-            let done = self.own.window.mark_run_delivered(first, last);
+            let done = self.send_state.window.mark_run_delivered(first, last);
             return if done { RunFlow::Pass } else { RunFlow::Split };
         }
         #[cfg(feature = "mutants")]
@@ -40,8 +40,10 @@ impl ReliableMulticast {
             return RunFlow::Split;
         }
         match self.senders.get_mut(&run.src) {
-            Some(sender) if !self.repair.are_multicasts_held() && sender.window.expects(first) => {
-                sender.window.take_run(id, first, run, &mut self.arena);
+            Some(sender)
+                if !self.repair.are_multicasts_held() && sender.window.can_accept_run(first) =>
+            {
+                sender.window.store_run(id, first, run, &mut self.arena);
                 self.counters.received += run.len() as u64;
                 if sender.window.evicted() > 0 && !sender.evicting {
                     sender.evicting = true;

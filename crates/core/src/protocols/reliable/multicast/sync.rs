@@ -20,7 +20,7 @@ impl ReliableMulticast {
         let local = cx.local();
         for member in to.iter().filter(|m| self.senders.contains_key(m)) {
             for seqno in &list {
-                let Some(kept) = self.own.window.get(*seqno) else { continue };
+                let Some(kept) = self.send_state.window.get(*seqno) else { continue };
                 if !self.budget.admits(kept.length(), cx.now) {
                     return;
                 }
@@ -38,7 +38,7 @@ impl ReliableMulticast {
 
     /// Notifies RSVP of the synchronous sends up to `seqno`, which all members have delivered.
     pub(super) fn complete_syncs_upto(&mut self, seqno: i64, cx: &mut Cx<'_>) {
-        for id in self.syncs.covered(seqno) {
+        for id in self.syncs.take_acknowledged(seqno) {
             cx.raise(Dir::Up, AckEvent::SyncCovered { id, by: None });
         }
     }

@@ -39,7 +39,7 @@ const LOSSLESS: Network =
     Network { loss: 0.0, duplication: 0.0, max_delay: Duration::from_millis(2) };
 
 /// A group of members on a simulated network.
-struct World {
+struct TestGroup {
     members: Vec<TestStack>,
     /// The messages in transit as (sender, receiver index, message), by arrival time and serial.
     in_flight: BTreeMap<(Time, u64), (u64, usize, wire::Message)>,
@@ -51,14 +51,14 @@ struct World {
     /// The receipts of each member's delivered but unconsumed messages.
     unread: Vec<Vec<Consumed>>,
     /// Whether receivers retain delivered messages for retransmission.
-    others_keep: bool,
+    receivers_retain: bool,
 }
 
 /// The layers of one member, bottom first.
 type Layers = [Box<dyn Protocol>; 3];
 
 /// Returns NAKACK2, UNICAST3 and STABLE. `udp` enables retransmission by multicast.
-fn until_stable(udp: bool) -> Layers {
+fn nakack2_layers(udp: bool) -> Layers {
     let nakack = Nakack2Config { use_mcast_xmit: udp, ..Nakack2Config::default() };
     [
         Box::new(ReliableMulticast::new(nakack)),
@@ -74,7 +74,7 @@ fn until_stable(udp: bool) -> Layers {
 const CAPACITY: u32 = 20;
 
 /// Returns NAKACK4 and UNICAST4, plus an inactive filler layer.
-fn until_acknowledged(udp: bool) -> Layers {
+fn nakack4_layers(udp: bool) -> Layers {
     let nakack =
         Nakack4Config { capacity: CAPACITY, use_mcast_xmit: udp, ..Nakack4Config::default() };
     [
@@ -84,12 +84,12 @@ fn until_acknowledged(udp: bool) -> Layers {
     ]
 }
 
-impl World {
+impl TestGroup {
     fn new(seed: u64, udp: bool) -> Self {
-        Self::over(seed, true, || until_stable(udp))
+        Self::over(seed, true, || nakack2_layers(udp))
     }
 
-    fn over(seed: u64, others_keep: bool, layers: impl Fn() -> Layers) -> Self {
+    fn over(seed: u64, receivers_retain: bool, layers: impl Fn() -> Layers) -> Self {
         let v = view(1, &MEMBERS);
         let member = |me: &u64| {
             let mut s = TestStack::new(*me, layers().into());
@@ -97,7 +97,7 @@ impl World {
             s.event_down(Event::Membership(MembershipEvent::BecomeServer));
             s
         };
-        World {
+        TestGroup {
             members: MEMBERS.iter().map(member).collect(),
             in_flight: BTreeMap::new(),
             transmitted: 0,
@@ -105,7 +105,7 @@ impl World {
             expected: BTreeMap::new(),
             got: BTreeMap::new(),
             unread: MEMBERS.iter().map(|_| Vec::new()).collect(),
-            others_keep,
+            receivers_retain,
         }
     }
 
@@ -120,7 +120,7 @@ impl World {
 
     fn send_random(&mut self, n: u32) {
         let from = *self.rng.pick(&MEMBERS).expect("there are members");
-        let to = self.rng.chance(0.3).then(|| *self.rng.pick(&MEMBERS).expect("as above"));
+        let to = self.rng.chance(0.3).then(|| *self.rng.pick(&MEMBERS).expect("there are members"));
         let oob = self.rng.chance(0.2);
         let kind = if oob { "oob" } else { "ordered" };
         let text = format!("{n} {kind}");
@@ -194,7 +194,7 @@ impl World {
                 let from = MEMBERS.into_iter().find(|x| id(*x) == d.from).expect("a member");
                 let list = self.got.entry((me, from, d.multicast)).or_default();
                 for m in &d.messages {
-                    let bytes = m.body.as_bytes().expect("all have bytes");
+                    let bytes = m.body.as_bytes().expect("test messages have a byte payload");
                     list.push(String::from_utf8_lossy(bytes).into_owned());
                 }
             }
@@ -203,17 +203,17 @@ impl World {
 
     fn windows(&self, i: usize) -> BTreeMap<Uuid, WindowGauge> {
         let Some(all) = self.members[i].stack.ask_all(|reply| Query::Windows(reply)).pop() else {
-            panic!("reliable multicast replies last");
+            panic!("no reply to the windows query");
         };
         all.into_iter().map(|w| (w.peer, w)).collect()
     }
 
-    /// Returns the sender and low mark of a window that purged a message before all members
+    /// Returns the sender and low watermark of a window that purged a message before all members
     /// delivered it.
     fn purged_too_early(&self) -> Option<(Uuid, i64)> {
         let all: Vec<_> = (0..self.members.len()).map(|i| self.windows(i)).collect();
         // Receivers that retain nothing purge messages as soon as they deliver them.
-        let kept = |i: usize, g: &WindowGauge| self.others_keep || g.peer == id(MEMBERS[i]);
+        let kept = |i: usize, g: &WindowGauge| self.receivers_retain || g.peer == id(MEMBERS[i]);
         let lows = all
             .iter()
             .enumerate()
@@ -224,7 +224,10 @@ impl World {
 
     fn check_nothing_is_kept(&self) {
         for (i, m) in self.members.iter().enumerate() {
-            assert!(self.windows(i).values().all(|g| g.messages == 0), "two rounds passed");
+            assert!(
+                self.windows(i).values().all(|g| g.messages == 0),
+                "messages are still retained after two rounds"
+            );
             let Some(unicast) = m.ask(|reply| Query::Windows(reply)) else { panic!() };
             let mut sends = unicast.iter().filter(|g| g.kind == WindowKind::UnicastSend);
             assert!(sends.all(|g| g.messages == 0));
@@ -251,7 +254,7 @@ impl World {
 #[test]
 fn nakack2_delivers_once_in_order_and_purges() {
     for seed in 0..6 {
-        let mut w = World::new(seed, seed % 2 == 0);
+        let mut w = TestGroup::new(seed, seed % 2 == 0);
         for n in 0..300 {
             for k in 0..w.rng.below(4) as u32 {
                 w.send_random(n * 10 + k);
@@ -269,7 +272,7 @@ fn nakack2_delivers_once_in_order_and_purges() {
 #[test]
 fn nakack4_delivers_once_in_order_to_slow_consumers() {
     for seed in 0..6 {
-        let mut w = World::over(seed, false, || until_acknowledged(seed % 2 == 0));
+        let mut w = TestGroup::over(seed, false, || nakack4_layers(seed % 2 == 0));
         for n in 0..200 {
             for k in 0..w.rng.below(4) as u32 {
                 w.send_random(n * 10 + k);
@@ -295,7 +298,7 @@ fn nakack4_delivers_once_in_order_to_slow_consumers() {
 #[cfg(feature = "mutants")]
 #[test]
 fn premature_purge_is_detected() {
-    let mut w = World::new(1, false);
+    let mut w = TestGroup::new(1, false);
     for m in &mut w.members {
         m.stack.enable_mutant(crate::stack::mutants::Mutant::WindowPurgedTooEarly);
     }
@@ -309,7 +312,7 @@ fn premature_purge_is_detected() {
 
 /// Sends `n` multicasts and `n` unicasts, and returns the number of retransmissions.
 fn retransmissions(n: u32, udp: bool, network: Network) -> u64 {
-    let mut w = World::new(5, udp);
+    let mut w = TestGroup::new(5, udp);
     for i in 0..n {
         let body = || Body::bytes(format!("{i} ordered").into_bytes());
         w.members[0].send(wire::Message::multicast(body()), None);

@@ -4,8 +4,8 @@
 //! Messages that a member sends to itself have no window. They are limited by the number and size
 //! of those not yet consumed.
 
+use super::super::ack_tracker::{AckTracker, Capacity, in_window};
 use super::super::backlog::Backlog;
-use super::super::intake::{Capacity, Intake, in_window};
 use super::{ReceiveConnection, ReliableUnicast};
 use crate::stack::query::{Outstanding, SendCapacity};
 use crate::types::capabilities;
@@ -17,24 +17,24 @@ use alloc::vec::Vec;
 
 /// The backpressure state shared by all connections of a member.
 #[derive(Debug)]
-pub(super) struct Bounds {
+pub(super) struct Backpressure {
     capacity: Capacity,
     /// The messages that wait for window capacity.
     pub(super) backlog: Backlog,
     /// The consumption of the messages that this member sends to itself.
-    own: Intake,
+    loopback_tracker: AckTracker,
     /// Whether this layer tracks consumption, because there is no flow control layer above.
     counts_consumption: bool,
     /// The last epoch assigned. Epochs identify receive windows in consumption receipts.
     last_epoch: u32,
 }
 
-impl Bounds {
+impl Backpressure {
     pub(super) fn new(capacity: Capacity) -> Self {
         Self {
             capacity,
             backlog: Backlog::new(Pool::Unicast),
-            own: Intake::new(0, 0),
+            loopback_tracker: AckTracker::new(0, 0),
             counts_consumption: true,
             last_epoch: 0,
         }
@@ -63,7 +63,7 @@ impl Bounds {
     }
 
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
-        out("unconsumed_own_messages", self.own.unconsumed());
+        out("unconsumed_own_messages", self.loopback_tracker.unconsumed());
         self.backlog.inspect(out);
     }
 }
@@ -79,28 +79,28 @@ fn blockers(peer: Option<Uuid>) -> Vec<Uuid> {
 
 impl ReliableUnicast {
     /// Returns how many messages and bytes may be sent to `peer` without a further acknowledgement.
-    fn free(&self, bounds: &Bounds, peer: Uuid, group: &Group) -> (u64, u64) {
+    fn free(&self, backpressure: &Backpressure, peer: Uuid, group: &Group) -> (u64, u64) {
         if peer == group.local {
-            return bounds.own.free(&bounds.capacity, group.calls_pending);
+            return backpressure.loopback_tracker.free(&backpressure.capacity, group.calls_pending);
         }
         match self.sends.get(&peer) {
-            Some(conn) => bounds.capacity.free(&conn.window, capabilities::is_rgroups(peer)),
-            None => (u64::from(bounds.capacity.messages), u64::MAX),
+            Some(conn) => backpressure.capacity.free(&conn.window, capabilities::is_rgroups(peer)),
+            None => (u64::from(backpressure.capacity.messages), u64::MAX),
         }
     }
 
     /// Passes `msg` if it may get a sequence number now, and otherwise queues or refuses it.
     /// Messages to non-members, which only GMS sends, are not limited.
     pub(super) fn admit(&mut self, peer: Uuid, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
-        let Some(bounds) = &self.bounds else { return Flow::Pass };
+        let Some(backpressure) = &self.backpressure else { return Flow::Pass };
         let unacknowledged = self.sends.get(&peer).map_or(0, |c| in_window(&c.window));
-        if !cx.is_member(peer) || bounds.capacity.exempts(msg, unacknowledged) {
+        if !cx.is_member(peer) || backpressure.capacity.exempts(msg, unacknowledged) {
             return Flow::Pass;
         }
-        let (messages, bytes) = self.free(bounds, peer, cx.group());
+        let (messages, bytes) = self.free(backpressure, peer, cx.group());
         let fits = messages > 0 && msg.length() as u64 <= bytes;
-        let Some(bounds) = &mut self.bounds else { return Flow::Pass };
-        bounds.backlog.offer(Some(peer), msg, fits, || blockers(Some(peer)), cx)
+        let Some(backpressure) = &mut self.backpressure else { return Flow::Pass };
+        backpressure.backlog.offer(Some(peer), msg, fits, || blockers(Some(peer)), cx)
     }
 
     /// Sends the queued messages to `peer` that fit into its window.
@@ -110,13 +110,13 @@ impl ReliableUnicast {
         // not exceed the limit in the meantime.
         let mut looping = (0, 0);
         loop {
-            let Some(bounds) = &self.bounds else { return };
-            let (messages, bytes) = self.free(bounds, peer, cx.group());
+            let Some(backpressure) = &self.backpressure else { return };
+            let (messages, bytes) = self.free(backpressure, peer, cx.group());
             let fits = |m: &Message| {
                 messages > looping.0 && m.length() as u64 <= bytes.saturating_sub(looping.1)
             };
-            let Some(bounds) = &mut self.bounds else { return };
-            let Some(mut msg) = bounds.backlog.release(Some(peer), fits, cx) else { return };
+            let Some(backpressure) = &mut self.backpressure else { return };
+            let Some(mut msg) = backpressure.backlog.release(Some(peer), fits, cx) else { return };
             if peer == cx.local() {
                 looping.0 += 1;
                 looping.1 += msg.length() as u64;
@@ -130,9 +130,9 @@ impl ReliableUnicast {
     /// Returns whether `peer` is a JGroups member that may time out waiting for the local
     /// application. JGroups removes a connection that has been blocked for 20 s, and loses the
     /// blocked message.
-    pub(super) fn may_give_up(&self, peer: Uuid) -> bool {
-        let waits = |c: &ReceiveConnection| c.intake.unconsumed() > 0;
-        self.bounds.is_some()
+    pub(super) fn may_time_out(&self, peer: Uuid) -> bool {
+        let waits = |c: &ReceiveConnection| c.ack_tracker.unconsumed() > 0;
+        self.backpressure.is_some()
             && !capabilities::is_rgroups(peer)
             && self.receives.get(&peer).is_some_and(waits)
     }
@@ -140,22 +140,22 @@ impl ReliableUnicast {
     /// Periodically acknowledges one unconsumed message to each JGroups sender that might
     /// otherwise time out.
     pub(super) fn keep_senders_alive(&mut self, cx: &mut Cx<'_>) {
-        let Some(bounds) = &self.bounds else { return };
+        let Some(backpressure) = &self.backpressure else { return };
         for (peer, conn) in &mut self.receives {
-            if capabilities::is_rgroups(*peer) || conn.intake.unconsumed() == 0 {
+            if capabilities::is_rgroups(*peer) || conn.ack_tracker.unconsumed() == 0 {
                 continue;
             }
-            if cx.now.since(conn.moved_at) >= KEEP_ALIVE_INTERVAL {
-                conn.intake.grant_one(&bounds.capacity);
-                conn.moved_at = cx.now;
+            if cx.now.since(conn.ack_advanced_at) >= KEEP_ALIVE_INTERVAL {
+                conn.ack_tracker.grant_one(&backpressure.capacity);
+                conn.ack_advanced_at = cx.now;
             }
             self.schedule.tick_later(cx);
         }
     }
 
     /// Creates the acknowledgement state for a new connection.
-    pub(super) fn new_intake(&mut self, delivered: i64) -> Intake {
-        Intake::new(self.bounds.as_mut().map_or(0, Bounds::next_epoch), delivered)
+    pub(super) fn new_ack_tracker(&mut self, delivered: i64) -> AckTracker {
+        AckTracker::new(self.backpressure.as_mut().map_or(0, Backpressure::next_epoch), delivered)
     }
 
     /// Counts batches from `peer` that are about to be delivered.
@@ -165,18 +165,18 @@ impl ReliableUnicast {
         batches: [&mut Batch; N],
         cx: &Cx<'_>,
     ) {
-        let Some(bounds) = &self.bounds else { return };
+        let Some(backpressure) = &self.backpressure else { return };
         let Some(conn) = self.receives.get_mut(&peer) else { return };
         for b in batches {
-            conn.intake.pass_up(b, bounds.pool(peer, cx));
+            conn.ack_tracker.pass_up(b, backpressure.pool(peer, cx));
         }
     }
 
     /// Counts a loopback batch that is about to be delivered.
-    pub(super) fn count_own(&mut self, batch: &mut Batch, cx: &Cx<'_>) {
-        if let Some(bounds) = &mut self.bounds {
-            let pool = bounds.pool(batch.src, cx);
-            bounds.own.pass_up(batch, pool);
+    pub(super) fn count_loopback(&mut self, batch: &mut Batch, cx: &Cx<'_>) {
+        if let Some(backpressure) = &mut self.backpressure {
+            let pool = backpressure.pool(batch.src, cx);
+            backpressure.loopback_tracker.pass_up(batch, pool);
         }
     }
 
@@ -185,12 +185,12 @@ impl ReliableUnicast {
         if receipts.pool != Pool::Unicast {
             return;
         }
-        let Some(bounds) = &mut self.bounds else { return };
+        let Some(backpressure) = &mut self.backpressure else { return };
         if receipts.from == cx.local() {
-            bounds.own.consumed(receipts);
+            backpressure.loopback_tracker.consumed(receipts);
             self.send_queued(receipts.from, cx);
         } else if let Some(conn) = self.receives.get_mut(&receipts.from) {
-            conn.intake.consumed(receipts);
+            conn.ack_tracker.consumed(receipts);
             self.acknowledge_if_due(receipts.from, cx);
         }
     }
@@ -198,16 +198,16 @@ impl ReliableUnicast {
     /// Handles a new view. Refuses the queued messages to members that left, and stops counting
     /// their unconsumed messages, because not all of those will reach the application.
     pub(super) fn update_backpressure(&mut self, v: &View, cx: &mut Cx<'_>) {
-        let Some(bounds) = &mut self.bounds else { return };
+        let Some(backpressure) = &mut self.backpressure else { return };
         let gone =
             |dest: Option<Uuid>| dest.filter(|d| !v.contains(*d)).map(SendRefusal::NotMember);
-        bounds.backlog.refuse(gone, cx);
+        backpressure.backlog.refuse(gone, cx);
         let non_members: Vec<Uuid> =
             self.receives.keys().copied().filter(|m| !v.contains(*m)).collect();
         for m in non_members {
             let Some(conn) = self.receives.get_mut(&m) else { continue };
-            if conn.intake.unconsumed() > 0 {
-                conn.intake.renew(bounds.next_epoch());
+            if conn.ack_tracker.unconsumed() > 0 {
+                conn.ack_tracker.renew(backpressure.next_epoch());
                 self.schedule.tick_later(cx);
             }
         }
@@ -215,7 +215,7 @@ impl ReliableUnicast {
 
     /// Handles the events from above that affect backpressure.
     pub(super) fn handle_flow_event(&mut self, ev: &Event, cx: &mut Cx<'_>) {
-        let Some(bounds) = &mut self.bounds else { return };
+        let Some(backpressure) = &mut self.backpressure else { return };
         match ev {
             Event::Flow(FlowEvent::CallsPending(true)) => {
                 for m in self.receives.keys().copied().collect::<Vec<_>>() {
@@ -224,7 +224,7 @@ impl ReliableUnicast {
                 self.send_queued(cx.local(), cx);
             }
             Event::Flow(FlowEvent::Withdraw { op, cause }) => {
-                bounds.backlog.withdraw(*op, *cause, blockers, cx);
+                backpressure.backlog.withdraw(*op, *cause, blockers, cx);
                 // The next queued message may be small enough to fit.
                 for m in cx.group().members().to_vec() {
                     self.send_queued(m, cx);
@@ -236,15 +236,15 @@ impl ReliableUnicast {
 
     /// Refuses all queued messages, because the channel is closing.
     pub(super) fn refuse_all(&mut self, cx: &mut Cx<'_>) {
-        if let Some(bounds) = &mut self.bounds {
-            bounds.backlog.refuse(|_| Some(SendRefusal::Closed), cx);
+        if let Some(backpressure) = &mut self.backpressure {
+            backpressure.backlog.refuse(|_| Some(SendRefusal::Closed), cx);
         }
     }
 
     /// Notifies the application of unicasts that have been blocked for too long.
     pub(super) fn report(&mut self, cx: &mut Cx<'_>) {
-        if let Some(bounds) = &mut self.bounds {
-            bounds.backlog.report(blockers, cx);
+        if let Some(backpressure) = &mut self.backpressure {
+            backpressure.backlog.report(blockers, cx);
         }
     }
 
@@ -255,13 +255,13 @@ impl ReliableUnicast {
         length: u64,
         group: &Group,
     ) -> Option<SendCapacity> {
-        let bounds = self.bounds.as_ref()?;
-        let free = self.free(bounds, peer, group);
-        Some(bounds.backlog.send_capacity(Some(peer), free, length, || blockers(Some(peer))))
+        let backpressure = self.backpressure.as_ref()?;
+        let free = self.free(backpressure, peer, group);
+        Some(backpressure.backlog.send_capacity(Some(peer), free, length, || blockers(Some(peer))))
     }
 
     /// Summarizes the accepted messages that wait for window capacity.
     pub(super) fn unsent(&self) -> Option<Outstanding> {
-        self.bounds.as_ref()?.backlog.unsent(blockers)
+        self.backpressure.as_ref()?.backlog.unsent(blockers)
     }
 }

@@ -1,6 +1,6 @@
 //! The UNICAST3 and UNICAST4 configurations, and the settings derived from either.
 
-use super::super::intake::Capacity;
+use super::super::ack_tracker::Capacity;
 use crate::types::attributes::ByteSize;
 use crate::wire::ProtId;
 use core::time::Duration;

@@ -36,7 +36,7 @@ struct Waiting {
 
 /// The outcome of [`EarlyMessages::offer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Offered {
+pub(super) enum BufferOutcome {
     /// The message is buffered, or already was. The caller must request the first message.
     RequestFirst,
     /// The message is buffered, and the first message was requested recently.
@@ -60,9 +60,9 @@ impl EarlyMessages {
         m: &mut Message,
         now: Time,
         pause: Duration,
-    ) -> Offered {
+    ) -> BufferOutcome {
         if !self.peers.contains_key(&peer) && self.peers.len() >= MAX_PEERS {
-            return Offered::Full;
+            return BufferOutcome::Full;
         }
         let new =
             || Waiting { conn_id, messages: Vec::new(), bytes: 0, requested_at: None, since: now };
@@ -85,10 +85,10 @@ impl EarlyMessages {
             w.requested_at = Some(now);
         }
         match (full, request_due) {
-            (false, true) => Offered::RequestFirst,
-            (false, false) => Offered::Wait,
-            (true, true) => Offered::FullAndRequestFirst,
-            (true, false) => Offered::Full,
+            (false, true) => BufferOutcome::RequestFirst,
+            (false, false) => BufferOutcome::Wait,
+            (true, true) => BufferOutcome::FullAndRequestFirst,
+            (true, false) => BufferOutcome::Full,
         }
     }
 
@@ -127,12 +127,12 @@ mod tests {
             let mut m = Message::from(crate::wire::Message::default());
             early_messages.offer(Uuid::new(1, 1), 1, n, &mut m, now, pause)
         };
-        assert_eq!(offer(2, Time::ZERO), Offered::RequestFirst);
+        assert_eq!(offer(2, Time::ZERO), BufferOutcome::RequestFirst);
         for n in 3..=257 {
-            assert_eq!(offer(n, Time::ZERO), Offered::Wait);
+            assert_eq!(offer(n, Time::ZERO), BufferOutcome::Wait);
         }
-        assert_eq!(offer(258, Time::ZERO), Offered::Full);
-        assert_eq!(offer(258, Time::ZERO + pause), Offered::FullAndRequestFirst);
-        assert_eq!(offer(259, Time::ZERO + pause), Offered::Full);
+        assert_eq!(offer(258, Time::ZERO), BufferOutcome::Full);
+        assert_eq!(offer(258, Time::ZERO + pause), BufferOutcome::FullAndRequestFirst);
+        assert_eq!(offer(259, Time::ZERO + pause), BufferOutcome::Full);
     }
 }

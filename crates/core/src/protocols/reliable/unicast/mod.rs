@@ -24,9 +24,9 @@ pub use config::{Unicast3Config, Unicast4Config, UnicastSettings};
 use super::backlog::REPORT;
 use super::payload_arena::PayloadArena;
 use super::retransmit;
-use super::retransmit::{EARLY, RetransmitBudget, Schedule, TICK};
+use super::retransmit::{EARLY, RequestSchedule, RetransmitBudget, TICK};
 use crate::stack::query::{StreamPosition, WindowKind};
-use crate::types::batch::Marks;
+use crate::types::batch::ProtIdSet;
 use crate::wire::header::UnicastHeader;
 use crate::wire::{Body, Flags, Header, ProtId};
 use crate::{
@@ -37,7 +37,7 @@ use crate::{
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use capacity::Bounds;
+use capacity::Backpressure;
 use early_messages::EarlyMessages;
 use receive::ReceiveConnection;
 use send::SendConnection;
@@ -52,7 +52,7 @@ const PROBE: TimerKey = TimerKey(5);
 pub struct ReliableUnicast {
     settings: UnicastSettings,
     /// The window limits and backlog (UNICAST4 only).
-    bounds: Option<Bounds>,
+    backpressure: Option<Backpressure>,
     /// The outgoing connections, by peer.
     sends: BTreeMap<Uuid, SendConnection>,
     /// The incoming connections, by peer.
@@ -65,9 +65,9 @@ pub struct ReliableUnicast {
     next_conn_id: i16,
     /// The last timestamp (a counter) sent in an ACK or SEND_FIRST_SEQNO. It is kept when the layer
     /// restarts, because peers ignore acknowledgements with an older timestamp than the last one.
-    last_stamp: i32,
+    last_timestamp: i32,
     /// The timers for retransmission requests and acknowledgements.
-    schedule: Schedule,
+    schedule: RequestSchedule,
     budget: RetransmitBudget,
     arena: PayloadArena,
     /// Whether [`REAP`] is armed.
@@ -108,9 +108,9 @@ struct Counters {
     acks_sent: u64,
     acks_received: u64,
     /// Number of SEND_FIRST_SEQNO requests sent.
-    first_asked: u64,
+    first_seqno_requests: u64,
     /// Number of unacknowledged messages that were abandoned.
-    given_up: u64,
+    abandoned_messages: u64,
 }
 
 impl ReliableUnicast {
@@ -123,14 +123,14 @@ impl ReliableUnicast {
     fn with(settings: UnicastSettings) -> Self {
         let s = &settings;
         Self {
-            schedule: Schedule::new(s.xmit_interval, s.gap_delay, s.max_xmit_req_size),
-            bounds: s.capacity.map(Bounds::new),
+            schedule: RequestSchedule::new(s.xmit_interval, s.gap_delay, s.max_xmit_req_size),
+            backpressure: s.capacity.map(Backpressure::new),
             sends: BTreeMap::new(),
             receives: BTreeMap::new(),
             early_messages: EarlyMessages::default(),
             view: None,
             next_conn_id: 0,
-            last_stamp: 0,
+            last_timestamp: 0,
             budget: RetransmitBudget::default(),
             arena: PayloadArena::default(),
             reaping: false,
@@ -144,18 +144,18 @@ impl ReliableUnicast {
         self.schedule.reset(cx);
         cx.disarm(REAP);
         cx.disarm(PROBE);
-        let (next_conn_id, last_stamp) = (self.next_conn_id, self.last_stamp);
+        let (next_conn_id, last_timestamp) = (self.next_conn_id, self.last_timestamp);
         cx.disarm(REPORT);
-        *self = Self { next_conn_id, last_stamp, ..Self::with(self.settings) };
+        *self = Self { next_conn_id, last_timestamp, ..Self::with(self.settings) };
     }
 
     /// Returns the next timestamp for an ACK or SEND_FIRST_SEQNO. Skips 0, which means none.
-    fn next_stamp(&mut self) -> i32 {
-        self.last_stamp = self.last_stamp.wrapping_add(1);
-        if self.last_stamp == 0 {
-            self.last_stamp = 1;
+    fn next_timestamp(&mut self) -> i32 {
+        self.last_timestamp = self.last_timestamp.wrapping_add(1);
+        if self.last_timestamp == 0 {
+            self.last_timestamp = 1;
         }
-        self.last_stamp
+        self.last_timestamp
     }
 
     /// Runs the periodic retransmissions, acknowledgements and requests (every `xmit_interval`).
@@ -207,13 +207,13 @@ impl ReliableUnicast {
         // retransmitted if a merge brings it back. Later messages to it open a new connection. This
         // may drop the response to its LEAVE_REQ, which is safe because a leaving member repeats
         // that request.
-        let mut given_up = 0;
+        let mut abandoned_messages = 0;
         self.sends.retain(|m, conn| {
             let over = left(m) && conn.is_busy();
-            given_up += if over { conn.window.messages() } else { 0 };
+            abandoned_messages += if over { conn.window.messages() } else { 0 };
             !over
         });
-        self.counters.given_up += given_up;
+        self.counters.abandoned_messages += abandoned_messages;
         let states = self.sends.iter_mut().map(|(m, c)| (m, &mut c.state));
         let states = states.chain(self.receives.iter_mut().map(|(m, c)| (m, &mut c.state)));
         for (m, state) in states {
@@ -254,9 +254,9 @@ impl Protocol for ReliableUnicast {
                 down: Traffic::Unicast,
                 // Messages that this member sends to itself have no header, but must be counted
                 // too.
-                up: if self.bounds.is_some() { Traffic::Unicast } else { Traffic::None },
+                up: if self.backpressure.is_some() { Traffic::Unicast } else { Traffic::None },
                 events: true,
-                consumed: self.bounds.is_some(),
+                consumed: self.backpressure.is_some(),
                 ..Interests::default()
             },
             provides: &[Facility::ReliableUnicast],
@@ -267,8 +267,8 @@ impl Protocol for ReliableUnicast {
 
     fn start(&mut self, cx: &mut Cx<'_>) {
         self.reset(cx);
-        if let Some(bounds) = &mut self.bounds {
-            bounds.start(cx);
+        if let Some(backpressure) = &mut self.backpressure {
+            backpressure.start(cx);
         }
     }
 
@@ -276,7 +276,7 @@ impl Protocol for ReliableUnicast {
         self.refuse_all(cx);
         // Acknowledge everything received, or peers would keep retransmitting it (JGRP-1755). The
         // application will not consume it any more.
-        self.receives.values_mut().for_each(|c| c.intake.renew(0));
+        self.receives.values_mut().for_each(|c| c.ack_tracker.renew(0));
         self.acknowledge_all(cx);
         self.reset(cx);
     }
@@ -300,8 +300,8 @@ impl Protocol for ReliableUnicast {
             return;
         }
         if batch.src == cx.local() {
-            self.count_own(batch, cx);
-        } else if batch.marks().meets(Marks::of(self.settings.id)) {
+            self.count_loopback(batch, cx);
+        } else if batch.header_ids().intersects(ProtIdSet::of(self.settings.id)) {
             self.receive(batch, cx);
         }
     }
@@ -311,10 +311,10 @@ impl Protocol for ReliableUnicast {
             (Dir::Down, Event::Membership(MembershipEvent::View(v))) => {
                 self.install(v, cx.now);
                 self.update_backpressure(v, cx);
-                self.repeat_unfinished(v, cx);
+                self.resend_partly_sent(v, cx);
             }
             (Dir::Down, Event::Ack(AckEvent::Confirm(Some(peer)))) => {
-                self.ask_to_confirm(*peer, cx)
+                self.request_leave_confirmation(*peer, cx)
             }
             (Dir::Down, other) => self.handle_flow_event(other, cx),
             (Dir::Up, _) => {}
@@ -352,7 +352,7 @@ impl Protocol for ReliableUnicast {
             }
             Query::Unsent(reply) => self.unsent().and_then(|value| reply.send(value)),
             Query::Queued(filter, reply) => {
-                filter.answer(reply, self.bounds.as_ref()?.queued(filter.dest?))
+                filter.answer(reply, self.backpressure.as_ref()?.queued(filter.dest?))
             }
             Query::Unconfirmed(reply) => {
                 self.unconfirmed(group).and_then(|value| reply.send(value))
@@ -376,17 +376,20 @@ impl Protocol for ReliableUnicast {
         out("num_acks_sent", c.acks_sent);
         out("num_acks_received", c.acks_received);
         self.requests.inspect("num_xmits", out);
-        out("send_first_seqno_sent", c.first_asked);
-        out("given_up", c.given_up);
+        out("send_first_seqno_sent", c.first_seqno_requests);
+        out("given_up", c.abandoned_messages);
         out("num_send_connections", self.sends.len() as u64);
         out("num_receive_connections", self.receives.len() as u64);
         out("num_unacked_messages", self.sends.values().map(|s| s.window.messages()).sum());
         out("unacked_bytes", self.sends.values().map(|s| s.window.bytes()).sum());
         out("missing_messages", self.receives.values().map(|r| r.window.gaps.count()).sum());
         out("undelivered_bytes", self.receives.values().map(|r| r.window.bytes()).sum());
-        if let Some(bounds) = &self.bounds {
-            bounds.inspect(out);
-            out("unconsumed_messages", self.receives.values().map(|r| r.intake.unconsumed()).sum());
+        if let Some(backpressure) = &self.backpressure {
+            backpressure.inspect(out);
+            out(
+                "unconsumed_messages",
+                self.receives.values().map(|r| r.ack_tracker.unconsumed()).sum(),
+            );
         }
     }
 }

@@ -18,16 +18,16 @@ pub(super) struct Probe {
 }
 
 /// The payload prefix that identifies a probe.
-const MARK: &[u8] = b"RGP1";
+const PREFIX: &[u8] = b"RGP1";
 
 impl Probe {
     pub(super) fn body(self) -> Body {
-        Body::bytes([MARK, &self.conn_id.to_be_bytes(), &self.highest.to_be_bytes()].concat())
+        Body::bytes([PREFIX, &self.conn_id.to_be_bytes(), &self.highest.to_be_bytes()].concat())
     }
 
     /// Decodes a probe. Returns `None` if `m` has any other payload.
     pub(super) fn read(m: &Message) -> Option<Self> {
-        let (conn_id, highest) = m.body.as_bytes()?.strip_prefix(MARK)?.split_first_chunk()?;
+        let (conn_id, highest) = m.body.as_bytes()?.strip_prefix(PREFIX)?.split_first_chunk()?;
         let highest = i64::from_be_bytes(highest.try_into().ok()?);
         Some(Self { conn_id: i16::from_be_bytes(*conn_id), highest })
     }

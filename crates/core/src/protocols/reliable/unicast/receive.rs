@@ -1,11 +1,11 @@
 //! The receiving half of a connection: delivers messages in order, requests missing ones, and
 //! acknowledges at a threshold or in the next round (every `xmit_interval`).
 
-use super::super::intake::Intake;
-use super::super::syncs::{Arrivals, Mark};
+use super::super::ack_tracker::AckTracker;
+use super::super::syncs::{SyncArrivalTracker, SyncHeaders};
 use super::super::window::{Acceptance, Limits, Window};
 use super::super::{retransmit, syncs};
-use super::early_messages::Offered;
+use super::early_messages::BufferOutcome;
 use super::probe::Probe;
 use super::{ConnectionState, ReliableUnicast, header};
 use crate::protocols::gms::holding_cost;
@@ -21,12 +21,12 @@ pub(super) struct ReceiveConnection {
     pub(super) window: Window,
     pub(super) state: ConnectionState,
     /// The acknowledgement state, which with UNICAST4 also tracks consumption.
-    pub(super) intake: Intake,
+    pub(super) ack_tracker: AckTracker,
     /// When the acknowledgement last advanced.
-    pub(super) moved_at: Time,
+    pub(super) ack_advanced_at: Time,
     pub(super) conn_id: i16,
     /// Partly received synchronous messages.
-    arrivals: Arrivals,
+    sync_arrivals: SyncArrivalTracker,
     /// Whether the current batch contained a synchronous message.
     awaited: bool,
     /// Number of messages received since the last acknowledgement.
@@ -41,13 +41,13 @@ impl ReceiveConnection {
     /// Returns whether an acknowledgement is pending. With `bounded` windows (UNICAST4), messages
     /// are acknowledged on consumption, so their arrival alone does not make one pending.
     fn has_pending_ack(&self, upto: i64, bounded: bool) -> bool {
-        self.intake.is_ack_pending(upto) || (!bounded && self.unacknowledged > 0)
+        self.ack_tracker.is_ack_pending(upto) || (!bounded && self.unacknowledged > 0)
     }
 
     /// Records that the window accepted a synchronous message or fragment from `peer`.
-    fn arrived(&mut self, peer: Uuid, mark: Mark, cx: &mut Cx<'_>) {
+    fn arrived(&mut self, peer: Uuid, sync_headers: SyncHeaders, cx: &mut Cx<'_>) {
         self.awaited = true;
-        if let Some(id) = self.arrivals.note(mark) {
+        if let Some(id) = self.sync_arrivals.note(sync_headers) {
             cx.raise(Dir::Up, AckEvent::SyncArrived { from: peer, id });
         }
     }
@@ -172,9 +172,13 @@ impl ReliableUnicast {
         let waiting = |w: &Window| w.bytes() + w.messages() * PER_MESSAGE;
         let coming = self.receives.get(&peer).map_or(0, |c| waiting(&c.window));
         let non_members = self.receives.iter().filter(|(m, _)| !cx.is_member(**m));
-        let coming_in_all = non_members.map(|(_, c)| waiting(&c.window)).sum();
-        match cx.ask_above(|reply| Query::HoldCapacity { from: peer, coming, coming_in_all, reply })
-        {
+        let total_buffered = non_members.map(|(_, c)| waiting(&c.window)).sum();
+        match cx.ask_above(|reply| Query::HoldCapacity {
+            from: peer,
+            coming,
+            total_buffered,
+            reply,
+        }) {
             Some(bytes) => HoldBudget::Bytes(bytes),
             _ => HoldBudget::Unlimited,
         }
@@ -207,14 +211,14 @@ impl ReliableUnicast {
         conn.used_at = cx.now;
         conn.state = ConnectionState::Open;
         let bytes = m.length() as u64;
-        let mark = syncs::mark(m);
+        let sync_headers = syncs::sync_headers(m);
         let acceptance = conn.window.accept(seqno, m, cx.now, &mut self.arena);
         match acceptance {
             Acceptance::Deliver | Acceptance::Held => {
                 conn.unacknowledged += 1;
                 conn.unacknowledged_bytes += bytes;
-                if let Some(mark) = mark {
-                    conn.arrived(peer, mark, cx);
+                if let Some(sync_headers) = sync_headers {
+                    conn.arrived(peer, sync_headers, cx);
                 }
             }
             Acceptance::Refused(DropReason::OverLimit) => {}
@@ -222,7 +226,7 @@ impl ReliableUnicast {
             // immediately.
             Acceptance::Refused(_) => {
                 conn.unacknowledged = self.settings.ack_threshold;
-                conn.intake.repeat_ack();
+                conn.ack_tracker.repeat_ack();
             }
         }
         match acceptance {
@@ -254,15 +258,15 @@ impl ReliableUnicast {
             cx.drop_from_peer(DropReason::OverLimit, Some(peer));
             return false;
         }
-        let limits = Limits { held: MAX_HELD_BYTES, kept: None };
-        let intake = self.new_intake(seqno.wrapping_sub(1));
+        let limits = Limits { max_buffered_bytes: MAX_HELD_BYTES, max_retained_bytes: None };
+        let ack_tracker = self.new_ack_tracker(seqno.wrapping_sub(1));
         let conn = ReceiveConnection {
-            intake,
-            moved_at: cx.now,
+            ack_tracker,
+            ack_advanced_at: cx.now,
             window: Window::new(seqno.wrapping_sub(1), limits),
             state: ConnectionState::Open,
             conn_id,
-            arrivals: Arrivals::default(),
+            sync_arrivals: SyncArrivalTracker::default(),
             awaited: false,
             unacknowledged: 0,
             unacknowledged_bytes: 0,
@@ -281,8 +285,8 @@ impl ReliableUnicast {
                     oob_first.push(m);
                 }
             } else {
-                if let Some(mark) = syncs::mark(&m) {
-                    conn.arrived(peer, mark, cx);
+                if let Some(sync_headers) = syncs::sync_headers(&m) {
+                    conn.arrived(peer, sync_headers, cx);
                 }
                 // This message must not overtake the first one, which has not been delivered yet.
                 let _ = conn.window.hold_arrival(seqno, &mut m, cx.now, &mut self.arena);
@@ -306,18 +310,18 @@ impl ReliableUnicast {
         let pause = self.settings.sync_min_interval;
         self.arena.detach(m);
         let offered = self.early_messages.offer(peer, conn_id, seqno, m, cx.now, pause);
-        if matches!(offered, Offered::Full | Offered::FullAndRequestFirst) {
+        if matches!(offered, BufferOutcome::Full | BufferOutcome::FullAndRequestFirst) {
             cx.drop_from_peer(DropReason::OverLimit, Some(peer));
         }
-        if matches!(offered, Offered::RequestFirst | Offered::FullAndRequestFirst) {
+        if matches!(offered, BufferOutcome::RequestFirst | BufferOutcome::FullAndRequestFirst) {
             self.request_first(peer, cx);
         }
         self.reap_later(cx);
     }
 
     fn request_first(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
-        let ask = UnicastHeader::SendFirstSeqno { timestamp: self.next_stamp() };
-        self.counters.first_asked += 1;
+        let ask = UnicastHeader::SendFirstSeqno { timestamp: self.next_timestamp() };
+        self.counters.first_seqno_requests += 1;
         cx.send_down(self.control(peer, Flags::OOB | Flags::NO_FC, ask));
     }
 
@@ -377,12 +381,12 @@ impl ReliableUnicast {
                 conn.unacknowledged >= self.settings.ack_threshold
                     || conn.unacknowledged_bytes >= ACK_BYTES
             }
-            Some(c) => conn.intake.is_due(upto, c) || conn.intake.must_repeat_ack(),
+            Some(c) => conn.ack_tracker.is_due(upto, c) || conn.ack_tracker.must_repeat_ack(),
         };
         if due {
             self.acknowledge(peer, cx);
         } else if conn.has_pending_ack(upto, self.settings.capacity.is_some())
-            || self.may_give_up(peer)
+            || self.may_time_out(peer)
         {
             self.schedule.tick_later(cx);
         }
@@ -391,19 +395,19 @@ impl ReliableUnicast {
     /// Returns the highest sequence number that may be acknowledged.
     fn ackable(&self, conn: &ReceiveConnection, cx: &Cx<'_>) -> i64 {
         let ahead = self.settings.capacity.as_ref().filter(|_| cx.group().calls_pending);
-        conn.intake.ackable(conn.window.delivered(), ahead)
+        conn.ack_tracker.ackable(conn.window.delivered(), ahead)
     }
 
     /// Sends an acknowledgement to `peer`.
     fn acknowledge(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
-        let timestamp = self.next_stamp();
+        let timestamp = self.next_timestamp();
         let Some(conn) = self.receives.get(&peer) else { return };
         let seqno = self.ackable(conn, cx);
         let Some(conn) = self.receives.get_mut(&peer) else { return };
         conn.unacknowledged = 0;
         conn.unacknowledged_bytes = 0;
-        if conn.intake.record_ack(seqno) {
-            conn.moved_at = cx.now;
+        if conn.ack_tracker.record_ack(seqno) {
+            conn.ack_advanced_at = cx.now;
         }
         let conn_id = conn.conn_id;
         self.counters.acks_sent += 1;
@@ -455,7 +459,7 @@ impl ReliableUnicast {
             // Keep connections with unconsumed messages. Those messages are delivered but not
             // acknowledged, so the sender would retransmit them on a reopened connection, and they
             // would be delivered twice.
-            .filter(|(_, c)| c.intake.unconsumed() == 0)
+            .filter(|(_, c)| c.ack_tracker.unconsumed() == 0)
             .filter(|(_, c)| self.is_expired(c.state, c.used_at, idle, now))
             .map(|(m, _)| *m)
             .collect();

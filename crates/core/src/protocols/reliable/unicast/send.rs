@@ -5,10 +5,10 @@
 //! receiver can detect its gaps. JGroups instead waits for a round without progress, and one more
 //! round if there was progress. A round is one `xmit_interval`.
 
-use super::super::intake::is_control;
+use super::super::ack_tracker::is_control;
+use super::super::partly_sent::PartlySentMessages;
 use super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES};
-use super::super::syncs::OwnSyncs;
-use super::super::unfinished::Unfinished;
+use super::super::syncs::SentSyncMessages;
 use super::super::window::Window;
 use super::probe::Probe;
 use super::{ConnectionState, PROBE, ReliableUnicast};
@@ -33,17 +33,17 @@ pub(super) struct SendConnection {
     conn_id: i16,
     /// Unacknowledged synchronous sends. Tracked only for JGroups peers: they may not run RSVP, so
     /// this layer's acknowledgement is reported to RSVP as the confirmation of receipt.
-    syncs: OwnSyncs,
+    syncs: SentSyncMessages,
     /// The sent fragments of messages that are not completely sent, for resending after a merge.
-    pub(super) unfinished: Unfinished,
+    pub(super) partly_sent: PartlySentMessages,
     /// The newest timestamp received, or 0 if there is none.
-    stamp: i32,
+    timestamp: i32,
     /// When the oldest unacknowledged message became the oldest.
-    stuck_since: Time,
+    oldest_unacked_since: Time,
     /// When the last message was sent.
     used_at: Time,
     /// The acknowledged sequence number in the previous round.
-    mark: i64,
+    acked_last_round: i64,
     /// The remaining entries of [`PROBES`]. A probe requests an acknowledgement without
     /// retransmitting a message.
     probes: &'static [Duration],
@@ -57,12 +57,12 @@ impl SendConnection {
             window: Window::for_sending(),
             state: ConnectionState::Open,
             conn_id,
-            syncs: OwnSyncs::default(),
-            unfinished: Unfinished::default(),
-            stamp: 0,
-            stuck_since: now,
+            syncs: SentSyncMessages::default(),
+            partly_sent: PartlySentMessages::default(),
+            timestamp: 0,
+            oldest_unacked_since: now,
             used_at: now,
-            mark: 0,
+            acked_last_round: 0,
             probes: &[],
             awaited: None,
         }
@@ -76,7 +76,7 @@ impl SendConnection {
     /// continues on another connection, so a new connection signals to the receiver that it was
     /// abandoned.
     pub(super) fn is_busy(&self) -> bool {
-        self.has_unacknowledged() || !self.unfinished.is_empty()
+        self.has_unacknowledged() || !self.partly_sent.is_empty()
     }
 
     /// Returns the number of messages that the peer must still acknowledge before this member
@@ -97,37 +97,37 @@ impl SendConnection {
     /// acknowledged them immediately, so they must still be in flight on a slow link.
     fn is_overdue(&mut self, now: Time, interval: Duration, threshold: u32) -> bool {
         let low = self.window.low();
-        let moved = core::mem::replace(&mut self.mark, low) != low;
+        let moved = core::mem::replace(&mut self.acked_last_round, low) != low;
         let many = self.window.received().wrapping_sub(low) > i64::from(threshold);
         !(moved && many) && now.since(self.used_at) >= interval + interval / 2
     }
 
-    /// Returns whether `stamp` is newer than all timestamps seen, and records it if so. Timestamps
+    /// Returns whether `timestamp` is newer than all timestamps seen, and records it if so. Timestamps
     /// wrap, so they are compared by difference.
-    fn is_fresh(&mut self, stamp: i32) -> bool {
-        let fresh = self.stamp == 0 || stamp.wrapping_sub(self.stamp) > 0;
+    fn is_fresh(&mut self, timestamp: i32) -> bool {
+        let fresh = self.timestamp == 0 || timestamp.wrapping_sub(self.timestamp) > 0;
         if fresh {
-            self.stamp = stamp;
+            self.timestamp = timestamp;
         }
         fresh
     }
 }
 
 impl ReliableUnicast {
-    /// Resends the first fragments of unfinished messages to the peers that `view` reunites with
+    /// Resends the first fragments of partly sent messages to the peers that `view` reunites with
     /// this member. A message to a peer that has left is abandoned.
-    pub(super) fn repeat_unfinished(&mut self, view: &View, cx: &mut Cx<'_>) {
+    pub(super) fn resend_partly_sent(&mut self, view: &View, cx: &mut Cx<'_>) {
         let mut repeated = Vec::new();
         for (peer, conn) in &mut self.sends {
             if !view.contains(*peer) {
-                conn.unfinished = Unfinished::default();
-            } else if view.reunites(cx.local(), *peer) {
-                repeated.push((*peer, conn.unfinished.repeat(cx)));
+                conn.partly_sent = PartlySentMessages::default();
+            } else if view.merges_from_different_views(cx.local(), *peer) {
+                repeated.push((*peer, conn.partly_sent.repeat(cx)));
             }
         }
         for (peer, fragments) in repeated {
-            if let Some(bounds) = &mut self.bounds {
-                bounds.backlog.prepend(Some(peer), fragments, cx);
+            if let Some(backpressure) = &mut self.backpressure {
+                backpressure.backlog.prepend(Some(peer), fragments, cx);
                 self.send_queued(peer, cx);
                 continue;
             }
@@ -147,11 +147,11 @@ impl ReliableUnicast {
             SendConnection::new(conn_id, cx.now)
         });
         if !conn.has_unacknowledged() {
-            conn.stuck_since = cx.now;
+            conn.oldest_unacked_since = cx.now;
         }
         conn.used_at = cx.now;
         conn.state = ConnectionState::Open;
-        conn.unfinished.note(msg, cx.local());
+        conn.partly_sent.note(msg, cx.local());
         let conn_id = conn.conn_id;
         let seqno = conn.window.append(&mut msg.wire, |seqno, m| {
             let header = UnicastHeader::Data { seqno, conn_id, first: seqno == 1 };
@@ -170,7 +170,7 @@ impl ReliableUnicast {
         }
         self.counters.sent += 1;
         cx.trace(|| Trace::Unicast { to: peer, seqno });
-        if self.bounds.is_some() && is_control(msg) {
+        if self.backpressure.is_some() && is_control(msg) {
             cx.trace(|| Trace::Control { to: Some(peer), bytes: msg.length() as u64 });
         }
         self.schedule.tick_later(cx);
@@ -183,7 +183,7 @@ impl ReliableUnicast {
         peer: Uuid,
         conn_id: i16,
         seqno: i64,
-        stamp: i32,
+        timestamp: i32,
         cx: &mut Cx<'_>,
     ) {
         self.counters.acks_received += 1;
@@ -191,12 +191,12 @@ impl ReliableUnicast {
         let Some(conn) = conn else {
             return cx.drop_from_peer(DropReason::Stale, Some(peer));
         };
-        if !conn.is_fresh(stamp) {
+        if !conn.is_fresh(timestamp) {
             return cx.drop_from_peer(DropReason::Stale, Some(peer));
         }
         if conn.window.acknowledge(seqno) {
-            conn.stuck_since = cx.now;
-            for id in conn.syncs.covered(seqno) {
+            conn.oldest_unacked_since = cx.now;
+            for id in conn.syncs.take_acknowledged(seqno) {
                 cx.raise(Dir::Up, AckEvent::SyncCovered { id, by: Some(peer) });
             }
             self.send_queued(peer, cx);
@@ -205,11 +205,11 @@ impl ReliableUnicast {
 
     /// Handles SEND_FIRST_SEQNO from `peer`, which does not know the connection. Retransmits the
     /// oldest unacknowledged message, marked as the first.
-    pub(super) fn send_first(&mut self, peer: Uuid, stamp: i32, cx: &mut Cx<'_>) {
+    pub(super) fn send_first(&mut self, peer: Uuid, timestamp: i32, cx: &mut Cx<'_>) {
         let Some(conn) = self.sends.get_mut(&peer).filter(|c| c.has_unacknowledged()) else {
             return cx.drop_from_peer(DropReason::Stale, Some(peer));
         };
-        if !conn.is_fresh(stamp) {
+        if !conn.is_fresh(timestamp) {
             return cx.drop_from_peer(DropReason::Stale, Some(peer));
         }
         let seqno = conn.window.low().wrapping_add(1);
@@ -265,16 +265,16 @@ impl ReliableUnicast {
     pub(super) fn resend_unacknowledged(&mut self, cx: &mut Cx<'_>) {
         let give_up = self.settings.max_retransmit_time;
         let (interval, threshold) = (self.settings.xmit_interval, self.settings.ack_threshold);
-        let bounded = self.bounds.is_some();
+        let bounded = self.backpressure.is_some();
         let (mut retransmissions, mut probes) = (Vec::new(), Vec::new());
-        let mut given_up = 0;
+        let mut abandoned_messages = 0;
         let mut waiting = false;
         self.sends.retain(|peer, conn| {
             if !conn.has_unacknowledged() {
                 return true;
             }
-            if !cx.is_member(*peer) && cx.now.since(conn.stuck_since) >= give_up {
-                given_up += conn.window.messages();
+            if !cx.is_member(*peer) && cx.now.since(conn.oldest_unacked_since) >= give_up {
+                abandoned_messages += conn.window.messages();
                 return false;
             }
             waiting = true;
@@ -289,7 +289,7 @@ impl ReliableUnicast {
             }
             true
         });
-        self.counters.given_up += given_up;
+        self.counters.abandoned_messages += abandoned_messages;
         for (peer, seqno, m) in retransmissions {
             self.resend(peer, seqno, m.into(), cx);
         }
@@ -318,7 +318,7 @@ impl ReliableUnicast {
 
     /// Makes a leave wait until `peer` has acknowledged all messages sent so far. An rgroups member
     /// is probed; a JGroups member acknowledges on its own schedule.
-    pub(super) fn ask_to_confirm(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+    pub(super) fn request_leave_confirmation(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
         let Some(conn) = self.sends.get_mut(&peer).filter(|_| peer != cx.local()) else { return };
         let probe = Probe { conn_id: conn.conn_id, highest: conn.window.received() };
         conn.awaited.get_or_insert(probe.highest);

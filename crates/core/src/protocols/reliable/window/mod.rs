@@ -1,37 +1,37 @@
 //! The sliding window between one sender and one receiver, used at both ends.
 //!
 //! A window tracks missing messages, buffers messages that await in-order delivery, and retains
-//! messages for retransmission. Its marks satisfy `low <= delivered <= received`: messages up to
-//! `low` are purged, messages up to `delivered` are delivered, and `received` is the highest
+//! messages for retransmission. Its watermarks satisfy `low <= delivered <= received`: messages up
+//! to `low` are purged, messages up to `delivered` are delivered, and `received` is the highest
 //! sequence number received. Sequence numbers are compared by wrapping difference, so a window may
 //! start anywhere (see JGroups' `Table` and JGRP-1950).
 //!
 //! A message is refused if it is more than [`MAX_AHEAD`] ahead, or if it is out of order and
-//! [`Limits::held`] bytes are already buffered. It is recovered later by retransmission.
+//! [`Limits::max_buffered_bytes`] bytes are already buffered. It is recovered later by retransmission.
 
 use super::gaps::Gaps;
-use super::kept::{Kept, Pattern};
-use super::multicast::repair::{Cut, Holding, Ranges};
+use super::multicast::repair::{DeliverySet, Ranges, WindowSummary};
 use super::payload_arena::PayloadArena;
 use super::slots::{Slot, Slots};
+use super::stored_message::{SharedFields, StoredMessage};
 use crate::stack::query::{WindowGauge, WindowKind};
 use crate::types::message_run::{MessageRun, Order, message_of};
 use crate::wire::{Flags, ProtId, SeqnoPair};
 use crate::{DropReason, Message, Time, Uuid, wire};
 use alloc::vec::Vec;
 
-/// Maximum distance of a sequence number from the delivered mark.
+/// Maximum distance of a sequence number from the delivered watermark.
 pub(crate) const MAX_AHEAD: i64 = 1 << 20;
 /// Minimum cost of a message against memory limits, in bytes. Empty messages use memory too.
-pub(crate) const LEAST_COST: u64 = 128;
+pub(crate) const MIN_MESSAGE_COST: u64 = 128;
 
 /// The memory limits of a window.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     /// Maximum bytes of messages that await delivery.
-    pub(crate) held: u64,
+    pub(crate) max_buffered_bytes: u64,
     /// Maximum bytes retained after delivery. With `None`, messages are dropped on delivery.
-    pub(crate) kept: Option<u64>,
+    pub(crate) max_retained_bytes: Option<u64>,
 }
 
 /// The outcome of offering a received message to a window.
@@ -53,8 +53,8 @@ pub(crate) struct Window {
     received: i64,
     limits: Limits,
     slots: Slots,
-    /// The fields that compactly stored messages ([`Kept`]) share.
-    pattern: Pattern,
+    /// The fields that compactly stored messages ([`StoredMessage`]) share.
+    shared_fields: SharedFields,
     pub(crate) gaps: Gaps,
     /// Number of stored messages.
     messages: u64,
@@ -62,7 +62,7 @@ pub(crate) struct Window {
     bytes: u64,
     /// Memory cost of the messages that await delivery, in bytes.
     held: u64,
-    /// Number of delivered messages dropped because of [`Limits::kept`].
+    /// Number of delivered messages dropped because of [`Limits::max_retained_bytes`].
     evicted: u64,
     /// Whether a requested message has arrived since [`Window::take_answered`] was last called.
     answered: bool,
@@ -77,7 +77,7 @@ impl Window {
             received: delivered,
             limits,
             slots: Slots::new(delivered.wrapping_add(1)),
-            pattern: Pattern::default(),
+            shared_fields: SharedFields::default(),
             gaps: Gaps::default(),
             messages: 0,
             bytes: 0,
@@ -89,7 +89,7 @@ impl Window {
 
     /// Creates a send window, which retains messages until they are acknowledged or stable.
     pub(crate) fn for_sending() -> Self {
-        Self::new(0, Limits { held: u64::MAX, kept: Some(u64::MAX) })
+        Self::new(0, Limits { max_buffered_bytes: u64::MAX, max_retained_bytes: Some(u64::MAX) })
     }
 
     /// Offers the received message `seqno`. Out-of-band messages are delivered once, on arrival,
@@ -128,13 +128,13 @@ impl Window {
         self.arrived(seqno, now);
         let mut m = core::mem::take(m).wire;
         arena.detach(&mut m);
-        let kept = self.pattern.keep(seqno, m);
-        self.hold(seqno, kept);
+        let stored = self.shared_fields.store(seqno, m);
+        self.hold(seqno, stored);
         Acceptance::Held
     }
 
-    /// Returns the distance of `seqno` from the delivered mark, if the message is new and within
-    /// the limits.
+    /// Returns the distance of `seqno` from the delivered watermark, if the message is new and
+    /// within the limits.
     fn admit(&self, seqno: i64, length: usize) -> Result<i64, DropReason> {
         let ahead = seqno.wrapping_sub(self.delivered);
         if ahead <= 0 {
@@ -146,7 +146,9 @@ impl Window {
         }
         // The byte limit does not apply to the next message in order, or if no message awaits
         // delivery. A message larger than the limit can therefore still be accepted.
-        let full = ahead > 1 && self.held > 0 && self.held + least_cost(length) > self.limits.held;
+        let full = ahead > 1
+            && self.held > 0
+            && self.held + message_cost(length) > self.limits.max_buffered_bytes;
         if full || ahead > MAX_AHEAD { Err(DropReason::OverLimit) } else { Ok(ahead) }
     }
 
@@ -158,7 +160,7 @@ impl Window {
     /// Marks the buffered message `seqno` as delivered, in or out of order, and returns it. Returns
     /// `None` if it is not awaiting delivery.
     pub(crate) fn deliver_held(&mut self, seqno: i64) -> Option<wire::Message> {
-        if self.limits.kept.is_some() {
+        if self.limits.max_retained_bytes.is_some() {
             let copy = self.get(seqno)?;
             return self.mark_delivered(seqno).then_some(copy);
         }
@@ -166,11 +168,11 @@ impl Window {
             return None;
         }
         let Slot::Held(m) = self.slots.take(seqno) else { return None };
-        self.held -= least_cost(m.length());
+        self.held -= message_cost(m.length());
         self.uncount(&m);
-        self.slots.put(seqno, Slot::Spent, self.low);
+        self.slots.put(seqno, Slot::DeliveredAndDropped, self.low);
         self.advance();
-        Some(self.pattern.restore(seqno, m))
+        Some(self.shared_fields.restore(seqno, m))
     }
 
     /// Marks the buffered message `seqno` as delivered without returning it. Only for windows that
@@ -178,7 +180,7 @@ impl Window {
     pub(crate) fn mark_delivered(&mut self, seqno: i64) -> bool {
         let Some(slot @ Slot::Held(_)) = self.slots.get_mut(seqno) else { return false };
         let Slot::Held(m) = core::mem::take(slot) else { return false };
-        self.held -= least_cost(m.length());
+        self.held -= message_cost(m.length());
         *slot = Slot::Delivered(m);
         self.advance();
         true
@@ -195,8 +197,8 @@ impl Window {
         let seqno = self.received.wrapping_add(1);
         self.received = seqno;
         write_seqno(seqno, m);
-        let kept = self.pattern.keep_copy(seqno, m);
-        self.hold(seqno, kept);
+        let stored = self.shared_fields.store_copy(seqno, m);
+        self.hold(seqno, stored);
         seqno
     }
 
@@ -205,30 +207,35 @@ impl Window {
     pub(crate) fn append_run(&mut self, id: ProtId, run: &MessageRun) -> i64 {
         let wrapped = run.order == Order::Wrapped;
         let first = self.received.wrapping_add(1);
-        let plain = self.pattern.matches_or_init(None, id);
+        let plain = self.shared_fields.matches_or_init(None, id);
         for payload in &run.payloads {
             self.received = self.received.wrapping_add(1);
-            let kept = match plain {
-                true => Kept::bare(payload.clone(), wrapped),
-                false => Kept::whole(None, id, self.received, message_of(payload.clone(), wrapped)),
+            let stored = match plain {
+                true => StoredMessage::without_flags(payload.clone(), wrapped),
+                false => StoredMessage::full(
+                    None,
+                    id,
+                    self.received,
+                    message_of(payload.clone(), wrapped),
+                ),
             };
-            self.hold(self.received, kept);
+            self.hold(self.received, stored);
         }
         first
     }
 
     /// Returns whether `seqno` is next in order, no later message is known, and the window retains
     /// delivered messages.
-    pub(crate) fn expects(&self, seqno: i64) -> bool {
+    pub(crate) fn can_accept_run(&self, seqno: i64) -> bool {
         let next = seqno == self.delivered.wrapping_add(1);
         next && self.received == self.delivered
             && self.gaps.is_empty()
-            && self.limits.kept.is_some()
+            && self.limits.max_retained_bytes.is_some()
     }
 
-    /// Stores a received message run as delivered. [`Window::expects`] must hold for `first`. `id`
+    /// Stores a received message run as delivered. [`Window::can_accept_run`] must hold for `first`. `id`
     /// is the protocol whose header carries the sequence numbers.
-    pub(crate) fn take_run(
+    pub(crate) fn store_run(
         &mut self,
         id: ProtId,
         first: i64,
@@ -237,15 +244,15 @@ impl Window {
     ) {
         let src = Some(wire::Address::Uuid(run.src));
         let wrapped = run.order == Order::Wrapped;
-        let plain = self.pattern.matches_or_init(src.as_ref(), id);
+        let plain = self.shared_fields.matches_or_init(src.as_ref(), id);
         let mut seqno = first;
         for payload in arena.detach_run(&run.payloads) {
-            let kept = match plain {
-                true => Kept::bare(payload, wrapped),
-                false => Kept::whole(src.clone(), id, seqno, message_of(payload, wrapped)),
+            let stored = match plain {
+                true => StoredMessage::without_flags(payload, wrapped),
+                false => StoredMessage::full(src.clone(), id, seqno, message_of(payload, wrapped)),
             };
-            self.count(&kept);
-            self.slots.put(seqno, Slot::Delivered(kept), self.low);
+            self.count(&stored);
+            self.slots.put(seqno, Slot::Delivered(stored), self.low);
             self.received = seqno;
             seqno = seqno.wrapping_add(1);
         }
@@ -269,19 +276,20 @@ impl Window {
     /// Copies from the replaced window `old` the record of the messages that it has delivered
     /// beyond this window's start, so that they are not delivered twice. Messages that `old` had
     /// only buffered are marked as missing and requested again.
-    pub(crate) fn take_over(&mut self, mut old: Window, now: Time) {
+    pub(crate) fn inherit_deliveries(&mut self, mut old: Window, now: Time) {
         let mut seqno = self.delivered.wrapping_add(1);
         while old.received.wrapping_sub(seqno) >= 0 && !old.slots.is_empty() {
             match old.slots.take(seqno) {
-                Slot::Delivered(kept) => {
+                Slot::Delivered(stored) => {
                     self.arrived(seqno, now);
-                    let kept = self.pattern.keep(seqno, old.pattern.restore(seqno, kept));
-                    self.count(&kept);
-                    self.slots.put(seqno, Slot::Delivered(kept), self.low);
+                    let stored =
+                        self.shared_fields.store(seqno, old.shared_fields.restore(seqno, stored));
+                    self.count(&stored);
+                    self.slots.put(seqno, Slot::Delivered(stored), self.low);
                 }
-                Slot::Spent => {
+                Slot::DeliveredAndDropped => {
                     self.arrived(seqno, now);
-                    self.slots.put(seqno, Slot::Spent, self.low);
+                    self.slots.put(seqno, Slot::DeliveredAndDropped, self.low);
                 }
                 Slot::Held(_) => self.note_highest(seqno, now),
                 Slot::Empty => {}
@@ -301,21 +309,22 @@ impl Window {
         matches!(self.slots.get(seqno), Some(Slot::Held(_) | Slot::Delivered(_)))
     }
 
-    /// Returns whether a message beyond the delivered mark was delivered out of order.
-    pub(crate) fn is_ahead(&self) -> bool {
+    /// Returns whether a message beyond the delivered watermark was delivered out of order.
+    pub(crate) fn has_out_of_order_delivery(&self) -> bool {
         let beyond = 1..=self.received.wrapping_sub(self.delivered);
         let mut slots = beyond.filter_map(|i| self.slots.get(self.delivered.wrapping_add(i)));
-        slots.any(|s| matches!(s, Slot::Delivered(_) | Slot::Spent))
+        slots.any(|s| matches!(s, Slot::Delivered(_) | Slot::DeliveredAndDropped))
     }
 
     /// Returns the undelivered ranges below messages that were delivered out of order. Each range
     /// excludes its first sequence number and includes its second.
-    pub(crate) fn overtaken(&self) -> Vec<(i64, i64)> {
+    pub(crate) fn undelivered_ranges(&self) -> Vec<(i64, i64)> {
         let mut ranges = Vec::new();
         let mut after = self.delivered;
         for i in 1..=self.received.wrapping_sub(self.delivered) {
             let seqno = self.delivered.wrapping_add(i);
-            if matches!(self.slots.get(seqno), Some(Slot::Delivered(_) | Slot::Spent)) {
+            if matches!(self.slots.get(seqno), Some(Slot::Delivered(_) | Slot::DeliveredAndDropped))
+            {
                 let last = seqno.wrapping_sub(1);
                 ranges.extend((after != last).then_some((after, last)));
                 after = seqno;
@@ -326,15 +335,17 @@ impl Window {
 
     /// Returns whether `seqno` is an out-of-band message that awaits delivery.
     pub(crate) fn holds_oob(&self, seqno: i64) -> bool {
-        let oob = |kept: &Kept| kept.flags().contains(Flags::OOB);
-        matches!(self.slots.get(seqno), Some(Slot::Held(kept)) if oob(kept))
+        let oob = |stored: &StoredMessage| stored.flags().contains(Flags::OOB);
+        matches!(self.slots.get(seqno), Some(Slot::Held(stored)) if oob(stored))
     }
 
     /// Returns a copy of message `seqno`, delivered or not, if it is still stored.
     pub(crate) fn get(&self, seqno: i64) -> Option<wire::Message> {
         match self.slots.get(seqno)? {
-            Slot::Held(kept) | Slot::Delivered(kept) => Some(self.pattern.copy(seqno, kept)),
-            Slot::Empty | Slot::Spent => None,
+            Slot::Held(stored) | Slot::Delivered(stored) => {
+                Some(self.shared_fields.copy(seqno, stored))
+            }
+            Slot::Empty | Slot::DeliveredAndDropped => None,
         }
     }
 
@@ -348,8 +359,8 @@ impl Window {
         }
     }
 
-    /// Drops the messages up to `upto`, but never beyond the delivered mark. Returns the new low
-    /// mark if it moved.
+    /// Drops the messages up to `upto`, but never beyond the delivered watermark. Returns the new
+    /// low watermark if it moved.
     pub(crate) fn purge(&mut self, upto: i64) -> Option<i64> {
         let capped = upto.wrapping_sub(self.delivered) > 0;
         let upto = if capped { self.delivered } else { upto };
@@ -389,11 +400,11 @@ impl Window {
     fn drop_slot(&mut self, seqno: i64) {
         match self.slots.take(seqno) {
             Slot::Held(m) => {
-                self.held -= least_cost(m.length());
+                self.held -= message_cost(m.length());
                 self.uncount(&m);
             }
             Slot::Delivered(m) => self.uncount(&m),
-            Slot::Empty | Slot::Spent => {}
+            Slot::Empty | Slot::DeliveredAndDropped => {}
         }
     }
 
@@ -419,40 +430,41 @@ impl Window {
         next: bool,
         arena: &mut PayloadArena,
     ) {
-        if self.limits.kept.is_some() {
-            let copy = arena.copy(seqno, m, &mut self.pattern);
+        if self.limits.max_retained_bytes.is_some() {
+            let copy = arena.copy(seqno, m, &mut self.shared_fields);
             self.count(&copy);
             self.slots.put(seqno, Slot::Delivered(copy), self.low);
         } else if !next {
-            self.slots.put(seqno, Slot::Spent, self.low);
+            self.slots.put(seqno, Slot::DeliveredAndDropped, self.low);
         } else if self.slots.is_empty() {
             self.delivered = seqno;
             self.low = seqno;
             return;
         } else {
-            self.slots.put(seqno, Slot::Spent, self.low);
+            self.slots.put(seqno, Slot::DeliveredAndDropped, self.low);
         }
         self.advance();
     }
 
     /// Stores a message that awaits delivery.
-    fn hold(&mut self, seqno: i64, m: Kept) {
-        self.held += least_cost(m.length());
+    fn hold(&mut self, seqno: i64, m: StoredMessage) {
+        self.held += message_cost(m.length());
         self.count(&m);
         self.slots.put(seqno, Slot::Held(m), self.low);
     }
 
-    /// Advances the delivered mark past messages that were delivered out of order, and the low mark
-    /// past messages that are not retained.
+    /// Advances the delivered watermark past messages that were delivered out of order, and the low
+    /// watermark past messages that are not retained.
     fn advance(&mut self) {
         loop {
             let next = self.delivered.wrapping_add(1);
-            if !matches!(self.slots.get(next), Some(Slot::Delivered(_) | Slot::Spent)) {
+            if !matches!(self.slots.get(next), Some(Slot::Delivered(_) | Slot::DeliveredAndDropped))
+            {
                 break;
             }
             self.delivered = next;
         }
-        match self.limits.kept {
+        match self.limits.max_retained_bytes {
             None => {
                 self.drop_upto(self.delivered);
             }
@@ -462,7 +474,7 @@ impl Window {
 
     /// Drops the oldest delivered messages until the retained ones cost at most `limit` bytes.
     fn evict(&mut self, limit: u64) {
-        while self.kept_cost() > limit && self.low != self.delivered {
+        while self.retained_cost() > limit && self.low != self.delivered {
             self.low = self.low.wrapping_add(1);
             self.drop_slot(self.low);
             self.evicted += 1;
@@ -471,16 +483,16 @@ impl Window {
     }
 
     /// Returns the memory cost of the retained delivered messages, in bytes.
-    fn kept_cost(&self) -> u64 {
-        (self.bytes.max(self.messages * LEAST_COST)).saturating_sub(self.held)
+    fn retained_cost(&self) -> u64 {
+        (self.bytes.max(self.messages * MIN_MESSAGE_COST)).saturating_sub(self.held)
     }
 
-    fn count(&mut self, m: &Kept) {
+    fn count(&mut self, m: &StoredMessage) {
         self.messages += 1;
         self.bytes += m.length() as u64;
     }
 
-    fn uncount(&mut self, m: &Kept) {
+    fn uncount(&mut self, m: &StoredMessage) {
         self.messages -= 1;
         self.bytes -= m.length() as u64;
     }
@@ -493,7 +505,7 @@ impl Window {
         }
     }
 
-    /// Returns the delivered and received marks as a digest entry.
+    /// Returns the delivered and received watermarks as a digest entry.
     pub(crate) fn pair(&self) -> SeqnoPair {
         SeqnoPair { delivered: self.delivered, received: self.received }
     }
@@ -506,9 +518,9 @@ impl Window {
     }
 
     /// Returns the tail repair report for this window, whose sender is `of`. Tail repair is the
-    /// agreement on the last multicasts of a departed member, and `cut` is its earlier decision on
+    /// agreement on the last multicasts of a departed member, and `delivery_set` is its earlier decision on
     /// that sender, if any.
-    pub(crate) fn holding(&self, of: Uuid, cut: Option<Cut>) -> Holding {
+    pub(crate) fn summary(&self, of: Uuid, delivery_set: Option<DeliverySet>) -> WindowSummary {
         let (mut missing, mut ahead) = (Ranges::default(), Ranges::default());
         let mut received = self.delivered;
         while received != self.received
@@ -518,11 +530,19 @@ impl Window {
             received = received.wrapping_add(1);
             match self.slots.get(received) {
                 Some(Slot::Held(_)) => {}
-                Some(Slot::Delivered(_) | Slot::Spent) => ahead.push(received),
+                Some(Slot::Delivered(_) | Slot::DeliveredAndDropped) => ahead.push(received),
                 Some(Slot::Empty) | None => missing.push(received),
             }
         }
-        Holding { of, low: self.low, delivered: self.delivered, received, missing, ahead, cut }
+        WindowSummary {
+            of,
+            low: self.low,
+            delivered: self.delivered,
+            received,
+            missing,
+            ahead,
+            delivery_set,
+        }
     }
 
     /// Returns the highest purged sequence number.
@@ -565,11 +585,11 @@ impl Window {
 
 /// Returns the cost of a message against memory limits, in bytes.
 pub(crate) fn cost(m: &wire::Message) -> u64 {
-    least_cost(m.length())
+    message_cost(m.length())
 }
 
-fn least_cost(length: usize) -> u64 {
-    (length as u64).max(LEAST_COST)
+fn message_cost(length: usize) -> u64 {
+    (length as u64).max(MIN_MESSAGE_COST)
 }
 
 #[cfg(test)]

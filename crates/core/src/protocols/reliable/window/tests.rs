@@ -9,9 +9,9 @@ use bytes::Bytes;
 
 const FROM: Uuid = Uuid::new(3 << 32, 3);
 /// Limits of a window that drops messages on delivery.
-const NOTHING_KEPT: Limits = Limits { held: u64::MAX, kept: None };
+const NOTHING_KEPT: Limits = Limits { max_buffered_bytes: u64::MAX, max_retained_bytes: None };
 /// Limits of a window that retains all delivered messages.
-const KEPT: Limits = Limits { held: u64::MAX, kept: Some(u64::MAX) };
+const KEPT: Limits = Limits { max_buffered_bytes: u64::MAX, max_retained_bytes: Some(u64::MAX) };
 
 fn message(seqno: i64, oob: bool) -> Message {
     let body = Body::bytes(seqno.to_be_bytes().to_vec());
@@ -41,11 +41,11 @@ fn offer_message(w: &mut Window, seqno: i64, oob: bool) -> Vec<i64> {
 /// multicasts processed as a unit) if the window accepts one.
 fn offer_run(w: &mut Window, first: i64, n: i64, oob: bool) -> Vec<i64> {
     let numbers = (0..n).map(|i| first.wrapping_add(i));
-    if oob || n < 2 || !w.expects(first) {
+    if oob || n < 2 || !w.can_accept_run(first) {
         return numbers.flat_map(|n| offer_message(w, n, oob)).collect();
     }
     let payloads: Vec<Bytes> = numbers.clone().map(|n| n.to_be_bytes().to_vec().into()).collect();
-    w.take_run(
+    w.store_run(
         ProtId::NAKACK2,
         first,
         &MessageRun::sent(FROM, payloads.to_vec()),
@@ -187,7 +187,7 @@ fn seqno_beyond_max_ahead_is_refused() {
 
 #[test]
 fn full_window_accepts_only_the_next_message() {
-    let mut w = Window::new(0, Limits { held: 256, kept: None });
+    let mut w = Window::new(0, Limits { max_buffered_bytes: 256, max_retained_bytes: None });
     let mut arena = PayloadArena::default();
     let mut offer = |w: &mut Window, n| w.accept(n, &mut message(n, false), Time::ZERO, &mut arena);
     assert_eq!(offer(&mut w, 3), Acceptance::Held);
@@ -213,20 +213,23 @@ fn only_large_runs_share_their_receive_buffer() {
     let run = |n: usize| [buffer.slice(0..n), buffer.slice(n..2 * n)];
     let mut w = Window::new(0, KEPT);
     let mut arena = PayloadArena::default();
-    w.take_run(ProtId::NAKACK2, 1, &MessageRun::sent(FROM, run(100).to_vec()), &mut arena);
+    w.store_run(ProtId::NAKACK2, 1, &MessageRun::sent(FROM, run(100).to_vec()), &mut arena);
     assert!(buffer.is_unique(), "copies are kept");
-    w.take_run(ProtId::NAKACK2, 3, &MessageRun::sent(FROM, run(5_000).to_vec()), &mut arena);
+    w.store_run(ProtId::NAKACK2, 3, &MessageRun::sent(FROM, run(5_000).to_vec()), &mut arena);
     let kept = w.get(4).and_then(|m| m.body.as_bytes().cloned()).expect("the message is retained");
     assert_eq!(kept.as_ptr(), buffer[5_000..].as_ptr());
     let long: Vec<Bytes> = (0..20).map(|i| buffer.slice(i * 1_000..(i + 1) * 1_000)).collect();
-    w.take_run(ProtId::NAKACK2, 5, &MessageRun::sent(FROM, long.to_vec()), &mut arena);
+    w.store_run(ProtId::NAKACK2, 5, &MessageRun::sent(FROM, long.to_vec()), &mut arena);
     let kept = w.get(6).and_then(|m| m.body.as_bytes().cloned()).expect("the message is retained");
     assert_eq!(kept.as_ptr(), buffer[1_000..].as_ptr());
 }
 
 #[test]
 fn oldest_delivered_messages_are_evicted_at_the_limit() {
-    let mut w = Window::new(0, Limits { held: u64::MAX, kept: Some(10 * LEAST_COST) });
+    let mut w = Window::new(
+        0,
+        Limits { max_buffered_bytes: u64::MAX, max_retained_bytes: Some(10 * MIN_MESSAGE_COST) },
+    );
     for n in 1..=25 {
         offer_message(&mut w, n, false);
     }
@@ -261,12 +264,12 @@ fn ack_purges_only_sent_messages() {
 
 #[test]
 fn replacement_window_keeps_out_of_order_deliveries() {
-    let limits = Limits { held: u64::MAX, kept: Some(u64::MAX) };
+    let limits = Limits { max_buffered_bytes: u64::MAX, max_retained_bytes: Some(u64::MAX) };
     let mut old = Window::new(0, limits);
     offer_message(&mut old, 5, true);
     offer_message(&mut old, 6, false);
     let mut new = Window::new(4, limits);
-    new.take_over(old, Time::ZERO);
+    new.inherit_deliveries(old, Time::ZERO);
     assert_eq!((new.delivered(), new.known()), (5, 6));
     assert!(offer_message(&mut new, 5, true).is_empty());
     assert_eq!(offer_message(&mut new, 6, false), [6]);

@@ -1,7 +1,7 @@
 //! Tests of sequencer changes.
 //!
-//! `tagged(n)` is the UUID of rgroups member `n`, initially `g[n - 1]`. `cast` multicasts a text,
-//! and `exchange(&mut g, none)` delivers all messages in flight without loss.
+//! `rgroups_uuid(n)` is the UUID of rgroups member `n`, initially `g[n - 1]`. `multicast_text`
+//! multicasts a text, and `exchange(&mut g, no_loss)` delivers all messages in flight without loss.
 
 use super::*;
 
@@ -9,19 +9,19 @@ use super::*;
 fn unordered_messages_go_to_next_sequencer_in_order() {
     let mut g = group(3);
     // The first message comes back before 1 crashes; the others are lost.
-    cast(&mut g[2], "c1");
-    exchange(&mut g, none);
-    cast(&mut g[2], "c2");
-    cast(&mut g[2], "c3");
-    cast(&mut g[1], "b1");
+    multicast_text(&mut g[2], "c1");
+    exchange(&mut g, no_loss);
+    multicast_text(&mut g[2], "c2");
+    multicast_text(&mut g[2], "c3");
+    multicast_text(&mut g[1], "b1");
     g.remove(0);
-    exchange(&mut g, none);
+    exchange(&mut g, no_loss);
     assert_eq!(gauge(&g[1], "forward_table_size"), 2);
     for m in &mut g {
         m.install(view(2, &[2, 3]));
     }
-    cast(&mut g[1], "c4");
-    exchange(&mut g, none);
+    multicast_text(&mut g[1], "c4");
+    exchange(&mut g, no_loss);
     let order = texts(&mut g[0]);
     assert_eq!(texts(&mut g[1]), order);
     let of_c: Vec<&String> = order.iter().filter(|t| t.starts_with('c')).collect();
@@ -32,15 +32,15 @@ fn unordered_messages_go_to_next_sequencer_in_order() {
 #[test]
 fn partly_delivered_message_is_delivered_once() {
     let mut g = group(3);
-    cast(&mut g[2], "c1");
+    multicast_text(&mut g[2], "c1");
     // 1 orders the message, but only 2 receives it before 1 crashes.
-    let to_3 = |from: Uuid, to: Uuid, _: &Wire| from == tagged(1) && to == tagged(3);
+    let to_3 = |from: Uuid, to: Uuid, _: &Wire| from == rgroups_uuid(1) && to == rgroups_uuid(3);
     exchange(&mut g, to_3);
     g.remove(0);
     for m in &mut g {
         m.install(view(2, &[2, 3]));
     }
-    exchange(&mut g, none);
+    exchange(&mut g, no_loss);
     assert_eq!(texts(&mut g[0]), ["c1"]);
     assert_eq!(texts(&mut g[1]), ["c1"]);
     assert_eq!(gauge(&g[0], "duplicates"), 1);
@@ -51,11 +51,11 @@ fn early_forward_waits_for_its_view() {
     let mut g = group(3);
     g.remove(0);
     g[1].install(view(2, &[2, 3]));
-    cast(&mut g[1], "c1");
-    exchange(&mut g, none);
+    multicast_text(&mut g[1], "c1");
+    exchange(&mut g, no_loss);
     assert_eq!(gauge(&g[0], "held_forwards"), 1);
     g[0].install(view(2, &[2, 3]));
-    exchange(&mut g, none);
+    exchange(&mut g, no_loss);
     assert_eq!((texts(&mut g[0]), texts(&mut g[1])), (["c1".into()].into(), ["c1".into()].into()));
 }
 
@@ -63,13 +63,13 @@ fn early_forward_waits_for_its_view() {
 fn early_ordered_message_follows_previous_stream() {
     let mut g = group(3);
     // 1 leaves. Its last message and the first of 2 reach 3 in the wrong order.
-    cast(&mut g[0], "a1");
+    multicast_text(&mut g[0], "a1");
     let last = g[0].sent().remove(0);
     g[1].arrive(1, last.clone());
     g.remove(0);
     g[0].install(view(2, &[2, 3]));
-    cast(&mut g[0], "b1");
-    exchange(&mut g, none);
+    multicast_text(&mut g[0], "b1");
+    exchange(&mut g, no_loss);
     assert_eq!(gauge(&g[1], "held_bcasts"), 1);
     g[1].arrive(1, last);
     assert_eq!(texts(&mut g[1]), ["a1"]);
@@ -82,9 +82,9 @@ fn early_ordered_message_follows_previous_stream() {
 fn held_message_is_delivered_after_the_view() {
     let mut g = group(2);
     g.remove(0);
-    let m = Wire { src: Some(tagged(2).into()), ..Wire::multicast(Body::bytes("early")) }
+    let m = Wire { src: Some(rgroups_uuid(2).into()), ..Wire::multicast(Body::bytes("early")) }
         .with_header(ProtId::SEQUENCER, Sequencer::header(SequencerKind::Bcast, 1, false));
-    let mut late = member(3, tagged(3));
+    let mut late = member(3, rgroups_uuid(3));
     late.install(view(1, &[1, 2, 3]));
     late.arrive(2, m);
     late.app_events();
@@ -103,15 +103,15 @@ fn held_message_is_delivered_after_the_view() {
 
 #[test]
 fn sequencer_replaced_by_merge_stops_ordering() {
-    let mut g: Vec<TestStack> = (1..=4).map(|i| member(i, tagged(i))).collect();
+    let mut g: Vec<TestStack> = (1..=4).map(|i| member(i, rgroups_uuid(i))).collect();
     let (left, right) = (view(1, &[1, 2]), view(1, &[3, 4]));
     for (i, m) in g.iter_mut().enumerate() {
         m.install(Arc::clone(if i < 2 { &left } else { &right }));
     }
     // 4 forwards to 3, which does not receive the forward before the merge.
-    cast(&mut g[3], "d1");
+    multicast_text(&mut g[3], "d1");
     let forward = g[3].sent().remove(0);
-    let members = [1, 2, 3, 4].map(tagged);
+    let members = [1, 2, 3, 4].map(rgroups_uuid);
     let merged = View {
         subgroups: [(*left).clone(), (*right).clone()].into(),
         ..View::new(2, members[0], members)
@@ -121,7 +121,7 @@ fn sequencer_replaced_by_merge_stops_ordering() {
         m.install(Arc::clone(&merged));
     }
     g[2].arrive(4, forward);
-    exchange(&mut g, none);
+    exchange(&mut g, no_loss);
     for m in &mut g {
         assert_eq!(texts(m), ["d1"]);
     }
@@ -129,7 +129,7 @@ fn sequencer_replaced_by_merge_stops_ordering() {
     g[2].install(view(3, &[3, 4]));
     g[3].install(view(3, &[3, 4]));
     g.drain(..2);
-    exchange(&mut g, none);
+    exchange(&mut g, no_loss);
     assert_eq!(gauge(&g[0], "held_forwards"), 0);
     assert_eq!(g.iter_mut().map(delivered).collect::<Vec<_>>(), [[], []]);
 }
@@ -137,17 +137,17 @@ fn sequencer_replaced_by_merge_stops_ordering() {
 #[test]
 fn pending_messages_are_resent_to_same_sequencer_after_merge() {
     let mut g = group(2);
-    cast(&mut g[1], "b1");
+    multicast_text(&mut g[1], "b1");
     // 1 has excluded 2 by the time the forward arrives.
     g[1].sent();
     let subgroups = [(*view(2, &[1])).clone(), (*view(1, &[1, 2])).clone()];
     g[0].install(view(2, &[1]));
-    let members = [1, 2].map(tagged);
+    let members = [1, 2].map(rgroups_uuid);
     let merged = View { subgroups: subgroups.into(), ..View::new(3, members[0], members) };
     for m in &mut g {
         m.install(Arc::new(merged.clone()));
     }
-    exchange(&mut g, none);
+    exchange(&mut g, no_loss);
     assert_eq!((texts(&mut g[0]), texts(&mut g[1])), (["b1".into()].into(), ["b1".into()].into()));
 }
 
@@ -163,8 +163,8 @@ fn self_ordered_message_is_not_redelivered_to_author() {
     g[1].install(view(3, &[1, 2]));
     g[1].sent();
     g[0].install(view(3, &[1, 2]));
-    g[0].arrive(2, Wire { src: Some(tagged(2).into()), ..forward });
-    exchange(&mut g, none);
+    g[0].arrive(2, Wire { src: Some(rgroups_uuid(2).into()), ..forward });
+    exchange(&mut g, no_loss);
     assert_eq!(texts(&mut g[0]), ["x"]);
     assert_eq!(texts(&mut g[1]), [""; 0]);
 }
@@ -175,11 +175,11 @@ fn without_forward_table_only_in_flight_messages_are_lost() {
     let probe = crate::testing::test_stack::Probe(Arc::default());
     let layers: Vec<Box<dyn Protocol>> =
         [Box::new(Sequencer::new(config)) as Box<dyn Protocol>, Box::new(probe)].into();
-    let mut m = TestStack::without_top_probe(2, tagged(2), layers);
+    let mut m = TestStack::without_top_probe(2, rgroups_uuid(2), layers);
     m.install(view(1, &[1, 2]));
-    cast(&mut m, "lost");
+    multicast_text(&mut m, "lost");
     m.install(view(2, &[2]));
-    cast(&mut m, "kept");
+    multicast_text(&mut m, "kept");
     assert_eq!(texts(&mut m), ["kept"]);
 }
 
@@ -188,7 +188,7 @@ fn repeated_sequencer_changes_deliver_exactly_once() {
     let mut g = group(5);
     for n in 0..4u64 {
         for m in &mut g {
-            cast(m, "x");
+            multicast_text(m, "x");
         }
         // The sequencer crashes, losing all its forwards.
         g.remove(0);
@@ -197,37 +197,37 @@ fn repeated_sequencer_changes_deliver_exactly_once() {
             m.install(view(n + 2, &left));
         }
     }
-    exchange(&mut g, none);
+    exchange(&mut g, no_loss);
     assert_eq!(texts(&mut g[0]), ["x"; 4]);
 }
 
 #[test]
 fn message_counts_as_unsent_until_it_is_ordered() {
     let mut g = group(2);
-    cast(&mut g[1], "b1");
+    multicast_text(&mut g[1], "b1");
     assert!(g[1].ask(|reply| Query::Unsent(reply)).is_some());
-    exchange(&mut g, none);
+    exchange(&mut g, no_loss);
     assert!(g[1].ask(|reply| Query::Unsent(reply)).is_none());
 }
 
 #[test]
 fn outdated_forward_does_not_overtake_lost_forwards() {
     let mut g = group(2);
-    cast(&mut g[1], "lost");
+    multicast_text(&mut g[1], "lost");
     g[1].sent();
     g[0].install(view(2, &[1]));
-    cast(&mut g[1], "late");
+    multicast_text(&mut g[1], "late");
     let late = g[1].sent().remove(0);
     let subgroups = [(*view(2, &[1])).clone(), (*view(1, &[1, 2])).clone()];
-    let members = [1, 2].map(tagged);
+    let members = [1, 2].map(rgroups_uuid);
     let merged = View { subgroups: subgroups.into(), ..View::new(3, members[0], members) };
     // The forward arrives when 1 has installed the merged view and 2 has not.
     g[0].install(Arc::new(merged.clone()));
-    g[0].arrive(2, Wire { src: Some(tagged(2).into()), ..late });
+    g[0].arrive(2, Wire { src: Some(rgroups_uuid(2).into()), ..late });
     assert_eq!(gauge(&g[0], "outdated_forwards"), 1);
     g[1].install(Arc::new(merged));
-    cast(&mut g[1], "new");
-    exchange(&mut g, none);
+    multicast_text(&mut g[1], "new");
+    exchange(&mut g, no_loss);
     assert_eq!(texts(&mut g[0]), ["lost", "late", "new"]);
     assert_eq!(texts(&mut g[1]), ["lost", "late", "new"]);
 }

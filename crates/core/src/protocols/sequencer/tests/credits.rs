@@ -1,5 +1,6 @@
 //! Tests of end-to-end flow control: queues are bounded, and a slow receiver slows the senders
-//! down. Member 0 starts as the sequencer; `c.cast(sender, length, fill_byte)` multicasts.
+//! down. Member 0 starts as the sequencer; `c.multicast_filled(sender, length, fill_byte)`
+//! multicasts.
 
 use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::testing::cluster::Cluster;
@@ -23,7 +24,7 @@ fn cluster() -> Cluster {
 fn consumption_returns_credit_to_the_sequencer() {
     let mut c = cluster();
     for fill in 0..250 {
-        c.cast(1 + usize::from(fill % 2), 5_000, fill);
+        c.multicast_filled(1 + usize::from(fill % 2), 5_000, fill);
         c.run(Duration::from_millis(50));
     }
     c.run(SECOND);
@@ -42,7 +43,7 @@ fn consumption_returns_credit_to_the_sequencer() {
 fn stalled_receiver_blocks_senders_with_bounded_queues() {
     let mut c = cluster();
     c.consuming[2] = false;
-    let ops: Vec<_> = (0..4000u32).map(|i| c.cast(1, 1_000, i as u8)).collect();
+    let ops: Vec<_> = (0..4000u32).map(|i| c.multicast_filled(1, 1_000, i as u8)).collect();
     c.run(3 * SECOND);
     let sent = ops.iter().filter(|op| c.sent(1, **op)).count() as u64;
     // One `CREDIT` each at the slow member and at the sequencer, plus the blocked message.
@@ -63,9 +64,9 @@ fn stalled_receiver_blocks_senders_with_bounded_queues() {
 fn fragmented_message_is_withdrawn_atomically() {
     let mut c = cluster();
     c.consuming[2] = false;
-    let before: Vec<_> = (0..300u32).map(|_| c.cast(1, 1_000, 1)).collect();
-    let large = c.cast(1, 55_000, 2);
-    c.cast(1, 10, 3);
+    let before: Vec<_> = (0..300u32).map(|_| c.multicast_filled(1, 1_000, 1)).collect();
+    let large = c.multicast_filled(1, 55_000, 2);
+    c.multicast_filled(1, 10, 3);
     c.run(SECOND);
     assert!(!c.sent(1, *before.last().expect("one")));
     c.cancel(1, large);
@@ -84,7 +85,7 @@ fn message_blocked_in_flow_control_can_be_withdrawn() {
         let mut c = cluster();
         c.consuming[2] = false;
         // Only large messages, so that the blocked one is a first fragment.
-        let ops: Vec<_> = (0..20u8).map(|i| c.cast(sender, 35_000, i)).collect();
+        let ops: Vec<_> = (0..20u8).map(|i| c.multicast_filled(sender, 35_000, i)).collect();
         c.run(SECOND);
         let open: Vec<_> = ops.iter().filter(|op| !c.sent(sender, **op)).copied().collect();
         c.cancel(sender, open[0]);
@@ -103,12 +104,12 @@ fn ordered_try_send_reports_blockers() {
     let mut c = cluster();
     c.consuming[2] = false;
     for i in 0..250u32 {
-        c.cast(1, 1_000, i as u8);
+        c.multicast_filled(1, 1_000, i as u8);
     }
     c.run(SECOND);
     for sender in [0, 1] {
         let m = Message::multicast(Body::bytes([9].repeat(25_000)));
-        let op = c.send_how(sender, m, |s| s.try_only = true);
+        let op = c.send_with(sender, m, |s| s.try_only = true);
         c.step();
         let Some(SendRefusal::WouldBlock { by }) = c.refusal(sender, op) else {
             panic!("{:?}", c.result(sender, op));
@@ -125,11 +126,11 @@ fn a_deadline_ends_the_wait_for_the_sequencer() {
     let mut c = cluster();
     c.consuming[2] = false;
     for i in 0..400u32 {
-        c.cast(1, 1_000, i as u8);
+        c.multicast_filled(1, 1_000, i as u8);
     }
     let now = c.members[1].now;
     let m = Message::multicast(Body::bytes("late"));
-    let op = c.send_how(1, m, |s| s.deadline = Some(now + SECOND));
+    let op = c.send_with(1, m, |s| s.deadline = Some(now + SECOND));
     c.run(2 * SECOND);
     assert!(matches!(c.refusal(1, op), Some(SendRefusal::NotSent { .. })));
     c.resume(2);
@@ -144,7 +145,7 @@ fn sending_before_consuming_does_not_deadlock() {
     c.consuming = [false].repeat(3);
     for i in 0..150u32 {
         for from in 0..3 {
-            c.cast(from, 1_000, i as u8);
+            c.multicast_filled(from, 1_000, i as u8);
         }
     }
     c.run(SECOND);
@@ -160,7 +161,7 @@ fn sending_before_consuming_does_not_deadlock() {
 fn sequencer_crash_with_full_queues_loses_nothing() {
     let mut c = cluster();
     c.consuming[2] = false;
-    let ops: Vec<_> = (0..500u32).map(|i| c.cast(1, 1_000, i as u8)).collect();
+    let ops: Vec<_> = (0..500u32).map(|i| c.multicast_filled(1, 1_000, i as u8)).collect();
     c.run(SECOND);
     // The first member crashes.
     let dead = c.id(0);
@@ -180,7 +181,7 @@ fn blocked_forward_does_not_overtake_the_restart() {
     let (zero, one) = (c.id(0), c.id(1));
     let cut = move |from: Uuid, to: Uuid| [(zero, one), (one, zero)].contains(&(from, to));
     c.lose = alloc::boxed::Box::new(move |from, to, _| cut(from, to));
-    let ops: Vec<_> = (0..150u32).map(|i| c.cast(1, 1_000, i as u8)).collect();
+    let ops: Vec<_> = (0..150u32).map(|i| c.multicast_filled(1, 1_000, i as u8)).collect();
     c.run(SECOND);
     assert!(c.sent(1, ops[0]) && !c.sent(1, ops[149]), "some sends are blocked");
     let all = [0, 1, 2].map(|i| c.id(i));

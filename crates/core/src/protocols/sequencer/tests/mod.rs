@@ -7,7 +7,7 @@ mod foreign;
 mod order;
 
 use super::*;
-use crate::testing::cluster::tagged;
+use crate::testing::cluster::rgroups_uuid;
 use crate::testing::test_stack::{TestStack, exchange};
 use crate::wire::{Body, Message as Wire};
 use alloc::boxed::Box;
@@ -26,7 +26,7 @@ fn member(n: u64, local: Uuid) -> TestStack {
 
 /// Creates rgroups members 1 to `n` in one view.
 fn group(n: u64) -> Vec<TestStack> {
-    let mut all: Vec<TestStack> = (1..=n).map(|i| member(i, tagged(i))).collect();
+    let mut all: Vec<TestStack> = (1..=n).map(|i| member(i, rgroups_uuid(i))).collect();
     let members: Vec<u64> = (1..=n).collect();
     for m in &mut all {
         m.install(view(1, &members));
@@ -35,12 +35,12 @@ fn group(n: u64) -> Vec<TestStack> {
 }
 
 fn view(n: u64, members: &[u64]) -> Arc<View> {
-    let m: Vec<Uuid> = members.iter().map(|m| tagged(*m)).collect();
+    let m: Vec<Uuid> = members.iter().map(|m| rgroups_uuid(*m)).collect();
     Arc::new(View::new(n, m[0], m))
 }
 
 /// Multicasts `text` from `m`.
-fn cast(m: &mut TestStack, text: &'static str) {
+fn multicast_text(m: &mut TestStack, text: &'static str) {
     m.send(Wire::multicast(Body::bytes(text.as_bytes())), None);
 }
 
@@ -72,6 +72,6 @@ fn gauge(m: &TestStack, name: &str) -> u64 {
 }
 
 /// A loss filter that drops nothing.
-fn none(_: Uuid, _: Uuid, _: &Wire) -> bool {
+fn no_loss(_: Uuid, _: Uuid, _: &Wire) -> bool {
     false
 }

@@ -1,7 +1,7 @@
 //! Tests with a single sequencer.
 //!
-//! `tagged(n)` is the UUID of rgroups member `n`, which is `g[n - 1]`. `cast` multicasts a text,
-//! and `exchange(&mut g, none)` delivers all messages in flight without loss.
+//! `rgroups_uuid(n)` is the UUID of rgroups member `n`, which is `g[n - 1]`. `multicast_text`
+//! multicasts a text, and `exchange(&mut g, no_loss)` delivers all messages in flight without loss.
 
 use super::*;
 use crate::OpId;
@@ -11,12 +11,12 @@ use crate::wire::{Encode, Hints};
 fn all_members_deliver_in_sequencer_order() {
     let mut g = group(3);
     // The forwards of 2 and 3 are concurrent; the message of 1 is ordered after them.
-    cast(&mut g[2], "c1");
-    cast(&mut g[1], "b1");
-    cast(&mut g[2], "c2");
-    exchange(&mut g, none);
-    cast(&mut g[0], "a1");
-    exchange(&mut g, none);
+    multicast_text(&mut g[2], "c1");
+    multicast_text(&mut g[1], "b1");
+    multicast_text(&mut g[2], "c2");
+    exchange(&mut g, no_loss);
+    multicast_text(&mut g[0], "a1");
+    exchange(&mut g, no_loss);
     let first = delivered(&mut g[0]);
     assert_eq!(first.len(), 4);
     assert_eq!(first.last(), Some(&(1, "a1".into())));
@@ -28,10 +28,10 @@ fn all_members_deliver_in_sequencer_order() {
 #[test]
 fn own_message_is_delivered_once_it_is_ordered() {
     let mut g = group(2);
-    cast(&mut g[1], "b1");
+    multicast_text(&mut g[1], "b1");
     assert_eq!(texts(&mut g[1]), [""; 0]);
     assert_eq!(gauge(&g[1], "forward_table_size"), 1);
-    exchange(&mut g, none);
+    exchange(&mut g, no_loss);
     assert_eq!(delivered(&mut g[1]), [(2, "b1".into())]);
 }
 
@@ -42,7 +42,7 @@ fn forward_payload_matches_jgroups() {
     let coordinator = Uuid::new(0xa000_0000_0000_0001, 0xb000_0000_0000_0011);
     let mut m = member(2, me);
     m.install(Arc::new(View::new(1, coordinator, [coordinator, me])));
-    cast(&mut m, "seq");
+    multicast_text(&mut m, "seq");
     let sent = m.sent();
     let payload = "000002000002b000000000000022a00000000000000200010013003d040101000000000\
                    3736571";
@@ -62,18 +62,18 @@ fn unordered_multicasts_and_unicasts_bypass_the_sequencer() {
     for flags in [Flags::OOB, Flags::NO_TOTAL_ORDER, Flags::NO_RELIABILITY] {
         g[1].send(Wire::multicast(Body::bytes("past")).with_flags(flags), None);
     }
-    g[1].send(Wire::unicast(tagged(1), Body::bytes("one")), None);
+    g[1].send(Wire::unicast(rgroups_uuid(1), Body::bytes("one")), None);
     let sent = g[1].sent();
     assert_eq!(sent.len(), 4);
     assert!(sent.iter().all(|m| m.headers.get(ProtId::SEQUENCER).is_none()));
-    g[0].arrive(2, Wire { src: Some(tagged(2).into()), ..sent[0].clone() });
+    g[0].arrive(2, Wire { src: Some(rgroups_uuid(2).into()), ..sent[0].clone() });
     assert_eq!(texts(&mut g[0]), ["past"]);
 }
 
 #[test]
 fn sequencer_multicasts_own_messages_unwrapped() {
     let mut g = group(2);
-    cast(&mut g[0], "a1");
+    multicast_text(&mut g[0], "a1");
     let sent = g[0].sent();
     assert_eq!(header(&sent[0]), (SequencerKind::Bcast, 1, false));
     assert_eq!(sent[0].body, Body::bytes("a1"));
@@ -82,10 +82,10 @@ fn sequencer_multicasts_own_messages_unwrapped() {
 #[test]
 fn unordered_message_keeps_its_place_in_a_batch() {
     let mut g = group(2);
-    cast(&mut g[0], "a1");
+    multicast_text(&mut g[0], "a1");
     let ordered = g[0].sent().remove(0);
     let plain = Wire::multicast(Body::bytes("plain")).with_flags(Flags::NO_TOTAL_ORDER);
-    let src = Some(tagged(1).into());
+    let src = Some(rgroups_uuid(1).into());
     let all = [ordered, plain].map(|m| Wire { src: src.clone(), ..m });
     g[1].arrive_all(1, all);
     assert_eq!(texts(&mut g[1]), ["a1", "plain"]);
@@ -98,7 +98,7 @@ fn ordered_message_honours_dont_loopback() {
         let mut m = Wire::multicast(Body::bytes("x"));
         m.hints |= Hints::DONT_LOOPBACK;
         g[i].send(m, None);
-        exchange(&mut g, none);
+        exchange(&mut g, no_loss);
         assert_eq!(delivered(&mut g[i]), []);
         assert_eq!(texts(&mut g[1 - i]), ["x"]);
         assert_eq!(gauge(&g[i], "forward_table_size"), 0);
@@ -108,8 +108,8 @@ fn ordered_message_honours_dont_loopback() {
 #[test]
 fn single_member_delivers_ordered_messages_immediately() {
     let mut g = group(1);
-    cast(&mut g[0], "a1");
-    cast(&mut g[0], "a2");
+    multicast_text(&mut g[0], "a1");
+    multicast_text(&mut g[0], "a2");
     assert_eq!(texts(&mut g[0]), ["a1", "a2"]);
 }
 
@@ -125,32 +125,33 @@ fn ordered_send_completes_when_forwarded() {
 #[test]
 fn malformed_ordered_messages_are_dropped() {
     let mut g = group(2);
-    cast(&mut g[1], "b1");
+    multicast_text(&mut g[1], "b1");
     let forward = g[1].sent().remove(0);
     let payload = forward.body.as_bytes().expect("a payload").clone();
     let mut encoded = Vec::new();
     forward.encode(&mut encoded);
     for kind in [SequencerKind::Forward, SequencerKind::Flush, SequencerKind::WrappedBcast] {
         for cut in 0..payload.len() {
-            let m = Wire { src: Some(tagged(1).into()), ..Wire::default() }
+            let m = Wire { src: Some(rgroups_uuid(1).into()), ..Wire::default() }
                 .with_header(ProtId::SEQUENCER, Sequencer::header(kind, 1, false));
             let m = Wire { body: Body::bytes(payload.slice(..cut)), ..m };
             g[1].arrive(1, m.clone());
-            g[1].arrive(1, Wire { dest: Some(tagged(2).into()), ..m });
+            g[1].arrive(1, Wire { dest: Some(rgroups_uuid(2).into()), ..m });
         }
-        let m = Wire { src: Some(tagged(1).into()), ..Wire::default() };
+        let m = Wire { src: Some(rgroups_uuid(1).into()), ..Wire::default() };
         g[1].arrive(1, m.with_header(ProtId::SEQUENCER, Sequencer::header(kind, 1, true)));
     }
     assert_eq!(delivered(&mut g[1]), []);
     // The sequencer names a non-member as the author, or orders a message repeatedly.
-    let non_member = Wire { src: Some(tagged(9).into()), ..Wire::default() }
+    let non_member = Wire { src: Some(rgroups_uuid(9).into()), ..Wire::default() }
         .with_header(ProtId::SEQUENCER, Sequencer::header(SequencerKind::WrappedBcast, 1, false));
     for (inner, times) in
-        [(non_member.clone(), 1), (Wire { src: Some(tagged(2).into()), ..non_member }, 3)]
+        [(non_member.clone(), 1), (Wire { src: Some(rgroups_uuid(2).into()), ..non_member }, 3)]
     {
         let mut bytes = Vec::new();
         inner.encode(&mut bytes);
-        let m = Wire { src: Some(tagged(1).into()), body: Body::bytes(bytes), ..Wire::default() };
+        let m =
+            Wire { src: Some(rgroups_uuid(1).into()), body: Body::bytes(bytes), ..Wire::default() };
         let h = Sequencer::header(SequencerKind::WrappedBcast, 1, false);
         for _ in 0..times {
             g[1].arrive(1, m.clone().with_header(ProtId::SEQUENCER, h.clone()));

@@ -64,13 +64,13 @@ fn digest(list: &[(u64, i64, i64)]) -> Digest {
 /// Builds a report in the JGroups format from (member, delivered, received) entries.
 fn vote(v: &View, d: &[(u64, i64, i64)]) -> wire::Message {
     let flags = Flags::OOB | Flags::NO_RELIABILITY | Flags::NO_FC;
-    let mut m = form::named(StableKind::Gossip, v, &digest(d)).with_flags(flags);
+    let mut m = wire_format::jgroups_message(StableKind::Gossip, v, &digest(d)).with_flags(flags);
     m.dest = Some(v.coordinator().into());
     m
 }
 
 /// Returns the last stability vector that reached the bottom of the stack.
-fn agreed(s: &TestStack) -> Option<Digest> {
+fn last_stability_vector(s: &TestStack) -> Option<Digest> {
     let seen = s.below.lock().expect("the lock is not poisoned");
     seen.iter().rev().find_map(|(_, e)| match e {
         Event::Stability(StabilityEvent::Stable(d)) => Some(d.clone()),
@@ -121,7 +121,7 @@ fn vector_has_min_delivered_and_max_received() {
     a.send(payload(1), None);
     a.arrive(2, vote(&v, &[(1, 8, 12), (2, 0, 0), (3, 5, 5)]));
     a.arrive(3, vote(&v, &[(1, 9, 9), (2, 0, 3), (3, 5, 5)]));
-    let d = agreed(&a).expect("all have voted");
+    let d = last_stability_vector(&a).expect("all have voted");
     assert_eq!(d, digest(&[(1, 1, 12), (2, 0, 3), (3, 0, 5)]));
     let sent = a.sent();
     let result = sent.iter().find(|m| header(m).is_some()).expect("the result is sent");
@@ -142,7 +142,7 @@ fn stale_foreign_and_malformed_stability_votes_are_ignored() {
     assert_eq!(gauge(&a, "num_votes"), 0);
     a.arrive(2, vote(&v, &d));
     assert_eq!(gauge(&a, "num_votes"), 1);
-    assert!(agreed(&a).is_none());
+    assert!(last_stability_vector(&a).is_none());
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn repeated_vote_counts_once_and_prompts_the_coordinator() {
     a.arrive(2, vote(&v, &d));
     a.arrive(2, vote(&v, &d));
     assert_eq!(gauge(&a, "num_votes"), 2);
-    assert!(agreed(&a).is_none());
+    assert!(last_stability_vector(&a).is_none());
 }
 
 #[test]
@@ -177,11 +177,11 @@ fn stability_result_is_accepted_only_from_current_coordinator() {
     let v = view(1, &[1, 2, 3]);
     let mut b = member_of(2, &v, &volume(0));
     let d = digest(&[(1, 0, 0), (2, 0, 0), (3, 0, 0)]);
-    b.arrive(3, form::named(StableKind::Stability, &v, &d));
-    b.arrive(1, form::named(StableKind::Stability, &view(2, &[1, 2, 3]), &d));
-    assert!(agreed(&b).is_none());
-    b.arrive(1, form::named(StableKind::Stability, &v, &d));
-    assert!(agreed(&b).is_some());
+    b.arrive(3, wire_format::jgroups_message(StableKind::Stability, &v, &d));
+    b.arrive(1, wire_format::jgroups_message(StableKind::Stability, &view(2, &[1, 2, 3]), &d));
+    assert!(last_stability_vector(&b).is_none());
+    b.arrive(1, wire_format::jgroups_message(StableKind::Stability, &v, &d));
+    assert!(last_stability_vector(&b).is_some());
 }
 
 #[test]

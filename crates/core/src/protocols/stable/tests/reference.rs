@@ -3,7 +3,7 @@
 
 use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
 use crate::protocols::stable::*;
-use crate::testing::cluster::tagged;
+use crate::testing::cluster::rgroups_uuid;
 use crate::testing::test_stack::{TestStack, exchange, pass_time};
 use crate::types::capabilities;
 use crate::wire::header::NakAckHeader;
@@ -36,11 +36,11 @@ fn view(n: u64, members: &[Uuid]) -> Arc<View> {
     Arc::new(View::new(n, members[0], members))
 }
 
-/// Returns `n` rgroups members. Their `tagged` UUIDs advertise support for the format.
+/// Returns `n` rgroups members. Their `rgroups_uuid` UUIDs advertise support for the format.
 fn group(n: u64) -> Vec<TestStack> {
-    let all: Vec<Uuid> = (1..=n).map(tagged).collect();
+    let all: Vec<Uuid> = (1..=n).map(rgroups_uuid).collect();
     let v = view(1, &all);
-    (1..=n).map(|i| member(i, tagged(i), &v)).collect()
+    (1..=n).map(|i| member(i, rgroups_uuid(i), &v)).collect()
 }
 
 fn gauge(s: &TestStack, name: &str) -> u64 {
@@ -65,14 +65,14 @@ fn payload(m: &wire::Message) -> Option<StablePayload> {
 }
 
 /// Multicasts enough bytes from member 0 to make all members report.
-fn cast(g: &mut [TestStack]) {
+fn multicast_max_bytes(g: &mut [TestStack]) {
     g[0].send(wire::Message::multicast(Body::bytes(alloc::vec![7u8; 1000])), None);
 }
 
 /// Runs one stability round and returns the STABLE messages exchanged.
 fn run_round(g: &mut [TestStack]) -> Vec<wire::Message> {
     let mut seen = Vec::new();
-    cast(g);
+    multicast_max_bytes(g);
     exchange(g, |_, _, m| {
         if kind(m).is_some() {
             seen.push(m.clone());
@@ -83,7 +83,7 @@ fn run_round(g: &mut [TestStack]) -> Vec<wire::Message> {
 }
 
 fn stable_message(v: &View, by: Uuid, kind: StableKind, bytes: Bytes) -> wire::Message {
-    let mut m = form::by_reference(v.coordinator(), kind, v, bytes);
+    let mut m = wire_format::reference_message(v.coordinator(), kind, v, bytes);
     m.src = Some(by.into());
     m
 }
@@ -123,13 +123,13 @@ fn reference_format_uses_unreliable_unicasts() {
 fn jgroups_member_forces_the_jgroups_format() {
     let java = Uuid::new(0x4000, 9);
     assert!(!capabilities::has_reference_digests(java));
-    let all = [tagged(1), tagged(2), java];
+    let all = [rgroups_uuid(1), rgroups_uuid(2), java];
     let v = view(1, &all);
-    let mut a = member(1, tagged(1), &v);
-    let mut b = member(2, tagged(2), &v);
+    let mut a = member(1, rgroups_uuid(1), &v);
+    let mut b = member(2, rgroups_uuid(2), &v);
     a.send(wire::Message::multicast(Body::bytes(alloc::vec![7u8; 1000])), None);
     for mut m in a.sent() {
-        m.src = Some(tagged(1).into());
+        m.src = Some(rgroups_uuid(1).into());
         b.arrive(1, m);
     }
     let sent = b.sent();
@@ -141,8 +141,8 @@ fn jgroups_member_forces_the_jgroups_format() {
 fn member_that_missed_a_vector_uses_the_previous_base() {
     let mut g = group(3);
     run_round(&mut g);
-    let (third, lost_results) = (tagged(3), Cell::new(0));
-    cast(&mut g);
+    let (third, lost_results) = (rgroups_uuid(3), Cell::new(0));
+    multicast_max_bytes(&mut g);
     exchange(&mut g, |_, to, m| {
         let lost = to == third && kind(m) == Some(StableKind::Stability);
         lost_results.set(lost_results.get() + u32::from(lost));
@@ -166,9 +166,9 @@ fn member_that_missed_a_vector_uses_the_previous_base() {
 fn member_that_missed_two_vectors_is_resent_the_last() {
     let mut g = group(3);
     run_round(&mut g);
-    let third = tagged(3);
+    let third = rgroups_uuid(3);
     for _ in 0..2 {
-        cast(&mut g);
+        multicast_max_bytes(&mut g);
         exchange(&mut g, |_, to, m| to == third && kind(m) == Some(StableKind::Stability));
     }
     run_round(&mut g);
@@ -180,10 +180,10 @@ fn member_that_missed_two_vectors_is_resent_the_last() {
 #[test]
 fn loss_never_corrupts_later_deltas() {
     for seed in 0..20 {
-        let v = view(1, &[1, 2, 3, 4].map(tagged));
+        let v = view(1, &[1, 2, 3, 4].map(rgroups_uuid));
         let every = Duration::from_secs(5);
         let mut g: Vec<TestStack> =
-            (1..=4).map(|i| periodic_member(every, i, tagged(i), &v)).collect();
+            (1..=4).map(|i| periodic_member(every, i, rgroups_uuid(i), &v)).collect();
         let mut rng = Rng::new(seed);
         for _ in 0..40 {
             let by = rng.below(4) as usize;
@@ -205,19 +205,19 @@ fn loss_never_corrupts_later_deltas() {
 #[test]
 fn invalid_and_unknown_payloads_are_only_counted() {
     let mut g = group(3);
-    let v = view(1, &[tagged(1), tagged(2), tagged(3)]);
+    let v = view(1, &[rgroups_uuid(1), rgroups_uuid(2), rgroups_uuid(3)]);
     let a = &mut g[0];
     let report =
         |list: &[(i64, i64)]| StablePayload::Report(Changes::full(&pairs(list))).to_bytes();
-    let gossip = |bytes| stable_message(&v, tagged(2), StableKind::Gossip, bytes);
+    let gossip = |bytes| stable_message(&v, rgroups_uuid(2), StableKind::Gossip, bytes);
     a.arrive(2, gossip(report(&[(0, 0), (0, 0)])));
     a.arrive(2, gossip(Bytes::from_static(&[2, 0])));
     assert_eq!(gauge(a, "stable_discarded_malformed"), 2);
     a.arrive(2, gossip(Bytes::from_static(&[9, 1, 2, 3])));
     assert_eq!(gauge(a, "stable_discarded_unknown_payload"), 1);
-    let unknown = view(2, &[tagged(1), tagged(2), tagged(3)]);
+    let unknown = view(2, &[rgroups_uuid(1), rgroups_uuid(2), rgroups_uuid(3)]);
     let of_another = report(&[(0, 0), (0, 0), (0, 0)]);
-    a.arrive(2, stable_message(&unknown, tagged(2), StableKind::Gossip, of_another.clone()));
+    a.arrive(2, stable_message(&unknown, rgroups_uuid(2), StableKind::Gossip, of_another.clone()));
     assert_eq!(gauge(a, "stable_discarded_view_mismatch"), 1);
     assert_eq!(gauge(a, "num_votes"), 0);
     a.arrive(2, gossip(of_another));
@@ -231,10 +231,11 @@ fn replies_to_stale_requests_are_rate_limited() {
     // Each request also names a different unsent sequence number, so that none is a duplicate.
     let ask = |n: i64| {
         let list: SeqnoList = [1, 100 + n].into_iter().collect();
-        let header = Header::NakAck(NakAckHeader::XmitReq(Some(tagged(1).into())));
+        let header = Header::NakAck(NakAckHeader::XmitReq(Some(rgroups_uuid(1).into())));
         let body = Body::object(Object::SeqnoList(list));
-        let mut m = wire::Message::unicast(tagged(1), body).with_header(ProtId::NAKACK2, header);
-        m.src = Some(tagged(2).into());
+        let mut m =
+            wire::Message::unicast(rgroups_uuid(1), body).with_header(ProtId::NAKACK2, header);
+        m.src = Some(rgroups_uuid(2).into());
         m
     };
     let mut replies = Vec::new();

@@ -1,7 +1,7 @@
-//! Tests of STATE_TRANSFER messages and of the conditions that delay a cut (the choice of the
-//! seqnos that the state includes). The simulator verifies that cuts are exact.
+//! Tests of STATE_TRANSFER messages and of the conditions that delay a snapshot. The simulator
+//! verifies that each snapshot's digest lists exactly the messages that it includes.
 //!
-//! `tagged(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
+//! `rgroups_uuid(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
 
 mod stream;
 
@@ -12,7 +12,7 @@ use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
 use crate::stack::app::{
     AnswerState, FetchState, FetchedState, StateAnswer, StateFailure, StateOutcome,
 };
-use crate::testing::cluster::tagged;
+use crate::testing::cluster::rgroups_uuid;
 use crate::testing::test_stack::{TestStack, id, view};
 use crate::wire::header::{FragHeader, NakAckHeader, StateTransferHeader, StateTransferKind};
 use crate::wire::{Body, Flags, Header, ProtId, SeqnoPair};
@@ -41,7 +41,7 @@ fn message(
     digest: Option<&Digest>,
     body: wire::Body,
 ) -> crate::Message {
-    Dialect::Whole.message(to, kind, digest, None, body)
+    ProtocolVariant::SingleMessage.message(to, kind, digest, None, body)
 }
 
 /// Creates member 1 in a view of members 1, 2 and 3, all with JGroups identities.
@@ -124,9 +124,9 @@ fn state_request_to_jgroups_has_jgroups_format() {
 
 #[test]
 fn state_request_to_rgroups_carries_digest() {
-    let mut m = TestStack::without_top_probe(1, tagged(1), layers());
-    let members: Vec<Uuid> = [tagged(1), tagged(2)].into();
-    m.install(Arc::new(View::new(1, tagged(1), members)));
+    let mut m = TestStack::without_top_probe(1, rgroups_uuid(1), layers());
+    let members: Vec<Uuid> = [rgroups_uuid(1), rgroups_uuid(2)].into();
+    m.install(Arc::new(View::new(1, rgroups_uuid(1), members)));
     fetch(&mut m, None);
     let sent = m.sent();
     let digest = sent.iter().find_map(state_header).and_then(|h| h.digest.as_ref());

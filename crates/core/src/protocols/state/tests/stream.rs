@@ -1,7 +1,6 @@
-//! Tests of streamed state transfer (STATE): messages, windows and timeouts. A cut is the set of
-//! seqnos that the state includes.
+//! Tests of streamed state transfer (STATE): messages, windows and timeouts.
 //!
-//! `tagged(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
+//! `rgroups_uuid(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
 
 use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
@@ -10,7 +9,7 @@ use crate::protocols::state::*;
 use crate::stack::app::{
     AnswerState, FetchState, StateAnswer, StateFailure, StateOutcome, TakeState, Taken,
 };
-use crate::testing::cluster::tagged;
+use crate::testing::cluster::rgroups_uuid;
 use crate::testing::test_stack::{TestStack, id};
 use crate::types::attributes::ByteSize;
 use crate::wire::header::StreamingHeader;
@@ -42,15 +41,15 @@ fn layers() -> Vec<Box<dyn Protocol>> {
 
 /// Creates rgroups member 1 in a view with `others`.
 fn member(others: &[Uuid]) -> TestStack {
-    let mut m = TestStack::without_top_probe(1, tagged(1), layers());
+    let mut m = TestStack::without_top_probe(1, rgroups_uuid(1), layers());
     install(&mut m, 1, others);
     m.event_down(Event::Membership(MembershipEvent::BecomeServer));
     m
 }
 
 fn install(m: &mut TestStack, number: u64, others: &[Uuid]) {
-    let members: Vec<Uuid> = [tagged(1)].into_iter().chain(others.iter().copied()).collect();
-    m.install(Arc::new(View::new(number, tagged(1), members)));
+    let members: Vec<Uuid> = [rgroups_uuid(1)].into_iter().chain(others.iter().copied()).collect();
+    m.install(Arc::new(View::new(number, rgroups_uuid(1), members)));
 }
 
 fn header(m: &wire::Message) -> Option<&StreamingHeader> {
@@ -92,22 +91,22 @@ fn from(m: Message, peer: Uuid) -> wire::Message {
 }
 
 fn arrive(m: &mut TestStack, peer: Uuid, kind: StreamingKind, digest: Option<&Digest>, body: Body) {
-    let msg = Dialect::Streamed.message(tagged(1), kind, digest, None, body);
+    let msg = ProtocolVariant::Streamed.message(rgroups_uuid(1), kind, digest, None, body);
     m.arrive(0, from(msg, peer));
 }
 
 /// Receives a chunk of `n` bytes from `peer`.
-fn part(m: &mut TestStack, peer: Uuid, n: usize) {
+fn receive_chunk(m: &mut TestStack, peer: Uuid, n: usize) {
     arrive(m, peer, StreamingKind::Part, None, Body::bytes(vec![7u8; n]));
 }
 
 fn receive_update(m: &mut TestStack, peer: Uuid, attempt: u64, action: WindowAction) {
-    let msg = WindowUpdate { attempt, action }.message(tagged(1));
+    let msg = WindowUpdate { attempt, action }.message(rgroups_uuid(1));
     m.arrive(0, from(msg, peer));
 }
 
 /// Returns the digest of a state that contains one multicast of each of `members`.
-fn cut(members: &[Uuid]) -> Digest {
+fn state_digest(members: &[Uuid]) -> Digest {
     members.iter().map(|m| (*m, SeqnoPair { delivered: 1, received: 1 })).collect()
 }
 
@@ -130,8 +129,8 @@ fn start_providing(m: &mut TestStack, peer: Uuid, bytes: usize) -> u64 {
     let [(request, by)] = requests(m)[..] else { panic!("one request") };
     assert_eq!(by, peer);
     answer(m, request, peer, None, StateAnswer::Begins { socket: None });
-    let part = Bytes::from(vec![9u8; bytes]);
-    answer(m, request, peer, None, StateAnswer::Part(part));
+    let receive_chunk = Bytes::from(vec![9u8; bytes]);
+    answer(m, request, peer, None, StateAnswer::Part(receive_chunk));
     request
 }
 
@@ -142,7 +141,7 @@ fn fetch(m: &mut TestStack, from: Option<Uuid>) {
 
 /// Receives the STATE_RSP of `peer` to a pending fetch.
 fn receive_response(m: &mut TestStack, peer: Uuid) {
-    arrive(m, peer, StreamingKind::Response, Some(&cut(&[peer])), Body::Empty);
+    arrive(m, peer, StreamingKind::Response, Some(&state_digest(&[peer])), Body::Empty);
 }
 
 /// Reports how much of the state the application has consumed.
@@ -176,19 +175,19 @@ fn fetch_events(m: &mut TestStack) -> Vec<FetchEvent> {
 
 #[test]
 fn provider_respects_the_requesters_window() {
-    let requester = tagged(2);
+    let requester = rgroups_uuid(2);
     let mut m = member(&[requester]);
     let request = start_providing(&mut m, requester, 5000);
     let first = sent(&mut m, requester);
     assert_eq!(first.iter().map(|p| p.0).collect::<Vec<_>>(), [StreamingKind::Response]);
-    receive_update(&mut m, requester, 1, WindowAction::Upto(1000));
+    receive_update(&mut m, requester, 1, WindowAction::SendUpTo(1000));
     let parts = sent(&mut m, requester);
     assert_eq!(bytes_in(&parts), 1000);
     assert!(parts.iter().all(|p| p.1 == 100 && p.2 == Flags::NO_FC), "{parts:?}");
-    receive_update(&mut m, requester, 1, WindowAction::Upto(1050));
+    receive_update(&mut m, requester, 1, WindowAction::SendUpTo(1050));
     assert_eq!(bytes_in(&sent(&mut m, requester)), 50, "data is sent exactly up to the limit");
     // A late update with a lower limit has no effect.
-    receive_update(&mut m, requester, 1, WindowAction::Upto(1000));
+    receive_update(&mut m, requester, 1, WindowAction::SendUpTo(1000));
     assert_eq!(bytes_in(&sent(&mut m, requester)), 0);
     let last = m.app_events().into_iter().rev().find_map(|ev| match ev {
         AppEvent::StateSent { request: r, bytes } if r == request => Some(bytes),
@@ -199,11 +198,11 @@ fn provider_respects_the_requesters_window() {
 
 #[test]
 fn eof_follows_last_chunk_and_resolves_the_operation() {
-    let requester = tagged(2);
+    let requester = rgroups_uuid(2);
     let mut m = member(&[requester]);
     let request = start_providing(&mut m, requester, 150);
     answer(&mut m, request, requester, Some(OP), StateAnswer::Ends);
-    receive_update(&mut m, requester, 1, WindowAction::Upto(100));
+    receive_update(&mut m, requester, 1, WindowAction::SendUpTo(100));
     assert!(sent(&mut m, requester).iter().all(|p| p.0 != StreamingKind::Eof));
     let done = |m: &mut TestStack| {
         let end =
@@ -211,7 +210,7 @@ fn eof_follows_last_chunk_and_resolves_the_operation() {
         m.app_events().iter().any(end)
     };
     assert!(!done(&mut m));
-    receive_update(&mut m, requester, 1, WindowAction::Upto(200));
+    receive_update(&mut m, requester, 1, WindowAction::SendUpTo(200));
     assert_eq!(sent(&mut m, requester).last().map(|p| p.0), Some(StreamingKind::Eof));
     assert!(done(&mut m));
 }
@@ -233,15 +232,15 @@ fn chunks_to_jgroups_have_jgroups_format() {
 
 #[test]
 fn window_update_of_earlier_attempt_is_ignored() {
-    let requester = tagged(2);
+    let requester = rgroups_uuid(2);
     let mut m = member(&[requester]);
     start_providing(&mut m, requester, 5000);
-    receive_update(&mut m, requester, 3, WindowAction::Upto(1000));
+    receive_update(&mut m, requester, 3, WindowAction::SendUpTo(1000));
     sent(&mut m, requester);
     start_providing(&mut m, requester, 5000);
-    receive_update(&mut m, requester, 3, WindowAction::Upto(2000));
+    receive_update(&mut m, requester, 3, WindowAction::SendUpTo(2000));
     assert_eq!(bytes_in(&sent(&mut m, requester)), 0);
-    receive_update(&mut m, requester, 4, WindowAction::Upto(1000));
+    receive_update(&mut m, requester, 4, WindowAction::SendUpTo(1000));
     assert_eq!(bytes_in(&sent(&mut m, requester)), 1000);
 }
 
@@ -255,7 +254,7 @@ fn abandoned(m: &mut TestStack) -> Vec<u64> {
 
 #[test]
 fn stop_update_aborts_the_transfer() {
-    let requester = tagged(2);
+    let requester = rgroups_uuid(2);
     let mut m = member(&[requester]);
     let request = start_providing(&mut m, requester, 5000);
     answer(&mut m, request, requester, Some(OP), StateAnswer::Ends);
@@ -272,14 +271,14 @@ fn stop_update_aborts_the_transfer() {
 
 #[test]
 fn transfer_aborts_if_requester_leaves_or_is_silent() {
-    let (requester, other) = (tagged(2), tagged(3));
+    let (requester, other) = (rgroups_uuid(2), rgroups_uuid(3));
     let mut m = member(&[requester, other]);
     let request = start_providing(&mut m, requester, 5000);
     install(&mut m, 2, &[other]);
     assert_eq!(abandoned(&mut m), [request]);
     let request = start_providing(&mut m, other, 5000);
     m.run(59 * SECOND);
-    receive_update(&mut m, other, 1, WindowAction::Upto(1000));
+    receive_update(&mut m, other, 1, WindowAction::SendUpTo(1000));
     m.run(59 * SECOND);
     assert_eq!(abandoned(&mut m), []);
     m.run(2 * SECOND);
@@ -289,14 +288,14 @@ fn transfer_aborts_if_requester_leaves_or_is_silent() {
 
 #[test]
 fn requests_beyond_max_pool_are_queued() {
-    let requesters = [tagged(2), tagged(3), tagged(4)];
+    let requesters = [rgroups_uuid(2), rgroups_uuid(3), rgroups_uuid(4)];
     let mut m = member(&requesters);
     let first = start_providing(&mut m, requesters[0], 10);
     start_providing(&mut m, requesters[1], 10);
     arrive(&mut m, requesters[2], StreamingKind::Request, None, Body::Empty);
     m.run(10 * SECOND);
     assert_eq!(requests(&mut m), [], "the pool is full");
-    receive_update(&mut m, requesters[0], 1, WindowAction::Upto(1000));
+    receive_update(&mut m, requesters[0], 1, WindowAction::SendUpTo(1000));
     answer(&mut m, first, requesters[0], None, StateAnswer::Ends);
     let now: Vec<Uuid> = requests(&mut m).into_iter().map(|r| r.1).collect();
     assert_eq!(now, [requesters[2]]);
@@ -304,27 +303,27 @@ fn requests_beyond_max_pool_are_queued() {
 
 #[test]
 fn window_advances_as_chunks_are_consumed() {
-    let provider = tagged(2);
+    let provider = rgroups_uuid(2);
     let mut m = member(&[provider]);
     fetch(&mut m, None);
     m.sent();
     receive_response(&mut m, provider);
-    assert_eq!(sent_updates(&mut m, provider), [(1, WindowAction::Upto(1000))]);
+    assert_eq!(sent_updates(&mut m, provider), [(1, WindowAction::SendUpTo(1000))]);
     for _ in 0..10 {
-        part(&mut m, provider, 100);
+        receive_chunk(&mut m, provider, 100);
     }
     assert_eq!(sent_updates(&mut m, provider), [], "no data was consumed");
     take(&mut m, 1, Taken::Bytes(100));
     assert_eq!(sent_updates(&mut m, provider), [], "below the update threshold");
     take(&mut m, 1, Taken::Bytes(300));
-    assert_eq!(sent_updates(&mut m, provider), [(1, WindowAction::Upto(1300))]);
+    assert_eq!(sent_updates(&mut m, provider), [(1, WindowAction::SendUpTo(1300))]);
     take(&mut m, 0, Taken::Bytes(1000));
     assert_eq!(sent_updates(&mut m, provider), [], "the report belongs to another attempt");
 }
 
 #[test]
 fn window_update_is_repeated_while_idle() {
-    let provider = tagged(2);
+    let provider = rgroups_uuid(2);
     let mut m = member(&[provider]);
     fetch(&mut m, None);
     receive_response(&mut m, provider);
@@ -332,18 +331,18 @@ fn window_update_is_repeated_while_idle() {
     m.run(SECOND);
     let again = sent_updates(&mut m, provider);
     assert!(
-        again.len() >= 2 && again.iter().all(|w| *w == (1, WindowAction::Upto(1000))),
+        again.len() >= 2 && again.iter().all(|w| *w == (1, WindowAction::SendUpTo(1000))),
         "{again:?}"
     );
 }
 
 #[test]
 fn fetch_completes_when_state_is_sent_and_consumed() {
-    let provider = tagged(2);
+    let provider = rgroups_uuid(2);
     let mut m = member(&[provider]);
     fetch(&mut m, None);
     receive_response(&mut m, provider);
-    part(&mut m, provider, 100);
+    receive_chunk(&mut m, provider, 100);
     arrive(&mut m, provider, StreamingKind::Eof, None, Body::Empty);
     assert_eq!(
         fetch_events(&mut m),
@@ -358,14 +357,14 @@ fn fetch_completes_when_state_is_sent_and_consumed() {
 
 #[test]
 fn transfer_restarts_when_provider_leaves() {
-    let (first, second) = (tagged(2), tagged(3));
+    let (first, second) = (rgroups_uuid(2), rgroups_uuid(3));
     let mut m = member(&[first, second]);
     fetch(&mut m, None);
     receive_response(&mut m, first);
-    part(&mut m, first, 100);
+    receive_chunk(&mut m, first, 100);
     install(&mut m, 2, &[second]);
     receive_response(&mut m, second);
-    part(&mut m, second, 70);
+    receive_chunk(&mut m, second, 70);
     take(&mut m, 1, Taken::All);
     arrive(&mut m, second, StreamingKind::Eof, None, Body::Empty);
     take(&mut m, 2, Taken::All);
@@ -382,13 +381,13 @@ fn transfer_restarts_when_provider_leaves() {
 
 #[test]
 fn unsolicited_chunk_is_dropped_and_sender_stopped() {
-    let (first, second) = (tagged(2), tagged(3));
+    let (first, second) = (rgroups_uuid(2), rgroups_uuid(3));
     let mut m = member(&[first, second]);
     fetch(&mut m, None);
     receive_response(&mut m, first);
     arrive(&mut m, first, StreamingKind::Failure, None, Body::Empty);
     m.sent();
-    part(&mut m, first, 100);
+    receive_chunk(&mut m, first, 100);
     assert_eq!(sent_updates(&mut m, first), [(2, WindowAction::Stop)]);
     assert_eq!(fetch_events(&mut m), [FetchEvent::Begins(1, first)]);
 }
@@ -403,29 +402,29 @@ fn chunks_of_stale_response_are_discarded() {
     fetch(&mut m, Some(provider));
     let nothing: Digest = [(id(3), SeqnoPair::default())].into_iter().collect();
     arrive(&mut m, provider, StreamingKind::Response, Some(&nothing), Body::Empty);
-    part(&mut m, provider, 10);
+    receive_chunk(&mut m, provider, 10);
     m.run(SECOND);
-    part(&mut m, provider, 10);
+    receive_chunk(&mut m, provider, 10);
     arrive(&mut m, provider, StreamingKind::Eof, None, Body::Empty);
     assert_eq!(fetch_events(&mut m), []);
-    arrive(&mut m, provider, StreamingKind::Response, Some(&cut(&[id(3)])), Body::Empty);
-    part(&mut m, provider, 20);
+    arrive(&mut m, provider, StreamingKind::Response, Some(&state_digest(&[id(3)])), Body::Empty);
+    receive_chunk(&mut m, provider, 20);
     assert_eq!(fetch_events(&mut m), [FetchEvent::Begins(2, provider), FetchEvent::Bytes(20)]);
 }
 
 #[test]
 fn fetch_fails_if_application_stops_reading() {
-    let provider = tagged(2);
-    let mut m = member(&[provider, tagged(3)]);
+    let provider = rgroups_uuid(2);
+    let mut m = member(&[provider, rgroups_uuid(3)]);
     fetch(&mut m, None);
     receive_response(&mut m, provider);
     for _ in 0..10 {
-        part(&mut m, provider, 100);
+        receive_chunk(&mut m, provider, 100);
     }
     m.run(59 * SECOND);
     take(&mut m, 1, Taken::Bytes(500));
     for _ in 0..5 {
-        part(&mut m, provider, 100);
+        receive_chunk(&mut m, provider, 100);
     }
     fetch_events(&mut m);
     m.run(59 * SECOND);
@@ -439,14 +438,14 @@ fn fetch_fails_if_application_stops_reading() {
 
 #[test]
 fn silent_provider_is_replaced_if_possible() {
-    let (first, second) = (tagged(2), tagged(3));
+    let (first, second) = (rgroups_uuid(2), rgroups_uuid(3));
     let mut m = member(&[first, second]);
     fetch(&mut m, None);
     receive_response(&mut m, first);
-    part(&mut m, first, 100);
+    receive_chunk(&mut m, first, 100);
     take(&mut m, 1, Taken::Bytes(100));
     m.run(19 * SECOND);
-    part(&mut m, first, 100);
+    receive_chunk(&mut m, first, 100);
     take(&mut m, 1, Taken::Bytes(200));
     m.run(19 * SECOND);
     fetch_events(&mut m);
@@ -466,7 +465,7 @@ fn silent_provider_is_replaced_if_possible() {
 
 #[test]
 fn cancelled_fetch_stops_the_provider() {
-    let provider = tagged(2);
+    let provider = rgroups_uuid(2);
     let mut m = member(&[provider]);
     fetch(&mut m, None);
     receive_response(&mut m, provider);

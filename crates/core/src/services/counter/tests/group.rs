@@ -62,7 +62,7 @@ impl Group {
     }
 
     /// Starts `action` on the counter "c" at member `i`.
-    pub(super) fn ask(&mut self, i: usize, action: CounterAction) -> OpId {
+    pub(super) fn start(&mut self, i: usize, action: CounterAction) -> OpId {
         self.last_op += 1;
         let op = OpId(self.last_op);
         let timeout = Some(5 * SECOND);
@@ -74,11 +74,11 @@ impl Group {
     }
 
     pub(super) fn add(&mut self, i: usize) -> OpId {
-        self.ask(i, CounterAction::AddAndGet(1))
+        self.start(i, CounterAction::AddAndGet(1))
     }
 
     pub(super) fn get(&mut self, i: usize) -> i64 {
-        let op = self.ask(i, CounterAction::Get);
+        let op = self.start(i, CounterAction::Get);
         match self.result(i, op) {
             Some(Ok(value)) => *value,
             other => panic!("{other:?}"),
@@ -115,7 +115,7 @@ impl Group {
     }
 
     /// Drops all messages from member `from` to member `to`.
-    pub(super) fn cut(&mut self, from: usize, to: usize) {
+    pub(super) fn block_link(&mut self, from: usize, to: usize) {
         let (from, to) = (self.id(from), self.id(to));
         self.lose = Box::new(move |f, t, _| (f, t) == (from, to));
     }

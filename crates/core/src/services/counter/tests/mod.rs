@@ -1,6 +1,7 @@
 //! Tests of COUNTER with several members.
 //!
-//! A, B and C are members 0, 1 and 2. `g.cut(from, to)` drops the messages in that direction.
+//! A, B and C are members 0, 1 and 2. `g.block_link(from, to)` drops the messages in that
+//! direction.
 
 mod group;
 
@@ -56,8 +57,8 @@ fn first_operation_sets_the_initial_value() {
 fn compare_and_swap_requires_the_expected_value() {
     let mut g = Group::new(2);
     let swap = |expected, update| CounterAction::CompareAndSwap { expected, update };
-    let set = g.ask(1, CounterAction::Set(5));
-    let (fails, succeeds) = (g.ask(1, swap(4, 9)), g.ask(0, swap(5, 8)));
+    let set = g.start(1, CounterAction::Set(5));
+    let (fails, succeeds) = (g.start(1, swap(4, 9)), g.start(0, swap(5, 8)));
     assert_eq!(
         (g.value(1, set), g.value(1, fails), g.value(0, succeeds)),
         (Some(5), Some(5), Some(5))
@@ -69,9 +70,9 @@ fn compare_and_swap_requires_the_expected_value() {
 fn response_waits_for_backup_acknowledgement() {
     let mut g = Group::new(3);
     g.get(0);
-    g.cut(0, 1);
+    g.block_link(0, 1);
     let (remote, local) = (g.add(2), g.add(0));
-    let read = g.ask(0, CounterAction::Get);
+    let read = g.start(0, CounterAction::Get);
     g.run(3 * SECOND);
     assert_eq!((g.result(2, remote), g.result(0, local), g.result(0, read)), (None, None, None));
     g.heal();
@@ -87,7 +88,7 @@ fn executed_request_is_not_repeated_after_failover() {
     let mut g = Group::new(3);
     g.add(2);
     // The backup B receives the second increment, but C does not receive the response.
-    g.cut(0, 2);
+    g.block_link(0, 2);
     let op = g.add(2);
     assert_eq!(g.result(2, op), None);
     g.heal();
@@ -100,7 +101,7 @@ fn executed_request_is_not_repeated_after_failover() {
 fn lost_request_is_executed_by_the_next_coordinator() {
     let mut g = Group::new(3);
     g.add(2);
-    g.cut(2, 0);
+    g.block_link(2, 0);
     let op = g.add(2);
     g.heal();
     g.install(2, &[1, 2]);
@@ -112,7 +113,7 @@ fn duplicate_counter_request_is_executed_once() {
     let mut g = Group::new(2);
     let owner = CounterOwner { member: Some(g.id(1).into()), request: 77 };
     let ask = |ask| CounterPayload::Ask { owner: owner.clone(), name: "c".into(), ask };
-    g.ask(0, CounterAction::Set(3));
+    g.start(0, CounterAction::Set(3));
     for _ in 0..3 {
         let m = payload::message(g.id(0), ask(CounterOperation::AddAndGet(1)).to_bytes());
         let mut m = m;
@@ -127,7 +128,7 @@ fn duplicate_counter_request_is_executed_once() {
 #[test]
 fn late_duplicate_after_not_found_is_executed_once() {
     let mut g = Group::new(3);
-    g.cut(1, 0);
+    g.block_link(1, 0);
     let op = g.add(1);
     let owner = CounterOwner { member: Some(g.id(1).into()), request: 1 };
     let (a, b) = (g.id(0), g.id(1));
@@ -153,8 +154,8 @@ fn late_duplicate_after_not_found_is_executed_once() {
 #[test]
 fn deleted_counter_stays_deleted_after_failover() {
     let mut g = Group::new(3);
-    g.ask(2, CounterAction::Set(9));
-    let op = g.ask(2, CounterAction::Delete);
+    g.start(2, CounterAction::Set(9));
+    let op = g.start(2, CounterAction::Delete);
     assert_eq!(g.value(2, op), Some(9));
     g.install(2, &[1, 2]);
     assert_eq!(g.get(2), 0, "the counter restarts at its initial value");
@@ -169,7 +170,7 @@ fn merge_keeps_the_counter_with_the_higher_version() {
         g.add(1);
     }
     for _ in 0..3 {
-        g.ask(3, CounterAction::AddAndGet(10));
+        g.start(3, CounterAction::AddAndGet(10));
     }
     let subgroups = [g.view(2, &[0, 1]), g.view(2, &[2, 3])];
     let merged = View { subgroups: subgroups.into(), ..g.view(5, &[0, 1, 2, 3]) };
@@ -183,7 +184,7 @@ fn merge_keeps_the_counter_with_the_higher_version() {
 fn new_coordinator_waits_for_all_snapshots() {
     let mut g = Group::new(4);
     g.add(3);
-    g.cut(2, 1);
+    g.block_link(2, 1);
     g.install(2, &[1, 2, 3]);
     let op = g.add(3);
     g.run(3 * SECOND);
@@ -196,7 +197,7 @@ fn new_coordinator_waits_for_all_snapshots() {
 #[test]
 fn counter_request_times_out() {
     let mut g = Group::new(2);
-    g.cut(1, 0);
+    g.block_link(1, 0);
     let op = g.add(1);
     g.run(Duration::from_millis(4_999));
     assert_eq!(g.result(1, op), None);
@@ -207,7 +208,7 @@ fn counter_request_times_out() {
 #[test]
 fn cancelled_counter_request_ends_immediately() {
     let mut g = Group::new(2);
-    g.cut(0, 1);
+    g.block_link(0, 1);
     let op = g.add(1);
     let now = g.members[1].now;
     g.members[1].stack.submit(now, Command::Cancel(op));
@@ -219,7 +220,7 @@ fn cancelled_counter_request_ends_immediately() {
 #[test]
 fn pending_requests_are_limited_to_retained_outcomes() {
     let mut g = Group::new(2);
-    g.cut(1, 0);
+    g.block_link(1, 0);
     for _ in 0..table::MAX_OUTCOMES {
         let op = g.add(1);
         assert_eq!(g.result(1, op), None);
@@ -265,7 +266,7 @@ fn counter_operations_require_primary_view() {
     }
     g.step();
     assert_eq!(g.value(2, op), Some(1));
-    g.cut(0, 2);
+    g.block_link(0, 2);
     let executed = g.add(2);
     g.claim(2, PrimaryStatus::No);
     g.step();
@@ -290,7 +291,7 @@ fn unacknowledged_minority_changes_are_discarded() {
     all(&mut g, &[1, 2], PrimaryStatus::Unknown);
     g.install(2, &[1, 2]);
     all(&mut g, &[1, 2], PrimaryStatus::Yes);
-    let op = g.ask(2, CounterAction::AddAndGet(100));
+    let op = g.start(2, CounterAction::AddAndGet(100));
     assert_eq!(g.value(2, op), Some(101));
     assert!(lost.iter().all(|op| g.result(0, *op).is_none()));
     g.heal();
@@ -426,21 +427,21 @@ fn java_function_is_refused_with_a_message() {
 }
 
 /// Returns one payload of each message type of the rgroups extension.
-fn steps() -> Vec<ExtensionPayload> {
+fn sample_payloads() -> Vec<ExtensionPayload> {
     let state = State { value: Some(-5), version: 3 };
     let change = Change { name: "c".into(), state, owner: rgroups_id(1), request: 2, value: 7 };
     let mut table = Table::default();
     table.apply(&change);
     let gone = State { value: None, version: 9 };
     table.apply(&Change { name: "d".into(), state: gone, ..change.clone() });
-    let snapshot = Snapshot { complete: true, stamp: 4, table };
+    let snapshot = Snapshot { complete: true, changed_in_view: 4, table };
     let view = ViewId { creator: rgroups_id(2), id: 12 };
-    let step = |step| ExtensionPayload { view, step };
+    let step = |content| ExtensionPayload { view, content };
     [
-        step(ExtensionMessage::Ask),
-        step(ExtensionMessage::Have(snapshot.clone())),
-        step(ExtensionMessage::All { seq: 5, snapshot }),
-        step(ExtensionMessage::Next { seq: 6, change }),
+        step(ExtensionMessage::SnapshotRequest),
+        step(ExtensionMessage::SnapshotResponse(snapshot.clone())),
+        step(ExtensionMessage::FullSync { seq: 5, snapshot }),
+        step(ExtensionMessage::Replicate { seq: 6, change }),
         step(ExtensionMessage::Acked(6)),
     ]
     .into()
@@ -448,7 +449,7 @@ fn steps() -> Vec<ExtensionPayload> {
 
 #[test]
 fn counter_payloads_round_trip_and_reject_truncation() {
-    for step in steps() {
+    for step in sample_payloads() {
         let bytes = step.to_bytes();
         assert_eq!(ExtensionPayload::from_bytes(bytes.clone()).as_ref(), Ok(&step));
         for n in 0..bytes.len() {
@@ -456,7 +457,7 @@ fn counter_payloads_round_trip_and_reject_truncation() {
         }
     }
     let hex: std::string::String =
-        steps()[4].to_bytes().iter().map(|b| std::format!("{b:02x}")).collect();
+        sample_payloads()[4].to_bytes().iter().map(|b| std::format!("{b:02x}")).collect();
     // The vector of docs/reference/wire-extensions.md, with member 2 as the view's creator.
     assert_eq!(&hex[..4], "0305");
     assert_eq!(&hex[36..], "000000000000000c0000000000000006");

@@ -11,7 +11,7 @@
 use super::super::ReliableMulticast;
 use super::payload;
 use super::payload::Boundary;
-use super::ranges::after;
+use super::ranges::is_after;
 use crate::wire::SeqnoPair;
 use crate::{Cx, DropReason, Group, Uuid, View, ViewId};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 pub(super) struct Boundaries {
     view: ViewId,
     /// The last sequence number that this member used before the view.
-    own: i64,
+    own_boundary: i64,
     /// The boundaries received, by member.
     known: BTreeMap<Uuid, i64>,
     /// The members of other subgroups whose boundary has not arrived.
@@ -34,16 +34,21 @@ pub(super) struct Boundaries {
 }
 
 impl Boundaries {
-    pub(super) fn new(view: &View, local: Uuid, own: i64) -> Self {
-        let missing = view.members.iter().copied().filter(|m| view.reunites(local, *m)).collect();
-        Self { view: view.id, own, known: BTreeMap::new(), missing, timed_out: false }
+    pub(super) fn new(view: &View, local: Uuid, own_boundary: i64) -> Self {
+        let missing = view
+            .members
+            .iter()
+            .copied()
+            .filter(|m| view.merges_from_different_views(local, *m))
+            .collect();
+        Self { view: view.id, own_boundary, known: BTreeMap::new(), missing, timed_out: false }
     }
 }
 
 impl super::Repair {
     /// Returns the boundaries of the pending view, if that is a synchronous merged view.
     fn pending_boundaries(&self) -> Option<&Boundaries> {
-        let view = self.run.as_ref()?.view.id;
+        let view = self.active.as_ref()?.view.id;
         self.boundaries.as_ref().filter(|b| b.view == view)
     }
 
@@ -67,9 +72,9 @@ impl ReliableMulticast {
         let Some(boundaries) = self.repair.boundaries.as_mut().filter(|_| waits) else { return };
         if timed_out {
             boundaries.timed_out = true;
-            return self.complete(cx);
+            return self.try_complete_synchronous_change(cx);
         }
-        let request = Boundary { last: boundaries.own, is_request: true };
+        let request = Boundary { last: boundaries.own_boundary, is_request: true };
         for member in &boundaries.missing {
             cx.send_down(payload::boundary(*member, boundaries.view, request));
         }
@@ -93,21 +98,21 @@ impl ReliableMulticast {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
         if theirs.is_request {
-            let reply = Boundary { last: boundaries.own, is_request: false };
+            let reply = Boundary { last: boundaries.own_boundary, is_request: false };
             cx.send_down(payload::boundary(src, view, reply));
         }
         if boundaries.missing.remove(&src) {
             boundaries.known.insert(src, theirs.last);
         }
         if waited && !self.repair.awaits_boundaries() {
-            self.complete(cx);
+            self.try_complete_synchronous_change(cx);
         }
     }
 
     /// Returns whether every reunited member's window will start exactly at its boundary in `view`.
     pub(super) fn starts_at_boundaries(&self, view: ViewId) -> bool {
         let overrun = |(member, last): (&Uuid, &i64)| {
-            self.repair.window(*member).is_some_and(|w| after(w.delivered(), *last))
+            self.repair.window(*member).is_some_and(|w| is_after(w.delivered(), *last))
         };
         let boundaries = self.repair.boundaries.as_ref().filter(|b| b.view == view);
         boundaries.is_none_or(|b| b.missing.is_empty() && !b.known.iter().any(overrun))

@@ -1,15 +1,15 @@
 //! The decider's role in tail repair (agreement on the last multicasts of departed members).
 //!
 //! The decider is the survivor that collects the reports, fetches the messages it lacks, and
-//! decides once it no longer depends on any other member. The decision has one cut per sender: the
-//! messages that all survivors deliver. `repair.run` is the repair in progress, and `repair.frozen`
-//! holds the windows of the departed members.
+//! decides once it no longer depends on any other member. The decision has one delivery set per
+//! sender: the messages that all survivors deliver. `repair.active` is the repair in progress, and
+//! `repair.frozen` holds the windows of the departed members.
 
 use super::super::super::retransmit;
 use super::super::ReliableMulticast;
 use super::decision::Reporters;
-use super::payload::{Cut, Holding, Report};
-use super::{MISSES_VIEW, PEER_TIMEOUT, RepairPhase, decision};
+use super::payload::{DeliverySet, Report, WindowSummary};
+use super::{PEER_TIMEOUT, RepairPhase, VIEW_RESEND_DELAY, decision};
 use crate::types::capabilities;
 use crate::wire::Header;
 use crate::wire::header::NakAckHeader;
@@ -23,44 +23,47 @@ impl ReliableMulticast {
         let local = cx.local();
         let own = self.repair.own_report();
         let unreported = self.repair.unreported(local);
-        let Some(run) = &mut self.repair.run else { return };
+        let Some(active) = &mut self.repair.active else { return };
         let reports = &self.repair.reports;
-        let for_view = || reports.iter().filter(|(_, (id, _))| *id == run.view.id);
+        let for_view = || reports.iter().filter(|(_, (id, _))| *id == active.view.id);
         #[cfg(feature = "mutants")]
         let unreported = match cx.mutant(crate::stack::mutants::Mutant::ReportsNotAwaited) {
             true => Vec::new(),
             false => unreported,
         };
-        if !unreported.is_empty() && run.collects_until(local).is_none_or(|until| cx.now < until) {
-            if cx.now.since(run.view_sent_at) >= MISSES_VIEW {
-                run.view_sent_at = cx.now;
+        if !unreported.is_empty() && active.collects_until(local).is_none_or(|until| cx.now < until)
+        {
+            if cx.now.since(active.view_sent_at) >= VIEW_RESEND_DELAY {
+                active.view_sent_at = cx.now;
                 cx.raise(Dir::Up, FlushEvent::ViewMissingAt(unreported));
             }
             return;
         }
         let reporters = |of: Uuid| match unreported.is_empty()
-            && (run.reunited.is_empty() || run.reunited_to_decide().contains(&of))
+            && (active.reunited.is_empty() || active.reunited_to_decide().contains(&of))
         {
-            true if run.foreign => Reporters::AllRgroups,
+            true if active.has_jgroups_survivors => Reporters::AllRgroups,
             true => Reporters::All,
             false => Reporters::Some,
         };
         let repairs = capabilities::repairs_tails(local);
-        // Compute cuts only for the senders that this member has not decided yet. An existing local
-        // decision is final, even if another subgroup decided differently.
-        let cuts = own.windows.iter().filter(|w| w.cut.is_none()).filter_map(|w| {
-            let others = for_view().filter_map(|(_, (_, r))| r.of(w.of));
-            let holdings: Vec<&Holding> = core::iter::once(w).chain(others).collect();
-            let decide = if repairs { decision::cut } else { decision::comparison };
-            Some((w.of, decide(&holdings, reporters(w.of))?))
-        });
-        let cuts: Vec<(Uuid, Cut)> = cuts.collect();
+        // Compute delivery sets only for the senders that this member has not decided yet. An
+        // existing local decision is final, even if another subgroup decided differently.
+        let delivery_sets =
+            own.windows.iter().filter(|w| w.delivery_set.is_none()).filter_map(|w| {
+                let others = for_view().filter_map(|(_, (_, r))| r.of(w.of));
+                let summaries: Vec<&WindowSummary> = core::iter::once(w).chain(others).collect();
+                let decide =
+                    if repairs { decision::union_of_reports } else { decision::compare_deliveries };
+                Some((w.of, decide(&summaries, reporters(w.of))?))
+            });
+        let delivery_sets: Vec<(Uuid, DeliverySet)> = delivery_sets.collect();
         if !repairs {
-            return self.settle(&cuts, cx);
+            return self.apply_decision(&delivery_sets, cx);
         }
-        let timeout = run.synchrony.as_ref().map_or(PEER_TIMEOUT, |s| s.timeout);
-        run.step = RepairPhase::Fetching { cuts, until: cx.now + timeout, attempts: 0 };
-        self.cut_survivors(cx);
+        let timeout = active.synchrony.as_ref().map_or(PEER_TIMEOUT, |s| s.timeout);
+        active.step = RepairPhase::Fetching { delivery_sets, until: cx.now + timeout, attempts: 0 };
+        self.decide_survivor_sets(cx);
         self.fetch(cx);
     }
 
@@ -68,25 +71,29 @@ impl ReliableMulticast {
     /// do not arrive in time are removed from the decision.
     pub(super) fn fetch(&mut self, cx: &mut Cx<'_>) {
         let missing = self.missing();
-        let Some(run) = &mut self.repair.run else { return };
-        let RepairPhase::Fetching { cuts, until, attempts } = &mut run.step else { return };
+        let Some(active) = &mut self.repair.active else { return };
+        let RepairPhase::Fetching { delivery_sets, until, attempts } = &mut active.step else {
+            return;
+        };
         if cx.now >= *until {
-            for (of, cut) in cuts.iter_mut().filter(|(of, _)| missing.contains_key(of)) {
+            for (of, delivery_set) in
+                delivery_sets.iter_mut().filter(|(of, _)| missing.contains_key(of))
+            {
                 if let Some(frozen) = self.repair.frozen.get(of) {
-                    *cut = decision::shortened(&frozen.sender.window, cut);
+                    *delivery_set = decision::shortened(&frozen.sender.window, delivery_set);
                 }
             }
         }
         if missing.is_empty() || cx.now >= *until {
             return self.decide(cx);
         }
-        let reports = self.repair.reports.iter().filter(|(_, (id, _))| *id == run.view.id);
+        let reports = self.repair.reports.iter().filter(|(_, (id, _))| *id == active.view.id);
         let reports: Vec<(Uuid, &Report)> = reports.map(|(m, (_, r))| (*m, r)).collect();
         let mut wanted: BTreeMap<(Uuid, Uuid), Vec<i64>> = BTreeMap::new();
         for (of, numbers) in &missing {
             for n in numbers {
-                let holder = decision::holder(&reports, *of, *n, *attempts);
-                if let Some(from) = holder {
+                let pick_retransmitter = decision::pick_retransmitter(&reports, *of, *n, *attempts);
+                if let Some(from) = pick_retransmitter {
                     wanted.entry((from, *of)).or_default().push(*n);
                 }
             }
@@ -102,47 +109,48 @@ impl ReliableMulticast {
 
     /// Returns the sequence numbers that remain to be fetched, by excluded member.
     fn missing(&self) -> BTreeMap<Uuid, Vec<i64>> {
-        let lacking = |(of, cut): &(Uuid, Cut)| {
+        let lacking = |(of, delivery_set): &(Uuid, DeliverySet)| {
             let window = &self.repair.frozen.get(of)?.sender.window;
-            let numbers: Vec<i64> = decision::missing_from_window(window, cut).collect();
+            let numbers: Vec<i64> = decision::missing_from_window(window, delivery_set).collect();
             (!numbers.is_empty()).then_some((*of, numbers))
         };
-        self.planned().iter().filter_map(lacking).collect()
+        self.planned_sets().iter().filter_map(lacking).collect()
     }
 
     /// Handles the arrival of fetched messages, and decides if none is missing any more.
     pub(super) fn fetched(&mut self, cx: &mut Cx<'_>) {
-        if !self.planned().is_empty() && self.has_all_planned() {
+        if !self.planned_sets().is_empty() && self.has_all_planned() {
             self.decide(cx);
         }
     }
 
-    /// Returns whether all messages of the planned cuts have been fetched.
+    /// Returns whether all messages of the planned delivery sets have been fetched.
     pub(super) fn has_all_planned(&self) -> bool {
-        self.planned().iter().all(|(of, cut)| {
+        self.planned_sets().iter().all(|(of, delivery_set)| {
             let frozen = self.repair.frozen.get(of);
             frozen.is_none_or(|f| {
-                decision::missing_from_window(&f.sender.window, cut).next().is_none()
+                decision::missing_from_window(&f.sender.window, delivery_set).next().is_none()
             })
         })
     }
 
-    /// Returns the cuts that will be decided once all their messages have been fetched.
-    fn planned(&self) -> &[(Uuid, Cut)] {
-        match self.repair.run.as_ref().map(|r| &r.step) {
-            Some(RepairPhase::Fetching { cuts, .. }) => cuts,
+    /// Returns the delivery sets that will be decided once all their messages have been fetched.
+    fn planned_sets(&self) -> &[(Uuid, DeliverySet)] {
+        match self.repair.active.as_ref().map(|r| &r.step) {
+            Some(RepairPhase::Fetching { delivery_sets, .. }) => delivery_sets,
             Some(RepairPhase::Reporting) | None => &[],
         }
     }
 
-    /// Applies the planned cuts, unless a synchronous view change still awaits survivors' messages.
+    /// Applies the planned delivery sets, unless a synchronous view change still awaits survivors'
+    /// messages.
     pub(super) fn decide(&mut self, cx: &mut Cx<'_>) {
-        if !self.has_all_of_survivors() {
+        if !self.has_all_survivor_messages() {
             // The missing messages have been requested. This function is called again when the last
             // one arrives.
             return;
         }
-        let cuts = self.planned().to_vec();
-        self.settle(&cuts, cx);
+        let delivery_sets = self.planned_sets().to_vec();
+        self.apply_decision(&delivery_sets, cx);
     }
 }

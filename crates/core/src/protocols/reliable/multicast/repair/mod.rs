@@ -8,8 +8,8 @@
 //! excluded members are accepted only as retransmissions from survivors. The first survivor in the
 //! view that supports this protocol is the *decider*. The others report the messages they hold. The
 //! decider computes the union, fetches the messages it lacks, and answers each report with the
-//! missing messages and the decision. The decision has one *cut* per sender: the messages that all
-//! survivors deliver.
+//! missing messages and the decision. The decision has one *delivery set* per sender: the messages
+//! that all survivors deliver.
 //!
 //! Every member retains a decision and its messages until the first STABLE result in a later view,
 //! so a slow member, or the successor of a failed decider, learns the same decision. A member
@@ -23,7 +23,7 @@
 //! Every wait is bounded. After [`PEER_TIMEOUT`], the next survivor replaces an unresponsive
 //! decider, and a decider proceeds without an unresponsive survivor. After three times that long, a
 //! member installs the view with the messages it has. Such decisions are marked as not
-//! [`Cut::certain`], and a member that applies one counts it and emits [`Trace::FlushIncomplete`].
+//! [`DeliverySet::certain`], and a member that applies one counts it and emits [`Trace::FlushIncomplete`].
 //!
 //! [`decision`] contains the rule, [`payload`] the wire format, and [`decider`] and [`survivor`]
 //! the two roles.
@@ -50,17 +50,17 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use boundaries::Boundaries;
 use payload::Report;
-pub(crate) use payload::{Cut, Holding};
+pub(crate) use payload::{DeliverySet, WindowSummary};
 pub(crate) use ranges::Ranges;
-use ranges::after;
-use synchrony::{Gate, Synchrony};
+use ranges::is_after;
+use synchrony::{MulticastGate, SynchronousChange};
 
 /// Timer that repeats reports and requests while a view is pending.
 pub(super) const REPAIR: TimerKey = TimerKey(5);
 /// The interval of [`REPAIR`].
-const REPEAT: Duration = Duration::from_millis(100);
+const REPAIR_INTERVAL: Duration = Duration::from_millis(100);
 /// A survivor that has not reported for this long may have missed the view.
-const MISSES_VIEW: Duration = Duration::from_millis(200);
+const VIEW_RESEND_DELAY: Duration = Duration::from_millis(200);
 /// How long to wait for an unresponsive member.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of successive deciders.
@@ -75,9 +75,9 @@ const MAX_VIEWS: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Repair {
     /// The windows of excluded members, retained for survivors that report late.
-    frozen: BTreeMap<Uuid, Frozen>,
+    frozen: BTreeMap<Uuid, FrozenWindow>,
     /// The repair in progress.
-    run: Option<ActiveRepair>,
+    active: Option<ActiveRepair>,
     /// The latest report of each member. It may concern a view that this member has not accepted
     /// yet.
     reports: BTreeMap<Uuid, (ViewId, Report)>,
@@ -85,9 +85,10 @@ pub(super) struct Repair {
     /// valid for these views.
     installed: BTreeSet<ViewId>,
     /// Holds back multicasts during a synchronous view change.
-    gate: Gate,
-    /// The result of the last synchronous view change: the cut for each survivor's messages.
-    survivor_cuts: Option<(ViewId, Vec<(Uuid, Cut)>)>,
+    gate: MulticastGate,
+    /// The result of the last synchronous view change: the delivery set for each survivor's
+    /// messages.
+    survivor_sets: Option<(ViewId, Vec<(Uuid, DeliverySet)>)>,
     /// Where each sender's multicasts begin in the last synchronous merged view.
     boundaries: Option<Boundaries>,
     pub(super) counters: Counters,
@@ -107,10 +108,10 @@ pub(super) struct Counters {
 
 /// The window of an excluded member.
 #[derive(Debug)]
-struct Frozen {
+struct FrozenWindow {
     sender: Sender,
     /// The decision on this sender, or `None` while it is undecided.
-    cut: Option<Cut>,
+    delivery_set: Option<DeliverySet>,
     /// When the window was frozen.
     since: Time,
 }
@@ -131,9 +132,9 @@ struct ActiveRepair {
     /// has since arrived.
     early_joiners: Vec<Uuid>,
     /// Whether JGroups members survive too. Their deliveries are unknown.
-    foreign: bool,
+    has_jgroups_survivors: bool,
     /// Present if the survivors also agree on their own messages.
-    synchrony: Option<Synchrony>,
+    synchrony: Option<SynchronousChange>,
     /// When the repair started.
     since: Time,
     step: RepairPhase,
@@ -142,18 +143,18 @@ struct ActiveRepair {
     /// When this member last sent its report.
     reported_at: Option<Time>,
     /// The first message that was missing when the last decision arrived.
-    lacked: Option<(Uuid, i64)>,
-    /// Number of times that a decision arrived while the first missing message was still `lacked`,
+    first_missing: Option<(Uuid, i64)>,
+    /// Number of times that a decision arrived while the first missing message was still `first_missing`,
     /// that is, without progress. If it is nonzero, other survivors are asked for the messages too.
-    stuck: usize,
+    stalled_replies: usize,
 }
 
 #[derive(Debug)]
 enum RepairPhase {
     /// Reporting to the decider, or waiting for reports as the decider.
     Reporting,
-    /// The decider is fetching the messages of `cuts` that it lacks.
-    Fetching { cuts: Vec<(Uuid, Cut)>, until: Time, attempts: usize },
+    /// The decider is fetching the messages of `delivery_sets` that it lacks.
+    Fetching { delivery_sets: Vec<(Uuid, DeliverySet)>, until: Time, attempts: usize },
 }
 
 impl ActiveRepair {
@@ -215,18 +216,18 @@ impl Repair {
 
     /// Returns whether a repair is in progress.
     pub(super) fn is_running(&self) -> bool {
-        self.run.is_some()
+        self.active.is_some()
     }
 
     /// Returns whether a repair is in progress for a view that no installed view has superseded.
     pub(super) fn is_pending(&self, group: &Group) -> bool {
         let installed = group.view.as_ref().map(|view| view.id.id);
-        self.run.as_ref().is_some_and(|run| Some(run.view.id.id) > installed)
+        self.active.as_ref().is_some_and(|active| Some(active.view.id.id) > installed)
     }
 
     /// Returns whether a merged view is accepted but not yet installed.
     pub(super) fn awaits_merge(&self) -> bool {
-        self.run.as_ref().is_some_and(|run| run.view.is_merge())
+        self.active.as_ref().is_some_and(|active| active.view.is_merge())
     }
 
     /// Returns the excluded members and their frozen receive state.
@@ -242,24 +243,25 @@ impl Repair {
 
     /// Returns this member's report on the excluded members.
     fn own_report(&self) -> Report {
-        let windows = self.frozen.iter().map(|(m, f)| f.sender.window.holding(*m, f.cut.clone()));
+        let windows =
+            self.frozen.iter().map(|(m, f)| f.sender.window.summary(*m, f.delivery_set.clone()));
         Report { windows: windows.collect(), own: None }
     }
 
     /// Returns the other survivors that have not reported for the pending view.
     fn unreported(&self, local: Uuid) -> Vec<Uuid> {
-        let Some(run) = &self.run else { return Vec::new() };
-        let is_complete = |r: &Report| run.synchrony.is_none() || r.own.is_some();
+        let Some(active) = &self.active else { return Vec::new() };
+        let is_complete = |r: &Report| active.synchrony.is_none() || r.own.is_some();
         let has = |m: &Uuid| {
-            self.reports.get(m).is_some_and(|(id, r)| *id == run.view.id && is_complete(r))
+            self.reports.get(m).is_some_and(|(id, r)| *id == active.view.id && is_complete(r))
         };
         self.awaited().into_iter().filter(|m| *m != local && !has(m)).collect()
     }
 
     /// Unfreezes the window of `m` if its tail is undecided. This happens when the view that
     /// excluded `m` is replaced by one that contains it.
-    fn undo(&mut self, m: Uuid) -> Option<Sender> {
-        let undecided = self.frozen.get(&m).is_some_and(|f| f.cut.is_none());
+    fn unfreeze(&mut self, m: Uuid) -> Option<Sender> {
+        let undecided = self.frozen.get(&m).is_some_and(|f| f.delivery_set.is_none());
         if undecided { self.frozen.remove(&m).map(|f| f.sender) } else { None }
     }
 
@@ -268,12 +270,12 @@ impl Repair {
     /// They remain when a pending view is replaced by one that needs no repair, because no other
     /// survivor is left. They will never be decided, and must not be reported for a later view.
     fn forget_undecided(&mut self) {
-        let waits = |m: &Uuid| self.run.as_ref().is_some_and(|r| r.decides_on(*m));
-        self.frozen.retain(|m, f| f.cut.is_some() || waits(m));
+        let waits = |m: &Uuid| self.active.as_ref().is_some_and(|r| r.decides_on(*m));
+        self.frozen.retain(|m, f| f.delivery_set.is_some() || waits(m));
     }
 
     /// Records that the current decisions are also valid for `view`.
-    fn holds_for(&mut self, view: ViewId) {
+    fn mark_valid_for(&mut self, view: ViewId) {
         if self.frozen.is_empty() {
             return;
         }
@@ -294,48 +296,53 @@ impl ReliableMulticast {
         let excluded = current.without(view);
         self.restore_windows(&view.members, cx);
         if !capabilities::repairs_tails(local) {
-            self.repair
-                .frozen
-                .retain(|_, f| f.cut.is_none() || cx.now.since(f.since) < DECISION_RETENTION);
+            self.repair.frozen.retain(|_, f| {
+                f.delivery_set.is_none() || cx.now.since(f.since) < DECISION_RETENTION
+            });
         }
-        let takes_part = |m: &Uuid| *m == local || capabilities::share_tails(local, *m);
+        let takes_part = |m: &Uuid| *m == local || capabilities::exchange_tail_reports(local, *m);
         let surviving = view.members.iter().copied().filter(|m| current.contains(*m));
         let (participants, foreign): (Vec<Uuid>, Vec<Uuid>) = surviving.partition(takes_part);
         let (survivors, reunited): (Vec<Uuid>, Vec<Uuid>) =
-            participants.into_iter().partition(|m| view.together(local, *m));
-        let synchrony = timeout.map(|timeout| Synchrony::new(timeout, view, &survivors, cx.now));
+            participants.into_iter().partition(|m| view.from_same_view(local, *m));
+        let synchrony =
+            timeout.map(|timeout| SynchronousChange::new(timeout, view, &survivors, cx.now));
         let skips = !view.is_merge() && view.id.id.saturating_sub(current.id.id) > 1;
         let mut early_joiners = view.without(&current);
         early_joiners.retain(|m| skips && self.non_members.has_multicast(*m));
-        let run = self.repair.run.insert(ActiveRepair {
+        let active = self.repair.active.insert(ActiveRepair {
             early_joiners,
             view: Arc::clone(view),
             excluded,
             survivors,
             reunited,
-            foreign: !foreign.is_empty(),
+            has_jgroups_survivors: !foreign.is_empty(),
             synchrony,
             since: cx.now,
             step: RepairPhase::Reporting,
             view_sent_at: cx.now,
             reported_at: None,
-            lacked: None,
-            stuck: 0,
+            first_missing: None,
+            stalled_replies: 0,
         });
-        for m in run.excluded.iter().chain(run.reunited_to_decide()) {
+        for m in active.excluded.iter().chain(active.reunited_to_decide()) {
             if let Some(sender) = self.senders.remove(m) {
                 if !capabilities::repairs_tails(local) {
                     cx.trace(|| {
-                        let Holding { delivered, ahead, .. } = sender.window.holding(*m, None);
+                        let WindowSummary { delivered, ahead, .. } =
+                            sender.window.summary(*m, None);
                         let ahead = ahead.iter().collect();
-                        Trace::TailPosition { view: view.id, of: *m, delivered, ahead }
+                        Trace::DeliveryStoppedAt { view: view.id, of: *m, delivered, ahead }
                     });
                 }
-                self.repair.frozen.insert(*m, Frozen { sender, cut: None, since: cx.now });
+                self.repair
+                    .frozen
+                    .insert(*m, FrozenWindow { sender, delivery_set: None, since: cx.now });
             }
         }
         if timeout.is_some() && view.is_merge() {
-            self.repair.boundaries = Some(Boundaries::new(view, local, self.own.window.received()));
+            self.repair.boundaries =
+                Some(Boundaries::new(view, local, self.send_state.window.received()));
         }
         self.repair.counters.runs += 1;
         self.repair.reports.retain(|_, (id, _)| id.id >= view.id.id);
@@ -346,38 +353,38 @@ impl ReliableMulticast {
             // multicasts were held back. Release them.
             None => self.release_held_multicasts(cx),
         }
-        self.proceed(cx);
+        self.advance_repair(cx);
     }
 
-    /// Advances the repair. Called when it starts and then every [`REPEAT`].
-    pub(super) fn proceed(&mut self, cx: &mut Cx<'_>) {
-        let Some(run) = &self.repair.run else { return };
+    /// Advances the repair. Called when it starts and then every [`REPAIR_INTERVAL`].
+    pub(super) fn advance_repair(&mut self, cx: &mut Cx<'_>) {
+        let Some(active) = &self.repair.active else { return };
         let local = cx.local();
-        cx.arm(REPAIR, cx.now + REPEAT);
-        if run.synchrony.is_some() {
-            return self.proceed_synchronous(cx);
+        cx.arm(REPAIR, cx.now + REPAIR_INTERVAL);
+        if active.synchrony.is_some() {
+            return self.advance_synchronous_change(cx);
         }
-        if run.decides(local, cx.now) {
-            match run.step {
+        if active.decides(local, cx.now) {
+            match active.step {
                 RepairPhase::Reporting => self.collect(cx),
                 RepairPhase::Fetching { .. } => self.fetch(cx),
             }
-        } else if run.due_decider_rank(cx.now) >= MAX_DECIDERS {
+        } else if active.due_decider_rank(cx.now) >= MAX_DECIDERS {
             self.decide_alone(cx);
         } else {
             self.send_report(cx);
         }
     }
 
-    /// Applies a decision by delivering the messages of each cut. Notifies the application if
-    /// members may have delivered different messages.
-    fn settle(&mut self, cuts: &[(Uuid, Cut)], cx: &mut Cx<'_>) {
-        let Some(mut run) = self.repair.run.take() else { return };
+    /// Applies a decision by delivering the messages of each delivery set. Notifies the application
+    /// if members may have delivered different messages.
+    fn apply_decision(&mut self, delivery_sets: &[(Uuid, DeliverySet)], cx: &mut Cx<'_>) {
+        let Some(mut active) = self.repair.active.take() else { return };
         cx.disarm(REPAIR);
         let (mut unknown, mut consistent) = (Vec::new(), true);
-        for (of, cut) in cuts {
+        for (of, delivery_set) in delivery_sets {
             let Some(frozen) = self.repair.frozen.get_mut(of) else { continue };
-            if frozen.cut.is_some() {
+            if frozen.delivery_set.is_some() {
                 continue;
             }
             let window = &mut frozen.sender.window;
@@ -386,29 +393,32 @@ impl ReliableMulticast {
             // they do not forward those messages again to the new sequencer.
             let ordered = cx.ask_above(|reply| Query::Sequencer(reply)) == Some(Some(*of));
             let (own, repairs) =
-                (window.holding(*of, None), capabilities::repairs_tails(cx.local()));
-            let differs = if repairs { own.exceeds(cut) } else { !own.has_delivered(cut) };
-            if !cut.certain || (ordered && run.foreign) || differs {
-                match run.reunited_to_decide().contains(of) {
+                (window.summary(*of, None), capabilities::repairs_tails(cx.local()));
+            let differs =
+                if repairs { own.exceeds(delivery_set) } else { !own.has_delivered(delivery_set) };
+            if !delivery_set.certain || (ordered && active.has_jgroups_survivors) || differs {
+                match active.reunited_to_decide().contains(of) {
                     true => consistent = false,
                     false => unknown.push(*of),
                 }
             }
-            frozen.cut = Some(cut.clone());
+            frozen.delivery_set = Some(delivery_set.clone());
             match repairs {
-                true => self.counters.received += deliver_cut(*of, window, cut, cx),
+                true => self.counters.received += deliver_set(*of, window, delivery_set, cx),
                 // Without retained messages, gaps cannot be filled. Discard the messages that are
                 // buffered behind a gap, because they can never be delivered.
                 false => *window = super::Window::new(own.delivered, self.settings.limits),
             }
         }
-        // In a synchronous view change, an uncertain cut for an excluded member means that the
-        // survivors may disagree, so the view is not reported as agreed. A merge is exempt: there,
-        // cuts are uncertain anyway, because the deliveries of the other subgroups are never known.
-        consistent &= unknown.is_empty() || run.synchrony.is_none() || !run.reunited.is_empty();
-        consistent &= self.starts_at_boundaries(run.view.id);
-        let agreed = self.deliver_survivor_cuts(&mut run, cx) && consistent;
-        for m in run.reunited_to_decide() {
+        // In a synchronous view change, an uncertain delivery set for an excluded member means that
+        // the survivors may disagree, so the view is not reported as agreed. A merge is exempt:
+        // there, delivery sets are uncertain anyway, because the deliveries of the other subgroups
+        // are never known.
+        consistent &=
+            unknown.is_empty() || active.synchrony.is_none() || !active.reunited.is_empty();
+        consistent &= self.starts_at_boundaries(active.view.id);
+        let agreed = self.deliver_survivor_sets(&mut active, cx) && consistent;
+        for m in active.reunited_to_decide() {
             // The merge makes this sender a member again, so it gets a normal window. The frozen
             // window is retained too, to answer survivors that report late.
             if let Some(frozen) = self.repair.frozen.get(m) {
@@ -420,27 +430,27 @@ impl ReliableMulticast {
             cx.trace(|| Trace::FlushIncomplete { of: unknown.clone() });
             cx.notify_app(AppEvent::FlushIncomplete { of: unknown });
         }
-        self.repair.holds_for(run.view.id);
-        self.answer_stored_reports(run.view.id, cx);
-        cx.trace(|| Trace::TailRepair { view: run.view.id, step: "repaired" });
-        cx.raise(Dir::Up, FlushEvent::Repaired { view: run.view.id, agreed });
+        self.repair.mark_valid_for(active.view.id);
+        self.answer_stored_reports(active.view.id, cx);
+        cx.trace(|| Trace::TailRepair { view: active.view.id, step: "repaired" });
+        cx.raise(Dir::Up, FlushEvent::Repaired { view: active.view.id, agreed });
     }
 
     /// Decides from the local windows alone, because no decision arrived in time.
     fn decide_alone(&mut self, cx: &mut Cx<'_>) {
-        let undecided = self.repair.frozen.iter().filter(|(_, f)| f.cut.is_none());
-        let cuts = undecided.filter_map(|(m, f)| {
-            let own = f.sender.window.holding(*m, None);
-            Some((*m, decision::cut(&[&own], decision::Reporters::Some)?))
+        let undecided = self.repair.frozen.iter().filter(|(_, f)| f.delivery_set.is_none());
+        let delivery_sets = undecided.filter_map(|(m, f)| {
+            let own = f.sender.window.summary(*m, None);
+            Some((*m, decision::union_of_reports(&[&own], decision::Reporters::Some)?))
         });
-        let cuts: Vec<(Uuid, Cut)> = cuts.collect();
-        self.settle(&cuts, cx);
+        let delivery_sets: Vec<(Uuid, DeliverySet)> = delivery_sets.collect();
+        self.apply_decision(&delivery_sets, cx);
     }
 
     /// Restores the windows of those `members` that a replaced pending view had excluded.
     pub(super) fn restore_windows(&mut self, members: &[Uuid], cx: &mut Cx<'_>) {
         for m in members.iter().copied() {
-            if let Some(sender) = self.repair.undo(m) {
+            if let Some(sender) = self.repair.unfreeze(m) {
                 self.schedule.watch(&sender.window.gaps, cx);
                 self.senders.insert(m, sender);
             }
@@ -449,21 +459,21 @@ impl ReliableMulticast {
 
     /// Handles the installation of `view`, which ends the repair for that view or any older one.
     pub(super) fn repair_installed(&mut self, view: &View, cx: &mut Cx<'_>) {
-        if self.repair.run.as_ref().is_some_and(|r| r.view.id.id <= view.id.id) {
-            self.repair.run = None;
+        if self.repair.active.as_ref().is_some_and(|r| r.view.id.id <= view.id.id) {
+            self.repair.active = None;
             cx.disarm(REPAIR);
         }
         self.repair.reports.retain(|m, _| view.contains(*m));
         self.repair.forget_undecided();
-        self.repair.holds_for(view.id);
+        self.repair.mark_valid_for(view.id);
         self.answer_stored_reports(view.id, cx);
     }
 
     /// Drops the frozen windows after a STABLE result. It proves that all members have installed
     /// the current view, so none will ask about earlier members.
     pub(super) fn repair_stable(&mut self) {
-        match &self.repair.run {
-            Some(run) => self.repair.frozen.retain(|m, _| run.decides_on(*m)),
+        match &self.repair.active {
+            Some(active) => self.repair.frozen.retain(|m, _| active.decides_on(*m)),
             None => self.repair.frozen.clear(),
         }
         if self.repair.frozen.is_empty() {
@@ -472,18 +482,23 @@ impl ReliableMulticast {
     }
 }
 
-/// Delivers the messages of sender `of` that `cut` contains, and returns their number.
-fn deliver_cut(of: Uuid, window: &mut super::Window, cut: &Cut, cx: &mut Cx<'_>) -> u64 {
+/// Delivers the messages of sender `of` that `delivery_set` contains, and returns their number.
+fn deliver_set(
+    of: Uuid,
+    window: &mut super::Window,
+    delivery_set: &DeliverySet,
+    cx: &mut Cx<'_>,
+) -> u64 {
     let mut batch = Batch::new(of, true, false);
     let mut oob = Vec::new();
-    while after(cut.upto, window.delivered()) {
+    while is_after(delivery_set.upto, window.delivered()) {
         let Some(m) = window.release() else { break };
         match m.has(Flags::OOB) {
             true => oob.push(m),
             false => batch.push(m.into()),
         }
     }
-    oob.extend(cut.ahead.iter().filter_map(|n| window.deliver_held(n)));
+    oob.extend(delivery_set.ahead.iter().filter_map(|n| window.deliver_held(n)));
     let delivered = batch.len() + oob.len();
     cx.deliver_up(batch);
     for m in oob {

@@ -3,7 +3,7 @@
 //! These payloads are an rgroups extension, exchanged only between members that advertise the
 //! capability. They use the STABLE header, under which JGroups never sends a byte payload.
 
-use super::ranges::{Ranges, after};
+use super::ranges::{Ranges, is_after};
 use crate::protocols::reliable::window::MAX_AHEAD;
 use crate::wire::header::{StableHeader, StableKind};
 use crate::wire::{
@@ -17,15 +17,15 @@ use alloc::vec::Vec;
 const KIND: u8 = StablePayloadKind::TailRepair.to_wire();
 /// The first byte of a [`Boundary`] payload.
 const BOUNDARY: u8 = StablePayloadKind::MergeBoundary.to_wire();
-/// The encoded size of a window without ranges or cut: a UUID, three sequence numbers, two counts
-/// and a flag.
+/// The encoded size of a window without ranges or delivery set: a UUID, three sequence numbers, two
+/// counts and a flag.
 const MIN_WINDOW_LEN: usize = 16 + 24 + 4 + 1;
 const MIN_CUT_LEN: usize = 16 + 8 + 2 + 1;
 
 /// A member's report on the messages it holds from excluded members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Report {
-    pub(super) windows: Vec<Holding>,
+    pub(super) windows: Vec<WindowSummary>,
     /// The reporting member's own state. Present only in a synchronous change.
     pub(super) own: Option<SenderState>,
 }
@@ -36,15 +36,15 @@ pub(super) struct Report {
 pub(super) struct SenderState {
     /// The last sequence number that the member used.
     pub(super) sent: i64,
-    /// The survivors known to the member, including itself, as zero-based positions in the pending
+    /// The survivors known to the member, including itself, as zero-based ranks in the pending
     /// view. A decider (the survivor that collects the reports) that skipped a view may not know
     /// all of them.
-    pub(super) with: Ranges,
+    pub(super) survivor_ranks: Ranges,
 }
 
 /// A summary of one receive window.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Holding {
+pub(crate) struct WindowSummary {
     /// The sender of the messages in the window.
     pub(crate) of: Uuid,
     /// The highest purged sequence number.
@@ -58,23 +58,23 @@ pub(crate) struct Holding {
     /// The sequence numbers beyond `delivered` that were delivered out of order.
     pub(crate) ahead: Ranges,
     /// The decision on this sender from an earlier view.
-    pub(crate) cut: Option<Cut>,
+    pub(crate) delivery_set: Option<DeliverySet>,
 }
 
 /// The messages of one sender that all survivors deliver: those up to `upto`, plus the later
 /// out-of-band messages that a member has already delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Cut {
+pub(crate) struct DeliverySet {
     pub(super) upto: i64,
     pub(super) ahead: Ranges,
     /// Whether all survivors reported and all reported messages could be fetched.
     pub(super) certain: bool,
 }
 
-/// A decision, with one cut per sender.
+/// A decision, with one delivery set per sender.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Commit {
-    pub(super) cuts: Vec<(Uuid, Cut)>,
+    pub(super) delivery_sets: Vec<(Uuid, DeliverySet)>,
 }
 
 /// The end of a member's multicasts before a synchronous merged view.
@@ -87,22 +87,22 @@ pub(super) struct Boundary {
 }
 
 /// A decoded payload.
-pub(super) enum Arrived {
+pub(super) enum RepairPayload {
     Report(ViewId, Report),
     Commit(ViewId, Commit),
     Boundary(ViewId, Boundary),
 }
 
-impl Holding {
+impl WindowSummary {
     /// Returns whether the member can retransmit message `n`.
     pub(super) fn holds(&self, n: i64) -> bool {
-        after(n, self.low) && !after(n, self.received) && !self.missing.contains(n)
+        is_after(n, self.low) && !is_after(n, self.received) && !self.missing.contains(n)
     }
 }
 
 impl Report {
     /// Returns the entry for sender `of`.
-    pub(super) fn of(&self, of: Uuid) -> Option<&Holding> {
+    pub(super) fn of(&self, of: Uuid) -> Option<&WindowSummary> {
         self.windows.iter().find(|w| w.of == of)
     }
 }
@@ -137,25 +137,29 @@ pub(super) fn is_repair_payload(m: &Message) -> bool {
 }
 
 /// Decodes a payload. Returns `None` if it is malformed.
-pub(super) fn read(m: &Message) -> Option<Arrived> {
+pub(super) fn read(m: &Message) -> Option<RepairPayload> {
     let Some(Header::Stable(header)) = m.headers.get(ProtId::STABLE) else { return None };
     let view = ViewId::from_wire(header.view.as_ref()?)?;
     let bytes = m.body.as_bytes()?.clone();
     if let Some((&BOUNDARY, number)) = bytes.split_first() {
         let last = Some(i64::from_be_bytes(number.try_into().ok()?)).filter(|n| *n >= 0)?;
         let is_request = header.kind == StableKind::Gossip;
-        return Some(Arrived::Boundary(view, Boundary { last, is_request }));
+        return Some(RepairPayload::Boundary(view, Boundary { last, is_request }));
     }
     match header.kind {
-        StableKind::Gossip => Report::from_bytes(bytes).ok().map(|r| Arrived::Report(view, r)),
-        StableKind::Stability => Commit::from_bytes(bytes).ok().map(|c| Arrived::Commit(view, c)),
+        StableKind::Gossip => {
+            Report::from_bytes(bytes).ok().map(|r| RepairPayload::Report(view, r))
+        }
+        StableKind::Stability => {
+            Commit::from_bytes(bytes).ok().map(|c| RepairPayload::Commit(view, c))
+        }
     }
 }
 
-impl Cut {
-    /// Returns whether the cut includes message `n`.
+impl DeliverySet {
+    /// Returns whether the delivery set includes message `n`.
     pub(super) fn contains(&self, n: i64) -> bool {
-        !after(n, self.upto) || self.ahead.contains(n)
+        !is_after(n, self.upto) || self.ahead.contains(n)
     }
 
     fn encode(&self, w: &mut impl Writer) {
@@ -165,7 +169,7 @@ impl Cut {
     }
 
     fn decode(r: &mut Reader) -> Decoded<Self> {
-        let upto = r.i64("cut")?;
+        let upto = r.i64("delivery set")?;
         let ahead = Ranges::decode(r, upto, upto.wrapping_add(2 * MAX_AHEAD))?;
         let certain = r.u8("certain")? != 0;
         Ok(Self { upto, ahead, certain })
@@ -183,14 +187,14 @@ impl Encode for Report {
             w.i64(h.received);
             h.missing.encode(w);
             h.ahead.encode(w);
-            w.u8(u8::from(h.cut.is_some()));
-            if let Some(cut) = &h.cut {
-                cut.encode(w);
+            w.u8(u8::from(h.delivery_set.is_some()));
+            if let Some(delivery_set) = &h.delivery_set {
+                delivery_set.encode(w);
             }
         }
         if let Some(own) = &self.own {
             w.i64(own.sent);
-            own.with.encode(w);
+            own.survivor_ranks.encode(w);
         }
     }
 }
@@ -204,21 +208,29 @@ impl Decode for Report {
             let (low, delivered, received) =
                 (r.i64("low")?, r.i64("delivered")?, r.i64("received")?);
             let span = received.wrapping_sub(delivered);
-            if after(low, delivered) || !(0..=MAX_AHEAD).contains(&span) {
+            if is_after(low, delivered) || !(0..=MAX_AHEAD).contains(&span) {
                 return Err(r.error("window", DecodeErrorKind::BadValue));
             }
             let missing = Ranges::decode(r, delivered, received)?;
             let ahead = Ranges::decode(r, delivered, received)?;
-            let cut = match r.u8("cut")? {
+            let delivery_set = match r.u8("delivery set")? {
                 0 => None,
-                _ => Some(Cut::decode(r)?),
+                _ => Some(DeliverySet::decode(r)?),
             };
-            report.windows.push(Holding { of, low, delivered, received, missing, ahead, cut });
+            report.windows.push(WindowSummary {
+                of,
+                low,
+                delivered,
+                received,
+                missing,
+                ahead,
+                delivery_set,
+            });
         }
         if r.remaining() > 0 {
             let sent = r.i64("sent")?;
-            let with = Ranges::decode(r, -1, i64::from(u16::MAX))?;
-            report.own = Some(SenderState { sent, with });
+            let survivor_ranks = Ranges::decode(r, -1, i64::from(u16::MAX))?;
+            report.own = Some(SenderState { sent, survivor_ranks });
         }
         Ok(report)
     }
@@ -234,10 +246,10 @@ impl Encode for Boundary {
 impl Encode for Commit {
     fn encode(&self, w: &mut impl Writer) {
         w.u8(KIND);
-        w.u16(self.cuts.len() as u16);
-        for (of, cut) in &self.cuts {
+        w.u16(self.delivery_sets.len() as u16);
+        for (of, delivery_set) in &self.delivery_sets {
             of.encode(w);
-            cut.encode(w);
+            delivery_set.encode(w);
         }
     }
 }
@@ -245,11 +257,11 @@ impl Encode for Commit {
 impl Decode for Commit {
     fn decode(r: &mut Reader) -> Decoded<Self> {
         let n = count(r, MIN_CUT_LEN)?;
-        let mut cuts = Vec::with_capacity(n);
+        let mut delivery_sets = Vec::with_capacity(n);
         for _ in 0..n {
-            cuts.push((Uuid::decode(r)?, Cut::decode(r)?));
+            delivery_sets.push((Uuid::decode(r)?, DeliverySet::decode(r)?));
         }
-        Ok(Self { cuts })
+        Ok(Self { delivery_sets })
     }
 }
 

@@ -21,8 +21,8 @@ impl Ranges {
 
     /// Returns whether `n` is in the set.
     pub(super) fn contains(&self, n: i64) -> bool {
-        let at = self.0.partition_point(|(_, last)| after(n, *last));
-        self.0.get(at).is_some_and(|(first, _)| !after(*first, n))
+        let at = self.0.partition_point(|(_, last)| is_after(n, *last));
+        self.0.get(at).is_some_and(|(first, _)| !is_after(*first, n))
     }
 
     /// Iterates over the numbers in ascending order.
@@ -56,7 +56,7 @@ impl Ranges {
         let mut below = low;
         for _ in 0..count {
             let (first, last) = (r.i64("range")?, r.i64("range")?);
-            if !after(first, below) || after(first, last) || after(last, high) {
+            if !is_after(first, below) || is_after(first, last) || is_after(last, high) {
                 return Err(r.error("range", DecodeErrorKind::BadValue));
             }
             ranges.push((first, last));
@@ -76,6 +76,6 @@ impl FromIterator<i64> for Ranges {
 }
 
 /// Returns whether `a` comes after `b`, comparing by wrapping difference as windows do.
-pub(super) fn after(a: i64, b: i64) -> bool {
+pub(super) fn is_after(a: i64, b: i64) -> bool {
     a.wrapping_sub(b) > 0
 }

@@ -2,16 +2,16 @@
 //! members).
 //!
 //! A survivor reports to the decider (the survivor that collects the reports) until the decision
-//! arrives, retransmits requested messages, and answers late reports. A cut is the set of one
-//! sender's messages that all survivors deliver.
+//! arrives, retransmits requested messages, and answers late reports. A delivery set is the set of
+//! one sender's messages that all survivors deliver.
 
 use super::super::super::payload_arena::PayloadArena;
 use super::super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES};
 use super::super::super::window::Acceptance;
 use super::super::{ReliableMulticast, receive, responder};
 use super::decision::Reporters;
-use super::payload::{Arrived, Commit, Cut, Holding, Report};
-use super::{REPEAT, RepairPhase, decision, payload};
+use super::payload::{Commit, DeliverySet, RepairPayload, Report, WindowSummary};
+use super::{REPAIR_INTERVAL, RepairPhase, decision, payload};
 use crate::types::capabilities;
 use crate::wire::header::NakAckHeader;
 use crate::{Batch, Cx, DropReason, Uuid, ViewId};
@@ -22,10 +22,10 @@ impl ReliableMulticast {
     pub(super) fn send_report(&mut self, cx: &mut Cx<'_>) {
         let report = self.repair.own_report();
         let report = self.add_sender_state(report);
-        let Some(run) = &mut self.repair.run else { return };
-        let Some(to) = run.decider(cx.local(), cx.now) else { return };
-        run.reported_at = Some(cx.now);
-        cx.send_down(payload::report(to, run.view.id, &report));
+        let Some(active) = &mut self.repair.active else { return };
+        let Some(to) = active.decider(cx.local(), cx.now) else { return };
+        active.reported_at = Some(cx.now);
+        cx.send_down(payload::report(to, active.view.id, &report));
     }
 
     /// Handles and removes the tail repair messages in a batch of unicasts.
@@ -35,13 +35,13 @@ impl ReliableMulticast {
             if !payload::is_repair_payload(m) {
                 return true;
             }
-            let is_participant =
-                self.repair.is_participant(src, cx) && capabilities::share_tails(cx.local(), src);
+            let is_participant = self.repair.is_participant(src, cx)
+                && capabilities::exchange_tail_reports(cx.local(), src);
             match payload::read(m) {
-                Some(Arrived::Boundary(view, b)) => self.receive_boundary(src, view, b, cx),
+                Some(RepairPayload::Boundary(view, b)) => self.receive_boundary(src, view, b, cx),
                 _ if !is_participant => cx.drop_from_peer(DropReason::NotAMember, Some(src)),
-                Some(Arrived::Report(view, r)) => self.receive_report(src, view, r, cx),
-                Some(Arrived::Commit(view, c)) => self.receive_commit(src, view, &c, cx),
+                Some(RepairPayload::Report(view, r)) => self.receive_report(src, view, r, cx),
+                Some(RepairPayload::Commit(view, c)) => self.receive_commit(src, view, &c, cx),
                 None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
             }
             false
@@ -57,10 +57,10 @@ impl ReliableMulticast {
     fn receive_report(&mut self, src: Uuid, view: ViewId, report: Report, cx: &mut Cx<'_>) {
         self.repair.reports.insert(src, (view, report));
         let local = cx.local();
-        match &self.repair.run {
-            Some(run) if run.view.id == view => {
+        match &self.repair.active {
+            Some(active) if active.view.id == view => {
                 let decides =
-                    run.decides(local, cx.now) && matches!(run.step, RepairPhase::Reporting);
+                    active.decides(local, cx.now) && matches!(active.step, RepairPhase::Reporting);
                 if decides && self.repair.unreported(local).is_empty() {
                     self.collect(cx);
                 }
@@ -87,25 +87,27 @@ impl ReliableMulticast {
         let (mut messages, mut bytes) = (0, 0);
         if report.own.is_some() {
             // The member is waiting for a synchronous view change.
-            let decided = self.repair.survivor_cuts.as_ref().filter(|(id, _)| *id == view);
-            let Some((_, cuts)) = decided else { return };
-            commit.cuts.extend_from_slice(cuts);
+            let decided = self.repair.survivor_sets.as_ref().filter(|(id, _)| *id == view);
+            let Some((_, delivery_sets)) = decided else { return };
+            commit.delivery_sets.extend_from_slice(delivery_sets);
         }
-        for theirs in report.windows.iter().filter(|w| w.cut.is_none()) {
+        for theirs in report.windows.iter().filter(|w| w.delivery_set.is_none()) {
             let Some(frozen) = self.repair.frozen.get(&theirs.of) else {
                 // This member has no window for the sender, which joined and left in views that
                 // this member never installed. Normally it leaves the report unanswered, and the
                 // next survivor takes over as the decider. A synchronous view change has no
                 // replacement decider, so the reply tells the reporting member to deliver the
-                // messages it has, with the cut marked uncertain.
-                let alone =
-                    report.own.as_ref().and_then(|_| decision::cut(&[theirs], Reporters::Some));
-                let Some(cut) = alone else { return };
-                commit.cuts.push((theirs.of, cut));
+                // messages it has, with the delivery set marked uncertain.
+                let alone = report
+                    .own
+                    .as_ref()
+                    .and_then(|_| decision::union_of_reports(&[theirs], Reporters::Some));
+                let Some(delivery_set) = alone else { return };
+                commit.delivery_sets.push((theirs.of, delivery_set));
                 continue;
             };
-            let Some(cut) = &frozen.cut else { return };
-            for n in theirs.lacking(cut) {
+            let Some(delivery_set) = &frozen.delivery_set else { return };
+            for n in theirs.lacking(delivery_set) {
                 let Some(kept) = frozen.sender.window.get(n) else { continue };
                 let enough = messages >= MAX_RESENT || bytes >= MAX_RESENT_BYTES;
                 if enough || !self.budget.admits(kept.length(), cx.now) {
@@ -115,51 +117,57 @@ impl ReliableMulticast {
                 bytes += kept.length();
                 cx.send_down(responder::xmit_response(kept, theirs.of, n, to, self.settings.id));
             }
-            commit.cuts.push((theirs.of, cut.clone()));
+            commit.delivery_sets.push((theirs.of, delivery_set.clone()));
         }
         self.repair.counters.pushed += messages as u64;
-        if !commit.cuts.is_empty() {
+        if !commit.delivery_sets.is_empty() {
             cx.send_down(payload::commit(to, view, &commit));
         }
     }
 
     /// Handles a decision. Applies it if no message is missing, and otherwise reports again.
     fn receive_commit(&mut self, src: Uuid, view: ViewId, commit: &Commit, cx: &mut Cx<'_>) {
-        let waits = self.repair.run.as_ref().filter(|run| run.view.id == view);
-        let Some(run) = waits.filter(|_| src != cx.local()) else {
+        let waits = self.repair.active.as_ref().filter(|active| active.view.id == view);
+        let Some(active) = waits.filter(|_| src != cx.local()) else {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
-        // Once `ask_others_if_stuck` has sent reports to other survivors, they reply with decisions
+        // Once `report_to_others_if_stalled` has sent reports to other survivors, they reply with decisions
         // too. Only their messages were wanted, so ignore a decision that is not from the decider.
-        if run.stuck > 0 && run.decider(cx.local(), cx.now) != Some(src) {
+        if active.stalled_replies > 0 && active.decider(cx.local(), cx.now) != Some(src) {
             return;
         }
-        let synchronous = run.synchrony.is_some();
+        let synchronous = active.synchrony.is_some();
         // A response may carry only some of the missing messages. The rest come in response to the
         // next report, which is sent immediately if this response made progress and the last report
         // is not too recent.
-        let may_report_again = run.reported_at.is_none_or(|at| cx.now.since(at) >= REPEAT / 10);
-        let lacked = run.lacked;
+        let may_report_again =
+            active.reported_at.is_none_or(|at| cx.now.since(at) >= REPAIR_INTERVAL / 10);
+        let first_missing = active.first_missing;
         let own = self.repair.own_report();
-        let undecided: Vec<&Holding> = own.windows.iter().filter(|w| w.cut.is_none()).collect();
-        let decided = |w: &Holding| commit.cuts.iter().find(|(m, _)| *m == w.of).map(|(_, c)| c);
-        let cuts: Vec<(&Holding, &Cut)> =
+        let undecided: Vec<&WindowSummary> =
+            own.windows.iter().filter(|w| w.delivery_set.is_none()).collect();
+        let decided = |w: &WindowSummary| {
+            commit.delivery_sets.iter().find(|(m, _)| *m == w.of).map(|(_, c)| c)
+        };
+        let delivery_sets: Vec<(&WindowSummary, &DeliverySet)> =
             undecided.iter().filter_map(|w| Some((*w, decided(w)?))).collect();
-        if cuts.len() < undecided.len() {
+        if delivery_sets.len() < undecided.len() {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         }
         if !capabilities::repairs_tails(cx.local()) {
-            return self.settle(&commit.cuts, cx);
+            return self.apply_decision(&commit.delivery_sets, cx);
         }
-        let lacks = cuts.iter().find_map(|(own, cut)| Some((own.of, own.lacking(cut).next()?)));
+        let lacks = delivery_sets
+            .iter()
+            .find_map(|(own, delivery_set)| Some((own.of, own.lacking(delivery_set).next()?)));
         let complete = lacks.is_none();
-        self.ask_others_if_stuck(src, lacks, cx);
+        self.report_to_others_if_stalled(src, lacks, cx);
         if synchronous {
             self.handle_decision(commit, cx);
         } else if complete {
-            return self.settle(&commit.cuts, cx);
+            return self.apply_decision(&commit.delivery_sets, cx);
         }
-        if !complete && may_report_again && lacks != lacked {
+        if !complete && may_report_again && lacks != first_missing {
             self.send_report(cx);
         }
     }
@@ -167,13 +175,19 @@ impl ReliableMulticast {
     /// Also reports to another survivor if the decider has repeatedly not supplied the first
     /// missing message. The decider may lack it because it joined or merged later. Each survivor is
     /// asked for as long as that makes progress.
-    fn ask_others_if_stuck(&mut self, decider: Uuid, lacks: Option<(Uuid, i64)>, cx: &mut Cx<'_>) {
-        let Some(run) = self.repair.run.as_mut().filter(|_| lacks.is_some()) else { return };
-        run.stuck += usize::from(core::mem::replace(&mut run.lacked, lacks) == lacks);
+    fn report_to_others_if_stalled(
+        &mut self,
+        decider: Uuid,
+        lacks: Option<(Uuid, i64)>,
+        cx: &mut Cx<'_>,
+    ) {
+        let Some(active) = self.repair.active.as_mut().filter(|_| lacks.is_some()) else { return };
+        active.stalled_replies +=
+            usize::from(core::mem::replace(&mut active.first_missing, lacks) == lacks);
         let mut others =
-            run.survivors.iter().copied().filter(|m| ![decider, cx.local()].contains(m)).cycle();
-        if let Some(next) = run.stuck.checked_sub(1).and_then(|n| others.nth(n)) {
-            let view = run.view.id;
+            active.survivors.iter().copied().filter(|m| ![decider, cx.local()].contains(m)).cycle();
+        if let Some(next) = active.stalled_replies.checked_sub(1).and_then(|n| others.nth(n)) {
+            let view = active.view.id;
             let report = self.repair.own_report();
             cx.send_down(payload::report(next, view, &self.add_sender_state(report)));
         }
@@ -184,7 +198,8 @@ impl ReliableMulticast {
         let src = batch.src;
         let (now, id) = (cx.now, self.settings.id);
         let arena: &mut PayloadArena = &mut self.arena;
-        let Some(frozen) = self.repair.frozen.get_mut(&src).filter(|f| f.cut.is_none()) else {
+        let Some(frozen) = self.repair.frozen.get_mut(&src).filter(|f| f.delivery_set.is_none())
+        else {
             return;
         };
         let window = &mut frozen.sender.window;

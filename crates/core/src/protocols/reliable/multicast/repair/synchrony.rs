@@ -5,13 +5,13 @@
 //! enables it. The protocol is tail repair (agreement on the last multicasts of departed members)
 //! with three differences:
 //!
-//! - Once a member accepts the view, it neither numbers its own multicasts nor delivers those of
-//!   others. Both wait behind a [`Gate`], which opens when the view is installed.
+//! - Once a member accepts the view, it neither assigns sequence numbers to its own multicasts nor
+//!   delivers those of others. Both wait behind a [`MulticastGate`], which opens when the view is installed.
 //! - A report contains the last sequence number that the member used. Only the first survivor (the
 //!   decider) decides, and only when all have reported. A report also lists the member's fellow
 //!   survivors, so that a decider that skipped a view learns of the members that joined with it.
-//! - The decision contains a cut (the messages to deliver) for each survivor, covering all messages
-//!   that it sent. Members request the missing ones from their senders as usual.
+//! - The decision contains a delivery set (the messages to deliver) for each survivor, covering all
+//!   messages that it sent. Members request the missing ones from their senders as usual.
 //!
 //! A member that is unresponsive for too long is reported to GMS as a suspect, so that a view
 //! without it replaces the pending one. If that fails, a member eventually proceeds alone and
@@ -19,9 +19,9 @@
 //! have reported agree among themselves and report that the agreement is incomplete.
 
 use super::super::ReliableMulticast;
-use super::payload::{Commit, Cut, Report, SenderState};
-use super::ranges::{Ranges, after};
-use super::{ActiveRepair, PEER_TIMEOUT, RepairPhase, decision, deliver_cut};
+use super::payload::{Commit, DeliverySet, Report, SenderState};
+use super::ranges::{Ranges, is_after};
+use super::{ActiveRepair, PEER_TIMEOUT, RepairPhase, decision, deliver_set};
 use crate::protocols::sequencer::void_if_sequencer_replaced;
 use crate::wire::{Flags, ProtId};
 use crate::{Batch, Cx, Dir, Duration, FlushEvent, Message, Time, Uuid, View, ViewId};
@@ -29,7 +29,7 @@ use alloc::vec::Vec;
 
 /// The state of a synchronous view change.
 #[derive(Debug)]
-pub(super) struct Synchrony {
+pub(super) struct SynchronousChange {
     /// How long to wait for an unresponsive member.
     pub(super) timeout: Duration,
     /// When this member proceeds alone.
@@ -37,23 +37,29 @@ pub(super) struct Synchrony {
     /// When the decider proceeds without the unresponsive members. Set only for a view that cannot
     /// be replaced.
     pub(super) collects_until: Option<Time>,
-    /// The positions of the survivors in the view.
-    with: Ranges,
-    /// The decided cuts of survivors and excluded members, or `None` before the decision.
-    decided: Option<Vec<(Uuid, Cut)>>,
+    /// The ranks of the survivors in the view.
+    survivor_ranks: Ranges,
+    /// The decided delivery sets of survivors and excluded members, or `None` before the decision.
+    decided: Option<Vec<(Uuid, DeliverySet)>>,
 }
 
-impl Synchrony {
+impl SynchronousChange {
     pub(super) fn new(timeout: Duration, view: &View, survivors: &[Uuid], now: Time) -> Self {
         let positions = view.members.iter().enumerate().filter(|(_, m)| survivors.contains(m));
-        let with = positions.map(|(i, _)| i as i64).collect();
-        Self { timeout, until: now + timeout * 3, collects_until: None, with, decided: None }
+        let survivor_ranks = positions.map(|(i, _)| i as i64).collect();
+        Self {
+            timeout,
+            until: now + timeout * 3,
+            collects_until: None,
+            survivor_ranks,
+            decided: None,
+        }
     }
 }
 
 /// Holds back multicasts during a synchronous view change.
 #[derive(Debug, Default)]
-pub(super) enum Gate {
+pub(super) enum MulticastGate {
     /// Multicasts pass.
     #[default]
     Open,
@@ -62,10 +68,10 @@ pub(super) enum Gate {
     Closed(Vec<Message>),
 }
 
-impl Gate {
+impl MulticastGate {
     pub(super) fn close(&mut self) {
-        if matches!(self, Gate::Open) {
-            *self = Gate::Closed(Vec::new());
+        if matches!(self, MulticastGate::Open) {
+            *self = MulticastGate::Closed(Vec::new());
         }
     }
 }
@@ -73,7 +79,7 @@ impl Gate {
 impl super::Repair {
     /// Returns whether multicasts are held back for a view.
     pub(in super::super) fn are_multicasts_held(&self) -> bool {
-        matches!(self.gate, Gate::Closed(_))
+        matches!(self.gate, MulticastGate::Closed(_))
     }
 
     /// Takes an outgoing multicast if the gate is closed, and returns whether it did.
@@ -81,7 +87,7 @@ impl super::Repair {
     /// The send completes successfully, because flow control has admitted it. GMS messages always
     /// pass, because the view change depends on them.
     pub(in super::super) fn holds_back(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> bool {
-        let Gate::Closed(waiting) = &mut self.gate else { return false };
+        let MulticastGate::Closed(waiting) = &mut self.gate else { return false };
         let passes = msg.headers.get(ProtId::GMS).is_some();
         if !passes {
             if let Some(token) = msg.token.take() {
@@ -94,7 +100,7 @@ impl super::Repair {
 
     /// Shortens the deadlines of the agreement, because the next view is waiting behind this one.
     pub(in super::super) fn expedite(&mut self, now: Time) {
-        if let Some(synchrony) = self.run.as_mut().and_then(|r| r.synchrony.as_mut()) {
+        if let Some(synchrony) = self.active.as_mut().and_then(|r| r.synchrony.as_mut()) {
             synchrony.collects_until.get_or_insert(now + PEER_TIMEOUT);
             synchrony.until = synchrony.until.min(now + PEER_TIMEOUT * 3);
         }
@@ -105,7 +111,7 @@ impl super::Repair {
     /// when the view is installed: by the time the gate opens, SEQUENCER has added messages of the
     /// new view, which must stay valid.
     pub(in super::super) fn void_held_back(&mut self, cx: &Cx<'_>) {
-        if let Gate::Closed(waiting) = &mut self.gate {
+        if let MulticastGate::Closed(waiting) = &mut self.gate {
             waiting.iter_mut().for_each(|msg| void_if_sequencer_replaced(msg, cx));
         }
     }
@@ -113,15 +119,15 @@ impl super::Repair {
     /// Returns the outgoing multicasts that wait for the view.
     pub(in super::super) fn held_back(&self) -> &[Message] {
         match &self.gate {
-            Gate::Open => &[],
-            Gate::Closed(waiting) => waiting,
+            MulticastGate::Open => &[],
+            MulticastGate::Closed(waiting) => waiting,
         }
     }
 
     /// Returns whether `m` may participate. Current members may. In a synchronous change so may any
     /// member of the pending view, which may have joined with a view that this member skipped.
     pub(super) fn is_participant(&self, m: Uuid, cx: &Cx<'_>) -> bool {
-        let synchronous = self.run.as_ref().filter(|r| r.synchrony.is_some());
+        let synchronous = self.active.as_ref().filter(|r| r.synchrony.is_some());
         cx.is_member(m) || synchronous.is_some_and(|r| r.view.contains(m))
     }
 
@@ -129,15 +135,16 @@ impl super::Repair {
     /// members that joined with a view that this member skipped. Those are known from their
     /// multicasts or from the reports of others.
     pub(super) fn awaited(&self) -> Vec<Uuid> {
-        let Some(run) = &self.run else { return Vec::new() };
-        let mut all = run.survivors.clone();
-        let Some(synchrony) = &run.synchrony else { return all };
-        all.extend(&run.early_joiners);
+        let Some(active) = &self.active else { return Vec::new() };
+        let mut all = active.survivors.clone();
+        let Some(synchrony) = &active.synchrony else { return all };
+        all.extend(&active.early_joiners);
         for (view, report) in self.reports.values() {
-            let own = report.own.as_ref().filter(|own| own.with != synchrony.with);
-            let Some(own) = own.filter(|_| *view == run.view.id) else { continue };
-            for (position, m) in run.view.members.iter().enumerate() {
-                if own.with.contains(position as i64) && !all.contains(m) {
+            let own =
+                report.own.as_ref().filter(|own| own.survivor_ranks != synchrony.survivor_ranks);
+            let Some(own) = own.filter(|_| *view == active.view.id) else { continue };
+            for (position, m) in active.view.members.iter().enumerate() {
+                if own.survivor_ranks.contains(position as i64) && !all.contains(m) {
                     all.push(*m);
                 }
             }
@@ -148,12 +155,12 @@ impl super::Repair {
     /// Returns whether this member has the decision for `view`.
     pub(super) fn has_decided(&self, view: ViewId) -> bool {
         self.installed.contains(&view)
-            || self.survivor_cuts.as_ref().is_some_and(|(id, _)| *id == view)
+            || self.survivor_sets.as_ref().is_some_and(|(id, _)| *id == view)
     }
 
-    /// Returns the cuts of the synchronous change in progress, once they are decided.
-    fn decided(&self) -> Option<&Vec<(Uuid, Cut)>> {
-        self.run.as_ref()?.synchrony.as_ref()?.decided.as_ref()
+    /// Returns the delivery sets of the synchronous change in progress, once they are decided.
+    fn decided(&self) -> Option<&Vec<(Uuid, DeliverySet)>> {
+        self.active.as_ref()?.synchrony.as_ref()?.decided.as_ref()
     }
 }
 
@@ -161,20 +168,21 @@ impl ReliableMulticast {
     /// Adds this member's last sequence number and survivor set to `report` if the change is
     /// synchronous.
     pub(super) fn add_sender_state(&self, mut report: Report) -> Report {
-        let synchrony = self.repair.run.as_ref().and_then(|r| r.synchrony.as_ref());
-        let sent = self.own.window.received();
-        report.own = synchrony.map(|s| SenderState { sent, with: s.with.clone() });
+        let synchrony = self.repair.active.as_ref().and_then(|r| r.synchrony.as_ref());
+        let sent = self.send_state.window.received();
+        report.own =
+            synchrony.map(|s| SenderState { sent, survivor_ranks: s.survivor_ranks.clone() });
         report
     }
 
-    /// Sets each survivor's cut to the last sequence number that it used. Called by the decider
-    /// after it has collected the reports.
-    pub(super) fn cut_survivors(&mut self, cx: &mut Cx<'_>) {
-        let (local, own) = (cx.local(), self.own.window.received());
+    /// Sets each survivor's delivery set to the last sequence number that it used. Called by the
+    /// decider after it has collected the reports.
+    pub(super) fn decide_survivor_sets(&mut self, cx: &mut Cx<'_>) {
+        let (local, own) = (cx.local(), self.send_state.window.received());
         let awaited = self.repair.awaited();
         let reports = &self.repair.reports;
-        let Some(run) = &mut self.repair.run else { return };
-        let Some(synchrony) = &mut run.synchrony else { return };
+        let Some(active) = &mut self.repair.active else { return };
+        let Some(synchrony) = &mut active.synchrony else { return };
         #[cfg(feature = "mutants")]
         let guessed = |m: &Uuid| {
             let window = self.senders.get(m).map(|s| &s.window);
@@ -183,32 +191,32 @@ impl ReliableMulticast {
         };
         #[cfg(not(feature = "mutants"))]
         let guessed = |_: &Uuid| None;
-        let cut = |m: &Uuid| {
+        let delivery_set = |m: &Uuid| {
             let reported = || reports.get(m)?.1.own.as_ref().map(|o| o.sent);
             let upto = if *m == local { Some(own) } else { reported() };
             let upto = guessed(m).or(upto)?;
-            Some((*m, Cut { upto, ahead: Ranges::default(), certain: true }))
+            Some((*m, DeliverySet { upto, ahead: Ranges::default(), certain: true }))
         };
-        synchrony.decided = Some(awaited.iter().filter_map(cut).collect());
-        self.ask_survivors(cx);
+        synchrony.decided = Some(awaited.iter().filter_map(delivery_set).collect());
+        self.request_survivor_messages(cx);
     }
 
     /// Handles the decision for a synchronous change.
     pub(super) fn handle_decision(&mut self, commit: &Commit, cx: &mut Cx<'_>) {
-        let run = self.repair.run.as_mut();
-        let Some(synchrony) = run.and_then(|r| r.synchrony.as_mut()) else { return };
-        synchrony.decided = Some(commit.cuts.clone());
-        self.ask_survivors(cx);
-        self.complete(cx);
+        let active = self.repair.active.as_mut();
+        let Some(synchrony) = active.and_then(|r| r.synchrony.as_mut()) else { return };
+        synchrony.decided = Some(commit.delivery_sets.clone());
+        self.request_survivor_messages(cx);
+        self.try_complete_synchronous_change(cx);
     }
 
     /// Marks the survivors' undelivered messages as missing, so that normal retransmission recovers
     /// them.
-    fn ask_survivors(&mut self, cx: &mut Cx<'_>) {
-        let cuts = self.repair.decided().cloned().unwrap_or_default();
-        for (m, cut) in cuts {
+    fn request_survivor_messages(&mut self, cx: &mut Cx<'_>) {
+        let delivery_sets = self.repair.decided().cloned().unwrap_or_default();
+        for (m, delivery_set) in delivery_sets {
             if let Some(sender) = self.senders.get_mut(&m) {
-                sender.window.note_highest(cut.upto, cx.now);
+                sender.window.note_highest(delivery_set.upto, cx.now);
                 self.schedule.watch(&sender.window.gaps, cx);
             }
         }
@@ -216,65 +224,68 @@ impl ReliableMulticast {
 
     /// Returns whether all messages of survivors that must be delivered before the view have
     /// arrived. Always true if the change is not synchronous.
-    pub(super) fn has_all_of_survivors(&self) -> bool {
-        let synchronous = self.repair.run.as_ref().is_some_and(|r| r.synchrony.is_some());
+    pub(super) fn has_all_survivor_messages(&self) -> bool {
+        let synchronous = self.repair.active.as_ref().is_some_and(|r| r.synchrony.is_some());
         let decided = self.repair.decided().is_some() && !self.repair.awaits_boundaries();
         !synchronous || decided && self.incomplete().is_empty()
     }
 
     /// Returns the survivors from which a message is missing.
     fn incomplete(&self) -> Vec<Uuid> {
-        let lacks = |(m, cut): &&(Uuid, Cut)| {
+        let lacks = |(m, delivery_set): &&(Uuid, DeliverySet)| {
             let window = self.senders.get(m).map(|s| &s.window);
-            window.is_some_and(|w| decision::missing_from_window(w, cut).next().is_some())
+            window.is_some_and(|w| decision::missing_from_window(w, delivery_set).next().is_some())
         };
         self.repair.decided().into_iter().flatten().filter(lacks).map(|(m, _)| *m).collect()
     }
 
     /// Completes the synchronous change if no more messages or boundaries (the last sequence
     /// numbers that members of other subgroups used before a merge) are awaited.
-    pub(in super::super) fn complete(&mut self, cx: &mut Cx<'_>) {
-        if self.repair.decided().is_none() || !self.has_all_of_survivors() {
+    pub(in super::super) fn try_complete_synchronous_change(&mut self, cx: &mut Cx<'_>) {
+        if self.repair.decided().is_none() || !self.has_all_survivor_messages() {
             return;
         }
-        let decides = self.repair.run.as_ref().is_some_and(|r| r.rank(cx.local()) == 0);
+        let decides = self.repair.active.as_ref().is_some_and(|r| r.rank(cx.local()) == 0);
         if decides {
             if self.has_all_planned() {
                 self.decide(cx);
             }
             return;
         }
-        let cuts = self.repair.decided().cloned().unwrap_or_default();
-        let lacks = |(of, cut): &(Uuid, Cut)| {
-            let frozen = self.repair.frozen.get(of).filter(|f| f.cut.is_none());
-            frozen.is_some_and(|f| f.sender.window.holding(*of, None).lacking(cut).next().is_some())
+        let delivery_sets = self.repair.decided().cloned().unwrap_or_default();
+        let lacks = |(of, delivery_set): &(Uuid, DeliverySet)| {
+            let frozen = self.repair.frozen.get(of).filter(|f| f.delivery_set.is_none());
+            frozen.is_some_and(|f| {
+                f.sender.window.summary(*of, None).lacking(delivery_set).next().is_some()
+            })
         };
-        if !cuts.iter().any(lacks) {
-            self.settle(&cuts, cx);
+        if !delivery_sets.iter().any(lacks) {
+            self.apply_decision(&delivery_sets, cx);
         }
     }
 
     /// Advances a synchronous change and handles its timeouts.
-    pub(super) fn proceed_synchronous(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn advance_synchronous_change(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
-        let timed_out = self.repair.run.as_ref().is_some_and(|run| {
-            run.synchrony.as_ref().is_some_and(|s| {
-                cx.now >= run.since + s.timeout || s.collects_until.is_some_and(|at| cx.now >= at)
+        let timed_out = self.repair.active.as_ref().is_some_and(|active| {
+            active.synchrony.as_ref().is_some_and(|s| {
+                cx.now >= active.since + s.timeout
+                    || s.collects_until.is_some_and(|at| cx.now >= at)
             })
         });
         self.request_boundaries(timed_out, cx);
-        let Some(run) = &self.repair.run else { return };
-        let Some(synchrony) = &run.synchrony else { return };
-        let (timeout, waited) = (synchrony.timeout, cx.now.since(run.since));
+        let Some(active) = &self.repair.active else { return };
+        let Some(synchrony) = &active.synchrony else { return };
+        let (timeout, waited) = (synchrony.timeout, cx.now.since(active.since));
         if cx.now >= synchrony.until {
             return self.decide_alone(cx);
         }
         // The decider reports unresponsive members to GMS after one timeout, and the other
         // survivors only after two. The decider goes first because it creates the view that
         // replaces this one.
-        let decides = run.rank(local) == 0;
+        let decides = active.rank(local) == 0;
         if waited >= if decides { timeout } else { timeout * 2 } {
-            let decider = run.survivors.first().copied();
+            let decider = active.survivors.first().copied();
             let unreported = match &synchrony.decided {
                 Some(_) => self.incomplete(),
                 None if decides => self.repair.unreported(local),
@@ -282,7 +293,7 @@ impl ReliableMulticast {
             };
             cx.raise(Dir::Up, FlushEvent::ViewBlockedBy(unreported));
         }
-        match run.step {
+        match active.step {
             RepairPhase::Reporting if decides => self.collect(cx),
             RepairPhase::Fetching { .. } => self.fetch(cx),
             RepairPhase::Reporting => self.send_report(cx),
@@ -291,33 +302,37 @@ impl ReliableMulticast {
 
     /// Delivers the decided messages of all survivors, including this member, once the decision is
     /// complete or has timed out. Returns whether the agreement covers all survivors.
-    pub(super) fn deliver_survivor_cuts(
+    pub(super) fn deliver_survivor_sets(
         &mut self,
-        run: &mut ActiveRepair,
+        active: &mut ActiveRepair,
         cx: &mut Cx<'_>,
     ) -> bool {
-        let Some(synchrony) = &mut run.synchrony else { return true };
+        let Some(synchrony) = &mut active.synchrony else { return true };
         let mut agreed = synchrony.decided.is_some();
-        let cuts = synchrony.decided.take().unwrap_or_default();
-        for (m, cut) in &cuts {
+        let delivery_sets = synchrony.decided.take().unwrap_or_default();
+        for (m, delivery_set) in &delivery_sets {
             let Some(sender) = self.senders.get_mut(m) else { continue };
-            self.counters.received += deliver_cut(*m, &mut sender.window, cut, cx);
-            agreed &= sender.window.delivered() == cut.upto;
+            self.counters.received += deliver_set(*m, &mut sender.window, delivery_set, cx);
+            agreed &= sender.window.delivered() == delivery_set.upto;
         }
         self.deliver_lost_loopback(cx);
-        // The agreement is complete if every other survivor has a cut. This member needs no cut of
-        // its own: other survivors would have waited for its report, so the cut can be absent only
-        // if there are none.
+        // The agreement is complete if every other survivor has a delivery set. This member needs
+        // no delivery set of its own: other survivors would have waited for its report, so the
+        // delivery set can be absent only if there are none.
         let local = cx.local();
-        let all = run.survivors.iter().all(|m| *m == local || cuts.iter().any(|(of, _)| of == m));
+        let all = active
+            .survivors
+            .iter()
+            .all(|m| *m == local || delivery_sets.iter().any(|(of, _)| of == m));
         // Detect a member that joined in a view that this member never installed, and multicast in
         // that view. The other survivors deliver those messages before the pending view. This
         // member cannot, because the sender is not in its current view, so it reports no agreement.
-        let skipped_messages =
-            cuts.iter().any(|(m, cut)| run.view.contains(*m) && !cx.is_member(*m) && cut.upto != 0);
-        let of_survivors = cuts.into_iter().filter(|(m, _)| run.view.contains(*m));
+        let skipped_messages = delivery_sets.iter().any(|(m, delivery_set)| {
+            active.view.contains(*m) && !cx.is_member(*m) && delivery_set.upto != 0
+        });
+        let of_survivors = delivery_sets.into_iter().filter(|(m, _)| active.view.contains(*m));
         if agreed {
-            self.repair.survivor_cuts = Some((run.view.id, of_survivors.collect()));
+            self.repair.survivor_sets = Some((active.view.id, of_survivors.collect()));
         }
         agreed && all && !skipped_messages
     }
@@ -325,7 +340,7 @@ impl ReliableMulticast {
     /// Opens the gate after a view is installed: delivers the held multicasts of others and sends
     /// this member's own.
     pub(in super::super) fn release_held_multicasts(&mut self, cx: &mut Cx<'_>) {
-        let Gate::Closed(waiting) = core::mem::take(&mut self.repair.gate) else { return };
+        let MulticastGate::Closed(waiting) = core::mem::take(&mut self.repair.gate) else { return };
         for (m, sender) in &mut self.senders {
             let (mut batch, mut oob) = (Batch::new(*m, true, false), Batch::new(*m, true, true));
             let window = &mut sender.window;
@@ -335,7 +350,7 @@ impl ReliableMulticast {
             }
             // Gaps do not delay out-of-band messages.
             let mut n = window.delivered();
-            while after(window.received(), n) {
+            while is_after(window.received(), n) {
                 n = n.wrapping_add(1);
                 if window.holds_oob(n)
                     && let Some(msg) = window.deliver_held(n)
@@ -351,6 +366,6 @@ impl ReliableMulticast {
             self.assign_seqno(&mut msg, cx);
             cx.send_down(msg);
         }
-        self.watch_own_window(cx);
+        self.report_send_window_state(cx);
     }
 }

@@ -1,7 +1,9 @@
 //! Tests of tail repair (agreement on the last multicasts of departed members): its wire format,
 //! malformed input, and the distribution of decisions.
 
-use super::payload::{Arrived, Boundary, Commit, Cut, Holding, Report, SenderState};
+use super::payload::{
+    Boundary, Commit, DeliverySet, RepairPayload, Report, SenderState, WindowSummary,
+};
 use super::ranges::Ranges;
 use super::*;
 use crate::protocols::reliable::Nakack2Config;
@@ -12,16 +14,20 @@ use crate::{Event, FlushEvent, MembershipEvent, Message, Protocol, Query};
 use alloc::boxed::Box;
 
 fn report() -> Report {
-    let window = Holding {
+    let window = WindowSummary {
         of: Uuid::new(1, 2),
         low: 3,
         delivered: 7,
         received: 20,
         missing: [8, 9, 12].into_iter().collect(),
         ahead: [11].into_iter().collect(),
-        cut: Some(Cut { upto: 10, ahead: [13].into_iter().collect(), certain: true }),
+        delivery_set: Some(DeliverySet {
+            upto: 10,
+            ahead: [13].into_iter().collect(),
+            certain: true,
+        }),
     };
-    let windows = [window.clone(), Holding { cut: None, ..window }].into();
+    let windows = [window.clone(), WindowSummary { delivery_set: None, ..window }].into();
     Report { windows, own: None }
 }
 
@@ -31,16 +37,20 @@ fn report_and_commit_round_trip() {
     let to = Uuid::new(5, 5);
     let m = payload::report(to, view, &report()).into();
     assert!(payload::is_repair_payload(&m));
-    assert!(matches!(payload::read(&m), Some(Arrived::Report(v, r)) if v == view && r == report()));
-    let cut = Cut { upto: 9, ahead: Ranges::default(), certain: false };
-    let commit = Commit { cuts: [(Uuid::new(1, 2), cut)].into() };
+    assert!(
+        matches!(payload::read(&m), Some(RepairPayload::Report(v, r)) if v == view && r == report())
+    );
+    let delivery_set = DeliverySet { upto: 9, ahead: Ranges::default(), certain: false };
+    let commit = Commit { delivery_sets: [(Uuid::new(1, 2), delivery_set)].into() };
     let m = payload::commit(to, view, &commit).into();
-    assert!(matches!(payload::read(&m), Some(Arrived::Commit(v, c)) if v == view && c == commit));
+    assert!(
+        matches!(payload::read(&m), Some(RepairPayload::Commit(v, c)) if v == view && c == commit)
+    );
 }
 
 #[test]
 fn report_with_own_state_round_trips() {
-    let own = SenderState { sent: 7, with: [0, 1, 3].into_iter().collect() };
+    let own = SenderState { sent: 7, survivor_ranks: [0, 1, 3].into_iter().collect() };
     let whole = Report { own: Some(own), ..report() };
     let bytes = whole.to_bytes();
     assert_eq!(Report::from_bytes(bytes.clone()), Ok(whole));
@@ -58,9 +68,9 @@ fn truncated_report_is_rejected() {
 }
 
 #[test]
-fn invalid_window_marks_are_rejected() {
+fn invalid_window_watermarks_are_rejected() {
     for (low, delivered, received) in [(5, 4, 9), (1, 9, 8), (1, 2, i64::MAX)] {
-        let window = Holding { low, delivered, received, ..report().windows[0].clone() };
+        let window = WindowSummary { low, delivered, received, ..report().windows[0].clone() };
         let bytes = Report { windows: [window].into(), own: None }.to_bytes();
         assert!(Report::from_bytes(bytes).is_err(), "{low} {delivered} {received}");
     }
@@ -111,8 +121,15 @@ fn from(s: &mut TestStack, n: u64, mut m: crate::wire::Message) {
 /// Delivers a report from member 3 that it has no messages of member 9.
 fn report_empty_tail(s: &mut TestStack, about: &View) {
     let (missing, ahead) = (Ranges::default(), Ranges::default());
-    let nothing =
-        Holding { of: survivor(9), low: 0, delivered: 0, received: 0, missing, ahead, cut: None };
+    let nothing = WindowSummary {
+        of: survivor(9),
+        low: 0,
+        delivered: 0,
+        received: 0,
+        missing,
+        ahead,
+        delivery_set: None,
+    };
     let report = Report { windows: [nothing].into(), own: None };
     from(s, 3, payload::report(survivor(2), about.id, &report));
 }
@@ -122,8 +139,8 @@ fn decisions(s: &mut TestStack) -> Vec<Commit> {
     let repairs = s.sent().into_iter().map(Message::from).filter(payload::is_repair_payload);
     repairs
         .filter_map(|m| match payload::read(&m) {
-            Some(Arrived::Commit(_, c)) => Some(c),
-            Some(Arrived::Report(..) | Arrived::Boundary(..)) | None => None,
+            Some(RepairPayload::Commit(_, c)) => Some(c),
+            Some(RepairPayload::Report(..) | RepairPayload::Boundary(..)) | None => None,
         })
         .collect()
 }
@@ -180,7 +197,8 @@ fn decision_without_a_survivor_is_sent_as_uncertain() {
     report_empty_tail(&mut s, &pending);
     let commits = decisions(&mut s);
     assert!(
-        commits.len() == 1 && commits[0].cuts.iter().all(|(_, cut)| !cut.certain),
+        commits.len() == 1
+            && commits[0].delivery_sets.iter().all(|(_, delivery_set)| !delivery_set.certain),
         "{commits:?}"
     );
 }
@@ -210,8 +228,8 @@ fn sole_survivor_forgets_undecided_tails() {
     s.event_down(Event::Flush(FlushEvent::Freeze { view: next, synchronous: None }));
     let repairs = s.sent().into_iter().map(Message::from).filter(payload::is_repair_payload);
     let reports = repairs.filter_map(|m| match payload::read(&m) {
-        Some(Arrived::Report(_, r)) => Some(r),
-        Some(Arrived::Commit(..) | Arrived::Boundary(..)) | None => None,
+        Some(RepairPayload::Report(_, r)) => Some(r),
+        Some(RepairPayload::Commit(..) | RepairPayload::Boundary(..)) | None => None,
     });
     let of: Vec<Vec<Uuid>> = reports.map(|r| r.windows.iter().map(|w| w.of).collect()).collect();
     assert_eq!(of, [[survivor(5)]]);
@@ -225,7 +243,9 @@ fn merge_boundary_round_trips_and_rejects_malformed_input() {
         let mut m = crate::Message::from(payload::boundary(view.members[1], view.id, boundary));
         assert_eq!(m.body.as_bytes().unwrap()[..], [4, 0, 0, 0, 0, 0, 0, 1, 2]);
         let read = payload::read(&m);
-        assert!(matches!(read, Some(Arrived::Boundary(id, b)) if (id, b) == (view.id, boundary)));
+        assert!(
+            matches!(read, Some(RepairPayload::Boundary(id, b)) if (id, b) == (view.id, boundary))
+        );
         for malformed in [&[4, 1, 2][..], &[4, 255, 0, 0, 0, 0, 0, 0, 0], &[4; 10]] {
             m.body = crate::wire::Body::bytes(malformed.to_vec());
             assert!(payload::read(&m).is_none());

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::stack::query::SendCapacity;
-use crate::testing::cluster::tagged;
+use crate::testing::cluster::rgroups_uuid;
 use crate::types::suspensions::Suspension;
 use crate::{
     Command, Consumed, FlowEvent, MembershipEvent, MessageBatch, OpId, OpResult, SendRefusal,
@@ -34,12 +34,12 @@ fn nak4(m: &wire::Message) -> Option<&NakAckHeader> {
 }
 
 /// Returns the sequence numbers of the data messages in `sent`.
-fn numbers(sent: &[wire::Message]) -> Vec<i64> {
-    let number = |m: &wire::Message| match nak4(m) {
+fn seqnos(sent: &[wire::Message]) -> Vec<i64> {
+    let seqno_of = |m: &wire::Message| match nak4(m) {
         Some(NakAckHeader::Msg(n)) => Some(*n),
         _ => None,
     };
-    sent.iter().filter_map(number).collect()
+    sent.iter().filter_map(seqno_of).collect()
 }
 
 fn acks(sent: &[wire::Message]) -> Vec<i64> {
@@ -128,7 +128,7 @@ fn header_bytes_match_jgroups() {
 #[test]
 fn a_full_window_makes_the_sender_wait_in_order() {
     let mut a = sender(11);
-    assert_eq!(numbers(&a.sent()), (1..=8).collect::<Vec<_>>());
+    assert_eq!(seqnos(&a.sent()), (1..=8).collect::<Vec<_>>());
     assert_eq!(a.stack.tokens_outstanding(), 3);
     assert_eq!(
         (send_capacity(&a).immediate, send_capacity(&a).limited_by),
@@ -136,10 +136,10 @@ fn a_full_window_makes_the_sender_wait_in_order() {
     );
     a.arrive(2, ack(2));
     let sent = a.sent();
-    assert_eq!(numbers(&sent), [9, 10]);
+    assert_eq!(seqnos(&sent), [9, 10]);
     assert_eq!(sent[0].body.as_bytes().map(|b| b.to_vec()), Some(b"9".to_vec()));
     a.arrive(2, ack(8));
-    assert_eq!(numbers(&a.sent()), [11]);
+    assert_eq!(seqnos(&a.sent()), [11]);
     assert_eq!((windows(&a, 1).low, a.stack.tokens_outstanding()), (8, 0));
 }
 
@@ -168,7 +168,7 @@ fn unconsumed_loopback_blocks_the_sender() {
     assert_eq!(send_capacity(&a).limited_by, [id(1)]);
     let receipts = take_receipts(&mut a);
     consume(&mut a, receipts);
-    assert_eq!(numbers(&a.sent()).len(), 9);
+    assert_eq!(seqnos(&a.sent()).len(), 9);
     consume_all(&mut a);
     assert_eq!(windows(&a, 1).messages, 0);
 }
@@ -178,7 +178,7 @@ fn departed_member_no_longer_blocks_the_sender() {
     let mut a = sender(9);
     a.sent();
     a.install(view(2, &[1]));
-    assert_eq!(numbers(&a.sent()), [9]);
+    assert_eq!(seqnos(&a.sent()), [9]);
     consume_all(&mut a);
     assert_eq!(windows(&a, 1).messages, 0);
 }
@@ -244,7 +244,7 @@ fn gms_messages_bypass_the_window_and_need_no_consumption() {
         merge_rejected: false,
     }));
     a.send(text("view").with_header(ProtId::GMS, header.clone()), None);
-    assert_eq!(numbers(&a.sent()), [9]);
+    assert_eq!(seqnos(&a.sent()), [9]);
     let mut b = new_member(2, &[1, 2], config());
     b.arrive_all(1, [1, 2].map(|n| msg(n).with_header(ProtId::GMS, header.clone())));
     assert_eq!(acks(&b.sent()), [2]);
@@ -396,7 +396,7 @@ fn ack_suspension_expires() {
     a.arrive(2, ack(8));
     a.sent();
     a.run(Duration::from_secs(12));
-    assert!(numbers(&a.sent()).contains(&9));
+    assert!(seqnos(&a.sent()).contains(&9));
 }
 
 #[test]
@@ -405,16 +405,16 @@ fn rgroups_members_also_limit_window_bytes() {
     let layer = Box::new(ReliableMulticast::new(config)) as Box<dyn Protocol>;
     let mut a = TestStack::without_top_probe(
         1,
-        tagged(1),
+        rgroups_uuid(1),
         [layer, Box::new(crate::protocols::admission::Admission::new(Default::default()))].into(),
     );
-    // `tagged` UUIDs identify rgroups members.
-    let both = crate::View::new(1, tagged(1), [tagged(1), tagged(2)]);
+    // `rgroups_uuid` UUIDs identify rgroups members.
+    let both = crate::View::new(1, rgroups_uuid(1), [rgroups_uuid(1), rgroups_uuid(2)]);
     a.install(alloc::sync::Arc::new(both));
     for _ in 0..3 {
         a.send(wire::Message::multicast(Body::bytes(alloc::vec![0; 400])), None);
     }
-    assert_eq!(numbers(&a.sent()), [1, 2]);
+    assert_eq!(seqnos(&a.sent()), [1, 2]);
 }
 
 #[test]
@@ -424,7 +424,7 @@ fn dynamic_buffers_never_block() {
     for _ in 0..20 {
         a.send(text("x"), None);
     }
-    assert_eq!(numbers(&a.sent()).len(), 20);
+    assert_eq!(seqnos(&a.sent()).len(), 20);
 }
 
 #[test]
@@ -443,7 +443,7 @@ fn messages_without_loopback_count_as_consumed() {
 fn joining_member_acknowledges_from_its_digest() {
     let layer = Box::new(ReliableMulticast::new(config())) as Box<dyn Protocol>;
     let mut b = TestStack::new(2, [layer].into());
-    b.event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[(1, 5, 5), (2, 0, 0)]))));
+    b.event_down(Event::Stability(StabilityEvent::SetDigest(digest_from(&[(1, 5, 5), (2, 0, 0)]))));
     b.install(view(2, &[1, 2]));
     b.event_down(Event::Membership(MembershipEvent::BecomeServer));
     b.arrive(1, msg(5));

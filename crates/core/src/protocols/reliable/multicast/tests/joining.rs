@@ -4,18 +4,18 @@ use super::*;
 use crate::{MembershipEvent, StabilityEvent};
 
 /// Returns a member that has not joined yet.
-fn newcomer(me: u64) -> TestStack {
+fn joining_member(me: u64) -> TestStack {
     TestStack::new(me, [Box::new(ReliableMulticast::new(tcp())) as Box<dyn Protocol>].into())
 }
 
 #[test]
 fn early_multicasts_are_delivered_from_the_join_digest() {
-    let mut c = newcomer(3);
+    let mut c = joining_member(3);
     for n in 4..=7 {
         c.arrive(1, numbered(n, text(&n.to_string())));
     }
     assert!(delivered_texts(&mut c).is_empty());
-    c.event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[(1, 5, 5), (3, 0, 0)]))));
+    c.event_down(Event::Stability(StabilityEvent::SetDigest(digest_from(&[(1, 5, 5), (3, 0, 0)]))));
     c.install(view(2, &[1, 3]));
     c.event_down(Event::Membership(MembershipEvent::BecomeServer));
     assert_eq!(delivered_texts(&mut c), ["6", "7"]);
@@ -23,7 +23,7 @@ fn early_multicasts_are_delivered_from_the_join_digest() {
 
 #[test]
 fn early_multicasts_are_limited_per_sender() {
-    let mut c = newcomer(3);
+    let mut c = joining_member(3);
     for n in 1..=51 {
         c.arrive(1, numbered(n, text(&n.to_string())));
     }
@@ -35,8 +35,8 @@ fn early_multicasts_are_limited_per_sender() {
 
 #[test]
 fn undelivered_messages_in_the_digest_are_requested() {
-    let mut c = newcomer(3);
-    c.event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[(1, 5, 7)]))));
+    let mut c = joining_member(3);
+    c.event_down(Event::Stability(StabilityEvent::SetDigest(digest_from(&[(1, 5, 7)]))));
     c.install(view(2, &[1, 3]));
     c.event_down(Event::Membership(MembershipEvent::BecomeServer));
     c.run(MS * 10);
@@ -95,7 +95,7 @@ fn reconnected_member_restarts_at_seqno_one() {
             g[0].stack.submit(now, crate::Command::Connect { cluster });
             let v = view(10 * generation + 1, &[2, 1]);
             let two = windows(&g[1], 2).delivered;
-            g[0].event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[
+            g[0].event_down(Event::Stability(StabilityEvent::SetDigest(digest_from(&[
                 (2, two, two),
                 (1, 0, 0),
             ]))));
@@ -105,7 +105,7 @@ fn reconnected_member_restarts_at_seqno_one() {
         for n in 1..=10 {
             g[0].send(text(&n.to_string()), None);
         }
-        pass_time(&mut g, ROUND * 2, |_, _, m| number(m) == Some(10) && m.dest.is_none());
+        pass_time(&mut g, ROUND * 2, |_, _, m| seqno_of(m) == Some(10) && m.dest.is_none());
         let expected: Vec<String> = (1..=10).map(|n| n.to_string()).collect();
         assert_eq!(delivered_texts(&mut g[1]), expected, "generation {generation}");
         assert_eq!(gauge(&g[0], "not_found"), 0);
@@ -119,16 +119,16 @@ fn merge_digest_only_advances_receive_windows() {
     for n in 1..=3 {
         b.arrive(1, numbered(n, text("")));
     }
-    b.event_down(Event::Stability(StabilityEvent::MergeDigest(pairs(&[
+    b.event_down(Event::Stability(StabilityEvent::MergeDigest(digest_from(&[
         (1, 2, 2),
         (2, 70, 70),
         (3, 9, 9),
     ]))));
     assert_eq!((windows(&b, 1).delivered, windows(&b, 3).delivered), (3, 9));
     assert_eq!(windows(&b, 2).received, 1);
-    b.event_down(Event::Stability(StabilityEvent::MergeDigest(pairs(&[(1, 8, 8)]))));
+    b.event_down(Event::Stability(StabilityEvent::MergeDigest(digest_from(&[(1, 8, 8)]))));
     assert_eq!(windows(&b, 1).delivered, 8);
-    b.event_down(Event::Stability(StabilityEvent::OverwriteDigest(pairs(&[
+    b.event_down(Event::Stability(StabilityEvent::OverwriteDigest(digest_from(&[
         (1, 4, 4),
         (2, 70, 70),
     ]))));
@@ -139,7 +139,10 @@ fn merge_digest_only_advances_receive_windows() {
 fn reported_last_seqno_opens_gaps_without_moving_the_window() {
     let mut b = member(2, &[1, 2], tcp());
     b.arrive(1, numbered(1, text("")));
-    b.event_down(Event::Stability(StabilityEvent::HighestSent(pairs(&[(1, 4, 4), (3, 9, 9)]))));
+    b.event_down(Event::Stability(StabilityEvent::HighestSent(digest_from(&[
+        (1, 4, 4),
+        (3, 9, 9),
+    ]))));
     assert_eq!((windows(&b, 1).delivered, gauge(&b, "xmit_table_missing_messages")), (1, 3));
 }
 
@@ -147,7 +150,7 @@ fn reported_last_seqno_opens_gaps_without_moving_the_window() {
 fn set_digest_creates_only_missing_windows() {
     let mut b = member(2, &[1, 2], tcp());
     b.arrive(1, numbered(1, text("")));
-    b.event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[
+    b.event_down(Event::Stability(StabilityEvent::SetDigest(digest_from(&[
         (1, 0, 0),
         (3, 4, 4),
         (2, 9, 9),
@@ -162,9 +165,11 @@ fn the_digest_names_the_members_in_view_order() {
     b.send(text("x"), None);
     b.arrive(3, numbered(2, text("")));
     let Some(d) = b.ask(|reply| Query::Digest(reply)) else { panic!("no digest") };
-    assert_eq!(d, pairs(&[(3, 0, 2), (1, 0, 0), (2, 1, 1)]));
-    let Some(one) = b.ask(|reply| Query::DigestOf(id(2), reply)) else { panic!("one entry") };
-    assert_eq!(one, pairs(&[(2, 1, 1)]));
+    assert_eq!(d, digest_from(&[(3, 0, 2), (1, 0, 0), (2, 1, 1)]));
+    let Some(one) = b.ask(|reply| Query::DigestOf(id(2), reply)) else {
+        panic!("no reply to the digest query")
+    };
+    assert_eq!(one, digest_from(&[(2, 1, 1)]));
 }
 
 #[test]

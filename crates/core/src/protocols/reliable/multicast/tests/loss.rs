@@ -25,7 +25,7 @@ fn a_lost_last_message_is_repaired_soon_after_the_burst() {
     for n in 1..=5 {
         g[0].send(text(&n.to_string()), None);
     }
-    let mut drop = lose_first(1, |m| number(m) == Some(5));
+    let mut drop = lose_first(1, |m| seqno_of(m) == Some(5));
     pass_time(&mut g, MS * 60, &mut drop);
     assert_eq!(delivered_texts(&mut g[1]), ["1", "2", "3", "4", "5"]);
 }
@@ -34,15 +34,15 @@ fn a_lost_last_message_is_repaired_soon_after_the_burst() {
 fn last_message_survives_two_lost_announcements() {
     let mut g = group(&[1, 2], &tcp());
     g[0].send(text("x"), None);
-    let mut last = lose_first(1, |m| number(m) == Some(1));
+    let mut last = lose_first(1, |m| seqno_of(m) == Some(1));
     let mut announcements = lose_first(2, is_announcement);
     pass_time(&mut g, ROUND * 3, |a, b, m| last(a, b, m) || announcements(a, b, m));
     assert_eq!(delivered_texts(&mut g[1]), ["x"]);
 }
 
 /// Like [`group`], but with rgroups members, which support delivery confirmation.
-fn tagged_group(n: u64) -> Vec<TestStack> {
-    let ids: Vec<Uuid> = (1..=n).map(crate::testing::cluster::tagged).collect();
+fn rgroups_group(n: u64) -> Vec<TestStack> {
+    let ids: Vec<Uuid> = (1..=n).map(crate::testing::cluster::rgroups_uuid).collect();
     let view = alloc::sync::Arc::new(crate::View::new(1, ids[0], ids.clone()));
     let member = |(seed, local): (u64, &Uuid)| {
         let layer: Box<dyn Protocol> = Box::new(ReliableMulticast::new(tcp()));
@@ -57,7 +57,7 @@ fn tagged_group(n: u64) -> Vec<TestStack> {
 
 #[test]
 fn a_last_message_is_repaired_in_the_round_after_any_outage() {
-    for mut g in [group(&[1, 2], &tcp()), tagged_group(2)] {
+    for mut g in [group(&[1, 2], &tcp()), rgroups_group(2)] {
         g[0].send(text("x"), None);
         pass_time(&mut g, ROUND * 30, |_, _, _| true);
         pass_time(&mut g, ROUND + MS * 100, |_, _, _| false);
@@ -87,9 +87,9 @@ fn assert_quiet(g: &mut [TestStack]) {
 
 #[test]
 fn traffic_and_timers_stop_after_recovery() {
-    let mut g = tagged_group(3);
+    let mut g = rgroups_group(3);
     g[0].send(text("x"), None);
-    pass_time(&mut g, ROUND * 4, lose_first(2, |m| number(m) == Some(1)));
+    pass_time(&mut g, ROUND * 4, lose_first(2, |m| seqno_of(m) == Some(1)));
     assert_quiet(&mut g);
 }
 
@@ -98,7 +98,7 @@ fn announcements_to_jgroups_members_stop_at_stability() {
     let mut g = group(&[1, 2, 3], &tcp());
     g[0].send(text("x"), None);
     pass_time(&mut g, ROUND * 4, |_, _, _| false);
-    g[0].event_down(Event::Stability(StabilityEvent::Stable(pairs(&[(1, 1, 1)]))));
+    g[0].event_down(Event::Stability(StabilityEvent::Stable(digest_from(&[(1, 1, 1)]))));
     assert_quiet(&mut g);
 }
 
@@ -118,7 +118,7 @@ fn lost_request_or_response_is_retried_next_round() {
     for n in 1..=3 {
         g[0].send(text(&n.to_string()), None);
     }
-    let mut data = lose_first(1, |m| number(m) == Some(2));
+    let mut data = lose_first(1, |m| seqno_of(m) == Some(2));
     let mut request = lose_first(1, |m| matches!(nak(m), Some(NakAckHeader::XmitReq(_))));
     let mut response = lose_first(1, |m| matches!(nak(m), Some(NakAckHeader::XmitRsp(_))));
     pass_time(&mut g, ROUND * 4, |a, b, m| data(a, b, m) || request(a, b, m) || response(a, b, m));
@@ -132,7 +132,7 @@ fn gap_is_requested_early() {
     for n in 1..=3 {
         g[0].send(text(&n.to_string()), None);
     }
-    pass_time(&mut g, MS * 6, lose_first(1, |m| number(m) == Some(2)));
+    pass_time(&mut g, MS * 6, lose_first(1, |m| seqno_of(m) == Some(2)));
     assert_eq!(delivered_texts(&mut g[1]), ["1", "2", "3"]);
 }
 
@@ -149,7 +149,7 @@ fn a_big_burst_of_gaps_is_repaired_with_bounded_packets() {
     pass_time(&mut g, ROUND * 2, |_, _, m| {
         largest = largest.max(m.listed_len(None));
         requests += u32::from(matches!(nak(m), Some(NakAckHeader::XmitReq(_))));
-        number(m).is_some_and(|n| n % 2 == 0)
+        seqno_of(m).is_some_and(|n| n % 2 == 0)
     });
     let expected: Vec<String> = (1..=total).map(|n| n.to_string()).collect();
     assert_eq!(delivered_texts(&mut g[1]), expected);
@@ -164,7 +164,7 @@ fn a_message_lost_by_all_is_multicast_again_once() {
     for n in 1..=3 {
         g[0].send(text(&n.to_string()), None);
     }
-    pass_time(&mut g, MS * 10, lose_first(8, |m| number(m) == Some(2)));
+    pass_time(&mut g, MS * 10, lose_first(8, |m| seqno_of(m) == Some(2)));
     for m in &mut g[1..] {
         assert_eq!(delivered_texts(m), ["1", "2", "3"]);
     }
@@ -178,7 +178,7 @@ fn repeated_request_is_answered_by_unicast() {
         g[0].send(text(&n.to_string()), None);
     }
     // Member 2 loses both the original and the multicast retransmission.
-    let lose = |_, to, m: &wire::Message| to == id(2) && number(m) == Some(2);
+    let lose = |_, to, m: &wire::Message| to == id(2) && seqno_of(m) == Some(2);
     pass_time(&mut g, ROUND * 2, lose);
     assert_eq!(delivered_texts(&mut g[1]), ["1", "2", "3"]);
     assert_eq!(delivered_texts(&mut g[2]), ["1", "2", "3"]);
@@ -192,7 +192,7 @@ fn request_falls_back_to_another_member() {
         g[0].send(text(&n.to_string()), None);
     }
     let lose = |from, to, m: &wire::Message| {
-        to == id(2) && from == id(1) && (number(m) == Some(2) || number(m).is_none())
+        to == id(2) && from == id(1) && (seqno_of(m) == Some(2) || seqno_of(m).is_none())
     };
     pass_time(&mut g, ROUND * 5, lose);
     assert_eq!(delivered_texts(&mut g[1]), ["1", "2", "3"]);
@@ -205,7 +205,7 @@ fn stability_reveals_a_lost_last_message_one_round_later() {
     let mut g = group(&[1, 2], &config);
     g[0].send(text("x"), None);
     exchange(&mut g, |_, _, _| true);
-    let stable = pairs(&[(1, 0, 1), (2, 0, 0)]);
+    let stable = digest_from(&[(1, 0, 1), (2, 0, 0)]);
     g[1].event_down(Event::Stability(StabilityEvent::Stable(stable.clone())));
     pass_time(&mut g, ROUND, |_, _, _| false);
     assert!(delivered_texts(&mut g[1]).is_empty(), "the message may still be in flight");

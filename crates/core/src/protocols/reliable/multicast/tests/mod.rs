@@ -59,7 +59,7 @@ fn nak(m: &wire::Message) -> Option<&NakAckHeader> {
 }
 
 /// Returns the sequence number of an original message or a multicast retransmission.
-fn number(m: &wire::Message) -> Option<i64> {
+fn seqno_of(m: &wire::Message) -> Option<i64> {
     match nak(m) {
         Some(NakAckHeader::Msg(n)) => Some(*n),
         _ => None,
@@ -77,7 +77,7 @@ fn gauge(s: &TestStack, name: &str) -> u64 {
 }
 
 /// Builds a digest from (member, delivered, received) entries.
-fn pairs(list: &[(u64, i64, i64)]) -> Digest {
+fn digest_from(list: &[(u64, i64, i64)]) -> Digest {
     let pair = |(m, delivered, received): &(u64, i64, i64)| {
         (id(*m), SeqnoPair { delivered: *delivered, received: *received })
     };

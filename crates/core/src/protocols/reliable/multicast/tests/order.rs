@@ -90,7 +90,10 @@ fn messages_without_loopback_count_as_delivered_at_once() {
     }
     assert_eq!(delivered_texts(&mut a), expected);
     assert_eq!(windows(&a, 1).delivered, 200);
-    a.event_down(Event::Stability(StabilityEvent::Stable(pairs(&[(1, 200, 200), (2, 0, 0)]))));
+    a.event_down(Event::Stability(StabilityEvent::Stable(digest_from(&[
+        (1, 200, 200),
+        (2, 0, 0),
+    ]))));
     assert_eq!((windows(&a, 1).messages, windows(&a, 1).bytes), (0, 0));
 }
 
@@ -112,7 +115,7 @@ fn unreliable_multicasts_have_no_seqno() {
     let mut a = member(1, &[1, 2], tcp());
     a.send(text("u").with_flags(Flags::NO_RELIABILITY), None);
     a.send(text("r"), None);
-    let numbers: Vec<_> = a.sent().iter().map(number).collect();
+    let numbers: Vec<_> = a.sent().iter().map(seqno_of).collect();
     assert_eq!(numbers, [None, Some(1)]);
     assert_eq!(delivered_texts(&mut a), ["u", "r"]);
 }

@@ -9,7 +9,7 @@ fn receivers_retain_and_retransmit_delivered_messages() {
     for n in 1..=3 {
         g[0].send(text(&n.to_string()), None);
     }
-    exchange(&mut g, |_, to, m| to == id(3) && number(m) == Some(2));
+    exchange(&mut g, |_, to, m| to == id(3) && seqno_of(m) == Some(2));
     assert_eq!(windows(&g[1], 1).messages, 3);
     // Member 3 asks member 2 for a message of member 1.
     let list: wire::SeqnoList = [2].into_iter().collect();
@@ -29,18 +29,21 @@ fn stability_empties_every_window() {
     }
     exchange(&mut g, |_, _, _| false);
     for m in &mut g {
-        m.event_down(Event::Stability(StabilityEvent::Stable(pairs(&[(1, 100, 100), (2, 0, 0)]))));
+        m.event_down(Event::Stability(StabilityEvent::Stable(digest_from(&[
+            (1, 100, 100),
+            (2, 0, 0),
+        ]))));
         assert_eq!((gauge(m, "num_kept_messages"), gauge(m, "size_of_all_messages")), (0, 0));
     }
 }
 
 #[test]
-fn purge_stops_at_the_delivered_mark() {
+fn purge_stops_at_the_delivered_watermark() {
     let mut b = member(2, &[1, 2], tcp());
     for n in [1, 2, 4] {
         b.arrive(1, numbered(n, text("")));
     }
-    b.event_down(Event::Stability(StabilityEvent::Stable(pairs(&[(1, 4, 4), (2, 0, 0)]))));
+    b.event_down(Event::Stability(StabilityEvent::Stable(digest_from(&[(1, 4, 4), (2, 0, 0)]))));
     assert_eq!((windows(&b, 1).low, windows(&b, 1).messages), (2, 1));
     b.arrive(1, numbered(3, text("3")));
     assert_eq!(windows(&b, 1).delivered, 4);
@@ -50,7 +53,7 @@ fn purge_stops_at_the_delivered_mark() {
 fn request_for_a_stable_message_is_counted_and_ignored() {
     let mut a = member(1, &[1, 2], tcp());
     a.send(text("x"), None);
-    a.event_down(Event::Stability(StabilityEvent::Stable(pairs(&[(1, 1, 1), (2, 0, 0)]))));
+    a.event_down(Event::Stability(StabilityEvent::Stable(digest_from(&[(1, 1, 1), (2, 0, 0)]))));
     a.sent();
     let list: wire::SeqnoList = [1].into_iter().collect();
     let header = Header::NakAck(NakAckHeader::XmitReq(Some(id(1).into())));
@@ -86,6 +89,6 @@ fn mutant_purges_unstable_messages() {
     let mut a = member(1, &[1, 2], tcp());
     a.stack.enable_mutant(crate::stack::mutants::Mutant::WindowPurgedTooEarly);
     a.send(text("x"), None);
-    a.event_down(Event::Stability(StabilityEvent::Stable(pairs(&[(1, 0, 1), (2, 0, 0)]))));
+    a.event_down(Event::Stability(StabilityEvent::Stable(digest_from(&[(1, 0, 1), (2, 0, 0)]))));
     assert_eq!(windows(&a, 1).messages, 0);
 }

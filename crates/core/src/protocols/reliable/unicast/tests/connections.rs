@@ -6,7 +6,7 @@ use super::*;
 fn a_connection_works_before_there_is_a_view() {
     let mut g: Vec<TestStack> = [non_member(1), non_member(2)].into();
     g[0].send(text(2, "join"), None);
-    pass_time(&mut g, ROUND * 3, lose_first(1, |m| number(m).is_some()));
+    pass_time(&mut g, ROUND * 3, lose_first(1, |m| seqno_of(m).is_some()));
     assert_eq!(delivered_texts(&mut g[1]), ["join"]);
     g[1].send(text(1, "welcome"), None);
     exchange(&mut g, |_, _, _| false);
@@ -102,7 +102,7 @@ fn idle_connection_closes_and_reopens_at_seqno_one() {
     assert_eq!(conn_of_next(&mut g[0], 2), 1);
     g[0].send(text(2, "y"), None);
     let all = g[0].sent();
-    assert_eq!(all.iter().map(number).collect::<Vec<_>>(), [Some(2)]);
+    assert_eq!(all.iter().map(seqno_of).collect::<Vec<_>>(), [Some(2)]);
 }
 
 #[test]

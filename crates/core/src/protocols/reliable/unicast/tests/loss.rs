@@ -10,7 +10,7 @@ fn send(g: &mut [TestStack], n: u32) {
 }
 
 /// Returns the payloads that `send` produces for `n` messages.
-fn numbers(n: u32) -> Vec<String> {
+fn expected_payloads(n: u32) -> Vec<String> {
     (1..=n).map(|i| i.to_string()).collect()
 }
 
@@ -18,24 +18,24 @@ fn numbers(n: u32) -> Vec<String> {
 fn a_lost_last_message_is_repaired_within_two_rounds() {
     let mut g = group(&[1, 2]);
     send(&mut g, 5);
-    pass_time(&mut g, ROUND * 2, lose_first(1, |m| number(m) == Some(5)));
-    assert_eq!(delivered_texts(&mut g[1]), numbers(5));
+    pass_time(&mut g, ROUND * 2, lose_first(1, |m| seqno_of(m) == Some(5)));
+    assert_eq!(delivered_texts(&mut g[1]), expected_payloads(5));
 }
 
 #[test]
 fn lost_first_message_is_requested() {
     let mut g = group(&[1, 2]);
     send(&mut g, 5);
-    pass_time(&mut g, MS, lose_first(1, |m| number(m) == Some(1)));
-    assert_eq!(delivered_texts(&mut g[1]), numbers(5));
+    pass_time(&mut g, MS, lose_first(1, |m| seqno_of(m) == Some(1)));
+    assert_eq!(delivered_texts(&mut g[1]), expected_payloads(5));
 }
 
 #[test]
 fn single_lost_unicast_is_retransmitted() {
     let mut g = group(&[1, 2]);
     send(&mut g, 1);
-    pass_time(&mut g, ROUND * 2, lose_first(1, |m| number(m).is_some()));
-    assert_eq!(delivered_texts(&mut g[1]), numbers(1));
+    pass_time(&mut g, ROUND * 2, lose_first(1, |m| seqno_of(m).is_some()));
+    assert_eq!(delivered_texts(&mut g[1]), expected_payloads(1));
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn lost_acks_are_repeated_and_then_traffic_stops() {
     let mut g = group(&[1, 2]);
     send(&mut g, 5);
     pass_time(&mut g, ROUND * 12, lose_first(3, is_ack));
-    assert_eq!(delivered_texts(&mut g[1]), numbers(5));
+    assert_eq!(delivered_texts(&mut g[1]), expected_payloads(5));
     assert_eq!(gauge(&g[0], "num_unacked_messages"), 0);
     assert_eq!(traffic(&mut g, ROUND * 10), 0);
 }
@@ -63,7 +63,7 @@ fn without_loss_nothing_is_sent_twice() {
 fn gap_is_requested_early_and_again_in_rounds() {
     let mut g = group(&[1, 2]);
     send(&mut g, 3);
-    let mut lost = lose_first(2, |m| number(m) == Some(2));
+    let mut lost = lose_first(2, |m| seqno_of(m) == Some(2));
     pass_time(&mut g, MS * 10, &mut lost);
     assert_eq!(delivered_texts(&mut g[1]), ["1"]);
     assert_eq!(gauge(&g[1], "xmit_reqs_sent"), 1);
@@ -90,9 +90,9 @@ fn a_big_burst_of_gaps_is_repaired_with_bounded_packets() {
     let mut to_lose: alloc::collections::BTreeSet<i64> = (1..20_000).map(|n| n * 2).collect();
     pass_time(&mut g, ROUND * 6, |_, _, m| {
         largest = largest.max(m.listed_len(None));
-        number(m).is_some_and(|n| to_lose.remove(&n))
+        seqno_of(m).is_some_and(|n| to_lose.remove(&n))
     });
-    assert_eq!(delivered_texts(&mut g[1]), numbers(20_000));
+    assert_eq!(delivered_texts(&mut g[1]), expected_payloads(20_000));
     assert!(largest <= 1300, "{largest}");
     assert!(gauge(&g[1], "xmit_reqs_sent") <= 10);
 }
@@ -127,6 +127,6 @@ fn retransmissions_keep_their_original_headers() {
         super::super::super::retransmit::request(id(1).into(), ProtId::UNICAST3, header, list);
     g[0].arrive(2, ask);
     let resent = g[0].sent();
-    assert_eq!(resent.iter().map(number).collect::<Vec<_>>(), [Some(1), Some(3)]);
+    assert_eq!(resent.iter().map(seqno_of).collect::<Vec<_>>(), [Some(1), Some(3)]);
     assert_eq!(resent[0].headers, first[0].headers);
 }

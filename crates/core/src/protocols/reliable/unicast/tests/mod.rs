@@ -52,7 +52,7 @@ fn unicast(m: &wire::Message) -> Option<UnicastHeader> {
 }
 
 /// Returns the sequence number of a data message.
-fn number(m: &wire::Message) -> Option<i64> {
+fn seqno_of(m: &wire::Message) -> Option<i64> {
     match unicast(m) {
         Some(UnicastHeader::Data { seqno, .. }) => Some(seqno),
         _ => None,
@@ -102,6 +102,6 @@ fn conn_of_next(s: &mut TestStack, to: u64) -> i16 {
     let sent = s.sent();
     match unicast(&sent[0]) {
         Some(UnicastHeader::Data { conn_id, .. }) => conn_id,
-        _ => panic!("a unicast has a connection"),
+        _ => panic!("the sent unicast has no data header"),
     }
 }

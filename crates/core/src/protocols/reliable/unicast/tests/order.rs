@@ -63,7 +63,7 @@ fn unreliable_and_loopback_unicasts_have_no_seqno() {
     assert_eq!(delivered_texts(&mut a), ["self"]);
     a.send(text(2, "u").with_flags(Flags::NO_RELIABILITY), None);
     a.send(text(2, "r"), None);
-    assert_eq!(a.sent().iter().map(number).collect::<Vec<_>>(), [None, Some(1)]);
+    assert_eq!(a.sent().iter().map(seqno_of).collect::<Vec<_>>(), [None, Some(1)]);
 }
 
 #[test]

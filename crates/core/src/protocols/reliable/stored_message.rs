@@ -1,0 +1,195 @@
+//! Compact storage for the messages in a window.
+//!
+//! Nearly all multicasts of a sender differ only in payload, flags and sequence number. For those,
+//! nothing else is stored, and the message is rebuilt on demand. Every window retains thousands of
+//! messages until they are stable, so the size of an entry determines its memory, cache and time
+//! cost.
+
+use crate::types::message_run::message_of;
+use crate::wire;
+use crate::wire::header::NakAckHeader;
+use crate::wire::{Address, Body, Flags, Header, Hints, ProtId};
+use alloc::boxed::Box;
+use bytes::Bytes;
+
+/// A message stored in a window.
+#[derive(Clone, Debug)]
+pub(super) enum StoredMessage {
+    /// A message that matches the window's [`SharedFields`]. If `wrapped`, the payload is a multicast
+    /// that SEQUENCER has wrapped, and the SEQUENCER header is rebuilt from the payload too.
+    Plain { flags: Flags, hints: Hints, wrapped: bool, payload: Bytes },
+    /// Any other message, stored in full.
+    Full(Box<wire::Message>),
+}
+
+impl StoredMessage {
+    /// Creates an entry without flags or hints for a payload that matches the window's [`SharedFields`].
+    pub(super) fn without_flags(payload: Bytes, wrapped: bool) -> Self {
+        StoredMessage::Plain { flags: Flags::default(), hints: Hints::default(), wrapped, payload }
+    }
+
+    /// Creates an entry for a message that does not match the shared fields, adding its source and
+    /// sequence number header.
+    pub(super) fn full(src: Option<Address>, id: ProtId, seqno: i64, m: wire::Message) -> Self {
+        let m = wire::Message { src, ..m };
+        let m = m.with_header(id, Header::NakAck(NakAckHeader::Msg(seqno)));
+        StoredMessage::Full(Box::new(m))
+    }
+
+    /// Returns the payload size in bytes, as flow control counts it.
+    pub(super) fn length(&self) -> usize {
+        match self {
+            StoredMessage::Plain { payload, .. } => payload.len(),
+            StoredMessage::Full(m) => m.length(),
+        }
+    }
+
+    /// Returns the message flags.
+    pub(super) fn flags(&self) -> Flags {
+        match self {
+            StoredMessage::Plain { flags, .. } => *flags,
+            StoredMessage::Full(m) => m.flags,
+        }
+    }
+}
+
+/// The source and protocol id shared by the plain messages of a window, taken from the first one.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SharedFields(Option<SourceAndProtocol>);
+
+/// The fields that plain entries omit.
+#[derive(Clone, Debug, PartialEq)]
+struct SourceAndProtocol {
+    src: Option<Address>,
+    id: ProtId,
+}
+
+impl SharedFields {
+    /// Converts message `seqno` into an entry.
+    pub(super) fn store(&mut self, seqno: i64, m: wire::Message) -> StoredMessage {
+        if !self.fits(seqno, &m) {
+            return StoredMessage::Full(Box::new(m));
+        }
+        let Body::Bytes(Some(payload)) = m.body else { return StoredMessage::Full(Box::new(m)) };
+        StoredMessage::Plain { flags: m.flags, hints: m.hints, wrapped: false, payload }
+    }
+
+    /// Creates an entry from a copy of message `seqno`.
+    pub(super) fn store_copy(&mut self, seqno: i64, m: &wire::Message) -> StoredMessage {
+        match &m.body {
+            Body::Bytes(Some(payload)) if self.fits(seqno, m) => StoredMessage::Plain {
+                flags: m.flags,
+                hints: m.hints,
+                wrapped: false,
+                payload: payload.clone(),
+            },
+            _ => StoredMessage::Full(Box::new(m.clone())),
+        }
+    }
+
+    /// Converts an entry back into message `seqno`.
+    pub(super) fn restore(&self, seqno: i64, stored: StoredMessage) -> wire::Message {
+        match (stored, &self.0) {
+            (StoredMessage::Full(m), _) => *m,
+            (StoredMessage::Plain { flags, hints, wrapped, payload }, Some(common)) => {
+                let m = wire::Message {
+                    src: common.src.clone(),
+                    flags,
+                    hints,
+                    ..message_of(payload, wrapped)
+                };
+                m.with_header(common.id, Header::NakAck(NakAckHeader::Msg(seqno)))
+            }
+            (StoredMessage::Plain { .. }, None) => {
+                unreachable!("a plain entry is stored only after the shared fields are set")
+            }
+        }
+    }
+
+    /// Rebuilds message `seqno` without consuming its entry.
+    pub(super) fn copy(&self, seqno: i64, stored: &StoredMessage) -> wire::Message {
+        match stored {
+            StoredMessage::Full(m) => wire::Message::clone(m),
+            StoredMessage::Plain { .. } => self.restore(seqno, stored.clone()),
+        }
+    }
+
+    /// Returns whether message `seqno` can be stored as [`StoredMessage::Plain`].
+    fn fits(&mut self, seqno: i64, m: &wire::Message) -> bool {
+        let Some(id) = sole_seqno_header(seqno, m) else { return false };
+        self.matches_or_init(m.src.as_ref(), id)
+    }
+
+    /// Returns whether the shared fields are this source and protocol id. The first call sets them.
+    pub(super) fn matches_or_init(&mut self, src: Option<&Address>, id: ProtId) -> bool {
+        match &self.0 {
+            Some(common) => common.id == id && common.src.as_ref() == src,
+            None => {
+                self.0 = Some(SourceAndProtocol { src: src.cloned(), id });
+                true
+            }
+        }
+    }
+}
+
+/// Returns the protocol id of the header of `m`, if `m` is a multicast with a byte payload whose
+/// only header carries `seqno`.
+fn sole_seqno_header(seqno: i64, m: &wire::Message) -> Option<ProtId> {
+    let plain = m.dest.is_none() && matches!(m.body, Body::Bytes(Some(_)));
+    let (id, header) = m.headers.iter().next().filter(|_| plain && m.headers.len() == 1)?;
+    match header {
+        Header::NakAck(NakAckHeader::Msg(n)) if *n == seqno => Some(id),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::test_stack::id;
+
+    fn numbered(seqno: i64) -> wire::Message {
+        let header = Header::NakAck(NakAckHeader::Msg(seqno));
+        let m = wire::Message::multicast(Body::bytes(&b"payload"[..]));
+        wire::Message { src: Some(id(1).into()), ..m.with_header(ProtId::NAKACK2, header) }
+    }
+
+    #[test]
+    fn entries_round_trip_and_only_plain_ones_are_compacted() {
+        let other_source = wire::Message { src: Some(id(2).into()), ..numbered(7) };
+        let unicast = wire::Message { dest: Some(id(2).into()), ..numbered(7) };
+        let empty = wire::Message { body: Body::Empty, ..numbered(7) };
+        let null = wire::Message { body: Body::Bytes(None), ..numbered(7) };
+        let rsvp = numbered(7).with_header(ProtId::RSVP, Header::Heartbeat);
+        let other_id = wire::Message { headers: wire::Headers::default(), ..numbered(7) }
+            .with_header(ProtId::NAKACK4, Header::NakAck(NakAckHeader::Msg(7)));
+        let hinted = wire::Message { hints: Hints::DONT_LOOPBACK, ..numbered(7) };
+        let cases = [
+            (numbered(7), true),
+            (numbered(7).with_flags(Flags::OOB), true),
+            (hinted, true),
+            (numbered(8), false),
+            (other_source, false),
+            (unicast, false),
+            (empty, false),
+            (null, false),
+            (rsvp, false),
+            (other_id, false),
+        ];
+        let mut shared_fields = SharedFields::default();
+        for (m, plain) in cases {
+            let copy = shared_fields.store_copy(7, &m);
+            assert_eq!(matches!(copy, StoredMessage::Plain { .. }), plain, "{m:?}");
+            assert_eq!(copy.length(), m.length());
+            assert_eq!(shared_fields.copy(7, &copy), m);
+            let moved = shared_fields.store(7, m.clone());
+            assert_eq!(matches!(moved, StoredMessage::Plain { .. }), plain, "{m:?}");
+            assert_eq!(shared_fields.restore(7, moved), m);
+        }
+    }
+
+    #[test]
+    fn a_kept_message_is_small() {
+        assert!(size_of::<StoredMessage>() <= 40, "{}", size_of::<StoredMessage>());
+    }
+}

@@ -1,0 +1,261 @@
+//! Decides when the provider of a state can fix the snapshot boundary, and encodes it in its
+//! response.
+//!
+//! In a state transfer, one member (the requester) fetches the application state of another (the
+//! provider). The *snapshot boundary* (a consistent cut) separates the multicasts that this state
+//! includes from those that the requester must deliver afterwards. It is expressed as a digest: one
+//! seqno per sender, meaning that the state contains that sender's messages up to this seqno and no
+//! others. The provider postpones the snapshot while this would be untrue, or while the requester
+//! would be unable to receive a message that follows the snapshot boundary.
+//!
+//! # Extension headers
+//!
+//! The JGroups state header has space for only one digest, and a message has only one header per
+//! protocol id. Between rgroups members, further data therefore travels in additional
+//! STATE_TRANSFER headers that are stored under the ids of other protocols. The ids serve only as
+//! keys: this module, not SEQUENCER2 or NAKACK3, writes and reads these headers
+//! (docs/reference/wire-extensions.md).
+
+use super::held::FetchedStateFilter;
+use super::own_digest;
+use super::variant::{ParsedHeader, ProtocolVariant};
+use crate::types::capabilities;
+use crate::types::state_contents::Contents;
+use crate::wire::header::{StateTransferHeader, StateTransferKind, StreamingKind};
+use crate::wire::{Body, Header, ProtId, SeqnoPair};
+use crate::{Cx, Digest, Message, Query, Uuid, wire};
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+/// The number of most recently departed members that the snapshot boundary's digest lists even if
+/// the requester's digest does not. They may have joined and left while the request was in flight.
+/// The number is small because the digest is a header and must fit into one packet.
+const RECENT_FORMER: usize = 4;
+
+/// The key of the extension header that carries `SnapshotBoundary::applied` in a response.
+const APPLIED_HEADER_ID: ProtId = ProtId::SEQUENCER2;
+/// The key of the extension header that carries `SnapshotBoundary::contents` in a response.
+const CONTENTS_HEADER_ID: ProtId = ProtId::NAKACK3;
+/// The key of the extension header that carries `PartialMessages` in a request.
+const PARTIAL_HEADER_ID: ProtId = ProtId::NAKACK3;
+
+/// Describes which messages a state contains.
+#[derive(Debug, Default)]
+pub(super) struct SnapshotBoundary {
+    /// For each sender, the highest multicast seqno that the state includes.
+    pub(super) digest: Digest,
+    /// For each original sender of totally ordered messages, the highest seqno that the state
+    /// includes, in that sender's own numbering. Empty without total order.
+    ///
+    /// A sequencer multicasts ordered messages under its own seqnos, and `digest` lists only those.
+    /// If a message is forwarded and ordered a second time, only the original sender's seqno shows
+    /// that the state already contains it.
+    pub(super) applied: Digest,
+    /// The exact set of multicasts that the provider's application received, including any gaps
+    /// below the seqnos in `digest`. If `None`, as with a JGroups provider, the state is assumed to
+    /// have no gaps.
+    pub(super) contents: Option<Contents>,
+}
+
+impl SnapshotBoundary {
+    /// Reads the snapshot boundary from the response `m` and its header. Returns `None` if the
+    /// digest is missing or any part is malformed.
+    pub(super) fn read(header: &ParsedHeader, m: &Message) -> Option<Self> {
+        let applied = match m.headers.get(APPLIED_HEADER_ID) {
+            Some(Header::StateTransfer(h)) => Digest::from_wire(h.digest.as_ref()?)?,
+            _ => Digest::default(),
+        };
+        let contents = match m.headers.get(CONTENTS_HEADER_ID) {
+            Some(Header::StateTransfer(h)) => Some(Contents::from_wire(h.digest.as_ref()?)?),
+            _ => None,
+        };
+        Some(Self { digest: Digest::from_wire(header.digest.as_ref()?)?, applied, contents })
+    }
+
+    /// Builds a STATE_RSP that describes this snapshot boundary. Only an rgroups requester gets the
+    /// extension headers.
+    pub(super) fn to_response(
+        &self,
+        variant: ProtocolVariant,
+        to: Uuid,
+        socket: Option<SocketAddr>,
+        body: Body,
+    ) -> Message {
+        let mut m = variant.message(to, StreamingKind::Response, Some(&self.digest), socket, body);
+        if !capabilities::is_rgroups(to) {
+            return m;
+        }
+        if !self.applied.is_empty() {
+            m.headers.put(APPLIED_HEADER_ID, extension(self.applied.to_wire()));
+        }
+        if let Some(contents) = &self.contents {
+            m.headers.put(CONTENTS_HEADER_ID, extension(contents.to_wire()));
+        }
+        m
+    }
+}
+
+/// Wraps `digest` in an extension header (see the module documentation). The header's type is
+/// STATE_RSP even in a request.
+fn extension(digest: wire::Digest) -> Header {
+    let header = StateTransferHeader { kind: StateTransferKind::Response, digest: Some(digest) };
+    Header::StateTransfer(Box::new(header))
+}
+
+/// Fragmented multicasts of which only some fragments have arrived. Each is identified by the
+/// member that assigned its seqnos, and the seqno of its first fragment.
+#[derive(Debug, Default)]
+pub(super) struct PartialMessages(BTreeSet<(Uuid, i64)>);
+
+impl PartialMessages {
+    /// The most entries in a request, whose headers must fit into one packet.
+    const MAX_LISTED: usize = 16;
+
+    pub(super) fn now(cx: &Cx<'_>) -> Self {
+        match cx.ask_below(|reply| Query::PartlyReceived(reply)) {
+            Some(incomplete) => Self(incomplete),
+            _ => Self::default(),
+        }
+    }
+
+    /// Lists up to `MAX_LISTED` of these messages in an extension header of a state request.
+    pub(super) fn add_to(&self, request: &mut Message) {
+        let entry = |&(m, n): &(Uuid, i64)| (m.into(), SeqnoPair { delivered: n, received: n });
+        if !self.0.is_empty() {
+            let entries = self.0.iter().take(Self::MAX_LISTED).map(entry).collect();
+            request.headers.put(PARTIAL_HEADER_ID, extension(wire::Digest { entries }));
+        }
+    }
+
+    /// Reads the messages that a state request lists.
+    pub(super) fn read(request: &Message) -> Self {
+        let Some(Header::StateTransfer(h)) = request.headers.get(PARTIAL_HEADER_ID) else {
+            return Self::default();
+        };
+        let entries = h.digest.iter().flat_map(|d| &d.entries);
+        Self(entries.filter_map(|(m, pair)| Some((m.uuid()?, pair.delivered))).collect())
+    }
+}
+
+/// A snapshot of the provider's delivery progress at the end of a turn (one event-loop iteration).
+/// It determines whether a snapshot is possible now, and the digest of its boundary.
+#[derive(Debug)]
+pub(super) struct DeliveryProgress {
+    /// The highest seqno that this member has delivered in order, for each sender.
+    delivered: Digest,
+    /// The highest delivered seqno of each former member, most recently departed first.
+    former: Vec<(Uuid, i64)>,
+    /// The fragmented multicasts that this member has received only in part, identified as in
+    /// `PartialMessages`.
+    incomplete: BTreeSet<(Uuid, i64)>,
+    /// Whether an out-of-band (OOB) message was delivered before earlier messages of its sender, so
+    /// that its seqno is above the one in `delivered`.
+    oob_out_of_order: bool,
+    /// Whether `delivered` covers multicasts that a lower layer holds until the next view.
+    held_for_view: bool,
+}
+
+/// A reason to postpone the snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DelayReason {
+    /// The provider is still receiving a fragmented message of this sender, and the requester may
+    /// have missed its first fragments by joining after they were sent. The requester could never
+    /// reassemble the message, so the provider must wait until its state includes it.
+    MissedFragments(Uuid),
+    /// An OOB message was delivered before earlier messages of its sender. The state contains it,
+    /// but one seqno per sender cannot show that, so the requester would receive it a second time.
+    OobOutOfOrder,
+    /// The digest counts multicasts as delivered that a lower layer holds until the next view. The
+    /// state would lack them, although its digest includes them.
+    HeldForView,
+    /// A condition under which it is better to wait. If it still holds at the timeout, the snapshot
+    /// is taken anyway, whereas the other reasons cause the request to be refused.
+    Transient,
+}
+
+impl DeliveryProgress {
+    pub(super) fn now(cx: &Cx<'_>) -> Self {
+        let PartialMessages(incomplete) = PartialMessages::now(cx);
+        let former = cx.ask_below(|reply| Query::FormerMembers(reply)).unwrap_or_default();
+        let oob_out_of_order = cx.ask_below(|reply| Query::DeliveredAhead(reply)).unwrap_or(false);
+        let is_held =
+            |m: &Uuid| cx.ask_below(|reply| Query::HeldForView(*m, reply)).unwrap_or(false);
+        let held_for_view = cx.group().members().iter().any(is_held);
+        Self { delivered: own_digest(cx), former, incomplete, oob_out_of_order, held_for_view }
+    }
+
+    /// Returns the reason to postpone the snapshot for `requester`, if any.
+    ///
+    /// - `requester_delivered`: the seqnos that the requester had delivered when it sent its
+    ///   request.
+    /// - `requester_partial`: the fragmented multicasts whose first fragments the requester had
+    ///   then.
+    /// - `own_state`: the multicasts included in the last state that this member fetched itself.
+    ///   Its application has their effects even if they have not been delivered here yet.
+    pub(super) fn delay_reason(
+        &self,
+        requester: Uuid,
+        requester_delivered: &Digest,
+        requester_partial: &PartialMessages,
+        own_state: &FetchedStateFilter,
+        cx: &Cx<'_>,
+    ) -> Option<DelayReason> {
+        if self.held_for_view {
+            return Some(DelayReason::HeldForView);
+        }
+        if !capabilities::is_rgroups(requester) {
+            // A JGroups requester does not report its digest, so the exact checks below are
+            // impossible. It also drops the first fragments of a message that the snapshot boundary
+            // divides. Prefer a moment at which no message is incomplete or delivered out of order.
+            return (self.oob_out_of_order || !self.incomplete.is_empty())
+                .then_some(DelayReason::Transient);
+        }
+        let start_missed = |(m, first_seqno): &&(Uuid, i64)| {
+            requester_delivered.get(*m).is_some_and(|w| *first_seqno <= w.delivered)
+        };
+        // Wait only for an incomplete message whose first seqno the requester counts as delivered,
+        // although it does not have the first fragments. Waiting for one that the requester can
+        // reassemble itself could deadlock: the requester returns no flow-control credit for
+        // multicasts until it has the state, so the sender may be unable to send the remaining
+        // fragments.
+        if let Some((of, _)) = self.incomplete.difference(&requester_partial.0).find(start_missed) {
+            return Some(DelayReason::MissedFragments(*of));
+        }
+        if self.oob_out_of_order {
+            return Some(DelayReason::OobOutOfOrder);
+        }
+        // Wait if this member has delivered less than the requester. This is no reason for a
+        // refusal, because the requester detects a state that is too old and repeats its request.
+        let known = own_state.extend_digest(self.delivered.clone());
+        let mut of_members = requester_delivered.iter().filter(|(m, _)| cx.is_member(*m));
+        let behind = of_members.any(|(m, w)| known.get(m).map_or(0, |p| p.delivered) < w.delivered);
+        // Also wait if the fragments of an incomplete message were multicast by a member that has
+        // since left the view, such as a former sequencer. The check above compares that member's
+        // seqnos, and after its departure they no longer show whether the requester joined before
+        // or after the first fragment. It is thus unknown whether the requester can reassemble the
+        // message.
+        let sender_departed = self.incomplete.iter().any(|(m, _)| !cx.is_member(*m));
+        (behind || sender_departed).then_some(DelayReason::Transient)
+    }
+
+    /// Returns the digest of the snapshot boundary. `requester_delivered` is the digest in the
+    /// request.
+    ///
+    /// An rgroups requester may have buffered messages of members that have already left the
+    /// provider's view, so the result also lists former members. They are omitted for a JGroups
+    /// requester, which would create receive windows for them.
+    pub(super) fn digest_for(&self, requester: Uuid, requester_delivered: &Digest) -> Digest {
+        let mut digest = self.delivered.clone();
+        let departed = self.former.iter().filter(|(m, _)| self.delivered.get(*m).is_none());
+        for (age, &(m, delivered)) in
+            departed.enumerate().filter(|_| capabilities::is_rgroups(requester))
+        {
+            if age < RECENT_FORMER || requester_delivered.get(m).is_some() {
+                digest.set(m, SeqnoPair { delivered, received: delivered });
+            }
+        }
+        digest
+    }
+}

@@ -1,0 +1,116 @@
+//! The entries of a history, indexed by incarnation.
+
+use super::{EventKind, HistoryEntry, Phase};
+use crate::connections::Incarnation;
+use rgroups_core::Trace;
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+use std::sync::OnceLock;
+
+/// A list of entries in chronological order.
+///
+/// Oracles look up a member's views once per message or RPC, so scanning the list would be
+/// quadratic. The index is built on first use and discarded by any mutable access.
+#[derive(Clone, Debug, Default)]
+pub struct HistoryEntries {
+    list: Vec<HistoryEntry>,
+    index: OnceLock<Index>,
+}
+
+/// Indices into the list, in ascending order.
+#[derive(Clone, Debug, Default)]
+struct Index {
+    all: BTreeMap<Incarnation, Vec<usize>>,
+    /// Only the views and membership state changes.
+    lifecycle: BTreeMap<Incarnation, Vec<usize>>,
+    phases: Vec<(Phase, usize)>,
+}
+
+impl HistoryEntries {
+    /// Returns the history entries of one incarnation, with their history indices.
+    pub(super) fn of(
+        &self,
+        incarnation: Incarnation,
+    ) -> impl Iterator<Item = (usize, &HistoryEntry)> {
+        self.at(self.index().all.get(&incarnation))
+    }
+
+    /// Returns the views and membership state changes of one incarnation, with their history
+    /// indices.
+    pub(super) fn lifecycle_of(
+        &self,
+        incarnation: Incarnation,
+    ) -> impl Iterator<Item = (usize, &HistoryEntry)> {
+        self.at(self.index().lifecycle.get(&incarnation))
+    }
+
+    /// Returns the history index at which `phase` first begins.
+    pub(super) fn phase(&self, phase: Phase) -> Option<usize> {
+        self.index().phases.iter().find(|(p, _)| *p == phase).map(|(_, i)| *i)
+    }
+
+    fn at<'a>(
+        &'a self,
+        positions: Option<&'a Vec<usize>>,
+    ) -> impl Iterator<Item = (usize, &'a HistoryEntry)> {
+        positions.into_iter().flatten().map(|i| (*i, &self.list[*i]))
+    }
+
+    fn index(&self) -> &Index {
+        self.index.get_or_init(|| {
+            let mut index = Index::default();
+            for (i, entry) in self.list.iter().enumerate() {
+                if let EventKind::Phase(phase) = entry.event {
+                    index.phases.push((phase, i));
+                }
+                let Some(incarnation) = entry.incarnation else { continue };
+                index.all.entry(incarnation).or_default().push(i);
+                if is_lifecycle(&entry.event) {
+                    index.lifecycle.entry(incarnation).or_default().push(i);
+                }
+            }
+            index
+        })
+    }
+}
+
+fn is_lifecycle(event: &EventKind) -> bool {
+    matches!(
+        event,
+        EventKind::View(_)
+            | EventKind::LeaveRequested
+            | EventKind::Left { .. }
+            | EventKind::Died { .. }
+            | EventKind::Trace(Trace::Membership { .. })
+    )
+}
+
+impl Deref for HistoryEntries {
+    type Target = Vec<HistoryEntry>;
+
+    fn deref(&self) -> &Vec<HistoryEntry> {
+        &self.list
+    }
+}
+
+impl DerefMut for HistoryEntries {
+    fn deref_mut(&mut self) -> &mut Vec<HistoryEntry> {
+        self.index.take();
+        &mut self.list
+    }
+}
+
+impl FromIterator<HistoryEntry> for HistoryEntries {
+    fn from_iter<I: IntoIterator<Item = HistoryEntry>>(entries: I) -> Self {
+        Self { list: entries.into_iter().collect(), index: OnceLock::new() }
+    }
+}
+
+impl<'a> IntoIterator for &'a HistoryEntries {
+    type Item = &'a HistoryEntry;
+    type IntoIter = std::slice::Iter<'a, HistoryEntry>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.list.iter()
+    }
+}
