@@ -4,6 +4,8 @@
 //! A busy sender fills its packets with such messages, and building and parsing each one separately
 //! dominates the per-message cost. The encoding is identical to that of an ordinary message list
 //! ([`crate::Frame`]). A packet is a run only if it has exactly this form.
+//!
+//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
 
 use crate::address_codec::{decode_addr, encode_addr};
 use crate::header::{NakAckHeader, class};

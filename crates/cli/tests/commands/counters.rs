@@ -212,7 +212,9 @@ fn per_member_values_are_readable_by_name() {
     }
     // `dump` returns the same values in one response.
     let dump = pair.probe(&["dump"]);
-    for entry in ["MFC", "EDGE", "CHANNEL", "DROPPED", "MFC.printCredits", "CHANNEL.printHeard"] {
+    for entry in
+        ["MFC", "EDGE", "CHANNEL", "DROPPED", "MFC.printCredits", "CHANNEL.printForeignTraffic"]
+    {
         assert!(dump[entry].is_string(), "{entry} is missing in {dump}");
     }
 }

@@ -1,4 +1,6 @@
 //! Packet I/O for UDP and the in-process transport, which sends each packet as one datagram.
+//!
+//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
 
 use super::frames::{FrameBuffer, Packet};
 use super::out::Out;

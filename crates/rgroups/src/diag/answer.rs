@@ -43,7 +43,7 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("UFC", "printCredits"),
     ("CHANNEL", "printBlocked"),
     ("CHANNEL", "printSuspects"),
-    ("CHANNEL", "printHeard"),
+    ("CHANNEL", "printForeignTraffic"),
 ];
 
 /// The state of a member at the time of a request.
@@ -281,7 +281,7 @@ impl Snapshot<'_> {
             Some((_, "printStability")) => self.stability(),
             Some((_, "printBlocked")) => self.blocked(),
             Some((_, "printSuspects")) => self.labels(&self.inspection.suspects),
-            Some((_, "printHeard")) => self.foreign_traffic(),
+            Some((_, "printForeignTraffic")) => self.foreign_traffic(),
             Some(("MFC", _)) => credits(&self.inspection.multicast_credits),
             Some(_) => credits(&self.inspection.unicast_credits),
             None => "no such operation; request `ops` for the list".to_owned(),
@@ -348,7 +348,7 @@ impl Snapshot<'_> {
         };
         let all = |list: &[ForeignTraffic]| list.iter().map(one).collect::<Vec<_>>().join(", ");
         format!(
-            "clusters_heard={}\nversions_heard={}\noutsiders_heard={}\ngarbage_heard={}",
+            "foreign_clusters={}\nforeign_versions={}\nnon_member_senders={}\nundecodable_input={}",
             all(&i.foreign_clusters),
             all(&i.foreign_versions),
             all(&i.non_member_senders),

@@ -250,7 +250,7 @@ pub(crate) fn primary_rules_differ(shared: &Shared, other: Address) {
 /// Logs that delivered messages from `of` were evicted before they became stable.
 pub(crate) fn unstable_evicted(shared: &Shared, of: Address) {
     log!(warn, shared, code = "RG0416";
-        "retransmission buffer full: evicted delivered messages from {} before all members \
+        "retransmission buffer full: evicted delivered messages that were sent by {} before all members \
          received them. If that member crashes now, this member cannot retransmit them",
         shared.label(of)
     );

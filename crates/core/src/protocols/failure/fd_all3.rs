@@ -5,6 +5,8 @@
 //! [`Cx::running_time`], which excludes pauses of this process, so a late local timer is not
 //! mistaken for a dead peer. Only the member that would be coordinator without the suspects reports
 //! them. The protocol never sends unicasts and never excludes a member itself.
+//!
+//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
 
 use super::report_suspects;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};

@@ -5,6 +5,8 @@
 //! the blocking members.
 //!
 //! The *heads* of a queue are its first regular and its first out-of-band message.
+//!
+//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
 
 use super::credits::Account;
 use super::grants::are_multicasts_held;

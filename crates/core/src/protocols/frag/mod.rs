@@ -10,6 +10,8 @@
 //! could never arrive. However, while a complete large message is unconsumed, the credit for the
 //! fragments behind it is withheld. A receiver therefore holds at most one large message plus
 //! `max_credits` per sender and class (multicast or unicast, regular or out-of-band).
+//!
+//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
 
 mod assemble;
 mod split;

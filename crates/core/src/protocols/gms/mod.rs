@@ -20,6 +20,8 @@
 //! - [`batches`], [`holding`]: incoming batches, and unicasts that arrive before their sender's
 //!   view.
 //! - [`payload`]: message encoding.
+//!
+//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
 
 mod batches;
 mod coordinator;

@@ -16,6 +16,8 @@
 //!
 //! MERGE3 never changes a view. It discards all reports at each check and each view change, so it
 //! keeps no outdated ones.
+//!
+//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
 
 mod lost_member_probe;
 #[cfg(test)]

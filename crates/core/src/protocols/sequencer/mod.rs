@@ -16,6 +16,8 @@
 //! Flow control works end to end: a forwarded message counts as consumed once the sequencer has
 //! multicast it, and the sequencer sends only as much as its slowest receiver has granted. At most
 //! one message is queued in flow control, so that the others can still be withdrawn (`forwarding`).
+//!
+//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
 
 mod delivering;
 mod forwarding;

@@ -17,6 +17,8 @@
 //!
 //! JGroups members act as providers and requesters in the same way, except that a JGroups requester
 //! overwrites its receive windows with the digest.
+//!
+//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
 
 mod applied;
 mod boundary;

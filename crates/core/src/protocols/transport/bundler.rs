@@ -84,7 +84,7 @@ struct OpenFrame {
     size: usize,
     /// Whether the frame has regular messages with a payload, and so may be sent after control
     /// traffic.
-    framed_payload_len: bool,
+    has_bulk_data: bool,
 }
 
 impl Bundler {
@@ -103,13 +103,13 @@ impl Bundler {
     ) -> Option<ClosedFrame> {
         let writer = FrameWriter::new(message.dest.as_ref(), src, cluster);
         let len = writer.listed_len(&message);
-        let framed_payload_len = !message.has(Flags::OOB) && message.length() > 0;
+        let has_bulk_data = !message.has(Flags::OOB) && message.length() > 0;
         if let Some(open) = self.open.get_mut(&target)
             && open.size + len <= self.max_size
             && open.content.len() < MAX_FRAME_MESSAGES
         {
             open.size += len;
-            open.framed_payload_len |= framed_payload_len;
+            open.has_bulk_data |= has_bulk_data;
             open.push(message);
             return None;
         }
@@ -119,9 +119,8 @@ impl Bundler {
         let expected = self.open.get(&target).map_or(1, |full| full.content.len());
         let mut messages = Vec::with_capacity(expected);
         messages.push(message);
-        let fresh =
-            OpenFrame { dest, content: Content::Messages(messages), size, framed_payload_len };
-        self.open.insert(target, fresh).map(|full| full.close(target))
+        let next = OpenFrame { dest, content: Content::Messages(messages), size, has_bulk_data };
+        self.open.insert(target, next).map(|full| full.close(target))
     }
 
     /// Adds a message run that has seqnos to the group's frames, with the same frame boundaries as
@@ -148,11 +147,11 @@ impl Bundler {
                     dest: None,
                     content: Content::Run(at(seqno), Vec::new()),
                     size,
-                    framed_payload_len: true,
+                    has_bulk_data: true,
                 }
             });
             open.size += len;
-            open.framed_payload_len = true;
+            open.has_bulk_data = true;
             open.push_numbered(&start, seqno, payload);
             seqno = seqno.wrapping_add(1);
         }
@@ -170,7 +169,7 @@ impl Bundler {
     pub(super) fn close_all(&mut self) -> Vec<ClosedFrame> {
         let mut all: Vec<(Target, OpenFrame)> =
             core::mem::take(&mut self.open).into_iter().collect();
-        all.sort_by_key(|(_, open)| open.framed_payload_len);
+        all.sort_by_key(|(_, open)| open.has_bulk_data);
         all.into_iter().map(|(target, open)| open.close(target)).collect()
     }
 }
@@ -183,9 +182,9 @@ impl OpenFrame {
     /// Appends the message with this `seqno` from the run that begins with `start`.
     fn push_numbered(&mut self, start: &RunStart, seqno: i64, payload: Bytes) {
         match &mut self.content {
-            Content::Run(begun, payloads)
-                if (begun.prot, begun.wrapped) == (start.prot, start.wrapped)
-                    && seqno.wrapping_sub(begun.first) == payloads.len() as i64 =>
+            Content::Run(open_run, payloads)
+                if (open_run.prot, open_run.wrapped) == (start.prot, start.wrapped)
+                    && seqno.wrapping_sub(open_run.first) == payloads.len() as i64 =>
             {
                 payloads.push(payload);
             }

@@ -5,6 +5,10 @@
 //! member, and bundles the rest into frames. For incoming messages, it drops those that are not for
 //! this member and groups the rest into batches.
 //!
+//! Consecutive multicasts that differ only in payload and sequence number travel as one
+//! [`MessageRun`] ("run"), which avoids per-message work. A [`Batch`](crate::Batch) holds arbitrary
+//! messages of one sender.
+//!
 //! It never retransmits and never blocks. Messages that cannot be sent are dropped and counted, and
 //! the reliable protocols above retransmit them.
 
@@ -44,7 +48,7 @@ const LEAVE_GRACE: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct Transport {
     config: TransportConfig,
-    running: bool,
+    started: bool,
     bundler: Bundler,
     /// Unicasts that wait for the physical address of their destination.
     unresolved: UnresolvedQueues,
@@ -89,7 +93,7 @@ impl Transport {
         Self {
             bundler: Bundler::new(config.max_size()),
             config,
-            running: false,
+            started: false,
             unresolved: UnresolvedQueues::default(),
             view: None,
             departed: BTreeMap::new(),
@@ -156,7 +160,7 @@ impl Transport {
             return None;
         }
         let mut complete = m.wire.clone();
-        complete.headers.put(ProtId::TP, own_header(cx));
+        complete.headers.put(ProtId::TP, transport_header(cx));
         let mut size = crate::wire::Counter::default();
         crate::wire::Encode::encode(&complete, &mut size);
         let size = size.0 + PACKET_START;
@@ -166,7 +170,7 @@ impl Transport {
 }
 
 /// Returns the header that the transport adds to every outgoing message.
-fn own_header(cx: &Cx<'_>) -> Header {
+fn transport_header(cx: &Cx<'_>) -> Header {
     Header::Tp(TpHeader { cluster: Some(cx.group().cluster.clone()), rtt: Rtt::None })
 }
 
@@ -188,15 +192,15 @@ impl Protocol for Transport {
     }
 
     fn start(&mut self, _cx: &mut Cx<'_>) {
-        self.running = true;
+        self.started = true;
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
-        if !self.running {
+        if !self.started {
             return;
         }
         self.flush(cx);
-        self.running = false;
+        self.started = false;
         self.unresolved = UnresolvedQueues::default();
         self.departed.clear();
         self.view = None;
@@ -204,7 +208,7 @@ impl Protocol for Transport {
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
-        if !self.running {
+        if !self.started {
             cx.discard(msg, SendRefusal::Closed);
             return Flow::Stop;
         }
@@ -220,7 +224,7 @@ impl Protocol for Transport {
             cx.resolve(token, Ok(()));
         }
         if Self::loop_back(msg, cx) {
-            msg.headers.put(ProtId::TP, own_header(cx));
+            msg.headers.put(ProtId::TP, transport_header(cx));
             self.route(core::mem::take(msg), cx);
         }
         Flow::Stop
@@ -229,7 +233,7 @@ impl Protocol for Transport {
     fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
         let fits = |limit| run.longest() < limit / 2;
         let numbered = run.numbers.is_some();
-        if !self.running || !numbered || !self.config.packet_limit().is_none_or(fits) {
+        if !self.started || !numbered || !self.config.packet_limit().is_none_or(fits) {
             return RunFlow::Split;
         }
         let none = MessageRun::sent(run.src, Vec::new());
@@ -244,7 +248,7 @@ impl Protocol for Transport {
             (Dir::Down, Event::Membership(MembershipEvent::View(v))) => self.install_view(v, cx),
             (Dir::Down, Event::Discovery(DiscoveryEvent::AddressLearned(m))) => {
                 if let Some(at) = self.address_of(*m, cx) {
-                    self.release(*m, at, cx);
+                    self.send_resolved(*m, at, cx);
                 }
             }
             _ => {}
@@ -272,7 +276,7 @@ impl Protocol for Transport {
     }
 
     fn on_net(&mut self, ev: NetEvent, cx: &mut Cx<'_>) {
-        if !self.running {
+        if !self.started {
             return;
         }
         match ev {

@@ -62,26 +62,26 @@ impl Transport {
             let now = cx.now;
             cx.foreign_traffic().version(frame.version, now, from);
         }
-        let mut sorted = FrameBatches::default();
+        let mut batches = FrameBatches::default();
         match frame.body {
             FrameBody::Single(mut m) => {
-                if let Some(src) = self.admit(&mut m, None, from, cx) {
-                    sorted.add(src, m);
+                if let Some(src) = self.validate(&mut m, None, from, cx) {
+                    batches.add(src, m);
                 }
             }
             FrameBody::List { cluster, messages, .. } => {
                 let cluster = cluster.unwrap_or_default();
                 let foreign = (cluster != cx.group().cluster).then_some(cluster);
-                sorted.remaining = messages.len();
+                batches.remaining = messages.len();
                 for mut m in messages {
-                    if let Some(src) = self.admit(&mut m, foreign.as_ref(), from, cx) {
-                        sorted.add(src, m);
+                    if let Some(src) = self.validate(&mut m, foreign.as_ref(), from, cx) {
+                        batches.add(src, m);
                     }
-                    sorted.remaining -= 1;
+                    batches.remaining -= 1;
                 }
             }
         }
-        for batch in sorted.oob.into_iter().chain(sorted.regular) {
+        for batch in batches.oob.into_iter().chain(batches.regular) {
             self.counters.received += batch.len() as u64;
             cx.deliver_up(batch);
         }
@@ -116,7 +116,7 @@ impl Transport {
     /// `foreign` is the cluster name of the frame that contained the message, if it differs from
     /// the local one. The message is then rejected, unless it is dispatched in its own batch (OOB
     /// with DONT_BUNDLE). For such a message, only the cluster name in its own header is checked.
-    fn admit(
+    fn validate(
         &mut self,
         m: &mut wire::Message,
         foreign: Option<&Bytes>,
@@ -124,7 +124,7 @@ impl Transport {
         cx: &mut Cx<'_>,
     ) -> Option<Uuid> {
         let src = m.src.as_ref().and_then(Address::uuid);
-        let verdict = match src {
+        let sender = match src {
             _ if !is_local_destination(m.dest.as_ref(), cx) => Err(DropReason::NotForUs),
             _ if foreign.is_some() && !needs_own_batch(m) => Err(DropReason::WrongCluster),
             _ if names_other_cluster(m, cx) => Err(DropReason::WrongCluster),
@@ -135,7 +135,7 @@ impl Transport {
             Some(s) if s == cx.local() => Err(DropReason::BadSender),
             Some(s) => Ok(s),
         };
-        let src = match verdict {
+        let src = match sender {
             Ok(src) => src,
             Err(why) => {
                 if why == DropReason::WrongCluster {
@@ -152,7 +152,7 @@ impl Transport {
         // alive.
         match m.headers.remove(ProtId::TP) {
             Some(Header::Tp(TpHeader { rtt: Rtt::Request(index), .. })) => {
-                self.answer_probe(src, m, index, cx);
+                self.respond_to_probe(src, m, index, cx);
                 None
             }
             Some(Header::Tp(TpHeader { rtt: Rtt::Response(_), .. })) => None,
@@ -175,15 +175,15 @@ impl Transport {
         cx: &mut Cx<'_>,
     ) {
         let Some(from) = from else { return };
-        let resent = m.headers.iter().any(|(_, h)| matches!(h, Header::NakAck(_)));
-        if !resent && self.address_of(src, cx).is_none() {
+        let may_be_relayed = m.headers.iter().any(|(_, h)| matches!(h, Header::NakAck(_)));
+        if !may_be_relayed && self.address_of(src, cx).is_none() {
             cx.learn(src, None, Some(from));
-            self.release(src, from, cx);
+            self.send_resolved(src, from, cx);
         }
     }
 
     /// Responds to a round-trip probe. Probes never reach other protocols.
-    fn answer_probe(&mut self, to: Uuid, probe: &wire::Message, index: i32, cx: &mut Cx<'_>) {
+    fn respond_to_probe(&mut self, to: Uuid, probe: &wire::Message, index: i32, cx: &mut Cx<'_>) {
         let rtt = Rtt::Response(index);
         let header = Header::Tp(TpHeader { cluster: Some(cx.group().cluster.clone()), rtt });
         let answer = wire::Message {

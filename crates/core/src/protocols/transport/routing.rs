@@ -62,7 +62,7 @@ impl Transport {
             Destination::Physical(at) => self.bundle(Target::Physical(at), m, cx),
             Destination::Member(to) => match self.address_of(to, cx) {
                 Some(at) => {
-                    self.release(to, at, cx);
+                    self.send_resolved(to, at, cx);
                     self.bundle(Target::Member(to, at), m, cx);
                 }
                 None => self.wait_for_address(to, m, cx),
@@ -116,7 +116,7 @@ impl Transport {
     }
 
     /// Sends the messages that waited for the address of `m`.
-    pub(super) fn release(&mut self, m: Uuid, at: SocketAddr, cx: &mut Cx<'_>) {
+    pub(super) fn send_resolved(&mut self, m: Uuid, at: SocketAddr, cx: &mut Cx<'_>) {
         if self.unresolved.is_empty() {
             return;
         }
@@ -134,7 +134,7 @@ impl Transport {
         }
         for m in self.unresolved.members() {
             if let Some(at) = self.address_of(m, cx) {
-                self.release(m, at, cx);
+                self.send_resolved(m, at, cx);
             } else if self.unresolved.start_lookup_if_due(m, cx.now) {
                 cx.raise(Dir::Up, DiscoveryEvent::AddressNeeded(m));
             }

@@ -181,7 +181,7 @@ impl Caller {
         if let CallAnswer::Done(Reply::Value(value)) = &answer
             && let Err(why) = value.check()
         {
-            return self.fail(format!("failed to encode the result: it is {why}"), cx);
+            return self.fail(format!("failed to encode the result: {why}"), cx);
         }
         let (kind, body) = forms::write_response(&answer, payload_format);
         let mut flags = flags - Flags::RSVP - Flags::RSVP_NB - Flags::SERIALIZED;

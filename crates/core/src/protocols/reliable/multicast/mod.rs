@@ -10,6 +10,8 @@
 //! others. A message gets its sequence number on its way down through this layer, so no layer below
 //! may refuse it. Multicasts from senders without a window are dropped and counted. Multicasts that
 //! arrive before the join is complete are queued, up to a limit.
+//!
+//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
 
 mod acks;
 mod announce;
