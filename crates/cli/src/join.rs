@@ -15,7 +15,7 @@ pub(crate) fn config(
 ) -> Result<Config, Failure> {
     let loader = loader(stack)?;
     let Some(file) = &stack.config else {
-        return loader.apply(preset(transport, hosts)?).map_err(|e| Failure::config_error(&e));
+        return loader.apply(preset(transport, hosts)).map_err(|e| Failure::config_error(&e));
     };
     if file.ends_with(".xml") && !Path::new(file).exists() {
         let name = output::escaped(file);
@@ -51,23 +51,15 @@ pub(crate) fn loader(stack: &StackArgs) -> Result<ConfigLoader, Failure> {
     Ok(loader)
 }
 
-fn preset(transport: Transport, hosts: &[Endpoint]) -> Result<Config, Failure> {
+fn preset(transport: Transport, hosts: &[Endpoint]) -> Config {
     match transport {
-        Transport::Udp => Ok(Config::udp()),
-        // Without `--hosts`, assume that all members are on this machine. `-D` or the environment
-        // can override the bind address.
+        Transport::Udp => Config::udp(),
+        // Without `--hosts`, assume that all members are on this machine.
         Transport::Tcp if hosts.is_empty() => {
-            let here = SocketAddr::from(([127, 0, 0, 1], 7800));
-            let config = Config::tcp([here.into()]);
-            match std::env::var_os("RGROUPS_BIND_ADDR") {
-                Some(_) => Ok(config),
-                None => config
-                    .set("TCP", "bind_addr", "127.0.0.1")
-                    .map_err(|e| Failure::config_error(&e)),
-            }
+            Config::tcp([SocketAddr::from(([127, 0, 0, 1], 7800)).into()])
         }
-        Transport::Tcp => Ok(Config::tcp(hosts.iter().cloned())),
-        Transport::Inproc => Ok(Config::in_process()),
+        Transport::Tcp => Config::tcp(hosts.iter().cloned()),
+        Transport::Inproc => Config::in_process(),
     }
 }
 

@@ -69,8 +69,8 @@ pub use config::{Config, ConfigLoader, Setting, StackFile, presets};
 pub use driver::state::{State, StatePart, StateReader, StateResponder, StateWriter};
 pub use driver::{Event, Step};
 pub use net::bind::{
-    BIND_VARIABLE, BindChoice, BindOrigin, DEFAULT_BIND_RULE, IpVersion, NetInterface,
-    NoBindAddress, choose_bind_addr, interfaces,
+    BIND_VARIABLE, BindChoice, BindOrigin, IpVersion, NetInterface, NoBindAddress,
+    choose_bind_addr, interfaces,
 };
 /// Runs a future to completion on the current thread, for programs without an async runtime.
 #[doc(no_inline)]

@@ -21,7 +21,7 @@ pub(crate) use up::{UpAction, UpArgs, UpCtlArgs, UpMemberArgs};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use rgroups::Endpoint;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -401,7 +401,7 @@ pub(crate) struct ProbeArgs {
     #[arg(value_name = "KEY[=VALUE]")]
     pub(crate) keys: Vec<String>,
     /// Multicast group to query, or a host to query over TCP; may be repeated (default:
-    /// 224.0.75.75).
+    /// 224.0.75.75 and ff0e::75:75).
     #[arg(long, value_name = "HOST", value_parser = stack::ip)]
     pub(crate) addr: Vec<IpAddr>,
     /// Diagnostics port; over TCP, the first port of the range.
@@ -415,8 +415,8 @@ pub(crate) struct ProbeArgs {
     #[arg(long)]
     pub(crate) tcp: bool,
     /// Send only on the interface with this address (default: all interfaces).
-    #[arg(long, value_name = "HOST", value_parser = stack::ipv4)]
-    pub(crate) bind: Option<Ipv4Addr>,
+    #[arg(long, value_name = "HOST", value_parser = stack::ip)]
+    pub(crate) bind: Option<IpAddr>,
     /// Passcode required by the members.
     #[arg(long, env = "RGROUPS_PASSCODE", hide_env_values = true)]
     pub(crate) passcode: Option<String>,

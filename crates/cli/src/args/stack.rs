@@ -3,7 +3,7 @@
 use super::{Cli, Command, LockAction, StateAction};
 use clap::{Args, Subcommand, ValueEnum};
 use rgroups::Endpoint;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, ToSocketAddrs};
 
 /// The protocol stack and its overrides.
 #[derive(Clone, Debug, Default, Args)]
@@ -29,25 +29,14 @@ pub(super) fn host(text: &str) -> Result<Endpoint, String> {
     text.parse().map_err(|why| format!("{why}; expected HOST:PORT, such as node1:7800"))
 }
 
-/// Parses an IP address, or resolves a host name to its first IPv4 address.
+/// Parses an IP address, or resolves a host name to its first IPv4 address, or else IPv6 address.
 pub(super) fn ip(text: &str) -> Result<IpAddr, String> {
     text.parse().or_else(|_| {
-        let mut found = (text, 0)
+        let found = (text, 0)
             .to_socket_addrs()
             .map_err(|e| format!("cannot resolve the host name: {e}"))?;
-        found
-            .find(SocketAddr::is_ipv4)
-            .map(|at| at.ip())
-            .ok_or("the host has no IPv4 address".into())
+        found.map(|at| at.ip()).min_by_key(IpAddr::is_ipv6).ok_or("the host has no address".into())
     })
-}
-
-/// Like [`ip`], for IPv4 only.
-pub(super) fn ipv4(text: &str) -> Result<Ipv4Addr, String> {
-    match ip(text)? {
-        IpAddr::V4(ip) => Ok(ip),
-        IpAddr::V6(_) => Err("expected an IPv4 address".into()),
-    }
 }
 
 impl Cli {

@@ -68,6 +68,7 @@ impl Requester {
 /// A member that responded to discovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Peer {
+    pub(crate) uuid: Uuid,
     pub(crate) name: String,
     pub(crate) physical: Option<SocketAddr>,
     pub(crate) coordinator: bool,
@@ -175,6 +176,7 @@ impl ObservedTraffic {
         for d in list {
             let Some(uuid) = d.sender.as_ref().and_then(Address::uuid) else { continue };
             let peer = Peer {
+                uuid,
                 name: d.name.unwrap_or_else(|| uuid.to_string()),
                 physical: d.physical.and_then(|p| p.socket_addr()),
                 coordinator: d.coordinator,

@@ -3,7 +3,7 @@
 use super::finding::{Finding, Kind};
 use super::settings::{Settings, Transport};
 use crate::output::escaped;
-use rgroups::{BindChoice, Config, Diagnose, NetInterface, interfaces};
+use rgroups::{BindChoice, BindOrigin, Config, Diagnose, NetInterface, interfaces};
 use socket2::{Domain, Socket, Type};
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
@@ -39,7 +39,7 @@ pub(crate) fn bind(
         }
     }
     findings.extend(advertised(settings, t));
-    findings.extend(check_unused_interfaces(&choice));
+    findings.extend(check_loopback_bind(&choice).or_else(|| check_unused_interfaces(&choice)));
     findings.extend(interface(&choice, t));
     (findings, Some(choice))
 }
@@ -53,12 +53,38 @@ fn advertised(settings: &Settings, t: Transport) -> Option<Finding> {
     Some(Finding::new(Kind::Note, "advertise", text))
 }
 
-/// Warns about other interfaces that are up but would not be used.
+/// Warns about a loopback bind address on a host that other hosts could reach.
+fn check_loopback_bind(choice: &BindChoice) -> Option<Finding> {
+    if !choice.ip.is_loopback() {
+        return None;
+    }
+    let mut usable = interfaces();
+    usable.retain(|i| !i.ip.is_loopback() && !i.is_container_bridge());
+    let name = &usable.first()?.name;
+    let list: Vec<String> = usable.iter().map(|i| format!("{} {}", i.name, i.ip)).collect();
+    let text = format!(
+        "{} is a loopback address, which members on other hosts cannot reach; this host has: {}",
+        choice.ip,
+        list.join(", ")
+    );
+    let remedy = match choice.origin {
+        BindOrigin::Default => {
+            "list the other hosts in --hosts or TCPPING.initial_hosts".to_owned()
+        }
+        BindOrigin::Attribute | BindOrigin::Variable => {
+            format!("to bind to {name}: -D jgroups.bind_addr=match-interface:{name}")
+        }
+    };
+    Some(Finding::new(Kind::Warn, "bind", text).remedy(remedy))
+}
+
+/// Warns about other interfaces that are up but would not be used, except container bridges.
 fn check_unused_interfaces(choice: &BindChoice) -> Option<Finding> {
     let mut names: Vec<String> = interfaces()
         .into_iter()
         .filter(|i: &NetInterface| i.ip != choice.ip && i.ip.is_ipv4() == choice.ip.is_ipv4())
         .filter(|i| Some(&i.name) != choice.interface.as_ref() && !i.ip.is_loopback())
+        .filter(|i| !i.is_container_bridge())
         .map(|i| i.name)
         .collect();
     names.dedup();
@@ -107,23 +133,10 @@ fn read(interface: &str, file: &str) -> Option<String> {
     Some(text.trim().to_owned())
 }
 
-/// Reports the MTU and the number of IP fragments per bundle.
-pub(crate) fn mtu(settings: &Settings, t: Transport, choice: &BindChoice) -> Option<Finding> {
-    let mtu: usize = read(choice.interface.as_ref()?, "mtu")?.parse().ok()?;
-    let bundle: usize = settings
-        .value(t.name(), "max_size")
-        .or_else(|| settings.value(t.name(), "bundler.max_size"))?;
-    let headers = if choice.ip.is_ipv4() { 20 } else { 48 };
-    let per_fragment = mtu.saturating_sub(headers).max(8) / 8 * 8;
-    let fragments = (bundle + 8).div_ceil(per_fragment);
-    if t == Transport::Tcp || fragments <= 1 {
-        return Some(Finding::new(Kind::Ok, "mtu", format!("{mtu}")));
-    }
-    let text = format!(
-        "{mtu}; packets of up to {bundle} bytes need {fragments} IP fragments: fine on a LAN, \
-         harmful on a lossy network"
-    );
-    Some(Finding::new(Kind::Ok, "mtu", text))
+/// Reports the MTU of the selected interface.
+pub(crate) fn mtu(choice: &BindChoice) -> Option<Finding> {
+    let interface = choice.interface.clone().unwrap_or_else(|| choice.ip.to_string());
+    Some(Finding::new(Kind::Ok, "mtu", format!("{} bytes on {interface}", choice.mtu()?)))
 }
 
 /// Compares the configured socket buffer sizes with those that the kernel grants.

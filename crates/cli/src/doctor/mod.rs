@@ -7,6 +7,7 @@ mod finding;
 mod host;
 mod machine;
 mod multicast;
+mod path_mtu;
 mod settings;
 
 use crate::args::DoctorArgs;
@@ -70,7 +71,7 @@ fn check_network(
     let (bind, choice) = host::bind(config, settings, t);
     findings.extend(bind);
     let Some(choice) = choice else { return };
-    findings.extend(host::mtu(settings, t, &choice));
+    findings.extend(host::mtu(&choice));
     findings.extend(host::buffers(settings, t, choice.ip));
     let (ports, taken) = host::ports(settings, t, choice.ip);
     findings.extend(ports);
@@ -111,6 +112,9 @@ fn check_multicast_discovery(
         Ok(observed) => {
             let listened = format!("listened to {group} for {:?}", a.listen);
             report_observed(&observed, &listened, a.cluster.as_deref(), findings);
+            if let Some(cluster) = &a.cluster {
+                findings.extend(path_mtu::check(choice, cluster, observed.peers.values()));
+            }
         }
         Err(e) => {
             let text = format!("cannot listen to multicast group {group}: {e}");
@@ -129,6 +133,8 @@ fn check_tcp_discovery(
     findings: &mut Findings,
 ) {
     let mut addresses = settings.initial_hosts();
+    // Members ignore the addresses of a name that have the other IP version.
+    addresses.retain(|at| at.is_ipv4() == choice.ip.is_ipv4());
     addresses.extend(taken.iter().filter(|t| !addresses.contains(t)).copied().collect::<Vec<_>>());
     if addresses.is_empty() && settings.mping_group(choice.ip).is_some() {
         let text = "MPING discovers members by multicast; start a member to see which it finds";

@@ -10,11 +10,14 @@ use query::Query;
 use response::Response;
 use serde_json::json;
 use sha1::{Digest, Sha1};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The default multicast group of JGroups' diagnostics handlers.
-const GROUP: IpAddr = IpAddr::V4(Ipv4Addr::new(224, 0, 75, 75));
+/// The default multicast groups of JGroups' diagnostics handlers.
+const GROUPS: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(224, 0, 75, 75)),
+    IpAddr::V6(Ipv6Addr::new(0xff0e, 0, 0, 0, 0, 0, 0x75, 0x75)),
+];
 
 /// Runs the command.
 pub(crate) fn run(a: &ProbeArgs, json: bool) -> Result<u8, Failure> {
@@ -28,11 +31,11 @@ pub(crate) fn run(a: &ProbeArgs, json: bool) -> Result<u8, Failure> {
     let tcp = a.tcp || !a.addr.is_empty() && !a.addr.iter().any(groups);
     let with_port = |ip: &IpAddr| SocketAddr::new(*ip, a.port);
     let responses = if tcp {
-        let local = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        let hosts = if a.addr.is_empty() { vec![local] } else { a.addr.clone() };
+        let local = vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+        let hosts = if a.addr.is_empty() { local } else { a.addr.clone() };
         query.over_tcp(hosts.iter().map(with_port).collect())
     } else {
-        let groups = if a.addr.is_empty() { vec![GROUP] } else { a.addr.clone() };
+        let groups = if a.addr.is_empty() { GROUPS.to_vec() } else { a.addr.clone() };
         let groups: Vec<SocketAddr> = groups.iter().map(with_port).collect();
         query.over_udp(&groups, a.bind)?
     };

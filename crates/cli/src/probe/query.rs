@@ -4,7 +4,7 @@ use super::response::Response;
 use crate::failure::Failure;
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 const MAX_RESPONSE: usize = 4 << 20;
 /// Maximum number of hosts to query when following the addresses that members report.
 const MAX_HOSTS: usize = 256;
+/// TTL or hop limit of multicast requests.
+const HOP_LIMIT: u32 = 32;
 
 /// A diagnostics request and its limits.
 #[derive(Clone, Debug)]
@@ -29,18 +31,22 @@ impl Query {
     pub(crate) fn over_udp(
         &self,
         groups: &[SocketAddr],
-        bind: Option<Ipv4Addr>,
+        bind: Option<IpAddr>,
     ) -> Result<Vec<Response>, Failure> {
-        let interfaces = match bind {
-            Some(ip) => vec![ip],
-            None => interfaces(),
+        let interfaces = rgroups::interfaces();
+        let sources: BTreeSet<IpAddr> = match bind {
+            Some(ip) => [ip].into(),
+            None => interfaces.iter().map(|i| i.ip).collect(),
         };
         let (tx, rx) = channel();
-        let mut last_error =
-            Failure::run("cannot send the probe: no interface has an IPv4 address");
+        let mut last_error = Failure::run(
+            "cannot send the probe: no local address has the IP version of the destination",
+        );
         let mut sent = 0;
-        for (ip, group) in interfaces.iter().flat_map(|i| groups.iter().map(move |g| (i, g))) {
-            match self.send(*ip, *group) {
+        let pairs = sources.iter().flat_map(|ip| groups.iter().map(move |group| (ip, group)));
+        for (ip, group) in pairs.filter(|(ip, group)| ip.is_ipv4() == group.is_ipv4()) {
+            let index = interfaces.iter().find(|i| i.ip == *ip).map_or(0, |i| i.index);
+            match self.send(*ip, index, *group) {
                 Ok(socket) => {
                     sent += 1;
                     let (tx, timeout) = (tx.clone(), self.timeout);
@@ -61,12 +67,21 @@ impl Query {
         }
     }
 
-    fn send(&self, from: Ipv4Addr, to: SocketAddr) -> std::io::Result<UdpSocket> {
+    /// Sends the request from the address `from` of the interface with this `index`.
+    fn send(&self, from: IpAddr, index: u32, to: SocketAddr) -> std::io::Result<UdpSocket> {
         let socket = UdpSocket::bind((from, 0))?;
         if to.ip().is_multicast() {
             let s = socket2::SockRef::from(&socket);
-            s.set_multicast_if_v4(&from)?;
-            s.set_multicast_ttl_v4(32)?;
+            match from {
+                IpAddr::V4(from) => {
+                    s.set_multicast_if_v4(&from)?;
+                    s.set_multicast_ttl_v4(HOP_LIMIT)?;
+                }
+                IpAddr::V6(_) => {
+                    s.set_multicast_if_v6(index)?;
+                    s.set_multicast_hops_v6(HOP_LIMIT)?;
+                }
+            }
         }
         socket.send_to(&self.request, to)?;
         Ok(socket)
@@ -153,19 +168,5 @@ fn distinct(responses: impl Iterator<Item = Response>) -> Vec<Response> {
         }
     }
     all.sort_by(|a, b| a.identity().cmp(&b.identity()));
-    all
-}
-
-fn interfaces() -> Vec<Ipv4Addr> {
-    let all = if_addrs::get_if_addrs().unwrap_or_default();
-    let mut all: Vec<Ipv4Addr> = all
-        .iter()
-        .filter_map(|i| match i.ip() {
-            IpAddr::V4(ip) => Some(ip),
-            IpAddr::V6(_) => None,
-        })
-        .collect();
-    all.sort_unstable();
-    all.dedup();
     all
 }

@@ -19,7 +19,8 @@ impl Response {
         let first = self.text.lines().next().unwrap_or_default();
         let name = first.split_once(" [ip=").or_else(|| first.split_once(" (ip="));
         let (name, rest) = name.unwrap_or((first, ""));
-        (name, rest.split([',', ')', ']']).next().unwrap_or_default())
+        // An IPv6 address contains brackets, so only a final bracket ends the header.
+        (name, rest.split([',', ')']).next().unwrap_or_default().trim_end_matches(']'))
     }
 
     /// Returns the `key=value` entries after the first line, in order.
@@ -32,11 +33,12 @@ impl Response {
     /// Returns the physical addresses listed in the `member-addrs` entry.
     pub(crate) fn member_addresses(&self) -> Vec<SocketAddr> {
         let list = self.entries().find(|(key, _)| *key == "member-addrs").map_or("", |(_, v)| v);
-        let list = list.trim_matches(['[', ']']);
         let one = |a: &str| {
-            // Java prints `hostname/address` if it knows the host name.
-            let a = a.trim();
-            a.rsplit_once('/').map_or(a, |(_, a)| a).parse().ok()
+            // Java prints `hostname/address` if it knows the host name. The list and each IPv6
+            // address may be in brackets, and an IPv6 address may have a zone.
+            let (host, port) = a.rsplit('/').next()?.trim().rsplit_once(':')?;
+            let ip = host.trim_matches(['[', ']']).split('%').next()?.parse().ok()?;
+            Some(SocketAddr::new(ip, port.trim_end_matches(']').parse().ok()?))
         };
         list.split(',').filter_map(one).collect()
     }
@@ -77,6 +79,17 @@ mod tests {
         assert_eq!(a.identity(), ("A", "127.0.0.1:7800"));
         assert_eq!(a.json()["cluster"], "demo");
         assert_eq!(a.json()["entries"]["view"], "[A|0] (1) [A]");
+    }
+
+    #[test]
+    fn ipv6_addresses_parse_with_and_without_brackets() {
+        let a = response(
+            "A [ip=[fd00::1]:7800, 2 mbr(s), cluster=demo, version=5.5.6]\n\
+             member-addrs=[fd00::1]:7800,fd00:0:0:0:0:0:0:2%eth0:7801\r\n",
+        );
+        assert_eq!(a.identity(), ("A", "[fd00::1]:7800"));
+        let addresses: Vec<String> = a.member_addresses().iter().map(ToString::to_string).collect();
+        assert_eq!(addresses, ["[fd00::1]:7800", "[fd00::2]:7801"]);
     }
 
     #[test]

@@ -101,6 +101,9 @@ fn responding_members_are_listed_with_their_role() {
     assert!(seen[0].starts_with("evil\\u{1b}"), "{seen:?}");
     assert!(texts(&ended, "ok", "discovery")[0].contains("1 member(s) of \"demo\" responded"));
     assert!(texts(&ended, "seen", "clusters")[0].starts_with("cluster \"demo\": "));
+    if cfg!(target_os = "linux") {
+        assert!(texts(&ended, "ok", "path-mtu")[0].ends_with("bytes arrive"), "{ended:?}");
+    }
     assert_eq!(ended.code, Some(0));
 }
 
@@ -382,4 +385,60 @@ fn tcp_without_initial_hosts_is_a_warning() {
     assert!(texts(&ended, "warn", "discovery")[0].contains("no discovery addresses"), "{ended:?}");
     assert!(texts(&ended, "ok", "ports")[0].contains("is free"), "{ended:?}");
     assert_eq!(ended.code, Some(0));
+}
+
+#[test]
+fn default_bind_address_follows_the_routes() {
+    let setup = format!(
+        "{INTERFACE}; add docker0 172.17.0.1; add card1 100.64.0.1; ip link set card1 mtu 1400; \
+         ip route add default via 100.64.0.254; sleep 1"
+    );
+    let Some(ended) = in_namespace(&setup, &["--listen", "100ms"]) else { return };
+    assert!(texts(&ended, "ok", "bind")[0].starts_with("card1 100.64.0.1 (default"), "{ended:?}");
+    assert_eq!(texts(&ended, "ok", "mtu"), ["1400 bytes on card1"]);
+
+    let args = ["--transport", "tcp", "-DTCPPING.initial_hosts=10.7.7.2[7800]"];
+    let Some(ended) = in_namespace(&setup, &args) else { return };
+    assert_eq!(texts(&ended, "ok", "bind"), ["card0 10.7.7.1 (default: route to 10.7.7.2)"]);
+
+    let Some(ended) = in_namespace(&setup, &["--transport", "tcp"]) else { return };
+    assert!(texts(&ended, "ok", "bind")[0].starts_with("lo 127.0.0.1 (default"), "{ended:?}");
+    assert!(remedy(&ended, "warn", "bind").contains("--hosts"), "{ended:?}");
+}
+
+/// Returns a script that leaves `card0` with an IPv6 address only.
+fn ipv6_only() -> String {
+    format!(
+        "{INTERFACE}; ip -4 addr flush dev card0; ip addr add fd00::1/64 dev card0 nodad; sleep 1"
+    )
+}
+
+#[test]
+fn ipv6_only_host_uses_its_ipv6_address() {
+    let Some(ended) = in_namespace(&ipv6_only(), &["--listen", "100ms"]) else { return };
+    assert!(texts(&ended, "ok", "bind")[0].starts_with("card0 fd00::1 (default"), "{ended:?}");
+    assert!(texts(&ended, "ok", "multicast")[0].contains("ff0e::8:8:8"), "{ended:?}");
+    assert_eq!(ended.code, Some(0));
+}
+
+#[test]
+fn loopback_bind_address_is_a_warning() {
+    let args = ["-DUDP.bind_addr=127.0.0.1", "--listen", "100ms"];
+    let Some(ended) = in_namespace(&ipv6_only(), &args) else { return };
+    let found = texts(&ended, "warn", "bind");
+    assert!(found[0].contains("loopback") && found[0].contains("card0 fd00::1"), "{found:?}");
+}
+
+#[test]
+fn probe_finds_a_member_on_an_ipv6_only_host() {
+    // The script's first argument is the binary. It ends with the probe and never runs `doctor`.
+    let script = format!(
+        "{}; timeout 30 \"$1\" view demo --follow -n A -DUDP.diag.enabled=true >/dev/null 2>&1 & \
+         for i in $(seq 20); do \"$1\" --json probe | grep physical && break; done; \
+         echo '{{}}'; kill $!; exit",
+        ipv6_only()
+    );
+    let Some(ended) = in_namespace(&script, &[]) else { return };
+    let physical = ended.objects()[0]["physical"].to_string();
+    assert!(physical.starts_with("\"[fd00::1]:"), "{ended:?}");
 }

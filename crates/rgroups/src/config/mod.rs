@@ -30,7 +30,7 @@ pub use load::ConfigLoader;
 pub use presets::presets;
 pub use write::StackFile;
 
-use crate::net::bind::{BindChoice, IpVersion, choose_bind_addr};
+use crate::net::bind::{BindChoice, IpVersion, Peers, choose_for_peers};
 use crate::net::mping::MpingPlan;
 use crate::net::tcp::ListenPlan;
 use crate::net::udp::UdpPlan;
@@ -94,6 +94,9 @@ impl Config {
     ///
     /// Members discover each other by contacting `initial_hosts`; one responding host is enough.
     /// The stack corresponds to JGroups' `tcp.xml` and interoperates with it.
+    ///
+    /// By default, the member binds to the local address that routes to `initial_hosts`, which is
+    /// loopback if they are all loopback addresses.
     #[must_use]
     pub fn tcp(initial_hosts: impl IntoIterator<Item = Endpoint>) -> Self {
         Self::from_plan(StackPlan::tcp(initial_hosts))
@@ -406,7 +409,14 @@ impl Config {
     /// Evaluates the `requested` bind rules, or the default ones, to select a local address.
     fn choose(&self, requested: Option<&BindAddr>) -> Result<BindChoice, ConnectError> {
         let version = self.other_addresses().first().map(|(_, ip)| IpVersion::of(*ip));
-        choose_bind_addr(requested.map(BindAddr::as_str), version).map_err(|e| {
+        let hosts = self.plan.config::<TcpPingConfig>().map_or(&[][..], |c| &c.initial_hosts);
+        let has_other_discovery = self.plan.protocols.iter().any(|p| {
+            p.get::<PingConfig>().is_some()
+                || p.get::<MpingConfig>().is_some()
+                || p.provider().is_some()
+        });
+        let peers = Peers { hosts, is_exhaustive: !has_other_discovery };
+        choose_for_peers(requested.map(BindAddr::as_str), version, peers).map_err(|e| {
             ConnectError::NoAddress { asked: e.asked, reasons: e.reasons, found: e.found }
         })
     }

@@ -1,4 +1,4 @@
-//! Enumeration of the host's network interfaces, and address scopes.
+//! Enumeration of the host's network interfaces, their MTUs, and address scopes.
 
 use if_addrs::IfOperStatus;
 use std::net::IpAddr;
@@ -13,6 +13,62 @@ pub struct NetInterface {
     pub ip: IpAddr,
     /// The interface index, or 0 if it is unknown.
     pub index: u32,
+}
+
+/// Name prefixes of the interfaces that container runtimes and hypervisors create.
+const CONTAINER_PREFIXES: [&str; 14] = [
+    "docker", "podman", "cni", "virbr", "lxcbr", "lxdbr", "incusbr", "veth", "flannel", "cali",
+    "cilium_", "kube-", "vboxnet", "vmnet",
+];
+
+impl NetInterface {
+    /// Returns whether the name is that of a bridge or link to local containers or virtual
+    /// machines, such as `docker0`. Other hosts usually cannot reach its address.
+    #[must_use]
+    pub fn is_container_bridge(&self) -> bool {
+        // Docker names the bridge of a user-defined network after the network's ID.
+        let is_network_id = |id: &str| id.len() == 12 && id.bytes().all(|b| b.is_ascii_hexdigit());
+        CONTAINER_PREFIXES.iter().any(|prefix| self.name.starts_with(prefix))
+            || self.name.strip_prefix("br-").is_some_and(is_network_id)
+    }
+}
+
+/// Returns the MTU in bytes of the interface that has `ip`. All of 127.0.0.0/8 belongs to the
+/// loopback interface.
+///
+/// Returns `None` if no interface has the address, and on systems other than Linux.
+pub(crate) fn interface_mtu(ip: IpAddr) -> Option<usize> {
+    let has_ip = |i: &if_addrs::Interface| i.ip() == ip || (ip.is_loopback() && i.is_loopback());
+    query_mtu(&if_addrs::get_if_addrs().ok()?.into_iter().find(has_ip)?)
+}
+
+/// Queries the MTU through a socket, because /sys may show another network namespace.
+#[cfg(target_os = "linux")]
+#[expect(unsafe_code, reason = "std and socket2 do not wrap SIOCGIFMTU")]
+fn query_mtu(interface: &if_addrs::Interface) -> Option<usize> {
+    use socket2::{Domain, Socket, Type};
+    use std::os::fd::AsRawFd;
+
+    let domain = Domain::for_address((interface.ip(), 0).into());
+    let socket = Socket::new(domain, Type::DGRAM, None).ok()?;
+    // SAFETY: `ifreq` consists of integers and raw pointers, for which all zeros is valid.
+    let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
+    // The last byte remains zero and terminates the name.
+    for (to, from) in request.ifr_name[..libc::IFNAMSIZ - 1].iter_mut().zip(interface.name.bytes())
+    {
+        *to = from as libc::c_char;
+    }
+    // SAFETY: the descriptor is open, and SIOCGIFMTU accesses only the `ifreq` that is passed.
+    if unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFMTU as _, &raw mut request) } != 0 {
+        return None;
+    }
+    // SAFETY: a successful SIOCGIFMTU has written this field of the union.
+    usize::try_from(unsafe { request.ifr_ifru.ifru_mtu }).ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn query_mtu(_: &if_addrs::Interface) -> Option<usize> {
+    None
 }
 
 /// Returns the addresses of all interfaces that are up, in the order in which bind rules consider

@@ -8,12 +8,21 @@
 //! - a regular expression after `match-interface:`, `match-host:` or `match-address:`, which must
 //!   match the whole name.
 //!
-//! If the attribute is not set, the rules come from the environment variable `RGROUPS_BIND_ADDR`,
-//! or else from [`DEFAULT_BIND_RULE`].
+//! If the attribute is not set, the rules come from the environment variable `RGROUPS_BIND_ADDR`.
+//! Without either, the first of these addresses is used:
+//!
+//! 1. loopback, if discovery contacts only loopback addresses;
+//! 2. the local address that is listed in `TCPPING.initial_hosts` or that routes to those hosts;
+//! 3. the source address of the IPv4 default route, or else of the IPv6 default route;
+//! 4. the address of another interface, with container bridges last;
+//! 5. loopback.
 
+mod automatic;
 mod interfaces;
 mod rule;
 
+pub(crate) use automatic::Peers;
+pub(crate) use interfaces::interface_mtu;
 pub use interfaces::{NetInterface, interfaces};
 
 use rule::Rule;
@@ -22,9 +31,6 @@ use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 
 /// The environment variable that supplies the bind rules if a configuration has no `bind_addr`.
 pub const BIND_VARIABLE: &str = "RGROUPS_BIND_ADDR";
-
-/// The default bind rules: the first site-local address, or else loopback.
-pub const DEFAULT_BIND_RULE: &str = "SITE_LOCAL,LOOPBACK";
 
 /// An IP version. All members of a group must use the same one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +54,8 @@ impl IpVersion {
 
 /// The address that a member binds to, and the rule that selected it.
 ///
-/// Displayed as `eth0 192.168.5.2 (rule 2 of 4: match-interface:eth.*)`.
+/// Displayed as `eth0 192.168.5.2 (rule 2 of 4: match-interface:eth.*)`, or as
+/// `eth0 192.168.5.2 (default: route to 192.168.5.3)` if no rules are configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BindChoice {
@@ -58,12 +65,21 @@ pub struct BindChoice {
     pub scope: u32,
     /// The name of the interface that has the address, if any.
     pub interface: Option<String>,
-    /// The rule that matched.
+    /// The rule that matched, or the reason for a default choice.
     pub rule: String,
-    /// The 1-based position of the rule, and the number of rules.
+    /// The 1-based position of the rule, and the number of rules; `(1, 1)` for a default choice.
     pub position: (usize, usize),
     /// The source of the rules.
     pub origin: BindOrigin,
+}
+
+impl BindChoice {
+    /// Returns the MTU of the interface in bytes, or `None` if no interface has the address or the
+    /// system is not Linux.
+    #[must_use]
+    pub fn mtu(&self) -> Option<usize> {
+        interface_mtu(self.ip)
+    }
 }
 
 /// The source of the bind rules.
@@ -73,7 +89,7 @@ pub enum BindOrigin {
     Attribute,
     /// The environment variable [`BIND_VARIABLE`].
     Variable,
-    /// [`DEFAULT_BIND_RULE`], because neither the attribute nor the variable is set.
+    /// Neither the attribute nor the variable is set, so the address follows the routing table.
     Default,
 }
 
@@ -86,7 +102,7 @@ impl fmt::Display for BindChoice {
         match self.origin {
             BindOrigin::Attribute => {}
             BindOrigin::Variable => write!(f, "{BIND_VARIABLE}, ")?,
-            BindOrigin::Default => write!(f, "default, ")?,
+            BindOrigin::Default => return write!(f, "default: {})", self.rule),
         }
         let (nth, of) = self.position;
         write!(f, "rule {nth} of {of}: {})", self.rule)
@@ -110,6 +126,9 @@ pub struct NoBindAddress {
 /// With `version`, only addresses of that IP version match. Otherwise IPv4 is preferred, because
 /// members that use different versions cannot communicate.
 ///
+/// Without `bind_addr` and [`BIND_VARIABLE`], the result is the address of the default route, or
+/// else that of another interface, with container bridges and loopback last.
+///
 /// # Errors
 ///
 /// Returns [`NoBindAddress`] if no rule matches.
@@ -117,23 +136,36 @@ pub fn choose_bind_addr(
     bind_addr: Option<&str>,
     version: Option<IpVersion>,
 ) -> Result<BindChoice, NoBindAddress> {
-    let from_env = || std::env::var(BIND_VARIABLE).ok().filter(|v| !v.trim().is_empty());
-    let (rules, origin) = match (bind_addr, from_env()) {
-        (Some(rules), _) => (rules.to_owned(), BindOrigin::Attribute),
-        (None, Some(rules)) => (rules, BindOrigin::Variable),
-        (None, None) => (DEFAULT_BIND_RULE.to_owned(), BindOrigin::Default),
-    };
+    choose_for_peers(bind_addr, version, Peers::default())
+}
+
+/// Like [`choose_bind_addr`], but the default is the address that reaches `peers`.
+pub(crate) fn choose_for_peers(
+    bind_addr: Option<&str>,
+    version: Option<IpVersion>,
+    peers: Peers,
+) -> Result<BindChoice, NoBindAddress> {
+    let from_env = std::env::var(BIND_VARIABLE).ok().filter(|v| !v.trim().is_empty());
     // The list of interfaces may be incomplete, so a literal address that is the only rule is
     // accepted even if no listed interface has it.
     let all = interfaces();
-    let has_v4 = all.iter().any(|i| i.ip.is_ipv4());
-    let version = match origin {
-        // With the default rules, use IPv4 unless another version is requested, because the default
-        // multicast group is an IPv4 address.
-        BindOrigin::Default if has_v4 => Some(version.unwrap_or(IpVersion::V4)),
-        BindOrigin::Default | BindOrigin::Attribute | BindOrigin::Variable => version,
-    };
-    choose_among(&rules, origin, version, &all)
+    match (bind_addr, from_env) {
+        (Some(rules), _) => choose_among(rules, BindOrigin::Attribute, version, &all),
+        (None, Some(rules)) => choose_among(&rules, BindOrigin::Variable, version, &all),
+        (None, None) => {
+            let (route, resolve) = (&automatic::route, &automatic::resolve);
+            let host = automatic::Host { interfaces: &all, route, resolve };
+            host.choose(peers, version).ok_or_else(|| NoBindAddress {
+                asked: "NON_LOOPBACK,LOOPBACK".to_owned(),
+                reasons: Vec::new(),
+                found: describe(&all),
+            })
+        }
+    }
+}
+
+fn describe(all: &[NetInterface]) -> Vec<String> {
+    all.iter().map(|i| format!("{} {}", i.name, i.ip)).collect()
 }
 
 fn choose_among(
@@ -162,11 +194,7 @@ fn choose_among(
             Err(None) => {}
         }
     }
-    Err(NoBindAddress {
-        asked: rules.to_owned(),
-        reasons,
-        found: all.iter().map(|i| format!("{} {}", i.name, i.ip)).collect(),
-    })
+    Err(NoBindAddress { asked: rules.to_owned(), reasons, found: describe(all) })
 }
 
 /// A local IP address with its IPv6 scope id.

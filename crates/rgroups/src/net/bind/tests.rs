@@ -112,3 +112,12 @@ fn this_host_has_a_loopback_address() {
     assert!(c.ip.is_loopback() && c.interface.is_some(), "{c:?}");
     assert!(!interfaces().is_empty());
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn all_loopback_addresses_have_the_mtu_of_lo() {
+    let mtu = interface_mtu([127, 0, 0, 1].into());
+    assert!(mtu.is_some_and(|mtu| mtu >= 1_280), "{mtu:?}");
+    assert_eq!(interface_mtu([127, 3, 2, 1].into()), mtu);
+    assert_eq!(interface_mtu([203, 0, 113, 7].into()), None);
+}
