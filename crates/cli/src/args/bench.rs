@@ -1,6 +1,6 @@
 //! Arguments of `bench`.
 
-use super::{StackArgs, Transport, duration};
+use super::{Link, StackArgs, Transport, duration};
 use clap::{Args, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -130,6 +130,15 @@ pub(crate) struct WorkerArgs {
     /// Fraction of incoming messages that each member drops at random (0 to 0.5).
     #[arg(long, value_parser = fraction, default_value = "0", value_name = "SHARE")]
     pub(crate) loss: f64,
+    /// Run each member behind an emulated Ethernet link, such as `100mbit,loss=1%` (Linux, root).
+    ///
+    /// Each member gets its own network namespace on a bridge with MTU 1500. The rate (`kbit`,
+    /// `mbit`, `gbit` or `unlimited`) limits the switch port towards each member, which has a
+    /// 256 kB queue. The loss applies to the IP packets that each member receives. Either part may
+    /// be omitted. Requires util-linux, iproute2 and, for loss, nftables. Without this option,
+    /// members use the loopback interface.
+    #[arg(long, value_name = "RATE,loss=N%")]
+    pub(crate) link: Option<Link>,
     /// Delivery order of multicasts, for the benchmarks that offer a choice.
     #[arg(skip)]
     pub(crate) order: MulticastOrder,

@@ -2,6 +2,7 @@
 
 mod bench;
 mod calls;
+mod link;
 mod objects;
 mod sim;
 mod stack;
@@ -12,6 +13,7 @@ pub(crate) use bench::{
     McastArgs, MulticastOrder, RpcArgs, TableArgs, WorkerArgs, WorkerRole,
 };
 pub(crate) use calls::{MapArgs, MapVerb, RequestArgs, ServeArgs, WaitMode};
+pub(crate) use link::Link;
 pub(crate) use objects::{
     CounterAction, CounterArgs, LeaderArgs, LockAction, LockArgs, LockRunArgs, LockShowArgs,
 };

@@ -29,6 +29,7 @@ struct RoundMetrics {
 /// Runs `rsvp` at `level`, or `rtt` if there is no level.
 pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Result<(), Failure> {
     workers::check(&a.workers)?;
+    workers::print_link(&a.workers, json);
     let timeout_ms = a.workers.timeout.as_millis() as u64;
     let mut java = WorkerPool::start_comparison(&a.workers, a.peer, WorkerRole::Caller).await?;
     let mut workers = WorkerPool::start(
@@ -71,6 +72,7 @@ pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Resul
         "version": env!("CARGO_PKG_VERSION"), "transport": a.workers.transport.name(),
         "nodes": a.workers.nodes, "size": a.size, "count": a.count,
         "level": level, "order": a.workers.order.name(), "pumped": a.pumped,
+        "link": super::network::json(a.workers.link),
         "config": a.workers.stack.config, "define": a.workers.stack.define,
         "rounds": rows.iter().map(RoundMetrics::json).collect::<Vec<_>>(),
         "median": {

@@ -75,6 +75,7 @@ async fn rounds(
 /// Runs the command.
 pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<(), Failure> {
     workers::check(&a.workers)?;
+    workers::print_link(&a.workers, json);
     let java = match a.peer {
         Some(_) => Some(
             rounds(WorkerPool::of_java(&a.workers, WorkerRole::Watcher)?, a, change, json).await?,
@@ -97,6 +98,7 @@ pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<()
         "schema": 1, "bench": change.name(), "version": env!("CARGO_PKG_VERSION"),
         "transport": a.workers.transport.name(), "nodes": a.workers.nodes, "count": a.rounds,
         "oldest": a.oldest, "first_member_ms": first_join_ms,
+        "link": super::network::json(a.workers.link),
         "config": a.workers.stack.config, "define": a.workers.stack.define,
         "rounds": rows.iter().map(RoundMetrics::json).collect::<Vec<_>>(),
         "median": {"first_ms": median_of(first), "last_ms": median_of(last),

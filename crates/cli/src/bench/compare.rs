@@ -22,7 +22,7 @@ const COMPARED: [(&str, bool); 13] = [
     ("last_ms", false),
 ];
 /// The fields that must be equal for two results to be comparable.
-const WORKLOAD_FIELDS: [&str; 17] = [
+const WORKLOAD_FIELDS: [&str; 18] = [
     "bench",
     "transport",
     "nodes",
@@ -39,6 +39,7 @@ const WORKLOAD_FIELDS: [&str; 17] = [
     "oob",
     "order",
     "loss",
+    "link",
     "slow_s",
 ];
 

@@ -45,9 +45,10 @@ pub(super) fn peak_kb() -> u64 {
     line.and_then(|l| numbers(l).first().copied()).unwrap_or(0)
 }
 
-/// Returns the machine's cumulative count of datagrams dropped because a receive buffer was full.
-pub(super) fn dropped_by_sockets() -> u64 {
-    let text = fs::read_to_string("/proc/net/snmp").unwrap_or_default();
+/// Returns the cumulative count of datagrams dropped because a receive buffer was full, in the
+/// network namespace of process `pid`.
+pub(super) fn dropped_by_sockets(pid: u32) -> u64 {
+    let text = fs::read_to_string(format!("/proc/{pid}/net/snmp")).unwrap_or_default();
     let mut udp = text.lines().filter_map(|l| l.strip_prefix("Udp:"));
     let (Some(names), Some(values)) = (udp.next(), udp.next()) else { return 0 };
     let place = names.split_whitespace().position(|n| n == "RcvbufErrors");

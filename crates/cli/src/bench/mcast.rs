@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 pub(super) async fn run(a: &McastArgs, json: bool) -> Result<(), Failure> {
     let workers = WorkerArgs { order: a.order, ..a.workers.clone() };
     workers::check(&workers)?;
+    workers::print_link(&workers, json);
     measure(&McastArgs { workers, ..a.clone() }, "mcast", WorkerRole::Member, json).await
 }
 
@@ -108,7 +109,7 @@ async fn run_round(
     round: Round,
     timeout: Duration,
 ) -> Result<RoundMeasurements, Failure> {
-    let dropped = machine::dropped_by_sockets();
+    let dropped = workers.dropped_by_sockets();
     let busy = machine::busy_us();
     workers.instruct(&Instruction::MulticastRound(round)).await;
     let mut done: BTreeMap<usize, Measurements> = BTreeMap::new();
@@ -135,7 +136,7 @@ async fn run_round(
         }
     }
     let busy = machine::busy_us().zip(busy).map(|(now, then)| now - then);
-    let dropped = machine::dropped_by_sockets() - dropped;
+    let dropped = workers.dropped_by_sockets() - dropped;
     workers.wait_for_idle_jvms().await;
     Ok(RoundMeasurements { measurements: done.into_values().collect(), busy_us: busy, dropped })
 }

@@ -5,7 +5,7 @@
 //! and aggregates their reports: throughput ([`mcast`], [`result`]), round-trip latency
 //! ([`calls`]), RPCs ([`rpc`]) and membership changes ([`changes`]). A worker is either a group
 //! member ([`member`], [`caller`], [`invoker`], [`watcher`]) or uses bare sockets. [`load`] defines
-//! the payloads and reports.
+//! the payloads and reports, and [`network`] emulates the links of `--link`.
 
 mod bare_sockets;
 mod bare_tcp;
@@ -23,6 +23,7 @@ mod load;
 mod machine;
 mod mcast;
 mod member;
+mod network;
 mod process;
 mod result;
 mod rpc;

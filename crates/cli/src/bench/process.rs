@@ -3,14 +3,19 @@
 
 use super::java;
 use super::load::{Instruction, Report};
-use crate::args::{MulticastOrder, StackArgs, Transport, WorkerRole};
+use super::network::{self, Network};
+use crate::args::{Link, MulticastOrder, StackArgs, Transport, WorkerRole};
 use crate::failure::Failure;
 use crate::output;
 use std::net::SocketAddr;
 use std::process::Stdio;
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::mpsc;
+
+/// The time for which a worker may outlive its parent.
+const EXIT_GRACE: Duration = Duration::from_secs(1);
 
 /// Sends a report to the parent.
 pub(super) fn send_report(report: &Report) {
@@ -19,7 +24,8 @@ pub(super) fn send_report(report: &Report) {
     }
 }
 
-/// Returns the instructions from the parent. The channel closes when the parent exits.
+/// Returns the instructions from the parent. The channel closes when the parent exits, and the
+/// process exits [`EXIT_GRACE`] later even if it is in the middle of a round.
 pub(super) fn instructions() -> mpsc::Receiver<Instruction> {
     let (instructions, out) = mpsc::channel(16);
     tokio::spawn(async move {
@@ -30,6 +36,9 @@ pub(super) fn instructions() -> mpsc::Receiver<Instruction> {
                 return;
             }
         }
+        drop(instructions);
+        tokio::time::sleep(EXIT_GRACE).await;
+        std::process::exit(0);
     });
     out
 }
@@ -50,6 +59,8 @@ pub(super) struct WorkerSpec {
     pub(super) stack: StackArgs,
     /// The fraction of messages that members drop.
     pub(super) loss: f64,
+    /// The emulated link of each worker, or `None` for the loopback interface.
+    pub(super) link: Option<Link>,
 }
 
 /// A running worker process, which is killed on drop.
@@ -57,16 +68,20 @@ pub(super) struct WorkerSpec {
 pub(super) struct Process {
     /// The number that tags this worker's reports.
     pub(super) number: usize,
+    /// The host of the emulated network on which this worker runs, if there is such a network.
+    pub(super) host: usize,
     stdin: ChildStdin,
     child: Child,
 }
 
 impl Process {
     /// Starts a worker. Its reports are sent to `reports`, tagged with `number`, which must be
-    /// unique.
+    /// unique. If there is a `network`, the worker runs on its host `host`.
     pub(super) fn start(
         number: usize,
         spec: &WorkerSpec,
+        network: Option<&Network>,
+        host: usize,
         reports: mpsc::Sender<(usize, Report)>,
     ) -> Result<Process, Failure> {
         let failed = |e: std::io::Error| Failure::run(format!("cannot start worker {number}: {e}"));
@@ -79,10 +94,14 @@ impl Process {
             WorkerRole::Watcher => "watcher",
             WorkerRole::BareSockets => "bare-sockets",
             WorkerRole::Java => {
-                return Self::spawn_command(number, java::command(number, spec)?, reports);
+                return Self::spawn_command(number, host, java::command(number, spec)?, reports);
             }
         };
-        let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+        let program = std::env::current_exe().map_err(failed)?;
+        let mut command = match network {
+            Some(network) => Command::from(network.command(host, program)),
+            None => Command::new(program),
+        };
         command
             .args(["bench-member", "--peer", peer, "--cluster", &spec.cluster])
             .args(["--index", &number.to_string(), "--nodes", &spec.nodes.to_string()])
@@ -96,15 +115,20 @@ impl Process {
         if let Some(file) = &spec.stack.config {
             command.args(["--config", file]);
         }
+        if network.is_some() {
+            let protocol = spec.transport.name().to_uppercase();
+            command.args(["-D", &format!("{protocol}.bind_addr={}", network::address(host))]);
+        }
         for d in &spec.stack.define {
             command.args(["-D", d]);
         }
-        Self::spawn_command(number, command, reports)
+        Self::spawn_command(number, host, command, reports)
     }
 
     /// Spawns `command` and a task that forwards its reports to `reports`.
     fn spawn_command(
         number: usize,
+        host: usize,
         mut command: Command,
         reports: mpsc::Sender<(usize, Report)>,
     ) -> Result<Process, Failure> {
@@ -126,7 +150,7 @@ impl Process {
             }
             let _ = reports.send((number, Report::Ended)).await;
         });
-        Ok(Process { number, stdin, child })
+        Ok(Process { number, host, stdin, child })
     }
 
     /// Kills the worker with SIGKILL; anything sent to it afterwards is lost.

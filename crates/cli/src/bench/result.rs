@@ -161,6 +161,7 @@ impl BenchResult {
             "senders": a.senders.unwrap_or(a.workers.nodes), "size": a.size, "order": a.order.name(), "count": a.count,
             "time_s": a.count.is_none().then_some(Duration::as_secs_f64(&a.time)),
             "loss": a.workers.loss, "slow_s": a.slow.as_secs_f64(),
+            "link": super::network::json(a.workers.link),
             "config": a.workers.stack.config, "define": a.workers.stack.define,
         });
         Self { parameters, size: a.size, rounds: Vec::new() }

@@ -32,6 +32,7 @@ struct RoundMetrics {
 /// Runs the command.
 pub(super) async fn run(a: &RpcArgs, json: bool) -> Result<(), Failure> {
     workers::check(&a.workers)?;
+    workers::print_link(&a.workers, json);
     let nodes = a.workers.nodes;
     if a.clients.is_some_and(|c| c > nodes) {
         return Err(Failure::usage(format!("--clients exceeds --nodes ({nodes})")));
@@ -166,6 +167,7 @@ fn result(a: &RpcArgs, rows: &[RoundMetrics]) -> Value {
         "transport": a.workers.transport.name(), "nodes": a.workers.nodes,
         "clients": a.clients.unwrap_or(a.workers.nodes), "callers": a.callers, "reads": a.reads,
         "copies": a.copies, "size": a.size, "oob": a.oob, "time_s": a.time.as_secs_f64(),
+        "link": super::network::json(a.workers.link),
         "config": a.workers.stack.config, "define": a.workers.stack.define,
         "rounds": rows.iter().map(RoundMetrics::json).collect::<Vec<_>>(),
         "median": {

@@ -1,6 +1,8 @@
 //! Starts and coordinates the worker processes that run a benchmark together.
 
 use super::load::{Instruction, Report};
+use super::machine;
+use super::network::{self, Network};
 use super::process::{Process, WorkerSpec};
 use crate::args::{Implementation, MulticastOrder, StackArgs, Transport, WorkerArgs, WorkerRole};
 use crate::failure::Failure;
@@ -14,12 +16,17 @@ use tokio::sync::mpsc;
 /// Maximum time for the workers to find each other.
 pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The TCP transport port on each host of an emulated network.
+const LINK_TCP_PORT: u16 = 7800;
+
 /// A set of worker processes with the same role.
 pub(super) struct WorkerPool {
     /// The noun that messages use for one of these workers, such as "member".
     pub(super) label: &'static str,
     pub(super) processes: Vec<Process>,
     spec: WorkerSpec,
+    /// The emulated network, if `--link` is given.
+    network: Option<Network>,
     /// The number of workers started so far, including killed ones.
     started: usize,
     /// The sending side of `reports`, which is cloned for each worker.
@@ -40,6 +47,13 @@ pub(super) fn check(a: &WorkerArgs) -> Result<(), Failure> {
     with_order(config, a.order).map(|_| ()).map_err(|e| Failure::config_error(&e))
 }
 
+/// Prints the emulated link, if any, as the first line of a text result.
+pub(super) fn print_link(a: &WorkerArgs, json: bool) {
+    if let Some(link) = a.link.filter(|_| !json) {
+        output::line(&format!("link:    {link}"));
+    }
+}
+
 /// Adds the protocols required for `order` to the stack.
 pub(super) fn with_order(config: Config, order: MulticastOrder) -> Result<Config, ConfigError> {
     match order {
@@ -50,7 +64,7 @@ pub(super) fn with_order(config: Config, order: MulticastOrder) -> Result<Config
 }
 
 impl WorkerPool {
-    /// Creates a pool without starting any process.
+    /// Creates a pool and its emulated network, if any, without starting any worker.
     pub(super) fn new(a: &WorkerArgs, peer: WorkerRole) -> Result<WorkerPool, Failure> {
         let (sender, reports) = mpsc::channel(1024);
         let label = match peer {
@@ -63,7 +77,8 @@ impl WorkerPool {
             WorkerRole::Java => "Java member",
         };
         let spec = spec(a, peer)?;
-        Ok(WorkerPool { label, processes: Vec::new(), spec, started: 0, sender, reports })
+        let network = spec.link.map(|link| Network::create(link, spec.nodes)).transpose()?;
+        Ok(WorkerPool { label, processes: Vec::new(), spec, network, started: 0, sender, reports })
     }
 
     /// Starts all workers and waits until they have found each other.
@@ -113,15 +128,30 @@ impl WorkerPool {
     pub(super) fn add(&mut self) -> Result<usize, Failure> {
         let number = self.started;
         self.started += 1;
-        let process = Process::start(number, &self.spec, self.sender.clone())?;
+        // A worker that replaces a killed one takes over its host.
+        let is_free = |host: &usize| self.processes.iter().all(|p| p.host != *host);
+        let host = (0..self.spec.nodes).find(is_free).ok_or_else(|| {
+            Failure::run(format!("cannot start worker {number}: all hosts are in use"))
+        })?;
+        let process =
+            Process::start(number, &self.spec, self.network.as_ref(), host, self.sender.clone())?;
         self.processes.push(process);
         Ok(number)
+    }
+
+    /// Returns the cumulative count of datagrams dropped because a receive buffer was full, on all
+    /// hosts of the workers.
+    pub(super) fn dropped_by_sockets(&self) -> u64 {
+        match &self.network {
+            Some(network) => network.process_ids().map(machine::dropped_by_sockets).sum(),
+            None => machine::dropped_by_sockets(std::process::id()),
+        }
     }
 
     /// Waits after a round until background work of the JVMs has finished.
     pub(super) async fn wait_for_idle_jvms(&self) {
         if self.spec.peer == WorkerRole::Java {
-            super::machine::wait_until_idle().await;
+            machine::wait_until_idle().await;
         }
     }
 
@@ -172,13 +202,33 @@ impl WorkerPool {
     }
 }
 
-/// Builds the workers' settings, with loopback addresses and ports specific to this run.
+/// Builds the workers' settings, with addresses and ports specific to this run.
 fn spec(a: &WorkerArgs, peer: WorkerRole) -> Result<WorkerSpec, Failure> {
+    if a.link.is_some()
+        && matches!(peer, WorkerRole::BareSockets | WorkerRole::Echo | WorkerRole::Java)
+    {
+        return Err(Failure::usage(
+            "--link supports only rgroups members, not bare sockets or JGroups",
+        )
+        .hint("use `bench mcast`, `rtt` or another member benchmark without --floor and --peer"));
+    }
     let tcp = a.transport == Transport::Tcp
         && !matches!(peer, WorkerRole::BareSockets | WorkerRole::Echo);
-    let hosts = if tcp { free_ports(usize::from(a.nodes))? } else { Vec::new() };
+    let nodes = usize::from(a.nodes);
+    let hosts = match (tcp, a.link) {
+        (false, _) => Vec::new(),
+        (true, None) => free_ports(nodes)?,
+        (true, Some(_)) => {
+            (0..nodes).map(|i| (network::address(i), LINK_TCP_PORT).into()).collect()
+        }
+    };
     let mut define = Vec::new();
     match (a.transport, hosts.first()) {
+        // The bind address depends on the host, so `Process::start` sets it.
+        (Transport::Tcp, _) if a.link.is_some() => {
+            define.push(format!("TCP.bind_port={LINK_TCP_PORT}"))
+        }
+        _ if a.link.is_some() => {}
         (Transport::Tcp, Some(first)) => {
             define.push("TCP.bind_addr=127.0.0.1".to_owned());
             define.push(format!("TCP.bind_port={}", first.port()));
@@ -198,13 +248,14 @@ fn spec(a: &WorkerArgs, peer: WorkerRole) -> Result<WorkerSpec, Failure> {
     Ok(WorkerSpec {
         peer,
         role: peer,
-        nodes: usize::from(a.nodes),
+        nodes,
         cluster: format!("bench-{}", std::process::id()),
         transport: a.transport,
         hosts,
         order: a.order,
         stack,
         loss: a.loss,
+        link: a.link,
     })
 }
 
