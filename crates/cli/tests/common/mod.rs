@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -96,7 +97,9 @@ pub(crate) struct Proc {
     stdin: Option<ChildStdin>,
     /// The lines of standard output, each with its arrival time.
     lines: Receiver<(Instant, String)>,
-    stderr: Option<JoinHandle<String>>,
+    /// The output on standard error so far.
+    stderr: Arc<Mutex<Vec<u8>>>,
+    stderr_reader: Option<JoinHandle<()>>,
 }
 
 /// The exit code and remaining output of a finished command.
@@ -132,7 +135,7 @@ impl Proc {
         command.env_remove("RGROUPS_LOG").env_remove("RGROUPS_TRANSPORT");
         let mut child = command.spawn().expect("starts");
         let stdout = child.stdout.take().expect("piped");
-        let mut stderr = child.stderr.take().expect("piped");
+        let mut stderr_pipe = child.stderr.take().expect("piped");
         let (sender, lines) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
@@ -141,12 +144,15 @@ impl Proc {
                 }
             }
         });
-        let stderr = std::thread::spawn(move || {
-            let mut text = String::new();
-            let _ = stderr.read_to_string(&mut text);
-            text
+        let stderr = Arc::new(Mutex::new(Vec::new()));
+        let collected = Arc::clone(&stderr);
+        let reader = std::thread::spawn(move || {
+            let mut buffer = [0; 4096];
+            while let Ok(n @ 1..) = stderr_pipe.read(&mut buffer) {
+                collected.lock().expect("not poisoned").extend_from_slice(&buffer[..n]);
+            }
         });
-        Proc { stdin: child.stdin.take(), child, lines, stderr: Some(stderr) }
+        Proc { stdin: child.stdin.take(), child, lines, stderr, stderr_reader: Some(reader) }
     }
 
     /// Waits for the next JSON object that `wanted` accepts, and returns it with its arrival time.
@@ -176,6 +182,11 @@ impl Proc {
     /// Returns the unread output lines without blocking.
     pub(crate) fn lines(&mut self) -> Vec<String> {
         self.lines.try_iter().map(|(_, line)| line).collect()
+    }
+
+    /// Returns the output on standard error so far.
+    pub(crate) fn stderr(&self) -> String {
+        String::from_utf8_lossy(&self.stderr.lock().expect("not poisoned")).into_owned()
     }
 
     /// Waits for the view of exactly these members.
@@ -227,8 +238,8 @@ impl Proc {
             }
         };
         let stdout = self.lines.iter().map(|(_, line)| line).collect();
-        let stderr = self.stderr.take().and_then(|t| t.join().ok()).unwrap_or_default();
-        CommandOutput { code: status.code(), stdout, stderr }
+        let _ = self.stderr_reader.take().map(JoinHandle::join);
+        CommandOutput { code: status.code(), stdout, stderr: self.stderr() }
     }
 }
 

@@ -1,18 +1,24 @@
 //! Tests with each member in its own network namespace, on two linked bridges. The tests cut,
-//! blackhole and throttle the links.
+//! blackhole and throttle the links, and add packet loss, firewalls and NAT.
 //!
 //! The tests create bridges, so they run only if `RGROUPS_NETNS` is set. They need root, iproute2
-//! (`ip` and `tc`), and a kernel with namespaces, bridges and tbf. If a prerequisite is missing,
-//! the binary prints the reason and runs no test. Tests run one at a time because they compete for
-//! CPU.
+//! (`ip`, `ss` and `tc`), nftables, and a kernel with namespaces, bridges and tbf. If a
+//! prerequisite is missing, the binary prints the reason and runs no test. Tests run one at a time
+//! because they compete for CPU.
 
+#[cfg(feature = "bench")]
+mod bench;
 #[path = "../common/mod.rs"]
 mod common;
+mod firewalls;
+mod hosts;
 mod links;
 mod load;
 mod load_generator;
+mod members;
 mod partitions;
 mod topology;
+mod transfers;
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use std::process::ExitCode;
@@ -35,7 +41,17 @@ fn main() -> ExitCode {
     if let Some(why) = &missing {
         println!("skipped: {why}");
     }
-    let all = [links::tests(), partitions::tests(), load::tests()].concat();
+    let all = [
+        links::tests(),
+        partitions::tests(),
+        transfers::tests(),
+        firewalls::tests(),
+        hosts::tests(),
+        load::tests(),
+        #[cfg(feature = "bench")]
+        bench::tests(),
+    ]
+    .concat();
     let trials = all.into_iter().filter(|_| missing.is_none()).map(|(name, run)| {
         Trial::test(name, move || {
             std::panic::catch_unwind(run).map_err(|panic| {

@@ -13,7 +13,7 @@ pub(crate) const GROUP_FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const NAMES: [&str; 5] = ["A", "B", "C", "D", "E"];
 
 /// Settings for fast failure detection and merging.
-const SETTINGS: [&str; 6] = [
+pub(crate) const SETTINGS: [&str; 6] = [
     "-DFD_ALL3.timeout=6s",
     "-DFD_ALL3.interval=1s",
     "-DMERGE3.min_interval=1s",
@@ -28,28 +28,30 @@ pub(crate) fn missing() -> Option<String> {
         return Some("network namespaces require Linux".into());
     }
     if std::env::var_os("RGROUPS_NETNS").is_none() {
-        return Some("set RGROUPS_NETNS=1 to run as root (two to three minutes)".into());
+        return Some("set RGROUPS_NETNS=1 to run as root (about five minutes)".into());
     }
     let id = Command::new("id").arg("-u").output().ok()?;
     if id.stdout.trim_ascii() != b"0" {
         return Some("not root".into());
     }
-    for tool in ["ip", "tc"] {
+    for (tool, package) in
+        [("ip", "iproute2"), ("ss", "iproute2"), ("tc", "iproute2"), ("nft", "nftables")]
+    {
         if Command::new(tool).arg("-V").output().is_err() {
-            return Some(format!("{tool} (iproute2) is not installed"));
+            return Some(format!("{tool} ({package}) is not installed"));
         }
     }
     let probe = Namespace::new("probe").err()?;
     Some(format!("no network namespaces: {probe}"))
 }
 
-/// Runs an iproute2 command.
-fn run(words: &str) -> Result<(), String> {
-    let mut all = words.split(' ');
+/// Runs a command and returns its standard output.
+fn run(words: &str) -> Result<String, String> {
+    let mut all = words.split_whitespace();
     let ended = Command::new(all.next().expect("a program")).args(all).output();
     let ended = ended.map_err(|e| format!("{words}: {e}"))?;
     match ended.status.success() {
-        true => Ok(()),
+        true => Ok(String::from_utf8_lossy(&ended.stdout).into_owned()),
         false => Err(format!("{words}: {}", String::from_utf8_lossy(&ended.stderr).trim())),
     }
 }
@@ -70,6 +72,21 @@ impl Namespace {
     fn ip(&self, words: &str) {
         run(&format!("ip -n {} {words}", self.0)).expect("ip");
     }
+
+    /// Runs a command in this namespace and returns its standard output.
+    fn exec(&self, words: &str) -> String {
+        run(&format!("ip netns exec {} {words}", self.0)).expect("the command succeeds")
+    }
+
+    /// Appends an nftables rule to a base chain of type `kind`, which is created if necessary.
+    fn add_rule(&self, kind: &str, hook: &str, priority: i32, rule: &str) {
+        let chain = format!("ip test {kind}_{hook}");
+        self.exec(&format!(
+            "nft -- add table ip test ; \
+             add chain {chain} {{ type {kind} hook {hook} priority {priority} ; }} ; \
+             add rule {chain} {rule}"
+        ));
+    }
 }
 
 impl Drop for Namespace {
@@ -86,11 +103,19 @@ pub(crate) struct Topology {
     /// The namespace that contains both bridges.
     switch: Namespace,
     hosts: Vec<Namespace>,
+    /// The NAT gateways in front of hosts.
+    gateways: Vec<Namespace>,
 }
 
 impl Topology {
     pub(crate) fn new(transport: &'static str) -> Topology {
         let switch = Namespace::new("switch").expect("a namespace");
+        // If br_netfilter is loaded, a bridge may reassemble IP fragments, which a switch does not
+        // do. The setting does not exist otherwise.
+        let _ = run(&format!(
+            "ip netns exec {} sysctl -w net.bridge.bridge-nf-call-iptables=0",
+            switch.0
+        ));
         for bridge in ["here", "there"] {
             switch.ip(&format!("link add {bridge} type bridge mcast_snooping 0"));
             switch.ip(&format!("link set {bridge} up"));
@@ -100,7 +125,7 @@ impl Topology {
             switch.ip(&format!("link set {end} master {bridge} up"));
         }
         let hosts = (1..=5).map(|i| host(i, &switch)).collect();
-        Topology { transport, switch, hosts }
+        Topology { transport, switch, hosts, gateways: Vec::new() }
     }
 
     /// Sets the link between the bridges `up` or `down`.
@@ -130,6 +155,68 @@ impl Topology {
         run(&format!("tc -n {at} qdisc add dev eth0 {limit}")).expect("tc");
         let (at, port) = (&self.switch.0, format!("port{host}"));
         run(&format!("tc -n {at} qdisc add dev {port} {limit}")).expect("tc");
+    }
+
+    /// Limits the bridge port towards a host to `rate`, with a 256 kB queue.
+    pub(crate) fn limit_port(&self, host: usize, rate: &str) {
+        self.switch.exec(&format!(
+            "tc qdisc add dev port{host} root tbf rate {rate} burst 64k limit 256k"
+        ));
+    }
+
+    /// Returns the number of bytes that a host has sent, including all headers.
+    pub(crate) fn bytes_sent(&self, host: usize) -> u64 {
+        let text = self.switch.exec(&format!("ip -json -statistics link show port{host}"));
+        let links: Value = serde_json::from_str(&text).expect("JSON");
+        links[0]["stats64"]["rx"]["bytes"].as_u64().expect("a byte count")
+    }
+
+    /// Makes a host silently drop the IP packets from other hosts that match the nftables
+    /// expression `matching`, before IP reassembly.
+    pub(crate) fn drop_incoming(&self, host: usize, matching: &str) {
+        let rule = format!("iifname eth0 ip saddr != 10.77.0.{host} {matching} drop");
+        self.hosts[host - 1].add_rule("filter", "prerouting", -450, &rule);
+    }
+
+    /// Makes a host refuse TCP connections to `ports`, such as `7900-7910`.
+    pub(crate) fn reject_tcp(&self, host: usize, ports: &str) {
+        let rule = format!("tcp dport {ports} reject with tcp reset");
+        self.hosts[host - 1].add_rule("filter", "input", 0, &rule);
+    }
+
+    /// Returns the local and remote port of a host's established TCP connections to host `peer`.
+    pub(crate) fn connections(&self, host: usize, peer: usize) -> Vec<(u16, u16)> {
+        let text =
+            self.hosts[host - 1].exec(&format!("ss -Htn state established dst 10.77.0.{peer}"));
+        let ports = |line: &str| {
+            let mut ports =
+                line.split_whitespace().filter_map(|word| word.rsplit_once(':')?.1.parse().ok());
+            ports.next().zip(ports.next()).expect("two socket addresses")
+        };
+        text.lines().map(ports).collect()
+    }
+
+    /// Moves a host behind a NAT gateway, which takes over its address and forwards the TCP ports
+    /// in `mappings` (external, internal). Every such host has the internal address 172.17.0.2.
+    pub(crate) fn move_behind_nat(&mut self, host: usize, mappings: &[(u16, u16)]) {
+        let inner = Namespace::new(&format!("inner{host}")).expect("a namespace");
+        let gateway = &self.hosts[host - 1];
+        gateway.ip(&format!("link add inside type veth peer name eth0 netns {}", inner.0));
+        gateway.ip("addr add 172.17.0.1/16 dev inside");
+        gateway.ip("link set inside up");
+        inner.ip("link set lo up");
+        inner.ip("addr add 172.17.0.2/16 dev eth0");
+        inner.ip("link set eth0 up");
+        inner.ip("route add default via 172.17.0.1");
+        gateway.exec("sysctl -w net.ipv4.ip_forward=1");
+        gateway.add_rule("nat", "postrouting", 100, "oifname eth0 masquerade");
+        for (external, internal) in mappings {
+            let rule = format!(
+                "ip daddr 10.77.0.{host} tcp dport {external} dnat to 172.17.0.2:{internal}"
+            );
+            gateway.add_rule("nat", "prerouting", -100, &rule);
+        }
+        self.gateways.push(std::mem::replace(&mut self.hosts[host - 1], inner));
     }
 
     /// Sets the MTU at both ends of a host's link.
@@ -248,7 +335,8 @@ fn host(i: usize, switch: &Namespace) -> Namespace {
     switch.ip(&format!("link set port{i} master {bridge} up"));
     host.ip("link set lo up");
     host.ip(&format!("addr add 10.77.0.{i}/24 dev eth0"));
-    host.ip("link set eth0 up");
+    // Without the segment limit, a GSO batch would cross the link as one large packet.
+    host.ip("link set eth0 gso_max_segs 1 up");
     host
 }
 

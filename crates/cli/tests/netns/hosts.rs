@@ -1,0 +1,79 @@
+//! Hosts that have several interfaces, change their address or pause.
+
+use crate::common::{Proc, TIMEOUT};
+use crate::members::{self, await_warning, form_group, three_members};
+use crate::topology::{NAMES, SETTINGS, Topology, exchange_messages};
+use std::thread::sleep;
+use std::time::Duration;
+
+crate::tests![
+    member_warns_when_its_address_is_removed,
+    joiner_does_not_found_a_group_while_the_coordinator_is_paused,
+    default_route_is_preferred_to_a_container_bridge,
+];
+
+fn member_warns_when_its_address_is_removed() {
+    let world = Topology::new("udp");
+    let all = three_members(&world, &SETTINGS);
+    world.ip(3, "addr del 10.77.0.3/24 dev eth0");
+    world.ip(3, "addr add 10.77.0.99/24 dev eth0");
+    let warning = await_warning(&all[2..], "RG0210");
+    assert!(warning.contains("10.77.0.3"), "the warning omits the local address: {warning}");
+}
+
+/// Starts `lock run` with a command that holds the lock until its standard input closes.
+fn hold_lock(world: &Topology, host: usize, lock_args: &[&str]) -> Proc {
+    let command = [&["lock", "run"], lock_args].concat();
+    members::start(world, host, &command, &["--", "sh", "-c", r#"echo '{"held": true}'; cat"#])
+}
+
+/// A second group would grant C the lock that B holds.
+fn joiner_does_not_found_a_group_while_the_coordinator_is_paused() {
+    let world = Topology::new("udp");
+    let mut coordinator = hold_lock(&world, 1, &["other"]);
+    coordinator.find(TIMEOUT, |v| v["held"] == true);
+    let mut holder = hold_lock(&world, 2, &["contended"]);
+    holder.find(TIMEOUT, |v| v["held"] == true);
+
+    coordinator.signal("STOP");
+    let mut joiner = hold_lock(&world, 3, &["contended", "--try"]);
+    joiner.close_input();
+    sleep(Duration::from_secs(4));
+    coordinator.signal("CONT");
+
+    let ended = joiner.wait(TIMEOUT);
+    assert!(ended.objects().iter().all(|v| v["held"] != true), "two holders: {ended:?}");
+    // 121: the lock is held; 123: the join failed.
+    assert!(matches!(ended.code, Some(121 | 123)), "{ended:?}");
+    assert!(holder.is_running(), "B lost the lock: {}", holder.stderr());
+}
+
+/// Both hosts have the same private address on a container bridge. The interface of the default
+/// route is created later, as a bond or a VLAN can be, and its address may or may not be private.
+fn default_route_is_preferred_to_a_container_bridge() {
+    for network in ["100.64.0", "10.77.0"] {
+        let world = Topology::new("udp");
+        for host in 1..=2 {
+            for words in [
+                "addr flush dev eth0",
+                "link add docker0 up type bridge",
+                "addr add 172.17.0.1/16 dev docker0",
+                // A bridge has a carrier only if one of its ports has.
+                "link add container0 type veth peer name container1",
+                "link set container0 master docker0 up",
+                "link set container1 up",
+                "link add uplink up type bridge mcast_snooping 0",
+                "link set eth0 master uplink",
+                &format!("addr add {network}.{host}/24 dev uplink"),
+                &format!("route add default via {network}.254"),
+            ] {
+                world.ip(host, words);
+            }
+        }
+        // The kernel updates the operational state of interfaces at most once per second.
+        sleep(Duration::from_secs(2));
+        let mut all =
+            form_group(2, |host| world.start(host, &["chat", "demo", "-n", NAMES[host - 1]]));
+        exchange_messages(&mut all, network);
+    }
+}
