@@ -36,8 +36,10 @@ pub use stack::trace::{DropReason, Trace};
 pub use stack::{Env, Stack};
 pub use types::batch::Batch;
 pub use types::digest::{Digest, ReferenceDigest};
-pub use types::group::{AddressBook, Group, GroupChange, PrimaryClaim, PrimaryStatus};
-pub use types::message::{Message, Ordered};
+pub use types::group::{
+    AddressBook, Group, GroupChange, PrimaryClaim, PrimaryStatus, SocketLimits,
+};
+pub use types::message::{Message, Ordered, Priority};
 pub use types::message_run::{MessageRun, RunFlow};
 pub use types::rng::Rng;
 pub use types::send::SendRefusal;

@@ -42,5 +42,6 @@ pub fn ephemeral(host: Host, conn: ConnId) -> SocketAddr {
 #[must_use]
 pub fn bound(transport: SocketAddr, plan: &StackPlan) -> Bound {
     let at = |offset: u16| SocketAddr::new(transport.ip(), transport.port().wrapping_add(offset));
-    Bound { transport, listeners: plan.listeners().map(|(id, l)| (id, at(l.offset))).collect() }
+    let listeners = plan.listeners().map(|(id, l)| (id, at(l.offset))).collect();
+    Bound { transport, listeners, socket: rgroups_core::SocketLimits::default() }
 }

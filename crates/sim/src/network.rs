@@ -15,6 +15,13 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Host(pub usize);
 
+/// The size of the largest IPv4 packet, in bytes.
+const MAX_IP_PACKET: usize = 65_535;
+/// The sizes of the IPv4, UDP and Ethernet headers, in bytes.
+const IP_HEADER: usize = 20;
+const UDP_HEADER: usize = 8;
+const ETHERNET_HEADER: usize = 14;
+
 /// The properties of the one-way path between two hosts.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Link {
@@ -30,8 +37,14 @@ pub struct Link {
     pub reordering: f64,
     /// Bandwidth in bytes per second; `None` means unlimited.
     pub bandwidth: Option<u64>,
-    /// Maximum datagram size in bytes. Larger datagrams are lost.
+    /// The capacity in bytes of the queue that feeds `bandwidth`. If set, the link is a switch port:
+    /// all senders to one host share it, and a full queue drops datagrams.
+    pub queue: Option<u64>,
+    /// The MTU of the hosts' interfaces, in bytes. A larger datagram is split into IP fragments,
+    /// each of which may be lost.
     pub mtu: usize,
+    /// The size in bytes above which IP packets are dropped without notice.
+    pub path_mtu: usize,
 }
 
 impl Link {
@@ -45,8 +58,30 @@ impl Link {
             duplication: 0.0,
             reordering: 0.0,
             bandwidth: None,
-            mtu: 65_507,
+            queue: None,
+            mtu: MAX_IP_PACKET,
+            path_mtu: MAX_IP_PACKET,
         }
+    }
+
+    /// Returns a lossless link with an MTU of 1,500 bytes through a switch port that sends `megabits`
+    /// per second and queues `queue` bytes.
+    #[must_use]
+    pub const fn ethernet(megabits: u64, queue: u64) -> Self {
+        let (bandwidth, queue) = (Some(megabits * 125_000), Some(queue));
+        Self { bandwidth, queue, mtu: 1_500, jitter: Duration::ZERO, ..Self::lan() }
+    }
+
+    /// Returns the largest UDP payload that is not fragmented, or `None` if there is no limit.
+    #[must_use]
+    pub fn datagram_size(&self) -> Option<usize> {
+        (self.mtu < MAX_IP_PACKET).then(|| self.mtu.saturating_sub(IP_HEADER + UDP_HEADER))
+    }
+
+    /// Returns the sizes of the IP packets that carry a datagram of `length` bytes.
+    fn ip_packets(&self, length: usize) -> impl Iterator<Item = usize> + use<> {
+        let (total, each) = (length + UDP_HEADER, self.mtu.saturating_sub(IP_HEADER).max(1));
+        (0..total).step_by(each).map(move |offset| each.min(total - offset) + IP_HEADER)
     }
 
     /// Returns a LAN link with 5 % loss, 5 % reordering and 2 % duplication.
@@ -68,7 +103,8 @@ pub struct Network {
     blocked_links: BTreeSet<(Host, Host)>,
     rules: Vec<Rule>,
     /// The time at which each bandwidth-limited link finishes its queued transmissions.
-    busy_until: BTreeMap<(Host, Host), Time>,
+    /// A switch port has no sender in its key.
+    busy_until: BTreeMap<(Option<Host>, Host), Time>,
     /// Size in bytes of the largest datagram sent.
     largest: usize,
     /// The message counts by kind, if counting has been started.
@@ -200,10 +236,20 @@ impl Network {
         if from == to {
             return vec![now + Duration::from_micros(20)];
         }
-        if !self.reaches(from, to) || length > link.mtu || rng.chance(link.loss) {
+        if !self.reaches(from, to) {
             return Vec::new();
         }
-        let start = self.transmission_end(from, to, length, now);
+        let (mut start, mut complete) = (now, true);
+        for size in link.ip_packets(length) {
+            if size > link.path_mtu || rng.chance(link.loss) || self.is_full(from, to, size, now) {
+                complete = false;
+            } else {
+                start = self.transmission_end(from, to, size + ETHERNET_HEADER, now);
+            }
+        }
+        if !complete {
+            return Vec::new();
+        }
         let copies = if rng.chance(link.duplication) { 2 } else { 1 };
         (0..copies)
             .map(|_| {
@@ -216,13 +262,24 @@ impl Network {
             .collect()
     }
 
+    /// Returns whether the queue of the switch port towards `to` lacks space for `length` bytes.
+    fn is_full(&self, from: Host, to: Host, length: usize, now: Time) -> bool {
+        let Link { bandwidth: Some(rate), queue: Some(capacity), .. } = self.link(from, to) else {
+            return false;
+        };
+        let backlog = self.busy_until.get(&(None, to)).map_or(Duration::ZERO, |at| at.since(now));
+        backlog.as_secs_f64() * rate as f64 + length as f64 > capacity as f64
+    }
+
     /// Returns the time at which `from` finishes transmitting `length` bytes. Transmissions queue
     /// on a link with limited bandwidth.
     pub fn transmission_end(&mut self, from: Host, to: Host, length: usize, now: Time) -> Time {
-        let Some(rate) = self.link(from, to).bandwidth else { return now };
-        let free = self.busy_until.get(&(from, to)).copied().unwrap_or(now).max(now);
+        let link = self.link(from, to);
+        let Some(rate) = link.bandwidth else { return now };
+        let key = (link.queue.is_none().then_some(from), to);
+        let free = self.busy_until.get(&key).copied().unwrap_or(now).max(now);
         let takes = Duration::from_nanos(length as u64 * 1_000_000_000 / rate.max(1));
-        self.busy_until.insert((from, to), free + takes);
+        self.busy_until.insert(key, free + takes);
         free + takes
     }
 }

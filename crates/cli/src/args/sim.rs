@@ -167,6 +167,9 @@ pub(crate) struct ScenarioOptions {
     /// Configure TCPPING with host names, which it resolves at each discovery.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) names: Option<bool>,
+    /// Use links with an MTU of 1,500 bytes, a limited rate and a finite queue.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) ethernet: Option<bool>,
     /// Make total order uniform (default: in half of the seeds that use total order).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) uniform: Option<bool>,

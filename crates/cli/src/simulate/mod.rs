@@ -93,6 +93,7 @@ fn generator(scenario_options: &ScenarioOptions) -> Result<Generator, Failure> {
         (Feature::Maps, scenario_options.maps),
         (Feature::Bursts, scenario_options.bursts),
         (Feature::HostNames, scenario_options.names),
+        (Feature::Ethernet, scenario_options.ethernet),
         (Feature::Flags, scenario_options.flags),
         (Feature::Payloads, scenario_options.payloads),
         (Feature::CorrelatedFaults, scenario_options.cascades),

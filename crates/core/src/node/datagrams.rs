@@ -40,12 +40,21 @@ impl Datagrams {
             out.counters.oversized += 1;
             return out.unsent(now, None, DropReason::OverLimit);
         }
-        match packet.route() {
-            Route::Multicast => out.raw.push_back(RawOp::datagram(DatagramDest::Group, bytes)),
-            Route::Peer(to) => out.raw.push_back(RawOp::datagram(DatagramDest::To(*to), bytes)),
-            Route::Peers(all) => out
-                .raw
-                .extend(all.iter().map(|to| RawOp::datagram(DatagramDest::To(*to), bytes.clone()))),
+        let (multicast, peers) = match packet.route() {
+            Route::Multicast => (true, &[][..]),
+            Route::Peer(to) => (false, core::slice::from_ref(to)),
+            Route::Peers(all) => (false, &all[..]),
+            Route::MulticastAndPeers(all) => (true, &all[..]),
+            Route::PeerUnfragmented(to) => {
+                let to = DatagramDest::To(*to);
+                return out.raw.push_back(RawOp::Datagram { to, bytes, dont_fragment: true });
+            }
+        };
+        for to in peers {
+            out.raw.push_back(RawOp::datagram(DatagramDest::To(*to), bytes.clone()));
+        }
+        if multicast {
+            out.raw.push_back(RawOp::datagram(DatagramDest::Group, bytes));
         }
     }
 

@@ -31,13 +31,13 @@ impl Mesh {
     pub(super) fn send(&mut self, now: Time, packet: Packet<'_>, out: &mut Out) {
         let bytes = self.buffer.length_prefixed(packet);
         match packet.route() {
-            Route::Peer(to) => self.links.send(now, *to, bytes, out),
+            Route::Peer(to) | Route::PeerUnfragmented(to) => self.links.send(now, *to, bytes, out),
             Route::Peers(all) => {
                 for to in all {
                     self.links.send(now, *to, bytes.clone(), out);
                 }
             }
-            Route::Multicast => {
+            Route::Multicast | Route::MulticastAndPeers(_) => {
                 for to in self.links.connected_peers().collect::<Vec<_>>() {
                     self.links.send(now, to, bytes.clone(), out);
                 }

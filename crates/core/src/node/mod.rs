@@ -111,6 +111,7 @@ impl Node {
             },
         );
         stack.inner.group.wire = config.wire;
+        stack.inner.group.socket = env.bound.socket;
         Node { stack, io, streams, out, finished: false }
     }
 

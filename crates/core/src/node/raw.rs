@@ -6,7 +6,6 @@ use crate::wire::ProtId;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
-use core::num::NonZeroUsize;
 
 /// A listening socket of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,6 +29,8 @@ pub struct Bound {
     pub transport: SocketAddr,
     /// The listeners of the layers that own streams, by protocol id.
     pub listeners: Vec<(ProtId, SocketAddr)>,
+    /// The properties of the UDP sockets.
+    pub socket: crate::SocketLimits,
 }
 
 /// The destination of a datagram.
@@ -65,11 +66,10 @@ pub enum RawOp {
     Datagram {
         /// The destination.
         to: DatagramDest,
-        /// The packet, or several packets of `segment_size` bytes back to back.
+        /// The packet.
         bytes: Bytes,
-        /// The size of each packet but the last, if `bytes` holds several (as for UDP generic
-        /// segmentation offload); see [`RawOp::segments`].
-        segment_size: Option<NonZeroUsize>,
+        /// Whether the datagram must be dropped rather than fragmented if it exceeds the path MTU.
+        dont_fragment: bool,
     },
     /// Runs a request on the discovery provider of the layer with this protocol id, without
     /// blocking. A refresh completes with [`RawEvent::Lookup`].
@@ -113,18 +113,7 @@ impl RawOp {
     /// Creates an operation that sends one datagram.
     #[must_use]
     pub fn datagram(to: DatagramDest, bytes: Bytes) -> Self {
-        RawOp::Datagram { to, bytes, segment_size: None }
-    }
-
-    /// Splits the bytes of a [`RawOp::Datagram`] into its packets.
-    pub fn segments(bytes: Bytes, size: Option<NonZeroUsize>) -> impl Iterator<Item = Bytes> {
-        let mut rest = Some(bytes);
-        core::iter::from_fn(move || match (&mut rest, size) {
-            (Some(bytes), Some(size)) if bytes.len() > size.get() => {
-                Some(bytes.split_to(size.get()))
-            }
-            _ => rest.take(),
-        })
+        RawOp::Datagram { to, bytes, dont_fragment: false }
     }
 }
 
@@ -190,20 +179,4 @@ pub enum RawEvent {
         /// Whether it ended with a reset or an error, as opposed to an orderly end of stream.
         reset: bool,
     },
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn datagram_splits_at_its_segment_size() {
-        let lengths = |len, size| -> Vec<usize> {
-            let bytes = Bytes::from(alloc::vec![0; len]);
-            RawOp::segments(bytes, NonZeroUsize::new(size)).map(|packet| packet.len()).collect()
-        };
-        assert_eq!(lengths(7, 3), [3, 3, 1]);
-        assert_eq!(lengths(6, 3), [3, 3]);
-        assert_eq!(lengths(7, 0), [7]);
-    }
 }

@@ -77,6 +77,20 @@ impl StackPlan {
         self.protocols.iter().find_map(ProtocolConfig::get)
     }
 
+    /// Returns how long a connection of this listener may go without an acknowledgement from the
+    /// peer's host before the driver closes it (decision 076).
+    ///
+    /// A transport connection is replaced before FD_ALL3 suspects the peer. The end of a monitor
+    /// connection causes a suspicion, so it is given longer than FD_ALL3's timeout.
+    #[must_use]
+    pub fn dead_connection_timeout(&self, is_transport: bool) -> crate::Duration {
+        let config = self.config::<crate::protocols::failure::FdAll3Config>().cloned();
+        let timeout = config.unwrap_or_default().timeout;
+        let timeout = if is_transport { timeout / 4 * 3 } else { timeout.saturating_mul(2) };
+        // Shorter timeouts would expire during ordinary TCP retransmissions.
+        timeout.clamp(crate::Duration::from_secs(2), crate::Duration::from_secs(600))
+    }
+
     /// Returns the listeners that a driver must bind, by protocol id.
     pub fn listeners(&self) -> impl Iterator<Item = (ProtId, Listener)> {
         self.protocols

@@ -82,8 +82,6 @@ struct Preset {
     multicast: bool,
     /// GMS.join_timeout, which is also the duration of discovery.
     join_timeout: Duration,
-    /// FD_ALL3.interval.
-    heartbeat: Duration,
     /// NAKACK2.xmit_interval, or NAKACK4's.
     multicast_xmit_interval: Duration,
     in_flight_limit: InFlightLimit,
@@ -101,7 +99,6 @@ impl Preset {
     const UDP: Preset = Preset {
         multicast: true,
         join_timeout: ms(1_000),
-        heartbeat: ms(8_000),
         multicast_xmit_interval: ms(500),
         in_flight_limit: InFlightLimit::Credits(4_000_000),
     };
@@ -109,7 +106,6 @@ impl Preset {
     const TCP: Preset = Preset {
         multicast: false,
         join_timeout: ms(2_000),
-        heartbeat: ms(5_000),
         multicast_xmit_interval: ms(1_000),
         in_flight_limit: InFlightLimit::Credits(2_000_000),
     };
@@ -172,7 +168,9 @@ impl Preset {
             }
             .into(),
             FdSock2Config::default().into(),
-            FdAll3Config { interval: self.heartbeat, ..FdAll3Config::default() }.into(),
+            // Shorter than in JGroups' files: with verification, a partition is detected within 9 s,
+            // and a pause of 5 s excludes no member (decision 076).
+            FdAll3Config { interval: ms(1_000), timeout: ms(6_500) }.into(),
             VerifySuspect2Config { timeout: ms(1_500), ..VerifySuspect2Config::default() }.into(),
             BarrierConfig::default().into(),
         ]

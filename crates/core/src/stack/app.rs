@@ -40,10 +40,6 @@ pub enum Command {
     },
     /// Reports that the application has consumed delivered messages.
     Consumed(Vec<Consumed>),
-    /// Reports that a socket's receive buffer of this many bytes overflowed and dropped datagrams.
-    /// For a while, the credit of all senders together is limited to that size. Submitted by the
-    /// driver.
-    Overrun(u64),
     /// Reports how far the driver is behind the application, so that a flush can cover messages
     /// that were accepted but not yet submitted. A driver that submits every accepted message
     /// within one turn (one event-loop iteration) need not send it.
@@ -275,6 +271,8 @@ pub enum AppEvent {
     /// With `SEQUENCER.uniform`: the messages delivered from now until the next view are not known
     /// to have reached every member.
     NotUniform,
+    /// A network fault was detected or has ended.
+    Network(NetworkNotice),
     /// Delivered multicasts were evicted before they were stable, because the retention limit was
     /// reached. This member cannot retransmit them if their sender fails. Emitted once per window.
     UnstableEvicted {
@@ -446,4 +444,38 @@ pub enum SyncEnd {
     Closed,
     /// The caller cancelled the wait. The message is not withdrawn.
     Abandoned,
+}
+
+/// A network fault that an operator should know of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NetworkNotice {
+    /// The path to a member drops datagrams that fit the local interface.
+    PathMtuReduced {
+        /// The member.
+        member: Uuid,
+        /// The largest UDP payload that arrives, in bytes.
+        size: usize,
+    },
+    /// IP multicast does not reach a member, which therefore gets unicast copies.
+    MulticastFailed {
+        /// The member.
+        member: Uuid,
+    },
+    /// IP multicast reaches a member again.
+    MulticastRestored {
+        /// The member.
+        member: Uuid,
+    },
+    /// Connections to the FD_SOCK2 port of a member are refused although the member is alive.
+    MonitorRefused {
+        /// The member.
+        member: Uuid,
+    },
+    /// A member responds to other members but not to this one, so one of the two must be removed.
+    LinkFailed {
+        /// The unreachable member.
+        member: Uuid,
+        /// The member whose removal was requested: `member` or this member.
+        removed: Uuid,
+    },
 }

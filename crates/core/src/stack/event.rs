@@ -90,8 +90,9 @@ pub enum MembershipEvent {
     /// still in the view. If this member learned that from another leaving member, the event
     /// travels only up.
     Leaves(Uuid),
-    /// Down, from flow control: these members have blocked messages by granting no credit for
-    /// longer than the configured limit. The coordinator should exclude them.
+    /// Requests that the coordinator exclude these members. Down, from flow control: they have
+    /// granted no credit for longer than the configured limit. Up, from VERIFY_SUSPECT: the link
+    /// between two members has failed.
     Exclude(Vec<Uuid>),
     /// Up, from PRIMARY: the primary status of the installed view has changed.
     Primary(crate::PrimaryStatus),
@@ -138,6 +139,17 @@ pub enum FailureEvent {
     /// Up, from FD_SOCK2: the suspect's host refuses connections on all of its monitor ports, so
     /// its process no longer listens.
     AllPortsRefused(Uuid),
+    /// Up, from FD_ALL3 to VERIFY_SUSPECT: the heartbeats of these members are overdue, so they are
+    /// probed by unicast. They are not suspected yet.
+    Probe(Vec<Uuid>),
+    /// Up, from FD_ALL3 to VERIFY_SUSPECT: this member suspects these members, but is not the one
+    /// to act on that. Only its own link to them may have failed.
+    CheckLinks(Vec<Uuid>),
+    /// Down, from VERIFY_SUSPECT to the transport: this rgroups member has probed this one, so it
+    /// may be missing this member's multicasts.
+    ProbedBy(Uuid),
+    /// Down, from VERIFY_SUSPECT to the transport: this JGroups member has answered a probe.
+    ProbeAnswered(Uuid),
 }
 
 /// Digests, and the purging of stable multicasts.
@@ -263,9 +275,9 @@ pub enum FlowEvent {
     /// Down, from the admission layer: whether any operation of the local application is pending.
     /// Emitted when that changes.
     CallsPending(bool),
-    /// Down, from the stack: a socket's receive buffer of this many bytes overflowed and dropped
-    /// datagrams, so flow control temporarily grants less credit. See [`crate::Command::Overrun`].
-    Overrun(u64),
+    /// Down, from the reliable layers to the transport: this JGroups member has requested a
+    /// retransmission, which is its only report of packet loss.
+    LossReported(Uuid),
     /// Down, from the admission layer: the operation expired or was cancelled. The layer that still
     /// queues its message removes it and reports the send as refused. A message that flow control
     /// has already admitted is not affected.

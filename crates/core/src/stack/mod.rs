@@ -29,7 +29,7 @@ pub mod trace;
 pub(crate) use run::{Loopback, Work};
 
 use crate::types::send;
-use crate::{Facility, FlowEvent, MembershipEvent, MessageBatch, ServiceId};
+use crate::{Facility, MembershipEvent, MessageBatch, ServiceId};
 use stall_clock::StallClock;
 
 use crate::stack::net::{NetEvent, NetOp};
@@ -201,9 +201,6 @@ impl Stack {
             }
             Command::Disconnect => {
                 self.push_event(Dir::Down, Event::Membership(MembershipEvent::Disconnect))
-            }
-            Command::Overrun(bytes) => {
-                self.push_event(Dir::Down, Event::Flow(FlowEvent::Overrun(bytes)))
             }
             Command::Consumed(list) => {
                 let top = self.layers.len();

@@ -75,6 +75,10 @@ pub enum Route {
     Peer(SocketAddr),
     /// To each of these peers.
     Peers(Vec<SocketAddr>),
+    /// To the group's multicast address, and to these peers, which IP multicast does not reach.
+    MulticastAndPeers(Vec<SocketAddr>),
+    /// To one peer, without IP fragmentation. For path MTU probes.
+    PeerUnfragmented(SocketAddr),
 }
 
 /// Network input for a stack.

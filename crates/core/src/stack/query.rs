@@ -162,6 +162,21 @@ pub enum Query<'a> {
     QueueFull(&'a Reply<u64>),
     /// The size in bytes up to which packets are filled (transport).
     PacketSize(&'a Reply<u64>),
+    /// The bytes that a layer adds to every message that it wraps in another (total order).
+    WrappingOverhead(&'a Reply<usize>),
+    /// The smoothed round-trip time to the given member, once it has been measured (UDP).
+    RoundTripTime(Uuid, &'a Reply<Duration>),
+    /// A header that makes a JGroups member consume an otherwise empty message, for the probes of
+    /// the UDP transport (VERIFY_SUSPECT, reliable multicast).
+    ProbeHeader {
+        /// Whether the member should also respond.
+        needs_response: bool,
+        /// Receives the header and its protocol id.
+        reply: &'a Reply<(crate::wire::ProtId, crate::wire::Header)>,
+    },
+    /// When the last message of the given member arrived, in
+    /// [`Cx::running_time`](crate::Cx::running_time) (FD_ALL3).
+    LastSeen(Uuid, &'a Reply<Time>),
     /// The maximum size in bytes of a payload plus its headers (fragmentation, else the transport).
     MaxPayload(&'a Reply<u64>),
     /// The member that orders multicasts; `None` before the first view (total order).

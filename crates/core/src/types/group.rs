@@ -38,8 +38,23 @@ pub struct Group {
     pub lease_expiry: Time,
     /// The wire format that this member uses.
     pub wire: crate::wire::Context,
+    /// The properties of this member's UDP sockets.
+    pub socket: SocketLimits,
+    /// The largest payload, including the headers above the reliable layers, that fits in one
+    /// packet on the path to every member, in bytes. Written by the transport.
+    pub packet_payload: usize,
     /// The position of each member in the installed view.
     ranks: BTreeMap<Uuid, usize>,
+}
+
+/// The properties of a member's UDP sockets, as far as the driver knows them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SocketLimits {
+    /// The largest UDP payload that the interface sends without IP fragmentation, in bytes. `None`
+    /// if it carries any datagram, as loopback does.
+    pub datagram_size: Option<usize>,
+    /// The datagram bytes that fit in the receive buffer; `None` if there is no limit.
+    pub receive_buffer: Option<u64>,
 }
 
 /// Whether a view is the primary view of its group, as known to one of its members.
@@ -153,6 +168,8 @@ impl Group {
             primary: None,
             lease_expiry: Time::ZERO,
             wire: crate::wire::Context::default(),
+            socket: SocketLimits::default(),
+            packet_payload: usize::MAX,
             ranks: BTreeMap::new(),
         }
     }
@@ -202,6 +219,7 @@ impl Group {
             GroupChange::Learn { member, name, physical } => {
                 self.addresses.learn(member, name, physical);
             }
+            GroupChange::PacketPayload(bytes) => self.packet_payload = bytes,
             GroupChange::CallsPending(p) => self.calls_pending = p,
             GroupChange::Primary(claim) => {
                 match claim.primary_status {
@@ -233,6 +251,8 @@ pub enum GroupChange {
     CallsPending(bool),
     /// From PRIMARY: sets [`Group::primary`].
     Primary(PrimaryClaim),
+    /// From the transport: sets [`Group::packet_payload`].
+    PacketPayload(usize),
 }
 
 /// The logical names and physical addresses of all members, and of up to

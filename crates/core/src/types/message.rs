@@ -28,6 +28,23 @@ pub struct Message {
     pub serial: u64,
     /// Going up: the position in total order.
     pub ordered: Option<Box<Ordered>>,
+    /// Going down: how the transport schedules the message on a congested path.
+    pub priority: Priority,
+}
+
+/// How the UDP transport schedules a message on a congested path. Other transports ignore it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Priority {
+    /// Sent immediately. For small messages of protocols, such as heartbeats and acknowledgements.
+    #[default]
+    Control,
+    /// Sent before queued data, or dropped if the original message is itself still queued.
+    Retransmission,
+    /// Sent in order with the other data for the same destination.
+    Data,
+    /// A control unicast that announces this member's last multicast, and so waits until no
+    /// multicast is queued. A later one to the same member replaces it.
+    AfterMulticasts,
 }
 
 /// The two sequence numbers of a totally ordered message.
@@ -57,7 +74,7 @@ impl Message {
 
 impl Clone for Message {
     fn clone(&self) -> Self {
-        Self { serial: self.serial, ..self.wire.clone().into() }
+        Self { serial: self.serial, priority: self.priority, ..self.wire.clone().into() }
     }
 }
 

@@ -44,7 +44,7 @@ impl Cluster {
             let env = NodeEnv {
                 local: capabilities::tagged(i << 32, i, plan.capabilities()),
                 name: format!("m{i}").into(),
-                bound: Bound { transport: at, listeners: Vec::new() },
+                bound: Bound { transport: at, listeners: Vec::new(), socket: Default::default() },
                 seed: i,
                 tracing: false,
             };

@@ -467,7 +467,15 @@ impl Config {
             }
         };
         let mping = local_ip.map(|local_ip| self.mping(local_ip)).transpose()?.flatten();
-        Ok(NetPlan { endpoint, listeners: self.plan.listeners().collect(), mping, connect_timeout })
+        let dead_timeouts =
+            (self.plan.dead_connection_timeout(true), self.plan.dead_connection_timeout(false));
+        Ok(NetPlan {
+            endpoint,
+            listeners: self.plan.listeners().collect(),
+            mping,
+            connect_timeout,
+            dead_timeouts,
+        })
     }
 
     /// Returns the socket plan of MPING, if the stack has it. MPING uses the transport's interface

@@ -9,6 +9,7 @@ use super::pending::Pending;
 use super::providers::Providers;
 use super::report;
 use super::shared::LeaderState;
+use super::socket_errors::SocketErrors;
 use super::timer_deferral::TimerDeferral;
 use super::transfers::StateTransfers;
 use super::warnings::Warnings;
@@ -105,6 +106,7 @@ pub(crate) struct Member {
     timer_deferral: TimerDeferral,
     warnings: Warnings,
     blocked_warnings: BlockedWarnings,
+    socket_errors: SocketErrors,
     /// Whether the last turn left work, so that the next one starts without waiting.
     work_remaining: bool,
     /// The counts of requests accepted into the command queue and submitted to the stack, as last
@@ -147,6 +149,7 @@ impl Member {
             timer_deferral: TimerDeferral::default(),
             warnings: Warnings::default(),
             blocked_warnings: BlockedWarnings::default(),
+            socket_errors: SocketErrors::default(),
             backlog: Backlog::default(),
             work_remaining: false,
             transfers: StateTransfers::default(),
@@ -199,10 +202,6 @@ impl Member {
         let now = self.shared.clock.now();
 
         let input_left = self.net.receive(&mut self.received);
-        let net = self.net.counters();
-        if net.datagrams_overflowed > self.stats.datagrams_overflowed {
-            self.node.submit(now, Command::Overrun(net.overrun_buffer));
-        }
         self.providers.receive(&self.shared, now, &mut self.received);
         for ev in self.received.drain(..) {
             self.node.receive(now, ev);
@@ -234,6 +233,9 @@ impl Member {
         self.publish(now);
         self.complete_join();
         self.log_foreign_traffic(now);
+        if let Some(error) = self.net.take_error() {
+            self.socket_errors.record(error, now, self.net.local_addr(), &self.shared);
+        }
         self.pending.reply(&self.shared.commands.replies);
         let items = std::mem::take(&mut self.items);
         if !items.is_empty() {
@@ -406,6 +408,7 @@ impl Member {
             AppEvent::PrimaryRulesDiffer { member } => {
                 report::primary_rules_differ(&self.shared, Address(member));
             }
+            AppEvent::Network(notice) => report::network(&self.shared, notice),
             AppEvent::UnstableEvicted { of } => report::unstable_evicted(&self.shared, Address(of)),
             AppEvent::StateRequested { request, by } => {
                 let responder = StateResponder::new(Arc::clone(&self.shared), request, by);

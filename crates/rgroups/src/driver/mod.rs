@@ -16,6 +16,7 @@ mod report;
 mod service;
 pub(crate) mod shared;
 pub(crate) mod size_limits;
+mod socket_errors;
 pub(crate) mod state;
 #[cfg(unix)]
 pub(crate) mod task;

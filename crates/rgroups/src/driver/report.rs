@@ -177,6 +177,38 @@ pub(crate) fn blocked(
     );
 }
 
+/// Logs a network fault, or its end.
+pub(crate) fn network(shared: &Shared, notice: core::stack::app::NetworkNotice) {
+    use core::stack::app::NetworkNotice;
+    let name = |member| shared.label(Address(member));
+    match notice {
+        NetworkNotice::PathMtuReduced { member, size } => log!(warn, shared, code = "RG0211";
+            "the network path to {} drops datagrams that fit the local interface's MTU; sending \
+             datagrams of at most {size} bytes. Check the MTU of tunnels and switches on that path",
+            name(member)
+        ),
+        NetworkNotice::MulticastFailed { member } => log!(warn, shared, code = "RG0212";
+            "IP multicast does not reach {}, although unicast does; sending it unicast copies of \
+             all multicasts. Check IGMP or MLD snooping on the switches, and the firewall",
+            name(member)
+        ),
+        NetworkNotice::MulticastRestored { member } => {
+            log!(info, shared; "IP multicast reaches {} again", name(member));
+        }
+        NetworkNotice::MonitorRefused { member } => log!(warn, shared, code = "RG0213";
+            "connections to the FD_SOCK2 port of {} are refused although it is alive, so its crash \
+             would be detected only by heartbeats. Open that port in the firewall",
+            name(member)
+        ),
+        NetworkNotice::LinkFailed { member, removed } => log!(warn, shared, code = "RG0214";
+            "{} responds to other members but not to this one; asking the coordinator to remove {} \
+             so that the group is not blocked. Check the firewall and routes between the two hosts",
+            name(member),
+            if removed == member { name(member) } else { "this member".to_owned() }
+        ),
+    }
+}
+
 /// Logs that the surviving members may disagree on the last messages of the excluded members `of`.
 pub(crate) fn flush_incomplete(shared: &Shared, of: &[Address]) {
     log!(warn, shared, code = "RG0415";

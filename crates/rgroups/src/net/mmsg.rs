@@ -80,8 +80,6 @@ mod imp {
     use std::mem::MaybeUninit;
     use std::os::fd::AsRawFd;
 
-    /// The largest UDP payload that fits in an Ethernet frame with either IP version, in bytes.
-    const MAX_SEGMENT_SIZE: usize = 1_452;
     /// Limits of one GSO buffer, in datagrams and in bytes.
     const MAX_SEGMENTS: usize = 64;
     const MAX_GSO_BYTES: usize = 65_000;
@@ -113,38 +111,83 @@ mod imp {
     /// Enables GRO and the reporting of receive buffer drops. Returns whether the kernel supports
     /// GSO; a kernel that does not would send a segmented buffer as one large datagram.
     pub(crate) fn offload(socket: &UdpSocket) -> bool {
-        let set = |level, name, value: libc::c_int| {
-            let length = size_of_val(&value) as libc::socklen_t;
-            // SAFETY: the kernel reads `length` bytes of `value`, which outlives the call.
-            unsafe {
-                libc::setsockopt(socket.as_raw_fd(), level, name, (&raw const value).cast(), length)
-                    == 0
-            }
-        };
+        let set = |level, name, value| set_option(socket, level, name, value);
         set(libc::SOL_SOCKET, libc::SO_RXQ_OVFL, 1);
         set(libc::SOL_UDP, libc::UDP_GRO, 1);
         set(libc::SOL_UDP, libc::UDP_SEGMENT, 0)
     }
 
-    /// Returns how many datagrams at the front of `list` can be sent as one GSO buffer.
-    pub(crate) fn gso_batch_len(list: &[(SocketAddr, Bytes)]) -> usize {
-        let small = list.first().filter(|(_, b)| (1..=MAX_SEGMENT_SIZE).contains(&b.len()));
+    /// Returns how many datagrams at the front of `list` can be sent as one GSO buffer with segments
+    /// of up to `max_segment` bytes. They have the same length, but the last may be shorter.
+    pub(crate) fn gso_batch_len(list: &[(SocketAddr, Bytes)], max_segment: usize) -> usize {
+        let max_segment = max_segment.min(MAX_GSO_BYTES / 4);
+        let small = list.first().filter(|(_, b)| (1..=max_segment).contains(&b.len()));
         let Some((to, first)) = small else { return 1 };
-        let max_count = MAX_SEGMENTS.min(MAX_GSO_BYTES / first.len());
-        list.iter().take(max_count).take_while(|(t, b)| t == to && b.len() == first.len()).count()
+        let list = &list[..list.len().min(MAX_SEGMENTS).min(MAX_GSO_BYTES / first.len())];
+        let full = list.iter().take_while(|(t, b)| t == to && b.len() == first.len()).count();
+        let is_tail = |(t, b): &(SocketAddr, Bytes)| t == to && (1..first.len()).contains(&b.len());
+        full + usize::from(list.get(full).is_some_and(is_tail))
     }
 
-    /// Sends datagrams from the front of `list`, with GSO if `use_gso` is set. Returns the number
+    /// Returns whether a send failed because the device lacks GSO.
+    pub(crate) fn is_gso_unsupported(error: &io::Error) -> bool {
+        error.raw_os_error() == Some(libc::EIO)
+    }
+
+    /// Sets an integer socket option, and returns whether that succeeded.
+    fn set_option(
+        socket: &UdpSocket,
+        level: libc::c_int,
+        name: libc::c_int,
+        value: libc::c_int,
+    ) -> bool {
+        let length = size_of_val(&value) as libc::socklen_t;
+        // SAFETY: the kernel reads `length` bytes of `value`, which outlives the call.
+        unsafe {
+            libc::setsockopt(socket.as_raw_fd(), level, name, (&raw const value).cast(), length)
+                == 0
+        }
+    }
+
+    /// Sends one datagram that neither this host nor a router may fragment, regardless of the path
+    /// MTU that the kernel has learned.
+    pub(crate) fn send_unfragmented(
+        socket: &UdpSocket,
+        to: SocketAddr,
+        bytes: &[u8],
+    ) -> io::Result<usize> {
+        let (level, name, probe, default) = match to {
+            SocketAddr::V4(_) => (
+                libc::IPPROTO_IP,
+                libc::IP_MTU_DISCOVER,
+                libc::IP_PMTUDISC_PROBE,
+                libc::IP_PMTUDISC_WANT,
+            ),
+            SocketAddr::V6(_) => (
+                libc::IPPROTO_IPV6,
+                libc::IPV6_MTU_DISCOVER,
+                libc::IPV6_PMTUDISC_PROBE,
+                libc::IPV6_PMTUDISC_WANT,
+            ),
+        };
+        set_option(socket, level, name, probe);
+        let sent = socket.send_to(bytes, to);
+        set_option(socket, level, name, default);
+        sent
+    }
+
+    /// Sends datagrams from the front of `list`, with GSO for those of up to
+    /// `max_segment` bytes. Returns the number
     /// sent (at least one), or an error if none was sent.
     pub(crate) fn send(
         socket: &UdpSocket,
         list: &[(SocketAddr, Bytes)],
-        use_gso: bool,
+        max_segment: usize,
     ) -> io::Result<usize> {
         let mut runs: Vec<(SockAddr, usize, Control)> = Vec::with_capacity(list.len().min(BATCH));
         let mut taken = 0;
         while let Some((to, first)) = list.get(taken).filter(|_| runs.len() < BATCH) {
-            let count = if use_gso { gso_batch_len(&list[taken..]) } else { 1 };
+            let count = gso_batch_len(&list[taken..], max_segment);
             runs.push((SockAddr::from(*to), count, Control::segments_of(first.len() as u16)));
             taken += count;
         }
@@ -261,8 +304,22 @@ mod imp {
         false
     }
 
-    pub(crate) fn gso_batch_len(_: &[(SocketAddr, Bytes)]) -> usize {
+    pub(crate) fn gso_batch_len(_: &[(SocketAddr, Bytes)], _max_segment: usize) -> usize {
         1
+    }
+
+    pub(crate) fn is_gso_unsupported(_: &io::Error) -> bool {
+        true
+    }
+
+    /// Sends one datagram. This platform may fragment it, so a probe then detects only paths that
+    /// drop the fragments.
+    pub(crate) fn send_unfragmented(
+        socket: &UdpSocket,
+        to: SocketAddr,
+        bytes: &[u8],
+    ) -> io::Result<usize> {
+        socket.send_to(bytes, to)
     }
 
     /// Sends datagrams from the front of `list`. Returns the number sent (at least one), or an
@@ -270,7 +327,7 @@ mod imp {
     pub(crate) fn send(
         socket: &UdpSocket,
         list: &[(SocketAddr, Bytes)],
-        _use_gso: bool,
+        _max_segment: usize,
     ) -> io::Result<usize> {
         let mut sent = 0;
         for (to, bytes) in list.iter().take(BATCH) {
@@ -315,7 +372,9 @@ mod imp {
     }
 }
 
-pub(crate) use imp::{gso_batch_len, offload, receive, send};
+pub(crate) use imp::{
+    gso_batch_len, is_gso_unsupported, offload, receive, send, send_unfragmented,
+};
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
@@ -346,7 +405,7 @@ mod tests {
             let lengths = [1_400; 50].into_iter().chain([7, 7, 0, 2_000, 2_000]);
             let sent: Vec<Bytes> = lengths.zip(0..).map(|(n, fill)| vec![fill; n].into()).collect();
             let list: Vec<_> = sent.iter().map(|b| (at, b.clone())).collect();
-            assert_eq!(send(&from, &list, gso).expect("sent"), 55);
+            assert_eq!(send(&from, &list, if gso { 1_472 } else { 0 }).expect("sent"), 55);
             let (got, calls) = drain(&to);
             assert_eq!(got, sent);
             assert_eq!(
@@ -362,9 +421,9 @@ mod tests {
         offload(&to);
         SockRef::from(&to).set_recv_buffer_size(10_000).expect("a small buffer");
         let list = vec![(at, Bytes::from(vec![0; 5_000])); 20];
-        send(&from, &list, false).expect("sent");
+        send(&from, &list, 0).expect("sent");
         let arrived = drain(&to).0.len() as u32;
-        send(&from, &list[..1], false).expect("sent");
+        send(&from, &list[..1], 0).expect("sent");
         assert_eq!(drain(&to).1[0].overflowed, Some(20 - arrived));
     }
 }

@@ -19,6 +19,7 @@ use bind::LocalIp;
 use faults::Faults;
 use mio::{Events, Poll, Token, Waker};
 use mping::{MpingPlan, MpingSocket};
+use rgroups_core::SocketLimits;
 use rgroups_core::node::{Bound, DatagramDest, RawEvent, RawOp};
 use rgroups_core::stack::net::Listener;
 use rgroups_core::wire::ProtId;
@@ -46,12 +47,45 @@ pub(crate) struct NetCounters {
     pub(crate) datagrams_dropped: u64,
     /// Incoming datagrams that the kernel dropped because a receive buffer was full (Linux only).
     pub(crate) datagrams_overflowed: u64,
-    /// Estimated payload capacity of the receive buffer that overflowed last, in bytes.
-    pub(crate) overrun_buffer: u64,
     /// Number of poll, read and write system calls.
     pub(crate) system_calls: u64,
     /// Number of non-fatal socket errors.
     pub(crate) errors: u64,
+    /// The latest error that may need an operator's attention.
+    pub(crate) last_error: Option<SocketError>,
+}
+
+impl NetCounters {
+    /// Counts an error of `operation`, such as "send a datagram to", and keeps it for the log.
+    pub(crate) fn record(
+        &mut self,
+        operation: &'static str,
+        peer: Option<SocketAddr>,
+        error: &io::Error,
+    ) {
+        self.errors += 1;
+        let (kind, code) = (error.kind(), error.raw_os_error());
+        self.last_error = Some(SocketError { operation, peer, kind, code });
+    }
+}
+
+/// A failed socket operation.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SocketError {
+    pub(crate) operation: &'static str,
+    peer: Option<SocketAddr>,
+    kind: io::ErrorKind,
+    code: Option<i32>,
+}
+
+impl std::fmt::Display for SocketError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "failed to {}", self.operation)?;
+        if let Some(peer) = self.peer {
+            write!(f, " {peer}")?;
+        }
+        write!(f, ": {}", self.code.map_or_else(|| self.kind.into(), io::Error::from_raw_os_error))
+    }
 }
 
 /// The datagram backend.
@@ -73,6 +107,8 @@ pub(crate) struct Net {
     streams: Streams,
     faults: Faults,
     bound: Bound,
+    /// The address that the transport is bound to, which differs from the advertised one behind NAT.
+    local: SocketAddr,
     counters: NetCounters,
 }
 
@@ -119,6 +155,9 @@ pub(crate) struct NetPlan {
     pub(crate) mping: Option<MpingPlan>,
     /// Timeout for connecting to a peer.
     pub(crate) connect_timeout: Duration,
+    /// The time without an acknowledgement after which a connection of the transport is closed, and
+    /// the same for a connection of another protocol.
+    pub(crate) dead_timeouts: (Duration, Duration),
 }
 
 /// A failure to bind a socket, or to set up another network resource such as the poller.
@@ -149,23 +188,25 @@ pub(crate) fn failed_to(operation: &str, source: &io::Error) -> io::Error {
 impl Net {
     /// Binds all sockets of `plan`. On error, no socket stays open.
     pub(crate) fn bind(plan: &NetPlan) -> Result<Net, BindFailure> {
-        let NetPlan { endpoint, listeners, mping, connect_timeout } = plan;
+        let NetPlan { endpoint, listeners, mping, connect_timeout, dead_timeouts } = plan;
         let poll = Poll::new().map_err(|e| BindFailure::system("create the I/O poller", e))?;
         let registry = poll.registry();
-        let mut streams = Streams::new(registry, *connect_timeout)
+        let mut streams = Streams::new(registry, *connect_timeout, *dead_timeouts)
             .map_err(|e| BindFailure::system("duplicate the I/O poller's handle", e))?;
-        let (datagrams, transport, local_ip) = match endpoint {
+        let mut socket = SocketLimits::default();
+        let (datagrams, local, external, local_ip) = match endpoint {
             TransportPlan::Udp(plan) => {
                 let (udp, at) = udp::Udp::bind(plan, registry, |at| {
                     let port = at.port();
                     streams.listen_layers(plan.local_ip, port, listeners).is_ok()
                 })?;
-                (Datagrams::Udp(udp), at, plan.local_ip)
+                socket = udp.limits();
+                (Datagrams::Udp(udp), at, plan.external, plan.local_ip)
             }
             TransportPlan::Tcp(plan) => {
                 let at = streams.listen_transport(plan)?;
                 streams.listen_layers(plan.local_ip, at.port(), listeners)?;
-                (Datagrams::None, plan.external.announced(at), plan.local_ip)
+                (Datagrams::None, at, plan.external, plan.local_ip)
             }
             TransportPlan::Hub(name) => {
                 let waker = Waker::new(registry, WAKER)
@@ -174,12 +215,22 @@ impl Net {
                     BindFailure::system(&format!("attach to the in-process network {name:?}"), e)
                 })?;
                 let at = port.address();
-                (Datagrams::Hub(port), at, LocalIp::from(at.ip()))
+                (Datagrams::Hub(port), at, External::default(), LocalIp::from(at.ip()))
             }
         };
         streams.local_ip = Some(local_ip);
         let mping = mping.as_ref().map(|b| MpingSocket::bind(b, registry)).transpose()?;
-        let bound = Bound { transport, listeners: streams.layer_addresses() };
+        // Peers derive a protocol's port from the advertised port of the transport, and identify a
+        // connection by the address in its handshake, so that must be the advertised one too.
+        let transport = external.announced(local);
+        let advertise = |(owner, at): (ProtId, SocketAddr)| {
+            let mut advertised = transport;
+            advertised
+                .set_port(transport.port().wrapping_add(at.port().wrapping_sub(local.port())));
+            (owner, advertised)
+        };
+        let listeners = streams.layer_addresses().into_iter().map(advertise).collect();
+        let bound = Bound { transport, listeners, socket };
         Ok(Net {
             events: Events::with_capacity(256),
             poll,
@@ -188,6 +239,7 @@ impl Net {
             streams,
             faults: Faults::default(),
             bound,
+            local,
             counters: NetCounters::default(),
         })
     }
@@ -271,14 +323,21 @@ impl Net {
     /// Executes one operation. Datagrams are queued until [`Net::flush`].
     pub(crate) fn apply(&mut self, op: RawOp) {
         match op {
-            RawOp::Datagram { to, bytes, segment_size } => {
-                RawOp::segments(bytes, segment_size).for_each(|bytes| self.send(to, bytes));
+            RawOp::Datagram { to: DatagramDest::To(peer), bytes, dont_fragment: true } => {
+                if let (Datagrams::Udp(udp), false) =
+                    (&mut self.datagrams, self.faults.blocks(peer))
+                {
+                    udp.flush(self.poll.registry(), &mut self.counters);
+                    udp.send_unfragmented(peer, &bytes, &mut self.counters);
+                }
             }
+            RawOp::Datagram { to, bytes, .. } => self.send(to, bytes),
             // Requests to discovery providers need no socket. The member's event loop passes them
             // to the provider threads before they get here.
             RawOp::Provider(..) => {}
             RawOp::Connect { conn, port, to } => {
-                self.streams.connect(conn, port, to, self.faults.blocks_stream(to));
+                let blackhole = self.faults.blocks_stream(to);
+                self.streams.connect(conn, port, to, blackhole, &mut self.counters);
             }
             RawOp::Write { conn, bytes } => self.streams.write(conn, bytes, &mut self.counters),
             RawOp::Close { conn, how } => self.streams.close(conn, how),
@@ -328,6 +387,16 @@ impl Net {
     pub(crate) fn set_faults(&mut self, faults: Faults) {
         self.streams.apply_faults(&faults);
         self.faults = faults;
+    }
+
+    /// Returns the address that the transport is bound to.
+    pub(crate) fn local_addr(&self) -> SocketAddr {
+        self.local
+    }
+
+    /// Returns the latest socket error since the previous call.
+    pub(crate) fn take_error(&mut self) -> Option<SocketError> {
+        self.counters.last_error.take()
     }
 
     /// Returns the cumulative counters.

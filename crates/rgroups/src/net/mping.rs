@@ -7,7 +7,6 @@ use super::bind::LocalIp;
 use super::mmsg::Slots;
 use super::udp::{bind_multicast, open_sender, with_interface_scope};
 use super::{BindFailure, MPING, NetCounters, mmsg};
-use crate::log::log;
 use bytes::Bytes;
 use mio::net::UdpSocket;
 use mio::{Interest, Registry};
@@ -74,7 +73,7 @@ impl MpingSocket {
                 counters.bytes_sent += n as u64;
             }
             Err(e) => {
-                log!(debug, _; "failed to send a discovery request to {}: {e}", self.group);
+                counters.record("send a discovery request to", Some(self.group), &e);
                 counters.datagrams_dropped += 1;
             }
         }
@@ -100,8 +99,7 @@ impl MpingSocket {
             Err(e) if e.kind() == ErrorKind::WouldBlock => self.readable = false,
             Err(e) if e.kind() == ErrorKind::Interrupted => {}
             Err(e) => {
-                log!(debug, _; "failed to receive a discovery request: {e}");
-                counters.errors += 1;
+                counters.record("receive a discovery request", None, &e);
             }
         }
     }

@@ -8,7 +8,6 @@ use super::bind::LocalIp;
 use super::faults::Faults;
 use super::tcp_conn::{Conn, Phase, READ_CHUNK, Read};
 use super::{BindFailure, External, FIRST_STREAM, NetCounters};
-use crate::log::log;
 use bytes::{Bytes, BytesMut};
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
@@ -16,6 +15,7 @@ use mio::{Interest, Registry, Token};
 use rgroups_core::node::{Closing, Port, RawEvent, RawOp};
 use rgroups_core::stack::net::ConnId;
 use rgroups_core::wire::ProtId;
+use socket2::TcpKeepalive;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
@@ -105,13 +105,19 @@ pub(crate) struct Streams {
     /// The read buffer that all connections share.
     chunk: BytesMut,
     connect_timeout: Duration,
+    /// See [`NetPlan::dead_timeouts`](super::NetPlan::dead_timeouts).
+    dead_timeouts: (Duration, Duration),
     options: Options,
     /// The source address of outgoing connections.
     pub(crate) local_ip: Option<LocalIp>,
 }
 
 impl Streams {
-    pub(crate) fn new(registry: &Registry, connect_timeout: Duration) -> io::Result<Self> {
+    pub(crate) fn new(
+        registry: &Registry,
+        connect_timeout: Duration,
+        dead_timeouts: (Duration, Duration),
+    ) -> io::Result<Self> {
         Ok(Self {
             registry: registry.try_clone()?,
             listeners: Vec::new(),
@@ -126,6 +132,7 @@ impl Streams {
             accept_paused_until: None,
             chunk: BytesMut::new(),
             connect_timeout,
+            dead_timeouts,
             options: Options { recv_buf: 0, send_buf: 0, nodelay: true },
             local_ip: None,
         })
@@ -194,6 +201,21 @@ impl Streams {
             Port::Transport => None,
         };
         self.listeners.iter().filter_map(of_layer).collect()
+    }
+
+    /// Makes the kernel abort a connection whose peer has stopped acknowledging data or keepalive
+    /// probes, as after a firewall has dropped its state. The default takes about 15 minutes.
+    fn enable_keepalive(&self, stream: &TcpStream, port: Port) {
+        let timeout =
+            if port == Port::Transport { self.dead_timeouts.0 } else { self.dead_timeouts.1 };
+        let interval = (timeout / 4).max(Duration::from_secs(1));
+        let (socket, keepalive) = (SockRef::from(stream), TcpKeepalive::new().with_time(interval));
+        #[cfg(any(target_os = "linux", target_os = "macos", target_os = "freebsd"))]
+        let keepalive = keepalive.with_interval(interval).with_retries(3);
+        // The connection works without these options.
+        let _ = socket.set_tcp_keepalive(&keepalive);
+        #[cfg(target_os = "linux")]
+        let _ = socket.set_tcp_user_timeout(Some(timeout));
     }
 
     fn new_token(&mut self) -> usize {
@@ -319,8 +341,7 @@ impl Streams {
                     Err(e) if e.kind() == ErrorKind::Interrupted => {}
                     Err(e) if e.kind() == ErrorKind::ConnectionAborted => counters.errors += 1,
                     Err(e) => {
-                        log!(debug, _; "failed to accept a connection: {e}");
-                        counters.errors += 1;
+                        counters.record("accept a connection", None, &e);
                         self.accept_paused_until = Some(now + ACCEPT_PAUSE);
                         break;
                     }
@@ -339,12 +360,20 @@ impl Streams {
     ) {
         let token = self.new_token();
         let ready = Interest::READABLE | Interest::WRITABLE;
-        let registered = self.registry.register(&mut stream, Token(token), ready).is_ok();
-        if self.conns.len() >= MAX_CONNECTIONS || !registered {
-            counters.errors += 1;
-            return;
+        let registered = self.registry.register(&mut stream, Token(token), ready);
+        if let Err(e) = registered {
+            return counters.record("accept a connection from", Some(from), &e);
+        }
+        if self.conns.len() >= MAX_CONNECTIONS {
+            let error = ErrorKind::QuotaExceeded.into();
+            return counters.record(
+                "accept a connection, at the connection limit, from",
+                Some(from),
+                &error,
+            );
         }
         self.options.apply(&SockRef::from(&stream));
+        self.enable_keepalive(&stream, port);
         let id = ConnId(self.next_accepted);
         self.next_accepted += 1;
         self.by_token.insert(token, id);
@@ -376,7 +405,14 @@ impl Streams {
 
     /// Starts connecting to a peer and reports the result as an event. With `blackhole`, no socket
     /// is opened and the attempt times out.
-    pub(crate) fn connect(&mut self, id: ConnId, port: Port, to: SocketAddr, blackhole: bool) {
+    pub(crate) fn connect(
+        &mut self,
+        id: ConnId,
+        port: Port,
+        to: SocketAddr,
+        blackhole: bool,
+        counters: &mut NetCounters,
+    ) {
         let until = Instant::now() + self.connect_timeout;
         if blackhole {
             let conn = Conn::new(None, 0, Phase::Blackholed { until }, port, Some(to));
@@ -385,22 +421,31 @@ impl Streams {
         }
         match open_connection(to, self.local_ip, self.options) {
             Ok(mut stream) => {
+                self.enable_keepalive(&stream, port);
                 let token = self.new_token();
                 let ready = Interest::READABLE | Interest::WRITABLE;
                 if let Err(e) = self.registry.register(&mut stream, Token(token), ready) {
-                    return self.connect_failed(id, to, &e);
+                    return self.connect_failed(id, to, &e, counters);
                 }
                 self.by_token.insert(token, id);
                 let phase = Phase::Connecting { until };
                 self.conns.insert(id, Conn::new(Some(stream), token, phase, port, Some(to)));
             }
-            Err(e) => self.connect_failed(id, to, &e),
+            Err(e) => self.connect_failed(id, to, &e, counters),
         }
     }
 
-    fn connect_failed(&mut self, conn: ConnId, to: SocketAddr, e: &io::Error) {
-        log!(debug, _; "failed to connect to {to}: {e}");
+    fn connect_failed(
+        &mut self,
+        conn: ConnId,
+        to: SocketAddr,
+        e: &io::Error,
+        counters: &mut NetCounters,
+    ) {
         let refused = e.kind() == ErrorKind::ConnectionRefused;
+        if !refused {
+            counters.record("connect to", Some(to), e);
+        }
         self.emit(RawEvent::ConnectFailed { conn, refused });
     }
 

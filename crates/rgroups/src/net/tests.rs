@@ -45,6 +45,7 @@ fn hub(name: &str) -> Net {
 fn plan(endpoint: TransportPlan, monitor: Option<Listener>) -> NetPlan {
     NetPlan {
         endpoint,
+        dead_timeouts: (Duration::from_secs(30), Duration::from_secs(80)),
         listeners: monitor.map(|m| (ProtId::FD_SOCK2, m)).into_iter().collect(),
         mping: None,
         connect_timeout: Duration::from_millis(300),

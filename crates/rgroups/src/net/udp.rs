@@ -13,8 +13,10 @@ use crate::log::log;
 use bytes::Bytes;
 use mio::net::UdpSocket;
 use mio::{Interest, Registry};
+use rgroups_core::SocketLimits;
 use rgroups_core::node::{DatagramDest, RawEvent};
 use rgroups_core::stack::net::without_scope;
+use socket2::SockRef;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::io::ErrorKind;
@@ -29,6 +31,18 @@ const QUEUE_LIMIT: usize = 16_000_000;
 const EPHEMERAL_TRIES: u32 = 32;
 /// Highest usable transport port. FD_SOCK2 and similar protocols need ports above it.
 const HIGHEST_PORT: u16 = u16::MAX - 200;
+
+/// The MTU that is assumed if the interface's is unknown, in bytes.
+const ETHERNET_MTU: usize = 1_500;
+/// An interface that carries datagrams of this many bytes needs no path MTU discovery.
+const UNLIMITED_DATAGRAM: usize = 65_000;
+
+/// Returns the largest UDP payload that the interface of `ip` sends unfragmented, in bytes.
+fn max_datagram(ip: IpAddr) -> usize {
+    let headers = if ip.is_ipv4() { 20 + 8 } else { 40 + 8 };
+    let fallback = if ip.is_loopback() { usize::MAX } else { ETHERNET_MTU };
+    super::bind::interface_mtu(ip).unwrap_or(fallback).saturating_sub(headers)
+}
 
 /// Socket parameters from the attributes of UDP.
 #[derive(Clone, Debug)]
@@ -55,6 +69,8 @@ pub(crate) struct Udp {
     local_ip: LocalIp,
     local: SocketAddr,
     group: Option<SocketAddr>,
+    /// The largest datagram that the interface sends unfragmented, in bytes.
+    max_datagram: usize,
     queue: Vec<(SocketAddr, Bytes)>,
     /// The total size of `queue`, in bytes.
     queued: usize,
@@ -112,12 +128,40 @@ impl Udp {
             local_ip: plan.local_ip,
             local,
             group: plan.group.map(|g| with_interface_scope(plan.local_ip, g)),
+            max_datagram: max_datagram(plan.local_ip.ip),
             queue: Vec::new(),
             queued: 0,
             send_buffer: SendBufferState::Free,
             slots: Slots::new(),
         };
-        Ok((udp, plan.external.announced(local)))
+        Ok((udp, local))
+    }
+
+    /// Returns the datagram size and the receive buffer capacity.
+    pub(crate) fn limits(&self) -> SocketLimits {
+        // The kernel charges its own overhead to the buffer: a 1,400-byte datagram takes about 2,300
+        // bytes. Only half of the buffer therefore counts as payload.
+        let capacity = |s: &SocketState| SockRef::from(&s.socket).recv_buffer_size().ok();
+        let sockets = self.multicast.iter().chain([&self.unicast]);
+        SocketLimits {
+            datagram_size: Some(self.max_datagram).filter(|size| *size < UNLIMITED_DATAGRAM),
+            receive_buffer: sockets.filter_map(capacity).min().map(|bytes| bytes as u64 / 2),
+        }
+    }
+
+    /// Sends a path MTU probe immediately. A failure is not reported, because it only means that the
+    /// probe was too large or is lost.
+    pub(crate) fn send_unfragmented(
+        &self,
+        to: SocketAddr,
+        bytes: &[u8],
+        counters: &mut NetCounters,
+    ) {
+        let to = self.local_ip.with_local_scope(to);
+        if mmsg::send_unfragmented(&self.unicast.socket, to, bytes).is_ok() {
+            counters.datagrams_sent += 1;
+            counters.bytes_sent += bytes.len() as u64;
+        }
     }
 
     pub(crate) fn ready(&mut self, multicast: bool, readable: bool, writable: bool) {
@@ -169,9 +213,13 @@ impl Udp {
     pub(crate) fn flush(&mut self, registry: &Registry, counters: &mut NetCounters) {
         let mut done = 0;
         let mut retried = false;
+        // The datagrams up to this index are sent without GSO, to find out why it failed.
+        let mut without_gso = 0;
         while done < self.queue.len() && self.send_buffer != SendBufferState::Congested {
             counters.system_calls += 1;
-            match mmsg::send(&self.unicast.socket, &self.queue[done..], self.unicast.gso) {
+            let max_segment =
+                if self.unicast.gso && done >= without_gso { self.max_datagram } else { 0 };
+            match mmsg::send(&self.unicast.socket, &self.queue[done..], max_segment) {
                 Ok(n) => {
                     let sent: usize = self.queue[done..done + n].iter().map(|(_, b)| b.len()).sum();
                     counters.datagrams_sent += n as u64;
@@ -187,14 +235,15 @@ impl Udp {
                 // The error refers to an earlier datagram that was sent to a closed port, not to
                 // this one. The kernel reports it only once, so retry the send.
                 Err(e) if e.kind() == ErrorKind::ConnectionRefused && !retried => retried = true,
-                // The device does not support GSO, or its MTU is below the segment size.
-                Err(e) if self.unicast.gso && mmsg::gso_batch_len(&self.queue[done..]) > 1 => {
-                    log!(debug, _; "segmented send failed, disabling UDP GSO: {e}");
-                    self.unicast.gso = false;
+                // The device may not support GSO (EIO), or the path MTU is below the segment size.
+                // An error that has nothing to do with GSO recurs without it.
+                Err(e) if mmsg::gso_batch_len(&self.queue[done..], max_segment) > 1 => {
+                    log!(debug, _; "failed to send with UDP GSO: {e}");
+                    self.unicast.gso = !mmsg::is_gso_unsupported(&e);
+                    without_gso = self.queue.len();
                 }
                 Err(e) => {
-                    log!(debug, _; "failed to send a datagram to {}: {e}", self.queue[done].0);
-                    counters.errors += 1;
+                    counters.record("send a datagram to", Some(self.queue[done].0), &e);
                     counters.datagrams_dropped += 1;
                     done += 1;
                     retried = false;
@@ -234,10 +283,6 @@ impl SocketState {
     fn record_overflow(&mut self, overflowed: u32, counters: &mut NetCounters) {
         counters.datagrams_overflowed += u64::from(overflowed.wrapping_sub(self.overflowed));
         self.overflowed = overflowed;
-        // The reported buffer size includes kernel overhead: a 1,400-byte datagram takes about
-        // 2,300 bytes. Only about 3/5 of the buffer therefore holds payload.
-        let size = socket2::SockRef::from(&self.socket).recv_buffer_size();
-        counters.overrun_buffer = size.map_or(u64::MAX, |n| n as u64 * 3 / 5);
     }
 
     fn receive(
@@ -270,8 +315,7 @@ impl SocketState {
                 Err(e) if e.kind() == ErrorKind::WouldBlock => self.readable = false,
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 Err(e) => {
-                    log!(debug, _; "failed to receive a datagram: {e}");
-                    counters.errors += 1;
+                    counters.record("receive a datagram", None, &e);
                 }
             }
         }

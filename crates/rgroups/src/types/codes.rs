@@ -148,6 +148,41 @@ pub const ALL: &[Code] = &[
          inspected remotely",
         "change diag.port or diag.bind_interfaces",
     ),
+    code(
+        "RG0210",
+        None,
+        "a socket operation (send, receive, connect or accept) keeps failing with an OS error",
+        "check that the host still has the bound address and a route, and check the firewall and \
+         the limit on file descriptors; restart the member if its address has changed",
+    ),
+    code(
+        "RG0211",
+        None,
+        "the network path to a member drops datagrams that fit the local interface's MTU, so \
+         smaller datagrams are sent",
+        "check the MTU of the tunnels and switches on that path; `rgroups doctor` shows the size",
+    ),
+    code(
+        "RG0212",
+        None,
+        "IP multicast does not reach a member, so it gets a unicast copy of every multicast; new \
+         members may be unable to find the group",
+        "check the firewall, and that a network with IGMP or MLD snooping has a querier",
+    ),
+    code(
+        "RG0213",
+        None,
+        "connections to the FD_SOCK2 port of a live member are refused, so its crash is detected \
+         only by heartbeats",
+        "open that port (the transport's port plus 100) in the firewall, or remove FD_SOCK2",
+    ),
+    code(
+        "RG0214",
+        None,
+        "two members cannot exchange packets although both reach the other members, so one of \
+         the two is removed from the view",
+        "check the firewall and routes between the two hosts, in both directions",
+    ),
     code("RG0301", None, "failed to join the cluster", "run `rgroups doctor --cluster NAME`"),
     code(
         "RG0302",

@@ -97,7 +97,8 @@ impl Cluster {
             Implementation::Rgroups => capabilities::make(&mut self.rng, plan.capabilities()),
             Implementation::JGroups => version_4(&mut self.rng),
         };
-        let bound = addresses::bound(addresses::transport(host), plan);
+        let mut bound = addresses::bound(addresses::transport(host), plan);
+        bound.socket.datagram_size = self.network.default_link.datagram_size();
         let env = NodeEnv {
             local: id,
             name: incarnation_name.as_str().into(),
@@ -299,6 +300,13 @@ impl Cluster {
         let Some(incarnation) = self.incarnation(name) else { return };
         self.record(Some(incarnation), EventKind::Network("connections reset".into()));
         self.with_streams(|s, cx| s.reset_all(incarnation, cx));
+    }
+
+    /// Silently drops all further packets of the node's current connections.
+    pub fn black_hole_connections(&mut self, name: &str) {
+        let Some(incarnation) = self.incarnation(name) else { return };
+        self.record(Some(incarnation), EventKind::Network("connections black-holed".into()));
+        self.with_streams(|s, cx| s.black_hole_all(incarnation, cx));
     }
 
     /// Sends the node random bytes from a non-member `times` times, both as datagrams and on

@@ -97,13 +97,18 @@ impl Settings {
     /// Returns settings that run `plan` on a lossless LAN.
     #[must_use]
     pub fn new(seed: u64, plan: StackPlan) -> Self {
+        let kernel = Kernel {
+            retransmit_timeout: plan.dead_connection_timeout(true),
+            monitor_timeout: plan.dead_connection_timeout(false),
+            ..Kernel::default()
+        };
         Self {
             seed,
             plan,
             map: false,
             bursts: false,
             link: Link::lan(),
-            kernel: Kernel::default(),
+            kernel,
             turn_delay: Duration::from_micros(20),
             lookup_delay: Duration::from_millis(2),
             sampling: Some(Duration::from_secs(1)),
@@ -223,6 +228,8 @@ pub struct Cluster {
     /// Whether a panic or a livelock has stopped the simulation.
     halted: bool,
     turn_count: u64,
+    /// The bytes of all datagrams sent. A multicast counts once.
+    wire_bytes: u64,
     /// Padding added to every state, in bytes.
     padding: usize,
     /// Number of state transfers started.
@@ -269,6 +276,7 @@ impl Cluster {
             events_this_instant: 0,
             halted: false,
             turn_count: 0,
+            wire_bytes: 0,
             padding: 0,
             fetches: 0,
             flushes: 0,
@@ -311,6 +319,12 @@ impl Cluster {
     #[must_use]
     pub fn turns(&self) -> u64 {
         self.turn_count
+    }
+
+    /// Returns the bytes of all datagrams sent so far. A multicast counts once.
+    #[must_use]
+    pub fn wire_bytes(&self) -> u64 {
+        self.wire_bytes
     }
 
     /// Returns the host of the named node, if it has been assigned one.

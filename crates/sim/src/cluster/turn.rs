@@ -145,16 +145,16 @@ impl Cluster {
         while let Some(op) = self.node_of(incarnation)?.poll_raw() {
             match op {
                 RawOp::Provider(owner, request) => self.run_provider(incarnation, owner, &request),
-                RawOp::Datagram { to, bytes, segment_size } => {
+                RawOp::Datagram { to, bytes, .. } => {
                     let address = match to {
                         DatagramDest::Group | DatagramDest::Discovery => None,
                         DatagramDest::To(address) => Some(address),
                     };
-                    for bytes in RawOp::segments(bytes, segment_size) {
-                        self.check_packet(incarnation, Route::Datagram(address), &bytes);
-                        self.count_packet(&bytes);
-                        self.send_datagram(host, to, &bytes);
-                    }
+
+                    self.check_packet(incarnation, Route::Datagram(address), &bytes);
+                    self.count_packet(&bytes);
+                    self.send_datagram(host, to, &bytes);
+                    self.wire_bytes += bytes.len() as u64;
                 }
                 RawOp::Finished => ending = ending.or(Some(ProcessEnd::Left { confirmed: false })),
                 op @ (RawOp::Connect { .. } | RawOp::Write { .. } | RawOp::Close { .. }) => {

@@ -31,6 +31,9 @@ pub struct Kernel {
     pub connect_timeout: Duration,
     /// How long unacknowledged data is retransmitted before the connection is aborted.
     pub retransmit_timeout: Duration,
+    /// The same for the connections of protocols other than the transport. Both timeouts also apply
+    /// to keepalive probes.
+    pub monitor_timeout: Duration,
     /// Minimum delay between a heal and the first successful retransmission.
     pub retransmit_delay: Duration,
     /// Whether writes are split into chunks of random size.
@@ -39,12 +42,20 @@ pub struct Kernel {
     pub backlog: usize,
 }
 
+impl Kernel {
+    /// Returns the time without an acknowledgement after which a connection is aborted.
+    fn timeout(&self, port: Port) -> Duration {
+        if port == Port::Transport { self.retransmit_timeout } else { self.monitor_timeout }
+    }
+}
+
 impl Default for Kernel {
     fn default() -> Self {
         Self {
             window: 256 * 1024,
             connect_timeout: Duration::from_secs(2),
             retransmit_timeout: Duration::from_secs(60),
+            monitor_timeout: Duration::from_secs(60),
             retransmit_delay: Duration::from_millis(200),
             chunking: true,
             backlog: 50,
@@ -102,6 +113,8 @@ pub enum ConnectionEvent {
         /// The time at which the stall began.
         stalled_since: Time,
     },
+    /// Both ends abort a connection whose packets a firewall drops.
+    KeepaliveTimeout(u64),
 }
 
 /// An action that the owner of [`Streams`] must perform.
@@ -292,7 +305,7 @@ impl Streams {
                 let blocked = stream.is_blocked(from, &self.powered_off, cx.net);
                 if blocked || stream.has_held(from) {
                     let since = stream.hold(from, segment, cx.now);
-                    let at = since + self.kernel.retransmit_timeout;
+                    let at = since + self.kernel.timeout(stream.port);
                     let step = ConnectionEvent::RetransmitTimeout {
                         stream: id,
                         from,
@@ -304,6 +317,9 @@ impl Streams {
                 }
             }
             ConnectionEvent::Retry { stream: id, from } => self.retry(id, from, cx),
+            ConnectionEvent::KeepaliveTimeout(id) => {
+                self.arrive(id, End::Opener, Segment::Reset, cx)
+            }
             ConnectionEvent::RetransmitTimeout { stream: id, from, stalled_since } => {
                 let Some(stream) = self.streams.get_mut(&id) else { return };
                 if stream.stalled_since(from) == Some(stalled_since) {
@@ -437,6 +453,18 @@ impl Streams {
             .collect();
         for id in owned {
             self.arrive(id, End::Opener, Segment::Reset, cx);
+        }
+    }
+
+    /// Silently drops all further packets of the connections of `incarnation`, as a firewall does
+    /// after losing its state. New connections work.
+    pub fn black_hole_all(&mut self, incarnation: Incarnation, cx: &mut Context<'_>) {
+        let ends = self.ends.range((incarnation, ConnId(0))..=(incarnation, ConnId(u64::MAX)));
+        for (_, (id, _)) in ends {
+            let Some(stream) = self.streams.get_mut(id) else { continue };
+            stream.black_holed = true;
+            let at = cx.now + self.kernel.timeout(stream.port);
+            cx.out.push(Effect::Schedule(at, ConnectionEvent::KeepaliveTimeout(*id)));
         }
     }
 

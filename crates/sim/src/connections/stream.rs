@@ -119,6 +119,8 @@ impl Side {
 pub(super) struct Stream {
     pub(super) port: Port,
     pub(super) to: SocketAddr,
+    /// Whether a firewall drops all packets of this connection.
+    pub(super) black_holed: bool,
     opener: Side,
     acceptor: Side,
 }
@@ -134,6 +136,7 @@ impl Stream {
         Self {
             port,
             to,
+            black_holed: false,
             opener: Side::new(Some(host), EndState::Opening(incarnation, conn)),
             acceptor: Side::new(target, EndState::Unaccepted),
         }
@@ -225,7 +228,7 @@ impl Stream {
         let (Some(a), Some(b)) = (self.at(from).host, self.at(from.other()).host) else {
             return true;
         };
-        powered_off.contains(&b) || !net.reaches(a, b) || !net.reaches(b, a)
+        self.black_holed || powered_off.contains(&b) || !net.reaches(a, b) || !net.reaches(b, a)
     }
 
     pub(super) fn has_held(&self, from: End) -> bool {

@@ -132,7 +132,11 @@ impl InitialState {
     fn start(&mut self, name: &str, capabilities: u32, rng: &mut Rng) {
         let host = Host(self.global.nodes.len());
         let id = capabilities::make(rng, capabilities);
-        let bound = Bound { transport: addresses::transport(host), listeners: Vec::new() };
+        let bound = Bound {
+            transport: addresses::transport(host),
+            listeners: Vec::new(),
+            socket: Default::default(),
+        };
         let seed = rng.next_u64();
         let env = NodeEnv { local: id, name: name.into(), bound, seed, tracing: true };
         let incarnation = self.history.add_incarnation(host, name.to_owned(), id);

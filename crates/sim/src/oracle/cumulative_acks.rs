@@ -75,7 +75,7 @@ impl<'a> Index<'a> {
                     index.returned.insert(*m, at);
                 }
                 EventKind::FlushStarted(op, _) => {
-                    drop(index.pending_flushes.insert(*op, (incarnation, at)))
+                    index.pending_flushes.insert(*op, (incarnation, at));
                 }
                 EventKind::FlushEnded(op, result) => {
                     sync_op(

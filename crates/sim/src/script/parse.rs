@@ -218,6 +218,13 @@ pub(super) fn change_link(mut link: Link, changes: &[(String, String)]) -> Resul
             "dup" => link.duplication = parse_percentage(value)?,
             "reorder" => link.reordering = parse_percentage(value)?,
             "mtu" => link.mtu = value.parse().map_err(|_| format!("invalid link MTU {value:?}"))?,
+            "path_mtu" => {
+                link.path_mtu = value.parse().map_err(|_| format!("invalid path MTU {value:?}"))?
+            }
+            "queue" => {
+                link.queue =
+                    Some(value.parse().map_err(|_| format!("invalid queue size {value:?}"))?)
+            }
             "bandwidth" => {
                 let rate =
                     value.parse().map_err(|_| format!("invalid link bandwidth {value:?}"))?;

@@ -40,11 +40,14 @@ pub enum Feature {
     /// Host names instead of IP addresses in the host list of TCPPING, so that discovery has to
     /// resolve them.
     HostNames,
+    /// An MTU of 1,500 bytes and switch ports with a limited rate and queue. Some paths also drop
+    /// packets above 1,300 bytes.
+    Ethernet,
 }
 
 impl Feature {
     /// All features.
-    pub const ALL: [Feature; 14] = [
+    pub const ALL: [Feature; 15] = [
         Feature::SyncSends,
         Feature::Primary,
         Feature::ViewSynchrony,
@@ -59,6 +62,7 @@ impl Feature {
         Feature::Payloads,
         Feature::CorrelatedFaults,
         Feature::HostNames,
+        Feature::Ethernet,
     ];
 
     /// Returns the name used on the command line and in saved scenarios.
@@ -79,6 +83,7 @@ impl Feature {
             Feature::Payloads => "payloads",
             Feature::CorrelatedFaults => "cascades",
             Feature::HostNames => "names",
+            Feature::Ethernet => "ethernet",
         }
     }
 }
@@ -116,6 +121,7 @@ impl RunSpec {
             Feature::Payloads => &mut self.payloads,
             Feature::CorrelatedFaults => &mut self.cascades,
             Feature::HostNames => &mut self.names,
+            Feature::Ethernet => &mut self.ethernet,
         }
     }
 }

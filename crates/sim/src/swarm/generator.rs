@@ -68,7 +68,8 @@ fn feature_probability(feature: Feature) -> f64 {
         | Feature::StateTransfer
         | Feature::Bursts
         | Feature::CorrelatedFaults
-        | Feature::HostNames => 0.25,
+        | Feature::HostNames
+        | Feature::Ethernet => 0.25,
         Feature::Primary | Feature::Counters | Feature::Locks | Feature::Maps => 0.15,
     }
 }
@@ -123,7 +124,10 @@ impl Generator {
         let windows = rng.chance(0.4) && self.features.get(&Feature::ViewSynchrony) != Some(&true);
         run_spec.stack =
             self.stack.unwrap_or(if windows { Stack::WindowBased } else { Stack::CreditBased });
-        for feature in Feature::ALL.into_iter().filter(|f| *f != Feature::HostNames) {
+        for feature in Feature::ALL
+            .into_iter()
+            .filter(|f| ![Feature::HostNames, Feature::Ethernet].contains(f))
+        {
             *run_spec.feature_flag_mut(feature) =
                 rng.chance(feature_probability(feature)) && self.allows(feature, run_spec.stack);
         }
@@ -131,8 +135,9 @@ impl Generator {
         use PrimaryPolicy::*;
         run_spec.policy = pick(rng, &[KeepMajority, KeepMajority, StaticQuorum, KeepOldest]);
         run_spec.minority = pick(rng, &[Report, Report, Refuse, Leave]);
-        // Drawn last, so that the other choices of a seed do not depend on it.
+        // Drawn last, so that the other choices of a seed do not depend on them.
         run_spec.names = rng.chance(feature_probability(Feature::HostNames));
+        run_spec.ethernet = rng.chance(feature_probability(Feature::Ethernet));
         run_spec
     }
 }

@@ -192,6 +192,8 @@ pub struct RunSpec {
     pub cascades: bool,
     /// TCPPING lists host names instead of IP addresses, so discovery has to resolve them.
     pub names: bool,
+    /// The links are switched Ethernet with an MTU of 1,500 bytes.
+    pub ethernet: bool,
     /// The name of a deliberate protocol bug to enable (cargo feature `mutants`).
     pub mutant: Option<String>,
 }
@@ -218,6 +220,7 @@ impl RunSpec {
             payloads: false,
             cascades: false,
             names: false,
+            ethernet: false,
             transport: None,
             uniform: None,
             policy: PrimaryPolicy::default(),

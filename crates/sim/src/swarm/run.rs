@@ -171,8 +171,12 @@ const VIEW_SYNCHRONY_TIMEOUT: Duration = Duration::from_secs(5);
 fn bounds(c: &Configuration) -> TimeBounds {
     let reordering_factor = if c.link.reordering > 0.0 { 11 } else { 1 };
     let turns = Duration::from_millis(1);
+    let queueing =
+        c.link.queue.zip(c.link.bandwidth).map_or(0.0, |(queue, rate)| queue as f64 / rate as f64);
     TimeBounds {
-        one_way_latency: (c.link.delay + c.link.jitter) * reordering_factor + turns,
+        one_way_latency: (c.link.delay + c.link.jitter) * reordering_factor
+            + turns
+            + Duration::from_secs_f64(queueing),
         detection: FAILURE_TIMEOUT + HEARTBEAT * 2 + VERIFICATION * 2,
         verification: VERIFICATION,
         reconnection: Duration::from_secs(1),

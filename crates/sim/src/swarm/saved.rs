@@ -46,6 +46,13 @@ impl fmt::Display for Configuration {
             ("frag_size", Some(t.frag_size)),
             ("max_size", Some(t.max_size)),
             ("state_window", t.state_window),
+            ("bandwidth", link.bandwidth),
+            ("queue", link.queue),
+            ("mtu", Some(link.mtu as u64).filter(|_| link.mtu != Link::lan().mtu)),
+            (
+                "path_mtu",
+                Some(link.path_mtu as u64).filter(|_| link.path_mtu != Link::lan().path_mtu),
+            ),
             ("state_padding", Some(self.padding as u64).filter(|p| *p > 0)),
             ("largest_payload", Some(self.largest as u64)),
         ] {
@@ -143,6 +150,10 @@ impl Configuration {
                 self.link.delay = seconds(w.next("the delay")?)?;
                 self.link.jitter = seconds(w.next("the jitter")?)?;
             }
+            "bandwidth" => self.link.bandwidth = Some(w.number(key)?),
+            "queue" => self.link.queue = Some(w.number(key)?),
+            "mtu" => self.link.mtu = w.number(key)?,
+            "path_mtu" => self.link.path_mtu = w.number(key)?,
             "loss" => self.link.loss = w.number(key)?,
             "duplication" => self.link.duplication = w.number(key)?,
             "reordering" => self.link.reordering = w.number(key)?,

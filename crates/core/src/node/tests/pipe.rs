@@ -213,6 +213,7 @@ impl Net {
             local: self.member(i),
             name: std::format!("M{i}").into(),
             bound: Bound {
+                socket: Default::default(),
                 transport: transport(i),
                 listeners: [(crate::wire::ProtId::FD_SOCK2, monitor(i))].into(),
             },

@@ -36,7 +36,7 @@ impl Hub {
         let env = NodeEnv {
             local: Uuid::new(1 + i as u64, 1),
             name: alloc::format!("M{i}").into(),
-            bound: Bound { transport: at(i), listeners: Vec::new() },
+            bound: Bound { transport: at(i), listeners: Vec::new(), socket: Default::default() },
             seed: i as u64,
             tracing: false,
         };

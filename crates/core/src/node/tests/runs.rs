@@ -58,7 +58,11 @@ impl Cluster {
             let env = NodeEnv {
                 local: capabilities::tagged((i as u64 + 1) << 32, 5, plan.capabilities()),
                 name: "m".into(),
-                bound: Bound { transport: at(i), listeners: Vec::new() },
+                bound: Bound {
+                    transport: at(i),
+                    listeners: Vec::new(),
+                    socket: Default::default(),
+                },
                 seed: i as u64 + 1,
                 tracing: false,
             };
@@ -314,28 +318,4 @@ fn ordered_runs_keep_order_and_credit_under_loss() {
             });
         }
     }
-}
-
-#[test]
-fn overrun_limits_credit_to_the_socket_buffer() {
-    let mut c = Cluster::formed(Submit::InRuns, 0);
-    c.nodes[0].submit(c.now, Command::Overrun(900_000));
-    let overrun_member = c.nodes[0].stack().local();
-    let credit = |c: &Cluster| match c.nodes[1]
-        .stack()
-        .ask(|reply| Query::Credits(Pool::Multicast, reply))
-    {
-        Some(all) => all.iter().find(|a| a.peer == overrun_member).expect("a member").balance,
-        other => panic!("expected credit accounts, got {other:?}"),
-    };
-    let at_first = credit(&c);
-    for turn in 1..=60 {
-        c.send(1, (0..20).map(|_| send_of([7].repeat(10_000).into())).collect());
-        c.pass(Duration::from_millis(10));
-        assert_eq!(c.of(0, 1).len(), turn * 20, "nothing waits");
-        // By turn 25, the sender has used up its initial credit.
-        assert!(turn < 25 || credit(&c) <= 300_000);
-    }
-    c.pass(Duration::from_millis(410));
-    assert_eq!(credit(&c), at_first, "an idle sender may need more than its share");
 }

@@ -4,12 +4,18 @@
 //! since the last one. Any message counts as a sign of life. Silence is measured in
 //! [`Cx::running_time`], which excludes pauses of this process, so a late local timer is not
 //! mistaken for a dead peer. Only the member that would be coordinator without the suspects reports
-//! them. The protocol never sends unicasts and never excludes a member itself.
+//! them. The
+//! protocol never excludes a member itself.
+//!
+//! A member whose heartbeats are overdue by half the timeout is probed by unicast, through
+//! VERIFY_SUSPECT2. Its response keeps it in the view if only multicast has failed, or if it is a
+//! JGroups member with a longer heartbeat interval (decision 076).
 //!
 //! A *run* is a sequence of consecutive multicasts that is processed as a unit.
 
 use super::report_suspects;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
+use crate::types::capabilities::is_rgroups;
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Body, Header, Message as WireMessage, ProtId};
 use crate::{
@@ -23,23 +29,30 @@ use core::time::Duration;
 attributes! {
     /// Failure detection by heartbeats (JGroups `FD_ALL3`).
     pub struct FdAll3Config for "FD_ALL3" {
-        /// How long a member may be silent before it is suspected. Default 40 s. Must be larger
-        /// than `interval`, and should be a multiple of it, so that one lost heartbeat causes no
+        /// How long a member may be silent before it is suspected. Default 40 s; the presets use
+/// 6.5 s. Must be larger than `interval`, and should be a multiple of it, so that one lost heartbeat causes no
         /// suspicion.
         timeout: Duration = Duration::from_secs(40),
-        /// Interval between heartbeats. Default 8 s; the tcp preset uses 5 s.
+        /// Interval between heartbeats. Default 8 s; the presets use 1 s.
         interval: Duration = Duration::from_secs(8),
     }
 }
 
 const TICK: TimerKey = TimerKey(0);
 
+/// When the last message of a member arrived, and the last multicast.
+#[derive(Clone, Copy, Debug)]
+struct LastSeen {
+    any: Time,
+    multicast: Time,
+}
+
 /// The FD_ALL3 protocol. See the module documentation.
 #[derive(Debug)]
 pub struct FdAll3 {
     config: FdAll3Config,
     /// When a message was last received from each other member, in running time.
-    last_seen: BTreeMap<Uuid, Time>,
+    last_seen: BTreeMap<Uuid, LastSeen>,
     suspects: BTreeMap<Uuid, Suspicion>,
     multicast_since_tick: bool,
     heartbeats_sent: u64,
@@ -63,9 +76,12 @@ impl FdAll3 {
     }
 
     /// Records a sign of life from `m` and clears any suspicion of it.
-    fn alive(&mut self, m: Uuid, cx: &mut Cx<'_>) {
+    fn alive(&mut self, m: Uuid, multicast: bool, cx: &mut Cx<'_>) {
         let Some(last_seen) = self.last_seen.get_mut(&m) else { return };
-        *last_seen = cx.running_time();
+        last_seen.any = cx.running_time();
+        if multicast {
+            last_seen.multicast = last_seen.any;
+        }
         if !self.suspects.is_empty() && self.suspects.remove(&m).is_some() {
             cx.raise(Dir::Up, FailureEvent::Unsuspect([m].into()));
         }
@@ -84,8 +100,14 @@ impl FdAll3 {
 
     fn check(&mut self, cx: &mut Cx<'_>) {
         let by = cx.local();
+        let mut overdue = Vec::new();
         for (m, last_seen) in &self.last_seen {
-            let silent = cx.running_time().since(*last_seen);
+            let silent = cx.running_time().since(last_seen.any);
+            // A probe makes an rgroups member check whether its multicasts arrive here.
+            let heartbeat = if is_rgroups(*m) { last_seen.multicast } else { last_seen.any };
+            if cx.running_time().since(heartbeat) > self.config.timeout / 2 {
+                overdue.push(*m);
+            }
             if silent > self.config.timeout && !self.suspects.contains_key(m) {
                 self.suspicions += 1;
                 let (member, why) = (*m, Evidence::Silence(silent));
@@ -93,8 +115,12 @@ impl FdAll3 {
                 cx.trace(|| Trace::UnverifiedSuspicion { member, by, why });
             }
         }
-        if !self.suspects.is_empty() {
-            report_suspects(&self.suspects, cx);
+        overdue.retain(|m| !self.suspects.contains_key(m));
+        if !overdue.is_empty() {
+            cx.raise(Dir::Up, FailureEvent::Probe(overdue));
+        }
+        if !self.suspects.is_empty() && !report_suspects(&self.suspects, cx) {
+            cx.raise(Dir::Up, FailureEvent::CheckLinks(self.suspects.keys().copied().collect()));
         }
     }
 
@@ -114,7 +140,7 @@ impl FdAll3 {
         self.last_seen.retain(|m, _| members.contains(m));
         self.suspects.retain(|m, _| members.contains(m));
         for m in members {
-            self.last_seen.entry(m).or_insert(now);
+            self.last_seen.entry(m).or_insert(LastSeen { any: now, multicast: now });
         }
         if self.last_seen.is_empty() || cx.armed(TICK).is_none() {
             self.schedule(cx);
@@ -162,13 +188,13 @@ impl Protocol for FdAll3 {
     }
 
     fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        self.alive(run.src, cx);
+        self.alive(run.src, true, cx);
         RunFlow::Pass
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         if !batch.messages().iter().all(is_retransmission) {
-            self.alive(batch.src, cx);
+            self.alive(batch.src, batch.multicast, cx);
         }
         if batch.header_ids().intersects(crate::types::batch::ProtIdSet::of(ProtId::FD_ALL3)) {
             let before = batch.len();
@@ -184,7 +210,7 @@ impl Protocol for FdAll3 {
                 for m in list {
                     self.suspects.remove(m);
                     if let Some(last_seen) = self.last_seen.get_mut(m) {
-                        *last_seen = cx.running_time();
+                        last_seen.any = cx.running_time();
                     }
                 }
             }
@@ -199,6 +225,7 @@ impl Protocol for FdAll3 {
 
     fn answer(&self, query: &Query<'_>, _group: &crate::Group) -> Option<Replied> {
         match query {
+            Query::LastSeen(m, reply) => reply.send(self.last_seen.get(m)?.any),
             Query::Suspects(reply) => reply.send(self.suspects.values().copied().collect()),
             _ => None,
         }

@@ -181,9 +181,6 @@ impl Protocol for FlowControl {
                 }
             }
             (Dir::Down, Event::Flow(FlowEvent::CallsPending(true))) => self.overdraw_all(cx),
-            (Dir::Down, Event::Flow(FlowEvent::Overrun(bytes))) => {
-                self.divide_socket_buffer(*bytes, cx)
-            }
             (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause })) => {
                 self.withdraw(*op, *cause, cx)
             }
@@ -195,7 +192,6 @@ impl Protocol for FlowControl {
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
             RESYNC => return self.resynchronise(cx),
-            REVIEW_SHARES => return self.review_shares(cx),
             RECHECK_REQUEST_CAP => return self.send_all_queued(cx),
             REMIND => return self.remind_again(cx),
             _ => {}
@@ -603,55 +599,6 @@ fn trace_admitted(msg: &Message, cx: &mut Cx<'_>) {
 /// Only a multicast can disable loopback; a unicast to this member ignores the hint.
 pub(super) fn loops_back(w: &QueuedMessage) -> bool {
     !w.msg.is_multicast() || !w.msg.hints.contains(Hints::DONT_LOOPBACK)
-}
-
-// After a socket overrun, each sender's credit is limited to its share of the buffer (decision
-// 046).
-/// Timer that restores the full credit of senders that were silent since the last review.
-pub(super) const REVIEW_SHARES: TimerKey = TimerKey(4);
-const REVIEW_INTERVAL: Duration = Duration::from_millis(200);
-/// The time after the last overrun at which all senders get their full credit back.
-const SHARE_DURATION: Duration = Duration::from_secs(10);
-/// The minimum share of the socket buffer per sender, in bytes. Credit is granted half a share at a
-/// time, and half of this minimum is enough for the largest datagram.
-const MIN_SHARE: u64 = 2 << 16;
-
-impl FlowControl {
-    /// Divides an overrun socket buffer of `bytes` among all members, including this one, whose
-    /// multicasts arrive there too. JGroups members keep their full credit, because they would wait
-    /// for `max_block_time` before each request.
-    pub(super) fn divide_socket_buffer(&mut self, bytes: u64, cx: &mut Cx<'_>) {
-        let share = (bytes / self.accounts.len().max(1) as u64).max(MIN_SHARE);
-        for (_, a) in self
-            .accounts
-            .iter_mut()
-            .filter(|(m, _)| **m != cx.local() && capabilities::is_rgroups(**m))
-        {
-            a.incoming.limit_to_share(share, cx.now + SHARE_DURATION, &self.settings.limits);
-        }
-        self.review_later(cx);
-    }
-
-    pub(super) fn review_shares(&mut self, cx: &mut Cx<'_>) {
-        let limits = &self.settings.limits;
-        let grants: Vec<(Uuid, Option<u64>)> = self
-            .accounts
-            .iter_mut()
-            .map(|(m, a)| (*m, a.incoming.review_share(cx.now, limits)))
-            .collect();
-        for (m, grant) in grants {
-            self.grant(m, grant, cx);
-        }
-        self.review_later(cx);
-    }
-
-    fn review_later(&self, cx: &mut Cx<'_>) {
-        if cx.armed(REVIEW_SHARES).is_none()
-            && self.accounts.values().any(|a| a.incoming.has_share_limit())
-        {
-            cx.arm(REVIEW_SHARES, cx.now + REVIEW_INTERVAL);
-        }
-    }
 }
 
 // Removal of queued messages without sending them: at a view change, or when their operation ends.

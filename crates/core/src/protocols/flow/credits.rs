@@ -67,7 +67,6 @@ impl Account {
                 overdraft: 0,
                 pending: None,
                 learned_threshold: None,
-                share: None,
                 last_grant: None,
                 grants: AckState::Acknowledged,
             },
@@ -185,23 +184,9 @@ pub(super) struct Incoming {
     pending: Option<PendingRequest>,
     /// A lower grant threshold, learned from a request.
     learned_threshold: Option<u64>,
-    /// The limit on the peer's credit after an overrun of the socket buffer.
-    share: Option<Share>,
     last_grant: Option<Time>,
     /// Whether the peer has acknowledged this member's grants.
     pub(super) grants: AckState,
-}
-
-/// The part of a socket buffer that one sender may fill (decision 046).
-#[derive(Clone, Copy, Debug)]
-struct Share {
-    bytes: u64,
-    /// The maximum credit minus the share, in bytes. The receiver keeps this much credit back,
-    /// counted as unconsumed or ungranted bytes, unless the sender requests it.
-    withheld: u64,
-    until: Time,
-    /// Whether a message has arrived since the last review.
-    used: bool,
 }
 
 /// A credit request that has not been granted in full.
@@ -293,9 +278,6 @@ impl Incoming {
     /// Records the arrival of a flow-controlled message.
     pub(super) fn arrived(&mut self, cost: u64) {
         self.unconsumed += cost;
-        if let Some(share) = &mut self.share {
-            share.used = true;
-        }
         if let Some(p) = &mut self.pending {
             p.evidence = LossEvidence::Inconclusive;
         }
@@ -311,48 +293,9 @@ impl Incoming {
         let wanted = match self.pending {
             Some(p) if p.partly_granted => p.remaining.min(self.threshold(limits)),
             Some(_) => 1,
-            None if self.share.is_some() => return self.refill_share(now, limits),
             None => self.threshold(limits),
         };
         (self.ungranted >= wanted).then(|| self.grant(0, now))
-    }
-
-    /// Limits the peer's credit plus its data in flight to `bytes`, until `until`.
-    pub(super) fn limit_to_share(&mut self, bytes: u64, until: Time, limits: &CreditLimits) {
-        let used = self.share.is_none_or(|s| s.used);
-        self.share =
-            limits.max.checked_sub(bytes).map(|withheld| Share { bytes, withheld, until, used });
-    }
-
-    pub(super) fn has_share_limit(&self) -> bool {
-        self.share.is_some()
-    }
-
-    /// Lifts the share limit if it has expired or no message has arrived since the last review. A
-    /// silent peer may be blocked because it needs more than its share, without having requested
-    /// it. Returns the amount to grant now, if any.
-    pub(super) fn review_share(&mut self, now: Time, limits: &CreditLimits) -> Option<u64> {
-        self.share.take_if(|s| !core::mem::take(&mut s.used) || now >= s.until)?;
-        self.consumed(0, now, limits)
-    }
-
-    /// Returns the amount to grant to a peer that is limited to a [`Share`], now that data has left
-    /// the socket buffer.
-    pub(super) fn refill_share(&mut self, now: Time, limits: &CreditLimits) -> Option<u64> {
-        let wanted = (self.share?.bytes / 2).min(self.threshold(limits));
-        (self.grantable() >= wanted).then(|| self.grant(0, now))
-    }
-
-    /// Returns how many of the consumed bytes may be granted: all of them, unless the peer is
-    /// limited to a share of the socket buffer. A pending request is granted even beyond the share,
-    /// because the sender may have less credit than assumed here, or a message larger than its
-    /// share.
-    fn grantable(&self) -> u64 {
-        let Some(share) = self.share else { return self.ungranted };
-        let free =
-            (self.unconsumed + self.ungranted).saturating_sub(self.overdraft + share.withheld);
-        let requested_bytes = self.pending.map_or(0, |p| p.remaining.max(share.bytes / 2));
-        self.ungranted.min(free.max(requested_bytes))
     }
 
     /// Handles a request for `amount` bytes, and returns the amount to grant now, if any.
@@ -454,12 +397,10 @@ impl Incoming {
         ahead
     }
 
-    /// Records a grant of the grantable bytes plus `ahead` bytes of overdraft, and returns the sum.
+    /// Records a grant of the consumed bytes plus `ahead` bytes of overdraft, and returns the sum.
     fn grant(&mut self, ahead: u64, now: Time) -> u64 {
         self.last_grant = Some(now);
-        let consumed = self.grantable();
-        self.ungranted -= consumed;
-        let amount = consumed + ahead;
+        let amount = core::mem::take(&mut self.ungranted) + ahead;
         self.pending = self.pending.and_then(|p| {
             let remaining = p.remaining.saturating_sub(amount);
             (remaining > 0).then_some(PendingRequest {

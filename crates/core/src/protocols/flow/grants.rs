@@ -59,14 +59,9 @@ impl FlowControl {
         self.grant_on_arrival(src, cx);
     }
 
-    /// Grants the credit that `src` may get as soon as its data arrives, without waiting for
-    /// consumption. If `src` is limited to a share of the socket buffer, the arrival has freed some
-    /// of that share. If a local operation is waiting, a pending request of `src` is granted as
-    /// overdraft (credit ahead of consumption).
+    /// If a local operation is waiting, grants a pending request of `src` as overdraft (credit ahead
+    /// of consumption), which the data that has just arrived may allow.
     pub(super) fn grant_on_arrival(&mut self, src: Uuid, cx: &mut Cx<'_>) {
-        let account = self.accounts.get_mut(&src);
-        let grant = account.and_then(|a| a.incoming.refill_share(cx.now, &self.settings.limits));
-        self.grant(src, grant, cx);
         if cx.group().calls_pending {
             self.overdraw(src, cx);
         }

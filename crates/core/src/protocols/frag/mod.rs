@@ -34,16 +34,23 @@ use assemble::{Assembler, LastFragment, Outcome, Route};
 crate::attributes! {
     /// Fragmentation (`FRAG2`).
     pub struct Frag2Config for "FRAG2" {
-        /// Payload bytes per fragment; larger messages are split. Must leave space for headers in a
-        /// transport packet, and be below `max_credits` of flow control. Default 60,000.
+        /// Maximum payload bytes per fragment; larger messages are split. Over UDP, fragments are
+        /// smaller if the path MTU requires it. Must leave space for headers in a transport packet,
+        /// and be below `max_credits` of flow control. Default 60,000.
         frag_size: ByteSize = ByteSize(60_000),
     }
 }
+
+/// The path MTU never reduces fragments below this many bytes. Headers that leave less space than
+/// this rely on IP fragmentation.
+const MIN_PATH_FRAGMENT: usize = 512;
 
 /// The FRAG2 layer: fragments large outgoing messages and reassembles incoming ones.
 #[derive(Debug)]
 pub struct Frag2 {
     frag_size: usize,
+    /// The bytes that the layers below add by wrapping a message.
+    wrapping_overhead: usize,
     next_id: i64,
     /// The tokens of large messages whose first fragment is not admitted yet, by message id.
     sending: BTreeMap<i64, Option<SendToken>>,
@@ -62,6 +69,7 @@ impl Frag2 {
     pub fn new(config: Frag2Config) -> Self {
         Self {
             frag_size: usize::try_from(config.frag_size.0).unwrap_or(usize::MAX).max(1),
+            wrapping_overhead: 0,
             next_id: 1,
             sending: BTreeMap::new(),
             loopback_originals: BTreeMap::new(),
@@ -69,6 +77,17 @@ impl Frag2 {
             fragments_sent: 0,
             fragments_received: 0,
         }
+    }
+
+    /// Returns the payload bytes per fragment of a message with these headers: `frag_size`, or less
+    /// if that would exceed the path MTU.
+    fn fragment_size(&self, headers: &wire::Headers, group: &Group) -> usize {
+        if group.packet_payload == usize::MAX {
+            return self.frag_size;
+        }
+        let headers = if headers.is_empty() { 0 } else { wire::Encode::encoded_len(headers) };
+        let fitting = group.packet_payload.saturating_sub(self.wrapping_overhead + headers);
+        self.frag_size.min(fitting.max(MIN_PATH_FRAGMENT))
     }
 
     /// Removes the fragments from `batch`, and inserts the messages that they complete.
@@ -136,6 +155,11 @@ impl Protocol for Frag2 {
         }
     }
 
+    fn start(&mut self, cx: &mut Cx<'_>) {
+        self.wrapping_overhead =
+            cx.ask_all_below(|reply| Query::WrappingOverhead(reply)).iter().sum();
+    }
+
     fn stop(&mut self, cx: &mut Cx<'_>) {
         for token in core::mem::take(&mut self.sending).into_values().flatten() {
             cx.resolve(token, Err(SendRefusal::Closed));
@@ -151,7 +175,7 @@ impl Protocol for Frag2 {
         // with the group. Use smaller fragments if `frag_size` plus the headers would exceed the
         // size limit.
         let size_limit = size::exceeded(msg, cx).map_or(usize::MAX, |limit| limit.max(1) as usize);
-        let frag_size = self.frag_size.min(size_limit);
+        let frag_size = self.fragment_size(&msg.headers, cx.group()).min(size_limit);
         if size::framed_payload_len(msg) <= frag_size {
             return Flow::Pass;
         }
@@ -178,8 +202,12 @@ impl Protocol for Frag2 {
         Flow::Stop
     }
 
-    fn run_down(&mut self, run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        if run.longest() <= self.frag_size { RunFlow::Pass } else { RunFlow::Split }
+    fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        if run.longest() <= self.fragment_size(&wire::Headers::default(), cx.group()) {
+            RunFlow::Pass
+        } else {
+            RunFlow::Split
+        }
     }
 
     fn on_sent(&mut self, key: u64, result: Result<(), SendRefusal>, cx: &mut Cx<'_>) {

@@ -340,14 +340,14 @@ impl Gms {
         let local = cx.local();
         let mut others = Vec::new();
         for m in list.iter().copied() {
-            if m == local || !self.is_member(m) {
+            if !self.is_member(m) {
                 continue;
             }
             let acting = self.latest_view().and_then(|v| self.requests.first_surviving(v, Some(m)));
             let Some(acting) = acting else { continue };
             if acting == local {
                 self.queue_leave(m, cx);
-            } else if capabilities::is_rgroups(acting) {
+            } else if m == local || capabilities::is_rgroups(acting) {
                 cx.send_down(payload::leave_request(acting, m));
             } else {
                 others.push(m);

@@ -46,6 +46,8 @@ struct Report {
     physical: Option<SocketAddr>,
     /// When the member itself reported being coordinator, if its latest own report says so.
     claimed_coordinator_at: Option<Time>,
+    /// When the member itself reported being in a group, if its latest own report says so.
+    claimed_member_at: Option<Time>,
 }
 
 impl JoinHistory {
@@ -61,9 +63,15 @@ impl JoinHistory {
             } else {
                 self.reports.get(&f.member).and_then(|r| r.claimed_coordinator_at)
             };
+            let claimed_member_at = match f.first_hand {
+                true => f.server.then_some(now),
+                false => self.reports.get(&f.member).and_then(|r| r.claimed_member_at),
+            };
             let (server, coordinator, physical) = (f.server, f.coordinator, f.physical);
-            self.reports
-                .insert(f.member, Report { server, coordinator, physical, claimed_coordinator_at });
+            self.reports.insert(
+                f.member,
+                Report { server, coordinator, physical, claimed_coordinator_at, claimed_member_at },
+            );
         }
     }
 
@@ -82,6 +90,11 @@ impl JoinHistory {
         let is_live =
             |h: &Report| h.claimed_coordinator_at.is_some_and(|at| now.since(at) <= max_age);
         self.reports.iter().filter(|(_, h)| is_live(h)).map(|(m, _)| *m).collect()
+    }
+
+    /// Returns whether any member reported being in a group itself within `max_age`.
+    pub(super) fn has_live_members(&self, now: Time, max_age: Duration) -> bool {
+        self.reports.values().filter_map(|r| r.claimed_member_at).any(|at| now.since(at) <= max_age)
     }
 
     /// Returns whether the discovery report `f` is trusted: it comes from the described member

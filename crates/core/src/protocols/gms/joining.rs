@@ -39,6 +39,10 @@ const LIVENESS_TIMEOUTS: u32 = 5;
 /// a merge, which takes at most twice `merge_timeout`.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 
+/// How long a join waits for a group to replace an unresponsive coordinator. With JGroups' default
+/// timers that takes up to 50 s.
+const COORDINATOR_WAIT: Duration = Duration::from_secs(60);
+
 /// How long a joiner waits for its response after receiving the view that admits it. The response
 /// is sent right after that view.
 const RESPONSE_GRACE: Duration = Duration::from_millis(500);
@@ -95,11 +99,12 @@ impl Gms {
         if !live.is_empty() {
             return self.request_join(&live, cx);
         }
-        let group_exists = others.iter().any(|f| f.server);
-        if group_exists {
-            // A group exists, but its coordinator did not respond. It may be gone, or only busy,
-            // for example with a merge. Repeat discovery for up to `join_timeout` before forming a
-            // new group.
+        if self.has_live_members(cx.now) {
+            return self.await_coordinator(cx);
+        }
+        if others.iter().any(|f| f.server) {
+            // Only second-hand reports show a group, and they may be stale. Repeat discovery for up
+            // to `join_timeout` before forming a new group.
             return match self.join.record_no_coordinator(cx.now) < self.config.join_timeout {
                 true => self.pause(cx),
                 false => self.form_group(cx),
@@ -147,6 +152,20 @@ impl Gms {
         self.join.live_coordinators(now, self.config.join_timeout * LIVENESS_TIMEOUTS)
     }
 
+    fn has_live_members(&self, now: Time) -> bool {
+        self.join.has_live_members(now, self.config.join_timeout * LIVENESS_TIMEOUTS)
+    }
+
+    /// Repeats discovery because members of a group respond but their coordinator does not. It is
+    /// paused or about to be replaced, and a second group would be a partition.
+    fn await_coordinator(&mut self, cx: &mut Cx<'_>) {
+        if self.join.elapsed(cx.now) < COORDINATOR_WAIT.max(self.config.must_join_timeout) {
+            return self.pause(cx);
+        }
+        let found = self.join.describe(cx);
+        self.fail(format!("members of the group respond, but no coordinator does: {found}"), cx);
+    }
+
     /// Retries, forms a new group or fails after a join request has timed out.
     fn on_request_timeout(&mut self, cx: &mut Cx<'_>) {
         let max_attempts = self.config.max_join_attempts;
@@ -178,6 +197,9 @@ impl Gms {
     /// Forms a new group because none has admitted this member, unless `must_join_timeout` forbids
     /// it.
     fn form_group(&mut self, cx: &mut Cx<'_>) {
+        if self.has_live_members(cx.now) {
+            return self.await_coordinator(cx);
+        }
         match self.config.must_join_timeout {
             Duration::ZERO => self.install_first_view(cx),
             timeout if self.join.elapsed(cx.now) < timeout => self.pause(cx),

@@ -509,7 +509,7 @@ impl Protocol for Gms {
                 list.iter().for_each(|m| self.requests.unsuspect(*m));
                 Flow::Pass
             }
-            (Dir::Down, Event::Membership(MembershipEvent::Exclude(list))) => {
+            (_, Event::Membership(MembershipEvent::Exclude(list))) => {
                 let others = self.request_exclusion(list, cx);
                 if !others.is_empty() {
                     cx.raise(Dir::Down, MembershipEvent::Exclude(others));

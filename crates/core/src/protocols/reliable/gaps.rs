@@ -191,7 +191,10 @@ impl Gaps {
     ) -> Vec<SeqnoList> {
         self.reordering = self.reordering * 7 / 8;
         self.losses = 0;
-        self.collect(now, limits, |g| g.since + interval <= now)
+        // The response to a recent request may still be on its way.
+        let round_trip = self.response_time.unwrap_or_default().min(interval / 2);
+        let is_awaited = |g: &Gap| g.requested.is_some_and(|r| now < r.last + round_trip);
+        self.collect(now, limits, |g| g.since + interval <= now && !is_awaited(g))
     }
 
     /// Marks the gaps that are `due` as requested, and packs them into lists.

@@ -25,6 +25,15 @@ pub(crate) fn sequence_number(m: &wire::Message) -> Option<i64> {
     multicast_seqno(m).or_else(|| syncs::unicast_seqno(m))
 }
 
+/// Like [`sequence_number`], but also for a multicast that is retransmitted by unicast.
+pub(crate) fn carried_seqno(m: &wire::Message) -> Option<i64> {
+    let retransmitted = |id| match m.headers.get(id)? {
+        wire::Header::NakAck(wire::header::NakAckHeader::XmitRsp(seqno)) => Some(*seqno),
+        _ => None,
+    };
+    sequence_number(m).or_else(|| RELIABLE_MULTICAST_IDS.into_iter().find_map(retransmitted))
+}
+
 /// Returns the id of the connection that carried a unicast.
 pub(crate) fn connection_id(m: &wire::Message) -> Option<i16> {
     [ProtId::UNICAST3, ProtId::UNICAST4].into_iter().find_map(|id| match m.headers.get(id)? {

@@ -207,7 +207,7 @@ impl Counters {
     ) {
         self.resent += 1;
         cx.trace(|| Trace::Retransmitted { to, of, seqno });
-        cx.send_down(m);
+        cx.send_down(Message { priority: crate::Priority::Retransmission, ..m });
     }
 
     /// Reports the counters. `resent` is JGroups' name for this layer's retransmission counter.
@@ -216,6 +216,14 @@ impl Counters {
         out("xmit_reqs_received", self.requests_received);
         out("numbers_requested", self.numbers_requested);
         out(resent, self.resent);
+    }
+}
+
+/// Reports a retransmission request to congestion control if it comes from a JGroups member. An
+/// rgroups member reports loss to the transport itself, and sooner.
+pub(super) fn report_loss(requester: Uuid, cx: &mut Cx<'_>) {
+    if !crate::types::capabilities::is_rgroups(requester) {
+        cx.raise(crate::Dir::Down, crate::FlowEvent::LossReported(requester));
     }
 }
 

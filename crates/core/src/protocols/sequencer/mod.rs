@@ -510,6 +510,9 @@ impl Protocol for Sequencer {
             Query::HeldForView(of, reply) if self.delivering.holds(*of, self.sequencer()) => {
                 reply.send(true)
             }
+            Query::WrappingOverhead(reply) => {
+                reply.send(crate::stack::size::TOTAL_ORDER_OVERHEAD as usize)
+            }
             Query::Sequencer(reply) => reply.send(self.sequencer()),
             Query::DeliveredAhead(reply) if self.uniform.is_overtaken(self.sequencer()) => {
                 reply.send(true)

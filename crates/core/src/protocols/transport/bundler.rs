@@ -4,6 +4,7 @@
 //! `max_size`, or at the end of the turn (one event-loop iteration). There is no timer: an idle
 //! member sends each message immediately, and under load, longer turns produce larger frames.
 
+use crate::Priority;
 use crate::types::message_run::Order;
 use crate::wire::header::{Rtt, TpHeader};
 use crate::wire::{Address, Flags, FrameWriter, Header, ProtId, RunStart};
@@ -53,8 +54,24 @@ impl Content {
         }
     }
 
+    /// Returns the messages, or none for a run.
+    pub(super) fn individual(&self) -> &[Message] {
+        match self {
+            Content::Messages(messages) => messages,
+            Content::Run(..) => &[],
+        }
+    }
+
+    /// Returns whether all messages have this priority.
+    pub(super) fn only_has(&self, priority: Priority) -> bool {
+        match self {
+            Content::Messages(messages) => messages.iter().all(|m| m.priority == priority),
+            Content::Run(..) => priority == Priority::Data,
+        }
+    }
+
     /// Converts into individual messages. Those of a run get all their headers.
-    fn messages(self) -> Vec<Message> {
+    pub(super) fn messages(self) -> Vec<Message> {
         let (start, payloads) = match self {
             Content::Messages(messages) => return messages,
             Content::Run(start, payloads) => (start, payloads),
@@ -63,6 +80,7 @@ impl Content {
         for m in batch.messages_mut() {
             let header = TpHeader { cluster: Some(start.cluster.clone()), rtt: Rtt::None };
             m.headers.put(ProtId::TP, Header::Tp(header));
+            m.priority = Priority::Data;
         }
         batch.take_all()
     }
@@ -90,6 +108,14 @@ struct OpenFrame {
 impl Bundler {
     pub(super) fn new(max_size: usize) -> Self {
         Self { max_size, open: BTreeMap::new() }
+    }
+
+    pub(super) fn max_size(&self) -> usize {
+        self.max_size
+    }
+
+    pub(super) fn set_max_size(&mut self, max_size: usize) {
+        self.max_size = max_size;
     }
 
     /// Adds a message to the open frame of `target`. Returns the previous frame if it had to be
@@ -164,11 +190,20 @@ impl Bundler {
         self.open.remove(&target).map(|o| o.close(target))
     }
 
-    /// Closes all frames. Frames with only control traffic come first, so that heartbeats and
-    /// acknowledgements do not wait behind bulk data.
-    pub(super) fn close_all(&mut self) -> Vec<ClosedFrame> {
-        let mut all: Vec<(Target, OpenFrame)> =
-            core::mem::take(&mut self.open).into_iter().collect();
+    /// Closes the frames at the end of a turn. Frames with only control traffic come first, so that
+    /// heartbeats and acknowledgements do not wait behind bulk data.
+    ///
+    /// A frame with only data stays open if its target `is_backlogged`, because it could not be sent
+    /// yet and can still be filled.
+    pub(super) fn close_all(&mut self, is_backlogged: impl Fn(Target) -> bool) -> Vec<ClosedFrame> {
+        let mut all = Vec::with_capacity(self.open.len());
+        for (target, open) in core::mem::take(&mut self.open) {
+            if is_backlogged(target) && open.content.only_has(Priority::Data) {
+                self.open.insert(target, open);
+            } else {
+                all.push((target, open));
+            }
+        }
         all.sort_by_key(|(_, open)| open.has_bulk_data);
         all.into_iter().map(|(target, open)| open.close(target)).collect()
     }
@@ -271,7 +306,7 @@ mod tests {
         let _ = b.add(Target::Group, payload(10), &src, b"test");
         let ack = wire::Message::unicast(id(2), Body::Empty);
         let _ = b.add(Target::Member(id(2), at), ack.into(), &src, b"test");
-        let targets: Vec<Target> = b.close_all().iter().map(|c| c.target).collect();
+        let targets: Vec<Target> = b.close_all(|_| false).iter().map(|c| c.target).collect();
         assert_eq!(targets, [Target::Member(id(2), at), Target::Group]);
     }
 }

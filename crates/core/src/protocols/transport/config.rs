@@ -140,7 +140,8 @@ attributes! {
         /// Requested receive buffer of the multicast socket, in bytes. Default 5 MB.
         mcast_recv_buf_size: ByteSize = ByteSize(5_000_000),
         /// Maximum size of a packet that bundles several messages, in bytes (JGroups
-        /// `bundler.max_size`). It must exceed FRAG2's `frag_size`. Default 64000.
+        /// `bundler.max_size`). It must exceed FRAG2's `frag_size`. Packets are
+/// smaller if the path MTU requires it. Default 64000.
         max_size: ByteSize = ByteSize(64_000),
     }
 }

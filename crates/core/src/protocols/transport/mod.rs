@@ -9,11 +9,15 @@
 //! [`MessageRun`] ("run"), which avoids per-message work. A [`Batch`](crate::Batch) holds arbitrary
 //! messages of one sender.
 //!
+//! Over UDP, packets fit the path MTU and pass through congestion control (`paths`).
+//!
 //! It never retransmits and never blocks. Messages that cannot be sent are dropped and counted, and
 //! the reliable protocols above retransmit them.
 
 mod bundler;
 mod config;
+mod packet;
+mod paths;
 mod receive;
 mod routing;
 mod unresolved;
@@ -29,11 +33,13 @@ use crate::{
     MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal, Spec, Time, TimerKey, Traffic,
     Uuid, View,
 };
+use crate::{FailureEvent, FlowEvent, FlushEvent, GroupChange, Priority};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bundler::{Bundler, ClosedFrame, Target};
 use core::time::Duration;
+use paths::{PROBE_TIMER, Paths};
 use unresolved::UnresolvedQueues;
 
 /// Retries the resolution of unknown addresses.
@@ -44,12 +50,20 @@ const RETAIN: TimerKey = TimerKey(2);
 /// How long a member remains reachable after leaving the view, so that its leave response arrives.
 const LEAVE_GRACE: Duration = Duration::from_secs(5);
 
+/// An upper bound of the bytes that a packet with one message needs for framing, addresses and the
+/// headers of the transport, the reliable layers and fragmentation, without the cluster name.
+const PACKET_OVERHEAD: usize = 104;
+
 /// The transport protocol.
 #[derive(Debug)]
 pub struct Transport {
     config: TransportConfig,
     started: bool,
     bundler: Bundler,
+    /// Congestion control and path MTU discovery; only for UDP.
+    paths: Option<Paths>,
+    /// The messages with [`Priority::AfterMulticasts`] that are waiting, by destination.
+    after_multicasts: BTreeMap<Uuid, Message>,
     /// Unicasts that wait for the physical address of their destination.
     unresolved: UnresolvedQueues,
     /// The last view that was passed down to this layer. It changes only when the view event
@@ -94,6 +108,8 @@ impl Transport {
             bundler: Bundler::new(config.max_size()),
             config,
             started: false,
+            paths: None,
+            after_multicasts: BTreeMap::new(),
             unresolved: UnresolvedQueues::default(),
             view: None,
             departed: BTreeMap::new(),
@@ -111,6 +127,9 @@ impl Transport {
             self.departed.insert(m, cx.now);
         }
         self.departed.retain(|m, _| !view.contains(*m));
+        if let Some(paths) = &mut self.paths {
+            paths.install_view(cx);
+        }
         self.unresolved.retain_multicast_lookups(|m| view.contains(m));
         if cx.armed(RETAIN).is_none() {
             cx.arm(RETAIN, cx.now + LEAVE_GRACE);
@@ -142,10 +161,48 @@ impl Transport {
         }
     }
 
-    fn flush(&mut self, cx: &mut Cx<'_>) {
-        for frame in self.bundler.close_all() {
-            self.transmit(frame, cx);
+    /// Applies the current datagram size to bundling and fragmentation.
+    fn apply_datagram_size(&mut self, cx: &mut Cx<'_>) {
+        let Some(size) = self.paths.as_ref().and_then(Paths::datagram_size) else { return };
+        let payload = size.saturating_sub(PACKET_OVERHEAD + cx.group().cluster.len());
+        if payload != cx.group().packet_payload {
+            self.bundler.set_max_size(size.min(self.config.max_size()));
+            cx.change(GroupChange::PacketPayload(payload));
         }
+    }
+
+    /// Sends a message that has its transport header, unless its priority says otherwise.
+    fn schedule(&mut self, mut msg: Message, cx: &mut Cx<'_>) {
+        match (msg.priority, &self.paths) {
+            (Priority::Retransmission, Some(paths)) if paths.is_queued(&msg) => return,
+            (Priority::AfterMulticasts, Some(paths)) => {
+                msg.priority = Priority::Control;
+                let dest = msg.dest.as_ref().and_then(crate::wire::Address::uuid);
+                if let Some(dest) = dest.filter(|_| paths.is_backlogged(Target::Group)) {
+                    return drop(self.after_multicasts.insert(dest, msg));
+                }
+            }
+            // An unreliable message of the application.
+            (Priority::Control, _) if msg.serial != 0 => msg.priority = Priority::Data,
+            _ => {}
+        }
+        self.route(msg, cx);
+    }
+
+    /// Passes the events that concern congestion control to it.
+    fn update_paths(&mut self, ev: &Event, cx: &mut Cx<'_>) {
+        let Some(paths) = &mut self.paths else { return };
+        match ev {
+            Event::Membership(MembershipEvent::PendingView(view))
+            | Event::Flush(FlushEvent::Freeze { view, .. }) => {
+                paths.retain_receivers(|m| view.contains(m));
+            }
+            Event::Failure(FailureEvent::ProbedBy(member)) => paths.check_multicast(*member, cx),
+            Event::Failure(FailureEvent::ProbeAnswered(m)) => paths.on_jgroups_response(*m, cx),
+            Event::Flow(FlowEvent::LossReported(member)) => paths.on_jgroups_loss(*member, cx),
+            _ => {}
+        }
+        self.apply_datagram_size(cx);
     }
 
     /// Returns a refusal if `m` is too large for a packet. Messages with a sequence number must be
@@ -191,15 +248,23 @@ impl Protocol for Transport {
         }
     }
 
-    fn start(&mut self, _cx: &mut Cx<'_>) {
+    fn start(&mut self, cx: &mut Cx<'_>) {
         self.started = true;
+        if let TransportConfig::Udp(udp) = &self.config {
+            let link_size = cx.group().socket.datagram_size;
+            self.paths = Some(Paths::new(link_size, self.config.max_size(), udp.ip_mcast));
+            self.apply_datagram_size(cx);
+        }
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
         if !self.started {
             return;
         }
-        self.flush(cx);
+        if let Some(mut paths) = self.paths.take() {
+            paths.drain(cx);
+        }
+        self.end_turn(cx);
         self.started = false;
         self.unresolved = UnresolvedQueues::default();
         self.departed.clear();
@@ -225,7 +290,7 @@ impl Protocol for Transport {
         }
         if Self::loop_back(msg, cx) {
             msg.headers.put(ProtId::TP, transport_header(cx));
-            self.route(core::mem::take(msg), cx);
+            self.schedule(core::mem::take(msg), cx);
         }
         Flow::Stop
     }
@@ -253,12 +318,16 @@ impl Protocol for Transport {
             }
             _ => {}
         }
+        self.update_paths(ev, cx);
         Flow::Pass
     }
 
     fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
         match query {
-            Query::PacketSize(reply) => reply.send(self.config.max_size() as u64),
+            Query::PacketSize(reply) => reply.send(self.bundler.max_size() as u64),
+            Query::RoundTripTime(member, reply) => {
+                reply.send(self.paths.as_ref()?.round_trip_time(*member)?)
+            }
             Query::MaxPayload(reply) => {
                 let overhead = HEADROOM + group.cluster.len() as u64;
                 reply.send(self.config.frame_limit()?.saturating_sub(overhead).min(MAX_PAYLOAD_LEN))
@@ -271,6 +340,11 @@ impl Protocol for Transport {
         match key {
             TICK => self.retry_unresolved(cx),
             RETAIN => self.retain_peers(cx),
+            PROBE_TIMER => {
+                if let Some(paths) = &mut self.paths {
+                    paths.on_probe_timer(cx);
+                }
+            }
             _ => {}
         }
     }
@@ -292,7 +366,22 @@ impl Protocol for Transport {
     }
 
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
-        self.flush(cx);
+        if let Some(paths) = &mut self.paths {
+            paths.send_queued(cx);
+        }
+        let paths = self.paths.as_ref();
+        for frame in self.bundler.close_all(|target| paths.is_some_and(|p| p.is_backlogged(target)))
+        {
+            self.transmit(frame, cx);
+        }
+        let multicasts_wait = self.paths.as_ref().is_some_and(|p| p.is_backlogged(Target::Group));
+        if !self.after_multicasts.is_empty() && !multicasts_wait {
+            core::mem::take(&mut self.after_multicasts)
+                .into_values()
+                .for_each(|m| self.route(m, cx));
+            return self.end_turn(cx);
+        }
+        self.apply_datagram_size(cx);
     }
 
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
@@ -302,6 +391,10 @@ impl Protocol for Transport {
         out("num_frames_sent", self.counters.frames);
         out("num_batches_sent", self.counters.lists);
         out("waiting_for_address", self.unresolved.len() as u64);
+        if let Some(paths) = &self.paths {
+            out("datagram_size", self.bundler.max_size() as u64);
+            paths.inspect(out);
+        }
     }
 }
 

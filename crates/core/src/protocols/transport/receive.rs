@@ -6,10 +6,13 @@
 //! Traffic of other clusters does not affect protocol state.
 
 use super::Transport;
+use super::packet::Packet;
+use super::paths::Received;
+use crate::stack::net::Route;
 use crate::stack::net::without_scope;
 use crate::wire::header::{Rtt, TpHeader};
 use crate::wire::{Address, Flags, Frame, FrameBody, Header, ProtId, RunStart};
-use crate::{Batch, Cx, DropReason, Message, MessageRun, Uuid, wire};
+use crate::{Batch, Cx, DropReason, MessageRun, Uuid, wire};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -58,6 +61,25 @@ impl Transport {
             // A socket receives its own multicasts, which were already delivered by loopback.
             return cx.drop_from_peer(DropReason::OwnMulticast, None);
         }
+        self.count_packet(from, frame.multicast);
+        self.receive_messages(frame, from, true, cx);
+    }
+
+    fn count_packet(&mut self, from: Option<SocketAddr>, multicast: bool) {
+        if let (Some(paths), Some(from)) = (&mut self.paths, from) {
+            paths.count_received(from, multicast);
+        }
+    }
+
+    /// Delivers the messages of a frame. `is_datagram` is false for a frame that was reassembled
+    /// from segments, which must not contain further segments.
+    fn receive_messages(
+        &mut self,
+        frame: Frame,
+        from: Option<SocketAddr>,
+        is_datagram: bool,
+        cx: &mut Cx<'_>,
+    ) {
         if frame.version != cx.group().wire.version {
             let now = cx.now;
             cx.foreign_traffic().version(frame.version, now, from);
@@ -65,7 +87,7 @@ impl Transport {
         let mut batches = FrameBatches::default();
         match frame.body {
             FrameBody::Single(mut m) => {
-                if let Some(src) = self.validate(&mut m, None, from, cx) {
+                if let Some(src) = self.validate(&mut m, None, from, is_datagram, cx) {
                     batches.add(src, m);
                 }
             }
@@ -74,7 +96,9 @@ impl Transport {
                 let foreign = (cluster != cx.group().cluster).then_some(cluster);
                 batches.remaining = messages.len();
                 for mut m in messages {
-                    if let Some(src) = self.validate(&mut m, foreign.as_ref(), from, cx) {
+                    if let Some(src) =
+                        self.validate(&mut m, foreign.as_ref(), from, is_datagram, cx)
+                    {
                         batches.add(src, m);
                     }
                     batches.remaining -= 1;
@@ -101,6 +125,7 @@ impl Transport {
         let from_peer = start.cluster == cx.group().cluster && start.src != cx.local();
         let run = MessageRun::of_packet(&start, payloads);
         if from_peer && !is_own_packet {
+            self.count_packet(from, true);
             self.counters.received += run.len() as u64;
             return cx.run_up(run);
         }
@@ -121,6 +146,7 @@ impl Transport {
         m: &mut wire::Message,
         foreign: Option<&Bytes>,
         from: Option<SocketAddr>,
+        is_datagram: bool,
         cx: &mut Cx<'_>,
     ) -> Option<Uuid> {
         let src = m.src.as_ref().and_then(Address::uuid);
@@ -151,11 +177,12 @@ impl Transport {
         // No higher layer reads the transport's header, and it would keep the packet's buffer
         // alive.
         match m.headers.remove(ProtId::TP) {
-            Some(Header::Tp(TpHeader { rtt: Rtt::Request(index), .. })) => {
-                self.respond_to_probe(src, m, index, cx);
+            Some(Header::Tp(TpHeader { rtt, .. })) if rtt != Rtt::None => {
+                if is_datagram {
+                    self.receive_probe(src, m, rtt, from, cx);
+                }
                 None
             }
-            Some(Header::Tp(TpHeader { rtt: Rtt::Response(_), .. })) => None,
             _ => Some(src),
         }
     }
@@ -182,17 +209,40 @@ impl Transport {
         }
     }
 
-    /// Responds to a round-trip probe. Probes never reach other protocols.
-    fn respond_to_probe(&mut self, to: Uuid, probe: &wire::Message, index: i32, cx: &mut Cx<'_>) {
-        let rtt = Rtt::Response(index);
-        let header = Header::Tp(TpHeader { cluster: Some(cx.group().cluster.clone()), rtt });
-        let answer = wire::Message {
-            dest: Some(to.into()),
-            src: Some(cx.local().into()),
-            flags: probe.flags & Flags::OOB,
-            ..wire::Message::default()
+    /// Handles a round-trip request or response. Neither reaches other protocols.
+    fn receive_probe(
+        &mut self,
+        src: Uuid,
+        m: &wire::Message,
+        rtt: Rtt,
+        from: Option<SocketAddr>,
+        cx: &mut Cx<'_>,
+    ) {
+        let received = match &mut self.paths {
+            Some(paths) => paths.receive(src, from, rtt, &m.body, cx),
+            None => Received::Respond(wire::Body::Empty),
         };
-        self.route(Message::from(answer.with_header(ProtId::TP, header)), cx);
+        match (received, rtt, self.address_of(src, cx)) {
+            (Received::Packet(bytes), ..) => match Frame::decode_in(cx.group().wire, bytes) {
+                Ok(frame) => self.receive_messages(frame, from, false, cx),
+                Err(error) => cx.drop_undecodable(error, from),
+            },
+            (Received::Respond(body), Rtt::Request(index), Some(at)) => {
+                let (cluster, rtt) = (Some(cx.group().cluster.clone()), Rtt::Response(index));
+                let response = wire::Message {
+                    dest: Some(src.into()),
+                    src: Some(cx.local().into()),
+                    flags: m.flags & Flags::OOB,
+                    body,
+                    ..wire::Message::default()
+                };
+                // A message list omits transport headers, so the response needs its own packet.
+                let response =
+                    response.with_header(ProtId::TP, Header::Tp(TpHeader { cluster, rtt }));
+                self.send(Packet::single(Route::Peer(at), response), cx);
+            }
+            (Received::Respond(_) | Received::Nothing, ..) => {}
+        }
     }
 }
 

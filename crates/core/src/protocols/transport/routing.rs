@@ -1,10 +1,11 @@
 //! Routes outgoing messages: to loopback, to the group, to a member's physical address, or into the
 //! queue for unresolved addresses.
 
-use super::bundler::{ClosedFrame, Content, Target};
+use super::bundler::{ClosedFrame, Target};
+use super::packet::Packet;
 use super::unresolved::UnresolvedQueues;
 use super::{TICK, Transport};
-use crate::stack::net::{NetOp, OutFrame, OutRun, Route};
+use crate::stack::net::Route;
 use crate::wire::Address;
 use crate::{Cx, Dir, DiscoveryEvent, DropReason, Message, MessageRun, Uuid, wire};
 use alloc::vec::Vec;
@@ -161,14 +162,15 @@ impl Transport {
             return;
         }
         self.counters.count(&frame);
-        let (src, cluster) = (cx.local(), cx.group().cluster.clone());
-        let ClosedFrame { dest, content, .. } = frame;
-        cx.net(match content {
-            Content::Messages(messages) => {
-                NetOp::Frame(OutFrame { route, dest, src, cluster, messages })
-            }
-            Content::Run(start, payloads) => NetOp::Run(OutRun { route, start, payloads }),
-        });
+        self.send(Packet { route, frame }, cx);
+    }
+
+    /// Passes a packet to the network, through congestion control if the transport has it.
+    pub(super) fn send(&mut self, packet: Packet, cx: &mut Cx<'_>) {
+        match &mut self.paths {
+            Some(paths) => paths.send(packet, cx),
+            None => packet.emit(cx),
+        }
     }
 
     /// Returns the recipients of a multicast on a transport without IP multicast: the members of

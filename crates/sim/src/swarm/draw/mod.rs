@@ -212,6 +212,19 @@ impl Configuration {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0030);
             draw.correlated_faults(run_spec.profile);
         }
+        let mut link = link;
+        if run_spec.ethernet {
+            let rng = &mut Rng::new(seed ^ 0x5eed_0000_0000_0040);
+            let port = Link::ethernet(rng.between(50, 1_000), rng.between(32_000, 256_000));
+            let path_mtu = if rng.chance(0.25) { 1_300 } else { port.path_mtu };
+            link = Link {
+                bandwidth: port.bandwidth,
+                queue: port.queue,
+                mtu: port.mtu,
+                path_mtu,
+                ..link
+            };
+        }
         let mut schedule = draw.schedule;
         schedule.sort_by_key(|(at, _)| *at);
         let run_spec = run_spec.clone();

@@ -45,7 +45,11 @@ fn node_with(
     ]
     .into();
     let (local, name, port) = me;
-    let bound = Bound { transport: ([127, 0, 0, 1], port).into(), listeners: Vec::new() };
+    let bound = Bound {
+        transport: ([127, 0, 0, 1], port).into(),
+        listeners: Vec::new(),
+        socket: Default::default(),
+    };
     let env = NodeEnv { local, name: name.into(), bound, seed: 1, tracing: false };
     let mut node = Node::from_layers(layers, kind, LinkConfig::default(), env);
     node.submit(Time::ZERO, Command::Connect { cluster: Bytes::from_static(cluster) });

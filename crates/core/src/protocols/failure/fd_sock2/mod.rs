@@ -16,7 +16,9 @@
 //! suspicion outlives its first accuser (decision 056).
 //!
 //! During verification, the suspect's ports are probed again. If it listens on none of them,
-//! verification ends without waiting for its timeout.
+//! verification ends without waiting for its timeout. A firewall can refuse connections on behalf of
+//! a live member, so this applies only if the port has accepted a connection before, from this
+//! member or from the accuser (decision 076).
 
 mod search;
 #[cfg(test)]
@@ -25,6 +27,8 @@ mod tests;
 pub use search::monitor_port;
 
 use super::report_suspects;
+use crate::AppEvent;
+use crate::stack::app::NetworkNotice;
 use crate::stack::net::{ConnId, NetEvent, NetOp, StreamEvent, StreamOp};
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec};
 use crate::wire::header::{FdSock2Header, FdSock2Kind};
@@ -95,11 +99,22 @@ pub struct FdSock2 {
     accused: BTreeSet<Uuid>,
     /// Members that were found alive after a suspicion.
     cleared: BTreeMap<Uuid, SuspicionBackoff>,
+    /// What is known about the monitor port of each member.
+    ports: BTreeMap<Uuid, PortHistory>,
     leaving: bool,
     next_conn: u64,
     suspect_events: u64,
     /// The number of searches for a neighbour that ended inconclusively.
     unreachable: u64,
+}
+
+/// Whether a refused connection to a member's monitor port is evidence of a crash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PortHistory {
+    /// The port has accepted a connection, so a refusal is evidence.
+    Accepted,
+    /// The port has refused connections while the member was alive, so a refusal is no evidence.
+    Firewalled,
 }
 
 /// The state of the connection to the right-hand neighbour.
@@ -145,6 +160,7 @@ impl FdSock2 {
             suspects: BTreeMap::new(),
             accused: BTreeSet::new(),
             cleared: BTreeMap::new(),
+            ports: BTreeMap::new(),
             leaving: false,
             next_conn: 0,
             suspect_events: 0,
@@ -260,6 +276,7 @@ impl FdSock2 {
             }
         }
         if outcome == ProbeOutcome::Member {
+            self.ports.insert(search.member, PortHistory::Accepted);
             if search.purpose == ScanPurpose::Watch {
                 self.watch = Watch::Connected { neighbour: search.member, conn };
             }
@@ -268,7 +285,15 @@ impl FdSock2 {
         if search.advance(outcome, self.config.port_range) {
             return self.dial(search, cx);
         }
-        match (search.purpose, search.absent) {
+        let history = self.ports.get(&search.member).copied();
+        let absent = search.absent
+            && match search.purpose {
+                ScanPurpose::Verify => history == Some(PortHistory::Accepted),
+                ScanPurpose::Watch | ScanPurpose::Coordinator => {
+                    history != Some(PortHistory::Firewalled)
+                }
+            };
+        match (search.purpose, absent) {
             (ScanPurpose::Watch | ScanPurpose::Coordinator, true) => {
                 self.on_failure_evidence(search.member, Evidence::NotListening, cx);
             }
@@ -312,7 +337,14 @@ impl FdSock2 {
         if self.accused.is_empty() {
             return cx.disarm(REPEAT);
         }
-        multicast(FdSock2Kind::Suspect, self.accused.iter().copied(), cx);
+        let was_connected = |m: &Uuid| self.ports.get(m) == Some(&PortHistory::Accepted);
+        let (connected, others): (Vec<Uuid>, _) =
+            self.accused.iter().partition(|m| was_connected(m));
+        for (list, witness) in [(connected, Some(cx.local())), (others, None)] {
+            if !list.is_empty() {
+                multicast(FdSock2Kind::Suspect, list.into_iter(), witness, cx);
+            }
+        }
         cx.arm(REPEAT, cx.now + self.config.suspect_msg_interval);
         self.pass_up(cx);
     }
@@ -321,6 +353,20 @@ impl FdSock2 {
     /// whenever the suspects change or this member may have moved into that position.
     fn pass_up(&mut self, cx: &mut Cx<'_>) {
         self.suspect_events += u64::from(report_suspects(&self.suspects, cx));
+    }
+
+    /// Records another member's statement that the monitor port of `member` has accepted a
+    /// connection. Reports that it refuses them now if `member` is already being verified.
+    fn on_witnessed(&mut self, member: Uuid, cx: &mut Cx<'_>) {
+        if self.ports.contains_key(&member) || member == cx.local() || !cx.is_member(member) {
+            return;
+        }
+        self.ports.insert(member, PortHistory::Accepted);
+        let is_scanned =
+            self.searches.iter().any(|s| s.member == member && s.purpose == ScanPurpose::Verify);
+        if self.suspects.contains_key(&member) && !is_scanned && !self.leaving {
+            self.search(member, ScanPurpose::Verify, cx);
+        }
     }
 
     /// Handles a SUSPECT message from `by`.
@@ -368,7 +414,11 @@ impl FdSock2 {
         let mut cleared = Vec::new();
         for m in list {
             self.give_up_search(m, ScanPurpose::Verify, cx);
-            if self.suspects.remove(&m).is_some() {
+            if let Some(suspicion) = self.suspects.remove(&m) {
+                if suspicion.why == Evidence::NotListening {
+                    self.ports.insert(m, PortHistory::Firewalled);
+                    cx.notify_app(AppEvent::Network(NetworkNotice::MonitorRefused { member: m }));
+                }
                 self.accused.remove(&m);
                 let entry = self
                     .cleared
@@ -393,6 +443,7 @@ impl FdSock2 {
         let group = cx.group();
         self.suspects.retain(|m, _| group.is_member(*m));
         self.accused.retain(|m| group.is_member(*m));
+        self.ports.retain(|m, _| group.is_member(*m));
         self.cleared.retain(|m, _| group.is_member(*m));
         let gone: Vec<Uuid> =
             self.searches.iter().map(|s| s.member).filter(|m| !group.is_member(*m)).collect();
@@ -459,9 +510,16 @@ impl FdSock2 {
     }
 }
 
-fn multicast(kind: FdSock2Kind, members: impl Iterator<Item = Uuid>, cx: &mut Cx<'_>) {
+/// Multicasts a message about `members`. A `witness` states that their monitor ports have accepted
+/// a connection; JGroups ignores that field.
+fn multicast(
+    kind: FdSock2Kind,
+    members: impl Iterator<Item = Uuid>,
+    witness: Option<Uuid>,
+    cx: &mut Cx<'_>,
+) {
     let members = members.map(Address::from).collect();
-    let header = FdSock2Header { kind, members, cluster: None, server: None };
+    let header = FdSock2Header { kind, members, cluster: None, server: witness.map(Address::from) };
     cx.send_down(
         WireMessage::multicast(Body::Empty)
             .with_header(ProtId::FD_SOCK2, Header::FdSock2(Box::new(header))),
@@ -504,6 +562,7 @@ impl Protocol for FdSock2 {
         self.suspects.clear();
         self.accused.clear();
         self.cleared.clear();
+        self.ports.clear();
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
@@ -527,7 +586,11 @@ impl Protocol for FdSock2 {
                 continue;
             }
             match h.kind {
-                FdSock2Kind::Suspect => self.receive_suspects(src, &h.members, cx),
+                FdSock2Kind::Suspect => {
+                    let witnessed = h.members.iter().filter(|_| h.server.is_some());
+                    witnessed.filter_map(Address::uuid).for_each(|m| self.on_witnessed(m, cx));
+                    self.receive_suspects(src, &h.members, cx);
+                }
                 FdSock2Kind::Unsuspect => {
                     self.clear(h.members.iter().filter_map(Address::uuid), cx);
                 }
@@ -567,12 +630,12 @@ impl Protocol for FdSock2 {
             // not accept a leave request on behalf of another member. Report the members as
             // suspects instead.
             (Dir::Down, Event::Membership(MembershipEvent::Exclude(list))) => {
-                multicast(FdSock2Kind::Suspect, list.iter().copied(), cx);
+                multicast(FdSock2Kind::Suspect, list.iter().copied(), None, cx);
             }
             (Dir::Down, Event::Failure(FailureEvent::Unsuspect(list))) => {
                 let cleared = self.clear(list.iter().copied(), cx);
                 if !cleared.is_empty() {
-                    multicast(FdSock2Kind::Unsuspect, cleared.into_iter(), cx);
+                    multicast(FdSock2Kind::Unsuspect, cleared.into_iter(), None, cx);
                 }
             }
             _ => {}

@@ -110,7 +110,10 @@ impl VerifySuspect2 {
                 self.helper.requesters_by_suspect.entry(suspect).or_default().insert(src, cx.now);
                 probe(self.config.id, suspect, cx);
             }
-            Payload::Alive(suspect) => self.extend_timeout(suspect, src, cx),
+            Payload::Alive(suspect) => {
+                self.extend_timeout(suspect, src, cx);
+                self.on_alive_elsewhere(suspect, cx);
+            }
         }
     }
 

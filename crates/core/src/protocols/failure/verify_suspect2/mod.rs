@@ -13,10 +13,13 @@
 //! (decision 032). Timeouts are measured in running time, which excludes pauses of this process.
 
 mod indirect_probe;
+mod link_check;
 #[cfg(test)]
 mod tests;
 
+use crate::AckEvent;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec};
+use crate::types::capabilities::is_rgroups;
 use crate::wire::header::{VerifyHeader, VerifyKind};
 use crate::wire::{Body, Header, Message as WireMessage, ProtId};
 use crate::{
@@ -27,6 +30,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 use indirect_probe::{IndirectProbes, Payload};
+use link_check::LinkCheck;
 
 attributes! {
     /// Verifies that a suspected member is unresponsive before it is excluded (JGroups
@@ -94,6 +98,15 @@ struct Suspect {
     since: Time,
     deadline: Time,
     next_probe: Time,
+    /// When all monitor ports of the suspect refused a connection.
+    refused_at: Option<Time>,
+}
+
+impl Suspect {
+    /// Returns when the suspicion is confirmed, unless the suspect responds.
+    fn expires_at(&self) -> Time {
+        self.refused_at.map_or(self.deadline, |at| self.deadline.min(at + GATHER_DELAY))
+    }
 }
 
 /// The VERIFY_SUSPECT2 or VERIFY_SUSPECT protocol. See the module documentation.
@@ -103,6 +116,8 @@ pub struct VerifySuspect2 {
     suspects: BTreeMap<Uuid, Suspect>,
     /// The probes that this member runs on behalf of other members.
     helper: IndirectProbes,
+    /// The members that do not respond to this one, although it does not act on suspicions.
+    link_checks: BTreeMap<Uuid, LinkCheck>,
     /// The number of suspicions that were confirmed and passed up.
     verified: u64,
     /// The number of suspects that responded.
@@ -119,6 +134,7 @@ impl VerifySuspect2 {
             config: config.into(),
             suspects: BTreeMap::new(),
             helper: IndirectProbes::default(),
+            link_checks: BTreeMap::new(),
             verified: 0,
             cleared: 0,
             indirect_responses: 0,
@@ -144,7 +160,8 @@ impl VerifySuspect2 {
                 true => since,
                 false => deadline,
             };
-            self.suspects.insert(member, Suspect { by, why, since, deadline, next_probe });
+            self.suspects
+                .insert(member, Suspect { by, why, since, deadline, next_probe, refused_at: None });
             probe(self.config.id, member, cx);
             probed.push(member);
         }
@@ -178,8 +195,20 @@ impl VerifySuspect2 {
         self.suspects
             .retain(|m, _| !cx.ask_above(|reply| Query::Removed(*m, reply)).unwrap_or(false));
         let now = cx.running_time();
+        // A message that arrived after the refusal contradicts it. It may also have been in flight
+        // when the suspect crashed, so the ports are checked again.
+        let mut contradicted = Vec::new();
+        for (m, s) in &mut self.suspects {
+            let seen = cx.ask_below(|reply| Query::LastSeen(*m, reply));
+            if s.refused_at.take_if(|refused| seen.is_some_and(|at| at > *refused)).is_some() {
+                contradicted.push(*m);
+            }
+        }
+        if !contradicted.is_empty() {
+            cx.raise(Dir::Down, FailureEvent::Verify(contradicted));
+        }
         let expired = |(m, s): (&Uuid, &Suspect)| {
-            (s.deadline <= now).then_some(Suspicion { member: *m, by: s.by, why: s.why })
+            (s.expires_at() <= now).then_some(Suspicion { member: *m, by: s.by, why: s.why })
         };
         let due: Vec<Suspicion> = self.suspects.iter().filter_map(expired).collect();
         for Suspicion { member, by, why } in due.iter().copied() {
@@ -206,7 +235,7 @@ impl VerifySuspect2 {
     }
 
     fn schedule(&self, cx: &mut Cx<'_>) {
-        match self.suspects.values().map(|s| s.deadline.min(s.next_probe)).min() {
+        match self.suspects.values().map(|s| s.expires_at().min(s.next_probe)).min() {
             Some(at) => cx.arm(CHECK, cx.now + at.since(cx.running_time())),
             None => cx.disarm(CHECK),
         }
@@ -235,8 +264,15 @@ impl VerifySuspect2 {
                     WireMessage::unicast(from, Body::Empty)
                         .with_header(self.config.id, Header::Verify(header)),
                 );
+                if is_rgroups(src) {
+                    cx.raise(Dir::Down, FailureEvent::ProbedBy(src));
+                }
             }
             (VerifyKind::IAmNotDead, None) if from == src => {
+                if !is_rgroups(src) {
+                    cx.raise(Dir::Down, FailureEvent::ProbeAnswered(src));
+                }
+                self.link_checks.remove(&src);
                 self.clear(src, cx);
                 self.notify_requesters(src, cx);
             }
@@ -264,6 +300,7 @@ impl Protocol for VerifySuspect2 {
 
     fn stop(&mut self, _cx: &mut Cx<'_>) {
         self.suspects.clear();
+        self.link_checks.clear();
         self.helper = IndirectProbes::default();
     }
 
@@ -292,18 +329,32 @@ impl Protocol for VerifySuspect2 {
             (Dir::Up, Event::Failure(FailureEvent::Unsuspect(list))) => {
                 for m in list {
                     self.suspects.remove(m);
+                    self.link_checks.remove(m);
                 }
                 self.schedule(cx);
             }
+            (Dir::Up, Event::Failure(FailureEvent::Probe(list))) => {
+                list.iter().for_each(|m| probe(self.config.id, *m, cx));
+                return Flow::Stop;
+            }
+            (Dir::Up, Event::Failure(FailureEvent::CheckLinks(list))) => {
+                list.iter().for_each(|m| self.check_link(*m, cx));
+                return Flow::Stop;
+            }
+            // A JGroups member that receives nothing from this one does not act on that itself.
+            (Dir::Down, Event::Ack(AckEvent::Unacknowledged(list))) => {
+                list.iter().filter(|m| !is_rgroups(**m)).for_each(|m| self.check_link(*m, cx));
+            }
             (Dir::Up, Event::Failure(FailureEvent::AllPortsRefused(m))) => {
                 if let Some(s) = self.suspects.get_mut(m) {
-                    s.deadline = s.deadline.min(cx.running_time() + GATHER_DELAY);
+                    s.refused_at.get_or_insert(cx.running_time());
                     self.schedule(cx);
                 }
                 return Flow::Stop;
             }
             (Dir::Down, Event::Membership(MembershipEvent::View(v))) => {
                 self.suspects.retain(|m, _| v.contains(*m));
+                self.link_checks.retain(|m, _| v.contains(*m));
                 self.helper.retain(|m| v.contains(m));
                 self.schedule(cx);
             }
@@ -314,6 +365,12 @@ impl Protocol for VerifySuspect2 {
 
     fn on_timer(&mut self, _key: TimerKey, cx: &mut Cx<'_>) {
         self.check(cx);
+    }
+
+    fn answer(&self, query: &Query<'_>, group: &crate::Group) -> Option<crate::Replied> {
+        let Query::ProbeHeader { needs_response: true, reply } = query else { return None };
+        let header = VerifyHeader { kind: VerifyKind::AreYouDead, from: Some(group.local.into()) };
+        reply.send((self.config.id, Header::Verify(header)))
     }
 
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {

@@ -472,32 +472,3 @@ fn cost_has_a_minimum_between_rgroups_members() {
     assert_eq!(costs(true), [128, 128, 128, 129]);
     assert_eq!(costs(false), [0, 1, 128, 129]);
 }
-
-#[test]
-fn sender_stays_within_its_socket_buffer_share() {
-    let (mut a, share) = (account(), LIMITS.max / 10);
-    a.incoming.limit_to_share(share, Time(1), &LIMITS);
-    for n in 0..1000 {
-        a.outgoing.spend(share / 5);
-        a.incoming.arrived(share / 5);
-        let refill = a.incoming.refill_share(Time::ZERO, &LIMITS);
-        // The application consumes four shares at a time.
-        let read = if n % 20 == 19 { a.incoming.unconsumed() } else { 0 };
-        for grant in refill.into_iter().chain(a.incoming.consumed(read, Time::ZERO, &LIMITS)) {
-            a.outgoing.credit(grant, &LIMITS);
-            assert!(a.outgoing.balance() <= share);
-        }
-        assert_eq!(
-            a.outgoing.balance() + a.incoming.unconsumed() + a.incoming.ungranted(),
-            LIMITS.max
-        );
-    }
-    assert_eq!(
-        receive_request(&mut a, 3 * share),
-        Some(3 * share),
-        "a request can exceed the share"
-    );
-    assert_eq!(receive_request(&mut a, 1), Some(share / 2));
-    a.incoming.review_share(Time(1), &LIMITS);
-    assert!(!a.incoming.has_share_limit(), "the limit has expired");
-}

@@ -212,6 +212,8 @@ impl ReliableMulticast {
             .with_header(self.settings.id, header);
         let mut m = Message::from(m);
         m.hints |= wire::Hints::DONT_LOOPBACK;
+        // An announcement that overtook the messages would make them appear lost.
+        m.priority = crate::Priority::Data;
         cx.send_down(m);
     }
 

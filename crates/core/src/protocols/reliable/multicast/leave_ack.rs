@@ -124,11 +124,14 @@ impl ReliableMulticast {
         last: i64,
         cx: &mut Cx<'_>,
     ) {
-        cx.send_down(
-            wire::Message::unicast(to, Body::bytes(payload(kind, stream)))
-                .with_flags(Flags::OOB | Flags::NO_FC | Flags::NO_RELIABILITY)
-                .with_header(self.settings.id, Header::NakAck(NakAckHeader::HighestSeqno(last))),
-        );
+        let message = wire::Message::unicast(to, Body::bytes(payload(kind, stream)))
+            .with_flags(Flags::OOB | Flags::NO_FC | Flags::NO_RELIABILITY)
+            .with_header(self.settings.id, Header::NakAck(NakAckHeader::HighestSeqno(last)));
+        let priority = match (kind, stream) {
+            (REQUEST, None) => crate::Priority::AfterMulticasts,
+            _ => crate::Priority::Control,
+        };
+        cx.send_down(Message { priority, ..message.into() });
     }
 
     /// Summarizes the confirmations that are still awaited, if there are any.

@@ -182,6 +182,7 @@ impl ReliableMulticast {
             cx.raise(Dir::Up, Event::skipped(cx.local(), seqno));
         }
         self.counters.sent += 1;
+        msg.priority = crate::Priority::Data;
         cx.trace(|| Trace::Multicast { seqno });
         if self.acks.is_some() && super::ack_tracker::is_control(msg) {
             cx.trace(|| Trace::Control { to: None, bytes: msg.length() as u64 });
@@ -339,6 +340,10 @@ impl Protocol for ReliableMulticast {
     fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
         match query {
             Query::Digest(reply) => reply.send(self.digest(group)),
+            // Every receiver already knows of sequence number 0, and ignores this announcement.
+            Query::ProbeHeader { reply, .. } => {
+                reply.send((self.settings.id, Header::NakAck(NakAckHeader::HighestSeqno(0))))
+            }
             Query::DigestOf(member, reply) => reply.send(self.digest_of(*member, group)),
             Query::DeliveredUpTo { of, multicast: true, reply } => {
                 self.pair(*of, group).and_then(|pair| reply.send(pair.delivered))

@@ -15,7 +15,8 @@ use crate::wire::{Header, Hints, ProtId};
 use crate::{Cx, Dir, DropReason, Duration, Message, StabilityEvent, Time, Uuid, wire};
 use alloc::collections::BTreeMap;
 
-/// How long a multicast retransmission also satisfies the requests of other members.
+/// How long a multicast retransmission also satisfies the requests of other members, unless their
+/// round-trip time is longer.
 const IN_FLIGHT: Duration = Duration::from_millis(10);
 /// Maximum number of remembered retransmissions.
 const MAX_REMEMBERED: usize = 8192;
@@ -34,10 +35,17 @@ enum ResendMode {
 
 impl RecentRetransmissions {
     /// Chooses how to retransmit `seqno`, and records the choice if it is a multicast.
-    fn mode(&mut self, seqno: i64, requester: Uuid, now: Time, interval: Duration) -> ResendMode {
+    fn mode(
+        &mut self,
+        seqno: i64,
+        requester: Uuid,
+        now: Time,
+        in_flight: Duration,
+        interval: Duration,
+    ) -> ResendMode {
         if let Some((at, last_requester)) = self.0.get(&seqno) {
             let ago = now.since(*at);
-            if ago <= IN_FLIGHT && *last_requester != requester {
+            if ago <= in_flight && *last_requester != requester {
                 return ResendMode::InFlight;
             }
             if ago <= interval * 2 {
@@ -90,6 +98,9 @@ impl ReliableMulticast {
         let to_all = self.settings.use_mcast_xmit && own && self.senders.len() > 1;
         let mut bytes = 0;
         let mut purged = false;
+        retransmit::report_loss(requester, cx);
+        let rtt = cx.ask_below(|reply| crate::Query::RoundTripTime(requester, reply));
+        let in_flight = rtt.map_or(IN_FLIGHT, |rtt| rtt.max(IN_FLIGHT));
         for seqno in list.iter().take(MAX_RESENT) {
             let Some(kept) = window.get(seqno) else {
                 self.counters.not_found += 1;
@@ -100,7 +111,7 @@ impl ReliableMulticast {
                 return;
             }
             let mode = if to_all {
-                self.resent.mode(seqno, requester, cx.now, self.settings.xmit_interval)
+                self.resent.mode(seqno, requester, cx.now, in_flight, self.settings.xmit_interval)
             } else {
                 ResendMode::Unicast
             };
@@ -132,6 +143,7 @@ fn retransmission(kept: wire::Message, of: Uuid) -> Message {
     let mut copy = Message::from(kept);
     copy.src = Some(of.into());
     copy.hints = Hints::DONT_LOOPBACK;
+    copy.priority = crate::Priority::Retransmission;
     copy
 }
 

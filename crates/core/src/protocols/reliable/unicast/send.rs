@@ -169,6 +169,7 @@ impl ReliableUnicast {
             }
         }
         self.counters.sent += 1;
+        msg.priority = crate::Priority::Data;
         cx.trace(|| Trace::Unicast { to: peer, seqno });
         if self.backpressure.is_some() && is_control(msg) {
             cx.trace(|| Trace::Control { to: Some(peer), bytes: msg.length() as u64 });
@@ -237,6 +238,7 @@ impl ReliableUnicast {
         if self.budget.is_duplicate(peer, cx.local(), list, cx.now) {
             return cx.drop_from_peer(DropReason::Duplicate, Some(peer));
         }
+        crate::protocols::reliable::retransmit::report_loss(peer, cx);
         let mut bytes = 0;
         let mut retransmissions = Vec::new();
         for seqno in list.iter().take(MAX_RESENT) {
@@ -338,7 +340,8 @@ impl ReliableUnicast {
         for (peer, probe) in probes {
             let mut m = self.control(peer, Flags::NO_FC, UnicastHeader::XmitReq);
             m.body = probe.body();
-            cx.send_down(m);
+            // A probe that overtook the messages would make them appear lost.
+            cx.send_down(Message { priority: crate::Priority::Data, ..m.into() });
         }
     }
 

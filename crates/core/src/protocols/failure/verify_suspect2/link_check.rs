@@ -1,0 +1,71 @@
+//! Resolves the failure of the link between two members that both reach the coordinator
+//! (decision 076).
+//!
+//! The coordinator sees nothing wrong in that case, but neither member can get credit or
+//! acknowledgements from the other, which in time blocks the whole group. A member that receives
+//! nothing from a peer therefore asks other members to probe it. If the peer keeps responding to
+//! them, the member has one of the two removed from the view.
+
+use super::{VerifySuspect2, probe};
+use crate::stack::app::NetworkNotice;
+use crate::types::capabilities::is_rgroups;
+use crate::{AppEvent, Cx, Dir, MembershipEvent, Query, Time, Uuid};
+
+/// The number of verification timeouts after which a member has the peer removed, and after which
+/// it has itself removed. Both ends may see the failure, so the older one waits one timeout less
+/// in the first case and one more in the second; then only one of them is removed.
+const TIMEOUTS_TO_REMOVE: (u32, u32) = (5, 7);
+
+/// A peer that does not respond to this member.
+#[derive(Debug)]
+pub(super) struct LinkCheck {
+    /// When another member first reported that the peer responds to it, in running time.
+    alive_since: Option<Time>,
+    /// This member's last multicast sequence number when the check began.
+    last_seqno: Option<i64>,
+}
+
+fn last_seqno(cx: &Cx<'_>) -> Option<i64> {
+    let (of, multicast) = (cx.local(), true);
+    cx.ask_above(|reply| Query::DeliveredUpTo { of, multicast, reply })
+}
+
+impl VerifySuspect2 {
+    /// Probes `peer`, and also has it probed by others if it did not answer the previous probe.
+    pub(super) fn check_link(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+        if !cx.is_member(peer) {
+            return;
+        }
+        probe(self.config.id, peer, cx);
+        if self.link_checks.contains_key(&peer) {
+            self.probe_indirectly(peer, cx);
+        } else {
+            let check = LinkCheck { alive_since: None, last_seqno: last_seqno(cx) };
+            self.link_checks.insert(peer, check);
+        }
+    }
+
+    /// Handles the report that `peer` has responded to another member.
+    pub(super) fn on_alive_elsewhere(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+        let Some(check) = self.link_checks.get_mut(&peer) else { return };
+        let failed_for =
+            cx.running_time().since(*check.alive_since.get_or_insert(cx.running_time()));
+        let is_sending = check.last_seqno != last_seqno(cx)
+            || cx.ask_above(|reply| Query::Unsent(reply)).is_some();
+        // A sender stays, so that the others keep receiving its messages. With several failed
+        // links the fault is probably local. A JGroups coordinator accepts a leave request only
+        // from the leaving member.
+        let failed_links = self.link_checks.values().filter(|c| c.alive_since.is_some()).count();
+        let can_remove_peer = cx.group().coordinator().is_some_and(|c| c != peer && is_rgroups(c));
+        let is_older = u32::from(cx.group().rank(cx.local()) < cx.group().rank(peer));
+        let (removed, timeouts) = match is_sending && failed_links == 1 && can_remove_peer {
+            true => (peer, TIMEOUTS_TO_REMOVE.0 - is_older),
+            false => (cx.local(), TIMEOUTS_TO_REMOVE.1 + is_older),
+        };
+        if failed_for >= self.config.timeout * timeouts {
+            self.link_checks.clear();
+            cx.notify_app(AppEvent::Network(NetworkNotice::LinkFailed { member: peer, removed }));
+            cx.raise(Dir::Up, MembershipEvent::Exclude([removed].into()));
+        }
+    }
+}

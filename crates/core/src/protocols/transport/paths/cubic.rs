@@ -1,0 +1,164 @@
+//! The CUBIC congestion window (RFC 9438), and the detector that separates congestion from random
+//! loss.
+
+use crate::Time;
+use core::time::Duration;
+
+/// The scale of the cubic function, in segments per second cubed.
+const C: f64 = 0.4;
+/// The factor by which congestion reduces the window.
+const BETA: f64 = 0.7;
+/// The growth per round trip, in segments, that matches the average throughput of TCP Reno.
+const RENO_GROWTH: f64 = 3.0 * (1.0 - BETA) / (1.0 + BETA);
+
+/// The window before any feedback, in bytes.
+pub(super) const INITIAL_WINDOW: u64 = 32_000;
+/// The smallest window, in bytes. It holds two probe intervals.
+pub(super) const MIN_WINDOW: u64 = 12_000;
+
+/// The congestion window of one peer.
+#[derive(Debug)]
+pub(super) struct Cubic {
+    /// The window in bytes.
+    window: f64,
+    /// The datagram size in bytes, which is the unit of growth.
+    segment: f64,
+    phase: Phase,
+}
+
+#[derive(Debug)]
+enum Phase {
+    SlowStart,
+    /// Congestion avoidance, since the congestion event at `since`.
+    Avoidance {
+        since: Time,
+        /// The window at the plateau of the cubic function, in bytes.
+        w_max: f64,
+        /// The time from `since` to the plateau, in seconds.
+        k: f64,
+        /// The window that TCP Reno would have, in bytes.
+        w_reno: f64,
+    },
+}
+
+impl Cubic {
+    /// Creates the window for datagrams of `segment` bytes.
+    pub(super) fn new(segment: u64) -> Self {
+        let window = INITIAL_WINDOW.max(4 * segment) as f64;
+        Self { window, segment: segment as f64, phase: Phase::SlowStart }
+    }
+
+    pub(super) fn window(&self) -> u64 {
+        self.window as u64
+    }
+
+    /// Grows the window for `bytes` that have left the network. Without `reno_friendly`, only the
+    /// cubic function applies, which grows slowly enough for a peer that reports loss late.
+    pub(super) fn on_ack(&mut self, bytes: u64, rtt: Duration, reno_friendly: bool, now: Time) {
+        let Phase::Avoidance { since, w_max, k, w_reno } = &mut self.phase else {
+            self.window += bytes as f64;
+            return;
+        };
+        let round_trips = (bytes as f64 / self.window).min(1.0);
+        let t = (now.since(*since) + rtt).as_secs_f64() - *k;
+        let target = (*w_max + C * t * t * t * self.segment).clamp(self.window, self.window * 1.5);
+        self.window += (target - self.window) * round_trips;
+        if reno_friendly {
+            let growth = if *w_reno < *w_max { RENO_GROWTH } else { 1.0 };
+            *w_reno += growth * self.segment * round_trips;
+            self.window = self.window.max(*w_reno);
+        }
+    }
+
+    /// Reduces the window after the loss of packets that were sent at `sent_at` or later, unless it
+    /// has been reduced since then. `in_use` is the window in bytes that the sender was allowed to
+    /// fill. Returns whether the window was reduced.
+    pub(super) fn on_congestion(&mut self, sent_at: Time, in_use: u64, now: Time) -> bool {
+        let window = self.window.min(in_use as f64);
+        let (w_max, factor) = match self.phase {
+            // The window has doubled in the round trip that it took to detect the loss.
+            Phase::SlowStart => (window * BETA, 0.5),
+            Phase::Avoidance { since, .. } if sent_at < since => return false,
+            // Fast convergence: yield to a new flow by aiming below the last maximum.
+            Phase::Avoidance { w_max, .. } if window < w_max => (window * (1.0 + BETA) / 2.0, BETA),
+            Phase::Avoidance { .. } => (window, BETA),
+        };
+        self.window = (window * factor).max(MIN_WINDOW as f64).max(2.0 * self.segment);
+        let k = cube_root((w_max - self.window).max(0.0) / (C * self.segment));
+        self.phase = Phase::Avoidance { since: now, w_max, k, w_reno: self.window };
+        true
+    }
+}
+
+/// Computes a cube root by Newton's method, because `core` has none.
+fn cube_root(x: f64) -> f64 {
+    (0..32).fold(x.max(1.0), |root, _| (2.0 * root + x / (root * root)) / 3.0)
+}
+
+/// The fraction of packets that a path may lose without any sign of a queue.
+const TOLERATED_LOSS: f64 = 0.05;
+/// The number of losses beyond the tolerated fraction that indicates congestion.
+const MAX_EXCESS_LOSSES: f64 = 4.0;
+
+/// Decides whether packet loss indicates congestion.
+///
+/// A queue overflows only when it is full, so loss indicates congestion if the round-trip time is
+/// elevated (as in TCP Veno). A queue can be too short to show in the round-trip time, so loss
+/// above a fixed rate does too (as in BBR version 2).
+#[derive(Debug, Default)]
+pub(super) struct LossClassifier {
+    /// The cumulative sum of the losses in excess of [`TOLERATED_LOSS`]; never negative.
+    excess: f64,
+}
+
+impl LossClassifier {
+    /// Records that `lost` of `sent` packets did not arrive. `lost` is negative if packets that
+    /// were counted as lost earlier have arrived late.
+    pub(super) fn is_congestion(&mut self, sent: u64, lost: i64, queueing: bool) -> bool {
+        self.excess = (self.excess + lost as f64 - sent as f64 * TOLERATED_LOSS).max(0.0);
+        let congested = lost > 0 && (queueing || self.excess > MAX_EXCESS_LOSSES);
+        if congested {
+            self.excess = 0.0;
+        }
+        congested
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RTT: Duration = Duration::from_millis(50);
+
+    #[test]
+    fn window_is_reduced_once_per_round_trip() {
+        let mut cubic = Cubic::new(1_000);
+        cubic.on_ack(968_000, RTT, true, Time::ZERO);
+        assert!(cubic.on_congestion(Time::ZERO, u64::MAX, Time::ZERO + RTT));
+        assert!(!cubic.on_congestion(Time::ZERO + RTT / 2, u64::MAX, Time::ZERO + RTT * 2));
+        assert_eq!(cubic.window(), 500_000);
+        assert!(cubic.on_congestion(Time::ZERO + RTT, u64::MAX, Time::ZERO + RTT * 2));
+        assert_eq!(cubic.window(), 350_000);
+    }
+
+    #[test]
+    fn window_returns_to_its_plateau_after_k_seconds() {
+        let mut cubic = Cubic::new(1_000);
+        cubic.on_ack(968_000, RTT, true, Time::ZERO);
+        cubic.on_congestion(Time::ZERO, u64::MAX, Time::ZERO);
+        // K = cbrt((700 - 500) / 0.4) = 7.9 s.
+        for round in 1..=158 {
+            cubic.on_ack(cubic.window(), RTT, true, Time::ZERO + RTT * round);
+        }
+        assert!(cubic.window().abs_diff(700_000) < 1_000, "{cubic:?}");
+    }
+
+    #[test]
+    fn sparse_loss_is_congestion_only_with_a_queue() {
+        let mut classifier = LossClassifier::default();
+        assert!(!(0..1_000).any(|_| classifier.is_congestion(50, 1, false)));
+        assert!(classifier.is_congestion(50, 1, true));
+        assert!(!classifier.is_congestion(50, 0, true));
+        assert!((0..3).any(|_| classifier.is_congestion(50, 5, false)));
+    }
+}

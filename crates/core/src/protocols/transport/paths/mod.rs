@@ -1,0 +1,323 @@
+//! Congestion control, pacing and path MTU discovery for UDP (decision 075).
+//!
+//! Data packets have no field for acknowledgements, so the sender inserts a *probe* about four
+//! times per window. Its response shows that all earlier packets have left the network, how many of
+//! them arrived, and the round-trip time. Each receiver has its own CUBIC window, and a multicast
+//! is sent when all windows have capacity (Golestani and Sabnani, "Fundamental observations on
+//! multicast congestion control in the Internet", 1999).
+//!
+//! Packets wait in one queue for the group and one per member. Retransmissions go first, but are
+//! charged to the same window. Control traffic never waits.
+
+mod cubic;
+mod feedback;
+mod mtu;
+mod path;
+mod probe;
+mod probing;
+mod queue;
+mod receiver;
+mod rtt;
+
+use super::bundler::{Content, Target};
+use super::packet::Packet;
+use crate::stack::net::Route;
+use crate::types::capabilities::is_rgroups;
+use crate::{Cx, DropReason, Message, Priority, Time, TimerKey, Uuid};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::time::Duration;
+use mtu::{BASE_SIZE, MtuDiscovery};
+use path::Path;
+pub(super) use probing::Received;
+use queue::{Limits, SendQueue};
+use receiver::Receiver;
+
+/// Fires at the next probe timeout.
+pub(super) const PROBE_TIMER: TimerKey = TimerKey(3);
+/// Starts a turn when the pacer allows more packets.
+const PACING_TIMER: TimerKey = TimerKey(4);
+
+/// The two streams of packets that a peer receives from this member. They arrive on different
+/// sockets, so each has its own probes and counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TrafficKind {
+    Multicast,
+    Unicast,
+}
+
+impl TrafficKind {
+    const ALL: [Self; 2] = [TrafficKind::Multicast, TrafficKind::Unicast];
+
+    fn other(self) -> Self {
+        match self {
+            TrafficKind::Multicast => TrafficKind::Unicast,
+            TrafficKind::Unicast => TrafficKind::Multicast,
+        }
+    }
+}
+
+/// The paths to all peers. A destination (`dest`) of `None` is the group.
+#[derive(Debug)]
+pub(super) struct Paths {
+    /// The largest datagram that the local interface sends unfragmented, in bytes; `None` if it
+    /// carries any datagram.
+    link_size: Option<usize>,
+    /// The size of a full datagram, in bytes.
+    segment: u64,
+    /// Whether multicasts are sent by IP multicast.
+    ip_multicast: bool,
+    /// The other members of the view, without those that a pending view removes.
+    receivers: Vec<Uuid>,
+    /// A path is created when data is first sent on it.
+    paths: BTreeMap<Uuid, Path>,
+    multicast_queue: SendQueue,
+    /// The members whose unicast queue is not empty.
+    backlogged: BTreeSet<Uuid>,
+    /// The largest datagram that reaches all receivers, in bytes.
+    datagram_size: usize,
+    /// The receivers that get multicasts as unicast copies.
+    unicast_receivers: Vec<Uuid>,
+    /// When IP multicast to `unicast_receivers` is tested next.
+    multicast_retest: Option<Time>,
+    /// The number of packets that were split into segments.
+    segmented: u32,
+    receiver: Receiver,
+    congestion_events: u64,
+}
+
+impl Paths {
+    /// `max_size` is the configured limit of a bundle, in bytes.
+    pub(super) fn new(link_size: Option<usize>, max_size: usize, ip_multicast: bool) -> Self {
+        Self {
+            link_size,
+            segment: link_size.map_or(max_size, |size| size.min(max_size)).max(BASE_SIZE) as u64,
+            ip_multicast,
+            receivers: Vec::new(),
+            paths: BTreeMap::new(),
+            multicast_queue: SendQueue::default(),
+            backlogged: BTreeSet::new(),
+            datagram_size: link_size.map_or(usize::MAX, |size| size.min(BASE_SIZE)),
+            unicast_receivers: Vec::new(),
+            multicast_retest: None,
+            segmented: 0,
+            receiver: Receiver::default(),
+            congestion_events: 0,
+        }
+    }
+
+    /// Returns the size of the largest datagram that reaches all members, in bytes, or `None` if
+    /// any datagram does.
+    pub(super) fn datagram_size(&self) -> Option<usize> {
+        self.link_size.map(|_| self.datagram_size)
+    }
+
+    pub(super) fn round_trip_time(&self, member: Uuid) -> Option<Duration> {
+        self.paths.get(&member)?.rtt.smoothed()
+    }
+
+    pub(super) fn install_view(&mut self, cx: &Cx<'_>) {
+        let others = cx.group().members().iter().copied().filter(|m| *m != cx.local());
+        self.receivers = others.collect();
+        self.receiver.retain(|m| cx.is_member(m));
+        self.retain_receivers(|m| cx.is_member(m));
+        self.paths.retain(|m, path| cx.is_member(*m) || !path.unicast_queue.is_empty());
+    }
+
+    /// Stops limiting multicasts by the members that `remains` rejects.
+    pub(super) fn retain_receivers(&mut self, remains: impl Fn(Uuid) -> bool) {
+        self.receivers.retain(|m| remains(*m));
+        self.paths.iter_mut().filter(|(m, _)| !remains(**m)).for_each(|(_, p)| p.leave_multicast());
+        self.multicast_queue.limits = None;
+        self.update_datagram_size();
+        self.update_unicast_receivers();
+    }
+
+    /// Returns whether packets to `target` are waiting.
+    pub(super) fn is_backlogged(&self, target: Target) -> bool {
+        match target {
+            Target::Group => !self.multicast_queue.is_empty(),
+            Target::Member(member, _) => self.backlogged.contains(&member),
+            Target::Physical(_) => false,
+        }
+    }
+
+    /// Returns whether the retransmission `m` is redundant, because its message is still queued.
+    pub(super) fn is_queued(&self, m: &Message) -> bool {
+        let path = m.dest.as_ref().and_then(|dest| self.paths.get(&dest.uuid()?));
+        self.multicast_queue.holds(m) || path.is_some_and(|p| p.unicast_queue.holds(m))
+    }
+
+    /// Sends a packet, or queues its data until the window and the pacer allow it.
+    pub(super) fn send(&mut self, packet: Packet, cx: &mut Cx<'_>) {
+        let dest = match packet.frame.target {
+            Target::Group if self.receivers.is_empty() && self.multicast_queue.is_empty() => {
+                return packet.emit(cx);
+            }
+            Target::Group => None,
+            Target::Member(member, _) => Some(member),
+            Target::Physical(_) => return packet.emit(cx),
+        };
+        if packet.frame.content.only_has(Priority::Control) {
+            return self.emit(dest, packet, cx);
+        }
+        if self.queue(dest).is_empty()
+            && let Some(limits) = self.capacity(dest, cx)
+        {
+            return self.emit_data(dest, packet, &limits, cx);
+        }
+        for (priority, part) in packet.split_by_priority() {
+            if priority == Priority::Control {
+                self.emit(dest, part, cx);
+            } else if self.queue(dest).push(part, priority) {
+                self.backlogged.extend(dest);
+            } else {
+                cx.drop_from_peer(DropReason::OverLimit, dest);
+            }
+        }
+    }
+
+    /// Sends the queued packets that the windows and the pacer allow.
+    pub(super) fn send_queued(&mut self, cx: &mut Cx<'_>) {
+        if self.backlogged.is_empty() && self.multicast_queue.is_empty() {
+            return;
+        }
+        for dest in core::mem::take(&mut self.backlogged).into_iter().map(Some).chain([None]) {
+            while !self.queue(dest).is_empty()
+                && let Some(limits) = self.capacity(dest, cx)
+                && let Some(packet) = self.queue(dest).pop()
+            {
+                self.emit_data(dest, packet, &limits, cx);
+            }
+            if !self.queue(dest).is_empty() {
+                self.backlogged.extend(dest);
+            }
+        }
+    }
+
+    /// Sends all queued packets regardless of the windows, because the transport is stopping.
+    pub(super) fn drain(&mut self, cx: &mut Cx<'_>) {
+        for dest in core::mem::take(&mut self.backlogged).into_iter().map(Some).chain([None]) {
+            while let Some(packet) = self.queue(dest).pop() {
+                packet.emit(cx);
+            }
+        }
+    }
+
+    fn path(&mut self, member: Uuid) -> &mut Path {
+        self.paths.entry(member).or_insert_with(|| {
+            let mtu = self.link_size.filter(|_| is_rgroups(member)).map(MtuDiscovery::new);
+            Path::new(self.segment, mtu)
+        })
+    }
+
+    fn queue(&mut self, dest: Option<Uuid>) -> &mut SendQueue {
+        match dest {
+            Some(member) => &mut self.path(member).unicast_queue,
+            None => &mut self.multicast_queue,
+        }
+    }
+
+    /// Returns the limits of `dest` if they allow another packet now. Otherwise makes sure that a
+    /// response or a timer will unblock the queue.
+    fn capacity(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) -> Option<Limits> {
+        let limits = match self.queue(dest).limits {
+            Some(limits) => limits,
+            None => self.compute_limits(dest),
+        };
+        let queue = self.queue(dest);
+        queue.limits = Some(limits);
+        if queue.sent.bytes >= limits.send_upto {
+            if queue.unprobed_bytes() >= limits.probe_interval {
+                self.probe(dest, cx);
+            }
+            return None;
+        }
+        if let Some(at) = queue.paced_until(cx.now) {
+            arm_no_later_than(PACING_TIMER, at, cx);
+            return None;
+        }
+        Some(limits)
+    }
+
+    /// Combines the limits of all receivers of `dest`.
+    fn compute_limits(&self, dest: Option<Uuid>) -> Limits {
+        let strictest = |a: Limits, b: Limits| Limits {
+            send_upto: a.send_upto.min(b.send_upto),
+            probe_interval: a.probe_interval.min(b.probe_interval),
+            rate: a.rate.into_iter().chain(b.rate).reduce(f64::min),
+        };
+        let multicast = |unresponsive: bool| {
+            let kind = TrafficKind::Multicast;
+            let selected =
+                |p: &&Path| p.feedback(kind).is_some_and(|f| f.is_unresponsive() == unresponsive);
+            self.paths.values().filter(selected).filter_map(|p| p.limits(kind)).reduce(strictest)
+        };
+        let limits = match dest {
+            Some(member) => self.paths.get(&member).and_then(|p| p.limits(TrafficKind::Unicast)),
+            // Unresponsive receivers set the pace only if there are no others.
+            None => multicast(false).or_else(|| multicast(true)),
+        };
+        // The first multicast probe creates the paths to the receivers.
+        let probe_interval = (cubic::INITIAL_WINDOW / 4).max(self.segment);
+        limits.unwrap_or(Limits { send_upto: u64::MAX, probe_interval, rate: None })
+    }
+
+    /// Sends a packet that congestion control applies to, followed by a probe if one is due.
+    fn emit_data(&mut self, dest: Option<Uuid>, packet: Packet, limits: &Limits, cx: &mut Cx<'_>) {
+        let size = packet.frame.size;
+        self.emit(dest, packet, cx);
+        let queue = self.queue(dest);
+        queue.charge(size, limits, cx.now);
+        if queue.unprobed_bytes() >= limits.probe_interval {
+            self.probe(dest, cx);
+        }
+    }
+
+    /// Passes a packet to the network and counts it.
+    fn emit(&mut self, dest: Option<Uuid>, mut packet: Packet, cx: &mut Cx<'_>) {
+        if self.link_size.is_some() && packet.frame.size > BASE_SIZE {
+            let is_retransmission = |m: &Message| m.priority == Priority::Retransmission;
+            let after_loss = match &packet.frame.content {
+                Content::Messages(messages) => messages.iter().any(is_retransmission),
+                Content::Run(..) => false,
+            };
+            if (after_loss || packet.frame.size > self.datagram_size)
+                && self.check_size(dest, &packet, after_loss, cx)
+            {
+                return;
+            }
+        }
+        match dest {
+            Some(member) => {
+                if let Some(path) = self.paths.get_mut(&member) {
+                    path.unicast_queue.sent.packets += 1;
+                }
+            }
+            None => self.multicast_queue.sent.packets += 1,
+        }
+        if packet.route == Route::Multicast && !self.unicast_receivers.is_empty() {
+            let addresses = &cx.group().addresses;
+            let copies = self.unicast_receivers.iter().filter_map(|m| addresses.physical(*m));
+            packet.route = Route::MulticastAndPeers(copies.collect());
+        }
+        packet.emit(cx);
+    }
+
+    /// Reports the counters and gauges.
+    pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
+        let queues = self.paths.values().map(|p| &p.unicast_queue).chain([&self.multicast_queue]);
+        let rtts = self.paths.values().filter_map(|p| p.rtt.smoothed());
+        out("congestion_queue_bytes", queues.map(|q| q.queued_bytes() as u64).sum());
+        out("congestion_events", self.congestion_events);
+        out("min_congestion_window", self.paths.values().map(Path::window).min().unwrap_or(0));
+        out("max_rtt_us", rtts.max().map_or(0, |rtt| rtt.as_micros() as u64));
+        out("members_without_multicast", self.unicast_receivers.len() as u64);
+    }
+}
+
+fn arm_no_later_than(timer: TimerKey, at: Time, cx: &mut Cx<'_>) {
+    if cx.armed(timer).is_none_or(|armed| at < armed) {
+        cx.arm(timer, at);
+    }
+}

@@ -1,0 +1,198 @@
+//! The state of the network path to one peer. Multicasts and unicasts to the peer share its
+//! congestion window.
+
+use super::TrafficKind;
+use super::cubic::{Cubic, LossClassifier, MIN_WINDOW};
+use super::feedback::Feedback;
+use super::mtu::MtuDiscovery;
+use super::probe::Report;
+use super::queue::{Checkpoint, Limits, SendQueue};
+use super::rtt::RttEstimator;
+use crate::Time;
+use core::time::Duration;
+
+/// The pacing rate relative to one window per round trip (`N` in RFC 9002, section 7.7).
+const PACING_GAIN: f64 = 1.25;
+/// The window for a peer that advertises none, in bytes and in datagrams; the larger applies.
+const DEFAULT_RECEIVE_WINDOW: (u64, u64) = (256_000, 16);
+/// How long after the loss of a packet a JGroups member may still request its retransmission for
+/// the first time.
+const JGROUPS_LOSS_DELAY: Duration = Duration::from_millis(400);
+/// Multicast has failed if its probes are unanswered for this long, although unicast probes were
+/// answered in this many rounds.
+const MULTICAST_FAILS_AFTER: (Duration, u32) = (Duration::from_secs(2), 4);
+
+/// The path to one peer.
+#[derive(Debug)]
+pub(super) struct Path {
+    pub(super) unicast_queue: SendQueue,
+    pub(super) rtt: RttEstimator,
+    /// `None` if the size is not searched: on loopback, and for JGroups members.
+    pub(super) mtu: Option<MtuDiscovery>,
+    pub(super) multicast_route: MulticastRoute,
+    /// Indexed by [`TrafficKind`]. There is no multicast feedback from a peer outside the view.
+    feedback: [Option<Feedback>; 2],
+    cubic: Cubic,
+    loss: LossClassifier,
+    /// The bytes that the peer's socket buffer has capacity for.
+    receive_window: u64,
+    /// The datagram size of the local interface, in bytes.
+    segment: u64,
+}
+
+/// How multicasts reach a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MulticastRoute {
+    /// By IP multicast. Holds the number of rounds in which only a unicast probe was answered.
+    IpMulticast { failed_rounds: u32 },
+    /// As unicast copies, because IP multicast does not arrive.
+    Unicast,
+}
+
+impl MulticastRoute {
+    pub(super) const WORKING: Self = MulticastRoute::IpMulticast { failed_rounds: 0 };
+}
+
+impl Path {
+    pub(super) fn new(segment: u64, mtu: Option<MtuDiscovery>) -> Self {
+        let mut feedback = [None, None];
+        feedback[TrafficKind::Unicast as usize] = Some(Feedback::new(Checkpoint::default()));
+        Self {
+            unicast_queue: SendQueue::default(),
+            rtt: RttEstimator::default(),
+            mtu,
+            multicast_route: MulticastRoute::WORKING,
+            feedback,
+            cubic: Cubic::new(segment),
+            loss: LossClassifier::default(),
+            receive_window: DEFAULT_RECEIVE_WINDOW.0.max(DEFAULT_RECEIVE_WINDOW.1 * segment),
+            segment,
+        }
+    }
+
+    pub(super) fn feedback(&self, kind: TrafficKind) -> Option<&Feedback> {
+        self.feedback[kind as usize].as_ref()
+    }
+
+    /// Returns the bytes that may be in flight to the peer.
+    pub(super) fn window(&self) -> u64 {
+        self.cubic.window().min(self.receive_window.max(MIN_WINDOW))
+    }
+
+    /// Returns the limits that this peer imposes on traffic of this kind, if it receives any.
+    pub(super) fn limits(&self, kind: TrafficKind) -> Option<Limits> {
+        let (feedback, window) = (self.feedback(kind)?, self.window());
+        let rate = |rtt: Duration| PACING_GAIN * window as f64 / rtt.as_secs_f64().max(1e-6);
+        let probe_interval = (window / 4).max(MIN_WINDOW / 2).max(2 * self.segment);
+        if feedback.is_unresponsive() {
+            let rate = self.rtt.smoothed().map(rate);
+            return Some(Limits { send_upto: u64::MAX, probe_interval, rate });
+        }
+        // Each kind keeps a quarter of the window, so that neither can starve the other.
+        let other = self.feedback(kind.other()).map_or(0, Feedback::probed_in_flight);
+        let available = window.saturating_sub(other).max(window / 4);
+        Some(Limits {
+            send_upto: feedback.acked_bytes() + available,
+            // A full window always contains a probe, whose response opens it again.
+            probe_interval: probe_interval.min(available / 2),
+            rate: self.rtt.min().map(rate),
+        })
+    }
+
+    /// Records a probe. `previous` is the probe before it, which a new receiver starts from.
+    pub(super) fn on_probe(&mut self, kind: TrafficKind, previous: Checkpoint, probe: Checkpoint) {
+        let feedback = self.feedback[kind as usize].get_or_insert_with(|| Feedback::new(previous));
+        feedback.on_probe(probe, &self.rtt);
+        self.unicast_queue.limits = None;
+    }
+
+    /// Stops waiting for feedback on multicasts, because the peer is leaving the view.
+    pub(super) fn leave_multicast(&mut self) {
+        self.feedback[TrafficKind::Multicast as usize] = None;
+        self.multicast_route = MulticastRoute::WORKING;
+        self.unicast_queue.limits = None;
+    }
+
+    /// Handles the response to a probe. Returns whether the window was reduced.
+    pub(super) fn on_response(
+        &mut self,
+        kind: TrafficKind,
+        seq: u32,
+        report: Option<Report>,
+        now: Time,
+    ) -> bool {
+        let Some(feedback) = &mut self.feedback[kind as usize] else { return false };
+        let Some(acked) = feedback.on_response(seq, report, &self.rtt, now) else { return false };
+        self.rtt.update(acked.rtt);
+        self.unicast_queue.limits = None;
+        if let Some(report) = report {
+            self.receive_window = report.receive_window.into();
+        }
+        if kind == TrafficKind::Multicast && self.multicast_route != MulticastRoute::Unicast {
+            self.multicast_route = MulticastRoute::WORKING;
+        }
+        let queueing = self.rtt.shows_queueing();
+        if acked.lost.is_some_and(|lost| self.loss.is_congestion(acked.packets, lost, queueing)) {
+            return self.cubic.on_congestion(acked.sent_after, self.window(), now);
+        }
+        // A window that is not being filled must not grow (RFC 9438, section 5.8).
+        if acked.in_flight >= self.cubic.window() / 2 {
+            self.cubic.on_ack(acked.bytes, acked.rtt, report.is_some(), now);
+        }
+        false
+    }
+
+    /// Handles a response of a JGroups member. It has no sequence number, so it is matched with the
+    /// oldest unanswered probe.
+    pub(super) fn on_unnumbered_response(&mut self, now: Time) {
+        let oldest = |kind| Some((kind, self.feedback(kind)?.oldest_probe()?));
+        let oldest = TrafficKind::ALL.into_iter().filter_map(oldest).min_by_key(|(_, p)| p.at);
+        if let Some((kind, probe)) = oldest {
+            self.on_response(kind, probe.seq, None, now);
+        }
+    }
+
+    /// Handles a retransmission request of a JGroups member, which reports loss in no other way.
+    /// Returns whether the window was reduced.
+    pub(super) fn on_retransmission_request(&mut self, now: Time) -> bool {
+        self.unicast_queue.limits = None;
+        let sent_at = Time::ZERO + now.since(Time::ZERO + JGROUPS_LOSS_DELAY);
+        self.cubic.on_congestion(sent_at, self.window(), now)
+    }
+
+    /// Returns whether a probe of this kind has timed out and must be repeated. `numbered` is
+    /// whether the peer's responses have sequence numbers.
+    pub(super) fn on_timer(&mut self, kind: TrafficKind, numbered: bool, now: Time) -> bool {
+        self.unicast_queue.limits = None;
+        let Some(feedback) = &mut self.feedback[kind as usize] else { return false };
+        let timed_out = feedback.on_timer(&self.rtt, now);
+        if timed_out && !numbered {
+            feedback.forget_outstanding();
+        }
+        timed_out
+    }
+
+    /// Records the timeout of a multicast probe; the caller sends a unicast probe after each one.
+    /// Returns whether multicasts must be sent as unicast copies from now on.
+    pub(super) fn on_multicast_timeout(&mut self, now: Time) -> bool {
+        let waiting = |kind| self.feedback(kind).and_then(Feedback::waiting);
+        let Some((since, timeouts)) = waiting(TrafficKind::Multicast) else { return false };
+        let unicast_answered = waiting(TrafficKind::Unicast).is_none_or(|(_, n)| n == 0);
+        let MulticastRoute::IpMulticast { failed_rounds } = &mut self.multicast_route else {
+            return false;
+        };
+        *failed_rounds =
+            if timeouts > 1 { *failed_rounds + u32::from(unicast_answered) } else { 0 };
+        let (time, rounds) = MULTICAST_FAILS_AFTER;
+        let failed = *failed_rounds >= rounds && now.since(since) >= time;
+        if failed {
+            self.multicast_route = MulticastRoute::Unicast;
+        }
+        failed
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        let probes = self.feedback.iter().flatten().filter_map(Feedback::deadline);
+        probes.chain(self.mtu.as_ref().and_then(MtuDiscovery::deadline)).min()
+    }
+}

@@ -1,0 +1,144 @@
+//! The packets that wait for one destination, and the limits that release them.
+
+use super::probe::Probe;
+use crate::protocols::reliable;
+use crate::protocols::transport::bundler::Content;
+use crate::protocols::transport::packet::Packet;
+use crate::{Message, Priority, Time, Uuid};
+use alloc::collections::{BTreeSet, VecDeque};
+use core::time::Duration;
+
+/// The capacity of a queue in bytes. Flow control normally keeps a queue far below it.
+const CAPACITY: usize = 32_000_000;
+/// How far the pacer may run ahead of its schedule. It covers the resolution of OS timers.
+const PACING_BURST: Duration = Duration::from_millis(2);
+
+/// Cumulative amounts sent to one destination.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Totals {
+    /// The bytes of the packets that congestion control applies to.
+    pub(super) bytes: u64,
+    /// The number of all packets, including control traffic.
+    pub(super) packets: u64,
+}
+
+/// The position of a probe in the packets sent to one destination. Its response acknowledges that
+/// all earlier packets have left the network.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Checkpoint {
+    pub(super) seq: u32,
+    pub(super) at: Time,
+    pub(super) sent: Totals,
+}
+
+/// The limits that the receivers' windows impose on a queue.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    /// The value of [`Totals::bytes`] up to which packets may be sent.
+    pub(super) send_upto: u64,
+    /// The number of bytes between two probes.
+    pub(super) probe_interval: u64,
+    /// The pacing rate in bytes per second; `None` until the round-trip time is known.
+    pub(super) rate: Option<f64>,
+}
+
+/// Identifies a reliable message: its sender, its unicast connection if any, and its seqno.
+type MessageId = (Option<Uuid>, Option<i16>, i64);
+
+fn id_of(m: &Message) -> Option<MessageId> {
+    let sender = m.src.as_ref().and_then(crate::wire::Address::uuid);
+    Some((sender, reliable::connection_id(m), reliable::carried_seqno(m)?))
+}
+
+/// The send queue of the group or of one member.
+#[derive(Debug, Default)]
+pub(super) struct SendQueue {
+    retransmissions: VecDeque<Packet>,
+    /// The messages in `retransmissions`.
+    retransmitting: BTreeSet<MessageId>,
+    data: VecDeque<Packet>,
+    queued_bytes: usize,
+    pub(super) sent: Totals,
+    pub(super) last_probe: Checkpoint,
+    /// The current limits, or `None` if they must be recomputed.
+    pub(super) limits: Option<Limits>,
+    /// The time at which the packets sent so far are due to have left at the pacing rate.
+    paced_until: Time,
+}
+
+impl SendQueue {
+    pub(super) fn is_empty(&self) -> bool {
+        self.queued_bytes == 0
+    }
+
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.queued_bytes
+    }
+
+    /// Appends a packet whose messages all have this priority. Returns `false` if the queue is
+    /// full.
+    pub(super) fn push(&mut self, packet: Packet, priority: Priority) -> bool {
+        if self.queued_bytes + packet.frame.size > CAPACITY {
+            return false;
+        }
+        self.queued_bytes += packet.frame.size;
+        if priority == Priority::Retransmission {
+            self.retransmitting.extend(packet.frame.content.individual().iter().filter_map(id_of));
+            self.retransmissions.push_back(packet);
+        } else {
+            self.data.push_back(packet);
+        }
+        true
+    }
+
+    /// Removes the next packet. Retransmissions go first.
+    pub(super) fn pop(&mut self) -> Option<Packet> {
+        let retransmission = self.retransmissions.pop_front().inspect(|packet| {
+            for id in packet.frame.content.individual().iter().filter_map(id_of) {
+                self.retransmitting.remove(&id);
+            }
+        });
+        let packet = retransmission.or_else(|| self.data.pop_front())?;
+        self.queued_bytes -= packet.frame.size;
+        Some(packet)
+    }
+
+    /// Returns whether the reliable message `m`, or a retransmission of it, is still queued.
+    pub(super) fn holds(&self, m: &Message) -> bool {
+        let Some(id @ (sender, connection, seqno)) = id_of(m) else { return false };
+        let oldest = self.data.iter().find_map(|packet| match &packet.frame.content {
+            Content::Messages(messages) => messages.iter().find_map(id_of),
+            Content::Run(start, _) => Some((Some(start.src), None, start.first)),
+        });
+        self.retransmitting.contains(&id)
+            || oldest.is_some_and(|(s, c, first)| {
+                (s, c) == (sender, connection) && seqno.wrapping_sub(first) >= 0
+            })
+    }
+
+    /// Returns the time at which the pacer allows more packets, if it does not at `now`.
+    pub(super) fn paced_until(&self, now: Time) -> Option<Time> {
+        let ahead = self.paced_until.since(now);
+        (ahead > PACING_BURST).then(|| now + (ahead - PACING_BURST / 2))
+    }
+
+    /// Charges `bytes` to the window and the pacer.
+    pub(super) fn charge(&mut self, bytes: usize, limits: &Limits, now: Time) {
+        self.sent.bytes += bytes as u64;
+        if let Some(rate) = limits.rate {
+            let nanos = (bytes as f64 * 1e9 / rate) as u64;
+            self.paced_until = Time(self.paced_until.max(now).0.saturating_add(nanos));
+        }
+    }
+
+    /// Returns the bytes sent since the last probe.
+    pub(super) fn unprobed_bytes(&self) -> u64 {
+        self.sent.bytes - self.last_probe.sent.bytes
+    }
+
+    /// Returns the checkpoint of a probe that is the next packet.
+    pub(super) fn next_checkpoint(&self, now: Time) -> Checkpoint {
+        let sent = Totals { packets: self.sent.packets + 1, ..self.sent };
+        Checkpoint { seq: (self.last_probe.seq + 1) % Probe::SEQ_LIMIT, at: now, sent }
+    }
+}

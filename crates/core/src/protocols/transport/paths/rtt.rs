@@ -1,0 +1,61 @@
+//! Round-trip time (RTT) estimation, as in RFC 9002, section 5.
+
+use core::time::Duration;
+
+/// The probe timeout before the first sample.
+const INITIAL_TIMEOUT: Duration = Duration::from_millis(200);
+/// The allowance for the time that a peer takes to be scheduled and respond.
+const RESPONSE_DELAY: Duration = Duration::from_millis(10);
+/// The smallest queueing delay that is distinguishable from scheduling noise.
+const MIN_QUEUE_DELAY: Duration = Duration::from_millis(1);
+/// The most by which one sample may exceed twice the average. A longer one measures a pause of the
+/// peer rather than the network.
+const MAX_JUMP: Duration = Duration::from_millis(500);
+
+/// The round-trip time to one peer.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct RttEstimator(Option<Estimate>);
+
+#[derive(Clone, Copy, Debug)]
+struct Estimate {
+    min: Duration,
+    smoothed: Duration,
+    variation: Duration,
+    /// The last two samples, latest first.
+    recent: [Duration; 2],
+}
+
+impl RttEstimator {
+    pub(super) fn update(&mut self, sample: Duration) {
+        let Some(e) = &mut self.0 else {
+            let (variation, recent) = (sample / 2, [sample; 2]);
+            self.0 = Some(Estimate { min: sample, smoothed: sample, variation, recent });
+            return;
+        };
+        let sample = sample.min(e.smoothed * 2 + MAX_JUMP);
+        e.min = e.min.min(sample);
+        e.variation = (e.variation * 3 + e.smoothed.abs_diff(sample)) / 4;
+        e.smoothed = (e.smoothed * 7 + sample) / 8;
+        e.recent = [sample, e.recent[0]];
+    }
+
+    pub(super) fn smoothed(&self) -> Option<Duration> {
+        self.0.map(|e| e.smoothed)
+    }
+
+    pub(super) fn min(&self) -> Option<Duration> {
+        self.0.map(|e| e.min)
+    }
+
+    /// Returns how long to wait for the response to a probe.
+    pub(super) fn probe_timeout(&self) -> Duration {
+        self.0.map_or(INITIAL_TIMEOUT, |e| e.smoothed + e.variation * 4 + RESPONSE_DELAY)
+    }
+
+    /// Returns whether the latest samples show packets waiting in a queue on the path.
+    pub(super) fn shows_queueing(&self) -> bool {
+        self.0.is_some_and(|e| {
+            e.recent[0].max(e.recent[1]).saturating_sub(e.min) > MIN_QUEUE_DELAY.max(e.min / 16)
+        })
+    }
+}

@@ -1,0 +1,184 @@
+//! Congestion control and path MTU discovery of the default UDP stack on switched Ethernet.
+
+use rgroups_core::plan::StackPlan;
+use rgroups_core::{Duration, Rng};
+use rgroups_sim::history::EventKind;
+use rgroups_sim::network::Link;
+use rgroups_sim::oracle::transport::check_amplification;
+use rgroups_sim::{Cluster, Outgoing, Settings};
+
+const MS: Duration = Duration::from_millis(1);
+const MEGABYTE: usize = 1_000_000;
+
+fn group(seed: u64, link: Link, names: &[&str]) -> Cluster {
+    let settings = Settings::new(seed, StackPlan::udp());
+    let mut c = Cluster::new(Settings { link, keep_lines: false, sampling: None, ..settings });
+    c.form(names);
+    c
+}
+
+/// Sends `bytes` from each of `senders` in messages like `message`, and waits until `receiver` has
+/// them all. Returns how long each sender's messages took.
+fn transfer(
+    c: &mut Cluster,
+    senders: &[&str],
+    message: &Outgoing,
+    bytes: usize,
+    receiver: &str,
+) -> Vec<Duration> {
+    let (began, count) = (c.now(), bytes / message.size);
+    let ids: Vec<_> = senders.iter().map(|s| c.history().id(c.incarnation(s).unwrap())).collect();
+    let (mut sent, mut received) = (vec![0; senders.len()], vec![0; senders.len()]);
+    let mut took = vec![Duration::ZERO; senders.len()];
+    let mut seen = c.history().entries.len();
+    while received.iter().any(|n| *n < count) {
+        for (i, sender) in senders.iter().enumerate() {
+            // Stays ahead of the network, but within the capacity of the send queues.
+            while sent[i] < count.min(received[i] + 4 * MEGABYTE / message.size) {
+                c.send(sender, message);
+                sent[i] += 1;
+            }
+        }
+        c.run_for(5 * MS);
+        for entry in &c.history().entries[seen..] {
+            assert!(!matches!(entry.event, EventKind::SuspectNotified(_)), "{entry:?}");
+            if let EventKind::Delivered { from, .. } = entry.event
+                && entry.incarnation == c.incarnation(receiver)
+                && let Some(i) = ids.iter().position(|id| *id == from)
+            {
+                received[i] += 1;
+                took[i] = entry.at.since(began);
+            }
+        }
+        seen = c.history().entries.len();
+        assert!(c.now().since(began) < 120_000 * MS, "received {received:?} of {count}");
+    }
+    took
+}
+
+/// Returns the fraction of `link` that a payload of `bytes` in `time` amounts to.
+fn utilization(link: Link, bytes: usize, time: Duration) -> f64 {
+    bytes as f64 / time.as_secs_f64() / link.bandwidth.unwrap() as f64
+}
+
+fn gauge(c: &Cluster, name: &str, wanted: &str) -> u64 {
+    let mut found = None;
+    c.node(name)
+        .unwrap()
+        .inspect(&mut |_, key, value| found = found.or((key == wanted).then_some(value)));
+    found.unwrap()
+}
+
+/// Asserts that one sender uses at least 70 % of `link`, without excess traffic.
+fn assert_fills(link: Link, to: Option<&str>, bytes: usize) {
+    let mut c = group(1, link, &["A", "B", "C"]);
+    let took = transfer(&mut c, &["A"], &Outgoing::new(to, 1_000), bytes, "C")[0];
+    let used = utilization(link, bytes, took);
+    println!(
+        "{:.0} % of the link, {:.2} x the payload",
+        used * 100.0,
+        c.wire_bytes() as f64 / bytes as f64
+    );
+    assert!(used >= 0.7, "{used}");
+    assert_eq!(check_amplification(c.history(), c.wire_bytes()), None);
+}
+
+#[test]
+fn one_sender_fills_a_long_path() {
+    assert_fills(Link { delay: 25 * MS, ..Link::ethernet(100, 256_000) }, None, 50 * MEGABYTE);
+}
+
+#[test]
+fn one_sender_fills_a_port_with_a_short_queue() {
+    assert_fills(Link::ethernet(100, 32_000), None, 10 * MEGABYTE);
+}
+
+#[test]
+fn unicasts_fill_a_port() {
+    assert_fills(Link::ethernet(100, 32_000), Some("C"), 10 * MEGABYTE);
+}
+
+#[test]
+fn random_loss_does_not_reduce_the_rate() {
+    assert_fills(
+        Link { loss: 0.01, delay: MS, ..Link::ethernet(100, 256_000) },
+        None,
+        10 * MEGABYTE,
+    );
+}
+
+#[test]
+fn sender_follows_the_slowest_link() {
+    let slow = Link::ethernet(10, 256_000);
+    let mut c = group(1, Link::ethernet(1_000, 256_000), &["A", "B", "C"]);
+    c.set_link("A", "C", slow);
+    let took = transfer(&mut c, &["A"], &Outgoing::new(None, 1_000), 10 * MEGABYTE, "C")[0];
+    assert!(utilization(slow, 10 * MEGABYTE, took) >= 0.7, "{took:?}");
+    assert_eq!(check_amplification(c.history(), c.wire_bytes()), None);
+}
+
+#[test]
+fn four_senders_share_a_port() {
+    let (link, bytes) = (Link::ethernet(100, 256_000), 8 * MEGABYTE);
+    let mut c = group(1, link, &["A", "B", "C", "D", "E"]);
+    let took = transfer(&mut c, &["A", "B", "C", "D"], &Outgoing::new(None, 10_000), bytes, "E");
+    let (first, last) = (*took.iter().min().unwrap(), *took.iter().max().unwrap());
+    assert!(utilization(link, 4 * bytes, last) >= 0.75, "{took:?}");
+    assert!(first >= last / 2, "{took:?}");
+}
+
+#[test]
+fn traffic_is_bounded_on_random_links() {
+    for seed in 0..12 {
+        let rng = &mut Rng::new(seed);
+        let rtt = *rng.pick(&[100, 1_000, 10_000, 100_000]).unwrap();
+        let link = Link {
+            delay: Duration::from_micros(rtt / 2),
+            loss: *rng.pick(&[0.0, 0.001, 0.01]).unwrap(),
+            ..Link::ethernet(*rng.pick(&[10, 100, 1_000]).unwrap(), rng.between(32_000, 256_000))
+        };
+        let message =
+            Outgoing::new(rng.chance(0.3).then_some("C"), rng.between(2_000, 100_000) as usize);
+        let mut c = group(seed, link, &["A", "B", "C"]);
+        transfer(&mut c, &["A"], &message, 10 * MEGABYTE, "C");
+        assert_eq!(check_amplification(c.history(), c.wire_bytes()), None, "seed {seed}: {link:?}");
+    }
+}
+
+#[test]
+fn datagrams_fit_the_mtu_and_use_it() {
+    for (mtu, to) in [(1_500, None), (1_500, Some("B")), (9_000, None)] {
+        let mut c = group(1, Link { mtu, loss: 0.02, ..Link::lan() }, &["A", "B", "C"]);
+        for size in [50, mtu - 130, mtu - 100, 100_000] {
+            transfer(&mut c, &["A"], &Outgoing::new(to, size), 300 * size.min(2_000), "B");
+        }
+        let largest = c.network().largest_datagram();
+        assert_eq!(largest, mtu - 28, "{to:?}");
+    }
+}
+
+#[test]
+fn transfer_completes_over_a_path_that_drops_large_packets() {
+    let healthy = Link::ethernet(1_000, 256_000);
+    for (from_the_start, to) in [(true, None), (false, None), (false, Some("C"))] {
+        let (mut c, message) = (group(1, healthy, &["A", "B", "C"]), Outgoing::new(to, 100_000));
+        if !from_the_start {
+            transfer(&mut c, &["A"], &Outgoing::new(None, 100_000), MEGABYTE, "C");
+            assert_eq!(gauge(&c, "A", "datagram_size"), 1_472);
+        }
+        c.set_link("A", "C", Link { path_mtu: 1_300, ..healthy });
+        transfer(&mut c, &["A"], &message, 2 * MEGABYTE, "C");
+        c.run_for(5_000 * MS);
+        assert!((1_250..=1_272).contains(&gauge(&c, "A", "datagram_size")));
+    }
+}
+
+#[test]
+fn crashed_receiver_does_not_block_queued_multicasts() {
+    let mut c = group(1, Link::ethernet(100, 256_000), &["A", "B", "C"]);
+    let message = Outgoing::new(None, 1_000);
+    transfer(&mut c, &["A"], &message, MEGABYTE, "B");
+    c.power_off("C");
+    let took = transfer(&mut c, &["A"], &message, MEGABYTE, "B")[0];
+    assert!(took < 1_000 * MS, "{took:?}");
+}

@@ -1,0 +1,119 @@
+//! Faults of hosts and firewalls, with the presets' timers.
+
+use rgroups_core::Duration;
+use rgroups_core::plan::StackPlan;
+use rgroups_sim::cluster::transport_addresses;
+use rgroups_sim::history::EventKind;
+use rgroups_sim::{Cluster, Outgoing, Settings};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn presets() -> [StackPlan; 4] {
+    let hosts = || transport_addresses(4);
+    [StackPlan::udp(), StackPlan::udp_new(), StackPlan::tcp(hosts()), StackPlan::tcp_new(hosts())]
+}
+
+fn group(seed: u64, plan: StackPlan) -> Cluster {
+    let mut c = Cluster::new(Settings::new(seed, plan));
+    c.form(&["A", "B", "C"]);
+    // The faults then start at a different phase of the heartbeats for each seed.
+    c.run_for(3 * SECOND + SECOND * seed as u32 / 5);
+    c
+}
+
+fn size(c: &Cluster, name: &str) -> usize {
+    c.view(name).map_or(0, |view| view.members.len())
+}
+
+fn delivered(c: &Cluster, name: &str) -> usize {
+    c.contents(name).map_or(0, |all| all.len())
+}
+
+#[test]
+fn partition_is_detected_within_ten_seconds() {
+    for (seed, plan) in (0..5).flat_map(|seed| presets().map(|plan| (seed, plan))) {
+        let mut c = group(seed, plan);
+        c.partition(&[&["A"], &["B", "C"]]);
+        let split = |c: &Cluster| ["A", "B", "C"].map(|name| size(c, name)) == [1, 2, 2];
+        assert!(c.run_until(10 * SECOND, split), "seed {seed}");
+    }
+}
+
+#[test]
+fn pause_of_five_seconds_excludes_no_member() {
+    for (seed, plan) in (0..5).flat_map(|seed| presets().map(|plan| (seed, plan))) {
+        let mut c = group(seed, plan);
+        let view = c.view("A");
+        for name in ["A", "C"] {
+            // A multicast replaces the next heartbeat, so the silence begins before the pause.
+            c.send(name, &Outgoing::new(None, 10));
+            c.run_for(SECOND * 9 / 10);
+            c.freeze(name);
+            c.run_for(5 * SECOND);
+            c.resume(name);
+            c.run_for(5 * SECOND);
+        }
+        assert!(["A", "B", "C"].iter().all(|name| c.view(name) == view), "seed {seed}");
+    }
+}
+
+#[test]
+fn member_with_a_longer_heartbeat_interval_is_not_suspected() {
+    let mut c = group(1, StackPlan::udp());
+    let stock =
+        StackPlan::udp().with("FD_ALL3", "timeout", "40s").with("FD_ALL3", "interval", "8s");
+    c.start_with("D", &stock);
+    c.run_for(120 * SECOND);
+    let is_suspicion = |event: &EventKind| {
+        matches!(event, EventKind::Trace(rgroups_core::Trace::UnverifiedSuspicion { .. }))
+    };
+    assert!(!c.history().entries.iter().any(|entry| is_suspicion(&entry.event)));
+    assert_eq!(size(&c, "A"), 4);
+}
+
+#[test]
+fn black_holed_connections_are_replaced() {
+    for name in ["A", "B", "C"] {
+        let mut c = group(1, StackPlan::tcp(transport_addresses(3)));
+        let view = c.view("A");
+        c.black_hole_connections(name);
+        c.send(name, &Outgoing::new(None, 1_000));
+        assert!(c.run_until(10 * SECOND, |c| ["A", "B", "C"].iter().all(|n| delivered(c, n) == 1)));
+        c.run_for(30 * SECOND);
+        assert_eq!(c.view("A"), view);
+        c.crash("B");
+        assert!(c.run_until(SECOND / 5, |c| size(c, "A") == 2), "the monitor connection is back");
+    }
+}
+
+#[test]
+fn one_way_failure_does_not_block_a_sender() {
+    for (from, to) in [("C", "B"), ("B", "C")] {
+        for plan in presets() {
+            let mut c = group(1, plan);
+            c.block_link(from, to);
+            // 30 MB, which is more than any credit or window.
+            for _ in 0..30 {
+                for _ in 0..20 {
+                    c.send("C", &Outgoing::new(None, 50_000));
+                }
+                c.run_for(SECOND / 2);
+            }
+            let complete = c.run_until(40 * SECOND, |c| delivered(c, "A") == 600);
+            assert!(complete, "{from} > {to}: A has {} in {:?}", delivered(&c, "A"), c.view("A"));
+        }
+    }
+}
+
+#[test]
+fn joiner_waits_for_a_paused_coordinator() {
+    for plan in presets() {
+        let mut c = group(1, plan);
+        c.freeze("A");
+        c.start("D");
+        assert!(!c.run_until(5 * SECOND, |c| c.view("D").is_some()));
+        c.resume("A");
+        assert!(c.run_until(10 * SECOND, |c| c.view("D").is_some()));
+        assert_eq!(size(&c, "D"), 4);
+    }
+}
