@@ -334,11 +334,32 @@ mod tests {
     }
 
     #[test]
-    fn datagram_above_the_mtu_is_lost() {
-        let mut net = Network::new(Link { mtu: 1_400, ..Link::lan() });
+    fn packet_above_the_path_mtu_is_lost() {
+        let mut net = Network::new(Link { mtu: 1_500, path_mtu: 1_300, ..Link::lan() });
         let mut rng = Rng::new(1);
-        assert_eq!(net.arrivals(A, B, 1_400, Time::ZERO, &mut rng).len(), 1);
-        assert_eq!(net.arrivals(A, B, 1_401, Time::ZERO, &mut rng).len(), 0);
+        let arrived =
+            [1_272, 1_273, 5_000].map(|n| net.arrivals(A, B, n, Time::ZERO, &mut rng).len());
+        assert_eq!(arrived, [1, 0, 0]);
+    }
+
+    #[test]
+    fn datagram_is_lost_with_any_of_its_fragments() {
+        let mut net = Network::new(Link { mtu: 1_500, loss: 0.01, ..Link::lan() });
+        let mut rng = Rng::new(1);
+        let arrived: usize =
+            (0..1_000).map(|_| net.arrivals(A, B, 64_000, Time::ZERO, &mut rng).len()).sum();
+        // 0.99 to the power of 44 fragments is 0.64.
+        assert!((590..690).contains(&arrived), "{arrived}");
+    }
+
+    #[test]
+    fn senders_share_the_queue_of_a_switch_port() {
+        let mut net = Network::new(Link::ethernet(100, 10_500));
+        let mut rng = Rng::new(1);
+        let senders = [A, Host(7)].into_iter().cycle().take(50);
+        let arrived: usize =
+            senders.map(|from| net.arrivals(from, B, 1_000, Time::ZERO, &mut rng).len()).sum();
+        assert_eq!(arrived, 10);
     }
 
     #[test]
@@ -348,6 +369,7 @@ mod tests {
         let mut rng = Rng::new(1);
         let first = net.arrivals(A, B, 1_000, Time::ZERO, &mut rng)[0];
         let second = net.arrivals(A, B, 1_000, Time::ZERO, &mut rng)[0];
-        assert_eq!(second.since(first), Duration::from_millis(1));
+        // The payload and 42 bytes of headers.
+        assert_eq!(second.since(first), Duration::from_micros(1_042));
     }
 }

@@ -85,8 +85,9 @@ fn presets_match_the_jgroups_files() {
     let (udp, tcp) = (StackPlan::udp(), StackPlan::tcp([host]));
     let values = [
         ("GMS", "join_timeout", "1000ms", "2000ms"),
-        ("FD_ALL3", "interval", "8000ms", "5000ms"),
-        ("FD_ALL3", "timeout", "40000ms", "40000ms"),
+        ("FD_ALL3", "interval", "1000ms", "1000ms"),
+        // The files have an interval of 8 s or 5 s, and a timeout of 40 s.
+        ("FD_ALL3", "timeout", "6500ms", "6500ms"),
         ("FD_SOCK2", "offset", "100", "100"),
         ("VERIFY_SUSPECT2", "timeout", "1500ms", "1500ms"),
         ("MERGE3", "min_interval", "10000ms", "10000ms"),
@@ -118,7 +119,7 @@ fn the_new_presets_have_windows_in_place_of_credits() {
         ("UNICAST4", "capacity", "2048", "2048"),
         ("UNICAST4", "conn_expiry_timeout", "10000ms", "10000ms"),
         ("GMS", "join_timeout", "1000ms", "1000ms"),
-        ("FD_ALL3", "interval", "8000ms", "5000ms"),
+        ("FD_ALL3", "interval", "1000ms", "1000ms"),
     ];
     for (protocol, attribute, in_udp, in_tcp) in values {
         let value = |p: &StackPlan| p.get(protocol, attribute).unwrap();

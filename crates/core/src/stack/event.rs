@@ -91,8 +91,8 @@ pub enum MembershipEvent {
     /// travels only up.
     Leaves(Uuid),
     /// Requests that the coordinator exclude these members. Down, from flow control: they have
-    /// granted no credit for longer than the configured limit. Up, from VERIFY_SUSPECT: the link
-    /// between two members has failed.
+    /// granted no credit for longer than the configured limit. Up, from VERIFY_SUSPECT: this member's
+    /// link to another has failed, and the coordinator is a JGroups member.
     Exclude(Vec<Uuid>),
     /// Up, from PRIMARY: the primary status of the installed view has changed.
     Primary(crate::PrimaryStatus),

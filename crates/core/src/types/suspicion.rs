@@ -32,6 +32,8 @@ pub enum Evidence {
     ReportedByPeer,
     /// The member blocks a synchronous view change.
     BlocksView,
+    /// The member and one other cannot exchange packets, although both reach the rest of the group.
+    LinkFailed,
 }
 
 impl fmt::Display for Evidence {
@@ -42,6 +44,7 @@ impl fmt::Display for Evidence {
             Evidence::NotListening => f.write_str("it is not listening on its monitor port"),
             Evidence::NoCredit => f.write_str("it grants no credit"),
             Evidence::ReportedByPeer => f.write_str("reported by another member"),
+            Evidence::LinkFailed => f.write_str("its link to another member has failed"),
             Evidence::BlocksView => f.write_str("it blocks a synchronous view change"),
         }
     }

@@ -240,7 +240,7 @@ pub(crate) fn not_synchronous(shared: &Shared, view: core::ViewId) {
 pub(crate) fn suspected(shared: &Shared, s: &core::Suspicion) {
     let name = |m| shared.label(Address(m));
     log!(warn, shared, code = "RG0308";
-        "excluding {}, which has not responded since it was suspected by {}: {}",
+        "excluding {}, which was suspected by {}: {}",
         name(s.member),
         if s.by == shared.local.0 { "this member".to_owned() } else { name(s.by) },
         s.why

@@ -202,7 +202,8 @@ fn last_multicast_arrives_within_two_seconds_after_outage() {
     for (i, plan) in [StackPlan::udp(), StackPlan::udp_new()].into_iter().enumerate() {
         for (outage, total_order) in [(2, false), (7, false), (20, false), (5, true)] {
             let plan = if total_order { ordered(plan.clone(), false) } else { plan.clone() };
-            let mut c = group(6, plan);
+            // The outages are shorter than the failure detection timeout.
+            let mut c = group(6, plan.with("FD_ALL3", "timeout", "40s"));
             c.block_link("A", "C");
             c.block_link("B", "C");
             let last = c.send("B", &multicast(false, 100)).expect("member should be running");

@@ -246,7 +246,7 @@ fn message_of_transient_member_during_fetch_appears_once() {
 fn join_during_large_message(oob: bool, pause: Duration) -> (Cluster, MessageId) {
     let plan =
         StackPlan::udp().with("MFC", "max_credits", "20000").with("FRAG2", "frag_size", "1000");
-    let mut c = group(1, plan, &["A", "B"]);
+    let mut c = group(1, plan.with("FD_ALL3", "timeout", "40s"), &["A", "B"]);
     c.freeze("B");
     let large = send(&mut c, "A", &Outgoing { oob, ..Outgoing::new(None, 50_000) });
     c.start("J");
@@ -272,7 +272,7 @@ fn state_lacking_large_message_is_refused() {
         panic!("the fetch did not fail")
     };
     assert_eq!(failure.end, StateEnd::NoProvider);
-    assert!(format!("{failure:?}").contains("is incomplete"), "{failure:?}");
+    assert!(format!("{failure:?}").contains("remaining fragments"), "{failure:?}");
 }
 
 /// Returns a group in which A's send queue for `to` is full, because B consumes nothing.
@@ -423,7 +423,8 @@ fn message_in_state_is_skipped_when_ordered_again() {
         c.block_link("B", "D");
         // D is paused before it can become a sequencer and order these messages itself.
         let old: Vec<_> = (0..5).filter_map(|_| c.send("D", &Outgoing::new(None, size))).collect();
-        c.run_for(SHORT_DELAY);
+        // D gets no feedback from A, so its congestion window delays large messages.
+        c.run_for(SECOND);
         c.freeze("D");
         await_view_size(&mut c, &["A", "B"], 2);
         assert_eq!(delivered(&c, "A"), old);

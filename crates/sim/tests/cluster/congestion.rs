@@ -128,6 +128,43 @@ fn four_senders_share_a_port() {
 }
 
 #[test]
+fn sender_that_starts_behind_a_full_queue_takes_only_its_share() {
+    let link = Link::ethernet(100, 256_000);
+    let mut c = group(1, link, &["A", "B", "C"]);
+    let message = Outgoing::new(Some("C"), 50_000);
+    let mut received = [0_usize; 2];
+    let (mut sent, mut seen) = ([0; 2], 0);
+    // B joins in after two seconds. Shares are measured over the last five.
+    let mut before = received;
+    for step in 0..500 {
+        for (i, name) in ["A", "B"].into_iter().enumerate().take(1 + usize::from(step >= 100)) {
+            while sent[i] < received[i] + 40 {
+                c.send(name, &message);
+                sent[i] += 1;
+            }
+        }
+        c.run_for(20 * MS);
+        for entry in &c.history().entries[seen..] {
+            if let EventKind::Delivered { from, .. } = entry.event {
+                received[usize::from(c.history().name_of(from) == "B")] += 1;
+            }
+        }
+        seen = c.history().entries.len();
+        if step == 249 {
+            before = received;
+        }
+    }
+    let shares = [0, 1].map(|i| utilization(link, (received[i] - before[i]) * 50_000, 5_000 * MS));
+    assert!(shares.iter().all(|share| *share >= 0.2), "{shares:?}");
+}
+
+#[test]
+fn random_loss_on_a_long_path_is_recognized() {
+    let link = Link { loss: 0.01, delay: 10 * MS, ..Link::ethernet(100, 256_000) };
+    assert_fills(link, None, 50 * MEGABYTE);
+}
+
+#[test]
 fn traffic_is_bounded_on_random_links() {
     for seed in 0..12 {
         let rng = &mut Rng::new(seed);

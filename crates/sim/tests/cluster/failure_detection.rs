@@ -10,8 +10,13 @@ use rgroups_sim::network::Link;
 const NAMES: [&str; 4] = ["A", "B", "C", "D"];
 const SECOND: Duration = Duration::from_secs(1);
 
+/// Returns the presets with the failure detection timers of JGroups' stack files.
 fn plans() -> [StackPlan; 2] {
-    [StackPlan::udp(), StackPlan::tcp(transport_addresses(5))]
+    [(StackPlan::udp(), "8s"), (StackPlan::tcp(transport_addresses(5)), "5s")].map(
+        |(plan, interval)| {
+            plan.with("FD_ALL3", "interval", interval).with("FD_ALL3", "timeout", "40s")
+        },
+    )
 }
 
 /// Suspects a member after 5 s of silence. Verification takes another 1.5 s.

@@ -93,13 +93,15 @@ fn one_way_failure_does_not_block_a_sender() {
             let mut c = group(1, plan);
             c.block_link(from, to);
             // 30 MB, which is more than any credit or window.
-            for _ in 0..30 {
-                for _ in 0..20 {
+            let (deadline, mut sent) = (c.now() + 60 * SECOND, 0);
+            while delivered(&c, "A") < 600 && c.now() < deadline {
+                while sent < 600.min(delivered(&c, "A") + 20) {
                     c.send("C", &Outgoing::new(None, 50_000));
+                    sent += 1;
                 }
                 c.run_for(SECOND / 2);
             }
-            let complete = c.run_until(40 * SECOND, |c| delivered(c, "A") == 600);
+            let complete = delivered(&c, "A") == 600;
             assert!(complete, "{from} > {to}: A has {} in {:?}", delivered(&c, "A"), c.view("A"));
         }
     }

@@ -56,7 +56,7 @@ fn idle_udp_group_sends_only_periodic_messages() {
     assert_idle_traffic(
         StackPlan::udp(),
         &[
-            ("FD_ALL3 HEARTBEAT", limit_for_interval(8)),
+            ("FD_ALL3 HEARTBEAT", limit_for_interval(1)),
             ("MERGE3 INFO", MERGE_INFO_LIMIT),
             ("STABLE STABLE_GOSSIP", STABLE_LIMIT),
             ("STABLE STABILITY", STABLE_LIMIT),
@@ -69,7 +69,7 @@ fn idle_tcp_group_also_refreshes_discovery() {
     assert_idle_traffic(
         StackPlan::tcp(transport_addresses(3)),
         &[
-            ("FD_ALL3 HEARTBEAT", limit_for_interval(5)),
+            ("FD_ALL3 HEARTBEAT", limit_for_interval(1)),
             ("MERGE3 INFO", MERGE_INFO_LIMIT),
             ("STABLE STABLE_GOSSIP", STABLE_LIMIT),
             ("STABLE STABILITY", STABLE_LIMIT),

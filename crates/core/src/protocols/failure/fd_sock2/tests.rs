@@ -123,7 +123,11 @@ fn members_that_die_together_are_reported_together() {
     let dead = [net.member(2), net.member(3)];
     net.kill(2, false);
     net.kill(3, false);
-    net.run(ms(250));
+    // The only member that had connected to the second one is the first, so its refusal could come
+    // from a firewall, and verification takes its full time.
+    net.run(ms(1_400));
+    assert_eq!(net.suspected(0), []);
+    net.run(ms(350));
     assert_eq!(net.suspected(0), dead);
 }
 
@@ -333,23 +337,60 @@ fn refusal_on_all_ports_causes_suspicion() {
     assert_eq!(above(&s), [id(2)]);
 }
 
+/// Returns whether `sent` has a SUSPECT message.
+fn has_suspicion(sent: &[WireMessage]) -> bool {
+    sent.iter().any(|m| {
+        matches!(m.headers.get(ProtId::FD_SOCK2), Some(Header::FdSock2(h)) if h.kind == FdSock2Kind::Suspect)
+    })
+}
+
 #[test]
-fn false_suspicions_back_off() {
+fn port_that_refuses_for_a_live_member_is_reported_once() {
     let mut s = member(&[1, 2]);
     let mut suspicions = 0;
-    for _ in 0..1_000 {
-        let sent = refuse_all(&mut s);
-        let is_suspect = |m: &&WireMessage| {
-            matches!(m.headers.get(ProtId::FD_SOCK2),
-                Some(Header::FdSock2(h)) if h.kind == FdSock2Kind::Suspect)
-        };
-        if sent.iter().filter(is_suspect).count() > 0 {
+    for _ in 0..3_000 {
+        if has_suspicion(&refuse_all(&mut s)) {
             suspicions += 1;
             s.event_down(Event::Failure(FailureEvent::Unsuspect([id(2)].into())));
         }
         s.run(ms(30));
     }
-    assert!((2..=6).contains(&suspicions), "{suspicions} in 30 s");
+    assert_eq!(suspicions, 1);
+}
+
+#[test]
+fn refusal_shortens_verification_only_after_a_connection() {
+    for was_connected in [false, true] {
+        let mut s = member(&[1, 2]);
+        if was_connected {
+            let closed = StreamEvent::Closed { conn: connect(&mut s, 2), graceful: false };
+            s.stack.receive(s.now, NetEvent::Stream(ProtId::FD_SOCK2, closed));
+        }
+        refuse_all(&mut s);
+        s.event_down(Event::Failure(FailureEvent::Verify([id(2)].into())));
+        refuse_all(&mut s);
+        let seen = s.above.lock().expect("lock is not poisoned");
+        let is_refusal = |e: &Event| matches!(e, Event::Failure(FailureEvent::AllPortsRefused(_)));
+        assert_eq!(seen.iter().any(|(_, e)| is_refusal(e)), was_connected);
+    }
+}
+
+#[test]
+fn false_suspicions_back_off() {
+    let mut s = member(&[1, 2]);
+    let mut suspicions = Vec::new();
+    for wait in [0, 500, 1_000, 1_500] {
+        s.run(ms(wait));
+        let closed = StreamEvent::Closed { conn: connect(&mut s, 2), graceful: false };
+        s.stack.receive(s.now, NetEvent::Stream(ProtId::FD_SOCK2, closed));
+        let suspected = has_suspicion(&refuse_all(&mut s));
+        suspicions.push(suspected);
+        if suspected {
+            s.event_down(Event::Failure(FailureEvent::Unsuspect([id(2)].into())));
+            assert!(matches!(s.stack.poll_net(), Some(NetOp::Frame(_))), "UNSUSPECT");
+        }
+    }
+    assert_eq!(suspicions, [true, false, true, false]);
 }
 
 #[test]

@@ -23,6 +23,8 @@ pub(super) enum Payload {
     ProbeRequest(Uuid),
     /// Reports that this member has responded to the sender.
     Alive(Uuid),
+    /// Asks the coordinator to remove this member, because a link between two members has failed.
+    Remove(Uuid),
 }
 
 impl Payload {
@@ -37,6 +39,7 @@ impl Encode for Payload {
         let (kind, member) = match self {
             Payload::ProbeRequest(m) => (1, m),
             Payload::Alive(m) => (2, m),
+            Payload::Remove(m) => (3, m),
         };
         w.u8(kind);
         member.encode(w);
@@ -50,6 +53,7 @@ impl Decode for Payload {
         match kind {
             1 => Ok(Payload::ProbeRequest(member)),
             2 => Ok(Payload::Alive(member)),
+            3 => Ok(Payload::Remove(member)),
             _ => Err(r.error("kind", DecodeErrorKind::BadValue)),
         }
     }
@@ -89,7 +93,13 @@ impl VerifySuspect2 {
         }
     }
 
-    fn send_payload(&self, to: Uuid, kind: VerifyKind, payload: Payload, cx: &mut Cx<'_>) {
+    pub(super) fn send_payload(
+        &self,
+        to: Uuid,
+        kind: VerifyKind,
+        payload: Payload,
+        cx: &mut Cx<'_>,
+    ) {
         let header = VerifyHeader { kind, from: Some(cx.local().into()) };
         cx.send_down(
             WireMessage::unicast(to, Body::bytes(payload.to_bytes()))
@@ -110,6 +120,7 @@ impl VerifySuspect2 {
                 self.helper.requesters_by_suspect.entry(suspect).or_default().insert(src, cx.now);
                 probe(self.config.id, suspect, cx);
             }
+            Payload::Remove(member) => self.on_removal_request(member, src, cx),
             Payload::Alive(suspect) => {
                 self.extend_timeout(suspect, src, cx);
                 self.on_alive_elsewhere(suspect, cx);

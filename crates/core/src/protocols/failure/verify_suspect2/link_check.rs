@@ -6,10 +6,15 @@
 //! nothing from a peer therefore asks other members to probe it. If the peer keeps responding to
 //! them, the member has one of the two removed from the view.
 
+use super::indirect_probe::Payload;
 use super::{VerifySuspect2, probe};
 use crate::stack::app::NetworkNotice;
 use crate::types::capabilities::is_rgroups;
-use crate::{AppEvent, Cx, Dir, MembershipEvent, Query, Time, Uuid};
+use crate::wire::header::VerifyKind;
+use crate::{
+    AppEvent, Cx, Dir, DropReason, Evidence, FailureEvent, MembershipEvent, Query, Suspicion, Time,
+    Trace, Uuid,
+};
 
 /// The number of verification timeouts after which a member has the peer removed, and after which
 /// it has itself removed. Both ends may see the failure, so the older one waits one timeout less
@@ -23,6 +28,7 @@ pub(super) struct LinkCheck {
     alive_since: Option<Time>,
     /// This member's last multicast sequence number when the check began.
     last_seqno: Option<i64>,
+    removal_requested: bool,
 }
 
 fn last_seqno(cx: &Cx<'_>) -> Option<i64> {
@@ -40,7 +46,11 @@ impl VerifySuspect2 {
         if self.link_checks.contains_key(&peer) {
             self.probe_indirectly(peer, cx);
         } else {
-            let check = LinkCheck { alive_since: None, last_seqno: last_seqno(cx) };
+            let check = LinkCheck {
+                alive_since: None,
+                last_seqno: last_seqno(cx),
+                removal_requested: false,
+            };
             self.link_checks.insert(peer, check);
         }
     }
@@ -62,10 +72,41 @@ impl VerifySuspect2 {
             true => (peer, TIMEOUTS_TO_REMOVE.0 - is_older),
             false => (cx.local(), TIMEOUTS_TO_REMOVE.1 + is_older),
         };
-        if failed_for >= self.config.timeout * timeouts {
-            self.link_checks.clear();
-            cx.notify_app(AppEvent::Network(NetworkNotice::LinkFailed { member: peer, removed }));
-            cx.raise(Dir::Up, MembershipEvent::Exclude([removed].into()));
+        if failed_for < self.config.timeout * timeouts {
+            return;
         }
+        let first_request = self.link_checks.values_mut().fold(true, |first, check| {
+            !core::mem::replace(&mut check.removal_requested, true) && first
+        });
+        if first_request {
+            cx.notify_app(AppEvent::Network(NetworkNotice::LinkFailed { member: peer, removed }));
+        }
+        // The request is unreliable, so that it cannot arrive after the link has recovered. The
+        // next report repeats it.
+        match cx.group().coordinator() {
+            Some(coordinator) if is_rgroups(coordinator) => {
+                self.send_payload(
+                    coordinator,
+                    VerifyKind::IAmNotDead,
+                    Payload::Remove(removed),
+                    cx,
+                );
+            }
+            _ if first_request => cx.raise(Dir::Up, MembershipEvent::Exclude([removed].into())),
+            _ => {}
+        }
+    }
+
+    /// Handles the request of `by` to remove `member`. That needs no verification, because `member`
+    /// is known to be alive.
+    pub(super) fn on_removal_request(&mut self, member: Uuid, by: Uuid, cx: &mut Cx<'_>) {
+        let is_removed = |m| cx.ask_above(|reply| Query::Removed(m, reply)).unwrap_or(false);
+        let is_current = cx.is_member(member) && !is_removed(member) && !is_removed(by);
+        if !cx.group().is_coordinator() || member == cx.local() || !is_current {
+            return cx.drop_from_peer(DropReason::Stale, Some(by));
+        }
+        let why = Evidence::LinkFailed;
+        cx.trace(|| Trace::Suspected { member, by, why });
+        cx.raise(Dir::Up, FailureEvent::Suspect([Suspicion { member, by, why }].into()));
     }
 }

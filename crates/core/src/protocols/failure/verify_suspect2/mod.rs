@@ -103,9 +103,14 @@ struct Suspect {
 }
 
 impl Suspect {
-    /// Returns when the suspicion is confirmed, unless the suspect responds.
-    fn expires_at(&self) -> Time {
-        self.refused_at.map_or(self.deadline, |at| self.deadline.min(at + GATHER_DELAY))
+    /// Returns when the suspicion is confirmed, unless the suspect responds. After a refusal that is
+    /// immediately, or at `together_at` if it is set.
+    fn expires_at(&self, together_at: Option<Time>) -> Time {
+        match (self.refused_at, together_at) {
+            (None, _) => self.deadline,
+            (Some(_), Some(at)) => at.min(self.deadline + GATHER_DELAY),
+            (Some(at), None) => self.deadline.min(at + GATHER_DELAY),
+        }
     }
 }
 
@@ -207,8 +212,13 @@ impl VerifySuspect2 {
         if !contradicted.is_empty() {
             cx.raise(Dir::Down, FailureEvent::Verify(contradicted));
         }
+        let together_at = self.together_at();
         let expired = |(m, s): (&Uuid, &Suspect)| {
-            (s.expires_at() <= now).then_some(Suspicion { member: *m, by: s.by, why: s.why })
+            (s.expires_at(together_at) <= now).then_some(Suspicion {
+                member: *m,
+                by: s.by,
+                why: s.why,
+            })
         };
         let due: Vec<Suspicion> = self.suspects.iter().filter_map(expired).collect();
         for Suspicion { member, by, why } in due.iter().copied() {
@@ -234,8 +244,20 @@ impl VerifySuspect2 {
         self.schedule(cx);
     }
 
+    /// Returns the deadline of a suspect whose monitor port is the evidence against it, but is not
+    /// known to have accepted a connection. Its only monitor may have crashed with it, so the other
+    /// suspects wait for it, and all are excluded in one view.
+    fn together_at(&self) -> Option<Time> {
+        let is_unproven = |s: &&Suspect| {
+            s.refused_at.is_none()
+                && matches!(s.why, Evidence::NotListening | Evidence::ReportedByPeer)
+        };
+        self.suspects.values().filter(is_unproven).map(|s| s.deadline).min()
+    }
+
     fn schedule(&self, cx: &mut Cx<'_>) {
-        match self.suspects.values().map(|s| s.expires_at().min(s.next_probe)).min() {
+        let together_at = self.together_at();
+        match self.suspects.values().map(|s| s.expires_at(together_at).min(s.next_probe)).min() {
             Some(at) => cx.arm(CHECK, cx.now + at.since(cx.running_time())),
             None => cx.disarm(CHECK),
         }

@@ -1,6 +1,7 @@
 //! The CUBIC congestion window (RFC 9438), and the detector that separates congestion from random
 //! loss.
 
+use super::rtt::RttEstimator;
 use crate::Time;
 use core::time::Duration;
 
@@ -52,6 +53,11 @@ impl Cubic {
         self.window as u64
     }
 
+    /// Probes for the capacity of the path again.
+    pub(super) fn restart_slow_start(&mut self) {
+        self.phase = Phase::SlowStart;
+    }
+
     /// Grows the window for `bytes` that have left the network. Without `reno_friendly`, only the
     /// cubic function applies, which grows slowly enough for a peer that reports loss late.
     pub(super) fn on_ack(&mut self, bytes: u64, rtt: Duration, reno_friendly: bool, now: Time) {
@@ -100,27 +106,53 @@ const TOLERATED_LOSS: f64 = 0.05;
 /// The number of losses beyond the tolerated fraction that indicates congestion.
 const MAX_EXCESS_LOSSES: f64 = 4.0;
 
+/// The number of consecutive window reductions without any sign of a queue that show the minimum
+/// round-trip time to be that of an empty path.
+const REDUCTIONS_TO_TRUST: u32 = 6;
+
 /// Decides whether packet loss indicates congestion.
 ///
 /// A queue overflows only when it is full, so loss indicates congestion if the round-trip time is
 /// elevated (as in TCP Veno). A queue can be too short to show in the round-trip time, so loss
 /// above a fixed rate does too (as in BBR version 2).
+///
+/// Other flows may have kept the queue full since the first sample. Unless the minimum round-trip
+/// time is too short to hide a queue, every loss therefore counts as congestion at first. If a queue
+/// exists, the reductions of this and the other flows make the round-trip time vary.
 #[derive(Debug, Default)]
 pub(super) struct LossClassifier {
     /// The cumulative sum of the losses in excess of [`TOLERATED_LOSS`]; never negative.
     excess: f64,
+    /// The consecutive window reductions without a sign of a queue, up to [`REDUCTIONS_TO_TRUST`].
+    reductions: u32,
 }
 
 impl LossClassifier {
     /// Records that `lost` of `sent` packets did not arrive. `lost` is negative if packets that
     /// were counted as lost earlier have arrived late.
-    pub(super) fn is_congestion(&mut self, sent: u64, lost: i64, queueing: bool) -> bool {
+    pub(super) fn is_congestion(&mut self, sent: u64, lost: i64, rtt: &RttEstimator) -> bool {
+        if !rtt.may_hide_queue() {
+            self.reductions = REDUCTIONS_TO_TRUST;
+        }
+        let trusted = self.reductions >= REDUCTIONS_TO_TRUST;
+        if !trusted && rtt.shows_queueing() {
+            self.reductions = 0;
+        }
         self.excess = (self.excess + lost as f64 - sent as f64 * TOLERATED_LOSS).max(0.0);
-        let congested = lost > 0 && (queueing || self.excess > MAX_EXCESS_LOSSES);
+        let congested =
+            lost > 0 && (!trusted || rtt.shows_queueing() || self.excess > MAX_EXCESS_LOSSES);
         if congested {
             self.excess = 0.0;
         }
         congested
+    }
+
+    /// Records a window reduction. Returns whether the recent ones have turned out to be responses
+    /// to random loss.
+    pub(super) fn on_reduction(&mut self) -> bool {
+        let was_trusted = self.reductions >= REDUCTIONS_TO_TRUST;
+        self.reductions += u32::from(!was_trusted);
+        !was_trusted && self.reductions == REDUCTIONS_TO_TRUST
     }
 }
 
@@ -153,12 +185,32 @@ mod tests {
         assert!(cubic.window().abs_diff(700_000) < 1_000, "{cubic:?}");
     }
 
+    fn rtt_of(samples: &[u64]) -> RttEstimator {
+        let mut rtt = RttEstimator::default();
+        samples.iter().for_each(|micros| rtt.update(Duration::from_micros(*micros)));
+        rtt
+    }
+
     #[test]
     fn sparse_loss_is_congestion_only_with_a_queue() {
+        let (idle, queued) = (rtt_of(&[200]), rtt_of(&[200, 5_000]));
         let mut classifier = LossClassifier::default();
-        assert!(!(0..1_000).any(|_| classifier.is_congestion(50, 1, false)));
-        assert!(classifier.is_congestion(50, 1, true));
-        assert!(!classifier.is_congestion(50, 0, true));
-        assert!((0..3).any(|_| classifier.is_congestion(50, 5, false)));
+        assert!(!(0..1_000).any(|_| classifier.is_congestion(50, 1, &idle)));
+        assert!(classifier.is_congestion(50, 1, &queued));
+        assert!(!classifier.is_congestion(50, 0, &queued));
+        assert!((0..3).any(|_| classifier.is_congestion(50, 5, &idle)));
+    }
+
+    #[test]
+    fn loss_on_a_long_path_is_congestion_until_the_delay_proves_constant() {
+        let (flat, varying) = (rtt_of(&[20_000]), rtt_of(&[14_000, 20_000]));
+        let mut classifier = LossClassifier::default();
+        for _ in 0..100 {
+            assert!(classifier.is_congestion(50, 1, &varying) && !classifier.on_reduction());
+        }
+        assert!(
+            (0..6).any(|_| classifier.is_congestion(50, 1, &flat) && classifier.on_reduction())
+        );
+        assert!(!classifier.is_congestion(50, 1, &flat));
     }
 }

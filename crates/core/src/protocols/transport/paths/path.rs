@@ -131,9 +131,12 @@ impl Path {
         if kind == TrafficKind::Multicast && self.multicast_route != MulticastRoute::Unicast {
             self.multicast_route = MulticastRoute::WORKING;
         }
-        let queueing = self.rtt.shows_queueing();
-        if acked.lost.is_some_and(|lost| self.loss.is_congestion(acked.packets, lost, queueing)) {
-            return self.cubic.on_congestion(acked.sent_after, self.window(), now);
+        if acked.lost.is_some_and(|lost| self.loss.is_congestion(acked.packets, lost, &self.rtt)) {
+            let reduced = self.cubic.on_congestion(acked.sent_after, self.window(), now);
+            if reduced && self.loss.on_reduction() {
+                self.cubic.restart_slow_start();
+            }
+            return reduced;
         }
         // A window that is not being filled must not grow (RFC 9438, section 5.8).
         if acked.in_flight >= self.cubic.window() / 2 {

@@ -52,6 +52,11 @@ impl RttEstimator {
         self.0.map_or(INITIAL_TIMEOUT, |e| e.smoothed + e.variation * 4 + RESPONSE_DELAY)
     }
 
+    /// Returns whether even the minimum is long enough to include a standing queue.
+    pub(super) fn may_hide_queue(&self) -> bool {
+        self.min().is_none_or(|min| min > MIN_QUEUE_DELAY)
+    }
+
     /// Returns whether the latest samples show packets waiting in a queue on the path.
     pub(super) fn shows_queueing(&self) -> bool {
         self.0.is_some_and(|e| {
