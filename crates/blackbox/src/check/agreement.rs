@@ -1,8 +1,6 @@
 //! Checks the guarantees that compare two receivers, `a` and `b`: total order, view synchrony and
 //! agreement on the tail (the last multicasts of a departed member). The sequencer is the
 //! coordinator, which relays all totally ordered multicasts.
-//!
-//! Comments that start with "Limit" cite the exceptions listed in `docs/reference/guarantees.md`.
 
 use super::separation::{loses_sequencer_tail, separates};
 use super::{Report, Rule, is_ordered};
@@ -91,13 +89,16 @@ impl<'a> ReceiverPair<'a> {
         let (Self { history, a, b }, (sender, call, send)) = (*self, origin);
         let Some(at_a) = delivery.view else { return };
         let Some(at_b) = self.common_view_change(at_a) else { return };
-        // Limit: "Unsynchronized view".
+        // View synchrony is not guaranteed if either member reported that the old or the new view
+        // was installed without it, which happens if a member does not take part or agreement times
+        // out.
         let mut views = a.views[at_a..=at_a + 1].iter().chain(&b.views[at_b..=at_b + 1]);
         if views.any(|view| view.notices.contains(&Notice::NotSynchronous)) {
             return;
         }
         let other = b.delivery((sender.id, call.id));
-        // Limit: "Messages sent before a join".
+        // A member discards a fragmented message whose first fragments were sent before it joined,
+        // so `b` may lack such a message.
         let sent_before_join = call.view.number < b.views[0].view.id.number;
         if other.is_none() && send.size > FRAGMENT_SIZE && sent_before_join {
             return;
@@ -124,8 +125,9 @@ impl<'a> ReceiverPair<'a> {
         let at_b = loop {
             let Some(at_b) = self.common_view_change(last) else { return };
             let next = &a.views[last + 1];
-            // Limit: "Lost sequencer tail". The sequencer relays the multicasts of all senders, so
-            // losing its last multicasts can also lose messages of senders that are still members.
+            // If the survivors cannot agree on the last multicasts of a failed sequencer, they may
+            // miss ordered messages. The sequencer relays the multicasts of all senders, so this
+            // also affects senders that are still members.
             let sequencer = a.views[last].view.members[0];
             let mut notices = next.notices.iter().chain(&b.views[at_b + 1].notices);
             let in_lost_tail = is_ordered(history, send)
@@ -141,16 +143,19 @@ impl<'a> ReceiverPair<'a> {
             }
             last += 1;
         };
-        // Limits: "Unknown tail", "No tail repair with NAKACK4" and "Lost sequencer tail".
+        // Agreement is not guaranteed if either member reported that it was not reached. This
+        // happens if a survivor fails or is unreachable while the survivors exchange the tail, if
+        // the stack uses NAKACK4 (where only the sender keeps copies of its multicasts), or if the
+        // last multicasts of the sequencer were lost. A member that is rejoining is also exempt.
         let mut notices = a.views[last + 1].notices.iter().chain(&b.views[at_b + 1].notices);
         let exempt = notices.any(|notice| match notice {
             Notice::FlushIncomplete(of) => of.contains(&sender.id) || is_ordered(history, send),
             Notice::NotSynchronous => is_ordered(history, send),
             Notice::Rejoining => true,
         });
-        // Limit: "No tail repair with NAKACK4". A survivor that lags behind the sequencer may
-        // receive `FlushIncomplete` only after the view that removes the sender, so later events
-        // also count.
+        // With NAKACK4, survivors cannot retransmit the tail to each other, and report
+        // `FlushIncomplete` instead. A survivor that lags behind the sequencer may receive that
+        // event only after the view that removes the sender, so later events also count.
         let mut later = b.views[at_b + 2..].iter().flat_map(|v| &v.notices).chain(&b.notices);
         let discarded = is_ordered(history, send)
             && later.any(|n| matches!(n, Notice::FlushIncomplete(of) if *of == [sender.id]));

@@ -1,6 +1,4 @@
 //! Checks the delivery guarantees between one sender and one receiver.
-//!
-//! Comments that start with "Limit" cite the exceptions listed in `docs/reference/guarantees.md`.
 
 use super::separation::{guaranteed_until, separates};
 use super::{Report, Rule, is_ordered};
@@ -60,7 +58,8 @@ fn check_deliveries(history: &History, receiver: &MemberLog, report: &mut Report
                 && !matches!(call.result, Some(CallResult::Refused(_)))
         });
         report.expect(Rule::Integrity, genuine, || describe("but it was not sent like that"));
-        // Limit: "Duplicated unreliable messages".
+        // An unreliable message has no sequence number, so it is delivered twice if the network
+        // duplicates its packet. The remaining checks therefore apply only to reliable messages.
         let Some((sender, call, send)) = origin.filter(|(_, _, send)| send.is_reliable()) else {
             continue;
         };
@@ -114,7 +113,8 @@ pub(super) fn check_losses(
     report: &mut Report,
 ) {
     let mut guaranteed_empty_count = 0;
-    // Limits: "Crashed sender" and "Incomplete close".
+    // Delivery is guaranteed only if the sender survived or its `close` succeeded. The last
+    // messages of a sender that crashed, or whose `close` timed out, may reach no other member.
     let sender_end = if sender.survived { Some(Time::MAX) } else { sender.closed };
     if let Some(sender_end) = sender_end.filter(|_| receiver.survived) {
         for (call, send) in sender.accepted() {
@@ -148,8 +148,9 @@ pub(super) fn check_losses(
     report.expect(Rule::AtMostOnce, delivered <= sent, || describe(format!("at most {sent}")));
 }
 
-/// Returns whether `receiver` was in the last view of `sender`, whose `close` then waited for it.
-/// A member that is excluded during the `close` is not waited for (limit: "Separated members").
+/// Returns whether `receiver` was in the last view of `sender`, whose `close` then waited for it. A
+/// `close` does not wait for a member that is excluded in the meantime, so that member may miss
+/// messages.
 fn left_cleanly(sender: &MemberLog, receiver: &MemberLog) -> bool {
     sender.views.last().is_some_and(|last| {
         !separates(last, sender.id, receiver.id) && sender.unread_view_time().is_none()

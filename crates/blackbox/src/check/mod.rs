@@ -1,7 +1,7 @@
 //! Checks a history against `docs/reference/guarantees.md`.
 //!
 //! That document lists named limits: situations in which a guarantee does not apply. Each exemption
-//! in the checker cites the limit that allows it.
+//! in the checker has a comment that describes the situation.
 
 mod acknowledgements;
 mod agreement;

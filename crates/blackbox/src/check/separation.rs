@@ -1,8 +1,6 @@
 //! Determines for how long a message is guaranteed to be delivered to a member. The guarantee ends
 //! when a view separates sender and receiver, or when the sequencer's tail (its last multicasts
 //! before it departed) may have been lost.
-//!
-//! Comments that start with "Limit" cite the exceptions listed in `docs/reference/guarantees.md`.
 
 use super::is_ordered;
 use crate::history::{History, LoggedCall, LoggedView, MemberLog};
@@ -18,7 +16,8 @@ pub(super) fn separates(view: &LoggedView, local: MemberId, other: MemberId) -> 
 
 /// Returns whether the change from `old` to `new` may lose messages of the sequencer of `old`.
 ///
-/// Limits: "Lost sequencer tail" and "No tail repair with NAKACK4".
+/// That is possible if the survivors could not agree on the sequencer's last multicasts, or if the
+/// stack uses NAKACK4, where only the sender keeps copies for retransmission.
 pub(super) fn loses_sequencer_tail(local: MemberId, old: &LoggedView, new: &LoggedView) -> bool {
     let Some(&sequencer) = old.view.members.first() else { return false };
     // With NAKACK4, `FlushIncomplete` also lists a sequencer that a merge replaces, although that
@@ -41,7 +40,8 @@ fn first_view_change(
 
 /// Returns until when `a` and `b` stayed in a common view, starting from the view `since`.
 ///
-/// Limits: "Separated members" and "Messages sent before a join".
+/// Delivery between them is guaranteed only in that period: messages in flight when they are
+/// separated may be lost, and a member need not receive multicasts sent before it joined.
 pub(super) fn shared_view_until(a: &MemberLog, b: &MemberLog, since: ViewId) -> Time {
     let until = |local: &MemberLog, other: &MemberLog| {
         first_view_change(local, since, |_, new| separates(new, local.id, other.id))
@@ -49,7 +49,8 @@ pub(super) fn shared_view_until(a: &MemberLog, b: &MemberLog, since: ViewId) -> 
     until(a, b).min(until(b, a))
 }
 
-/// Returns the time from which a documented limit allows `receiver` to lack the message.
+/// Returns the time from which `receiver` is allowed to lack the message, because it was separated
+/// from the sender or, for a totally ordered message, the sequencer's tail may have been lost.
 pub(super) fn guaranteed_until(
     history: &History,
     (sender, call, send): (&MemberLog, &LoggedCall, &Send),

@@ -209,7 +209,7 @@ pub(super) struct RoundVerifier {
     /// The receive state of each sender, by index.
     streams: Vec<SenderState>,
     /// The number of senders whose final message has arrived.
-    finished: usize,
+    finished_senders: usize,
     pub(super) delivered: u64,
     pub(super) bytes: u64,
     /// A hash of the order in which messages from all senders were received.
@@ -221,7 +221,7 @@ impl RoundVerifier {
     pub(super) fn new(round: Round) -> Result<Self, String> {
         let latency = histogram().ok_or("cannot allocate the latency histogram")?;
         let streams = vec![SenderState::default(); round.senders];
-        Ok(Self { round, streams, finished: 0, delivered: 0, bytes: 0, order: 0, latency })
+        Ok(Self { round, streams, finished_senders: 0, delivered: 0, bytes: 0, order: 0, latency })
     }
 
     /// Verifies and records a message from the sender with index `from`.
@@ -249,7 +249,7 @@ impl RoundVerifier {
         }
         if first & LAST_FLAG != 0 {
             stream.finished = true;
-            self.finished += 1;
+            self.finished_senders += 1;
             return Ok(());
         }
         stream.next += 1;
@@ -270,7 +270,7 @@ impl RoundVerifier {
 
     /// Returns whether all messages from all senders have arrived.
     pub(super) fn is_complete(&self) -> bool {
-        self.finished == self.streams.len()
+        self.finished_senders == self.streams.len()
     }
 
     pub(super) fn latency(&self) -> Vec<(u64, u64)> {

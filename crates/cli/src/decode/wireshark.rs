@@ -78,7 +78,12 @@ fn entries(names: ValueNames) -> String {
     names.iter().map(|(n, name)| format!("[{n}] = \"{name}\"")).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns the name of the Lua function that reads a field of this form.
+/// Returns the name of the Lua function that reads a field with this encoding.
+///
+/// The abbreviated names are JGroups encodings: `Cint` and `Clong` are variable-length
+/// ("compressed") 32-bit and 64-bit integers, `Astr` is a byte string with a 16-bit length
+/// prefix, and `Counted` is a byte array with a 32-bit length prefix. `Str` and `Buf` are a
+/// nullable string and a nullable byte array.
 fn form(f: &FieldEncoding) -> &'static str {
     match f {
         FieldEncoding::U8(_) => "u8",

@@ -197,8 +197,8 @@ fn truncated_and_foreign_packets_are_listed() {
 #[test]
 fn corrupt_capture_reports_offset_and_reason() {
     let mut file = File::pcap([datagram("239.8.8.8:45588", &forge::multicast("demo", b"text"))]);
-    let complete = file.length();
-    file.truncate(complete - 3);
+    let full_len = file.length();
+    file.truncate(full_len - 3);
     let ended = decode_file(&file);
     assert_eq!(ended.code, Some(1));
     let error = ended.stderr.clone();

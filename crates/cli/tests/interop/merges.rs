@@ -257,10 +257,10 @@ impl<'a> Round<'a> {
                 }
                 assert_contiguous(&multicasts[0], &format!("multicasts to {context}, before"));
                 assert_contiguous(&multicasts[1], &format!("multicasts to {context}, after"));
-                let (first, partitioned) = (multicasts[1][0], self.sent_before_heal[s]["all"]);
+                let (first, sent_before) = (multicasts[1][0], self.sent_before_heal[s]["all"]);
                 assert!(
-                    first >= partitioned,
-                    "{context}: {first} was sent before {partitioned}, during the partition"
+                    first >= sent_before,
+                    "{context}: {first} was sent before {sent_before}, during the partition"
                 );
                 let same =
                     *resume_seqnos.entry((from.name.as_str(), &m.name[1..])).or_insert(first);

@@ -1,4 +1,8 @@
-//! Tests of plans.
+//! Tests of building, modifying and validating a `StackPlan`.
+//!
+//! A plan is the description from which a protocol stack is built: its protocols, bottom first,
+//! each with its configuration. A protocol's `Spec` declares its name, its header id, the traffic
+//! that it handles, and what it requires of the protocols above and below it.
 
 use super::*;
 use crate::protocols::failure::{FdAll3Config, VerifySuspect2Config};
@@ -12,7 +16,7 @@ use alloc::string::ToString;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// A protocol that has only a spec.
+/// A protocol that declares a `Spec` and has no behaviour.
 #[derive(Debug)]
 struct SpecOnly(Spec);
 

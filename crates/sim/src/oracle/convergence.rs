@@ -151,7 +151,7 @@ fn no_requests(h: &History) -> Vec<Violation> {
     pending.map(|p| Violation::new("B2", describe(p))).collect()
 }
 
-/// E8 and F6: at rest, no send is pending.
+/// Checks that no send is still pending after faults and traffic have ended (E8 and F6).
 fn sends_ended(h: &History) -> Vec<Violation> {
     let Some(rest) = h.phase(Phase::AtRest) else { return Vec::new() };
     let mut open = BTreeSet::new();

@@ -166,12 +166,12 @@ fn attempts(h: &History) -> Vec<LockAttempt<'_>> {
         if lock_attempt.held_until > last && lock_attempt.ended.is_some() {
             lock_attempt.lease_end = lock_attempt.lease_end.min(last);
         }
-        let timeout_violations =
+        let late =
             |s: &FaultSpan| s.from <= lock_attempt.held_until && s.to >= lock_attempt.lease_end;
         let stopped = faults.spans().iter().any(|s| {
             s.of == Some(lock_attempt.by)
                 && matches!(s.kind, FaultKind::Paused | FaultKind::Slow)
-                && timeout_violations(s)
+                && late(s)
         });
         lock_attempt.paused = stopped || !max_processing_delay(h, lock_attempt.by).is_zero();
     }
@@ -249,7 +249,7 @@ fn timeout_violations(h: &History, attempts: &[LockAttempt<'_>]) -> Vec<Violatio
     let within = |lock_attempt: &LockAttempt<'_>| {
         if lock_attempt.call.within.is_zero() { TRY_LOCK_TIMEOUT } else { lock_attempt.call.within }
     };
-    let timeout_violations = attempts.iter().filter(|lock_attempt| {
+    let overdue = attempts.iter().filter(|lock_attempt| {
         timeouts.is_late(
             "K4",
             lock_attempt.by,
@@ -257,7 +257,7 @@ fn timeout_violations(h: &History, attempts: &[LockAttempt<'_>]) -> Vec<Violatio
             within(lock_attempt),
         )
     });
-    timeout_violations
+    overdue
         .map(|lock_attempt| {
             let (name, within) = (h.name(lock_attempt.by), within(lock_attempt));
             let text = format!(
@@ -398,10 +398,10 @@ mod tests {
     fn late_lock_timeout_violates_k4() {
         let mut h = three_members_in_one_view();
         begin(&mut h, A, 1);
-        let timeout_violations = now(&h) + Duration::from_secs(2);
+        let late = now(&h) + Duration::from_secs(2);
         let end =
             EventKind::ObjectOpEnded(OpId(1), ObjectResult::Locked(Err(LockFailure::TimedOut)));
-        push_at(&mut h, timeout_violations, Some(A), end);
+        push_at(&mut h, late, Some(A), end);
         assert_eq!(names(&check(&h, 3)), ["K4"]);
     }
 }

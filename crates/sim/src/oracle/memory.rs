@@ -1,13 +1,15 @@
-//! Checks memory and handles (invariants F1 to F5).
+//! Checks that a simulated member's memory use is bounded and that it leaks no handles.
 //!
-//! Buffers stay below their ceilings and are empty once all messages are stable, and every handle
-//! is closed.
+//! - Message buffers never exceed their size limits (invariants F1 and F2).
+//! - Once all traffic has ended and every member has received every message, the buffers are empty
+//!   (F3), and send and receive windows exist only for current members (F4).
+//! - Every handle is closed (F5).
 //!
-//! The leak check (F5) counts the handles that a driver would hold for a process: its connections
-//! and its single timer (there are no tasks). Two checks on each incarnation rule out leaks over
-//! many connects and disconnects. The incarnation must have no handles when it ends. Once faults
-//! and sends have ended, it must have no more handles than its peers require, however many peers
-//! have joined and left.
+//! The leak check counts the handles that an I/O driver would hold for a process: its connections
+//! and its single timer (there are no tasks). Two checks on each incarnation (one start of a
+//! process) rule out leaks over many connects and disconnects. The incarnation must have no handles
+//! when it ends. Once faults and sends have ended, it must have no more handles than its peers
+//! require, however many peers have joined and left.
 
 use super::faults::member_violation;
 use super::{Conditions, Exemption, Violation, exclusions, tally};
@@ -17,9 +19,10 @@ use rgroups_core::stack::query::{WindowGauge, WindowKind};
 use std::collections::BTreeMap;
 
 /// Checks that:
-/// - Buffers are below their ceilings in every sample (F1 and F2).
-/// - At the end of the quiet phase, buffers are empty (F3) and only members have windows (F4).
-/// - No handle is leaked, both then and at the end of each process (F5).
+/// - Buffers are within their size limits in every sample (F1 and F2).
+/// - After the idle period at the end of the run, which has no faults and no application traffic,
+///   buffers are empty (F3) and only current members have windows (F4).
+/// - No handle is leaked, either after that idle period or when a process ends (F5).
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();

@@ -373,7 +373,8 @@ fn has_asked_to_leave(h: &History, incarnation: Incarnation, end: usize) -> bool
     h.leave_of(incarnation).is_some_and(|i| i < end)
 }
 
-/// P3: at rest every member trusts its view to be primary, unless the majority was lost.
+/// Checks that, after faults and sends have ended, every member considers its view primary, unless
+/// the majority was lost (P3).
 fn not_primary_at_rest(h: &History, members: u64, leases: &[Lease]) -> Vec<Violation> {
     let has_primary =
         h.entries.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::Primary { .. })));

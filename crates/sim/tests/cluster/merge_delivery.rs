@@ -436,7 +436,7 @@ fn nakack4_reinstated_sequencer_ignores_stale_forward() {
 #[test]
 fn large_message_at_merge_is_delivered_or_unacknowledged() {
     for (stack, plan) in stacks() {
-        let (mut delivered_whole, mut lost) = (0, 0);
+        let (mut delivered_count, mut lost) = (0, 0);
         // The last fragment is sent while C is excluded (`None`), or the given number of
         // milliseconds after B installs the merged view.
         for after_merge in [None, Some(0), Some(5), Some(200)] {
@@ -477,7 +477,7 @@ fn large_message_at_merge_is_delivered_or_unacknowledged() {
                 let outcome = outcome.unwrap_or_else(|| panic!("{case}: the send did not end"));
                 let b = c.history().id(c.incarnation("B").expect("member should be running"));
                 if delivered(&c, "B").contains(&message) {
-                    delivered_whole += 1;
+                    delivered_count += 1;
                 } else {
                     lost += 1;
                     assert!(!outcome.acknowledged.contains(&b), "{case}: {outcome:?}");
@@ -487,8 +487,8 @@ fn large_message_at_merge_is_delivered_or_unacknowledged() {
             }
         }
         assert!(
-            delivered_whole > 0 && lost > 0,
-            "{stack}: {delivered_whole} delivered, {lost} lost"
+            delivered_count > 0 && lost > 0,
+            "{stack}: {delivered_count} delivered, {lost} lost"
         );
     }
 }

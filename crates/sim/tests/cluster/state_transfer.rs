@@ -1,8 +1,9 @@
 //! Tests of STATE_TRANSFER: a member that fetches the application state ends up with exactly the
 //! provider's messages.
 //!
-//! The cut is the set of seqnos that the transferred state includes. The requester must skip those
-//! multicasts and deliver all others.
+//! The provider takes a snapshot of its state, and records which multicasts the snapshot includes.
+//! That boundary is called the "cut". The requester must skip the included multicasts and deliver
+//! all others.
 
 use crate::state_common;
 
@@ -228,7 +229,7 @@ mod mutant {
     }
 
     #[test]
-    fn late_state_cut_is_detected() {
+    fn late_snapshot_boundary_is_detected() {
         let faulty = Some(Mutant::StateCutTooLate);
         let caught = (1..=500).find(|seed| !receives_exact_state(*seed, faulty));
         let seed = caught.expect("the mutant is detected");

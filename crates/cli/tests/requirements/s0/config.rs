@@ -1,4 +1,10 @@
-//! Flow control settings, loaded by the XML parser and observed in a running group (S0-7 to S0-11).
+//! Tests that flow control settings are loaded from XML and take effect in a running group:
+//!
+//! - The legacy `FC` element and its attributes are accepted (requirement S0-7).
+//! - `min_credits` is an absolute threshold, in bytes, for granting credit (S0-9).
+//! - `min_threshold` overrides `min_credits` (S0-10).
+//! - `min_block_time` and `max_block_time`, the time that a blocked sender waits before it requests
+//!   credit, are both accepted (S0-11).
 
 use super::*;
 use rgroups::{Config, ConfigLoader, Severity};

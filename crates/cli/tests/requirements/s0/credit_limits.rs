@@ -1,4 +1,5 @@
-//! Flow control with credits of any size (S0-8), and groups without flow control (S0-14).
+//! Tests that flow control works with a `max_credits` of any size (requirement S0-8), and that a
+//! group can omit flow control if all its calls are synchronous (S0-14).
 
 use super::*;
 use rgroups::{Channel, Config, Event, block_on};

@@ -1,4 +1,9 @@
-//! The timing, targets and repetition of credit requests (S0-11 to S0-13).
+//! Tests the credit requests of a sender that flow control has blocked:
+//!
+//! - The sender requests credit after it has been blocked for `min_block_time` (requirement S0-11).
+//! - It asks exactly the members whose credit is exhausted (S0-12).
+//! - It repeats the request until all have responded, and gains no credit for bytes that they have
+//!   not consumed (S0-13).
 
 use super::*;
 use rgroups_sim::cluster::Consumption;

@@ -1,4 +1,8 @@
-//! TCP connections, and the sender as a receiver of its own multicasts (S0-17, S0-20, S0-26).
+//! Tests flow control over TCP connections:
+//!
+//! - Connections open on demand, and a sender also receives its own multicasts (requirement S0-17).
+//! - A broken connection loses no message (S0-20).
+//! - A member that stops reading does not block the others (S0-26).
 
 use super::*;
 use rgroups_core::plan::ProtocolConfig;

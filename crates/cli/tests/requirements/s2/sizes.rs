@@ -1,4 +1,4 @@
-//! The wire size of stability messages, compared with JGroups' encoding (experiment X8). Two real
+//! The wire size of stability messages, compared with JGroups' encoding. Two real
 //! members run in views of up to 2,000, and the test forges the other members' reports. This
 //! command prints the table in docs/internals/digests.md:
 //!

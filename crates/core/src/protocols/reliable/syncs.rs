@@ -125,8 +125,8 @@ impl SentSyncMessages {
     /// Removes the messages that end at or below `seqno`, up to which all receivers have
     /// acknowledged, and returns their RSVP ids.
     pub(super) fn take_acknowledged(&mut self, seqno: i64) -> Vec<i16> {
-        let take_acknowledged = |(_, n): &(&i16, &SeqnoRange)| seqno.wrapping_sub(n.last) >= 0;
-        let ids: Vec<i16> = self.sent.iter().filter(take_acknowledged).map(|(id, _)| *id).collect();
+        let is_acked = |(_, n): &(&i16, &SeqnoRange)| seqno.wrapping_sub(n.last) >= 0;
+        let ids: Vec<i16> = self.sent.iter().filter(is_acked).map(|(id, _)| *id).collect();
         let ids: Vec<i16> = ids.into_iter().filter(|id| self.is_fully_sent(*id)).collect();
         self.sent.retain(|id, _| !ids.contains(id));
         ids

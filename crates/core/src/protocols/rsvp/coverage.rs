@@ -230,9 +230,9 @@ impl StreamState {
             })
             .unwrap_or(false)
         };
-        let own_stream =
+        let has_own_stream =
             |n| is_delivered(source, n, cx) || coverage.connection.is_some_and(is_replaced);
-        coverage.own_stream.is_none_or(own_stream) && coverage.ordered.is_none_or(ordered)
+        coverage.own_stream.is_none_or(has_own_stream) && coverage.ordered.is_none_or(ordered)
     }
 }
 

@@ -62,9 +62,9 @@ impl OwnMessage {
         else {
             return None;
         };
-        let as_plain =
+        let is_plain =
             m.flags.is_empty() && m.hints.is_empty() && m.headers.is_empty() && !payload.is_empty();
-        as_plain.then_some(Wrapped { sender: *sender, seqno: self.seqno, payload })
+        is_plain.then_some(Wrapped { sender: *sender, seqno: self.seqno, payload })
     }
 }
 

@@ -287,9 +287,9 @@ impl Sequencer {
             let kept = former.is_none() || self.config.flush_forward_table;
             #[cfg(feature = "mutants")]
             let kept = kept && !cx.mutant(crate::stack::mutants::Mutant::ForwardedOnce);
-            let pending_restart_view = (view.merges_from_different_views(local, next) || returns)
+            let restarts = (view.merges_from_different_views(local, next) || returns)
                 && capabilities::is_rgroups(next);
-            let pending_restart_view = pending_restart_view.then(|| ordering::view_number(view));
+            let pending_restart_view = restarts.then(|| ordering::view_number(view));
             let rewinds = kept;
             #[cfg(feature = "mutants")]
             let rewinds =

@@ -43,8 +43,8 @@ impl FetchBuffer {
     }
 
     pub(super) fn messages(&mut self, batch: Batch) {
-        let exempt_bytes = batch.messages().iter().filter(|m| m.receipt.pool == Pool::Exempt);
-        self.exempt_bytes += exempt_bytes.map(|m| (m.length() as u64).max(MIN_COST)).sum::<u64>();
+        let exempt = batch.messages().iter().filter(|m| m.receipt.pool == Pool::Exempt);
+        self.exempt_bytes += exempt.map(|m| (m.length() as u64).max(MIN_COST)).sum::<u64>();
         self.messages += batch.len() as u64;
         if !batch.is_empty() {
             self.items.push_back(Item::Messages(batch));

@@ -38,8 +38,9 @@ pub(super) struct ClosedFrame {
     pub(super) size: usize,
 }
 
-/// The messages of a frame. In a closed frame, a run (consecutive multicasts processed as a unit)
-/// has at least two messages.
+/// The messages of a frame: either individual messages, or a run (consecutive multicasts of one
+/// sender that differ only in payload and seqno). A run is stored as the fields that its messages
+/// share, plus their payloads. In a closed frame, a run has at least two messages.
 #[derive(Debug)]
 pub(super) enum Content {
     Messages(Vec<Message>),
@@ -54,7 +55,7 @@ impl Content {
         }
     }
 
-    /// Returns the messages, or none for a run.
+    /// Returns the individually stored messages. The slice is empty if the content is a run.
     pub(super) fn individual(&self) -> &[Message] {
         match self {
             Content::Messages(messages) => messages,
@@ -70,7 +71,8 @@ impl Content {
         }
     }
 
-    /// Converts into individual messages. Those of a run get all their headers.
+    /// Converts the content into individual messages. A run stores its headers only once, so this
+    /// builds the complete headers for each of its messages.
     pub(super) fn messages(self) -> Vec<Message> {
         let (start, payloads) = match self {
             Content::Messages(messages) => return messages,
@@ -100,8 +102,8 @@ struct OpenFrame {
     content: Content,
     /// Encoded length of the frame in the message list format, in bytes.
     size: usize,
-    /// Whether the frame has regular messages with a payload, and so may be sent after control
-    /// traffic.
+    /// Whether the frame contains a message that has a payload and is not out-of-band (OOB). At the
+    /// end of a turn, such frames are sent after the frames that contain only control traffic.
     has_bulk_data: bool,
 }
 
@@ -149,8 +151,11 @@ impl Bundler {
         self.open.insert(target, next).map(|full| full.close(target))
     }
 
-    /// Adds a message run that has seqnos to the group's frames, with the same frame boundaries as
-    /// [`Bundler::add`]. Returns the frames that had to be closed.
+    /// Adds the multicasts of `run` to the frames addressed to the group, and starts a new frame
+    /// wherever [`Bundler::add`] would. Returns the frames that became full and were closed.
+    ///
+    /// The reliable multicast layer must already have assigned seqnos to the run. Otherwise nothing
+    /// is added.
     pub(super) fn add_run(&mut self, run: MessageRun, cluster: &Bytes) -> Vec<ClosedFrame> {
         let (Some((prot, first)), src) = (run.numbers, run.src) else { return Vec::new() };
         let wrapped = run.order == Order::Wrapped;
@@ -190,11 +195,12 @@ impl Bundler {
         self.open.remove(&target).map(|o| o.close(target))
     }
 
-    /// Closes the frames at the end of a turn. Frames with only control traffic come first, so that
-    /// heartbeats and acknowledgements do not wait behind bulk data.
+    /// Closes and returns the open frames at the end of a turn. Frames with only control traffic
+    /// come first, so that heartbeats and acknowledgements do not wait behind bulk data.
     ///
-    /// A frame with only data stays open if its target `is_backlogged`, because it could not be sent
-    /// yet and can still be filled.
+    /// `is_backlogged` returns whether congestion control is still holding earlier packets for a
+    /// target. A frame for such a target stays open if all its messages have `Priority::Data`: it
+    /// could not be sent yet anyway, and later messages can still fill it.
     pub(super) fn close_all(&mut self, is_backlogged: impl Fn(Target) -> bool) -> Vec<ClosedFrame> {
         let mut all = Vec::with_capacity(self.open.len());
         for (target, open) in core::mem::take(&mut self.open) {
@@ -214,7 +220,9 @@ impl OpenFrame {
         self.split_run().push(message);
     }
 
-    /// Appends the message with this `seqno` from the run that begins with `start`.
+    /// Appends the multicast with this `seqno` and `payload`, whose other fields are those of
+    /// `start`. If it directly continues the run in this frame, only the payload is stored.
+    /// Otherwise the frame is converted to individual messages.
     fn push_numbered(&mut self, start: &RunStart, seqno: i64, payload: Bytes) {
         match &mut self.content {
             Content::Run(open_run, payloads)

@@ -1,7 +1,8 @@
 //! Transport configuration, with JGroups' attribute names.
 //!
-//! Socket settings are read by [`Node`](crate::node::Node) and by drivers. The protocol itself uses
-//! the bundle size and the multicast mode.
+//! Socket settings are read by [`Node`](crate::node::Node) and by the driver (the code that owns
+//! the sockets and performs the I/O). The transport protocol itself uses only the size limits and
+//! whether IP multicast is enabled.
 
 use crate::attributes;
 use crate::stack::net::TransportKind;
@@ -18,7 +19,7 @@ pub enum TransportConfig {
     Udp(UdpConfig),
     /// TCP connections.
     Tcp(TcpConfig),
-    /// A hub inside one process.
+    /// In-memory delivery between members in the same process, without sockets.
     InProcess(InProcessConfig),
 }
 
@@ -140,8 +141,8 @@ attributes! {
         /// Requested receive buffer of the multicast socket, in bytes. Default 5 MB.
         mcast_recv_buf_size: ByteSize = ByteSize(5_000_000),
         /// Maximum size of a packet that bundles several messages, in bytes (JGroups
-        /// `bundler.max_size`). It must exceed FRAG2's `frag_size`. Packets are
-/// smaller if the path MTU requires it. Default 64000.
+        /// `bundler.max_size`). It must exceed the `frag_size` of the fragmentation protocol FRAG2.
+        /// Packets are smaller if the path MTU requires it. Default 64000.
         max_size: ByteSize = ByteSize(64_000),
     }
 }
@@ -207,8 +208,8 @@ attributes! {
 }
 
 attributes! {
-    /// Settings of the in-process transport, which connects members through a hub (JGroups
-    /// `SHARED_LOOPBACK`).
+    /// Settings of the in-process transport (JGroups `SHARED_LOOPBACK`), which connects the members
+    /// of one process through a hub: a named in-memory network.
     pub struct InProcessConfig for "SHARED_LOOPBACK" {
         /// The name of the hub. Members with the same hub can reach each other. Default "default".
         hub: String = String::from("default"),

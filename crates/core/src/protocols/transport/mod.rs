@@ -2,17 +2,19 @@
 //! its bundler).
 //!
 //! For outgoing messages, it sets the source and cluster, loops back those addressed to this
-//! member, and bundles the rest into frames. For incoming messages, it drops those that are not for
-//! this member and groups the rest into batches.
+//! member, and bundles the rest into frames (a frame is the content of one packet). For incoming
+//! messages, it drops those that are not for this member and groups the rest into batches.
 //!
 //! Consecutive multicasts that differ only in payload and sequence number travel as one
 //! [`MessageRun`] ("run"), which avoids per-message work. A [`Batch`](crate::Batch) holds arbitrary
-//! messages of one sender.
+//! messages of one sender. A "turn" is one iteration of the event loop; partly filled frames are
+//! sent when it ends.
 //!
-//! Over UDP, packets fit the path MTU and pass through congestion control (`paths`).
+//! Over UDP, the `paths` module keeps packets within the path MTU and applies congestion control,
+//! which may queue them.
 //!
-//! It never retransmits and never blocks. Messages that cannot be sent are dropped and counted, and
-//! the reliable protocols above retransmit them.
+//! The transport never retransmits and never blocks. Messages that cannot be sent are dropped and
+//! counted, and the reliable protocols above retransmit them.
 
 mod bundler;
 mod config;
@@ -42,16 +44,17 @@ use core::time::Duration;
 use paths::{PROBE_TIMER, Paths};
 use unresolved::UnresolvedQueues;
 
-/// Retries the resolution of unknown addresses.
+/// The timer that repeats the lookup of unknown physical addresses.
 const TICK: TimerKey = TimerKey(1);
-/// Closes the connections to members that have left.
+/// The timer that closes the connections to departed members once [`LEAVE_GRACE`] has passed.
 const RETAIN: TimerKey = TimerKey(2);
 
 /// How long a member remains reachable after leaving the view, so that its leave response arrives.
 const LEAVE_GRACE: Duration = Duration::from_secs(5);
 
-/// An upper bound of the bytes that a packet with one message needs for framing, addresses and the
-/// headers of the transport, the reliable layers and fragmentation, without the cluster name.
+/// An upper bound on the non-payload bytes of a packet with one message: framing, addresses, and
+/// the headers of the transport, the reliable layers and fragmentation. The cluster name is not
+/// included, because its length varies.
 const PACKET_OVERHEAD: usize = 104;
 
 /// The transport protocol.
@@ -62,7 +65,10 @@ pub struct Transport {
     bundler: Bundler,
     /// Congestion control and path MTU discovery; only for UDP.
     paths: Option<Paths>,
-    /// The messages with [`Priority::AfterMulticasts`] that are waiting, by destination.
+    /// Control unicasts that announce the seqno of this member's last multicast
+    /// ([`Priority::AfterMulticasts`]). They wait here while congestion control has multicasts
+    /// queued, so that they do not announce a multicast that has not been sent. Only the latest one
+    /// is kept for each destination.
     after_multicasts: BTreeMap<Uuid, Message>,
     /// Unicasts that wait for the physical address of their destination.
     unresolved: UnresolvedQueues,
@@ -161,7 +167,9 @@ impl Transport {
         }
     }
 
-    /// Applies the current datagram size to bundling and fragmentation.
+    /// Reads the datagram size that path MTU discovery currently allows. If it has changed, limits
+    /// the bundler's frames to it and publishes the resulting payload size, which the fragmentation
+    /// layer uses to size its fragments.
     fn apply_datagram_size(&mut self, cx: &mut Cx<'_>) {
         let Some(size) = self.paths.as_ref().and_then(Paths::datagram_size) else { return };
         let payload = size.saturating_sub(PACKET_OVERHEAD + cx.group().cluster.len());
@@ -171,7 +179,12 @@ impl Transport {
         }
     }
 
-    /// Sends a message that has its transport header, unless its priority says otherwise.
+    /// Routes an outgoing message, which already has its transport header, according to its
+    /// priority.
+    ///
+    /// Over UDP there are two exceptions. A retransmission is dropped if congestion control still
+    /// has the original message queued. A [`Priority::AfterMulticasts`] unicast is held back for as
+    /// long as multicasts are queued.
     fn schedule(&mut self, mut msg: Message, cx: &mut Cx<'_>) {
         match (msg.priority, &self.paths) {
             (Priority::Retransmission, Some(paths)) if paths.is_queued(&msg) => return,
@@ -182,14 +195,18 @@ impl Transport {
                     return drop(self.after_multicasts.insert(dest, msg));
                 }
             }
-            // An unreliable message of the application.
+            // Only application messages have a nonzero `serial`. One that still has the default
+            // priority bypassed the reliable layers. It is treated as data, so that congestion
+            // control applies to it.
             (Priority::Control, _) if msg.serial != 0 => msg.priority = Priority::Data,
             _ => {}
         }
         self.route(msg, cx);
     }
 
-    /// Passes the events that concern congestion control to it.
+    /// Forwards to congestion control the events that it uses: upcoming views, probes of the
+    /// failure detector, and retransmission requests from JGroups members, which indicate packet
+    /// loss.
     fn update_paths(&mut self, ev: &Event, cx: &mut Cx<'_>) {
         let Some(paths) = &mut self.paths else { return };
         match ev {
@@ -205,9 +222,11 @@ impl Transport {
         self.apply_datagram_size(cx);
     }
 
-    /// Returns a refusal if `m` is too large for a packet. Messages with a sequence number must be
-    /// checked before they get one ([`crate::stack::size`]), because refusing them here would leave
-    /// a gap that can never be filled.
+    /// Returns the error with which to refuse `m` if it is too large for a packet.
+    ///
+    /// Reliable messages must pass an earlier size check ([`crate::stack::size`]) before they are
+    /// assigned a sequence number. Refusing one here would leave a gap in the sequence that no
+    /// retransmission could fill.
     fn too_large(&self, m: &Message, cx: &Cx<'_>) -> Option<SendRefusal> {
         // A single-message packet starts with the version and the packet flags.
         const PACKET_START: usize = 3;
@@ -360,7 +379,8 @@ impl Protocol for Transport {
             NetEvent::ConnectionRefused(at) => {
                 cx.raise(Dir::Up, DiscoveryEvent::ConnectionRefused(at))
             }
-            // These events belong to protocols that are not in this stack.
+            // Other protocols handle these events. They reach the transport only if the stack has
+            // no such protocol, and are then ignored.
             NetEvent::Discovery(_) | NetEvent::Stream(..) | NetEvent::Lookup(..) => {}
         }
     }

@@ -1,9 +1,10 @@
 //! The receive path: validates each message's destination, cluster and sender, and groups the
 //! messages into batches.
 //!
-//! The effect matches `TP.handleSingleMessage` and `TP.handleMessageBatch`: OOB messages are
-//! delivered before regular ones, and OOB messages with DONT_BUNDLE are delivered individually.
-//! Traffic of other clusters does not affect protocol state.
+//! The delivery order matches JGroups' `TP.handleSingleMessage` and `TP.handleMessageBatch`:
+//! out-of-band (OOB) messages, which are exempt from ordering, are delivered before regular ones,
+//! and OOB messages with the DONT_BUNDLE flag are delivered individually. Traffic of other clusters
+//! does not affect protocol state.
 
 use super::Transport;
 use super::packet::Packet;
@@ -27,8 +28,10 @@ struct FrameBatches {
 }
 
 impl FrameBatches {
-    /// Appends a message to the last batch of its class if the sender is the same, or else starts a
-    /// new batch. This preserves order and takes linear time for any frame.
+    /// Appends a message to the OOB batches or the regular batches, according to its flags. It
+    /// joins the last batch if that has the same sender and the same kind of destination (multicast
+    /// or unicast), and otherwise starts a new batch. This preserves order and takes linear time
+    /// for any frame.
     fn add(&mut self, src: Uuid, m: wire::Message) {
         let oob = m.has(Flags::OOB);
         let batches = if oob { &mut self.oob } else { &mut self.regular };
@@ -71,8 +74,12 @@ impl Transport {
         }
     }
 
-    /// Delivers the messages of a frame. `is_datagram` is false for a frame that was reassembled
-    /// from segments, which must not contain further segments.
+    /// Delivers the messages of a frame.
+    ///
+    /// A packet that exceeds the path MTU is sent as several segments, each carried by a message
+    /// with a round-trip header. `is_datagram` is false for a frame that was reassembled from such
+    /// segments. Messages with a round-trip header are ignored in that frame, so segments cannot be
+    /// nested.
     fn receive_messages(
         &mut self,
         frame: Frame,
@@ -112,8 +119,10 @@ impl Transport {
     }
 
     /// Handles a packet that holds a message run (consecutive multicasts processed as a unit).
-    /// Unless it comes from another member of this cluster, its messages are validated
-    /// individually.
+    ///
+    /// A run from another member of this cluster is passed up as a whole. Any other run (this
+    /// member's own, or one from another cluster) is split into messages and takes the normal
+    /// receive path, which rejects and counts them.
     pub(super) fn receive_run(
         &mut self,
         start: RunStart,
@@ -138,9 +147,10 @@ impl Transport {
     /// Validates a message and returns its sender if it is to be delivered. Rejected messages are
     /// counted.
     ///
-    /// `foreign` is the cluster name of the frame that contained the message, if it differs from
-    /// the local one. The message is then rejected, unless it is dispatched in its own batch (OOB
-    /// with DONT_BUNDLE). For such a message, only the cluster name in its own header is checked.
+    /// `foreign` is `Some(name)` if the enclosing frame names a cluster other than the local one.
+    /// The messages of such a frame are rejected, except for those flagged both OOB and
+    /// DONT_BUNDLE. As in JGroups, those are handled as if they had arrived alone, so only the
+    /// cluster name in their own transport header is checked.
     fn validate(
         &mut self,
         m: &mut wire::Message,
@@ -187,13 +197,13 @@ impl Transport {
         }
     }
 
-    /// Learns the physical address of an unknown sender from its packet. Datagrams are sent from
-    /// the sender's unicast socket, and a TCP peer announces its listening address in the
-    /// handshake.
+    /// Records the packet's source address as the physical address of `src`, if none is known yet.
+    /// The source address is suitable for replies: datagrams are sent from the sender's unicast
+    /// socket, and a TCP peer announces its listening address in the handshake.
     ///
-    /// Messages with a reliable multicast header are ignored, because another member may have
-    /// retransmitted them on behalf of their author. An address from discovery is never
-    /// overwritten.
+    /// Nothing is learned from a message with a reliable multicast header, because another member
+    /// may have retransmitted it on behalf of its original sender. An address that is already known
+    /// is never overwritten.
     fn learn_address(
         &mut self,
         src: Uuid,
@@ -209,7 +219,10 @@ impl Transport {
         }
     }
 
-    /// Handles a round-trip request or response. Neither reaches other protocols.
+    /// Handles a message whose transport header marks it as a round-trip request or response.
+    /// JGroups uses such messages to measure round-trip times. Over UDP, rgroups also uses them for
+    /// the probes of congestion control and path MTU discovery, and to carry the segments of a
+    /// packet that exceeds the path MTU. They are never passed to higher layers.
     fn receive_probe(
         &mut self,
         src: Uuid,
@@ -236,7 +249,9 @@ impl Transport {
                     body,
                     ..wire::Message::default()
                 };
-                // A message list omits transport headers, so the response needs its own packet.
+                // The response is identified by its transport header, which the encoding of a
+                // bundled frame omits. It therefore bypasses the bundler and is sent in its own
+                // packet.
                 let response =
                     response.with_header(ProtId::TP, Header::Tp(TpHeader { cluster, rtt }));
                 self.send(Packet::single(Route::Peer(at), response), cx);

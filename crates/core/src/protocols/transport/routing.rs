@@ -17,7 +17,8 @@ enum Destination {
     Local,
     Member(Uuid),
     Physical(SocketAddr),
-    /// An address that no transport can reach, such as a site master or a timestamp.
+    /// An address type that no transport can send to, such as JGroups' `SiteMaster` (used for
+    /// relaying between sites) or its address type that only holds a timestamp.
     Unroutable,
 }
 
@@ -94,8 +95,8 @@ impl Transport {
         }
     }
 
-    /// Adds a message run (consecutive multicasts processed as a unit) that has seqnos to the
-    /// group's frames.
+    /// Adds a message run (consecutive multicasts processed as a unit) to the frames addressed to
+    /// the group, and transmits the frames that become full. The run must already have its seqnos.
     pub(super) fn route_run(&mut self, run: MessageRun, cx: &mut Cx<'_>) {
         for full in self.bundler.add_run(run, &cx.group().cluster) {
             self.transmit(full, cx);
@@ -126,8 +127,8 @@ impl Transport {
         }
     }
 
-    /// Revisits the unresolved queues: drops expired ones, sends those whose address is now known,
-    /// and repeats the lookup for the others.
+    /// Processes the unicasts that wait for a physical address: drops the queues that have expired,
+    /// sends those whose address is now known, and repeats the lookup for the others.
     pub(super) fn retry_unresolved(&mut self, cx: &mut Cx<'_>) {
         let expired = self.unresolved.expire(cx.now);
         for _ in 0..expired {

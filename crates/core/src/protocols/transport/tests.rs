@@ -1,4 +1,9 @@
-//! Tests of the transport in isolation, as the bottom layer of a stack with a probe on top.
+//! Tests of the transport in isolation. The stack has two layers: the transport, and above it a
+//! `Probe` layer that records events.
+//!
+//! The member under test is member 1. `id(n)` is the UUID of member `n`, and `at(n)` is its socket
+//! address. A "turn" is one event-loop iteration, at the end of which the transport sends its
+//! partly filled frames.
 
 use super::*;
 use crate::stack::net::{OutFrame, Route};
@@ -324,7 +329,7 @@ fn packet_does_not_overwrite_known_address() {
     assert_eq!(t.stack.group().addresses.physical(id(2)), Some(at(2)));
 }
 
-// Multicast without a multicast address.
+// Multicast on a transport without IP multicast, which sends one copy to each member.
 
 #[test]
 fn multicast_without_view_goes_to_all_known_addresses() {

@@ -8,11 +8,13 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// The queues, by member.
+/// The unicasts that wait for a physical address, in one queue per destination member.
 #[derive(Debug, Default)]
 pub(super) struct UnresolvedQueues {
     queues: BTreeMap<Uuid, Queue>,
-    /// The time of the last lookup that a multicast triggered, by member.
+    /// For each member that was skipped by a multicast because its address is unknown, the time of
+    /// the last lookup. This occurs only without IP multicast, where a multicast is sent to each
+    /// member separately. Such multicasts are not queued.
     last_multicast_lookup: BTreeMap<Uuid, Time>,
 }
 
@@ -37,7 +39,8 @@ impl UnresolvedQueues {
     pub(super) const MAX_AGE: Duration = Duration::from_secs(60);
     /// Minimum interval between lookups of a member.
     pub(super) const LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
-    /// Minimum interval between lookups that multicasts trigger.
+    /// Minimum interval between lookups of a member that multicasts skip because its address is
+    /// unknown.
     pub(super) const MULTICAST_LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 
     /// Queues a message for `m`. Returns the number of older messages that were evicted, oldest
@@ -76,7 +79,8 @@ impl UnresolvedQueues {
         due
     }
 
-    /// Returns whether a lookup of `m` is due because it missed a multicast, and records it if so.
+    /// Returns whether to look up the address of `m` now, after a multicast skipped `m` because
+    /// that address is unknown. If so, records the time of the lookup.
     pub(super) fn start_multicast_lookup_if_due(&mut self, m: Uuid, now: Time) -> bool {
         let due = self
             .last_multicast_lookup

@@ -104,10 +104,10 @@ impl Decode for ExtensionPayload {
         if kind != TAG {
             return Err(r.error("COUNTER payload", DecodeErrorKind::BadTag(u32::from(kind))));
         }
-        let content = r.u8("step")?;
+        let type_code = r.u8("step")?;
         let creator = Uuid::decode(r)?;
         let view = ViewId { creator, id: r.u64("view")? };
-        let content = match content {
+        let content = match type_code {
             1 => ExtensionMessage::SnapshotRequest,
             2 => ExtensionMessage::SnapshotResponse(Snapshot::decode(r)?),
             3 => {

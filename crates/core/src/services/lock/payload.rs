@@ -112,7 +112,7 @@ impl LockPayload {
 impl Encode for LockPayload {
     fn encode(&self, w: &mut impl Writer) {
         w.u8(TAG);
-        let content: u8 = match &self.content {
+        let type_code: u8 = match &self.content {
             LockMessage::Claims(_) => 1,
             LockMessage::Acquire(_) => 2,
             LockMessage::Release(_) => 3,
@@ -126,7 +126,7 @@ impl Encode for LockPayload {
             LockMessage::Query { .. } => 11,
             LockMessage::Status { .. } => 12,
         };
-        w.u8(content);
+        w.u8(type_code);
         self.view.creator.encode(w);
         w.u64(self.view.id);
         match &self.content {
@@ -167,11 +167,11 @@ impl Decode for LockPayload {
         if kind != TAG {
             return Err(r.error("LOCK payload", DecodeErrorKind::BadTag(u32::from(kind))));
         }
-        let content = r.u8("step")?;
+        let type_code = r.u8("step")?;
         let creator = Uuid::decode(r)?;
         let view = ViewId { creator, id: r.u64("view")? };
         let request_id = |r: &mut Reader| r.u64("request");
-        let content = match content {
+        let content = match type_code {
             1 => {
                 let n = i64::from(r.u32("claims")?);
                 let n = r.count(n, 23, "claims")?;

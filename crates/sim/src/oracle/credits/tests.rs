@@ -40,8 +40,8 @@ fn sample_full(h: &mut History, at: Incarnation) {
     sample(h, at, A, |_| {});
 }
 
-fn trace(h: &mut History, at: Incarnation, entry: Trace) {
-    push(h, at, EventKind::Trace(entry));
+fn trace(h: &mut History, at: Incarnation, trace: Trace) {
+    push(h, at, EventKind::Trace(trace));
 }
 
 fn grant(h: &mut History, at: Incarnation, to: Incarnation, bytes: u64) {
@@ -60,12 +60,12 @@ fn multicast(h: &mut History, from: Incarnation, size: usize) -> MessageId {
     m
 }
 
-fn meter(h: &mut History, at: Incarnation, entry: Trace) {
+fn meter(h: &mut History, at: Incarnation, trace: Trace) {
     let time = h.entries.last().expect("a started run").at;
     h.flow_control_entries.push(HistoryEntry {
         at: time,
         incarnation: Some(at),
-        event: EventKind::Trace(entry),
+        event: EventKind::Trace(trace),
     });
 }
 

@@ -238,13 +238,13 @@ impl<'a> TailChecker<'a> {
             });
             delivered.collect()
         };
-        let local = delivered_by(incarnation);
+        let delivered_here = delivered_by(incarnation);
         let missed = |m: &MessageId| {
             let message = h.message(*m);
             message.sender == sender
                 && message.to.is_none()
                 && message.ordered
-                && !local.contains(m)
+                && !delivered_here.contains(m)
         };
         let holds = h.all_incarnations().any(|other| delivered_by(other).iter().any(missed));
         // The discarded multicast may be one whose delivery the history does not record, such as an

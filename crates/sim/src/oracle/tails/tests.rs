@@ -252,7 +252,7 @@ fn only_discarded_ordered_tails_are_reported() {
 
 #[test]
 fn flush_incomplete_for_skipped_view_may_be_repeated() {
-    let reports_incomplete = |h: &mut History, member| {
+    let report_incomplete = |h: &mut History, member| {
         push(h, member, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
     };
     let mut h = three_members_in_one_view();
@@ -261,12 +261,12 @@ fn flush_incomplete_for_skipped_view_may_be_repeated() {
     push(&mut h, B, EventKind::Trace(frozen));
     let timeout = now(&h) + MIN_REPORT_WAIT;
     push_at(&mut h, timeout, Some(B), EventKind::ConsumptionRate(None));
-    reports_incomplete(&mut h, B);
+    report_incomplete(&mut h, B);
     install(&mut h, B, 8, B, &[B, C]);
     push(&mut h, C, EventKind::Paused(false));
     let later = now(&h) + RECOVERY * 2;
     push_at(&mut h, later, Some(C), EventKind::ConsumptionRate(None));
-    reports_incomplete(&mut h, C);
+    report_incomplete(&mut h, C);
     install(&mut h, C, 9, B, &[B, C]);
     assert!(check(&h).is_empty());
 }

@@ -1,4 +1,7 @@
-//! Schedules bursts of small multicasts that coincide with other events of a simulation run.
+//! Adds bursts of small multicasts to the schedule of a randomized simulation run.
+//!
+//! Most bursts start within milliseconds of another scheduled event, such as a crash or a join, so
+//! that messages are in flight during that event or during the view change that it causes.
 
 use super::{Action, FAULTS_FROM, FAULTS_UNTIL, ScheduleBuilder};
 use crate::cluster::Outgoing;

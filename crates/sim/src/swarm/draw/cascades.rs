@@ -1,4 +1,6 @@
-//! Schedules cascades: correlated faults, which independent random choices almost never produce.
+//! Adds correlated faults ("cascades") to the schedule of a randomized simulation run: several
+//! members depart in quick succession, or many links fail in one direction at once. Faults that are
+//! chosen independently almost never coincide like this.
 
 use super::{Action, FAULTS_FROM, FAULTS_UNTIL, ScheduleBuilder};
 use crate::swarm::Profile;

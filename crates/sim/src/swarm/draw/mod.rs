@@ -1,5 +1,9 @@
-//! Generates the random configuration of a run from its seed. All load and faults are
-//! scheduled before the run starts.
+//! Generates the configuration of one randomized simulation run: the stack parameters, the network
+//! conditions, and a schedule of application load and faults.
+//!
+//! To "draw" a value is to choose it with a random number generator that is seeded with the run's
+//! seed, so a seed always yields the same run. The run's `Profile` selects the kinds of faults. The
+//! whole schedule is generated before the run starts.
 
 mod bursts;
 mod cascades;

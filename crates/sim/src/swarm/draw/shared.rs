@@ -1,5 +1,5 @@
-//! Schedules the random workloads that use shared data: counters, the replicated map, state
-//! transfer and locks.
+//! Adds operations on data that the members share to the schedule of a randomized simulation run:
+//! counter operations, changes to the replicated map, state transfers and lock acquisitions.
 
 use super::{Action, COUNTERS, FAULTS_FROM, FAULTS_UNTIL, KEYS, LOCKS, ScheduleBuilder};
 use crate::cluster::StatePolicy;

@@ -1,4 +1,5 @@
-//! Varies the flags, payload kinds and sizes of the messages that are already scheduled.
+//! Randomizes the flags, payload kinds and sizes of the messages that are already in the schedule
+//! of a simulation run, so that the run covers edge cases such as empty and fragmented payloads.
 
 use super::{Action, ScheduleBuilder};
 use crate::payload::{Kind, MIN_LEN};

@@ -189,7 +189,7 @@ fn jgroups_exception_message_is_reported() {
 }
 
 #[test]
-fn response_carries_the_digest_of_the_cut() {
+fn response_carries_the_snapshot_digest() {
     let mut m = member();
     m.arrive_all(3, [numbered(1, "a"), numbered(2, "b")]);
     m.arrive(2, request(None));
@@ -214,7 +214,7 @@ fn response_carries_the_digest_of_the_cut() {
 }
 
 #[test]
-fn cut_waits_for_partially_received_message() {
+fn snapshot_waits_for_partially_received_message() {
     let mut m = member();
     m.arrive(3, fragment(1, 0, 2));
     m.arrive(2, request(None));
@@ -262,7 +262,7 @@ fn fetching_member_refuses_requests_after_timeout() {
 }
 
 #[test]
-fn repeated_request_gets_a_new_cut() {
+fn repeated_request_gets_a_new_snapshot() {
     let mut m = member();
     m.arrive(2, request(None));
     assert_eq!(requests(&mut m), [(1, id(2))]);

@@ -129,8 +129,8 @@ fn start_providing(m: &mut TestStack, peer: Uuid, bytes: usize) -> u64 {
     let [(request, by)] = requests(m)[..] else { panic!("one request") };
     assert_eq!(by, peer);
     answer(m, request, peer, None, StateAnswer::Begins { socket: None });
-    let receive_chunk = Bytes::from(vec![9u8; bytes]);
-    answer(m, request, peer, None, StateAnswer::Part(receive_chunk));
+    let chunk = Bytes::from(vec![9u8; bytes]);
+    answer(m, request, peer, None, StateAnswer::Part(chunk));
     request
 }
 

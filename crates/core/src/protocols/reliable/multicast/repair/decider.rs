@@ -92,8 +92,8 @@ impl ReliableMulticast {
         let mut wanted: BTreeMap<(Uuid, Uuid), Vec<i64>> = BTreeMap::new();
         for (of, numbers) in &missing {
             for n in numbers {
-                let pick_retransmitter = decision::pick_retransmitter(&reports, *of, *n, *attempts);
-                if let Some(from) = pick_retransmitter {
+                let retransmitter = decision::pick_retransmitter(&reports, *of, *n, *attempts);
+                if let Some(from) = retransmitter {
                     wanted.entry((from, *of)).or_default().push(*n);
                 }
             }
