@@ -1,4 +1,9 @@
 //! The logs of all members of a run, indexed for the checker.
+//!
+//! A *run* is one execution of a test scenario. Each member process logs a `Record` for every call,
+//! delivery and view. The *manifest* (`run.json`) names the scenario and the members. A `Notice` is
+//! an event by which a member reports a weakened guarantee; `FlushIncomplete`, for example, means
+//! that survivors may differ in the last messages of a departed member.
 
 use crate::record::{Call, CallId, CallResult, MemberId, Notice, Record, Send, Time, View, ViewId};
 use crate::scenario::Scenario;

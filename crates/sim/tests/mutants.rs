@@ -5,6 +5,25 @@
 //! `DeltaOnWrongBase` needs a member that missed a view, which reliable multicast normally
 //! prevents. It shows only at a member that was excluded and still receives from the members that
 //! excluded it.
+//!
+//! A *seed* determines one run. A `RunSpec` names the kinds of faults (the *profile*), the group
+//! size, the stack and the optional features of a run. The features used here include `primary`
+//! (selection of the one side of a partition that may act, which a member trusts for a limited
+//! *lease*), `vsync` (view synchrony), `calls` (RPCs), `order` (total order) and `sends`
+//! (synchronous sends).
+//!
+//! Most tests are named after the bug. The less obvious mutants are:
+//!
+//! - `ClaimsNotAwaited`: locks are granted before all members have reported the locks that they
+//!   hold.
+//! - `SurvivorsNotAsked`: the member that decides which multicasts precede a view assumes that it
+//!   already has them all.
+//! - `ForwardedOnce`: messages that a departed sequencer left unordered are not sent to its
+//!   successor.
+//! - `AckCoversOnePath`: an acknowledgement covers only earlier messages of the same class
+//!   (ordered, regular or out of band).
+//! - `TailNotConfirmed`: a sender stops announcing its last seqno before all members have confirmed
+//!   it.
 #![cfg(feature = "mutants")]
 
 use rgroups_core::stack::mutants::Mutant;

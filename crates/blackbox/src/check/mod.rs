@@ -2,6 +2,9 @@
 //!
 //! That document lists named limits: situations in which a guarantee does not apply. Each exemption
 //! in the checker has a comment that describes the situation.
+//!
+//! A *history* holds the log of every member process of a test run: its *calls* (sends and flushes,
+//! with start and end times), deliveries and views.
 
 mod acknowledgements;
 mod agreement;

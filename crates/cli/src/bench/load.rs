@@ -1,10 +1,14 @@
 //! The benchmark payloads, and the instructions and reports exchanged with the worker processes.
 //!
 //! A message starts with 16 bytes: a last-message flag, the round, the sequence number and, in one
-//! of every [`TIMESTAMP_INTERVAL`] messages, the send time. After its data, each sender sends a final
-//! message with the number of messages it sent. A sender's messages must arrive in order and
+//! of every [`TIMESTAMP_INTERVAL`] messages, the send time. After its data, each sender sends a
+//! final message with the number of messages it sent. A sender's messages must arrive in order and
 //! without gaps. Receivers verify the length of every message and the full contents of timestamped
 //! ones.
+//!
+//! A *worker* is a child process of `rgroups bench` (the *parent*), and a *round* is one measured
+//! repetition of the workload. A worker is a group member or uses *bare sockets*, a baseline
+//! without any protocol.
 
 use crate::args::Level;
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,10 @@
 //! Worker processes and their pipes. Instructions go to standard input and reports come from
 //! standard output, as one JSON object per line.
+//!
+//! `WorkerRole` selects the program of a worker: a group member for the multicast (`Member`),
+//! latency (`Caller`, or `Pumped` if the application's thread runs the event loop), RPC (`Invoker`)
+//! or view change (`Watcher`) benchmark; a baseline of plain sockets for throughput (`BareSockets`)
+//! or latency (`Echo`); or a JGroups member (`Java`).
 
 use super::java;
 use super::load::{Instruction, Report};

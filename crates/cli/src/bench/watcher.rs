@@ -1,4 +1,7 @@
 //! The worker process of `join` and `crash`: a member that reports its join time and each view.
+//!
+//! A *worker* is a child process of `rgroups bench` (the *parent*), which reads its `Report`s from
+//! standard output. `clock` is the system time, which is comparable across processes.
 
 use super::load::{Report, clock};
 use super::member::builder;

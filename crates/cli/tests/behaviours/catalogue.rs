@@ -1,6 +1,9 @@
 //! A catalogue of the behaviours that a group must show under adverse conditions, each with an id
 //! and the tests that cover it. This file has the catalogue's types, its categories (`CLASSES`) and
 //! the entries on membership.
+//!
+//! Tests named `swarm_*` run randomized simulations. A name that starts with a behaviour's id is a
+//! test or simulator script written for that behaviour.
 
 use Coverage::{Full, Partial};
 

@@ -1,4 +1,9 @@
 //! `counter`: a value persists across processes while at least one member holds it.
+//!
+//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
+//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
+//! for a view of the given members. Exit code 6 means that a compare-and-swap failed, and RG0902
+//! that a counter operation timed out.
 
 use crate::common;
 

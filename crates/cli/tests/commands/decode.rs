@@ -1,4 +1,8 @@
 //! `decode`: captures of real JGroups members, and synthetic captures for the cases they lack.
+//!
+//! The `forge` module builds the synthetic input: JGroups packets (`multicast`), their TCP framing
+//! (`frame`, `stream`), IP packets (`datagram`, `segment`, `tcp`, `fragment6`) and temporary
+//! capture files (`File`).
 
 use crate::{common, forge};
 

@@ -1,4 +1,9 @@
 //! `leader`: reports the leader and every change of leader.
+//!
+//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
+//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
+//! for a view of the given members. The *leader* is the coordinator of the view. With the PRIMARY
+//! protocol, a view without a quorum has no leader.
 
 use crate::common;
 

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `mcast TEXT`, `ucast TO TEXT` | sends one multicast or unicast |
 //! | `mcastn N SIZE`, `ucastn TO N SIZE` | sends N numbered messages |
-//! | `periodic_sender MS SIZE TO...`, `periodic_sender off` | starts or stops sending periodically |
+//! | `steady MS SIZE TO...`, `steady off` | starts or stops sending periodically |
 //! | `beyond TO TEXT` | sends a unicast to a member that may be outside the view |
 //! | `ignore NAME...` | drops all messages from these members |
 //! | `pause`, `resume` | stops or resumes consuming events |
@@ -16,7 +16,7 @@
 //! | `state SIZE` | generates the state that this member provides |
 //! | `fetch FROM`, `tries FROM` | fetches a state; `tries` prints a failure instead of panicking |
 //! | `tally` | prints the statistics of sent and received messages |
-//! | `retained_bytes` | prints the bytes retained for retransmission |
+//! | `kept` | prints the bytes retained for retransmission |
 //! | `counter NAME`, `credits`, `memory` | prints a metric, the waits for credit, or memory usage |
 //! | `leave` | leaves the group and exits |
 
@@ -171,7 +171,7 @@ async fn run(words: &[&str]) {
     }
 }
 
-/// The task of the `periodic_sender` command, and its stop signal.
+/// The task of the `steady` command, and its stop signal.
 type PeriodicSender = Option<(watch::Sender<bool>, tokio::task::JoinHandle<()>)>;
 
 async fn stop_periodic_sender(periodic_sender: PeriodicSender) -> PeriodicSender {

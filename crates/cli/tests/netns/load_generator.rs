@@ -55,7 +55,7 @@ fn config(transport: &str, settings: &[&str]) -> Config {
     })
 }
 
-/// Executes commands from standard input: `go` starts sending, `quiet` stops it, and `print_stats` prints
+/// Executes commands from standard input: `go` starts sending, `quiet` stops it, and `tally` prints
 /// the statistics. At EOF the member stops sending and leaves.
 async fn run(words: &[&str]) {
     let [transport, name, rate, settings @ ..] = words else {

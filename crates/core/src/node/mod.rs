@@ -4,6 +4,12 @@
 //! Drivers and the simulator run a [`Node`] and only move bytes. The codecs, the TCP handshake, the
 //! resolution of simultaneous connections and the graceful-close marker are all implemented here,
 //! so the simulator covers them too.
+//!
+//! A *driver* is an event loop that owns the sockets and the clock. It passes socket activity to
+//! the node as `RawEvent`s, and carries out the node's `RawOp`s. `Mesh` holds the connections of
+//! the TCP transport. `Port::Transport` is the listener of the TCP transport; `Port::Layer` is that
+//! of a layer with its own connections, such as FD_SOCK2. A message is *admitted* once flow control
+//! lets it through, after which it is sent.
 
 mod datagrams;
 mod frames;

@@ -1,4 +1,9 @@
 //! The output of a node's network I/O: driver operations, trace events and counters.
+//!
+//! A *node* is one member's protocol stack together with its codecs and connection handling; it
+//! performs no I/O. The *driver* is the event loop that owns the sockets and carries out the node's
+//! `RawOp`s. Metrics are grouped by layer name; these counters belong to no layer, so they use the
+//! name "EDGE", for the node's boundary with the network.
 
 use crate::node::{Closing, RawOp};
 use crate::stack::net::ConnId;

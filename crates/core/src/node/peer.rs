@@ -1,4 +1,7 @@
 //! The connection state of one peer.
+//!
+//! A `Link` is one TCP connection. Two members keep only one between them, so if both connect at
+//! the same time, one connection is *rejected*: closed in favour of the other.
 
 use super::link::{Link, ResendBuffer};
 use crate::Time;

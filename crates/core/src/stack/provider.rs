@@ -1,4 +1,7 @@
 //! The interface to external sources of member addresses, such as DNS, files or databases.
+//!
+//! The *driver* is the event loop that connects a member's I/O-free protocol code to sockets and a
+//! clock.
 
 use crate::{Endpoint, Uuid};
 use alloc::string::String;

@@ -5,6 +5,14 @@
 //! without a [`Message`] per payload. A layer that cannot process a run returns [`RunFlow::Split`]
 //! and receives the messages individually. A run is only a compact representation: it never behaves
 //! differently from its messages.
+//!
+//! A *receipt* records the flow-control credit and the acknowledgement that are due to the sender
+//! once a received message is consumed, that is, once the application has finished with it. A
+//! *pool* is a kind of flow-control credit: multicast (MFC) or unicast (UFC). A member has one
+//! credit *account* per peer and pool. `Pool::Exempt` marks messages that bypass flow control, for
+//! which no credit is owed. SEQUENCER *wraps* a multicast by serializing it into the payload of its
+//! own. A *synchronous send* completes only when its receivers have acknowledged it (RSVP). A
+//! multicast is *plain* if it has a non-empty byte payload and no flags or headers.
 
 use super::message_batch::plain_payload;
 use crate::types::batch::ProtIdSet;

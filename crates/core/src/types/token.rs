@@ -1,5 +1,13 @@
 //! Send tokens, which track the admission of outgoing messages, and receipts, which track the
 //! consumption of incoming ones.
+//!
+//! A message is *admitted* once flow control lets it through, after which it is sent. An incoming
+//! message is *consumed* once the application has finished with it. Flow control keeps one credit
+//! *account* per peer and pool, and replaces it with a new *incarnation* (`epoch`) when it is
+//! reset. A *synchronous send* completes only when its receivers have acknowledged it (RSVP). A
+//! *flush* is an operation that waits until all members have delivered all multicasts sent before
+//! it. The *driver* is the event loop that connects a member's I/O-free protocol code to sockets
+//! and a clock.
 
 use crate::{SendRefusal, Uuid};
 use alloc::vec::Vec;

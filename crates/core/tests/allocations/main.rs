@@ -3,6 +3,9 @@
 //!
 //! A message must not need an allocation of its own. The remaining allocations are amortized over
 //! the messages of a packet, a chunk or a STABLE round.
+//!
+//! A multicast is *stable* once all members have delivered it, and is then purged. A *chunk* is a
+//! large buffer into which many packets are encoded. A *turn* is one event-loop iteration.
 
 mod cluster;
 

@@ -1,4 +1,6 @@
 //! Rate limiting of blocked-send warnings: at most one per minute for each set of blocking members.
+//!
+//! A member *blocks* a send if it has not granted enough flow-control credit for it.
 
 use crate::Address;
 use rgroups_core::Time;

@@ -3,6 +3,9 @@
 //! A [`Member`] works in turns (event-loop iterations) and never blocks inside one. Waiting between
 //! turns is left to a driver: [`thread`] blocks on a thread of its own, [`task`] awaits on a tokio
 //! runtime, and [`Pump`](crate::Pump) lets the caller wait.
+//!
+//! A *node* is one member's protocol stack together with its codecs and connection handling; it
+//! performs no I/O.
 
 mod blocked_warnings;
 mod budget;

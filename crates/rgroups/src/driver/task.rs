@@ -1,4 +1,7 @@
 //! Runs a member as a task on the current tokio runtime.
+//!
+//! `Member::step` runs one iteration of the member's event loop without blocking. It returns the
+//! deadline for the next one, which is also due when the member's poll descriptor becomes readable.
 
 use super::{Member, Step};
 use std::io;

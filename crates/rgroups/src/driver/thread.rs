@@ -1,4 +1,7 @@
 //! Runs a member on a dedicated thread.
+//!
+//! `Member::wait_and_turn` waits for work and runs one iteration of the member's event loop. It
+//! returns false once the member has ended.
 
 use super::Member;
 use std::{io, thread};

@@ -4,6 +4,10 @@
 //! The first occurrence of a cause is logged immediately, or after a grace period if it is normal
 //! during a view change. Later occurrences are counted and logged once a minute ("317 similar in
 //! the last minute").
+//!
+//! `ForeignTrafficLog` holds the stack's running counts for each source. A warning's `code`
+//! identifies an entry in the catalogue of diagnostics, and `jgrp` is the code of the equivalent
+//! JGroups message.
 
 use super::report::escaped;
 use crate::types::codes;

@@ -1,4 +1,8 @@
 //! Distributed counters.
+//!
+//! The COUNTER protocol layer does the work; this module submits operations to it. PRIMARY is the
+//! optional protocol that marks at most one view of a partitioned group as *primary*, that is,
+//! allowed to keep working.
 
 use crate::types::error::Diagnose;
 use crate::{Address, Channel, SendError};

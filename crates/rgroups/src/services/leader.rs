@@ -1,4 +1,9 @@
 //! Leader election based on the view.
+//!
+//! PRIMARY is the optional protocol that marks at most one view of a partitioned group as
+//! *primary*, that is, allowed to keep working. The *lease* is the time for which a member may
+//! trust that status without hearing from enough other members. A member's `claim` is that status
+//! together with its expiry.
 
 use crate::driver::shared::{LeaderState, Shared};
 use crate::{Address, Channel};

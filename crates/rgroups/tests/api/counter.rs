@@ -1,4 +1,7 @@
 //! Counters, over sockets and in process.
+//!
+//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
+//! members with it, and a `Member` is a channel (`ch`) with its events.
 
 use crate::common;
 

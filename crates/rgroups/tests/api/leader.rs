@@ -1,4 +1,10 @@
 //! Leader election through the public API.
+//!
+//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
+//! members with it, and a `Member` is a channel (`ch`) with its events. The *leader* is the
+//! coordinator of the view. With the PRIMARY protocol, only the *primary* partition, which has a
+//! quorum, has a leader. `lease` is the time for which a member trusts its view to be primary
+//! without contact to enough other members.
 
 use crate::common;
 

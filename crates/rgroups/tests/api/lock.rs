@@ -1,4 +1,9 @@
 //! Locks and semaphores, over sockets and in process.
+//!
+//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
+//! members with it, and a `Member` is a channel (`ch`) with its events. The *lock server* is the
+//! member that grants locks. A holder is `inherited` if an earlier server made the grant, and
+//! `known_for` is how long the current server has known of it.
 
 use crate::common;
 

@@ -1,4 +1,9 @@
 //! Replicated maps, in process and over sockets, across joins, crashes and merges.
+//!
+//! An update is a totally ordered multicast that every member applies to its replica. A merge keeps
+//! the replica of one partition (the `survivors`). Other members get the entries that differed as
+//! `lost`, with their own value (`ours`) and the surviving one (`theirs`). A `ValueMap` holds
+//! Java-compatible values.
 #![cfg(feature = "rpc")]
 
 use crate::common;

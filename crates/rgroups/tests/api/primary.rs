@@ -1,4 +1,9 @@
 //! The primary partition (PRIMARY) through the public API.
+//!
+//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
+//! members with it, and a `Member` is a channel (`ch`) with its events. PRIMARY lets at most one
+//! partition, which needs a quorum, act as *primary*. A member's status is `Unknown` until the
+//! members have agreed, or after it has had no contact to enough of them for the `lease` time.
 
 use crate::common;
 

@@ -1,4 +1,8 @@
 //! Foreign traffic from another cluster on the same network.
+//!
+//! A `Node` is a member's protocol stack with its codecs and connection handling; it performs no
+//! I/O itself. The datagrams are obtained by running a temporary node for one event-loop iteration
+//! (a *turn*) and collecting the I/O operations (`RawOp`) that it requests.
 
 use super::Cluster;
 use bytes::Bytes;

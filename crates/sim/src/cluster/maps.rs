@@ -1,5 +1,16 @@
 //! Simulated applications that share a map ([`Settings::map`](super::Settings::map)), using the
 //! same state machines as real applications.
+//!
+//! Every member holds a replica of the map. A change is a totally ordered RPC to all members, and a
+//! `Commit` evaluates the responses. A `Replicator` applies incoming changes to the local replica,
+//! and fetches another member's replica by state transfer after a join or merge. Its `sync_status`
+//! says in which view the replica is in sync with the others; `NotInStep` means that a change was
+//! never sent because the replicas did not get in sync in time. The *primary status* says whether
+//! this side of a partition is the one that may act.
+//!
+//! An *incarnation* is one process on a simulated host, from its start to its exit. The *history*
+//! is the recorded list of the simulation's events, which the *oracles* (invariant checkers)
+//! examine afterwards.
 
 use super::Cluster;
 use crate::connections::Incarnation;

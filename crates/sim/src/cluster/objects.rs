@@ -1,4 +1,9 @@
 //! Counter and lock operations of simulated applications.
+//!
+//! *Object* is the common term for a named cluster-wide counter or lock. A held lock is identified
+//! by the id (`OpId`) of the operation that acquired it, called `hold` on release. `within` is an
+//! operation's timeout. An *incarnation* is one process on a simulated host, from its start to its
+//! exit. `record` adds an event to the history that the invariant checkers read.
 
 use super::{Cluster, SimEvent};
 use crate::connections::Incarnation;

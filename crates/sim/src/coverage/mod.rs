@@ -3,6 +3,9 @@
 //!
 //! A swarm (a batch of randomized runs) sums the counters of its seeds into tables. An empty cell
 //! is a case that no seed tested (O3).
+//!
+//! A *wait* is a blocking operation, such as a send that waits for credit. A *history* is the event
+//! log of one run. `label` names a message's kind by its protocol and header type.
 
 mod events;
 mod waits;

@@ -2,6 +2,12 @@
 //!
 //! A `Scenario` is only a description: it selects the member that crashes. `Scenario::set_up` runs
 //! real nodes up to that crash and returns the resulting `InitialState`.
+//!
+//! The search enumerates all interleavings from that state, to check that the survivors agree on
+//! the crashed member's last multicasts. A *node* is one member's protocol stack, built from a
+//! `StackPlan` (list of protocols). `capabilities` are the feature flags encoded in a member's
+//! UUID, and `Bound` holds its socket addresses. An *incarnation* is the id of a process in the
+//! `History` (event log).
 
 use super::cache::StateCache;
 use super::global::{GlobalState, record};

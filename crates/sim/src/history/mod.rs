@@ -3,6 +3,15 @@
 //! its index in that list.
 //!
 //! "At rest" means after all faults have ended and all messages have had time to arrive.
+//!
+//! An *incarnation* is one lifetime of a member's process; a restart creates a new one. A *sample*
+//! is a snapshot of a member's internal state that the simulator records. A `Trace` is a diagnostic
+//! event that a protocol layer emits. A message is *admitted* when it passes the sender's flow
+//! control and *counted* when the receiver's flow control accounts for it; a `Pool` selects
+//! multicast or unicast credit. A message is *delivered* when it is queued for the application, and
+//! *consumed* when the application takes it. A *flush* waits until all members have processed the
+//! earlier multicasts. PRIMARY is the protocol that decides which partition may make progress; that
+//! partition's view is *primary*.
 
 mod entries;
 

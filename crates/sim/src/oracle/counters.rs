@@ -6,6 +6,15 @@
 //! previous one, so that they form one chain. If a quorum of restarted processes forms a primary
 //! view without a predecessor, it begins a new chain. The counters are then reset, and later
 //! operations are not checked for linearizability.
+//!
+//! A *primary* view is the one that the PRIMARY protocol allows to make progress during a
+//! partition, by default the majority. `Availability` requires success once the group has converged
+//! after the last fault, unless no primary view can form. `within` is an operation's timeout. In a
+//! `CounterFailure`, `asked` is the member to which the request was sent, so the operation may have
+//! taken effect.
+//!
+//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
+//! a member's process. An `Exemption` is a documented exception to an invariant.
 
 use super::objects::{Availability, Timeouts, not_linearizable};
 use super::{Exemption, Violation, primary};

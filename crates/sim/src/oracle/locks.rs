@@ -9,6 +9,16 @@
 //! ends. A member may treat its view as primary only for a limited, renewable time: its *lease*. A
 //! process that was paused or slow loses the lock when that lease expires, although it learns of
 //! the loss later.
+//!
+//! A *primary* view is the one that the PRIMARY protocol allows to make progress during a
+//! partition, by default the majority. `Trace::Primary` with status `Yes` renews the lease for the
+//! duration `lasts`. `Availability` requires success once the group has converged after the last
+//! fault, unless no primary view can form. `within` is an attempt's timeout.
+//!
+//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
+//! a member's process. `Faults` lists the periods of the injected faults.
+//! `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and returns true if
+//! `holds` is false and no `Exemption` (documented exception) applies.
 
 use super::faults::{FaultKind, FaultSpan, Faults, max_processing_delay};
 use super::objects::{Availability, Timeouts};

@@ -6,6 +6,15 @@
 //!
 //! A map exists only in memory. If the group continues in a view in which no member has had the
 //! latest replica, the map is reset, and from then on only the equality of the replicas is checked.
+//!
+//! A *primary* view is the one that the PRIMARY protocol allows to make progress during a
+//! partition, by default the majority. Each primary view succeeds the previous one, in a *chain*; a
+//! quorum of restarted processes may begin a new chain, which also resets the map. A replica is *in
+//! sync* in a view once it is known to be current there. `Availability` requires success once the
+//! group has converged after the last fault, unless no primary view can form.
+//!
+//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
+//! a member's process. An `Exemption` is a documented exception to an invariant.
 
 use super::objects::{Availability, not_linearizable};
 use super::{Exemption, Violation, primary};

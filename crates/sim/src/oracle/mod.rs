@@ -9,6 +9,13 @@
 //! A *history index* is the index of a recorded event in `History::entries`. A run is
 //! *at rest* once faults and sends have ended and no message is in flight.
 //!
+//! An *incarnation* is one lifetime of a member's process. A *tail* is the last multicasts of a
+//! departed member, on which the survivors agree by *tail repair*. A *primary* view is the one that
+//! the PRIMARY protocol allows to make progress during a partition, by default the majority. A
+//! credit *pool* is the flow control of either multicasts or unicasts. A *swarm* is a batch of
+//! randomized runs. `tally` counts the cases that each oracle checked, and an `Exemption` is a
+//! documented exception to an invariant.
+//!
 #![doc = include_str!("invariants.md")]
 
 pub mod accuracy;

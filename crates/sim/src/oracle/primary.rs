@@ -4,6 +4,20 @@
 //! that they form one *chain*. At rest (after faults and sends have ended), every member knows that
 //! its view is primary. A member *trusts* a view while it holds a time-limited lease on the view's
 //! primary status.
+//!
+//! PRIMARY is the protocol that lets at most one partition make progress. A view *forms* (becomes
+//! primary) when its members have agreed to it and it may *succeed* the previous primary view. That
+//! view's *voters* are its members, except those that have left. The policy requires more than half
+//! of the voters (`KeepMajority`), any `quorum` members (`StaticQuorum`) or, with exceptions, the
+//! oldest voter (`KeepOldest`). The *founding quorum*, needed for the first primary view, is a
+//! majority of the run's nodes. `Trace::Primary` with status `Yes` grants a lease for the duration
+//! `lasts`. With `Minority::Report`, members outside the primary view may still send.
+//!
+//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
+//! it. An *incarnation* is one lifetime of a member's process. Its *departure* is the start of its
+//! leave, or its crash. `Faults` lists the periods of the injected faults.
+//! `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and returns true if
+//! `holds` is false and no `Exemption` (documented exception) applies.
 
 use super::convergence::alive_at;
 use super::faults::Faults;

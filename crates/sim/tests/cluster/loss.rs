@@ -1,4 +1,8 @@
 //! Loss recovery takes round trips rather than timer intervals.
+//!
+//! A *probe* is a request for an acknowledgement that a sender issues soon after its last unicast,
+//! because the receiver cannot detect the loss of that message on its own. `Cluster::contents`
+//! lists the multicasts that a member has delivered.
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;

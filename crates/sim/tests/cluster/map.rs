@@ -1,5 +1,12 @@
 //! The replicated map on total order. Replicas stay equal and each race has one winner while the
 //! sequencer crashes, members join, and the group is partitioned and merges.
+//!
+//! Every member holds a replica, and a *change* is a totally ordered update of all replicas. It
+//! ends as `Done` (with its return value), `NotDone` (never applied) or `Unknown` (possibly
+//! applied). After a merge, all members adopt the replica of the *surviving* subgroup, by default
+//! the largest (`surviving_partition`). PRIMARY is the protocol that selects the *primary* view:
+//! the only side of a partitioned group that may act. With it, the primary side's replica survives,
+//! and `minority = refuse` makes the other side refuse sends.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::primary::PrimaryConfig;

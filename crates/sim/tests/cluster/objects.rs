@@ -1,4 +1,8 @@
 //! Locks and counters under heavy use while successive coordinators crash.
+//!
+//! *Object* is the common term for a cluster-wide lock or counter, and `ObjectResult` is the result
+//! of an operation on one. `Cluster::lock` takes a timeout and a hold time. `oracle::locks::check`
+//! checks the recorded events against the lock invariants, such as mutual exclusion.
 
 use rgroups_core::Duration;
 use rgroups_core::plan::{ProtocolConfig, StackPlan};

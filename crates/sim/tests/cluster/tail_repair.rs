@@ -1,6 +1,6 @@
-//! Randomized tests of tail repair (requirement S0-21), with 3 to 50 members. A sender crashes at a random
-//! point of a burst on a lossy network. All survivors must deliver the same messages from it, and
-//! none may report an incomplete flush.
+//! Randomized tests of tail repair (requirement S0-21), with 3 to 50 members. A sender crashes at a
+//! random point of a burst on a lossy network. All survivors must deliver the same messages from
+//! it, and none may report an incomplete flush.
 //!
 //! The tail is the last multicasts of the crashed sender. A holder is a survivor that received it,
 //! and the decider is the survivor that decides where it ends.
@@ -14,6 +14,11 @@
 //!
 //! `RGROUPS_TAIL_FIRST` sets the first seed. With `RGROUPS_TAIL_SEEDS=1`, a failing seed prints its
 //! transcript.
+//!
+//! An *incomplete flush* (`FlushIncomplete`) is a member's warning that it cannot confirm that all
+//! survivors delivered the same last multicasts of a departed member. `tails::check` checks the
+//! recorded events (the *history*) for survivors that disagree. The *transcript* is the history as
+//! text.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng, Trace};

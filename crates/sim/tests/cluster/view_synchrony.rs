@@ -8,6 +8,12 @@
 //!
 //! A is the coordinator, the other members follow in alphabetical order, and J joins. One link is
 //! slow, so a view overtakes the messages sent before it unless its installation is delayed.
+//!
+//! Reports travel with a STABLE header of type `STABLE_GOSSIP` and decisions with one of type
+//! `STABILITY`, so the tests drop those types to stall the agreement. The agreement extends *tail
+//! repair*, which settles the last multicasts of a departed member, so the metric
+//! `tail_repair_running` shows a pending view. A member emits `NotSynchronous` for a view in which
+//! the guarantee does not hold. `Cluster::freeze` pauses a process while its kernel keeps running.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Trace, View, ViewId};

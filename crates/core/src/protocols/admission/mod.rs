@@ -4,6 +4,21 @@
 //! below have no capacity, and enforces the deadlines of operations. A message that was passed down
 //! can only be withdrawn by the layers below, and only until flow control admits it. Without
 //! backpressure from below, messages are not queued here.
+//!
+//! An *operation* is an application request that awaits its result. Its *token* is the handle
+//! through which a layer reports that result. A *service* is a layer that executes operations, such
+//! as RPC, LOCK or COUNTER. A *synchronous* send (`sync`) completes when its receivers have
+//! acknowledged it, and may address a *subset* of the members. A *flush* waits for the
+//! acknowledgement of earlier sends. The *driver* is the code that connects the stack to the
+//! application, sockets and a clock.
+//!
+//! A message's `Path` is its route through the layers below: through the sequencer (`Ordered`), out
+//! of band, or `Regular`. Messages on different paths can overtake each other. A `Filter` selects
+//! queued messages by destination, path and `serial`, which numbers the application's sends in
+//! order.
+//!
+//! The *primary* view is the only view of a partitioned group that may act, as decided by the
+//! optional PRIMARY protocol. Sends may be *suspended* while the view is not known to be primary.
 
 mod allowance;
 mod lingering;

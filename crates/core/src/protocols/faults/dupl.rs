@@ -1,4 +1,7 @@
 //! DUPL: duplicates messages, like a network that delivers packets more than once.
+//!
+//! A message's `token` is the handle through which the outcome of its send is reported to the
+//! sender. Copies have none.
 
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::{Batch, Cx, Flow, Message, attributes};

@@ -7,6 +7,15 @@
 //! The *heads* of a queue are its first regular and its first out-of-band message.
 //!
 //! A *run* is a sequence of consecutive multicasts that is processed as a unit.
+//!
+//! A *pool* is the kind of traffic that is accounted together: multicast or unicast. This layer
+//! never has the pools `Exempt` (not flow-controlled) or `Ordered` (totally ordered). An *account*
+//! holds the credit, in bytes, between this member and one peer; sending *charges* it, and the peer
+//! *grants* credit back as its application consumes. An *operation* is a pending request of the
+//! application, such as a blocked send. While one waits (`CallsPending`), the application may
+//! consume nothing, so credit is granted ahead of consumption, as an *overdraft*. A message is
+//! *withdrawn* when its operation is cancelled or expires. Messages beyond the capacity of the
+//! queues wait in a layer above, until `Writable` is raised.
 
 use super::credits::Account;
 use super::grants::are_multicasts_held;

@@ -1,5 +1,14 @@
 //! The receive side of flow control: counts incoming messages, grants credit for consumed bytes,
 //! and handles credit requests.
+//!
+//! An *account* holds the credit, in bytes, between this member and one peer, in one *pool*:
+//! multicast (MFC) or unicast (UFC). A delivered message carries a *receipt* with its cost, which
+//! comes back as `Consumed` when the application has taken the message. Its `epoch` identifies the
+//! account, so that a reset account ignores old receipts. `calls_pending` means that the local
+//! application is waiting for one of its own requests, such as a blocked send, and may consume
+//! nothing meanwhile. *Resynchronisation* grants a request in full once it proves that credit was
+//! lost. The *windows* are the message buffers of the reliable layers below. An *rgroups member*
+//! (`is_rgroups`) runs this library rather than JGroups.
 
 use super::control::{FlowControl, RESYNC};
 use super::credits::{Account, AckState};

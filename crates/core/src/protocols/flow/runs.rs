@@ -1,4 +1,13 @@
 //! Flow control for message runs: consecutive multicasts that are charged and counted as a unit.
+//!
+//! An *account* holds the credit, in bytes, between this member and one peer. Sending *charges* a
+//! message's cost to the account of every member, and receiving *counts* it as unconsumed. The
+//! *receipt* (`run.account`) identifies the account that gets the credit back on consumption.
+//! `window_full` pauses multicasts while too many are not yet delivered by all members.
+//!
+//! A run is *wrapped* (`Order::Wrapped`) if its sender is the sequencer, and each payload is an
+//! encoded multicast that it has totally ordered. `RunFlow::Split` makes the stack process the
+//! run's messages individually.
 
 use super::FragmentRefusal;
 use super::control::FlowControl;

@@ -12,6 +12,11 @@
 //! `max_credits` per sender and class (multicast or unicast, regular or out-of-band).
 //!
 //! A *run* is a sequence of consecutive multicasts that is processed as a unit.
+//!
+//! A fragment is *admitted* when flow control lets it pass. A *token* (`SendToken`) reports the
+//! outcome of a send to its originator when it is resolved. A *receipt* records the credit that a
+//! received message cost, and `mark_consumed` returns that credit. The *sequencer* is the
+//! coordinator in its role of totally ordering multicasts, which it *wraps* in messages of its own.
 
 mod assemble;
 mod split;

@@ -1,5 +1,8 @@
 //! Splits a message into fragments. Byte payloads are sliced; any other message is encoded once and
 //! its encoding is sliced.
+//!
+//! A fragment is *admitted* when flow control lets it pass. `Hints` are local send options that are
+//! not transmitted; `DONT_BLOCK` refuses a message instead of queueing it.
 
 use crate::wire::header::FragHeader;
 use crate::wire::{Body, Encode, Header, Headers, Hints, Message, ProtId};

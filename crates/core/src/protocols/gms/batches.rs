@@ -1,4 +1,12 @@
 //! Processes incoming batches: extracts GMS messages and splits a batch at each view change.
+//!
+//! A *batch* is a list of received messages from one sender. `like` creates an empty batch of the
+//! same sender and kind, and `up_again` passes a batch to GMS again once the view change has taken
+//! effect.
+//!
+//! A *pending* view is accepted but not installed yet. Multicasts that belong to it are *deferred*
+//! until it is installed, as are views that follow a pending merged view. Unicasts from non-members
+//! are *held* until a view contains their sender.
 
 use super::Gms;
 use crate::wire::{Address, Header, ProtId};

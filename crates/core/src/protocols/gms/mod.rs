@@ -22,6 +22,12 @@
 //! - [`payload`]: message encoding.
 //!
 //! A *run* is a sequence of consecutive multicasts that is processed as a unit.
+//!
+//! A *pending* view is accepted but not installed yet. A view change is *synchronous* if all
+//! members of the new view enable view synchrony. They then first agree on the messages of the old
+//! view, from every sender. A *digest* lists the multicast seqnos of each member. A *merged view*
+//! reunites partitions, which it lists as *subgroups*. A member *contributes* to a merge by
+//! reporting its seqnos for that view's digest.
 
 mod batches;
 mod coordinator;

@@ -7,6 +7,15 @@
 //! never installs. A merged view is never skipped, because nothing else notifies the layers above
 //! and the application of the partition. Views that follow it are deferred until it is installed
 //! (decision 041).
+//!
+//! Such a view is *pending*. `FlushEvent::Freeze` asks reliable multicast to start the agreement.
+//! `ViewOvertaken` asks it to shorten its wait, because a further view change waits behind a merged
+//! view. `capabilities::exchange_tail_reports` tells whether two members can run tail repair with
+//! each other.
+//!
+//! A view change is *synchronous* if all members of the new view enable view synchrony. They then
+//! first agree on the messages of the old view, from every sender. A `Mutant` is a deliberate bug
+//! that tests enable to check that it is detected.
 
 use super::last_merge::LastMerge;
 use super::member::ReceiveWindowUpdate;

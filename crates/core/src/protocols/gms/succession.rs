@@ -3,6 +3,12 @@
 //! The failed coordinator's last view may have reached some members but not its successor. The
 //! successor then gives its first view the same or a lower number. Members that have the other view
 //! reject it, because view numbers must increase.
+//!
+//! The *successor* is the first member of the view that survives the coordinator. A view id
+//! consists of a number (`id`) and the member that created the view (`creator`). A *departing*
+//! member is leaving or suspected. `end_round` stops waiting for the acknowledgements of the
+//! previous announcement, and `deferred_joiners` are the admitted members that have not been sent a
+//! join response yet.
 
 use super::payload::ViewAnnouncement;
 use super::requests::NextView;

@@ -4,6 +4,10 @@
 //! The reliable multicast layer runs that agreement. This module decides which view changes are
 //! synchronous, and records the digest (each member's multicast seqnos) at the start of each view,
 //! so that a joiner receives exactly the multicasts sent from that point on.
+//!
+//! A *pending* view is accepted but not installed yet. `capabilities::synchronizes` reads the flag
+//! in a member's UUID that advertises view synchrony. A *blocker* is a member that has not
+//! responded during the agreement within `view_synchrony_timeout`.
 
 use super::Gms;
 use super::member::ReceiveWindowUpdate;

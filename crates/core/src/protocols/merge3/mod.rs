@@ -18,6 +18,10 @@
 //! keeps no outdated ones.
 //!
 //! A *run* is a sequence of consecutive multicasts that is processed as a unit.
+//!
+//! A *report* is the view id that a member has announced. The *merge leader* is the coordinator
+//! that runs a merge. A *lost* member is one that a view excluded although it did not request to
+//! leave. The *presets* are the built-in stack configurations.
 
 mod lost_member_probe;
 #[cfg(test)]

@@ -6,6 +6,24 @@
 //!
 //! Every step uses the same heartbeat and reply messages. Both are repeated indefinitely, so
 //! neither needs to be reliable.
+//!
+//! PRIMARY lets at most one partition of a group consider its view *primary*, that is, entitled to
+//! continue. For each new view, the leader runs an *agreement* among the *voters* (the members that
+//! run PRIMARY). Its stages (`AgreementStage`) are:
+//!
+//! - `Collecting`: each voter sends its `record`, which lists the last view that it knows was
+//!   primary and its *attempts*, the later views that it agreed to without learning the outcome.
+//! - `Refused`: the view is not eligible to become primary, which ends the agreement.
+//! - `Agreed`: the view is eligible. Each voter adopts the `history` that the leader has combined
+//!   from all records, and records the view as an attempt. The view is not primary yet.
+//! - `Formed`: all voters have agreed and the leases on earlier views have expired, so the view is
+//!   primary.
+//!
+//! `rules()` returns the configured policy (such as majority) and quorum, which define "eligible"
+//! and "enough members" and must be equal on all voters. A member has *resigned* once it has
+//! announced that it is leaving; it then holds no lease and no longer counts as a voter. `publish`
+//! reports the resulting status to the stack and the application. A *round* is one heartbeat to all
+//! other voters (the *followers*) and their replies.
 
 use super::payload::{AgreementStage, Content, Heartbeat, PrimaryPayload, Reply};
 use super::record::{CombinedHistory, Epoch, VotingRecord, without_resigned};

@@ -18,6 +18,13 @@
 //!
 //! [`rules`] contains the policies, [`record`] the voting history, [`leading`] and [`following`]
 //! the two roles, and [`payload`] the messages. Members without this protocol have no vote.
+//!
+//! The *voters* of a view are its members that advertise this protocol by a flag in their UUID
+//! (`capabilities::votes`); those other than the leader are *followers*. The agreement on a view
+//! starts in the stage `Collecting`, while the leader gathers the voting histories. It moves to
+//! `Refused` if the view is not a valid successor. Otherwise it moves to `Agreed` when this member
+//! agrees, which records an *attempt*, and to `Formed` when the view has become primary. PRIMARY
+//! has no header of its own and sends its messages under RSVP's.
 
 mod following;
 mod leading;

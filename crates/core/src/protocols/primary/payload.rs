@@ -2,6 +2,15 @@
 //!
 //! They are an rgroups extension, sent unreliably and only between members that advertise the
 //! capability. They use RSVP's REQ_ONLY header, which JGroups never sends with a payload.
+//!
+//! PRIMARY lets at most one partition of a group consider its view *primary*, that is, entitled to
+//! continue. The *voters* of a view are its members that run PRIMARY. The first, the *leader*,
+//! sends numbered heartbeats (*rounds*) to the others, which reply. These messages carry the
+//! *agreement*, in which all voters accept the view as primary. A `VotingRecord` is one member's
+//! history: the last view that it knows was primary (`formed`), later views that it agreed to
+//! without learning the outcome (`attempts`), and the members that announced their leave
+//! (`resigned`). A `CombinedHistory` merges all records; its `ambiguous` views may have become
+//! primary.
 
 use super::record::{CombinedHistory, Epoch, VotingRecord};
 use super::rules::{PrimaryPolicy, Rules};

@@ -1,4 +1,12 @@
 //! The history of primary views, as recorded by one member and as combined for a whole view.
+//!
+//! PRIMARY lets at most one partition of a group consider its view *primary*, that is, entitled to
+//! continue. A view becomes primary (is *formed*) once all its *voters*, the members that run
+//! PRIMARY, have agreed to it. Its first voter, the *leader*, combines their histories to decide
+//! whether it is eligible. An *attempt* is a view that a member has agreed to without learning the
+//! outcome. A *lease* is the time for which a member may consider its view primary without contact
+//! with the others. `Rules` holds the policy, such as majority, that decides whether one set of
+//! members may succeed another.
 
 use super::rules::Rules;
 use crate::{Uuid, ViewId};

@@ -3,6 +3,10 @@
 //! Under every policy, any two partitions that are eligible to succeed the same primary view have a
 //! member in common, so two disjoint partitions can never both become primary. All guarantees of
 //! PRIMARY follow from that.
+//!
+//! The *primary* partition is the only one that is entitled to continue after a network failure,
+//! and a *primary view* is its view. A member considers its view primary only for a limited time (a
+//! *lease*), which contact with enough members renews.
 
 use crate::Uuid;
 use crate::types::attributes::AttrValue;

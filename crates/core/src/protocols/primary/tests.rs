@@ -1,5 +1,13 @@
 //! Tests of PRIMARY on a network with configurable partitions and loss. The tests install views
 //! directly, so views can arrive in any order or skip some members.
+//!
+//! PRIMARY lets at most one partition of a group consider its view *primary*, that is, entitled to
+//! continue. A member's status is `Yes` while it holds a *lease* (a time-limited right to consider
+//! its view primary, renewed by heartbeats), `No` if the view was found ineligible, and `Unknown`
+//! otherwise. The first member of a view, the *leader*, obtains the agreement of all others. An
+//! *attempt* is a view that a member agreed to without learning the outcome. A leaving member
+//! *resigns*: it gives up its lease and its vote. `quorum` is the minimum size of the first primary
+//! view or, with `StaticQuorum`, of every one.
 
 use super::{Minority, Primary, PrimaryConfig, PrimaryPolicy};
 use crate::testing::test_stack::{TestStack, pass_time};

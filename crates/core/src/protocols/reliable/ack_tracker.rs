@@ -10,6 +10,11 @@
 //! as a blocked send. So that members do not block each other, the receiver then acknowledges up to
 //! one window of messages before they are consumed. Afterwards, the acknowledgement advances again
 //! only once the application has consumed those messages.
+//!
+//! A delivered message carries a *receipt* with its cost, which comes back as `Consumed` when the
+//! application has taken the message. The receipt names a *pool* (multicast or unicast traffic) and
+//! an *epoch*, a counter that distinguishes successive windows of one sender. In a send `Window`,
+//! `low` is the highest sequence number purged and `received` the highest sent.
 
 use super::window::Window;
 use crate::wire::{Flags, Hints, ProtId};

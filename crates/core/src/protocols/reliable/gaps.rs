@@ -10,6 +10,11 @@
 //! A gap that closes without a request indicates reordering rather than loss, so the early delay
 //! grows to three times the longest such gap seen recently. JGroups has no early request and waits
 //! one or two full rounds (JGRP-1539).
+//!
+//! A *window* is the receive buffer for one sender's messages. A *round* is one `xmit_interval`. A
+//! *list* (`SeqnoList`) is the bitmap of sequence numbers in one retransmission request. A
+//! *synchronous* message is one whose sender waits, in the RSVP layer, until the receivers
+//! acknowledge it.
 
 use crate::wire::SeqnoList;
 use crate::{Duration, Time};

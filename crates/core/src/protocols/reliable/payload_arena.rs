@@ -2,6 +2,10 @@
 //!
 //! A slice of a few bytes would otherwise keep the whole buffer alive. The copies share chunks, so
 //! a copy needs no allocation of its own.
+//!
+//! A *window* is the buffer in which a reliable layer keeps one sender's messages for ordering and
+//! retransmission. Its entries are `StoredMessage`s: `Plain` holds little more than the payload,
+//! and `Full` a whole message.
 
 use super::stored_message::{SharedFields, StoredMessage};
 use crate::wire;

@@ -3,6 +3,10 @@
 //! A gap is first requested *early*, shortly after its detection, and then in periodic *rounds*.
 //! The early timer tracks the gap that is due first. The tick starts a round once per interval
 //! while there is work to do, and does not fire in an idle group.
+//!
+//! A *window* is the receive buffer for one sender's messages, and a *gap* is a range of sequence
+//! numbers missing from it. An *rgroups member* (`is_rgroups`) runs this library rather than
+//! JGroups.
 
 use super::gaps;
 use super::gaps::{Gaps, RequestLimits};

@@ -5,8 +5,22 @@
 //! - *Contiguous* holds for a regular message when it reaches this layer. An out-of-band message
 //!   waits until the window has advanced past it.
 //! - *Delivered* holds when the application has consumed the message and all earlier ones (see
-//!   [`consumption`](super::consumption)). If that takes long, the sender is notified that the message has
-//!   arrived, so that it does not retransmit it.
+//!   [`consumption`](super::consumption)). If that takes long, the sender is notified that the
+//!   message has arrived, so that it does not retransmit it.
+//!
+//! These three levels are `SyncLevel::OnReceive`, `OnContiguous` and `OnDeliver`. The sender of a
+//! synchronous message, which waits for the acknowledgements, encodes the level in the top two bits
+//! of the id in the header (`wire_id`). A `Source` is a sender and a flag that selects its
+//! multicasts (true) or its unicasts. A `Coverage` is the set of earlier messages that an
+//! acknowledgement also confirms. It *spans streams* if it includes both multicasts that the sender
+//! sent directly and ones that went through the total-order sequencer.
+//!
+//! A received message carries a `receipt`, which records the flow-control credit and the
+//! acknowledgement that are due once the message is *consumed* (processed or discarded).
+//! `Pool::Exempt` in a receipt means that flow control did not count the message. A `Disposition`
+//! is the result of consuming a message: handled, discarded because the application has chosen not
+//! to receive, or failed, in order from best to worst. `capabilities::is_rgroups` tells from flags
+//! in a member's UUID whether it runs rgroups or JGroups.
 
 use super::consumption::{ConsumptionTracker, Source};
 use super::coverage::Coverage;

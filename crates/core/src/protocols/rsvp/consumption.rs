@@ -7,6 +7,14 @@
 //! messages, and a segment is finished when it and all earlier segments are fully consumed. An
 //! out-of-band message that overtakes others also ends its segment, and messages that arrive later
 //! with a lower seqno are counted in that segment.
+//!
+//! A *synchronous* message is one whose sender waits for acknowledgements. A received message
+//! carries a `receipt`, which records the flow-control credit and the acknowledgement that are due
+//! once the message is *consumed* (processed or discarded). The receipt also names the message's
+//! segment. A `Disposition` is the result of consuming a message: handled, discarded because the
+//! application has chosen not to receive, or failed, in order from best to worst. A `Coverage`
+//! holds the highest seqnos that an acknowledgement confirms, and `StreamState` compares a
+//! message's seqno with it. A *flush* waits until all multicasts sent so far are consumed.
 
 use super::coverage::{Coverage, StreamState};
 use crate::wire::Flags;

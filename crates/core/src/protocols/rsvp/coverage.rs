@@ -7,6 +7,13 @@
 //! sender that uses both streams adds to each synchronous multicast its position (a sequence
 //! number) in the stream that does not carry that multicast, so that receivers can wait for both
 //! (docs/reference/wire-extensions.md).
+//!
+//! The *sequencer* is the coordinator, in its role of ordering multicasts. Its *term* lasts until
+//! the coordinator changes or views merge. `Path::Ordered` is the route through the sequencer; the
+//! other paths use the sender's own stream. A `Source` is a sender and a flag that selects its
+//! multicasts (true) or its unicasts. `m.ordered` is set on a message that arrived in the
+//! sequencer's stream. The *admission layer* queues the application's sends above this layer.
+//! SEQUENCER2's header is only borrowed to carry the position.
 
 use super::consumption::Source;
 use super::flush_payload::StreamSeqnos;

@@ -14,6 +14,15 @@
 //! A JGroups member does not take part. The flush covers those of its messages that some rgroups
 //! member had received when it replied, and the JGroups member counts as done once STABLE reports
 //! the target as stable.
+//!
+//! The *caller* is the member that starts the flush, and the *target* is the seqno to reach in each
+//! sender's multicasts. `capabilities::flushes` tells from a flag in a member's UUID whether it
+//! handles flush messages; JGroups members do not. The *driver* is the event loop that takes the
+//! application's requests from a queue and submits them to the stack. Each submitted message gets a
+//! local *serial number* in send order, before it has a seqno. A message is *consumed* once the
+//! application has processed or discarded it, and its `Disposition` says which. Consumption is
+//! counted per *segment*, a group of consecutive messages of one sender. A *probe* (a query whether
+//! a member has missed a synchronous multicast) only shares the message format of flush.
 
 use super::Rsvp;
 use super::consumption::Source;

@@ -1,6 +1,12 @@
 //! The payload of flush and probe messages, a wire extension between rgroups members. It is sent
 //! under RSVP's REQ_ONLY header, which JGroups never sends with a payload
 //! (docs/reference/wire-extensions.md).
+//!
+//! A *flush* waits until every member has consumed all multicasts sent so far. The member that
+//! starts it (the *caller*) first collects each member's last seqnos, and then asks all members to
+//! reply once they have reached them. A *probe* asks a member whether it has missed a multicast
+//! that it has not acknowledged. A *position* is a seqno in one sender's multicasts, and the
+//! *sequencer* is the member that multicasts totally ordered messages for the others.
 
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{

@@ -8,6 +8,17 @@
 //!
 //! `waiting` is the send side and `acks` the receive side. `flush` waits for the multicasts of
 //! all members.
+//!
+//! The *level* of a synchronous send says when a receiver acknowledges: once the message has
+//! arrived (`OnReceive`), once all earlier ones have too (`OnContiguous`), or once the application
+//! has consumed them all (`OnDeliver`). An acknowledgement also *covers* (confirms) the sender's
+//! earlier messages, except at the first level. A *probe* asks a member whether it has missed a
+//! message and will therefore never acknowledge it.
+//!
+//! A `SendToken` travels with an outgoing message and is resolved when flow control *admits* the
+//! message (lets it pass) or the message is refused. The *admission layer*, above this one, queues
+//! the application's sends and *withdraws* those that time out or are cancelled before they are
+//! admitted. The *reliable layers* are reliable multicast and unicast, below this one.
 
 mod acks;
 mod consumption;

@@ -5,6 +5,24 @@
 //! view that their sender never installs. In both cases the member has missed the message but stays
 //! in the sender's view, so the sender would wait indefinitely. The sender therefore sends a probe,
 //! which asks the member whether it has missed the message (docs/reference/wire-extensions.md).
+//!
+//! A synchronous multicast is one whose sender waits for an acknowledgement from each member. Other
+//! terms:
+//!
+//! - A *stream* is the sequence of multicasts that one member numbers. A *position* is a seqno in
+//!   it.
+//! - A multicast's `Path` is its route. `Ordered` multicasts travel in the sequencer's stream, and
+//!   all others in the sender's own.
+//! - A *term* is the period of one sequencer. A new one begins when the sequencer changes and at
+//!   every merge.
+//! - A `Coverage` stands for all messages of a stream up to a position.
+//! - `wire_id` is the id in the message's RSVP header. `ID_MASK` removes its top two bits, which
+//!   encode when receivers acknowledge.
+//!
+//! Probes are not part of a flush (the operation that waits until all members have delivered all
+//! multicasts). They only share its payload format, so a probe and its reply are `FlushMessage`
+//! variants. `capabilities::flushes` tells from a flag in a member's UUID whether it handles flush
+//! messages; JGroups members do not.
 
 use super::coverage::Coverage;
 use super::flush_payload::{FlushMessage, FlushPayload, StreamSeqnos};

@@ -1,6 +1,18 @@
 //! Tests of how synchronous sends complete.
 //!
 //! `rgroups_uuid(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
+//!
+//! The *level* of a synchronous send says when a receiver acknowledges: once the message has
+//! arrived (`OnReceive`), once all earlier ones have too (`OnContiguous`), or once the application
+//! has consumed them all (`OnDeliver`). `AckOptions::to` restricts a multicast to a *subset* of the
+//! members. A message is *admitted* once flow control lets it pass.
+//!
+//! `Cluster` runs one stack per member on a simulated network and addresses members by index
+//! from 0. `step` exchanges messages until all members are idle, `run` also advances the time, and
+//! the network drops the messages for which `lose(from, to, message)` is true. With
+//! `consuming[i] = false`, the application of member `i` reads no messages until `resume(i)`.
+//! `outcome` returns the acknowledgements of a finished send, `refusal` the reason why it was not
+//! sent, and `result` is `None` while it is pending.
 
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};

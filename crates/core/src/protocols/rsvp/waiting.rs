@@ -1,4 +1,18 @@
 //! The send side of RSVP: tracks the missing acknowledgements and completes the send.
+//!
+//! A synchronous send waits for an acknowledgement from each addressee, and its *outcome* lists the
+//! addressees by their response. The *level* of a synchronous send says when a receiver
+//! acknowledges: once the message has arrived (`OnReceive`), once all earlier ones have too
+//! (`OnContiguous`), or once the application has consumed them all (`OnDeliver`). The *wire id* in
+//! the header is the send's 14-bit id with the level in the top two bits. In a response, these bits
+//! can differ from the request: 0 reports a failure, `OnReceive` that the message waits for the
+//! application, and `OnContiguous` that the application has chosen not to receive.
+//!
+//! A `SendToken` travels with an outgoing message and is resolved when flow control *admits* the
+//! message (lets it pass) or the message is refused. `op` identifies the application's operation;
+//! to *withdraw* it is to take back its message on cancellation, timeout or close.
+//! `capabilities::is_rgroups` tells from flags in a member's UUID whether it runs rgroups or
+//! JGroups.
 
 use super::probes::SyncMulticast;
 use super::reports::OperationKind;

@@ -18,6 +18,15 @@
 //! one message is queued in flow control, so that the others can still be withdrawn (`forwarding`).
 //!
 //! A *run* is a sequence of consecutive multicasts that is processed as a unit.
+//!
+//! A *forward* is the unicast that carries a message to the sequencer, and a message *comes back*
+//! when its author receives it in the stream. A *term* is a period during which one member is the
+//! sequencer. A merged view *reunites* two members if they were in different views before it
+//! (`merges_from_different_views`). A `SendToken` travels with an outgoing message and is resolved
+//! when flow control *admits* the message (lets it pass) or the message is refused. A message's
+//! *cost* is the credit that flow control charges for it. The rgroups extensions of this protocol
+//! borrow the header of SEQUENCER2. `capabilities::is_rgroups` tells from flags in a member's UUID
+//! whether it runs rgroups or JGroups.
 
 mod delivering;
 mod forwarding;

@@ -6,6 +6,12 @@
 //! iteration), and the sequencer multicasts the minimum. Reporting is on demand: a member with
 //! `uniform` set reports first in each view, and the others follow. Messages that are still held
 //! when the view ends are delivered after [`AppEvent::NotUniform`].
+//!
+//! The *sequencer* is the first member of the view. The other members send it their multicasts as
+//! unicasts (*forwards*), and it multicasts them in one total order, its *stream*. A message's
+//! *author* is its original sender. The reports are an rgroups extension that borrows the header of
+//! SEQUENCER2. In a view with a JGroups member, messages are therefore delivered without this
+//! guarantee.
 
 use crate::types::capabilities;
 use crate::types::message::multicast_seqno;

@@ -5,6 +5,9 @@
 //! first multicast after such a result and the first one after this member's last report. Later
 //! multicasts are assumed to be as old as those. An age is therefore never too low, and too high by
 //! at most the time between two reports.
+//!
+//! A `ReferenceDigest` is a digest without addresses: the highest delivered and received seqno of
+//! each sender, in view order.
 
 use crate::stack::query::Unstable;
 use crate::{ReferenceDigest, Time, Uuid, View};

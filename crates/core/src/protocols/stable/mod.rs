@@ -17,6 +17,19 @@
 //! follows. While the send window is full, a member reports immediately and then every second. The
 //! last vector is resent to a member that repeats a report, uses a base that is no longer retained,
 //! or requests stable messages.
+//!
+//! The compact format with deltas is `WireFormat::Reference`, so named because it refers to a view
+//! instead of listing addresses. A `ReferenceDigest` is a digest without addresses: the highest
+//! delivered and received seqno of each sender, in view order. `resolve` adds the addresses back.
+//! The *windows* are the per-sender message buffers of reliable multicast, below this layer. The
+//! *send window* holds this member's own unstable multicasts, and blocks further ones when it is
+//! full.
+//!
+//! Each result is passed down as `StabilityEvent::Stable`, which purges the windows.
+//! `StableEverywhere` carries the same digest up to RSVP, for *flush*: the operation that waits
+//! until all members have delivered the multicasts sent so far. It is raised only if some member
+//! cannot reply to flush requests itself (`capabilities::flushes` is false, as for JGroups
+//! members), because stability then substitutes for that reply.
 
 mod ages;
 mod collecting;

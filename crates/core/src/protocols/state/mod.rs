@@ -19,6 +19,13 @@
 //! overwrites its receive windows with the digest.
 //!
 //! A *run* is a sequence of consecutive multicasts that is processed as a unit.
+//!
+//! The *requester* fetches the application state of another member, the *provider*. The state
+//! travels in one message (`SingleMessage`, STATE_TRANSFER), in chunks (`Streamed`, STATE) or over
+//! its own TCP connection (`Socket`, STATE_SOCK). A received message carries a `receipt`, which
+//! records the flow-control credit and the acknowledgement that are due once the message is
+//! *consumed* (processed or discarded). `capabilities::is_rgroups` tells from flags in a member's
+//! UUID whether it runs rgroups or JGroups.
 
 mod applied;
 mod boundary;
@@ -269,7 +276,7 @@ impl Protocol for StateTransfer {
             FETCH => self.fetch_timer(cx),
             STREAMS => self.check_idle_streams(cx),
             RESUME_STREAMS => self.resume_streams(cx),
-            // FLUSH only forces a turn; `end_turn` then checks the waiting requests.
+            // REQUEST_WAIT only forces a turn; `end_turn` then checks the waiting requests.
             _ => {}
         }
     }

@@ -8,6 +8,14 @@
 //!
 //! Several requesters are served concurrently, each with its own snapshot boundary and at most one
 //! request. [`super::outgoing`] sends streamed states.
+//!
+//! The *requester* fetches the application state of another member, the *provider*. The state
+//! travels in one message (`SingleMessage`, STATE_TRANSFER), in chunks (`Streamed`, STATE) or over
+//! its own TCP connection (`Socket`, STATE_SOCK). A `SendToken` travels with an outgoing message
+//! and is resolved when flow control *admits* the message (lets it pass) or the message is refused.
+//! Suspending STABLE keeps the multicasts after the boundary from being purged, so that a JGroups
+//! requester can still have them retransmitted. `capabilities::is_rgroups` tells from flags in a
+//! member's UUID whether it runs rgroups or JGroups.
 
 use super::boundary::{DelayReason, DeliveryProgress, PartialMessages, SnapshotBoundary};
 use super::fetch::Fetch;

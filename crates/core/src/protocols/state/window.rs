@@ -4,6 +4,9 @@
 //! unreliable STATE_PART from the requester to the provider, a direction that JGroups never uses
 //! (docs/reference/wire-extensions.md). Updates are repeated while no data arrives, so they may be
 //! lost.
+//!
+//! The *requester* fetches the application state of another member, the *provider*. A *streamed*
+//! state is sent in chunks, each a STATE_PART message.
 
 use super::variant::ProtocolVariant;
 use crate::wire::header::StreamingKind;

@@ -3,6 +3,13 @@
 //! Each destination has one open frame, which is closed when the next message would make it exceed
 //! `max_size`, or at the end of the turn (one event-loop iteration). There is no timer: an idle
 //! member sends each message immediately, and under load, longer turns produce larger frames.
+//!
+//! A *frame* is the content of one packet: one or more messages for one destination. The *message
+//! list format* is the JGroups encoding of a bundle. `RunStart` holds the fields that the
+//! multicasts of a run share; its `wrapped` flag (`Order::Wrapped`) means that each payload is an
+//! encoded multicast that the sequencer has totally ordered. A message's `Priority` sets its
+//! treatment by congestion control: `Control` is sent immediately, `Retransmission` goes ahead of
+//! queued data, and `Data` is sent in order.
 
 use crate::Priority;
 use crate::types::message_run::Order;

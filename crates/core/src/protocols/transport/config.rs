@@ -3,6 +3,8 @@
 //! Socket settings are read by [`Node`](crate::node::Node) and by the driver (the code that owns
 //! the sockets and performs the I/O). The transport protocol itself uses only the size limits and
 //! whether IP multicast is enabled.
+//!
+//! A *frame* is the content of one packet: one or more messages for one destination.
 
 use crate::attributes;
 use crate::stack::net::TransportKind;

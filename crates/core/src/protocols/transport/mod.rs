@@ -15,6 +15,11 @@
 //!
 //! The transport never retransmits and never blocks. Messages that cannot be sent are dropped and
 //! counted, and the reliable protocols above retransmit them.
+//!
+//! A message's `Priority` sets its treatment by congestion control: `Control` is sent immediately,
+//! `Retransmission` goes ahead of queued data, and `Data` is sent in order. A *token* reports the
+//! outcome of a send to its originator when it is resolved. A *probe* is a small request that a
+//! peer must answer.
 
 mod bundler;
 mod config;

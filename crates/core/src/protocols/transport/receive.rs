@@ -5,6 +5,11 @@
 //! out-of-band (OOB) messages, which are exempt from ordering, are delivered before regular ones,
 //! and OOB messages with the DONT_BUNDLE flag are delivered individually. Traffic of other clusters
 //! does not affect protocol state.
+//!
+//! A *frame* is the content of one packet: one or more messages for one destination. A *batch*
+//! holds messages of one sender that go up the stack together. `paths` is the congestion control
+//! and path MTU state, present only over UDP. `foreign_traffic()` records packets of other clusters
+//! and versions for diagnostics.
 
 use super::Transport;
 use super::packet::Packet;

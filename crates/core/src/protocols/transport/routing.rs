@@ -1,5 +1,10 @@
 //! Routes outgoing messages: to loopback, to the group, to a member's physical address, or into the
 //! queue for unresolved addresses.
+//!
+//! A *frame* is the content of one packet: one or more messages for one destination. The *bundler*
+//! keeps one open frame per `Target` and closes it when it is full. `unresolved` queues unicasts
+//! until discovery has found the destination's socket address, and `foreign_traffic()` records such
+//! members for diagnostics. `paths` is the congestion control state, present only over UDP.
 
 use super::bundler::{ClosedFrame, Target};
 use super::packet::Packet;

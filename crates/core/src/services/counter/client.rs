@@ -1,4 +1,13 @@
 //! The client side of COUNTER, which tracks pending requests by id, each with a deadline.
+//!
+//! An *operation* is an application request that awaits its result. A `SendToken` is the handle
+//! through which a layer reports that result. A `CounterOwner` identifies a request by member and
+//! request id, and `CounterPayload::Ask` is the request message.
+//!
+//! `capabilities::replicates_counters` tells whether a member runs the rgroups extension of
+//! COUNTER, and so executes a repeated request only once. It retains `MAX_OUTCOMES` results per
+//! client for that, which limits the range of pending ids. The *primary* view is the only view of a
+//! partitioned group that may act, as decided by the optional PRIMARY protocol.
 
 use super::payload::message;
 use super::table::MAX_OUTCOMES;

@@ -14,6 +14,12 @@
 //! that it has all earlier updates. A JGroups coordinator may execute a duplicate request twice, so
 //! it is sent each change only once. If a former coordinator may have executed such a change, its
 //! outcome is [`CounterFailure::Unknown`].
+//!
+//! The *primary* view is the only view of a partitioned group that may act, as decided by the
+//! optional PRIMARY protocol. A member's *table* holds its copy of the counters. An *operation* is
+//! an application request that awaits its result. A received message's `receipt` records the flow
+//! control credit and acknowledgement owed to its sender. `mark_consumed` releases them. LOCK
+//! shares COUNTER's header, so its payloads are passed on.
 
 mod client;
 mod payload;

@@ -2,6 +2,10 @@
 //!
 //! Its payloads use COUNTER's header and start with the byte 3, which JGroups never sends. They are
 //! sent only to members with the COUNTER capability.
+//!
+//! A *capability* is a flag in a member's UUID that advertises an extension of the JGroups
+//! protocols. The coordinator owns the counters and replicates each `Change` (the effect of one
+//! request) to its *backups*. A `Table` holds the counters and the results of recent requests.
 
 use super::table::{Change, Table};
 use crate::wire::{Body, Decode, DecodeErrorKind, Decoded, Encode, Header, ProtId, Reader, Writer};

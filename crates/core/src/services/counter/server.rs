@@ -1,4 +1,16 @@
 //! The server side of COUNTER: the coordinator and its backups.
+//!
+//! The coordinator executes requests and replicates each change to the members chosen as *backups*.
+//! A new coordinator first *gathers* and merges the members' tables. A *table* holds the counters
+//! and the results of recent requests. A `Snapshot` is a table with the number of the view in which
+//! it last changed. It is `complete` if it derives from a coordinator that had the whole state.
+//!
+//! `capabilities::replicates_counters` tells whether a member runs the rgroups extension with
+//! acknowledged backups. JGroups members (`java`) are sent a *reconciliation* request instead,
+//! which they answer with their newer counters. A `CounterOwner` identifies a request by member and
+//! request id. The *primary* view is the only view of a partitioned group that may act, as decided
+//! by the optional PRIMARY protocol. `may_serve` holds if the stack has no PRIMARY, or if the given
+//! view is currently known to be primary.
 
 use super::CounterConfig;
 use super::client::not_found;

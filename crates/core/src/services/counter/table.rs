@@ -2,6 +2,11 @@
 //!
 //! The coordinator maintains this table and replicates it to its backups. A new coordinator merges
 //! the members' tables.
+//!
+//! Outcomes are retained so that a repeated request is answered without being executed again. A
+//! counter's *version* increases with each change. A *tombstone* is the entry of a deleted counter.
+//! `CounterOperation::Function` is JGroups' request to run a Java function on a counter, which is
+//! not executed here.
 
 use crate::Uuid;
 use crate::wire::{

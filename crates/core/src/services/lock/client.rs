@@ -1,5 +1,17 @@
 //! The lock client, which tracks the locks that this member holds and waits for, and reports
 //! losses. A claim describes one such lock to the server of a new view.
+//!
+//! The *server* is the first member of the view that runs LOCK. It rebuilds its table from the
+//! claims in each view, and is *ready* once all members have reported. An *operation* is an
+//! application request that awaits its result. A `SendToken` is the handle through which a layer
+//! reports that result. It is unrelated to the *fencing token*, a number that increases with each
+//! grant. `hold` is the id of the operation that acquired a lock.
+//!
+//! The *primary* view is the only view of a partitioned group that may act, as decided by the
+//! optional PRIMARY protocol. The *lease* is the time for which a member trusts that status without
+//! contact to enough other members. `may_serve` holds if the stack has no PRIMARY, or if the given
+//! view is currently known to be primary. Without PRIMARY, only the largest partition keeps its
+//! locks in a merge.
 
 use super::payload::{Claim, ClaimState, LockMessage, LockPayload};
 use super::status::Queries;

@@ -17,6 +17,13 @@
 //! A member loses its locks when another member may hold them. With PRIMARY, that is when it can no
 //! longer trust its view to be primary. Without PRIMARY, it is when partitions merge: only the
 //! largest partition keeps its locks.
+//!
+//! The *primary* view is the only view of a partitioned group that may act, as decided by the
+//! optional PRIMARY protocol. The *lease* is the time for which a member trusts that status without
+//! contact to enough other members. `capabilities::locks` reads the flag in a member's UUID that
+//! advertises LOCK. An *operation* is an application request that awaits its result. A received
+//! message's `receipt` records the flow control credit and acknowledgement owed to its sender.
+//! `mark_consumed` releases them.
 
 mod client;
 mod payload;

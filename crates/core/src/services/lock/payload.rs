@@ -2,6 +2,11 @@
 //!
 //! They use COUNTER's header and start with the byte 4, which JGroups never sends. They are sent
 //! only to members with the LOCK capability.
+//!
+//! A *capability* is a flag in a member's UUID that advertises an extension of the JGroups
+//! protocols. The *lock server* is the first member of the view that has this one. In each new view
+//! it rebuilds its table from the clients' *claims*, which describe the locks that they hold or
+//! wait for.
 
 use super::{LockHolder, LockName, LockStatus, MAX_NAME, RequestId};
 use crate::wire::{

@@ -1,4 +1,14 @@
 //! The lock server, which tracks the holders and the queue of each lock.
+//!
+//! The server is the first member of the view that runs LOCK (`capabilities::locks`). In each new
+//! view it rebuilds its table from the members' *claims*, which describe the locks that they hold
+//! or wait for, and then sends them `Ready`. A `Requester` is a member and its request id. `token`
+//! is a fencing token, which increases with each grant.
+//!
+//! The *primary* view is the only view of a partitioned group that may act, as decided by the
+//! optional PRIMARY protocol. `may_serve` holds if the stack has no PRIMARY, or if the given view
+//! is currently known to be primary. A `Mutant` is a deliberate bug that tests enable to check that
+//! it is detected.
 
 use super::payload::{Claim, ClaimState, LockMessage, LockPayload};
 use super::{LockHolder, LockName, LockStatus, MAX_LISTED_HOLDERS, Requester};

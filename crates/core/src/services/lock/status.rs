@@ -2,6 +2,9 @@
 //!
 //! A status is accurate as of the server's response and is not cached. A query is repeated until
 //! the server responds or the query times out.
+//!
+//! A *status* lists the holders of a lock and counts its waiters. Each query belongs to an
+//! application request (`op`), whose result is reported through its `SendToken`.
 
 use super::payload::LockMessage;
 use super::{GetStatus, LockFailure, LockName, LockStatus, RequestId};

@@ -1,4 +1,10 @@
 //! Tests of LOCK with several members on a zero-delay network with scripted message loss.
+//!
+//! The first member of the view is the *lock server*. An `OpId` identifies an application request,
+//! and `hold` is that of the request which acquired a lock. `token` is the fencing token of a
+//! grant. `TestStack` runs one member's layers in virtual time. `capabilities::tagged` builds the
+//! UUID of an rgroups member with the given capability flags. The *primary* view is the only view
+//! of a partitioned group that may act, as decided by the optional PRIMARY protocol.
 
 use super::payload::{Claim, ClaimState, LockMessage, LockPayload};
 use super::*;

@@ -1,4 +1,8 @@
 //! Map changes and their encoding as RPCs.
+//!
+//! A `Value` is a value in JGroups' encoding. `Value::Java` holds a Java serialization stream, and
+//! `java_map` reads and writes a serialized Java map. A replica holds the *unnamed* map, which
+//! JGroups members share, and any number of *named* maps, which are an rgroups extension.
 
 use crate::wire::{Method, MethodCall, Value, java_map};
 use alloc::vec;

@@ -8,6 +8,10 @@
 //! in sync, and again after the change if the view has changed meanwhile. The responses to the
 //! change alone would prove nothing in that case: a member that was cut off from the group also
 //! applies its own change, and sees all other members as having left.
+//!
+//! After a view change the members compare their replicas and all adopt one, the *surviving*
+//! replica. In a `SyncStatus`, `in_sync_view` is the current view if the local replica is known to
+//! be that one, and `generation` counts how often it was replaced by another member's.
 
 use super::{Change, SyncStatus, Unusable};
 use crate::Uuid;

@@ -1,9 +1,16 @@
 //! Selects the surviving replica in each view.
 //!
-//! Every member multicasts two announcements in total order. [`Announcement::Ready`] follows all messages
-//! that the member sent before the view. The last of these announcements is delivered at the same
-//! position at all members. At that position, each member computes the [`Summary`] of its replica and
-//! announces it. All members receive the same summaries and therefore make the same [`SurvivingReplica`].
+//! Every member multicasts two announcements in total order. [`Announcement::Ready`] follows all
+//! messages that the member sent before the view. The last of these announcements is delivered at
+//! the same position at all members. At that position, each member computes the [`Summary`] of its
+//! replica and announces it. All members receive the same summaries and therefore make the same
+//! [`SurvivingReplica`].
+//!
+//! A *replica* is one member's copy of the map. The *surviving* replica is the one that all members
+//! adopt, and its *holders* are the members that already have it. A replica is *in sync* in a view
+//! once it is known to be the surviving one. Replicas are of the same *lineage* if their
+//! `last_primary_view` is equal. The *primary* view is the only view of a partitioned group that
+//! may act, as decided by the optional PRIMARY protocol.
 
 use crate::wire::{Method, MethodCall, Value};
 use crate::{Uuid, View, ViewId};

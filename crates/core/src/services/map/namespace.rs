@@ -3,6 +3,9 @@
 //! The entries of a named map are stored under keys that contain its name. All maps of a channel
 //! therefore share one order, one state and one outcome of a merge, and a member also replicates
 //! the maps that its application has not opened.
+//!
+//! A *replica* is one member's copy of all replicated entries. Changes to it are applied in one
+//! order, and its *state* is the snapshot that a joining member fetches.
 
 use super::{Change, Unusable};
 use crate::wire::{Reader, Value};

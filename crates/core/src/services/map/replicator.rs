@@ -3,6 +3,17 @@
 //! Changes are always applied as they arrive. After a view change, their responses are held until
 //! this replica is known to be the surviving one. Until then they may be wrong, and a response
 //! tells the caller that the change is safe at this member.
+//!
+//! In each view the members compare their replicas. Each multicasts two *announcements* (RPCs to
+//! the method `COMPARE`): that it is ready, and then a `Summary` with a hash of its entries. From
+//! these, all choose the same *surviving* replica. Its *holders* already have it, and the other
+//! members *fetch* it by state transfer. The choice prefers the replica that was in sync in the
+//! latest primary view, and then one that is not *stale* (from an excluded member, or a partition
+//! that a merge discards).
+//!
+//! The *primary* view is the only view of a partitioned group that may act, as decided by the
+//! optional PRIMARY protocol. The *driver* is the code that passes events to the `Replicator` and
+//! performs its actions. `Requested` is an incoming RPC request.
 
 use super::comparison::{Announcement, Announcements, COMPARE, Summary, SurvivingReplica};
 use super::{Change, Difference, Lost, Replica, SnapshotError, Unusable, surviving_partition};

@@ -2,6 +2,11 @@
 //!
 //! The stacks consist of scripted layers that record every call in a shared log. The body of a
 //! message is a number that identifies it.
+//!
+//! A layer's `Interests` select the inputs for which it is called. A *send token* travels down with
+//! a message, and is *resolved* to notify its owner that the message was admitted (accepted for
+//! sending) or refused. A *turn* is one event-loop iteration: inputs, then timers, then all
+//! outputs.
 
 mod order;
 mod passing;

@@ -1,4 +1,9 @@
 //! Converts the failure of a state transfer into the public error.
+//!
+//! The requester tries one *provider* (a member that may send its state) after another. The stack's
+//! `StateFailure` holds the outcome of each attempt (`tried`) and the final cause (`end`).
+//! `NotTaken` means that the application stopped reading the chunks, and `Overflow` that too many
+//! multicasts arrived during the transfer.
 
 use crate::driver::shared::Shared;
 use crate::{Address, StateAttempt, StateError, View};

@@ -1,4 +1,8 @@
 //! Notifies lock guards that their lock is lost.
+//!
+//! A *guard* is the application's handle to a held lock. The LOCK layer reports a revoked lock with
+//! a `LockLost` notice (an unsolicited notification), which the member's event loop passes to each
+//! registered `Service`. `LockLoss::Taken` means that the lock was granted to another holder.
 
 use crate::driver::Service;
 use crate::driver::shared::Shared;

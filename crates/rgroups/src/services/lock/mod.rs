@@ -1,4 +1,8 @@
 //! Distributed locks and semaphores. One member, the lock server, grants all requests.
+//!
+//! A *fencing token* is a number that increases with every grant, so that a resource can reject a
+//! holder whose lock has been revoked. PRIMARY is the optional protocol that marks at most one view
+//! of a partitioned group as *primary*, that is, allowed to keep working.
 
 mod loss_notifier;
 

@@ -1,4 +1,8 @@
 //! Change notifications of a map.
+//!
+//! Every member holds a *replica*, which all maps of its channel share. A `Namespace` selects the
+//! keys of one map; its `load` returns the map's own key for a stored key, or `None` if that
+//! belongs to another map. An `ObjectValue` is a key or value in its encoded form.
 
 use super::Item;
 use crate::{Address, ObjectValue};

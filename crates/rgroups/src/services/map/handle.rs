@@ -1,4 +1,9 @@
 //! The map handle and its builder.
+//!
+//! Every member holds a *replica* (`MapReplica`) of the entries. Changes are sent to all members as
+//! RPCs, and a joining member fetches a snapshot, the *state*. A `Namespace` converts between this
+//! map's keys and the stored ones (`store`, `load`, and `scope` for a whole change). An
+//! `ObjectValue` is a key or value in its encoded form.
 
 use super::replica::MapReplica;
 use super::{Changes, Item, MapError};

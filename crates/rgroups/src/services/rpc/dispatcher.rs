@@ -1,4 +1,7 @@
 //! The RPC dispatcher and its builder.
+//!
+//! The *driver thread* runs the channel's event loop. Arguments are *typed* (encoded with serde),
+//! raw bytes, or *JGroups values* (`ObjectValue`, the encoding that Java members understand).
 
 use super::responses::{CallOptions, Responses, RpcError};
 use super::service::{Caller, Executor, Handler, Handlers, bytes_of, reply_of, value_of};

@@ -1,4 +1,9 @@
 //! Dispatches incoming requests to a channel's handlers.
+//!
+//! The *driver* is the member's event loop. The RPC layer of the stack announces each request with
+//! a `Requested` notice (an unsolicited notification), and is answered with a `Respond` command;
+//! `detached` submits it without waiting for a result. Arguments are either bytes, which also carry
+//! typed (serde) arguments, or *JGroups values*, the encoding that Java members understand.
 
 use super::dispatcher::{Dispatcher, Inner};
 use super::ordering::CallerQueues;

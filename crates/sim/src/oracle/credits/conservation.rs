@@ -24,6 +24,17 @@
 //!
 //! Neither error accumulates. An excess disappears as soon as the sender's balance reaches the
 //! maximum, and the first credit request repairs a deficit (decision 008).
+//!
+//! An *account* is the flow control credit that a member keeps for one peer in one *pool*
+//! (multicast or unicast). Its `balance` is the credit left for sending. `unconsumed` is the
+//! received bytes that the application has not read, and `ungranted` is those read but not yet
+//! granted back. `charged` is the total cost of the messages sent. The *meter* lists the messages
+//! that senders *admitted* (passed through flow control) and receivers *counted*; `unwrapped` omits
+//! those of RPCs, state transfers and total order.
+//!
+//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
+//! a member's process. `tally::violates(id, holds, exemption)` counts one check of invariant `id`,
+//! and returns true if `holds` is false and no `Exemption` (documented exception) applies.
 
 use super::super::{Exemption, Violation, tally};
 use super::grants::{Grant, Grants};

@@ -7,6 +7,13 @@
 //! All events of one event-loop iteration have the same time. Traffic in the event-loop iteration
 //! in which an account is opened may therefore precede or follow the opening, and the checks allow
 //! for both.
+//!
+//! An *account* is the flow control credit that a member keeps for one peer in one *pool*
+//! (multicast or unicast). A join or a merge *opens* it with full credit.
+//!
+//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
+//! a member's process. `tally::violates(id, holds, exemption)` counts one check of invariant `id`,
+//! and returns true if `holds` is false and no `Exemption` (documented exception) applies.
 
 use super::super::{Violation, tally};
 use crate::connections::Incarnation;

@@ -1,5 +1,10 @@
 //! Adds operations on data that the members share to the schedule of a randomized simulation run:
 //! counter operations, changes to the replicated map, state transfers and lock acquisitions.
+//!
+//! `ScheduleBuilder` collects the run's timed events (`Action`s), chosen with a seeded random
+//! number generator; its `at` method adds one. Faults are scheduled between the simulated times
+//! `FAULTS_FROM` and `FAULTS_UNTIL`. `COUNTERS` and `LOCKS` are the names in use, and `KEYS` is the
+//! number of map keys.
 
 use super::{Action, COUNTERS, FAULTS_FROM, FAULTS_UNTIL, KEYS, LOCKS, ScheduleBuilder};
 use crate::cluster::StatePolicy;

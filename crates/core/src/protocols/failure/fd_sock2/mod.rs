@@ -16,9 +16,14 @@
 //! suspicion outlives its first accuser (decision 056).
 //!
 //! During verification, the suspect's ports are probed again. If it listens on none of them,
-//! verification ends without waiting for its timeout. A firewall can refuse connections on behalf of
-//! a live member, so this applies only if the port has accepted a connection before, from this
+//! verification ends without waiting for its timeout. A firewall can refuse connections on behalf
+//! of a live member, so this applies only if the port has accepted a connection before, from this
 //! member or from the accuser (decision 076).
+//!
+//! A member's *monitor ports* are the TCP ports on which it may listen for that connection. They
+//! start at `offset` above its transport's port. The *ring* is the view, with the last member
+//! followed by the first. To *accuse* a member is to multicast a suspicion of it. *Verification* is
+//! VERIFY_SUSPECT2's check of a suspect before it is excluded.
 
 mod search;
 #[cfg(test)]

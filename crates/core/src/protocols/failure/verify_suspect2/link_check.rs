@@ -1,10 +1,14 @@
-//! Resolves the failure of the link between two members that both reach the coordinator
-//! (decision 076).
+//! Resolves the failure of the link between two members that both reach the coordinator (decision
+//! 076).
 //!
 //! The coordinator sees nothing wrong in that case, but neither member can get credit or
 //! acknowledgements from the other, which in time blocks the whole group. A member that receives
 //! nothing from a peer therefore asks other members to probe it. If the peer keeps responding to
 //! them, the member has one of the two removed from the view.
+//!
+//! A *probe* is a message that a live member must answer. The *older* of two members is the one
+//! that comes first in the view. *Running time* is a clock that excludes pauses of this process.
+//! `is_rgroups` distinguishes members that run this library from JGroups (Java) members.
 
 use super::indirect_probe::Payload;
 use super::{VerifySuspect2, probe};

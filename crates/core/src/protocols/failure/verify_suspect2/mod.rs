@@ -11,6 +11,12 @@
 //! the network path may have failed. If it responds to them, its timeout is extended, but only a
 //! limited number of times: a member that the coordinator cannot reach blocks the whole group
 //! (decision 032). Timeouts are measured in running time, which excludes pauses of this process.
+//!
+//! A *monitor port* is the TCP port on which a member's FD_SOCK2 accepts the connection that
+//! watches it. A *refusal* means that all such ports of the suspect refused a connection. A *link
+//! check* is run by a member that cannot reach a peer but is not the one to exclude it.
+//! `is_rgroups` distinguishes members that run this library from JGroups (Java) members. A `Mutant`
+//! is a deliberate bug that tests enable to check that it is detected.
 
 mod indirect_probe;
 mod link_check;

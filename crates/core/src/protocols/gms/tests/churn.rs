@@ -1,4 +1,9 @@
 //! Random partitions, crashes and message loss, after which all members must converge on one view.
+//!
+//! `Cluster::formed(n)` starts members 1 to `n` in one view, with 1 as coordinator. `c.at(m)` is
+//! the stack of member `m`, and `id(m)` its UUID. `c.suspect(m, list)` reports suspects to `m`.
+//! `c.settle()` delivers messages until none are in flight, and the `_losing` variants drop those
+//! that a predicate selects.
 
 use super::*;
 use crate::Rng;

@@ -1,4 +1,10 @@
 //! Tests of leaving a group.
+//!
+//! `Cluster::formed(n)` starts members 1 to `n` in one view, with 1 as coordinator. `c.at(m)` is
+//! the stack of member `m`, and `id(m)` its UUID. `c.suspect(m, list)` reports suspects to `m`.
+//! `c.settle()` delivers messages until none are in flight, and the `_losing` variants drop those
+//! that a predicate selects. `arrive(n, msg)` injects a message from member `n`. `c.left(m)` is
+//! `None` until `m` has left, and then tells whether its leave was confirmed.
 
 use super::*;
 use crate::MembershipEvent;

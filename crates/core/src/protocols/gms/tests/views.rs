@@ -1,4 +1,13 @@
 //! Tests of announcing, accepting, acknowledging and recovering views.
+//!
+//! `Cluster::formed(n)` starts members 1 to `n` in one view, with 1 as coordinator. `c.at(m)` is
+//! the stack of member `m`, and `id(m)` its UUID. `c.suspect(m, list)` reports suspects to `m`.
+//! `c.settle()` delivers messages until none are in flight, and the `_losing` variants drop those
+//! that a predicate selects. `arrive(n, msg)` injects a message from member `n`. `view(n, members)`
+//! builds view number `n`.
+//!
+//! A *delta* announces a view as the difference to a *base* view. `id(m)` counts as a JGroups
+//! member, and `capabilities::tagged` builds the UUID of an rgroups member.
 
 use super::*;
 use crate::MembershipEvent;

@@ -5,6 +5,12 @@
 //! three times in all. After that, each member is polled by unicast until it confirms that it has
 //! the message, so that no outage outlasts the announcements and a healthy group becomes quiet.
 //! JGroups members cannot be polled; for them the multicasts continue until the message is stable.
+//!
+//! A *window* stores one sender's messages by sequence number. They are purged up to `low` and
+//! delivered up to `delivered`; `received` is the highest one received or, in a send window, sent.
+//! A message is *stable* once the STABLE protocol has found that all members delivered it. `acks`
+//! is `Some` only with NAKACK4. `own_limit` is the maximum of this member's unstable bytes with
+//! NAKACK2. An *rgroups member* (`is_rgroups`) runs this library rather than JGroups.
 
 use super::super::window::{MIN_MESSAGE_COST, Window};
 use super::ReliableMulticast;

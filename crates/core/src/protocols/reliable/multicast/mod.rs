@@ -12,6 +12,13 @@
 //! arrive before the join is complete are queued, up to a limit.
 //!
 //! A *run* is a sequence of consecutive multicasts that is processed as a unit.
+//!
+//! A *window* stores one sender's multicasts by sequence number. A *synchronous* message is one
+//! whose sender waits, in the RSVP layer, until the receivers acknowledge it. A *round* is one
+//! `xmit_interval`. *Tail repair* (`repair`) is the surviving members' agreement on the last
+//! multicasts of members that a view excludes. If view synchrony is enabled, `repair` also *holds
+//! back* multicasts until the members have agreed on which ones to deliver before the new view. A
+//! *receipt* reports that the application has consumed a message.
 
 mod acks;
 mod announce;

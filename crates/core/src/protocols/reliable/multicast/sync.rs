@@ -1,5 +1,9 @@
 //! Support for synchronous multicasts, which are retransmitted to the members that have not
 //! acknowledged them.
+//!
+//! A *synchronous* message is one whose sender waits, in the RSVP layer, until the receivers
+//! acknowledge it. `id` is its RSVP id, and `syncs` maps that id to the sequence numbers of its
+//! first and last fragments. `budget` limits the retransmissions per event-loop iteration.
 
 use super::ReliableMulticast;
 use crate::wire::header::NakAckHeader;

@@ -11,6 +11,11 @@
 //!
 //! UNICAST3 acknowledges messages on arrival and never blocks the sender. UNICAST4 acknowledges
 //! them on consumption and blocks the sender when its window is full ([`capacity`]).
+//!
+//! A *window* stores a connection's messages by sequence number. A *probe* requests an
+//! acknowledgement without retransmitting a message. A *receipt* reports that the application has
+//! consumed a message. `budget` limits the retransmissions per event-loop iteration, and `arena`
+//! holds copies of small payloads, so that they do not keep packet buffers alive.
 
 mod capacity;
 mod config;

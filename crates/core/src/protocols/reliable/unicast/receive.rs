@@ -1,5 +1,13 @@
 //! The receiving half of a connection: delivers messages in order, requests missing ones, and
 //! acknowledges at a threshold or in the next round (every `xmit_interval`).
+//!
+//! A *window* buffers a connection's messages by sequence number. `note_highest` marks the unseen
+//! messages up to a sequence number as missing, and `schedule.watch` arms the timers that request
+//! them. A *synchronous* message is one whose sender waits, in the RSVP layer, until the receivers
+//! acknowledge it. A *probe* carries the sender's highest sequence number and requests an
+//! acknowledgement. `settings.capacity` is `Some` only with UNICAST4, which acknowledges a message
+//! once the application has consumed it. `calls_pending` means that the local application is
+//! waiting for one of its own requests, such as a blocked send, and may consume nothing meanwhile.
 
 use super::super::ack_tracker::AckTracker;
 use super::super::syncs::{SyncArrivalTracker, SyncHeaders};

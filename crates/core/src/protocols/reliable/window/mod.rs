@@ -7,7 +7,14 @@
 //! start anywhere (see JGroups' `Table` and JGRP-1950).
 //!
 //! A message is refused if it is more than [`MAX_AHEAD`] ahead, or if it is out of order and
-//! [`Limits::max_buffered_bytes`] bytes are already buffered. It is recovered later by retransmission.
+//! [`Limits::max_buffered_bytes`] bytes are already buffered. It is recovered later by
+//! retransmission.
+//!
+//! A message is *stable* once the STABLE protocol has found that all members delivered it. A *run*
+//! is a sequence of consecutive multicasts that is processed as a unit. A run is *wrapped*
+//! (`Order::Wrapped`) if its sender is the sequencer, and each payload is an encoded multicast that
+//! it has totally ordered. The `PayloadArena` copies small payloads, so that stored messages do not
+//! keep packet buffers alive.
 
 use super::gaps::Gaps;
 use super::multicast::repair::{DeliverySet, Ranges, WindowSummary};

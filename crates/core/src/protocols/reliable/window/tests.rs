@@ -1,4 +1,10 @@
 //! Model-based and memory tests for the window, including sequence numbers that wrap.
+//!
+//! A *window* buffers one sender's messages by sequence number. They are purged up to `low` and
+//! delivered up to `delivered`, and `received` is the highest one received or sent. `accept` offers
+//! a message, and `release` returns the next buffered one that is in order. `note_highest` handles
+//! an *announcement* of the sender's highest sequence number; `known` is the highest one received
+//! or announced.
 
 use super::*;
 use crate::Rng;

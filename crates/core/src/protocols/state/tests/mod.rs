@@ -2,6 +2,12 @@
 //! verifies that each snapshot's digest lists exactly the messages that it includes.
 //!
 //! `rgroups_uuid(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
+//!
+//! The *requester* fetches the application state of another member, the *provider*. The *snapshot
+//! boundary* lists, per sender, the multicast seqnos that the state includes. `FetchState` is the
+//! application's command to fetch a state, and `AnswerState` its response when asked to provide
+//! one. A `TestStack` is one member's stack with a simulated clock: `arrive` feeds it a message,
+//! and `sent` takes the messages that it has sent.
 
 mod stream;
 

@@ -1,4 +1,9 @@
 //! A test group that runs COUNTER on a zero-delay network with scripted message loss.
+//!
+//! `TestStack` runs one member's layers in virtual time. `exchange` delivers the messages between
+//! such stacks, and `pass_time` also advances their clocks. An `OpId` identifies a counter
+//! operation. The *primary* view is the only view of a partitioned group that may act, as decided
+//! by the optional PRIMARY protocol. `claim` injects that decision.
 
 use super::*;
 use crate::{MembershipEvent, OpId, ServiceRequest};

@@ -23,10 +23,19 @@
 //! Every wait is bounded. After [`PEER_TIMEOUT`], the next survivor replaces an unresponsive
 //! decider, and a decider proceeds without an unresponsive survivor. After three times that long, a
 //! member installs the view with the messages it has. Such decisions are marked as not
-//! [`DeliverySet::certain`], and a member that applies one counts it and emits [`Trace::FlushIncomplete`].
+//! [`DeliverySet::certain`], and a member that applies one counts it and emits
+//! [`Trace::FlushIncomplete`].
 //!
 //! [`decision`] contains the rule, [`payload`] the wire format, and [`decider`] and [`survivor`]
 //! the two roles.
+//!
+//! A member's *tail* is its last multicasts. *Survivors* are the members of both the current and
+//! the pending view (accepted by GMS, not yet installed). A *window* buffers one sender's
+//! multicasts. The window of an excluded member is *frozen*: it is set aside and accepts only
+//! retransmissions from survivors. A view change is *synchronous* if view synchrony is enabled: the
+//! survivors then also agree on each other's messages, and hold back multicasts until the view is
+//! installed. `capabilities::repairs_tails` is true for members that retain delivered messages and
+//! so can supply them.
 
 mod boundaries;
 mod decider;

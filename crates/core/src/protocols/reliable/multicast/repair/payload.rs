@@ -2,6 +2,12 @@
 //!
 //! These payloads are an rgroups extension, exchanged only between members that advertise the
 //! capability. They use the STABLE header, under which JGroups never sends a byte payload.
+//!
+//! Each *survivor* (a member that remains in the next view) sends a `Report` on its *windows*, the
+//! buffers of each departed member's multicasts. One survivor, the *decider*, replies with a
+//! `Commit` that lists the messages to deliver. A view is *pending* until this exchange ends. It is
+//! *synchronous* if the survivors also agree on each other's messages. A *capability* is a feature
+//! flag encoded in a member's UUID.
 
 use super::ranges::{Ranges, is_after};
 use crate::protocols::reliable::window::MAX_AHEAD;

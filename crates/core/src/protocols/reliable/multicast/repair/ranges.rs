@@ -1,4 +1,7 @@
 //! Sets of sequence numbers as ranges, in ascending order.
+//!
+//! They are used in the *reports* in which members list the multicasts of a departed member that
+//! they lack or have delivered.
 
 use crate::wire::{DecodeErrorKind, Decoded, Reader, Writer};
 use alloc::vec::Vec;

@@ -6,7 +6,8 @@
 //! with three differences:
 //!
 //! - Once a member accepts the view, it neither assigns sequence numbers to its own multicasts nor
-//!   delivers those of others. Both wait behind a [`MulticastGate`], which opens when the view is installed.
+//!   delivers those of others. Both wait behind a [`MulticastGate`], which opens when the view is
+//!   installed.
 //! - A report contains the last sequence number that the member used. Only the first survivor (the
 //!   decider) decides, and only when all have reported. A report also lists the member's fellow
 //!   survivors, so that a decider that skipped a view learns of the members that joined with it.
@@ -17,6 +18,14 @@
 //! without it replaces the pending one. If that fails, a member eventually proceeds alone and
 //! reports that there was no agreement. A merged view is never replaced. There, the members that
 //! have reported agree among themselves and report that the agreement is incomplete.
+//!
+//! *Survivors* are the members of both the current and the pending view (accepted by GMS, not yet
+//! installed). In tail repair, each sends the decider a *report* on the messages that it holds, and
+//! the decider replies with the decision (`Commit`). `Repair::active` is the repair in progress. A
+//! *window* buffers one sender's multicasts; those of excluded members are set aside as *frozen*. A
+//! *rank* is a zero-based position in the view or among the survivors. The *sequencer* is the
+//! member that totally orders multicasts on behalf of their *authors*; a *void* multicast is one
+//! whose order no longer counts.
 
 use super::super::ReliableMulticast;
 use super::payload::{Commit, DeliverySet, Report, SenderState};

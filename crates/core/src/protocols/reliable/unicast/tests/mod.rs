@@ -1,4 +1,9 @@
 //! Tests of reliable unicast between minimal stacks.
+//!
+//! A `TestStack` is one member: `arrive(from, m)` passes it a message, `sent()` drains its outgoing
+//! messages, and `run` advances its time. `exchange` and `pass_time` carry messages between
+//! members, and drop those for which the closure `(from, to, message)` returns true. `id(n)` is the
+//! UUID of member `n`.
 
 use super::*;
 use crate::testing::test_stack::{TestStack, exchange, id, pass_time, view};
