@@ -110,6 +110,8 @@ pub struct Network {
     busy_until: BTreeMap<(Option<Host>, Host), Time>,
     /// Size in bytes of the largest datagram sent.
     largest: usize,
+    /// The number of IP packets that a full queue or the path MTU has dropped.
+    path_drops: u64,
     /// The message counts by kind, if counting has been started.
     message_counter: Option<MessageCounter>,
 }
@@ -126,6 +128,7 @@ impl Network {
             rules: Vec::new(),
             busy_until: BTreeMap::new(),
             largest: 0,
+            path_drops: 0,
             message_counter: None,
         }
     }
@@ -208,6 +211,12 @@ impl Network {
         self.largest
     }
 
+    /// Returns the number of IP packets that a full queue or the path MTU has dropped.
+    #[must_use]
+    pub fn path_drops(&self) -> u64 {
+        self.path_drops
+    }
+
     /// Applies the rules to a packet. Returns `None` if the whole packet is dropped.
     pub fn filter(&mut self, from: Host, to: Host, packet: Bytes) -> Option<Filtered> {
         if let Some(message_counter) = self.message_counter.as_mut().filter(|_| from != to) {
@@ -244,7 +253,10 @@ impl Network {
         }
         let (mut start, mut complete) = (now, true);
         for size in link.ip_packets(length) {
-            if size > link.path_mtu || rng.chance(link.loss) || self.is_full(from, to, size, now) {
+            if size > link.path_mtu || self.is_full(from, to, size, now) {
+                self.path_drops += 1;
+                complete = false;
+            } else if rng.chance(link.loss) {
                 complete = false;
             } else {
                 start = self.transmission_end(from, to, size + ETHERNET_HEADER, now);

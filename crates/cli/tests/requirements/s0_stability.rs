@@ -129,8 +129,8 @@ fn max_bytes_triggers_one_report_and_resets_the_count() {
 fn sends_without_loopback_count_towards_max_bytes() {
     let mut c = group(plan_with_stable_max_bytes(400_000), &NAMES);
     let before = gauge(&c, "B", "stable_sent");
-    let own = Outgoing { loopback: false, ..Outgoing::new(None, 100_000) };
-    for _ in 0..5 {
+    let own = Outgoing { loopback: false, ..Outgoing::new(None, 100_001) };
+    for _ in 0..4 {
         c.send("B", &own).expect("the member is running");
     }
     c.run_for(SECOND);

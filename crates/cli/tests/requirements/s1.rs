@@ -174,19 +174,19 @@ fn suspicion_alone_does_not_end_the_wait() {
     let mut c = group(3, 25);
     set_consumer_stopped(&mut c, "C", true);
     let m = send(&mut c, "A", &sync_multicast(no_timeout(SyncLevel::OnDeliver)));
-    let pattern =
-        Pattern { from: c.host("C"), protocol: Some("FD_ALL3".into()), ..Pattern::default() };
-    c.add_rule(Rule::new(pattern, Action::Drop, None));
-    let others = Pattern { from: c.host("C"), to: c.host("A"), ..Pattern::default() };
-    c.add_rule(Rule::new(
-        Pattern { protocol: Some("MERGE3".into()), ..others },
-        Action::Drop,
-        None,
-    ));
+    let drop_from_c = |c: &mut Cluster, protocol: &str| {
+        let pattern =
+            Pattern { from: c.host("C"), protocol: Some(protocol.into()), ..Pattern::default() };
+        c.add_rule(Rule::new(pattern, Action::Drop, None));
+    };
+    ["FD_ALL3", "MERGE3", "VERIFY_SUSPECT2"].into_iter().for_each(|p| drop_from_c(&mut c, p));
     let suspected_at = |c: &Cluster| {
         first_event_time(c, |w| matches!(w, EventKind::Trace(Trace::UnverifiedSuspicion { .. })))
     };
     assert!(c.run_until(SECOND * 120, |c| suspected_at(c).is_some()), "C is suspected");
+    // C responds to probes again, but its heartbeats are still lost.
+    c.clear_rules();
+    ["FD_ALL3", "MERGE3"].into_iter().for_each(|p| drop_from_c(&mut c, p));
     c.run_for(SECOND * 20);
     assert_eq!(c.view("A").expect("a view").members.len(), 3, "C is cleared");
     assert!(completion(&c, m).is_none());

@@ -50,7 +50,10 @@ fn built_in_files_match_the_presets() {
         assert_eq!(protocols(&loaded), protocols(&preset));
         for expected in preset.explain() {
             let (protocol, attribute) = (expected.protocol.as_str(), expected.attribute.as_str());
-            if attribute != "bind_addr" {
+            // The files keep the failure detection timers of JGroups.
+            if protocol == "FD_ALL3" {
+                assert_eq!(value(&loaded, protocol, "timeout"), "40000ms");
+            } else if attribute != "bind_addr" {
                 let is = value(&loaded, protocol, attribute);
                 assert_eq!(is, expected.value, "{name} {protocol}.{attribute}");
             }
@@ -169,7 +172,7 @@ fn command_line_overrides_apply_and_errors_are_located() {
 
 #[test]
 fn overrides_are_validated_against_the_preset() {
-    let wrong = loader().set("FD_ALL3", "timeout", "1s").apply(Config::udp());
+    let wrong = loader().set("FD_ALL3", "timeout", "500ms").apply(Config::udp());
     let Err(ConfigError::File(report)) = wrong else { panic!("{wrong:?}") };
     let place = report.findings()[0].location().expect("has a location");
     assert_eq!((place.file.as_str(), place.column), ("-D", 17), "{report}");

@@ -148,7 +148,7 @@ fn unsendable_argument_or_result_fails_only_its_rpc() {
     };
     for (argument, why) in [
         ("é".repeat(40_000), "80000 bytes"),
-        ("é".repeat(20_000), "failed to encode the result: string of 40000 bytes"),
+        ("é".repeat(20_000), "failed to encode the result: string of 80000 bytes"),
         ("e".repeat(40_000), "the result is over the limit"),
         ("e".repeat(80_000), "exceeds the limit"),
     ] {

@@ -192,13 +192,8 @@ impl Cluster {
         let Some(map) = self.map_of(incarnation) else { return };
         let (op, invocation) = (map.next_rpc_op(), Invocation::Values(pending.commit.call()));
         map.changes.insert(op, pending);
-        let call = Call {
-            to: None,
-            invocation: invocation,
-            wait: Wait::All,
-            flags: Flags::empty(),
-            filter: None,
-        };
+        let call =
+            Call { to: None, invocation, wait: Wait::All, flags: Flags::empty(), filter: None };
         self.submit(incarnation, call.command(op, Some(timeout)));
     }
 

@@ -240,6 +240,8 @@ pub struct Cluster {
     turn_count: u64,
     /// The bytes of all datagrams sent. A multicast counts once.
     wire_bytes: u64,
+    /// The number of messages that a full queue or the path MTU has dropped.
+    dropped_by_path: u64,
     /// Padding added to every state, in bytes.
     padding: usize,
     /// Number of state transfers started.
@@ -287,6 +289,7 @@ impl Cluster {
             halted: false,
             turn_count: 0,
             wire_bytes: 0,
+            dropped_by_path: 0,
             padding: 0,
             fetches: 0,
             flushes: 0,
@@ -329,6 +332,12 @@ impl Cluster {
     #[must_use]
     pub fn turns(&self) -> u64 {
         self.turn_count
+    }
+
+    /// Returns the number of messages that a full queue or the path MTU has dropped.
+    #[must_use]
+    pub fn dropped_by_path(&self) -> u64 {
+        self.dropped_by_path
     }
 
     /// Returns the bytes of all datagrams sent so far. A multicast counts once.

@@ -379,7 +379,12 @@ impl Cluster {
         };
         let Some(filtered) = filtered else { return };
         let length = filtered.packet.len();
+        let drops = self.network.path_drops();
         let arrivals = self.network.arrivals(from, to, length, self.now, &mut self.rng);
+        if self.network.path_drops() > drops {
+            let frame = rgroups_core::wire::Frame::decode(filtered.packet.clone());
+            self.dropped_by_path += frame.map_or(0, |f| f.messages().len() as u64);
+        }
         let in_flight = self.count_departure(from, to, &filtered.packet, &arrivals);
         for at in arrivals {
             let in_flight = in_flight.clone();

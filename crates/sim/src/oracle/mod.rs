@@ -94,8 +94,12 @@ pub struct Conditions {
     pub stable_max_bytes: u64,
     /// The size of the largest message sent, in bytes, including its headers.
     pub largest_message: u64,
-    /// `FRAG2.frag_size`.
+    /// The largest payload that is never fragmented: `FRAG2.frag_size`, or less with `path_fragments`.
     pub frag_size: u64,
+    /// Whether the fragment size follows the path MTU, and so varies during the run.
+    pub path_fragments: bool,
+    /// The number of messages that full queues or a small path MTU have dropped.
+    pub dropped_by_path: u64,
     /// The maximum number of nodes that run at the same time.
     pub members: u64,
     /// Whether the run is free of loss, delays and paused processes, so that no live member may be
@@ -237,6 +241,8 @@ pub(crate) mod fixtures {
             lossless_and_timely: true,
             loss: 0.0,
             duplication: false,
+            path_fragments: false,
+            dropped_by_path: 0,
             flow_control: true,
             ordered: false,
             states: false,

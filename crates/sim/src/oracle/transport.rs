@@ -22,7 +22,7 @@ pub fn check(h: &History) -> Vec<Violation> {
 /// The most datagram bytes that may be sent per payload byte delivered.
 const MAX_AMPLIFICATION: f64 = 1.25;
 
-/// Checks that `wire_bytes` of datagrams are justified by the delivered messages (M5). A multicast
+/// Checks that `wire_bytes` of datagrams are justified by the delivered messages (M6). A multicast
 /// counts once on both sides. The bound applies to bulk transfers of messages of about 1 kB or more,
 /// with at most 1 % random loss.
 #[must_use]
@@ -34,9 +34,9 @@ pub fn check_amplification(h: &History, wire_bytes: u64) -> Option<Violation> {
     });
     let delivered: std::collections::BTreeSet<usize> = delivered.collect();
     let payload: u64 = delivered.into_iter().map(|index| h.messages[index].size as u64).sum();
-    tally::checked("M5", 1);
+    tally::checked("M6", 1);
     (wire_bytes as f64 > MAX_AMPLIFICATION * payload as f64).then(|| {
-        Violation::new("M5", format!("{wire_bytes} bytes were sent to deliver {payload} bytes"))
+        Violation::new("M6", format!("{wire_bytes} bytes were sent to deliver {payload} bytes"))
     })
 }
 
@@ -82,14 +82,14 @@ mod tests {
     }
 
     #[test]
-    fn excess_traffic_violates_m5() {
+    fn excess_traffic_violates_m6() {
         let mut c =
             crate::Cluster::new(crate::Settings::new(1, rgroups_core::plan::StackPlan::udp()));
         c.form(&["A", "B", "C"]);
         c.send("A", &crate::Outgoing::new(None, 10_000));
         c.run_for(rgroups_core::Duration::from_secs(1));
         assert_eq!(check_amplification(c.history(), 12_000), None);
-        assert_eq!(check_amplification(c.history(), 13_000).map(|v| v.invariant), Some("M5"));
+        assert_eq!(check_amplification(c.history(), 13_000).map(|v| v.invariant), Some("M6"));
     }
 
     #[test]

@@ -218,7 +218,8 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
     }
     tally::checked("C14", transmissions);
     // With few messages the allowed share is below one, so always allow one retransmission.
-    let limit = ((3.0 * loss + 0.001) * transmissions as f64).max(1.0);
+    let limit =
+        ((3.0 * loss + 0.001) * transmissions as f64 + 3.0 * c.dropped_by_path as f64).max(1.0);
     (retransmitted as f64 > limit).then(|| {
         let text = format!(
             "{retransmitted} retransmissions for {transmissions} transmissions, limit {limit:.1}"

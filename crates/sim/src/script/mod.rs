@@ -245,6 +245,8 @@ impl ScenarioRunner {
             lossless_and_timely: false,
             loss: self.link.loss,
             duplication: self.link.duplication > 0.0,
+            path_fragments: self.link.datagram_size().is_some(),
+            dropped_by_path: 0,
             flow_control: true,
             ordered: false,
             states: false,

@@ -124,7 +124,7 @@ pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<S
     crate::panics::silence();
     let cluster = execute(c, keep_lines);
     let (violations, tally) = tally::collect(|| {
-        let mut violations = oracle::check_all(cluster.history(), &conditions(c));
+        let mut violations = oracle::check_all(cluster.history(), &conditions(c, &cluster));
         if c.stack_params.uniform {
             violations.extend(oracle::uniform::check(cluster.history()));
         }
@@ -156,12 +156,22 @@ fn final_round_message_size(c: &Configuration) -> usize {
 }
 
 /// Returns the parameters of the run that the oracles need to know.
-fn conditions(c: &Configuration) -> Conditions {
+fn conditions(c: &Configuration, cluster: &Cluster) -> Conditions {
+    /// A payload that fits the base datagram size with the headers of any swarm stack, in bytes.
+    const ALWAYS_FITS: u64 = 800;
+    let path_fragments =
+        c.link.datagram_size().is_some() && c.stack_params.transport == super::Transport::Udp;
     Conditions {
         max_credits: c.stack_params.max_credits,
         stable_max_bytes: c.stack_params.stable_max_bytes,
         largest_message: c.largest.max(final_round_message_size(c)) as u64 + 200,
-        frag_size: c.stack_params.frag_size,
+        frag_size: c.stack_params.frag_size.min(if path_fragments {
+            ALWAYS_FITS
+        } else {
+            u64::MAX
+        }),
+        path_fragments,
+        dropped_by_path: cluster.dropped_by_path(),
         members: c.run_spec.members as u64,
         lossless_and_timely: matches!(c.run_spec.profile, Profile::Lan | Profile::Foreign),
         loss: c.link.loss,

@@ -32,7 +32,10 @@ fn transfer(
     receiver: &str,
 ) -> Vec<Duration> {
     let (began, count) = (c.now(), bytes / message.size);
-    let ids: Vec<_> = senders.iter().map(|s| c.history().id(c.incarnation(s).unwrap())).collect();
+    let ids: Vec<_> = senders
+        .iter()
+        .map(|s| c.history().id(c.incarnation(s).expect("the sender is running")))
+        .collect();
     let (mut sent, mut received) = (vec![0; senders.len()], vec![0; senders.len()]);
     let mut took = vec![Duration::ZERO; senders.len()];
     let mut seen = c.history().entries.len();
@@ -63,15 +66,15 @@ fn transfer(
 
 /// Returns the fraction of `link` that a payload of `bytes` in `time` amounts to.
 fn utilization(link: Link, bytes: usize, time: Duration) -> f64 {
-    bytes as f64 / time.as_secs_f64() / link.bandwidth.unwrap() as f64
+    bytes as f64 / time.as_secs_f64() / link.bandwidth.expect("the link has a rate") as f64
 }
 
 fn gauge(c: &Cluster, name: &str, wanted: &str) -> u64 {
     let mut found = None;
     c.node(name)
-        .unwrap()
+        .expect("the member is running")
         .inspect(&mut |_, key, value| found = found.or((key == wanted).then_some(value)));
-    found.unwrap()
+    found.expect("the gauge exists")
 }
 
 /// Asserts that one sender uses at least 70 % of `link`, without excess traffic.

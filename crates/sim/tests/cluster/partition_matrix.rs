@@ -104,6 +104,8 @@ fn conditions() -> Conditions {
         lossless_and_timely: false,
         loss: 0.0,
         duplication: false,
+        path_fragments: false,
+        dropped_by_path: 0,
         flow_control: true,
         ordered: false,
         states: false,

@@ -129,8 +129,9 @@ fn non_consuming_coordinator_is_excluded_by_its_successor() {
     let mut c = with_policy("exclude", 20);
     c.consumption("A", Consumption::Stopped);
     let sent = multicast(&mut c, "C", 21, 50_000);
-    c.run_for(22 * SECOND);
-    assert!(is_sent(&c, sent[20]));
+    assert!(c.run_until(22 * SECOND, |c| is_sent(c, sent[20])));
+    // Long enough for the view to arrive, but not for a merge to bring A back.
+    c.run_for(SECOND / 10);
     let b = id(&c, "B");
     for n in ["B", "C", "D"] {
         let view = c.view(n).expect("the member has a view");

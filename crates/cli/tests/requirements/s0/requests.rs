@@ -99,7 +99,8 @@ fn credit_below_the_next_message_triggers_a_request() {
 
 /// C responds to the first request. D is paused for 12 s.
 fn credit_requests_repeat_only_to_silent_members() {
-    let mut c = group(udp(), &["A", "B", "C", "D"]);
+    // D is paused for less than the failure detection timeout.
+    let mut c = group(udp().with("FD_ALL3", "timeout", "40s"), &["A", "B", "C", "D"]);
     c.consumption("C", Consumption::Stopped);
     c.freeze("D");
     let since = history_len(&c);

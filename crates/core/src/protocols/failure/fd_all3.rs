@@ -34,8 +34,7 @@ attributes! {
     /// Failure detection by heartbeats (JGroups `FD_ALL3`).
     pub struct FdAll3Config for "FD_ALL3" {
         /// How long a member may be silent before it is suspected. Default 40 s; the presets use
-/// 6.5 s. Must be larger than `interval`, and should be a multiple of it, so that one lost heartbeat causes no
-        /// suspicion.
+        /// 6.5 s. Must be several times `interval`, so that one lost heartbeat causes no suspicion.
         timeout: Duration = Duration::from_secs(40),
         /// Interval between heartbeats. Default 8 s; the presets use 1 s.
         interval: Duration = Duration::from_secs(8),

@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct SendCosts<'a> {
     h: &'a History,
     frag_size: u64,
+    path_fragments: bool,
     sent: BTreeMap<Incarnation, BTreeSet<MessageId>>,
 }
 
@@ -37,7 +38,7 @@ impl<'a> SendCosts<'a> {
                 _ => continue,
             };
         }
-        Self { h, frag_size: c.frag_size, sent }
+        Self { h, frag_size: c.frag_size, path_fragments: c.path_fragments, sent }
     }
 
     /// Returns the maximum total cost of the messages from `sender` to `receiver` in `pool`, in
@@ -58,6 +59,10 @@ impl<'a> SendCosts<'a> {
     fn cost(&self, size: u64) -> u64 {
         if size <= self.frag_size {
             return size.max(MIN_MESSAGE_COST);
+        }
+        // The length of the last fragment is unknown if the fragment size varies.
+        if self.path_fragments {
+            return size + MIN_MESSAGE_COST;
         }
         match size % self.frag_size {
             0 => size,

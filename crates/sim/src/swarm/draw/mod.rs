@@ -226,7 +226,7 @@ impl Configuration {
             draw.correlated_faults(run_spec.profile);
         }
         let mut link = link;
-        if run_spec.ethernet {
+        if run_spec.ethernet && stack_params.transport != super::Transport::InProcess {
             let rng = &mut Rng::new(seed ^ 0x5eed_0000_0000_0040);
             let port = Link::ethernet(rng.between(50, 1_000), rng.between(32_000, 256_000));
             let path_mtu = if rng.chance(0.25) { 1_300 } else { port.path_mtu };

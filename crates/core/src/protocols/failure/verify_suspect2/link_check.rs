@@ -12,6 +12,7 @@
 
 use super::indirect_probe::Payload;
 use super::{VerifySuspect2, probe};
+use crate::View;
 use crate::stack::app::NetworkNotice;
 use crate::types::capabilities::is_rgroups;
 use crate::wire::header::VerifyKind;
@@ -19,11 +20,17 @@ use crate::{
     AppEvent, Cx, Dir, DropReason, Evidence, FailureEvent, MembershipEvent, Query, Suspicion, Time,
     Trace, Uuid,
 };
+use alloc::collections::btree_map::Entry;
+use core::time::Duration;
 
 /// The number of verification timeouts after which a member has the peer removed, and after which
 /// it has itself removed. Both ends may see the failure, so the older one waits one timeout less
 /// in the first case and one more in the second; then only one of them is removed.
 const TIMEOUTS_TO_REMOVE: (u32, u32) = (5, 7);
+
+/// How long the coordinator waits before it merges with a member that it has removed. The link has
+/// probably not recovered yet, and each attempt blocks the senders again.
+const MERGE_DELAY: Duration = Duration::from_secs(20);
 
 /// A peer that does not respond to this member.
 #[derive(Debug)]
@@ -32,7 +39,8 @@ pub(super) struct LinkCheck {
     alive_since: Option<Time>,
     /// This member's last multicast sequence number when the check began.
     last_seqno: Option<i64>,
-    removal_requested: bool,
+    /// The member whose removal this member has requested.
+    removed: Option<Uuid>,
 }
 
 fn last_seqno(cx: &Cx<'_>) -> Option<i64> {
@@ -47,42 +55,26 @@ impl VerifySuspect2 {
             return;
         }
         probe(self.config.id, peer, cx);
-        if self.link_checks.contains_key(&peer) {
-            self.probe_indirectly(peer, cx);
-        } else {
-            let check = LinkCheck {
-                alive_since: None,
-                last_seqno: last_seqno(cx),
-                removal_requested: false,
-            };
-            self.link_checks.insert(peer, check);
+        match self.link_checks.entry(peer) {
+            Entry::Occupied(_) => self.probe_indirectly(peer, cx),
+            Entry::Vacant(entry) => {
+                entry.insert(LinkCheck {
+                    alive_since: None,
+                    last_seqno: last_seqno(cx),
+                    removed: None,
+                });
+            }
         }
     }
 
     /// Handles the report that `peer` has responded to another member.
     pub(super) fn on_alive_elsewhere(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
         let Some(check) = self.link_checks.get_mut(&peer) else { return };
-        let failed_for =
-            cx.running_time().since(*check.alive_since.get_or_insert(cx.running_time()));
-        let is_sending = check.last_seqno != last_seqno(cx)
-            || cx.ask_above(|reply| Query::Unsent(reply)).is_some();
-        // A sender stays, so that the others keep receiving its messages. With several failed
-        // links the fault is probably local. A JGroups coordinator accepts a leave request only
-        // from the leaving member.
-        let failed_links = self.link_checks.values().filter(|c| c.alive_since.is_some()).count();
-        let can_remove_peer = cx.group().coordinator().is_some_and(|c| c != peer && is_rgroups(c));
-        let is_older = u32::from(cx.group().rank(cx.local()) < cx.group().rank(peer));
-        let (removed, timeouts) = match is_sending && failed_links == 1 && can_remove_peer {
-            true => (peer, TIMEOUTS_TO_REMOVE.0 - is_older),
-            false => (cx.local(), TIMEOUTS_TO_REMOVE.1 + is_older),
-        };
-        if failed_for < self.config.timeout * timeouts {
-            return;
-        }
-        let first_request = self.link_checks.values_mut().fold(true, |first, check| {
-            !core::mem::replace(&mut check.removal_requested, true) && first
-        });
-        if first_request {
+        check.alive_since.get_or_insert(cx.running_time());
+        let earlier = check.removed;
+        let Some(removed) = earlier.or_else(|| self.choose_removal(peer, cx)) else { return };
+        if earlier.is_none() {
+            self.link_checks.entry(peer).and_modify(|check| check.removed = Some(removed));
             cx.notify_app(AppEvent::Network(NetworkNotice::LinkFailed { member: peer, removed }));
         }
         // The request is unreliable, so that it cannot arrive after the link has recovered. The
@@ -96,9 +88,45 @@ impl VerifySuspect2 {
                     cx,
                 );
             }
-            _ if first_request => cx.raise(Dir::Up, MembershipEvent::Exclude([removed].into())),
+            _ if earlier.is_none() => cx.raise(Dir::Up, MembershipEvent::Exclude([removed].into())),
             _ => {}
         }
+    }
+
+    /// Returns the member to remove, `peer` or this member, once the link has failed for long enough.
+    fn choose_removal(&self, peer: Uuid, cx: &Cx<'_>) -> Option<Uuid> {
+        let check = self.link_checks.get(&peer)?;
+        let is_sending = check.last_seqno != last_seqno(cx)
+            || cx.ask_above(|reply| Query::Unsent(reply)).is_some();
+        // A sender stays, so that the others keep receiving its messages. With several failed links
+        // the fault is probably local. A JGroups coordinator accepts a leave request only from the
+        // leaving member.
+        let failed_links = self.link_checks.values().filter(|c| c.alive_since.is_some()).count();
+        let can_remove_peer = cx.group().coordinator().is_some_and(|c| c != peer && is_rgroups(c));
+        let is_older = u32::from(cx.group().rank(cx.local()) < cx.group().rank(peer));
+        let (removed, timeouts) = match is_sending && failed_links == 1 && can_remove_peer {
+            true => (peer, TIMEOUTS_TO_REMOVE.0 - is_older),
+            false => (cx.local(), TIMEOUTS_TO_REMOVE.1 + is_older),
+        };
+        let failed_for = cx.running_time().since(check.alive_since?);
+        (failed_for >= self.config.timeout * timeouts).then_some(removed)
+    }
+
+    /// Drops the checks of departed members. A merge restarts those that are undecided, because the
+    /// merge's own multicasts would make this member look like a sender.
+    pub(super) fn update_link_checks(&mut self, view: &View) {
+        self.link_checks
+            .retain(|m, c| view.contains(*m) && (c.removed.is_some() || !view.is_merge()));
+    }
+
+    /// Returns whether a merge of these views must wait, because it would bring back a member that
+    /// was just removed for a failed link.
+    pub(super) fn delays_merge(&self, views: &[(Uuid, View)], cx: &Cx<'_>) -> bool {
+        self.removed_until.is_some_and(|(removed, until)| {
+            cx.now < until
+                && !cx.is_member(removed)
+                && views.iter().any(|(_, v)| v.contains(removed))
+        })
     }
 
     /// Handles the request of `by` to remove `member`. That needs no verification, because `member`
@@ -109,6 +137,7 @@ impl VerifySuspect2 {
         if !cx.group().is_coordinator() || member == cx.local() || !is_current {
             return cx.drop_from_peer(DropReason::Stale, Some(by));
         }
+        self.removed_until = Some((member, cx.now + MERGE_DELAY));
         let why = Evidence::LinkFailed;
         cx.trace(|| Trace::Suspected { member, by, why });
         cx.raise(Dir::Up, FailureEvent::Suspect([Suspicion { member, by, why }].into()));

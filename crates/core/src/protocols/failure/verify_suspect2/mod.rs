@@ -129,6 +129,8 @@ pub struct VerifySuspect2 {
     helper: IndirectProbes,
     /// The members that do not respond to this one, although it does not act on suspicions.
     link_checks: BTreeMap<Uuid, LinkCheck>,
+    /// At the coordinator: the last member removed for a failed link, and until when it stays out.
+    removed_until: Option<(Uuid, Time)>,
     /// The number of suspicions that were confirmed and passed up.
     verified: u64,
     /// The number of suspects that responded.
@@ -146,6 +148,7 @@ impl VerifySuspect2 {
             suspects: BTreeMap::new(),
             helper: IndirectProbes::default(),
             link_checks: BTreeMap::new(),
+            removed_until: None,
             verified: 0,
             cleared: 0,
             indirect_responses: 0,
@@ -250,9 +253,11 @@ impl VerifySuspect2 {
         self.schedule(cx);
     }
 
-    /// Returns the deadline of a suspect whose monitor port is the evidence against it, but is not
-    /// known to have accepted a connection. Its only monitor may have crashed with it, so the other
-    /// suspects wait for it, and all are excluded in one view.
+    /// Returns the time until which suspects with refused ports wait, so that members that crashed
+    /// together are excluded in one view.
+    ///
+    /// If two neighbours crash, the first was the only member connected to the second. The refusal
+    /// of the second then proves nothing, and it is verified for the full timeout.
     fn together_at(&self) -> Option<Time> {
         let is_unproven = |s: &&Suspect| {
             s.refused_at.is_none()
@@ -361,6 +366,11 @@ impl Protocol for VerifySuspect2 {
                 }
                 self.schedule(cx);
             }
+            (Dir::Up, Event::Membership(MembershipEvent::MergeViews { views, .. }))
+                if self.delays_merge(views, cx) =>
+            {
+                return Flow::Stop;
+            }
             (Dir::Up, Event::Failure(FailureEvent::Probe(list))) => {
                 list.iter().for_each(|m| probe(self.config.id, *m, cx));
                 return Flow::Stop;
@@ -382,7 +392,7 @@ impl Protocol for VerifySuspect2 {
             }
             (Dir::Down, Event::Membership(MembershipEvent::View(v))) => {
                 self.suspects.retain(|m, _| v.contains(*m));
-                self.link_checks.retain(|m, _| v.contains(*m));
+                self.update_link_checks(v);
                 self.helper.retain(|m| v.contains(m));
                 self.schedule(cx);
             }

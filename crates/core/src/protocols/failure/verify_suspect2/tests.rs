@@ -280,5 +280,7 @@ fn encoding_matches_documented_vectors() {
     assert_eq!(Payload::Alive(Uuid::new(1, 2)).to_bytes()[..], bytes[..]);
     assert_eq!(Payload::from_bytes(bytes.clone().into()), Ok(Payload::Alive(Uuid::new(1, 2))));
     bytes[0] = 3;
+    assert_eq!(Payload::Remove(Uuid::new(1, 2)).to_bytes()[..], bytes[..]);
+    bytes[0] = 4;
     assert!(Payload::from_bytes(bytes.into()).is_err());
 }

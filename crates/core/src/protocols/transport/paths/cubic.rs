@@ -110,6 +110,11 @@ const TOLERATED_LOSS: f64 = 0.05;
 /// The number of losses beyond the tolerated fraction that indicates congestion.
 const MAX_EXCESS_LOSSES: f64 = 4.0;
 
+/// The queueing delays, as divisors of the minimum round-trip time, that show that the path has a
+/// queue, and that it may be full. The second exceeds the delay that a sender's own bursts cause.
+const ANY_QUEUE: u32 = 16;
+const FULL_QUEUE: u32 = 4;
+
 /// The number of consecutive window reductions without any sign of a queue that show the minimum
 /// round-trip time to be that of an empty path.
 const REDUCTIONS_TO_TRUST: u32 = 6;
@@ -139,12 +144,12 @@ impl LossClassifier {
             self.reductions = REDUCTIONS_TO_TRUST;
         }
         let trusted = self.reductions >= REDUCTIONS_TO_TRUST;
-        if !trusted && rtt.shows_queueing() {
+        if !trusted && rtt.shows_queueing(ANY_QUEUE) {
             self.reductions = 0;
         }
         self.excess = (self.excess + lost as f64 - sent as f64 * TOLERATED_LOSS).max(0.0);
-        let congested =
-            lost > 0 && (!trusted || rtt.shows_queueing() || self.excess > MAX_EXCESS_LOSSES);
+        let congested = lost > 0
+            && (!trusted || rtt.shows_queueing(FULL_QUEUE) || self.excess > MAX_EXCESS_LOSSES);
         if congested {
             self.excess = 0.0;
         }
