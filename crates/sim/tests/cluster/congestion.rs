@@ -172,6 +172,17 @@ fn random_loss_on_a_long_path_is_recognized() {
     assert_fills(link, None, 50 * MEGABYTE);
 }
 
+/// STABLE's digests include multicasts that still wait in their sender's queue.
+#[test]
+fn queued_multicasts_are_not_requested() {
+    let plan = StackPlan::udp().with("STABLE", "max_bytes", "200000");
+    let link = Link::ethernet(100, 100 * MEGABYTE as u64);
+    let mut c = Cluster::new(Settings { link, keep_lines: false, ..Settings::new(1, plan) });
+    c.form(&["A", "B", "C"]);
+    transfer(&mut c, &["A", "B"], &Outgoing::new(None, 1_000), 5 * MEGABYTE, "C");
+    assert_eq!(gauge(&c, "C", "xmit_reqs_sent"), 0);
+}
+
 #[test]
 fn traffic_is_bounded_on_random_links() {
     for seed in 0..12 {

@@ -29,6 +29,17 @@ use crate::{
 };
 use alloc::vec::Vec;
 
+/// The highest sequence numbers of one sender that had been received at the last STABLE result.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StableReceived {
+    /// At any member, including the sender.
+    anywhere: i64,
+    /// At this member.
+    local: i64,
+    /// The time of the last result at which `local` had advanced.
+    progressed_at: Option<crate::Time>,
+}
+
 impl ReliableMulticast {
     pub(super) fn handle_event(&mut self, ev: &Event, cx: &mut Cx<'_>) {
         match ev {
@@ -219,10 +230,21 @@ impl ReliableMulticast {
                 self.complete_syncs_upto(low, cx);
                 continue;
             }
-            if let Some(before) = self.stable_received.insert(m, pair.received) {
-                window.note_highest(before, cx.now);
+            // The digest includes messages that are still queued at their sender or in flight, so it
+            // shows a loss only if the sender's messages have stopped arriving.
+            let before = self.stable_received.get(&m).copied();
+            let progressed_at = match before {
+                Some(before) if before.local != window.received() => Some(cx.now),
+                before => before.and_then(|b| b.progressed_at),
+            };
+            let is_stalled =
+                progressed_at.is_none_or(|at| cx.now.since(at) >= self.settings.xmit_interval);
+            if let Some(before) = before.filter(|_| is_stalled) {
+                window.note_highest(before.anywhere, cx.now);
                 self.schedule.watch(&window.gaps, cx);
             }
+            let (anywhere, local) = (pair.received, window.received());
+            self.stable_received.insert(m, StableReceived { anywhere, local, progressed_at });
         }
         self.report_send_window_state(cx);
     }

@@ -77,7 +77,7 @@ pub struct ReliableMulticast {
     non_members: NonMembers,
     /// Per sender, the highest sequence number that any member had received, according to the last
     /// STABLE result.
-    stable_received: BTreeMap<Uuid, i64>,
+    stable_received: BTreeMap<Uuid, digests::StableReceived>,
     /// If the installed view is a merged view, the sequence number per sender after which delivery
     /// of its multicasts resumed.
     merged_at: BTreeMap<Uuid, i64>,
