@@ -282,7 +282,7 @@ pub enum StreamPosition {
 /// both before it leaves the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outstanding {
-    /// The number of messages or responses. It keeps changing while there is progress.
+    /// The number of messages, responses or bytes. It keeps changing while there is progress.
     pub count: u64,
     /// The members that block them.
     pub by: Vec<Uuid>,

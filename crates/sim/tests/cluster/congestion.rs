@@ -93,7 +93,9 @@ fn assert_fills(link: Link, to: Option<&str>, bytes: usize) {
 
 #[test]
 fn one_sender_fills_a_long_path() {
-    assert_fills(Link { delay: 25 * MS, ..Link::ethernet(100, 256_000) }, None, 50 * MEGABYTE);
+    for queue in [625_000, 256_000, 128_000] {
+        assert_fills(Link { delay: 25 * MS, ..Link::ethernet(100, queue) }, None, 50 * MEGABYTE);
+    }
 }
 
 #[test]
@@ -123,6 +125,14 @@ fn sender_follows_the_slowest_link() {
     let took = transfer(&mut c, &["A"], &Outgoing::new(None, 1_000), 10 * MEGABYTE, "C")[0];
     assert!(utilization(slow, 10 * MEGABYTE, took) >= 0.7, "{took:?}");
     assert_eq!(check_amplification(c.history(), c.wire_bytes()), None);
+}
+
+#[test]
+fn one_sender_keeps_the_queue_short() {
+    let mut c = group(1, Link::ethernet(100, 256_000), &["A", "B", "C"]);
+    transfer(&mut c, &["A"], &Outgoing::new(None, 10_000), 10 * MEGABYTE, "C");
+    // A full queue is 20 ms.
+    assert!(gauge(&c, "A", "max_rtt_us") < 4_000, "{}", gauge(&c, "A", "max_rtt_us"));
 }
 
 #[test]
@@ -166,10 +176,13 @@ fn sender_that_starts_behind_a_full_queue_takes_only_its_share() {
     assert!(shares.iter().all(|share| *share >= 0.2), "{shares:?}");
 }
 
+/// A window that took every loss for congestion would use about 7 % of this link.
 #[test]
 fn random_loss_on_a_long_path_is_recognized() {
     let link = Link { loss: 0.01, delay: 10 * MS, ..Link::ethernet(100, 256_000) };
-    assert_fills(link, None, 50 * MEGABYTE);
+    let mut c = group(1, link, &["A", "B", "C"]);
+    let took = transfer(&mut c, &["A"], &Outgoing::new(None, 10_000), 50 * MEGABYTE, "C")[0];
+    assert!(utilization(link, 50 * MEGABYTE, took) >= 0.4, "{took:?}");
 }
 
 /// STABLE's digests include multicasts that still wait in their sender's queue.
@@ -237,4 +250,17 @@ fn crashed_receiver_does_not_block_queued_multicasts() {
     c.power_off("C");
     let took = transfer(&mut c, &["A"], &message, MEGABYTE, "B")[0];
     assert!(took < 1_000 * MS, "{took:?}");
+}
+
+#[test]
+fn leave_waits_for_the_queue_of_a_slow_link() {
+    let mut c = group(1, Link::ethernet(10, 256_000), &["A", "B"]);
+    for _ in 0..390 {
+        c.send("B", &Outgoing::new(None, 10_000));
+    }
+    c.run_for(10 * MS);
+    c.leave("B");
+    assert!(c.run_until(10_000 * MS, |c| c.incarnation("B").is_none()));
+    assert_eq!(c.contents("A").map(<[_]>::len), Some(390));
+    assert!(!c.history().entries.iter().any(|e| matches!(e.event, EventKind::Undelivered(_))));
 }

@@ -115,7 +115,10 @@ impl Admission {
     /// Returns the number of accepted messages that are still queued and the members that block
     /// them.
     pub(super) fn unsent(&self, cx: &Cx<'_>) -> Option<Outstanding> {
-        let below = cx.ask_below(|reply| Query::Unsent(reply));
+        // A lower queue may drain while the nearest one waits, which is progress too.
+        let queues = cx.ask_all_below(|reply| Query::Unsent(reply)).into_iter();
+        let below = queues
+            .reduce(|nearest, lower| Outstanding { count: nearest.count + lower.count, ..nearest });
         let Some(first) = self.waiting.values().flatten().next() else { return below };
         let by = self.capacity_for(&first.msg, cx).limited_by;
         Some(Outstanding { count: self.count + below.map_or(0, |r| r.count), by })

@@ -349,6 +349,7 @@ impl Protocol for Transport {
     fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
         match query {
             Query::PacketSize(reply) => reply.send(self.bundler.max_size() as u64),
+            Query::Unsent(reply) => reply.send(self.paths.as_ref()?.unsent()?),
             Query::RoundTripTime(member, reply) => {
                 reply.send(self.paths.as_ref()?.round_trip_time(*member)?)
             }

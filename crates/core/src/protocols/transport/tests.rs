@@ -531,3 +531,30 @@ fn stop_flushes_open_frames_before_shutdown() {
     t.arrive(2, to(1, 1));
     assert!(t.delivered().is_empty());
 }
+
+#[test]
+fn random_probes_and_segments_never_reach_higher_layers() {
+    let (mut t, mut rng) = (TestTransport::udp(), crate::Rng::new(1));
+    let peer = crate::types::capabilities::make(&mut rng, 0);
+    for _ in 0..20_000 {
+        let index = rng.below(16) as i32;
+        let rtt = if rng.chance(0.7) { Rtt::Request(index) } else { Rtt::Response(index) };
+        // Small values often form a valid version, segment index and segment count.
+        let payload: Vec<u8> = (0..rng.below(12)).map(|_| rng.below(3) as u8).collect();
+        let mut m = to(1, 0).with_header(ProtId::TP, tp(CLUSTER, rtt));
+        (m.src, m.body) = (Some(peer.into()), crate::wire::Body::bytes(payload));
+        let frame = crate::wire::Frame {
+            version: t.stack.group().wire.version,
+            multicast: false,
+            body: crate::wire::FrameBody::Single(m),
+        };
+        t.stack.receive(t.now, NetEvent::Frame { frame, from: Some(at(2)) });
+    }
+    assert!(t.delivered().is_empty());
+    assert!(t.stack.dropped(crate::DropReason::Malformed) > 0);
+    assert!(
+        t.stack.dropped(crate::DropReason::Undecodable)
+            + t.stack.dropped(crate::DropReason::WrongVersion)
+            > 0
+    );
+}

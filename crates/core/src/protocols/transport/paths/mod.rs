@@ -1,6 +1,6 @@
 //! Congestion control, pacing and path MTU discovery for UDP (decision 075).
 //!
-//! Data packets have no field for acknowledgements, so the sender inserts a *probe* about four
+//! Data packets have no field for acknowledgements, so the sender inserts a *probe* 4 to 16
 //! times per window. Its response shows that all earlier packets have left the network, how many of
 //! them arrived, and the round-trip time. Each receiver has its own CUBIC window, and a multicast
 //! is sent when all windows have capacity (Golestani and Sabnani, "Fundamental observations on
@@ -16,6 +16,7 @@
 //! (`is_rgroups`) runs this library rather than JGroups.
 
 mod cubic;
+mod delay;
 mod feedback;
 mod mtu;
 mod path;
@@ -28,6 +29,7 @@ mod rtt;
 use super::bundler::{Content, Target};
 use super::packet::Packet;
 use crate::stack::net::Route;
+use crate::stack::query::Outstanding;
 use crate::types::capabilities::is_rgroups;
 use crate::{Cx, DropReason, Message, Priority, Time, TimerKey, Uuid};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -146,6 +148,24 @@ impl Paths {
             Target::Member(member, _) => self.backlogged.contains(&member),
             Target::Physical(_) => false,
         }
+    }
+
+    /// Returns the queued bytes and the members that they wait for, if there are any.
+    pub(super) fn unsent(&self) -> Option<Outstanding> {
+        let unicast = self.backlogged.iter().filter_map(|m| self.paths.get(m));
+        let queues = unicast.map(|p| &p.unicast_queue).chain([&self.multicast_queue]);
+        let count = queues.map(|q| q.queued_bytes() as u64).sum();
+        let acked =
+            |m: &Uuid| Some(self.paths.get(m)?.feedback(TrafficKind::Multicast)?.acked_bytes());
+        let slowest = self
+            .receivers
+            .iter()
+            .filter(|_| !self.multicast_queue.is_empty())
+            .min_by_key(|m| acked(m));
+        (count > 0).then(|| Outstanding {
+            count,
+            by: self.backlogged.iter().chain(slowest).copied().collect(),
+        })
     }
 
     /// Returns whether the retransmission `m` is redundant, because its message is still queued.

@@ -11,6 +11,7 @@
 
 use super::TrafficKind;
 use super::cubic::{Cubic, LossClassifier, MIN_WINDOW};
+use super::delay::DelayLimit;
 use super::feedback::Feedback;
 use super::mtu::MtuDiscovery;
 use super::probe::Report;
@@ -21,6 +22,9 @@ use core::time::Duration;
 
 /// The pacing rate relative to one window per round trip (`N` in RFC 9002, section 7.7).
 const PACING_GAIN: f64 = 1.25;
+/// The least and the most probes per window. Between them, a probe is sent per [`PROBE_SPACING`].
+const PROBES_PER_WINDOW: (u64, u64) = (4, 16);
+const PROBE_SPACING: Duration = Duration::from_millis(2);
 /// The window for a peer that advertises none, in bytes and in datagrams; the larger applies.
 const DEFAULT_RECEIVE_WINDOW: (u64, u64) = (256_000, 16);
 /// How long after the loss of a packet a JGroups member may still request its retransmission for
@@ -42,6 +46,7 @@ pub(super) struct Path {
     feedback: [Option<Feedback>; 2],
     cubic: Cubic,
     loss: LossClassifier,
+    delay: DelayLimit,
     /// The bytes that the peer's socket buffer has capacity for.
     receive_window: u64,
     /// The datagram size of the local interface, in bytes.
@@ -73,6 +78,7 @@ impl Path {
             feedback,
             cubic: Cubic::new(segment),
             loss: LossClassifier::default(),
+            delay: DelayLimit::new(segment),
             receive_window: DEFAULT_RECEIVE_WINDOW.0.max(DEFAULT_RECEIVE_WINDOW.1 * segment),
             segment,
         }
@@ -84,6 +90,10 @@ impl Path {
 
     /// Returns the bytes that may be in flight to the peer.
     pub(super) fn window(&self) -> u64 {
+        self.loss_based_window().min(self.delay.limit())
+    }
+
+    fn loss_based_window(&self) -> u64 {
         self.cubic.window().min(self.receive_window.max(MIN_WINDOW))
     }
 
@@ -91,7 +101,11 @@ impl Path {
     pub(super) fn limits(&self, kind: TrafficKind) -> Option<Limits> {
         let (feedback, window) = (self.feedback(kind)?, self.window());
         let rate = |rtt: Duration| PACING_GAIN * window as f64 / rtt.as_secs_f64().max(1e-6);
-        let probe_interval = (window / 4).max(MIN_WINDOW / 2).max(2 * self.segment);
+        // The window opens in steps of one probe interval, so more probes make smaller bursts.
+        let spacings = self.rtt.min().unwrap_or_default().div_duration_f64(PROBE_SPACING) as u64;
+        let probe_interval = (window / spacings.clamp(PROBES_PER_WINDOW.0, PROBES_PER_WINDOW.1))
+            .max(MIN_WINDOW / 2)
+            .max(2 * self.segment);
         if feedback.is_unresponsive() {
             let rate = self.rtt.smoothed().map(rate);
             return Some(Limits { send_upto: u64::MAX, probe_interval, rate });
@@ -133,6 +147,10 @@ impl Path {
         let Some(acked) = feedback.on_response(seq, report, &self.rtt, now) else { return false };
         self.rtt.update(acked.rtt);
         self.unicast_queue.limits = None;
+        // On loopback and for JGroups members, the delay is mostly that of the receiving process.
+        if let (Some(min_rtt), Some(_)) = (self.rtt.min(), &self.mtu) {
+            self.delay.on_ack(&acked, min_rtt, self.window(), now);
+        }
         if let Some(report) = report {
             self.receive_window = report.receive_window.into();
         }
@@ -140,7 +158,7 @@ impl Path {
             self.multicast_route = MulticastRoute::WORKING;
         }
         if acked.lost.is_some_and(|lost| self.loss.is_congestion(acked.packets, lost, &self.rtt)) {
-            let reduced = self.cubic.on_congestion(acked.sent_after, self.window(), now);
+            let reduced = self.cubic.on_congestion(acked.sent_after, self.loss_based_window(), now);
             if reduced && self.loss.on_reduction() {
                 self.cubic.restart_slow_start();
             }
@@ -168,7 +186,7 @@ impl Path {
     pub(super) fn on_retransmission_request(&mut self, now: Time) -> bool {
         self.unicast_queue.limits = None;
         let sent_at = Time::ZERO + now.since(Time::ZERO + JGROUPS_LOSS_DELAY);
-        self.cubic.on_congestion(sent_at, self.window(), now)
+        self.cubic.on_congestion(sent_at, self.loss_based_window(), now)
     }
 
     /// Returns whether a probe of this kind has timed out and must be repeated. `numbered` is

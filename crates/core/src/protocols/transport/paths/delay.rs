@@ -1,0 +1,120 @@
+//! Limits the congestion window so that the queue at the bottleneck stays short.
+//!
+//! A loss-based window alone fills the queue. That delays all traffic on the link, and starves flows
+//! that keep little data queued, such as Linux TCP behind a local traffic shaper. The limit
+//! therefore shrinks while the queueing delay stays above a target, as in CoDel (RFC 8289).
+//!
+//! If the delay stays high even at the smallest window, other flows are filling the queue. The
+//! target is then raised above their delay, so that this flow competes by loss. Copa (Arun and
+//! Balakrishnan, 2018) switches modes for the same reason.
+
+use super::cubic::MIN_WINDOW;
+use super::feedback::Acked;
+use crate::Time;
+use core::time::Duration;
+
+/// The target for the queueing delay, unless half the minimum round-trip time is longer.
+const TARGET: Duration = Duration::from_millis(2);
+/// How long the delay must stay above the target. Shorter peaks are bursts or scheduling noise.
+const INTERVAL: Duration = Duration::from_millis(20);
+/// How long the delay must stay above the target at the smallest window to prove competition.
+const COMPETITION_AFTER: Duration = Duration::from_millis(100);
+/// How long a raised target applies. The competing flows may have ended by then.
+const RAISED_FOR: Duration = Duration::from_secs(20);
+
+/// The delay-based limit of one peer's window.
+#[derive(Debug)]
+pub(super) struct DelayLimit {
+    /// The limit in bytes.
+    limit: u64,
+    /// The datagram size in bytes, which is the growth per round trip.
+    segment: u64,
+    state: State,
+    /// A raised target and the time at which it expires.
+    raised: Option<(Duration, Time)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum State {
+    BelowTarget,
+    /// The delay is above the target. Packets sent from `reduce_from` on cause the next reduction.
+    AboveTarget {
+        reduce_from: Time,
+    },
+    /// The delay has been at least `lowest` although the window has been minimal since `since`.
+    AtMinimum {
+        since: Time,
+        lowest: Duration,
+    },
+}
+
+impl DelayLimit {
+    pub(super) fn new(segment: u64) -> Self {
+        Self { limit: u64::MAX, segment, state: State::BelowTarget, raised: None }
+    }
+
+    pub(super) fn limit(&self) -> u64 {
+        self.limit
+    }
+
+    /// Handles an acknowledgement. `window` is the window in use, in bytes.
+    pub(super) fn on_ack(&mut self, acked: &Acked, min_rtt: Duration, window: u64, now: Time) {
+        self.raised.take_if(|(_, until)| now >= *until);
+        let target = self.raised.map_or(TARGET.max(min_rtt / 2), |(target, _)| target);
+        let delay = acked.rtt.saturating_sub(min_rtt);
+        if delay <= target {
+            let additive = self.segment * acked.bytes.min(window) / window;
+            // An empty queue shows spare capacity, so grow by an eighth per round trip.
+            let growth = if delay < target / 4 { additive.max(acked.bytes / 8) } else { additive };
+            self.limit = self.limit.saturating_add(growth);
+            self.state = State::BelowTarget;
+            return;
+        }
+        let minimum = MIN_WINDOW.max(2 * self.segment);
+        self.state = match self.state {
+            State::BelowTarget => State::AboveTarget { reduce_from: now + INTERVAL },
+            waiting @ State::AboveTarget { reduce_from } if acked.sent_after < reduce_from => {
+                waiting
+            }
+            State::AboveTarget { .. } if window > minimum => {
+                self.limit = (window * 7 / 10).max(minimum);
+                State::AboveTarget { reduce_from: now }
+            }
+            State::AboveTarget { .. } => State::AtMinimum { since: now, lowest: delay },
+            State::AtMinimum { since, lowest } if now.since(since) < COMPETITION_AFTER => {
+                self.limit = minimum;
+                State::AtMinimum { since, lowest: lowest.min(delay) }
+            }
+            State::AtMinimum { lowest, .. } => {
+                self.raised = Some((lowest * 13 / 10, now + RAISED_FOR));
+                self.limit = u64::MAX;
+                State::BelowTarget
+            }
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs 500 round trips through a 100 Mbit/s port at which other flows queue `others` bytes.
+    /// Returns the window in use at the end, given a loss-based window of 200 kB.
+    fn window_beside(others: u64) -> u64 {
+        let (mut limit, mut now) = (DelayLimit::new(1_472), Time::ZERO);
+        for _ in 0..500 {
+            let (bytes, sent_after) = (limit.limit().min(200_000), now);
+            let rtt = Duration::from_nanos((bytes + others) * 80);
+            now += rtt;
+            let acked = Acked { sent_after, rtt, bytes, packets: 0, lost: None, in_flight: bytes };
+            limit.on_ack(&acked, Duration::ZERO, bytes, now);
+        }
+        limit.limit().min(200_000)
+    }
+
+    #[test]
+    fn queue_stays_short_unless_other_flows_fill_it() {
+        assert!((MIN_WINDOW..45_000).contains(&window_beside(0)), "{}", window_beside(0));
+        assert!(window_beside(200_000) > 50_000, "{}", window_beside(200_000));
+    }
+}
