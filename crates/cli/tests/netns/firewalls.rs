@@ -72,7 +72,8 @@ fn crash_behind_nat_is_detected_by_the_monitor_connection() {
     // The monitor connection must persist beyond its handshake.
     sleep(Duration::from_secs(3));
     let connections = world.connections(1, 2);
-    let monitored = connections.iter().any(|(_, remote)| *remote == 17_900);
+    // Either member may have opened it.
+    let monitored = connections.iter().any(|(local, remote)| *remote == 17_900 || *local == 7_900);
     assert!(monitored, "A has no monitor connection to B: {connections:?}");
     let killed = all[1].kill();
     let (installed, _) = all[0].view(TIMEOUT, &["A", "C"]);

@@ -463,8 +463,8 @@ pub enum NetworkNotice {
     PathMtuReduced {
         /// The member.
         member: Uuid,
-        /// The largest UDP payload that arrives, in bytes.
-        size: usize,
+        /// A UDP payload size that does not arrive, in bytes.
+        dropped: usize,
     },
     /// IP multicast does not reach a member, which therefore gets unicast copies.
     MulticastFailed {

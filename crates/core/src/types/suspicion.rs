@@ -38,6 +38,8 @@ pub enum Evidence {
     BlocksView,
     /// The member and one other cannot exchange packets, although both reach the rest of the group.
     LinkFailed,
+    /// The group has continued in a newer view without this member, and no merge has succeeded.
+    NewerView,
 }
 
 impl fmt::Display for Evidence {
@@ -49,6 +51,9 @@ impl fmt::Display for Evidence {
             Evidence::NoCredit => f.write_str("it grants no credit"),
             Evidence::ReportedByPeer => f.write_str("reported by another member"),
             Evidence::LinkFailed => f.write_str("its link to another member has failed"),
+            Evidence::NewerView => {
+                f.write_str("the group has excluded this member and cannot merge with it")
+            }
             Evidence::BlocksView => f.write_str("it blocks a synchronous view change"),
         }
     }

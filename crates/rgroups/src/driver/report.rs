@@ -191,9 +191,10 @@ pub(crate) fn network(shared: &Shared, notice: core::stack::app::NetworkNotice) 
     use core::stack::app::NetworkNotice;
     let name = |member| shared.label(Address(member));
     match notice {
-        NetworkNotice::PathMtuReduced { member, size } => log!(warn, shared, code = "RG0211";
-            "the network path to {} drops datagrams that fit the local interface's MTU; sending \
-             datagrams of at most {size} bytes. Check the MTU of tunnels and switches on that path",
+        NetworkNotice::PathMtuReduced { member, dropped } => log!(warn, shared, code = "RG0211";
+            "the network path to {} drops datagrams of {dropped} bytes, although they fit the local \
+             interface; sending smaller ones, down to 1200 bytes. Check the MTU of tunnels and \
+             switches on that path, which `rgroups doctor` measures",
             name(member)
         ),
         NetworkNotice::MulticastFailed { member } => log!(warn, shared, code = "RG0212";

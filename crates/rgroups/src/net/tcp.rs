@@ -308,11 +308,16 @@ impl Streams {
                     self.readable.insert(id);
                 }
                 Read::Nothing => {}
-                end @ (Read::End | Read::Broken) => {
+                end @ (Read::End | Read::Broken(_)) => {
+                    if let Read::Broken(e) = &end
+                        && e.kind() == ErrorKind::TimedOut
+                    {
+                        counters.record("keep a connection alive", None, e);
+                    }
                     let notify = !matches!(conn.phase, Phase::Draining { .. });
                     self.remove(id);
                     if notify {
-                        let reset = matches!(end, Read::Broken);
+                        let reset = matches!(end, Read::Broken(_));
                         out.push(RawEvent::Closed { conn: id, reset });
                     }
                 }

@@ -60,7 +60,7 @@ pub(crate) enum Read {
     Bytes(Bytes),
     Nothing,
     End,
-    Broken,
+    Broken(io::Error),
 }
 
 impl Conn {
@@ -176,7 +176,7 @@ impl Conn {
                 ErrorKind::WouldBlock => Read::Nothing,
                 ErrorKind::Interrupted => Read::Bytes(Bytes::new()),
                 _ if e.raw_os_error() == Some(ENOBUFS) => Read::Bytes(Bytes::new()),
-                _ => Read::Broken,
+                _ => Read::Broken(e),
             },
         }
     }

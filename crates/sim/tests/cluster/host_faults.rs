@@ -10,6 +10,7 @@
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
 use rgroups_sim::cluster::transport_addresses;
+use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::EventKind;
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
@@ -124,5 +125,43 @@ fn joiner_waits_for_a_paused_coordinator() {
         c.resume("A");
         assert!(c.run_until(10 * SECOND, |c| c.view("D").is_some()));
         assert_eq!(size(&c, "D"), 4);
+    }
+}
+
+/// Sends 5 MB from C, which is more than its credit, and returns whether all sends complete.
+fn sends_complete(c: &mut Cluster, within: Duration) -> bool {
+    let last = (0..100).filter_map(|_| c.send("C", &Outgoing::new(None, 50_000))).last();
+    let is_last =
+        |event: &EventKind| matches!(event, EventKind::Resolved(m, _) if Some(*m) == last);
+    let deadline = c.now() + within;
+    while c.now() < deadline && !c.history().entries.iter().any(|entry| is_last(&entry.event)) {
+        c.run_for(SECOND);
+    }
+    c.now() < deadline
+}
+
+#[test]
+fn sender_is_not_blocked_by_a_one_way_failure_with_the_coordinator() {
+    for (from, to) in [("C", "A"), ("A", "C")] {
+        let mut c = group(1, StackPlan::udp());
+        c.block_link(from, to);
+        assert!(sends_complete(&mut c, 90 * SECOND), "{from} > {to}");
+    }
+}
+
+#[test]
+fn sender_is_not_blocked_if_only_unicasts_are_lost() {
+    for (from, to) in [("C", "B"), ("B", "C"), ("C", "A"), ("A", "C")] {
+        let mut c = group(1, StackPlan::udp());
+        // Credit grants are unicasts, and so are their acknowledgements and all probes.
+        for protocol in ["UNICAST3", "VERIFY_SUSPECT2", "GMS"] {
+            let (from, to, protocol) = (c.host(from), c.host(to), Some(protocol.into()));
+            c.add_rule(Rule::new(
+                Pattern { from, to, protocol, ..Pattern::default() },
+                Action::Drop,
+                None,
+            ));
+        }
+        assert!(sends_complete(&mut c, 90 * SECOND), "{from} > {to}");
     }
 }

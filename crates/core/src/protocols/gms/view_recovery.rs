@@ -10,6 +10,8 @@
 
 use super::{Gms, Role, VIEW_RECOVERY, payload};
 use crate::{Cx, Uuid};
+use crate::{Evidence, Suspicion};
+use alloc::vec::Vec;
 use core::time::Duration;
 
 /// Delay before the first request. Evidence of a view can arrive while its announcement is in
@@ -19,6 +21,10 @@ const GRACE: Duration = Duration::from_millis(500);
 /// the evidence comes from another partition.
 const MAX_BACKOFF: Duration = Duration::from_secs(32);
 
+/// How long a member waits for a newer view or a merge before it continues alone. It exceeds the
+/// time for which a coordinator delays the merge after a link failure.
+const MAX_TIME_BEHIND: Duration = Duration::from_secs(30);
+
 /// Evidence of a view newer than the local one.
 #[derive(Debug, Default)]
 pub(super) struct ViewRecovery {
@@ -26,12 +32,15 @@ pub(super) struct ViewRecovery {
     source: Option<Uuid>,
     /// The delay before the next request; `None` before the first.
     backoff: Option<Duration>,
+    /// When a member of the local view first reported a newer view, in running time.
+    behind_since: Option<crate::Time>,
 }
 
 impl Gms {
     /// Schedules a view request because `from` reported a newer view, or sent a message without
     /// being in any known view.
     pub(super) fn on_newer_view(&mut self, from: Uuid, cx: &mut Cx<'_>) {
+        self.split_off_if_excluded(from, cx);
         // No request is needed in three cases: this member is the coordinator and creates the views
         // itself; `from` was excluded, so its view may belong to another partition; or the newer
         // view has already arrived and waits to be installed.
@@ -42,6 +51,24 @@ impl Gms {
         self.recovery.source = Some(from);
         if cx.armed(VIEW_RECOVERY).is_none() {
             cx.arm(VIEW_RECOVERY, cx.now + self.recovery.backoff.unwrap_or(GRACE));
+        }
+    }
+
+    /// Continues alone if other members of the local view have had a newer view for so long that
+    /// they must have excluded this member, and cannot merge with it. Their heartbeats still arrive,
+    /// so failure detection would never end this member's wait for their credit.
+    fn split_off_if_excluded(&mut self, from: Uuid, cx: &mut Cx<'_>) {
+        let is_settled =
+            self.pending.is_none() && matches!(self.role, Role::Member | Role::Coordinator);
+        if !is_settled || !self.is_member(from) {
+            return;
+        }
+        let now = cx.running_time();
+        if now.since(*self.recovery.behind_since.get_or_insert(now)) >= MAX_TIME_BEHIND {
+            let suspicion =
+                |m: &Uuid| Suspicion { member: *m, by: cx.local(), why: Evidence::NewerView };
+            let others: Vec<Suspicion> = cx.group().members().iter().map(suspicion).collect();
+            self.suspect(&others, cx);
         }
     }
 

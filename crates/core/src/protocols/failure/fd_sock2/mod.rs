@@ -280,6 +280,10 @@ impl FdSock2 {
                 }
             }
         }
+        if outcome == ProbeOutcome::Closed {
+            // The port accepted the connection, but its process ended before it responded.
+            self.ports.entry(search.member).or_insert(PortHistory::Accepted);
+        }
         if outcome == ProbeOutcome::Member {
             self.ports.insert(search.member, PortHistory::Accepted);
             if search.purpose == ScanPurpose::Watch {

@@ -128,7 +128,7 @@ impl VerifySuspect2 {
             Payload::Remove(member) => self.on_removal_request(member, src, cx),
             Payload::Alive(suspect) => {
                 self.extend_timeout(suspect, src, cx);
-                self.on_alive_elsewhere(suspect, cx);
+                self.on_alive_elsewhere(suspect, src, cx);
             }
         }
     }

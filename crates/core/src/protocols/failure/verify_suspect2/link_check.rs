@@ -3,7 +3,8 @@
 //!
 //! The coordinator sees nothing wrong in that case, but neither member can get credit or
 //! acknowledgements from the other, which in time blocks the whole group. A member that receives
-//! nothing from a peer therefore asks other members to probe it. If the peer keeps responding to
+//! nothing from a peer, or waits for its credit, therefore probes it and then asks others to.
+//! If the peer keeps responding to
 //! them, the member has one of the two removed from the view.
 //!
 //! A *probe* is a message that a live member must answer. The *older* of two members is the one
@@ -20,7 +21,6 @@ use crate::{
     AppEvent, Cx, Dir, DropReason, Evidence, FailureEvent, MembershipEvent, Query, Suspicion, Time,
     Trace, Uuid,
 };
-use alloc::collections::btree_map::Entry;
 use core::time::Duration;
 
 /// The number of verification timeouts after which a member has the peer removed, and after which
@@ -28,6 +28,9 @@ use core::time::Duration;
 /// in the first case and one more in the second; then only one of them is removed.
 const TIMEOUTS_TO_REMOVE: (u32, u32) = (5, 7);
 
+/// A check that has not been continued for this long starts again. It exceeds the heartbeat interval
+/// of JGroups' stack files.
+const CHECK_EXPIRY: Duration = Duration::from_secs(15);
 /// How long the coordinator waits before it merges with a member that it has removed. The link has
 /// probably not recovered yet, and each attempt blocks the senders again.
 const MERGE_DELAY: Duration = Duration::from_secs(20);
@@ -35,6 +38,8 @@ const MERGE_DELAY: Duration = Duration::from_secs(20);
 /// A peer that does not respond to this member.
 #[derive(Debug)]
 pub(super) struct LinkCheck {
+    /// When the peer was last probed, in running time.
+    probed_at: Time,
     /// When another member first reported that the peer responds to it, in running time.
     alive_since: Option<Time>,
     /// This member's last multicast sequence number when the check began.
@@ -51,24 +56,29 @@ fn last_seqno(cx: &Cx<'_>) -> Option<i64> {
 impl VerifySuspect2 {
     /// Probes `peer`, and also has it probed by others if it did not answer the previous probe.
     pub(super) fn check_link(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
-        if !cx.is_member(peer) {
+        if peer == cx.local() || !cx.is_member(peer) {
             return;
         }
         probe(self.config.id, peer, cx);
-        match self.link_checks.entry(peer) {
-            Entry::Occupied(_) => self.probe_indirectly(peer, cx),
-            Entry::Vacant(entry) => {
-                entry.insert(LinkCheck {
-                    alive_since: None,
-                    last_seqno: last_seqno(cx),
-                    removed: None,
-                });
+        let now = cx.running_time();
+        match self.link_checks.get_mut(&peer).filter(|c| now.since(c.probed_at) < CHECK_EXPIRY) {
+            Some(check) => {
+                check.probed_at = now;
+                // Further probes keep a lossy link from being taken for a failed one.
+                (1..self.config.num_msgs).for_each(|_| probe(self.config.id, peer, cx));
+                self.probe_indirectly(peer, cx);
+            }
+            None => {
+                let last_seqno = last_seqno(cx);
+                let check =
+                    LinkCheck { probed_at: now, alive_since: None, last_seqno, removed: None };
+                self.link_checks.insert(peer, check);
             }
         }
     }
 
-    /// Handles the report that `peer` has responded to another member.
-    pub(super) fn on_alive_elsewhere(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+    /// Handles the report that `peer` has responded to `witness`.
+    pub(super) fn on_alive_elsewhere(&mut self, peer: Uuid, witness: Uuid, cx: &mut Cx<'_>) {
         let Some(check) = self.link_checks.get_mut(&peer) else { return };
         check.alive_since.get_or_insert(cx.running_time());
         let earlier = check.removed;
@@ -81,12 +91,8 @@ impl VerifySuspect2 {
         // next report repeats it.
         match cx.group().coordinator() {
             Some(coordinator) if is_rgroups(coordinator) => {
-                self.send_payload(
-                    coordinator,
-                    VerifyKind::IAmNotDead,
-                    Payload::Remove(removed),
-                    cx,
-                );
+                let to = if coordinator == peer { witness } else { coordinator };
+                self.send_payload(to, VerifyKind::IAmNotDead, Payload::Remove(removed), cx);
             }
             _ if earlier.is_none() => cx.raise(Dir::Up, MembershipEvent::Exclude([removed].into())),
             _ => {}
@@ -104,7 +110,9 @@ impl VerifySuspect2 {
         let failed_links = self.link_checks.values().filter(|c| c.alive_since.is_some()).count();
         let can_remove_peer = cx.group().coordinator().is_some_and(|c| c != peer && is_rgroups(c));
         let is_older = u32::from(cx.group().rank(cx.local()) < cx.group().rank(peer));
-        let (removed, timeouts) = match is_sending && failed_links == 1 && can_remove_peer {
+        let (removed, timeouts) = match cx.group().is_coordinator()
+            || is_sending && failed_links == 1 && can_remove_peer
+        {
             true => (peer, TIMEOUTS_TO_REMOVE.0 - is_older),
             false => (cx.local(), TIMEOUTS_TO_REMOVE.1 + is_older),
         };
@@ -132,6 +140,16 @@ impl VerifySuspect2 {
     /// Handles the request of `by` to remove `member`. That needs no verification, because `member`
     /// is known to be alive.
     pub(super) fn on_removal_request(&mut self, member: Uuid, by: Uuid, cx: &mut Cx<'_>) {
+        // The requester cannot reach the coordinator itself.
+        let coordinator = cx.group().coordinator().filter(|c| *c != cx.local() && is_rgroups(*c));
+        if let Some(coordinator) = coordinator.filter(|c| member == by && *c != member) {
+            return self.send_payload(
+                coordinator,
+                VerifyKind::IAmNotDead,
+                Payload::Remove(member),
+                cx,
+            );
+        }
         let is_removed = |m| cx.ask_above(|reply| Query::Removed(m, reply)).unwrap_or(false);
         let is_current = cx.is_member(member) && !is_removed(member) && !is_removed(by);
         if !cx.group().is_coordinator() || member == cx.local() || !is_current {

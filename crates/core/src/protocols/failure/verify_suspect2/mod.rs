@@ -379,9 +379,10 @@ impl Protocol for VerifySuspect2 {
                 list.iter().for_each(|m| self.check_link(*m, cx));
                 return Flow::Stop;
             }
-            // A JGroups member that receives nothing from this one does not act on that itself.
+            // Heartbeats do not reveal that only unicasts are lost, and a JGroups member that
+            // receives nothing from this one does not act on that itself.
             (Dir::Down, Event::Ack(AckEvent::Unacknowledged(list))) => {
-                list.iter().filter(|m| !is_rgroups(**m)).for_each(|m| self.check_link(*m, cx));
+                list.iter().for_each(|m| self.check_link(*m, cx));
             }
             (Dir::Up, Event::Failure(FailureEvent::AllPortsRefused(m))) => {
                 if let Some(s) = self.suspects.get_mut(m) {

@@ -28,8 +28,8 @@ pub(super) struct MtuDiscovery {
     confirmed: usize,
     /// The smallest size that has failed, and when it did.
     failed: Option<(usize, Time)>,
-    /// The size that the last search ended with.
-    reported: usize,
+    /// A size that has failed on a path that had no failure, until it is reported.
+    unreported_failure: Option<usize>,
     state: State,
     /// The sequence number of the last padded probe. The small probe has the next one.
     seq: u32,
@@ -57,19 +57,17 @@ struct Attempt {
     silences: u8,
 }
 
-/// The next step of the search.
+/// A probe to send: `size` bytes with the number `seq`, then a small one with `seq + 1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Action {
-    /// Send a probe of `size` bytes with the number `seq`, then a small one with `seq + 1`.
-    Probe { size: usize, seq: u32 },
-    /// The search has ended with a new size below that of the interface.
-    Reduced { size: usize },
+pub(super) struct SizeProbe {
+    pub(super) size: usize,
+    pub(super) seq: u32,
 }
 
 impl MtuDiscovery {
     pub(super) fn new(link_size: usize) -> Self {
         let (confirmed, state) = (BASE_SIZE.min(link_size), State::Idle(None));
-        Self { link_size, confirmed, failed: None, reported: link_size, state, seq: 0 }
+        Self { link_size, confirmed, failed: None, unreported_failure: None, state, seq: 0 }
     }
 
     /// Returns the largest datagram size known to reach the peer, in bytes.
@@ -81,6 +79,11 @@ impl MtuDiscovery {
     /// IP fragments too.
     pub(super) fn is_black_hole(&self) -> bool {
         self.failed.is_some()
+    }
+
+    /// Returns, once, the size whose failure has revealed a black hole.
+    pub(super) fn take_failure(&mut self) -> Option<usize> {
+        self.unreported_failure.take()
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
@@ -97,7 +100,7 @@ impl MtuDiscovery {
         after_loss: bool,
         timeout: Duration,
         now: Time,
-    ) -> Option<Action> {
+    ) -> Option<SizeProbe> {
         let State::Idle(ended) = self.state else { return None };
         if ended.is_some_and(|at| now.since(at) < RECHECK_INTERVAL) {
             return None;
@@ -113,7 +116,12 @@ impl MtuDiscovery {
     }
 
     /// Handles the response to the probe `seq`.
-    pub(super) fn on_response(&mut self, seq: u32, timeout: Duration, now: Time) -> Option<Action> {
+    pub(super) fn on_response(
+        &mut self,
+        seq: u32,
+        timeout: Duration,
+        now: Time,
+    ) -> Option<SizeProbe> {
         let State::Probing(attempt) = &mut self.state else { return None };
         if !(attempt.first_seq..=self.seq + 1).contains(&seq) {
             return None;
@@ -127,7 +135,7 @@ impl MtuDiscovery {
         self.advance(timeout, now)
     }
 
-    pub(super) fn on_timer(&mut self, timeout: Duration, now: Time) -> Option<Action> {
+    pub(super) fn on_timer(&mut self, timeout: Duration, now: Time) -> Option<SizeProbe> {
         let State::Probing(attempt) = &mut self.state else { return None };
         if now < attempt.deadline {
             return None;
@@ -140,7 +148,9 @@ impl MtuDiscovery {
             if attempt.size <= self.confirmed {
                 self.confirmed = BASE_SIZE;
             }
-            self.failed = Some((attempt.size, now));
+            if self.failed.replace((attempt.size, now)).is_none() {
+                self.unreported_failure = Some(attempt.size);
+            }
             return self.advance(timeout, now);
         }
         if attempt.silences >= MAX_PROBES {
@@ -149,7 +159,7 @@ impl MtuDiscovery {
         }
         attempt.deadline = now + timeout * (1 << attempt.silences);
         self.seq += 2;
-        Some(Action::Probe { size: attempt.size, seq: self.seq })
+        Some(SizeProbe { size: attempt.size, seq: self.seq })
     }
 
     /// Returns the next size of the search, or `None` if the search is complete.
@@ -161,16 +171,15 @@ impl MtuDiscovery {
         }
     }
 
-    fn advance(&mut self, timeout: Duration, now: Time) -> Option<Action> {
+    fn advance(&mut self, timeout: Duration, now: Time) -> Option<SizeProbe> {
         if let Some(size) = self.next_size() {
             return Some(self.begin(size, now + timeout));
         }
         self.state = State::Idle(Some(now));
-        let changed = core::mem::replace(&mut self.reported, self.confirmed) != self.confirmed;
-        (changed && self.is_black_hole()).then_some(Action::Reduced { size: self.confirmed })
+        None
     }
 
-    fn begin(&mut self, size: usize, deadline: Time) -> Action {
+    fn begin(&mut self, size: usize, deadline: Time) -> SizeProbe {
         // Sequence numbers restart long before they overflow their field in the probe.
         self.seq = self.seq % (1 << 20) + 2;
         self.state = State::Probing(Attempt {
@@ -181,7 +190,7 @@ impl MtuDiscovery {
             losses: 0,
             silences: 0,
         });
-        Action::Probe { size, seq: self.seq }
+        SizeProbe { size, seq: self.seq }
     }
 }
 
@@ -192,30 +201,30 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_millis(10);
 
     /// Runs a search over a path that carries datagrams of up to `limit` bytes, or none if `limit`
-    /// is 0. Returns the reported size, if any.
+    /// is 0. Returns the reported failure, if any.
     fn search(mtu: &mut MtuDiscovery, limit: usize, after_loss: bool, at: u64) -> Option<usize> {
         let mut now = Time::ZERO + Duration::from_secs(at);
-        let mut action = mtu.poll(after_loss, TIMEOUT, now);
-        loop {
-            action = match action? {
-                Action::Reduced { size } => return Some(size),
-                Action::Probe { size, seq } if size <= limit => mtu.on_response(seq, TIMEOUT, now),
-                Action::Probe { seq, .. } => {
-                    if limit > 0 {
-                        mtu.on_response(seq + 1, TIMEOUT, now);
-                    }
-                    now = mtu.deadline().expect("a probe is outstanding");
-                    mtu.on_timer(TIMEOUT, now)
-                }
-            };
+        let mut next = mtu.poll(after_loss, TIMEOUT, now);
+        while let Some(SizeProbe { size, seq }) = next {
+            if size <= limit {
+                next = mtu.on_response(seq, TIMEOUT, now);
+                continue;
+            }
+            if limit > 0 {
+                mtu.on_response(seq + 1, TIMEOUT, now);
+            }
+            now = mtu.deadline().expect("a probe is outstanding");
+            next = mtu.on_timer(TIMEOUT, now);
         }
+        mtu.take_failure()
     }
 
     #[test]
     fn size_follows_the_path_down_and_up() {
         let mut mtu = MtuDiscovery::new(8_972);
         assert_eq!((search(&mut mtu, 8_972, false, 0), mtu.size()), (None, 8_972));
-        let reduced = search(&mut mtu, 1_472, true, 10).expect("a report");
+        assert_eq!(search(&mut mtu, 1_472, true, 10), Some(8_972));
+        let reduced = mtu.size();
         assert!((1_472 - RESOLUTION..=1_472).contains(&reduced), "{reduced}");
         assert_eq!((search(&mut mtu, 8_972, false, 100), mtu.size()), (None, reduced));
         assert_eq!((search(&mut mtu, 8_972, false, 700), mtu.size()), (None, 8_972));

@@ -9,7 +9,7 @@
 //! windows. `BASE_SIZE` is the datagram size that every path is assumed to carry. An *rgroups
 //! member* (`is_rgroups`) runs this library rather than JGroups.
 
-use super::mtu::{Action, BASE_SIZE, MtuDiscovery};
+use super::mtu::{BASE_SIZE, MtuDiscovery, SizeProbe};
 use super::path::MulticastRoute;
 use super::probe::{Probe, Report, Segment};
 use super::{PROBE_TIMER, Paths, TrafficKind, arm_no_later_than};
@@ -259,39 +259,36 @@ impl Paths {
         self.arm_for(member, cx);
     }
 
-    /// Runs one step of path MTU discovery with the probe timeout and the time, and performs the
-    /// resulting action.
+    /// Runs one step of path MTU discovery with the probe timeout and the time, and sends the
+    /// resulting probe.
     fn step_mtu(
         &mut self,
         member: Uuid,
         cx: &mut Cx<'_>,
-        step: impl FnOnce(&mut MtuDiscovery, Duration, crate::Time) -> Option<Action>,
+        step: impl FnOnce(&mut MtuDiscovery, Duration, crate::Time) -> Option<SizeProbe>,
     ) {
         let path = self.path(member);
         let Some(mtu) = &mut path.mtu else { return };
         let before = mtu.size();
-        let action = step(mtu, path.rtt.probe_timeout(), cx.now);
+        let next = step(mtu, path.rtt.probe_timeout(), cx.now);
+        let failure = mtu.take_failure();
         if mtu.size() != before {
             self.update_datagram_size();
         }
-        match action {
-            None => {}
-            Some(Action::Reduced { size }) => {
-                cx.notify_app(AppEvent::Network(NetworkNotice::PathMtuReduced { member, size }));
-            }
-            Some(Action::Probe { size, seq }) => {
-                let Some(at) = cx.group().addresses.physical(member) else { return };
-                let padded = |length| {
-                    let body = Body::bytes(alloc::vec![0; length]);
-                    let request = Probe::Echo(seq).request(Some(member), body, cx);
-                    Packet::single(Route::PeerUnfragmented(at), request)
-                };
-                let overhead = padded(0).encode(cx).len();
-                padded(size.saturating_sub(overhead)).emit(cx);
-                self.send_probe(Probe::Echo(seq + 1), Some(member), Body::Empty, cx);
-                self.path(member).unicast_queue.sent.packets += 1;
-            }
+        if let Some(dropped) = failure {
+            cx.notify_app(AppEvent::Network(NetworkNotice::PathMtuReduced { member, dropped }));
         }
+        let Some(SizeProbe { size, seq }) = next else { return };
+        let Some(at) = cx.group().addresses.physical(member) else { return };
+        let padded = |length| {
+            let body = Body::bytes(alloc::vec![0; length]);
+            let request = Probe::Echo(seq).request(Some(member), body, cx);
+            Packet::single(Route::PeerUnfragmented(at), request)
+        };
+        let overhead = padded(0).encode(cx).len();
+        padded(size.saturating_sub(overhead)).emit(cx);
+        self.send_probe(Probe::Echo(seq + 1), Some(member), Body::Empty, cx);
+        self.path(member).unicast_queue.sent.packets += 1;
     }
 
     /// Handles a packet that exceeds the confirmed datagram size, or that retransmits messages and
