@@ -48,8 +48,8 @@ pub enum Priority {
     Retransmission,
     /// Sent in order with the other data for the same destination.
     Data,
-    /// A control unicast that announces this member's last multicast, and so waits until no
-    /// multicast is queued. A later one to the same member replaces it.
+    /// A control unicast that reveals this member's last multicast seqno. It follows the queued
+    /// multicasts, which would otherwise appear lost.
     AfterMulticasts,
 }
 

@@ -264,3 +264,20 @@ fn leave_waits_for_the_queue_of_a_slow_link() {
     assert_eq!(c.contents("A").map(<[_]>::len), Some(390));
     assert!(!c.history().entries.iter().any(|e| matches!(e.event, EventKind::Undelivered(_))));
 }
+
+#[test]
+fn flush_does_not_request_queued_multicasts() {
+    for caller in ["A", "B"] {
+        let mut c = group(1, Link::ethernet(10, 100 * MEGABYTE as u64), &["A", "B", "C"]);
+        for _ in 0..100 {
+            c.send("A", &Outgoing::new(None, 10_000));
+        }
+        c.run_for(10 * MS);
+        c.flush(caller, None);
+        let is_flushed =
+            |e: &rgroups_sim::history::HistoryEntry| matches!(e.event, EventKind::FlushEnded(..));
+        c.run_for(1_500 * MS);
+        assert!(c.history().entries.iter().any(is_flushed), "{caller}");
+        assert_eq!(gauge(&c, "C", "xmit_reqs_sent"), 0, "{caller}");
+    }
+}

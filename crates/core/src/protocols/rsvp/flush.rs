@@ -242,9 +242,9 @@ impl Rsvp {
             let sent = StreamSeqnos { view: self.streams.view(), streams: Self::last_seqnos(cx) };
             match caller == cx.local() {
                 true => self.handle_sent(number, caller, &sent, cx),
-                false => cx.send_down(
+                false => cx.send_down(after_multicasts(
                     FlushPayload { number, step: FlushMessage::LastSeqnos(sent) }.message(caller),
-                ),
+                )),
             }
         }
     }
@@ -279,7 +279,7 @@ impl Rsvp {
             };
             let payload = FlushPayload { number: *number, step };
             for m in to.into_iter().filter(|m| *m != local && capabilities::flushes(*m)) {
-                cx.send_down(payload.message(m));
+                cx.send_down(after_multicasts(payload.message(m)));
             }
             if flush.unreplied.is_empty() && flush.awaited.contains(&local) {
                 targets.push((*number, flush.positions()));
@@ -519,4 +519,9 @@ impl Rsvp {
         }
         cx.resolve_sync(flush.token, outcome);
     }
+}
+
+/// Keeps a message that names this member's last seqno behind the multicasts in the send queue.
+fn after_multicasts(message: crate::wire::Message) -> crate::Message {
+    crate::Message { priority: crate::Priority::AfterMulticasts, ..message.into() }
 }

@@ -31,6 +31,7 @@ mod unresolved;
 
 pub use config::{InProcessConfig, TcpConfig, TransportConfig, UdpConfig};
 
+use crate::stack::net::Route;
 use crate::stack::net::{NetEvent, NetOp};
 use crate::stack::size::{HEADROOM, MAX_PAYLOAD_LEN};
 use crate::wire::header::{Rtt, TpHeader};
@@ -46,6 +47,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bundler::{Bundler, ClosedFrame, Target};
 use core::time::Duration;
+use packet::Packet;
 use paths::{PROBE_TIMER, Paths};
 use unresolved::UnresolvedQueues;
 
@@ -70,11 +72,6 @@ pub struct Transport {
     bundler: Bundler,
     /// Congestion control and path MTU discovery; only for UDP.
     paths: Option<Paths>,
-    /// Control unicasts that announce the seqno of this member's last multicast
-    /// ([`Priority::AfterMulticasts`]). They wait here while congestion control has multicasts
-    /// queued, so that they do not announce a multicast that has not been sent. Only the latest one
-    /// is kept for each destination.
-    after_multicasts: BTreeMap<Uuid, Message>,
     /// Unicasts that wait for the physical address of their destination.
     unresolved: UnresolvedQueues,
     /// The last view that was passed down to this layer. It changes only when the view event
@@ -120,7 +117,7 @@ impl Transport {
             config,
             started: false,
             paths: None,
-            after_multicasts: BTreeMap::new(),
+
             unresolved: UnresolvedQueues::default(),
             view: None,
             departed: BTreeMap::new(),
@@ -193,13 +190,7 @@ impl Transport {
     fn schedule(&mut self, mut msg: Message, cx: &mut Cx<'_>) {
         match (msg.priority, &self.paths) {
             (Priority::Retransmission, Some(paths)) if paths.is_queued(&msg) => return,
-            (Priority::AfterMulticasts, Some(paths)) => {
-                msg.priority = Priority::Control;
-                let dest = msg.dest.as_ref().and_then(crate::wire::Address::uuid);
-                if let Some(dest) = dest.filter(|_| paths.is_backlogged(Target::Group)) {
-                    return drop(self.after_multicasts.insert(dest, msg));
-                }
-            }
+            (Priority::AfterMulticasts, Some(_)) => return self.send_after_multicasts(msg, cx),
             // Only application messages have a nonzero `serial`. One that still has the default
             // priority bypassed the reliable layers. It is treated as data, so that congestion
             // control applies to it.
@@ -207,6 +198,20 @@ impl Transport {
             _ => {}
         }
         self.route(msg, cx);
+    }
+
+    /// Sends a control unicast once the multicasts that precede it have been sent.
+    fn send_after_multicasts(&mut self, msg: Message, cx: &mut Cx<'_>) {
+        if let Some(open) = self.bundler.close(Target::Group) {
+            self.transmit(open, cx);
+        }
+        let at = msg.dest.as_ref().and_then(|dest| self.address_of(dest.uuid()?, cx));
+        match (self.paths.as_mut().filter(|p| p.is_backlogged(Target::Group)), at) {
+            (Some(paths), Some(at)) => {
+                paths.queue_behind_multicasts(Packet::single(Route::Peer(at), msg.wire), cx)
+            }
+            _ => self.route(Message { priority: Priority::Control, ..msg }, cx),
+        }
     }
 
     /// Forwards to congestion control the events that it uses: upcoming views, probes of the
@@ -399,13 +404,6 @@ impl Protocol for Transport {
         for frame in self.bundler.close_all(|target| paths.is_some_and(|p| p.is_backlogged(target)))
         {
             self.transmit(frame, cx);
-        }
-        let multicasts_wait = self.paths.as_ref().is_some_and(|p| p.is_backlogged(Target::Group));
-        if !self.after_multicasts.is_empty() && !multicasts_wait {
-            core::mem::take(&mut self.after_multicasts)
-                .into_values()
-                .for_each(|m| self.route(m, cx));
-            return self.end_turn(cx);
         }
         self.apply_datagram_size(cx);
     }

@@ -809,7 +809,13 @@ fn sent(h: &History) -> BTreeMap<MessageId, usize> {
 fn required_from_index(h: &History, p: &Transition, s: Incarnation) -> Option<usize> {
     let own_id = h.id(p.incarnation);
     let of_s = h.views_of(s);
-    let joined = of_s.iter().find(|(i, v)| v.contains(own_id) && *i < p.at).map(|(i, _)| *i)?;
+    let first = of_s.iter().find(|(i, v)| v.contains(own_id) && *i < p.at).map(|(i, _)| *i)?;
+    // A joiner that is admitted and removed before it installs any view is a member only after that
+    // removal.
+    let first_installed = h.views_of(p.incarnation).first().map(|(_, v)| v.id.id)?;
+    let removed =
+        of_s.iter().rfind(|(i, v)| *i > first && !v.contains(own_id) && v.id.id < first_installed);
+    let joined = removed.map_or(first, |(i, _)| *i);
     let merges = |views: Vec<(usize, Arc<View>)>| {
         let merged = views.into_iter().filter(|(i, v)| v.is_merge() && *i < p.at);
         merged.last().map(|(i, v)| (i, v.id))

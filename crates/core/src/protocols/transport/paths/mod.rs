@@ -203,6 +203,13 @@ impl Paths {
         }
     }
 
+    /// Appends a control unicast to the queue of multicasts.
+    pub(super) fn queue_behind_multicasts(&mut self, packet: Packet, cx: &mut Cx<'_>) {
+        if !self.multicast_queue.push(packet, Priority::Data) {
+            cx.drop_from_peer(DropReason::OverLimit, None);
+        }
+    }
+
     /// Sends the queued packets that the windows and the pacer allow.
     pub(super) fn send_queued(&mut self, cx: &mut Cx<'_>) {
         if self.backlogged.is_empty() && self.multicast_queue.is_empty() {
@@ -213,7 +220,10 @@ impl Paths {
                 && let Some(limits) = self.capacity(dest, cx)
                 && let Some(packet) = self.queue(dest).pop()
             {
-                self.emit_data(dest, packet, &limits, cx);
+                match (dest, packet.frame.target) {
+                    (None, Target::Member(member, _)) => self.emit(Some(member), packet, cx),
+                    _ => self.emit_data(dest, packet, &limits, cx),
+                }
             }
             if !self.queue(dest).is_empty() {
                 self.backlogged.extend(dest);
