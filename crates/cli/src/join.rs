@@ -128,7 +128,7 @@ async fn join_with(
 pub(crate) fn connect_failure(cluster: &str, e: &ConnectError) -> Failure {
     let message = match e {
         // This error's message already says that the join failed.
-        ConnectError::Join { .. } => e.to_string(),
+        ConnectError::Join { .. } | ConnectError::StackMismatch { .. } => e.to_string(),
         _ => format!("could not join {cluster:?}: {e}"),
     };
     let mut f = Failure::join(message).coded(e.code());

@@ -76,6 +76,7 @@ pub use net::bind::{
 #[doc(no_inline)]
 pub use pollster::block_on;
 pub use rgroups_core::Endpoint;
+pub use rgroups_core::types::metadata::MetadataError;
 pub use services::counter::{Counter, CounterError};
 pub use services::leader::{Leader, Leaders};
 pub use services::lock::{Lock, LockError, LockGuard, LockHolder, LockLoss, LockStatus, Semaphore};

@@ -12,6 +12,7 @@ mod maps;
 mod matrix;
 mod member;
 mod merges;
+mod metadata;
 mod non_members;
 mod order;
 mod pairs;

@@ -18,6 +18,7 @@
 //! | `tally` | prints the statistics of sent and received messages |
 //! | `kept` | prints the bytes retained for retransmission |
 //! | `counter NAME`, `credits`, `memory` | prints a metric, the waits for credit, or memory usage |
+//! | `zones` | prints the metadata entry `zone` of each member |
 //! | `leave` | leaves the group and exits |
 
 use crate::partition_filter::PartitionFilter;
@@ -124,7 +125,8 @@ fn config(words: &[&str], partition_filter: &PartitionFilter) -> Config {
     let discard: ProtocolConfig = DiscardConfig::default().into();
     let plan = file.plan().clone().insert_above(transport, discard);
     let plan = plan.insert_above(transport, partition_filter.protocol());
-    words[4..].iter().fold(Config::from_plan(plan), |config, setting| {
+    let settings = words[4..].iter().filter(|setting| !setting.starts_with("zone="));
+    settings.fold(Config::from_plan(plan), |config, setting| {
         let (name, value) = setting.split_once('=').expect("NAME=VALUE");
         if name == "states" {
             return config.with_state_protocol(value).expect("a state transfer protocol");
@@ -137,6 +139,8 @@ fn config(words: &[&str], partition_filter: &PartitionFilter) -> Config {
 async fn run(words: &[&str]) {
     let partition_filter = PartitionFilter::default();
     let builder = Channel::builder(config(words, &partition_filter)).name(words[2]);
+    let zones = words.iter().filter_map(|word| word.strip_prefix("zone="));
+    let builder = zones.fold(builder, |builder, zone| builder.metadata("zone", zone));
     emit(&format!("versions rgroups {}", env!("CARGO_PKG_VERSION")));
     let (channel, events) = builder.connect(words[1]).await.expect("a group to join");
     emit("joined");
@@ -239,6 +243,11 @@ impl Member {
             }
             ["mcastn", times, size] => self.load("all", number(times), number(size)).await,
             ["ucastn", to, times, size] => self.load(to, number(times), number(size)).await,
+            ["zones"] => {
+                let view = self.channel.view();
+                let zones = view.members().iter().map(|m| view.metadata(*m, "zone").unwrap_or("-"));
+                emit(&format!("zones {}", zones.collect::<Vec<_>>().join(",")));
+            }
             ["pause"] => drop(self.paused.send_replace(true)),
             ["resume"] => drop(self.paused.send_replace(false)),
             ["expect", kind, from, count] => {

@@ -26,7 +26,10 @@ impl Node {
                 LinkConfig::default()
             }
         };
-        Ok(Node::from_layers(layers, kind, LinkConfig { wire: plan.wire, ..links }, env))
+        let mut node =
+            Node::from_layers(layers, kind, LinkConfig { wire: plan.wire, ..links }, env);
+        node.stack.inner.group.extension = plan.extension();
+        Ok(node)
     }
 }
 

@@ -21,6 +21,7 @@
 mod checks;
 mod config;
 mod diag;
+mod identity;
 mod presets;
 mod problem;
 mod registry;
@@ -42,6 +43,7 @@ use crate::stack::net::Listener;
 use crate::stack::provider::DiscoveryProvider;
 use crate::types::attributes::{Attributes, ByteSize, nearest};
 use crate::types::capabilities;
+use crate::types::metadata::Metadata;
 use crate::wire::ProtId;
 use crate::{Facility, Protocol};
 use alloc::boxed::Box;
@@ -60,6 +62,8 @@ pub struct StackPlan {
     pub diag: DiagConfig,
     /// The wire format. Default: that of JGroups 5.5.
     pub wire: crate::wire::Context,
+    /// The key-value pairs that every view shows for a member with this plan. Default: none.
+    pub metadata: Metadata,
     /// Modifications that failed. [`StackPlan::validate`] reports them with the other problems.
     failed_edits: Vec<PlanProblem>,
 }
@@ -142,7 +146,8 @@ impl StackPlan {
     /// [`crate::types::capabilities`].
     #[must_use]
     pub fn capabilities(&self) -> u32 {
-        let all = self.protocols.iter().fold(0, |all, p| all | p.capabilities());
+        let all =
+            self.protocols.iter().fold(self.signature_bits(), |all, p| all | p.capabilities());
         // Total order implies view synchrony, because all members must install a view at the same
         // position in the sequence of ordered messages (decision 042).
         let wanted = self.config::<GmsConfig>().is_some_and(|c| c.view_synchrony)

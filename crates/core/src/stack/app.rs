@@ -228,6 +228,9 @@ pub enum AppEvent {
     ConnectFailed {
         /// A human-readable reason.
         reason: Arc<str>,
+        /// Whether this member's stack is incompatible with the group. If so, `reason` describes the
+        /// difference.
+        stack_mismatch: bool,
     },
     /// This member continues to leave the group, although messages that it accepted for sending may
     /// not have reached all members.

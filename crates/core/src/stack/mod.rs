@@ -13,6 +13,7 @@
 //! A *mutant* is a deliberate bug that is enabled for mutation testing. A multicast is *plain* if
 //! it has a non-empty byte payload and no flags, headers or send options.
 
+mod absent_protocols;
 pub mod app;
 pub mod context;
 pub mod event;
@@ -79,6 +80,8 @@ pub struct Stack {
     layers: Vec<Box<dyn Protocol>>,
     info: Vec<LayerInfo>,
     routes: routes::Routes,
+    /// `None` in a partial stack, which has no membership or no admission layer.
+    filter: Option<absent_protocols::AbsentProtocolFilter>,
     /// The pending work, last in first out.
     work: Vec<Work>,
     pub(crate) inner: Inner,
@@ -164,8 +167,11 @@ impl Stack {
             }
         }
         let interests: Vec<Interests> = info.iter().map(|i| i.interests).collect();
+        let provides = |f: &Facility| layers.iter().any(|l| l.spec().provides.contains(f));
+        let is_complete = [Facility::Membership, Facility::Admission].iter().all(provides);
         Stack {
             layers,
+            filter: is_complete.then(|| absent_protocols::AbsentProtocolFilter::new(&info)),
             routes: routes::Routes::new(&interests),
             info,
             work: Vec::new(),

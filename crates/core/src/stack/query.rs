@@ -249,6 +249,8 @@ pub enum Query<'a> {
     /// How long a send in the given pool may wait for credit before it fails. Flow control replies
     /// only if it is configured to fail sends that a slow member blocks.
     SendTimeout(Pool, &'a Reply<Duration>),
+    /// The longest time until a silent member is suspected (FD_ALL3).
+    SuspicionDelay(&'a Reply<Duration>),
     /// The level and timeout that apply to a message flagged `RSVP` (RSVP).
     SyncDefaults(&'a Reply<(SyncLevel, Duration)>),
     /// The members for which this member is waiting before its view can be agreed to be primary,

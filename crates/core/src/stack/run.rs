@@ -223,6 +223,11 @@ impl Stack {
                 return self.queue_emissions();
             }
         }
+        if let Some(filter) = self.filter.as_ref().filter(|f| f.applies_to(&batch)) {
+            let top = self.layers.len() - 1;
+            self.inner.call(&mut self.layers, now, top, |_, cx| filter.apply(&mut batch, cx));
+            self.queue_emissions();
+        }
         if batch.is_empty() {
             return;
         }

@@ -355,11 +355,13 @@ pub enum DropReason {
     Injected,
     /// No physical address is known.
     NoAddress,
+    /// The message has the header of a protocol that the stack lacks.
+    AbsentProtocol,
 }
 
 impl DropReason {
     /// The number of reasons.
-    pub const COUNT: usize = DropReason::NoAddress as usize + 1;
+    pub const COUNT: usize = DropReason::AbsentProtocol as usize + 1;
 
     /// All reasons.
     pub const ALL: [DropReason; DropReason::COUNT] = [
@@ -378,6 +380,7 @@ impl DropReason {
         DropReason::NotConnected,
         DropReason::Injected,
         DropReason::NoAddress,
+        DropReason::AbsentProtocol,
     ];
 
     /// Returns the name used in counters.
@@ -399,6 +402,7 @@ impl DropReason {
             DropReason::NotConnected => "not_connected",
             DropReason::Injected => "injected",
             DropReason::NoAddress => "no_address",
+            DropReason::AbsentProtocol => "absent_protocol",
         }
     }
 }

@@ -20,6 +20,12 @@ impl ProtIdSet {
         ProtIdSet(1 << bit)
     }
 
+    /// Returns a set that contains every id that is not in `ids`. It has the shared bit in any case.
+    pub(crate) fn all_except(ids: &[ProtId]) -> ProtIdSet {
+        let excluded = ids.iter().fold(0, |all, id| all | Self::of(*id).0);
+        ProtIdSet(!excluded | 1 << 127)
+    }
+
     /// Adds the ids of `other`.
     pub fn add(&mut self, other: ProtIdSet) {
         self.0 |= other.0;

@@ -4,6 +4,8 @@
 //! supports. The UUID has version 8 and variant `0b10`, and ends in a fixed 16-bit tag and 24
 //! capability bits. JGroups generates version 4 UUIDs, which never equal a tagged one.
 //!
+//! The capability bits from 1024 up hold the stack [signature](super::signature).
+//!
 //! All other bits are random. Members are ordered by the most significant half first, so the tag
 //! does not bias elections.
 //!
@@ -139,6 +141,12 @@ pub fn locks(m: Uuid) -> bool {
 pub fn capabilities(m: Uuid) -> u32 {
     if is_rgroups(m) { (m.lsb & CAPABILITIES_MASK) as u32 } else { 0 }
 }
+
+/// The member votes in a replicated store, and requires a quorum for every decision.
+pub const QUORUM_VOTER: u32 = 256;
+
+/// The member votes in a replicated store, and lets each partition decide on its own.
+pub const SPLIT_BRAIN_VOTER: u32 = 512;
 
 #[cfg(test)]
 mod tests {

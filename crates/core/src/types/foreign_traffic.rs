@@ -1,11 +1,12 @@
 //! A record of foreign traffic: packets of another cluster or version on the same address, messages
-//! of non-members, and undecodable bytes.
+//! of non-members or of protocols that the stack lacks, incompatible groups, and undecodable bytes.
 //!
 //! The record is only for operators; no protocol acts on it. Its size is bounded for any input.
 
-use crate::wire::{DecodeError, Version};
+use crate::wire::{DecodeError, ProtId, Version};
 use crate::{Time, Uuid};
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use bytes::Bytes;
 use core::net::SocketAddr;
 
@@ -32,6 +33,11 @@ pub struct ForeignTrafficLog {
     pub non_member_senders: BTreeMap<Uuid, ForeignTraffic>,
     /// Destinations whose physical address was unknown when a message was to be sent.
     pub unresolved: BTreeMap<Uuid, ForeignTraffic>,
+    /// Protocols that the stack lacks, and whose messages were dropped.
+    pub absent_protocols: BTreeMap<ProtId, ForeignTraffic>,
+    /// Groups of the same cluster that were not merged, keyed by the first
+    /// [`ForeignTrafficLog::MAX_DIFFERENCE`] characters of the difference between the stacks.
+    pub incompatible_groups: BTreeMap<String, ForeignTraffic>,
     /// Bytes that are not a packet of any version, with the last decode error.
     pub garbage: Option<(DecodeError, ForeignTraffic)>,
     /// The number of occurrences that were not recorded because a map was full.
@@ -43,6 +49,8 @@ impl ForeignTrafficLog {
     pub const MAX: usize = 32;
     /// The maximum length of a stored cluster name, in bytes.
     pub const MAX_NAME: usize = 128;
+    /// The maximum length of a stored difference between two stacks, in characters.
+    pub const MAX_DIFFERENCE: usize = 400;
 
     /// Records a message of another cluster.
     pub(crate) fn cluster(&mut self, name: &[u8], now: Time, from: Option<SocketAddr>) {
@@ -70,6 +78,22 @@ impl ForeignTrafficLog {
     /// Records a send to a member whose physical address is unknown.
     pub(crate) fn unresolved(&mut self, member: Uuid, now: Time) {
         self.overflow += add(&mut self.unresolved, member, now, None);
+    }
+
+    /// Records a message of a protocol that the stack lacks.
+    pub(crate) fn absent_protocol(&mut self, id: ProtId, now: Time, from: Option<SocketAddr>) {
+        self.overflow += add(&mut self.absent_protocols, id, now, from);
+    }
+
+    /// Records a merge that was refused because of this `difference` between the stacks.
+    pub(crate) fn incompatible_group(
+        &mut self,
+        difference: &str,
+        now: Time,
+        from: Option<SocketAddr>,
+    ) {
+        let difference = difference.chars().take(Self::MAX_DIFFERENCE).collect();
+        self.overflow += add(&mut self.incompatible_groups, difference, now, from);
     }
 
     /// Records undecodable bytes.

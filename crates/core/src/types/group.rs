@@ -12,6 +12,7 @@
 //! event loop that connects a member's I/O-free protocol code to sockets and a clock.
 
 use crate::types::attributes::AttrValue;
+use crate::types::extension::Extension;
 use crate::wire::IpAddress;
 use crate::{Time, Uuid, View};
 use alloc::collections::BTreeMap;
@@ -27,6 +28,8 @@ pub struct Group {
     pub local: Uuid,
     /// This member's logical name.
     pub name: Arc<str>,
+    /// The entries, such as metadata, that accompany this member's UUID in views.
+    pub extension: Option<Extension>,
     /// The address on which this member's transport receives.
     pub physical: SocketAddr,
     /// The cluster name; empty until the application connects. Written by the stack.
@@ -168,6 +171,7 @@ impl Group {
         Self {
             local,
             name,
+            extension: None,
             physical,
             cluster: Bytes::new(),
             view: None,

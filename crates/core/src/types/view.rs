@@ -1,6 +1,10 @@
 //! Group views. Members are identified by UUID, and a view is cheap to clone.
+//!
+//! A member's *extension* holds the key-value entries, such as metadata, that accompany its UUID.
 
+use crate::types::extension::Extension;
 use crate::{Uuid, wire};
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
@@ -26,6 +30,8 @@ pub struct View {
     pub members: Arc<[Uuid]>,
     /// The views that were merged; empty unless this is a merge view (JGroups `MergeView`).
     pub subgroups: Arc<[View]>,
+    /// The extensions of the members that have one. Empty in the views of `subgroups`.
+    pub extensions: Arc<BTreeMap<Uuid, Extension>>,
 }
 
 impl View {
@@ -38,7 +44,34 @@ impl View {
     pub fn new(id: u64, creator: Uuid, members: impl Into<Arc<[Uuid]>>) -> Self {
         let members = members.into();
         assert!(!members.is_empty(), "a view has at least one member");
-        Self { id: ViewId { id, creator }, members, subgroups: Arc::new([]) }
+        let id = ViewId { id, creator };
+        Self { id, members, subgroups: Arc::new([]), extensions: Arc::default() }
+    }
+
+    /// Returns this view with the extension that `of` returns for each member.
+    #[must_use]
+    pub fn with_extensions(self, mut of: impl FnMut(Uuid) -> Option<Extension>) -> Self {
+        let extensions = self.members.iter().filter_map(|m| Some((*m, of(*m)?))).collect();
+        Self { extensions: Arc::new(extensions), ..self }
+    }
+
+    /// Returns the extension of `m`, if it is a member and has one.
+    #[must_use]
+    pub fn extension(&self, m: Uuid) -> Option<&Extension> {
+        self.extensions.get(&m)
+    }
+
+    /// Returns the members in view order, each with its extension.
+    pub fn members_with_extensions(
+        &self,
+    ) -> impl Iterator<Item = (Uuid, Option<&Extension>)> + Clone {
+        self.members.iter().map(|m| (*m, self.extension(*m)))
+    }
+
+    /// Returns the wire address of `m`, including its extension.
+    #[must_use]
+    pub fn address_of(&self, m: Uuid) -> wire::Address {
+        Extension::address(m, self.extension(m))
     }
 
     /// Returns the coordinator, which is the first member.
@@ -116,21 +149,27 @@ impl View {
             }
             Some(_) | None => Vec::new(),
         };
+        let extension = |a: &wire::Address| Some((a.uuid()?, Extension::from_wire(a)?));
+        let extensions = v.members().iter().filter(|_| top).filter_map(extension).collect();
         Some(View {
             id: ViewId::from_wire(&v.id)?,
             members: members.into(),
             subgroups: subgroups.into(),
+            extensions: Arc::new(extensions),
         })
     }
 
     /// Converts to the wire type. A merge view includes its subgroups.
     #[must_use]
     pub fn to_wire(&self) -> wire::View {
-        wire::View {
-            id: self.id.to_wire(),
-            members: Some(self.members.iter().map(|m| (*m).into()).collect()),
-            subgroups: self.is_merge().then(|| self.subgroups.iter().map(View::to_wire).collect()),
-        }
+        // A subgroup is encoded as indices into the members, so it must use the same addresses.
+        let plain = |v: &View| wire::View {
+            id: v.id.to_wire(),
+            members: Some(v.members.iter().map(|m| self.address_of(*m)).collect()),
+            subgroups: None,
+        };
+        let subgroups = self.is_merge().then(|| self.subgroups.iter().map(plain).collect());
+        wire::View { subgroups, ..plain(self) }
     }
 }
 

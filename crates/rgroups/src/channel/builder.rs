@@ -69,6 +69,7 @@ impl Driver {
 pub struct ChannelBuilder {
     config: Config,
     name: Option<String>,
+    metadata: std::collections::BTreeMap<String, String>,
     driver: Driver,
     discard_own: bool,
     inbound_limit: u64,
@@ -80,6 +81,7 @@ impl ChannelBuilder {
         Self {
             config,
             name: None,
+            metadata: std::collections::BTreeMap::new(),
             driver: Driver::default(),
             discard_own: false,
             inbound_limit: INBOUND_LIMIT,
@@ -91,6 +93,19 @@ impl ChannelBuilder {
     /// the host name followed by a random number.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
+        self
+    }
+
+    /// Attaches a key-value pair to this member, replacing an earlier value of `key`. Every view that
+    /// contains the member shows it: see [`View::metadata`](crate::View::metadata). It cannot change
+    /// after the join. Default: no metadata.
+    ///
+    /// A key has 1 to 255 bytes and must not start with `rgroups.`. A value has up to 255 bytes. A
+    /// member has up to 16 entries, and up to 1,024 bytes counting two more for each entry.
+    /// Otherwise connecting fails with [`ConnectError::Metadata`].
+    #[must_use]
+    pub fn metadata(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.metadata.insert(key.into(), value.into());
         self
     }
 
@@ -153,7 +168,7 @@ impl ChannelBuilder {
         let events = Events::new(Arc::clone(&owner));
         match joined.await {
             Ok(Ok(())) => Ok((Channel::new(owner), events)),
-            Ok(Err(reason)) => Err(ConnectError::Join { cluster: cluster.to_owned(), reason }),
+            Ok(Err(e)) => Err(e),
             Err(_) => Err(ConnectError::Closed),
         }
     }
@@ -217,7 +232,7 @@ impl ChannelBuilder {
         let events = Events::new(owner);
         match joined.await {
             Ok(Ok(())) => Ok((channel, events, reader)),
-            Ok(Err(reason)) => Err(ConnectError::Join { cluster: cluster.to_owned(), reason }),
+            Ok(Err(e)) => Err(e),
             Err(_) => Err(ConnectError::Closed),
         }
     }
@@ -263,11 +278,17 @@ impl ChannelBuilder {
     fn prepare(
         self,
         cluster: &str,
-    ) -> Result<(Member, Arc<Owner>, oneshot::Receiver<Result<(), String>>), ConnectError> {
+    ) -> Result<(Member, Arc<Owner>, oneshot::Receiver<Result<(), ConnectError>>), ConnectError>
+    {
         if cluster.is_empty() || cluster.len() > CLUSTER_NAME_LIMIT {
             return Err(ConnectError::ClusterName(cluster.len()));
         }
         self.config.check()?;
+        let mut plan = self.config.plan().clone();
+        for (key, value) in self.metadata {
+            let inserted = plan.metadata.insert(&key, &value);
+            inserted.map_err(|reason| ConnectError::Metadata { key, reason })?;
+        }
         let (local, seed) = fresh_identity(self.config.plan().capabilities())?;
         let name: Arc<str> = self.name.unwrap_or_else(|| default_name(local)).into();
         let net =
@@ -279,8 +300,7 @@ impl ChannelBuilder {
         let transfer_mode = TransferMode::of(&self.config, physical.ip())?;
         let env =
             NodeEnv { local, name: name.clone(), bound: net.bound().clone(), seed, tracing: false };
-        let node = Node::new(self.config.plan(), env)
-            .map_err(|problems| crate::config::problems(&problems))?;
+        let node = Node::new(&plan, env).map_err(|problems| crate::config::problems(&problems))?;
         let waker =
             net.waker().map_err(|e| ConnectError::system("create the I/O poller's waker", &e))?;
         let shared = Arc::new(Shared {

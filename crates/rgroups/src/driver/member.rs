@@ -20,6 +20,7 @@ use super::socket_errors::SocketErrors;
 use super::timer_deferral::TimerDeferral;
 use super::transfers::StateTransfers;
 use super::warnings::Warnings;
+use crate::ConnectError;
 use crate::driver::event_queue::Item;
 use crate::driver::shared::{Blocked, ChannelStatus, Shared};
 use crate::driver::state::StateResponder;
@@ -88,7 +89,7 @@ pub(crate) struct Member {
     providers: Providers,
     budget: Budget,
     /// Reports the outcome of the join to the connecting caller.
-    join: Option<oneshot::Sender<Result<(), String>>>,
+    join: Option<oneshot::Sender<Result<(), ConnectError>>>,
     phase: Phase,
     pending: Pending,
     /// Network and discovery input of this turn.
@@ -132,7 +133,7 @@ impl Member {
         discard_own: bool,
         providers: Providers,
         budget: Budget,
-        join: oneshot::Sender<Result<(), String>>,
+        join: oneshot::Sender<Result<(), ConnectError>>,
     ) -> Self {
         Self {
             node,
@@ -356,9 +357,11 @@ impl Member {
             AppEvent::View(v) => self.install(&v),
             AppEvent::Deliver(d) => self.deliver(d),
             AppEvent::Resolved { op, result } => self.resolve(op, result),
-            AppEvent::ConnectFailed { reason } => {
+            AppEvent::ConnectFailed { reason, stack_mismatch } => {
                 if let Some(join) = self.join.take() {
-                    let _ = join.send(Err(reason.to_string()));
+                    let error =
+                        ConnectError::join_failed(&self.shared.cluster, &reason, stack_mismatch);
+                    let _ = join.send(Err(error));
                 }
                 self.flush_and_end(now, ChannelStatus::Unconfirmed);
             }

@@ -13,7 +13,7 @@ use super::report::escaped;
 use crate::types::codes;
 use bytes::Bytes;
 use rgroups_core::types::foreign_traffic::{ForeignTraffic, ForeignTrafficLog};
-use rgroups_core::wire::Version;
+use rgroups_core::wire::{ProtId, Version};
 use rgroups_core::{Time, Uuid};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,6 +39,8 @@ enum Cause {
     NonMember(Uuid),
     UnknownAddress(Uuid),
     Undecodable,
+    AbsentProtocol(ProtId),
+    IncompatibleGroup(String),
 }
 
 /// The rate-limiting state of one cause.
@@ -88,6 +90,12 @@ impl Warnings {
         }
         for (member, traffic) in &log.unresolved {
             lines.extend(self.update(now, Cause::UnknownAddress(*member), traffic, &name));
+        }
+        for (id, traffic) in &log.absent_protocols {
+            lines.extend(self.update(now, Cause::AbsentProtocol(*id), traffic, &name));
+        }
+        for (text, traffic) in &log.incompatible_groups {
+            lines.extend(self.update(now, Cause::IncompatibleGroup(text.clone()), traffic, &name));
         }
         if let Some((_, traffic)) = &log.garbage {
             lines.extend(self.update(now, Cause::Undecodable, traffic, &name));
@@ -154,6 +162,7 @@ fn grace_period(cause: &Cause) -> Duration {
     match cause {
         Cause::NonMember(_) | Cause::UnknownAddress(_) => GRACE_PERIOD,
         Cause::Version(_) | Cause::Cluster(_) | Cause::Undecodable => Duration::ZERO,
+        Cause::AbsentProtocol(_) | Cause::IncompatibleGroup(_) => Duration::ZERO,
     }
 }
 
@@ -164,6 +173,8 @@ fn code(cause: &Cause) -> &'static str {
         Cause::NonMember(_) => "RG0420",
         Cause::UnknownAddress(_) => "RG0402",
         Cause::Undecodable => "RG0442",
+        Cause::AbsentProtocol(_) => "RG0444",
+        Cause::IncompatibleGroup(_) => "RG0313",
     }
 }
 
@@ -188,6 +199,11 @@ fn message(cause: &Cause, traffic: &ForeignTraffic, name: impl Fn(Uuid) -> Strin
             name(*m)
         ),
         Cause::Undecodable => format!("dropped undecodable data from {from}"),
+        Cause::AbsentProtocol(id) => {
+            let protocol = id.name().map_or_else(|| format!("protocol {}", id.0), str::to_owned);
+            format!("dropped a message from {from}: this member does not run {protocol}")
+        }
+        Cause::IncompatibleGroup(text) => format!("not merging with the group of {from}: {text}"),
     }
 }
 
@@ -227,6 +243,22 @@ mod tests {
         let lines = logged(&mut c, 7, &nowhere(5));
         assert_eq!((lines[0].code, lines[0].jgrp), ("RG0402", Some("JGRP000032")));
         assert!(lines[0].text.starts_with("no physical address known for B"), "{lines:?}");
+    }
+
+    #[test]
+    fn stack_differences_are_logged_once_per_period() {
+        let log = |times| ForeignTrafficLog {
+            absent_protocols: [(ProtId::MFC, traffic(times))].into(),
+            incompatible_groups: [("a difference".to_owned(), traffic(times))].into(),
+            ..ForeignTrafficLog::default()
+        };
+        let mut warnings = Warnings::default();
+        let lines = logged(&mut warnings, 0, &log(1));
+        assert_eq!(lines.iter().map(|l| l.code).collect::<Vec<_>>(), ["RG0444", "RG0313"]);
+        assert!(
+            lines[0].text.ends_with("does not run MFC") && lines[1].text.ends_with("a difference")
+        );
+        assert_eq!(logged(&mut warnings, 30, &log(2)), []);
     }
 
     fn logged(c: &mut Warnings, seconds: u64, s: &ForeignTrafficLog) -> Vec<Warning> {

@@ -237,6 +237,26 @@ pub const ALL: &[Code] = &[
          retried",
     ),
     code(
+        "RG0311",
+        None,
+        "failed to join the cluster because its members run a protocol stack that is incompatible \
+         with this member's",
+        "use the same configuration as the group, or another cluster name",
+    ),
+    code(
+        "RG0312",
+        None,
+        "a metadata entry of this member has a reserved key or exceeds a size limit",
+        "shorten or rename the entry (see docs/guide/membership.md)",
+    ),
+    code(
+        "RG0313",
+        None,
+        "another group with the same cluster name was not merged, because it runs an incompatible \
+         protocol stack",
+        "restart one group with the configuration of the other, or with another cluster name",
+    ),
+    code(
         "RG0402",
         Some("JGRP000032"),
         "cannot send to a member because its IP address and port are not known",
@@ -396,6 +416,12 @@ pub const ALL: &[Code] = &[
         "received a message whose sender address is not of a type that identifies a cluster \
          member",
         "capture the traffic and run `rgroups decode` on it to identify the sender",
+    ),
+    code(
+        "RG0444",
+        None,
+        "dropped a message of a protocol that is not in this member's stack",
+        "add the named protocol to this member, or remove it from the sender",
     ),
     code(
         "RG0602",

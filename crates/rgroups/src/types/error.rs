@@ -133,6 +133,23 @@ pub enum ConnectError {
         /// A human-readable reason.
         reason: String,
     },
+    /// The group runs a protocol stack that this member's stack cannot work with.
+    #[error("failed to join cluster {cluster:?}: {difference}")]
+    StackMismatch {
+        /// The cluster name.
+        cluster: String,
+        /// A human-readable description, such as "the group runs SEQUENCER, but this member does
+        /// not".
+        difference: String,
+    },
+    /// An entry of [`ChannelBuilder::metadata`](crate::ChannelBuilder::metadata) is invalid.
+    #[error("invalid metadata entry {key:?}: {reason}")]
+    Metadata {
+        /// The key of the entry.
+        key: String,
+        /// The rule that the entry violates.
+        reason: crate::MetadataError,
+    },
     /// The member joined, but failed to fetch the state.
     #[error(transparent)]
     State(#[from] crate::StateError),
@@ -150,6 +167,8 @@ impl Diagnose for ConnectError {
             ConnectError::System(_) => "RG0202",
             ConnectError::ClusterName(_) => "RG0103",
             ConnectError::Join { .. } | ConnectError::Closed => "RG0301",
+            ConnectError::StackMismatch { .. } => "RG0311",
+            ConnectError::Metadata { .. } => "RG0312",
         }
     }
 
@@ -179,12 +198,27 @@ impl Diagnose for ConnectError {
                  the coordinator is overloaded"
                     .into(),
             ),
-            ConnectError::System(_) | ConnectError::ClusterName(_) | ConnectError::Closed => None,
+            ConnectError::StackMismatch { .. } => {
+                Some("use the same configuration as the group, or another cluster name".into())
+            }
+            ConnectError::System(_)
+            | ConnectError::ClusterName(_)
+            | ConnectError::Metadata { .. }
+            | ConnectError::Closed => None,
         }
     }
 }
 
 impl ConnectError {
+    /// Creates the error for a join that the stack reported as failed.
+    pub(crate) fn join_failed(cluster: &str, reason: &str, stack_mismatch: bool) -> Self {
+        let (cluster, reason) = (cluster.to_owned(), reason.to_owned());
+        match stack_mismatch {
+            true => ConnectError::StackMismatch { cluster, difference: reason },
+            false => ConnectError::Join { cluster, reason },
+        }
+    }
+
     /// Creates a [`ConnectError::System`] that names the failed `operation`.
     pub(crate) fn system(operation: &str, source: &io::Error) -> Self {
         ConnectError::System(failed_to(operation, source))

@@ -6,6 +6,7 @@ pub(crate) mod config_report;
 pub(crate) mod error;
 pub(crate) mod message;
 pub(crate) mod primary_status;
+mod serialization;
 pub(crate) mod state_error;
 pub(crate) mod stats;
 pub(crate) mod view;

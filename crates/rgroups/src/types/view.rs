@@ -2,11 +2,13 @@
 
 use crate::Address;
 use rgroups_core as core;
+use rgroups_core::types::metadata::RESERVED_PREFIX;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 /// The identifier of a view (JGroups `ViewId`).
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, serde::Serialize, serde::Deserialize)]
 pub struct ViewId {
     /// The coordinator that created the view.
     pub creator: Address,
@@ -22,11 +24,20 @@ pub struct View {
     id: ViewId,
     members: Arc<[Address]>,
     merged_from: Arc<[View]>,
+    /// The metadata of the members that have any.
+    metadata: Arc<BTreeMap<Address, BTreeMap<String, String>>>,
 }
 
 impl View {
     pub(crate) fn from_core(v: &core::View) -> Self {
+        let metadata = v.extensions.iter().filter_map(|(m, extension)| {
+            let entries =
+                extension.text_entries().filter(|(key, _)| !key.starts_with(RESERVED_PREFIX));
+            let entries: BTreeMap<_, _> = entries.map(|(k, v)| (k.into(), v.into())).collect();
+            (!entries.is_empty()).then_some((Address(*m), entries))
+        });
         Self {
+            metadata: Arc::new(metadata.collect()),
             id: v.id.into(),
             members: v.members.iter().map(|m| Address(*m)).collect(),
             merged_from: v.subgroups.iter().map(View::from_core).collect(),
@@ -55,6 +66,26 @@ impl View {
     #[must_use]
     pub fn contains(&self, member: Address) -> bool {
         self.members.contains(&member)
+    }
+
+    /// Returns the value that `member` set for `key` with
+    /// [`ChannelBuilder::metadata`](crate::ChannelBuilder::metadata), or `None` if it set none or is
+    /// not in this view.
+    ///
+    /// The metadata of a JGroups member is the entries of its `ExtendedUUID` that are valid UTF-8.
+    /// The views of [`View::subgroups`] have no metadata.
+    #[must_use]
+    pub fn metadata(&self, member: Address, key: &str) -> Option<&str> {
+        self.metadata.get(&member)?.get(key).map(String::as_str)
+    }
+
+    /// Returns all metadata of `member` as key-value pairs, ordered by key. See [`View::metadata`].
+    pub fn metadata_of(&self, member: Address) -> impl Iterator<Item = (&str, &str)> {
+        self.metadata.get(&member).into_iter().flatten().map(|(k, v)| (k.as_str(), v.as_str()))
+    }
+
+    pub(super) fn all_metadata(&self) -> &BTreeMap<Address, BTreeMap<String, String>> {
+        &self.metadata
     }
 
     /// Returns `true` if this view merged partitions.

@@ -20,6 +20,7 @@ mod leader;
 mod lifecycle;
 mod lock;
 mod map;
+mod membership;
 mod payloads;
 mod primary;
 mod rpc;

@@ -75,7 +75,7 @@ impl Cluster {
     /// Starts and connects the named node. A restarted node has a new UUID and the same physical
     /// address. Does nothing if the node is running.
     pub fn start(&mut self, name: &str) {
-        let plan = self.settings.plan.clone();
+        let plan = self.plan_of(name);
         self.start_with(name, &plan);
     }
 
@@ -91,8 +91,23 @@ impl Cluster {
     /// Like [`Cluster::start`], but emulates a JGroups member. Its UUID has no capability flags, so
     /// it takes no part in rgroups extensions.
     pub fn start_java(&mut self, name: &str) {
-        let plan = self.settings.plan.clone();
+        let plan = self.plan_of(name);
         self.start_as(name, &plan, Implementation::JGroups);
+    }
+
+    /// Returns the default stack for the next process of the named node.
+    fn plan_of(&self, name: &str) -> StackPlan {
+        let mut plan = self.settings.plan.clone();
+        if self.settings.metadata {
+            // A separate generator leaves the run's other random choices unchanged.
+            let mut rng = Rng::new(self.settings.seed ^ self.history.incarnations.len() as u64);
+            for key in 0..rng.between(0, 3) {
+                let value = name.repeat(rng.between(0, 8) as usize);
+                let inserted = plan.metadata.insert(&format!("key{key}"), &value);
+                inserted.expect("node names should be short enough for metadata");
+            }
+        }
+        plan
     }
 
     fn start_as(&mut self, name: &str, plan: &StackPlan, implementation: Implementation) {
@@ -132,6 +147,7 @@ impl Cluster {
             node
         };
         let incarnation = self.history.add_incarnation(host, incarnation_name, id);
+        self.history.incarnations[incarnation.0].extension = plan.extension();
         self.streams.listen(incarnation, Port::Transport, addresses::transport(host));
         for (owner, at) in bound.listeners {
             self.streams.listen(incarnation, Port::Layer(owner), at);

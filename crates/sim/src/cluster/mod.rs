@@ -80,6 +80,8 @@ pub struct Settings {
     /// runs (consecutive multicasts processed as a unit), as in a channel. Otherwise the stack
     /// completes each send individually.
     pub bursts: bool,
+    /// Whether each process draws up to three metadata entries from the seed.
+    pub metadata: bool,
     /// The default link between hosts.
     pub link: Link,
     /// The properties of the simulated kernels.
@@ -117,6 +119,7 @@ impl Settings {
             plan,
             map: false,
             bursts: false,
+            metadata: false,
             link: Link::lan(),
             kernel,
             turn_delay: Duration::from_micros(20),

@@ -241,7 +241,7 @@ impl Cluster {
             AppEvent::Suspected(s) => EventKind::SuspectNotified(s.member),
             AppEvent::Rejoining { reason } => EventKind::Rejoining(reason),
             AppEvent::Disconnected { confirmed } => return Some(ProcessEnd::Left { confirmed }),
-            AppEvent::ConnectFailed { reason } => {
+            AppEvent::ConnectFailed { reason, .. } => {
                 self.record(Some(incarnation), EventKind::ConnectFailed(reason));
                 return Some(ProcessEnd::Failed);
             }

@@ -27,6 +27,7 @@ use rgroups_core::services::lock::{LockFailure, LockLoss};
 use rgroups_core::services::map::{Change, Replica};
 use rgroups_core::services::rpc::{CallOutcome, Wait};
 use rgroups_core::stack::query::{CreditAccount, WindowGauge};
+use rgroups_core::types::extension::Extension;
 use rgroups_core::types::group::Minority;
 use rgroups_core::wire::Value;
 use rgroups_core::{
@@ -79,6 +80,8 @@ pub struct IncarnationRecord {
     pub name: String,
     /// The member UUID.
     pub id: Uuid,
+    /// The entries, such as metadata, that accompany the UUID in views.
+    pub extension: Option<Extension>,
 }
 
 /// A message sent by an application.
@@ -380,7 +383,7 @@ impl History {
     /// Adds an incarnation.
     pub fn add_incarnation(&mut self, host: Host, name: String, id: Uuid) -> Incarnation {
         let incarnation = Incarnation(self.incarnations.len());
-        self.incarnations.push(IncarnationRecord { host, name, id });
+        self.incarnations.push(IncarnationRecord { host, name, id, extension: None });
         self.by_identity.insert(id, incarnation);
         incarnation
     }

@@ -20,6 +20,7 @@ use std::sync::Arc;
 /// Checks that:
 /// - Views have valid members (A1 and A5), increasing numbers (A2) and valid creators (A4).
 /// - Members agree on the view for each id (A3), and so do the layers of a stack (A6).
+/// - Views show the metadata of their members (A17).
 /// - Merged views are formed from views that existed (A8).
 /// - No dead member returns (A9), and views do not change after convergence (A11).
 #[must_use]
@@ -28,10 +29,11 @@ pub fn check(h: &History) -> Vec<Violation> {
     let mut by_id: BTreeMap<ViewId, (Incarnation, Arc<View>)> = BTreeMap::new();
     for incarnation in h.all_incarnations() {
         let views = h.views_of(incarnation);
-        ["A1", "A3", "A5", "A6"].into_iter().for_each(|i| tally::checked(i, views.len()));
+        ["A1", "A3", "A5", "A6", "A17"].into_iter().for_each(|i| tally::checked(i, views.len()));
         ["A2", "A4"].into_iter().for_each(|i| tally::checked(i, views.len().saturating_sub(1)));
         for (_, v) in &views {
             found.extend(members_are_valid(h, incarnation, v));
+            found.extend(shows_metadata(h, incarnation, v));
             let (first, known) = by_id.entry(v.id).or_insert_with(|| (incarnation, v.clone()));
             if known.members != v.members || known.subgroups.len() != v.subgroups.len() {
                 let (a, b) = (transcript::view(known, h), transcript::view(v, h));
@@ -68,6 +70,15 @@ fn members_are_valid(h: &History, incarnation: Incarnation, v: &View) -> Option<
         return at("A5", "a member never asked to join");
     }
     None
+}
+
+/// A17: a view shows exactly the metadata with which each of its members started.
+fn shows_metadata(h: &History, incarnation: Incarnation, v: &View) -> Option<Violation> {
+    let wrong = v.members_with_extensions().find_map(|(m, shown)| {
+        h.incarnation_of(m).filter(|i| h.incarnations[i.0].extension.as_ref() != shown)
+    })?;
+    let (p, view, q) = (h.name(incarnation), transcript::view(v, h), h.name(wrong));
+    Some(Violation::new("A17", format!("{p} installed {view} with wrong metadata for {q}")))
 }
 
 /// A2 and A4: of two consecutive views, the second has a higher number and a known creator.
@@ -246,6 +257,14 @@ mod tests {
         let mut h = three_started_nodes();
         install(&mut h, C, 2, A, &[A, B]);
         assert_eq!(found(&h), ["A1"]);
+    }
+
+    #[test]
+    fn view_without_metadata_violates_a17() {
+        let mut h = three_started_nodes();
+        h.incarnations[B.0].extension = rgroups_core::types::extension::Extension::of([("k", "v")]);
+        install(&mut h, A, 2, A, &[A, B]);
+        assert_eq!(found(&h), ["A17"]);
     }
 
     #[test]

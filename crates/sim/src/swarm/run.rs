@@ -243,6 +243,7 @@ impl Run {
             link: c.link,
             map: c.run_spec.maps,
             bursts: c.run_spec.bursts,
+            metadata: true,
             keep_lines,
             coverage: true,
             ..Settings::new(c.seed, c.plan())

@@ -128,6 +128,17 @@ fn joiner_waits_for_a_paused_coordinator() {
     }
 }
 
+#[test]
+fn joiner_waits_until_a_silent_coordinator_is_replaced() {
+    for timeout in ["6500", "40s", "120s"] {
+        let mut c = group(1, StackPlan::udp().with("FD_ALL3", "timeout", timeout));
+        c.freeze("A");
+        c.start("D");
+        assert!(c.run_until(150 * SECOND, |c| c.view("D").is_some()), "timeout {timeout}");
+        assert_eq!(size(&c, "D"), 3, "timeout {timeout}");
+    }
+}
+
 /// Sends 5 MB from C, which is more than its credit, and returns whether all sends complete.
 fn sends_complete(c: &mut Cluster, within: Duration) -> bool {
     let last = (0..100).filter_map(|_| c.send("C", &Outgoing::new(None, 50_000))).last();

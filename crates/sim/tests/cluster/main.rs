@@ -17,6 +17,7 @@ mod loss;
 mod map;
 mod merge_delivery;
 mod merging;
+mod mixed_stacks;
 mod objects;
 mod order;
 mod partition_matrix;

@@ -229,6 +229,9 @@ impl Protocol for FdAll3 {
     fn answer(&self, query: &Query<'_>, _group: &crate::Group) -> Option<Replied> {
         match query {
             Query::LastSeen(m, reply) => reply.send(self.last_seen.get(m)?.any),
+            Query::SuspicionDelay(reply) => {
+                reply.send(self.config.timeout.saturating_add(self.config.interval))
+            }
             Query::Suspects(reply) => reply.send(self.suspects.values().copied().collect()),
             _ => None,
         }

@@ -18,6 +18,7 @@ use super::requests::NextView;
 use super::synchrony::{is_synchronous, mark_unreliable};
 use super::{ACKS, BUNDLE, Gms, Role, payload};
 use crate::types::capabilities;
+use crate::types::extension::Extension;
 use crate::types::suspensions::Suspension;
 use crate::wire::header::GmsHeader;
 use crate::wire::{Address, Flags, SeqnoPair};
@@ -77,7 +78,11 @@ impl Gms {
         if self.may_be_late_join(src, cx.now) {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
-        if !self.requests.join(src, cx.now) {
+        let extension = h.member.as_ref().and_then(Extension::from_wire);
+        if self.reject_join((src, extension.as_ref()), cx) {
+            return;
+        }
+        if !self.requests.join(src, extension, cx.now) {
             cx.drop_from_peer(DropReason::OverLimit, Some(src));
         }
     }
@@ -169,7 +174,10 @@ impl Gms {
     pub(super) fn announce(&mut self, base: &View, next: &NextView, cx: &mut Cx<'_>) {
         let local = cx.local();
         let number = base.id.id.max(self.highest_id) + 1;
-        let view = Arc::new(View::new(number, next.members[0], &next.members[..]));
+        let extension = |m| base.extension(m).or_else(|| next.extensions.get(&m)).cloned();
+        let view = Arc::new(
+            View::new(number, next.members[0], &next.members[..]).with_extensions(extension),
+        );
         // Messages that a joiner's digest refers to must not be purged before the joiner has them.
         cx.raise(Dir::Down, self.suspend_stable_for_view());
         // Take the digest before multicasting the view: the announcement uses the coordinator's

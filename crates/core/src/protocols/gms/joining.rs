@@ -13,15 +13,17 @@
 //! and requests of this join. Its `founder` is the joiner with the lowest UUID, which is expected
 //! to form the group. `BecomeServer` notifies the layers below that the join is complete.
 
+use super::compatibility::{MISMATCH_PREFIX, join_difference};
 use super::join_history::label;
 use super::member::ReceiveWindowUpdate;
 use super::payload::JoinResponse;
 use super::{Gms, JOIN, Role, payload};
 use crate::stack::event::Found;
+use crate::types::extension::Extension;
 use crate::wire::SeqnoPair;
 use crate::{
-    AppEvent, Cx, Digest, Dir, DiscoveryEvent, DropReason, MembershipEvent, Message, Purpose, Time,
-    Trace, Uuid, View,
+    AppEvent, Cx, Digest, Dir, DiscoveryEvent, DropReason, MembershipEvent, Message, Purpose,
+    Query, Time, Trace, Uuid, View,
 };
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -44,9 +46,12 @@ const LIVENESS_TIMEOUTS: u32 = 5;
 /// a merge, which takes at most twice `merge_timeout`.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 
-/// How long a join waits for a group to replace an unresponsive coordinator. With JGroups' default
-/// timers that takes up to 50 s.
+/// Minimum time for which a join waits for a group to replace an unresponsive coordinator. With
+/// JGroups' default timers that takes up to 50 s.
 const COORDINATOR_WAIT: Duration = Duration::from_secs(60);
+
+/// The time allowed for verifying the suspicion of a coordinator and installing the next view.
+const TAKEOVER_TIME: Duration = Duration::from_secs(10);
 
 /// How long a joiner waits for its response after receiving the view that admits it. The response
 /// is sent right after that view.
@@ -124,8 +129,13 @@ impl Gms {
     }
 
     /// Sends a join request to a random one of the least-tried coordinators, so that joiners spread
-    /// across partitions.
+    /// across partitions. Prefers the coordinators whose UUID shows a compatible stack.
     fn request_join(&mut self, coordinators: &BTreeSet<Uuid>, cx: &mut Cx<'_>) {
+        // Discovery does not report address extensions, so custom protocols are not compared here.
+        let matches =
+            |m: &&Uuid| join_difference((cx.local(), None), [(**m, None)].into_iter()).is_none();
+        let compatible: BTreeSet<Uuid> = coordinators.iter().filter(matches).copied().collect();
+        let coordinators = if compatible.is_empty() { coordinators } else { &compatible };
         let times = |m: &Uuid| self.join.requests_sent_to(*m);
         let least = coordinators.iter().map(times).min().unwrap_or(0);
         let mut candidates: Vec<Uuid> =
@@ -140,7 +150,8 @@ impl Gms {
         self.enter(Role::Joining { coordinator }, cx);
         cx.trace(|| Trace::JoinAttempt { coordinator, attempt });
         cx.arm(JOIN, cx.now + self.config.join_timeout);
-        cx.send_down(payload::join_request(coordinator, cx.local()));
+        let address = Extension::address(cx.local(), cx.group().extension.as_ref());
+        cx.send_down(payload::join_request(coordinator, address));
     }
 
     /// Handles the expiry of the join timer.
@@ -164,7 +175,9 @@ impl Gms {
     /// Repeats discovery because members of a group respond but their coordinator does not. It is
     /// paused or about to be replaced, and a second group would be a partition.
     fn await_coordinator(&mut self, cx: &mut Cx<'_>) {
-        if self.join.elapsed(cx.now) < COORDINATOR_WAIT.max(self.config.must_join_timeout) {
+        let detection = cx.ask_below(|reply| Query::SuspicionDelay(reply)).unwrap_or_default();
+        let wait = COORDINATOR_WAIT.max(detection.saturating_add(TAKEOVER_TIME));
+        if self.join.elapsed(cx.now) < wait.max(self.config.must_join_timeout) {
             return self.pause(cx);
         }
         let found = self.join.describe(cx);
@@ -194,9 +207,18 @@ impl Gms {
 
     /// Fails the join permanently.
     fn fail(&mut self, reason: String, cx: &mut Cx<'_>) {
+        self.report_failure(reason, false, cx);
+    }
+
+    /// Fails the join permanently because of this `difference` between the stacks.
+    fn fail_as_incompatible(&mut self, difference: String, cx: &mut Cx<'_>) {
+        self.report_failure(difference, true, cx);
+    }
+
+    fn report_failure(&mut self, reason: String, stack_mismatch: bool, cx: &mut Cx<'_>) {
         self.reset(cx);
         self.enter(Role::Idle, cx);
-        cx.notify_app(AppEvent::ConnectFailed { reason: reason.into() });
+        cx.notify_app(AppEvent::ConnectFailed { reason: reason.into(), stack_mismatch });
     }
 
     /// Forms a new group because none has admitted this member, unless `must_join_timeout` forbids
@@ -225,7 +247,9 @@ impl Gms {
         let local = cx.local();
         cx.notify_app(AppEvent::Founded { how: self.join.describe(cx).into() });
         let digest: Digest = [(local, SeqnoPair::default())].into_iter().collect();
-        let view = Arc::new(View::new(0, local, [local]));
+        let view = Arc::new(
+            View::new(0, local, [local]).with_extensions(|_| cx.group().extension.clone()),
+        );
         self.install(view, ReceiveWindowUpdate::Set(digest), None, cx);
         cx.raise(Dir::Down, MembershipEvent::BecomeServer);
     }
@@ -244,7 +268,12 @@ impl Gms {
             }
             Some(JoinResponse::Refused(reason)) => {
                 let escaped: String = reason.escape_debug().take(MAX_REASON_CHARS).collect();
-                self.fail(format!("{} rejected the join: {escaped}", label(src, cx)), cx);
+                match escaped.strip_prefix(MISMATCH_PREFIX) {
+                    Some(difference) => self.fail_as_incompatible(difference.into(), cx),
+                    None => {
+                        self.fail(format!("{} rejected the join: {escaped}", label(src, cx)), cx)
+                    }
+                }
             }
             Some(JoinResponse::Accepted(..)) | None => {
                 cx.drop_from_peer(DropReason::Malformed, Some(src));
@@ -258,6 +287,14 @@ impl Gms {
         // Acknowledge to the view's creator, which collects the acknowledgements. If the creator is
         // not in the view, acknowledge to the sender of the response, which has succeeded it.
         let ack_to = if view.contains(creator) { creator } else { src };
+        // A JGroups coordinator admits any stack. Of two incompatible members, the later one leaves.
+        let local = cx.local();
+        let older = view.members_with_extensions().take_while(|(m, _)| *m != local);
+        if let Some(difference) = join_difference((local, cx.group().extension.as_ref()), older) {
+            cx.send_down(payload::view_ack(ack_to));
+            cx.send_down(payload::leave_retry(src, local));
+            return self.fail_as_incompatible(difference, cx);
+        }
         self.install(Arc::new(view), ReceiveWindowUpdate::Set(digest), Some(ack_to), cx);
         cx.raise(Dir::Down, MembershipEvent::BecomeServer);
     }

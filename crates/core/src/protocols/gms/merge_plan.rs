@@ -103,7 +103,7 @@ pub(super) fn combine(
         return None;
     }
     let number = partitions.iter().map(|(v, _)| v.id.id).max()?.max(above) + 1;
-    let plain = |v: &View| View { subgroups: Arc::new([]), ..v.clone() };
+    let plain = |v: &View| View::new(v.id.id, v.id.creator, Arc::clone(&v.members));
     let subgroups: Vec<View> = partitions.iter().map(|(v, _)| plain(v)).collect();
     let mut digest: Digest = members.iter().map(|m| (*m, SeqnoPair::default())).collect();
     for (_, d) in partitions {
@@ -111,7 +111,8 @@ pub(super) fn combine(
             digest.raise(m, pair);
         }
     }
-    let view = View { subgroups: subgroups.into(), ..View::new(number, leader, members) };
+    let view = View { subgroups: subgroups.into(), ..View::new(number, leader, members) }
+        .with_extensions(|m| responses.values().find_map(|(v, _)| v.extension(m)).cloned());
     Some((Arc::new(view), digest))
 }
 

@@ -11,6 +11,7 @@
 //! coordinators. `self.acks` is set while a view awaits acknowledgements, and `self.pending` while
 //! a view is accepted but not installed. A *departing* member is leaving or suspected.
 
+use super::compatibility::MergeCandidates;
 use super::merge_plan::Partition;
 use super::subgroup::{Contribution, build_merge_response};
 use super::{Gms, MERGE, Role, merge_plan, payload};
@@ -65,7 +66,10 @@ impl Gms {
         if self.merging.is_some() || self.acks.is_some() || self.pending.is_some() {
             return;
         }
-        let others = views.iter().filter(|(m, _)| *m != local).cloned();
+        // Incompatible partitions do not take part in the choice of the leader, so they cannot keep
+        // the others from merging.
+        let mut candidates = MergeCandidates::new(&own);
+        let others = views.iter().filter(|(m, v)| *m != local && candidates.admit(v, cx)).cloned();
         let reports: Vec<(Uuid, View)> = others.chain([(local, View::clone(&own))]).collect();
         let partitions = merge_plan::partitions(&reports, announced);
         if partitions.len() < 2 || merge_plan::leader(&partitions) != Some(local) {
@@ -116,7 +120,8 @@ impl Gms {
             if p.representative == local {
                 own.clone_from(&p.members);
             } else {
-                cx.send_down(payload::merge_request(p.representative, &id, local, &p.members));
+                let members = p.members.iter().map(|m| p.view.address_of(*m));
+                cx.send_down(payload::merge_request(p.representative, &id, local, members));
             }
         }
         let lead = MergeLeader {
@@ -217,6 +222,10 @@ impl Gms {
         let local = cx.local();
         let Some(merging) = self.merging.as_mut() else { return };
         let Some(lead) = merging.lead.as_mut() else { return };
+        // A partition may have admitted members since it reported its view.
+        if let Some(mut candidates) = self.view.as_deref().map(MergeCandidates::new) {
+            lead.responses.retain(|_, (view, _)| candidates.admit(view, cx));
+        }
         let above = self.highest_id;
         let enough = lead.responses.len() >= 2 && lead.responses.contains_key(&local);
         let result = enough

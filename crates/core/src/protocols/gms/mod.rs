@@ -9,6 +9,7 @@
 //!
 //! - [`joining`], [`join_history`]: the client side of a join.
 //! - [`coordinator`], [`requests`]: queueing requests, creating views, collecting acknowledgements.
+//! - [`compatibility`]: rejecting joins and merges of incompatible stacks.
 //! - [`member`]: receiving and installing views.
 //! - [`view_recovery`], [`last_merge`], [`succession`]: recovery from missed views.
 //! - [`leaving`], [`leave_responses`]: leaving the group.
@@ -30,6 +31,7 @@
 //! reporting its seqnos for that view's digest.
 
 mod batches;
+mod compatibility;
 mod coordinator;
 mod holding;
 mod join_history;

@@ -7,6 +7,7 @@
 //! *resigned* if it announced its leave to PRIMARY, the protocol that decides by vote which
 //! partition may act.
 
+use crate::types::extension::Extension;
 use crate::wire::address_codec::{decode_addrs, encode_addrs};
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::wire::{
@@ -14,6 +15,7 @@ use crate::wire::{
     ViewDigest, ViewKind, WriteExt,
 };
 use crate::{Digest, Message, ReferenceDigest, Uuid, View, ViewId, wire};
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::BytesMut;
@@ -54,9 +56,10 @@ fn encoded(payload: &impl Encode) -> Body {
     Body::bytes(payload.to_bytes())
 }
 
-/// Builds the JOIN_REQ of `joiner` for `coordinator`.
-pub(super) fn join_request(coordinator: Uuid, joiner: Uuid) -> Message {
-    let h = of_member(GmsKind::JoinReq, joiner);
+/// Builds the JOIN_REQ of `joiner` for `coordinator`. The coordinator lists the joiner in its views
+/// with this address, including any extension.
+pub(super) fn join_request(coordinator: Uuid, joiner: impl Into<wire::Address>) -> Message {
+    let h = GmsHeader { member: Some(joiner.into()), ..header(GmsKind::JoinReq) };
     message(Some(coordinator), h, Body::Bytes(None), Flags::OOB)
 }
 
@@ -70,6 +73,13 @@ pub(super) fn join_response(
 ) -> Option<Message> {
     let rsp = JoinRsp::accept(&view.to_wire(), ReferenceDigest::of(view, digest)?.to_wire());
     Some(message(Some(joiner), header(GmsKind::JoinRsp), encoded(&rsp), flags))
+}
+
+/// Builds the JOIN_RSP that rejects `joiner`. It is unreliable, because the joiner may run another
+/// unicast protocol and never acknowledge it. If it is lost, the joiner repeats its request.
+pub(super) fn join_rejection(joiner: Uuid, reason: &str) -> Message {
+    let flags = Flags::OOB | Flags::NO_RELIABILITY;
+    message(Some(joiner), header(GmsKind::JoinRsp), encoded(&JoinRsp::reject(reason)), flags)
 }
 
 /// Builds a LEAVE_REQ for `leaver`, addressed to `to`.
@@ -87,12 +97,12 @@ pub(super) fn leave_retry(to: Uuid, leaver: Uuid) -> Message {
 /// (docs/reference/wire-extensions.md).
 pub(super) fn leave_with_resigned(to: Uuid, leaver: Uuid, resigned: &[Uuid]) -> Message {
     let mut request = leave_retry(to, leaver);
-    request.wire.body = member_list(resigned);
+    request.wire.body = member_list(resigned.iter().map(|m| (*m).into()));
     request
 }
 
-fn member_list(members: &[Uuid]) -> Body {
-    let list: Vec<wire::Address> = members.iter().map(|m| (*m).into()).collect();
+fn member_list(members: impl IntoIterator<Item = wire::Address>) -> Body {
+    let list: Vec<wire::Address> = members.into_iter().collect();
     let mut b = BytesMut::new();
     encode_addrs(Some(&list), &mut b);
     Body::bytes(b.freeze())
@@ -184,7 +194,14 @@ pub(super) fn conditional_view_request(to: Uuid, ours: ViewId) -> Message {
 }
 
 /// Builds the MERGE_REQ that asks the coordinator of a subgroup to take part in merge `id`.
-pub(super) fn merge_request(to: Uuid, id: &MergeId, leader: Uuid, members: &[Uuid]) -> Message {
+/// A JGroups coordinator builds its subgroup's view from `members`, so these addresses must include
+/// their extensions.
+pub(super) fn merge_request(
+    to: Uuid,
+    id: &MergeId,
+    leader: Uuid,
+    members: impl IntoIterator<Item = wire::Address>,
+) -> Message {
     let h = GmsHeader { member: Some(leader.into()), ..of_merge(GmsKind::MergeReq, id) };
     message(Some(to), h, member_list(members), Flags::OOB)
 }
@@ -235,7 +252,7 @@ fn delta(base: &View, view: &View) -> Option<DeltaView> {
     }
     let (left, joined) = (base.without(view), view.without(base));
     let result = base.members.iter().filter(|m| view.contains(**m)).chain(&joined);
-    let addresses = |list: &[Uuid]| list.iter().map(|m| (*m).into()).collect();
+    let addresses = |list: &[Uuid]| list.iter().map(|m| view.address_of(*m)).collect();
     result.eq(view.members.iter()).then(|| DeltaView {
         id: view.id.to_wire(),
         reference: base.id.to_wire(),
@@ -259,6 +276,8 @@ pub(super) struct ViewDelta {
     reference: ViewId,
     left: Vec<Uuid>,
     joined: Vec<Uuid>,
+    /// The extensions of the members in `joined`.
+    extensions: BTreeMap<Uuid, Extension>,
 }
 
 impl ViewAnnouncement {
@@ -301,7 +320,8 @@ impl ViewDelta {
         if members.is_empty() {
             return Err(DeltaError::InvalidMembership);
         }
-        Ok(View::new(self.id.id, self.id.creator, members))
+        let extension = |m| self.extensions.get(&m).or_else(|| base.extension(m)).cloned();
+        Ok(View::new(self.id.id, self.id.creator, members).with_extensions(extension))
     }
 }
 
@@ -332,7 +352,10 @@ pub(super) fn read_view(body: &Body) -> Option<ViewAnnouncement> {
             let reference = ViewId::from_wire(&d.reference)?;
             let (left, joined) = (members(&d.left), members(&d.joined));
             let (left, joined): (Option<Vec<Uuid>>, Option<Vec<Uuid>>) = (left, joined);
-            Some(ViewAnnouncement::Delta(ViewDelta { id, reference, left: left?, joined: joined? }))
+            let extension = |a: &wire::Address| Some((a.uuid()?, Extension::from_wire(a)?));
+            let extensions = d.joined.iter().filter_map(extension).collect();
+            let delta = ViewDelta { id, reference, left: left?, joined: joined?, extensions };
+            Some(ViewAnnouncement::Delta(delta))
         }
     }
 }

@@ -5,8 +5,9 @@
 //! decide locally whether all members before it are departing, and no request has to be repeated
 //! when the coordinator changes.
 
+use crate::types::extension::Extension;
 use crate::{Time, Uuid, View};
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -16,8 +17,8 @@ const MAX_JOINERS: usize = 4096;
 /// Requests queued for the next view. Duplicate requests are idempotent.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
-    /// The joiners, each with the time of its latest request.
-    joiners: Vec<(Uuid, Time)>,
+    /// The joiners, each with the time of its latest request and the extension of its address.
+    joiners: Vec<(Uuid, Time, Option<Extension>)>,
     leavers: BTreeSet<Uuid>,
     suspects: BTreeSet<Uuid>,
     /// When the first request was queued.
@@ -35,26 +36,33 @@ pub(super) struct NextView {
     pub(super) leavers: Vec<Uuid>,
     /// Existing members that requested to join, because their join response was lost.
     pub(super) already_in: Vec<Uuid>,
+    /// The address extensions of the new members.
+    pub(super) extensions: BTreeMap<Uuid, Extension>,
 }
 
 impl Requests {
     /// Queues a join. Returns `false` if the queue is full.
-    pub(super) fn join(&mut self, member: Uuid, now: Time) -> bool {
-        if let Some((_, requested_at)) = self.joiners.iter_mut().find(|(m, _)| *m == member) {
+    pub(super) fn join(&mut self, member: Uuid, extension: Option<Extension>, now: Time) -> bool {
+        if let Some((_, requested_at, _)) = self.joiners.iter_mut().find(|(m, ..)| *m == member) {
             *requested_at = now;
             return true;
         }
         if self.joiners.len() >= MAX_JOINERS {
             return false;
         }
-        self.joiners.push((member, now));
+        self.joiners.push((member, now, extension));
         self.since.get_or_insert(now);
         true
     }
 
+    /// Returns the queued joiners, each with the extension of its address.
+    pub(super) fn joiners(&self) -> impl Iterator<Item = (Uuid, Option<&Extension>)> + Clone {
+        self.joiners.iter().map(|(m, _, extension)| (*m, extension.as_ref()))
+    }
+
     /// Queues a leave. Returns whether the request is new.
     pub(super) fn leave(&mut self, member: Uuid, now: Time) -> bool {
-        self.joiners.retain(|(m, _)| *m != member);
+        self.joiners.retain(|(m, ..)| *m != member);
         self.since.get_or_insert(now);
         self.leavers.insert(member)
     }
@@ -62,7 +70,7 @@ impl Requests {
     /// Removes the join request of `member`. Returns whether there was one.
     pub(super) fn withdraw_join(&mut self, member: Uuid) -> bool {
         let before = self.joiners.len();
-        self.joiners.retain(|(m, _)| *m != member);
+        self.joiners.retain(|(m, ..)| *m != member);
         self.joiners.len() < before
     }
 
@@ -109,16 +117,17 @@ impl Requests {
         let stays = |m: &Uuid| !self.is_departing(*m);
         let mut members: Vec<Uuid> = view.members.iter().copied().filter(stays).collect();
         let (already_in, joiners): (Vec<Uuid>, Vec<Uuid>) =
-            self.joiners.iter().map(|(m, _)| *m).filter(stays).partition(|m| view.contains(*m));
+            self.joiners.iter().map(|(m, ..)| *m).filter(stays).partition(|m| view.contains(*m));
         members.extend(&joiners);
         let leavers = self.leavers.iter().copied().filter(|m| view.contains(*m)).collect();
-        NextView { members, joiners, leavers, already_in }
+        let extensions = self.joiners().filter_map(|(m, e)| Some((m, e?.clone()))).collect();
+        NextView { members, joiners, leavers, already_in, extensions }
     }
 
     /// Removes the joiners whose last request is older than `timeout`. They may have turned to
     /// another coordinator, and admitting them here too would put them in two groups.
     pub(super) fn forget_stale_joiners(&mut self, now: Time, timeout: Duration) {
-        self.joiners.retain(|(_, requested_at)| now.since(*requested_at) <= timeout);
+        self.joiners.retain(|(_, requested_at, _)| now.since(*requested_at) <= timeout);
     }
 
     /// Removes all joiners. They have been handled, or will retry with another coordinator.

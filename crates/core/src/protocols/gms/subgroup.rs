@@ -10,6 +10,7 @@
 //! with view synchrony, which would hold back a reliable announcement. A `Mutant` is a deliberate
 //! bug that tests enable to check that it is detected.
 
+use super::compatibility::MergeCandidates;
 use super::member::ReceiveWindowUpdate;
 use super::merging::{MergeLeader, MergeState};
 use super::synchrony::mark_unreliable;
@@ -164,7 +165,8 @@ impl Gms {
             view.members.iter().copied().filter(|m| digest.get(*m).is_some()).collect();
         let digest: Digest =
             responders.iter().filter_map(|m| digest.get(*m).map(|pair| (*m, pair))).collect();
-        let partition = View { members: responders.into(), id: view.id, subgroups: Arc::new([]) };
+        let partition = View::new(view.id.id, view.id.creator, responders)
+            .with_extensions(|m| view.extension(m).cloned());
         self.submit_contribution(partition, digest, cx);
     }
 
@@ -179,7 +181,15 @@ impl Gms {
         let local = cx.local();
         match payload::read_merge_data(&msg.body) {
             Some((view, digest)) if view.contains(local) && view.is_merge() && newer(&view) => {
-                self.install_merged(Arc::new(view), digest, cx);
+                // A JGroups leader merges partitions without comparing their stacks.
+                match self
+                    .view
+                    .as_deref()
+                    .is_some_and(|own| MergeCandidates::new(own).admit(&view, cx))
+                {
+                    true => self.install_merged(Arc::new(view), digest, cx),
+                    false => self.cancel_merge(cx),
+                }
             }
             Some(_) | None => {
                 cx.drop_from_peer(DropReason::Malformed, Some(src));

@@ -14,6 +14,7 @@ use super::payload::ViewAnnouncement;
 use super::requests::NextView;
 use super::{Gms, Role};
 use crate::{Cx, Uuid, View};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// Returns whether `announced` was created by the successor of the creator of `ours`: it omits that
@@ -90,6 +91,7 @@ impl Gms {
         let joiners = self.deferred_joiners.iter().copied().filter(|m| ours.contains(*m)).collect();
         let (leavers, already_in) = (Vec::new(), Vec::new());
         let members = ours.members.to_vec();
-        self.announce(&ours, &NextView { members, joiners, leavers, already_in }, cx);
+        let next = NextView { members, joiners, leavers, already_in, extensions: BTreeMap::new() };
+        self.announce(&ours, &next, cx);
     }
 }

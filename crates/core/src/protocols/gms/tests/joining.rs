@@ -147,7 +147,7 @@ fn rejection_fails_join() {
     m.body = wire::Body::bytes(wire::Encode::to_bytes(&refusal));
     c.at(9).arrive(1, m);
     let events = c.at(9).app_events();
-    let failed = |e: &AppEvent| matches!(e, AppEvent::ConnectFailed { reason } if reason.ends_with("rejected the join: authentication failed"));
+    let failed = |e: &AppEvent| matches!(e, AppEvent::ConnectFailed { reason, stack_mismatch: false } if reason.ends_with("rejected the join: authentication failed"));
     assert!(events.iter().any(failed));
 }
 
@@ -205,7 +205,7 @@ fn join_failure_lists_discovered_members() {
     c.add(9, GmsConfig::default());
     c.run(ms(35_000));
     let failed = c.at(9).app_events().into_iter().find_map(|e| match e {
-        AppEvent::ConnectFailed { reason } => Some(reason),
+        AppEvent::ConnectFailed { reason, .. } => Some(reason),
         _ => None,
     });
     let reason = failed.expect("join fails");

@@ -117,7 +117,8 @@ fn merge_omits_unresponsive_members() {
 fn merge_times_out_after_leader_crash() {
     let mut c = split(4, &[3, 4]);
     let merge = MergeId { initiator: id(1).into(), id: 7 };
-    c.at(3).arrive(1, payload::merge_request(id(3), &merge, id(1), &[id(3), id(4)]).wire);
+    c.at(3)
+        .arrive(1, payload::merge_request(id(3), &merge, id(1), [3, 4].map(|m| id(m).into())).wire);
     c.settle();
     c.at(3).arrive(9, payload::join_request(id(3), id(9)).wire);
     c.run(ms(5000));
@@ -133,7 +134,8 @@ fn merge_times_out_after_leader_crash() {
 fn stale_join_request_is_discarded() {
     let mut c = split(4, &[3, 4]);
     let merge = MergeId { initiator: id(1).into(), id: 7 };
-    c.at(3).arrive(1, payload::merge_request(id(3), &merge, id(1), &[id(3), id(4)]).wire);
+    c.at(3)
+        .arrive(1, payload::merge_request(id(3), &merge, id(1), [3, 4].map(|m| id(m).into())).wire);
     c.settle();
     c.at(3).arrive(9, payload::join_request(id(3), id(9)).wire);
     c.run(ms(11_000));
@@ -145,7 +147,10 @@ fn concurrent_merge_is_rejected() {
     let mut c = split(4, &[3, 4]);
     for n in [7, 8] {
         let merge = MergeId { initiator: id(n).into(), id: 1 };
-        c.at(3).arrive(n, payload::merge_request(id(3), &merge, id(n), &[id(3), id(4)]).wire);
+        c.at(3).arrive(
+            n,
+            payload::merge_request(id(3), &merge, id(n), [3, 4].map(|m| id(m).into())).wire,
+        );
     }
     let refused = c.at(3).sent().into_iter().any(|m| match m.headers.get(ProtId::GMS) {
         Some(Header::Gms(h)) => h.merge_rejected && m.dest == Some(id(8).into()),
@@ -158,7 +163,8 @@ fn concurrent_merge_is_rejected() {
 fn cancellation_requires_merge_id_and_leader() {
     let mut c = split(4, &[3, 4]);
     let merge = MergeId { initiator: id(1).into(), id: 7 };
-    c.at(3).arrive(1, payload::merge_request(id(3), &merge, id(1), &[id(3), id(4)]).wire);
+    c.at(3)
+        .arrive(1, payload::merge_request(id(3), &merge, id(1), [3, 4].map(|m| id(m).into())).wire);
     let other = MergeId { initiator: id(1).into(), id: 8 };
     c.at(3).arrive(1, payload::merge_cancellation(id(3), &other).wire);
     c.at(3).arrive(2, payload::merge_cancellation(id(3), &merge).wire);
@@ -181,7 +187,8 @@ fn is_merging(c: &mut Cluster, m: u64) -> bool {
 fn new_view_cancels_merge() {
     let mut c = split(4, &[3, 4]);
     let merge = MergeId { initiator: id(1).into(), id: 7 };
-    c.at(3).arrive(1, payload::merge_request(id(3), &merge, id(1), &[id(3), id(4)]).wire);
+    c.at(3)
+        .arrive(1, payload::merge_request(id(3), &merge, id(1), [3, 4].map(|m| id(m).into())).wire);
     assert!(is_merging(&mut c, 3));
     c.at(3).arrive(4, payload::view_unicast(id(3), &view(20, &[4, 3]), None).wire);
     assert!(!is_merging(&mut c, 3));
@@ -201,7 +208,8 @@ fn merged_view_with_wrong_merge_id_is_ignored() {
 fn leave_during_merge_is_forwarded() {
     let mut c = split(4, &[3, 4]);
     let merge = MergeId { initiator: id(1).into(), id: 7 };
-    c.at(3).arrive(1, payload::merge_request(id(3), &merge, id(1), &[id(3), id(4)]).wire);
+    c.at(3)
+        .arrive(1, payload::merge_request(id(3), &merge, id(1), [3, 4].map(|m| id(m).into())).wire);
     c.settle();
     c.leave(4);
     c.settle();

@@ -7,6 +7,7 @@
 
 mod churn;
 mod crash;
+mod extensions;
 mod holding;
 mod joining;
 mod leaving;

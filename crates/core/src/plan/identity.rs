@@ -1,0 +1,45 @@
+//! The parts of a member's address that its plan determines.
+//!
+//! The *signature* lists the protocols that all members must have in common; see
+//! [`signature`](crate::types::signature). The *extension* holds the key-value entries that
+//! accompany the member's UUID in views.
+
+use super::StackPlan;
+use crate::Facility;
+use crate::types::extension::Extension;
+use crate::types::metadata::Metadata;
+use crate::types::signature::{BUILT_IN, CUSTOM_PREFIX, SIGNED};
+use crate::wire::ProtId;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+impl StackPlan {
+    /// Returns the capability bits that hold the built-in protocols of the signature.
+    pub(super) fn signature_bits(&self) -> u32 {
+        let runs = |id: ProtId| id.name().is_some_and(|name| self.find(name).is_some());
+        // NAKACK4 purges messages by acknowledgements, and so does not depend on STABLE.
+        let matters = |id| id != ProtId::STABLE || !runs(ProtId::NAKACK4);
+        let present = BUILT_IN.iter().filter(|(id, _)| runs(*id) && matters(*id));
+        present.fold(SIGNED, |all, (_, bit)| all | bit)
+    }
+
+    /// Returns the extension of a member with this stack: its metadata, and an entry for each custom
+    /// protocol with a header. Discovery protocols and services have no entry, because their headers
+    /// are only on their own messages.
+    #[must_use]
+    pub fn extension(&self) -> Option<Extension> {
+        let is_optional = |f: &Facility| matches!(f, Facility::Discovery | Facility::Service(_));
+        let specs = self.protocols.iter().map(|p| p.build().spec());
+        let custom: Vec<(String, &str)> = specs
+            .filter(|spec| !spec.provides.iter().any(is_optional))
+            .filter_map(|spec| {
+                let id = spec.id.filter(|id| id.name().is_none())?;
+                let name = spec.name.get(..Metadata::MAX_FIELD_BYTES).unwrap_or(spec.name);
+                Some((format!("{CUSTOM_PREFIX}{}", id.0), name))
+            })
+            .collect();
+        let custom = custom.iter().map(|(key, name)| (key.as_str(), *name));
+        Extension::of(custom.chain(self.metadata.iter()))
+    }
+}
