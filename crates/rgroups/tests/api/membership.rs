@@ -12,6 +12,7 @@ use rgroups::{
     AckOptions, Address, Channel, Config, ConnectError, Diagnose, Message, MetadataError, View,
     block_on,
 };
+use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_wire::Header;
 use rgroups_wire::header::{ForkHeader, RsvpHeader, RsvpKind};
 
@@ -25,6 +26,10 @@ fn with_layer(config: &Config, layer: ProtocolConfig) -> Config {
     let mut plan = config.plan().clone();
     plan.protocols.push(layer);
     Config::from_plan(plan)
+}
+
+fn with_sequencer(config: &Config) -> Config {
+    Config::from_plan(config.plan().clone().insert_below("FRAG2", SequencerConfig::default()))
 }
 
 fn join_error(config: Config) -> ConnectError {
@@ -85,7 +90,7 @@ fn view_round_trips_through_serde() {
 fn incompatible_stack_fails_the_join() {
     for kind in [Kind::Udp, Kind::Tcp] {
         let plain = config(kind);
-        let ordered = plain.clone().insert_above("MFC", "SEQUENCER").unwrap();
+        let ordered = with_sequencer(&plain);
         let (group, _events) = block_on(Channel::builder(ordered).connect("demo")).unwrap();
         let error = join_error(plain);
         assert!(matches!(error, ConnectError::StackMismatch { .. }));
@@ -162,7 +167,7 @@ fn messages_of_absent_protocols_are_dropped_and_return_their_credit() {
     let base = Config::from_plan(config(Kind::InProcess).plan().clone().without("RSVP"))
         .set("MFC", "max_credits", "200000")
         .unwrap();
-    let ordered = base.clone().insert_above("MFC", "SEQUENCER").unwrap();
+    let ordered = with_sequencer(&base);
     for config in [base, ordered] {
         let mut members = cluster(&stamped(&config), 2);
         // The large messages are fragmented, and together exceed the sender's credit.
