@@ -243,7 +243,7 @@ impl Run {
             link: c.link,
             map: c.run_spec.maps,
             bursts: c.run_spec.bursts,
-            metadata: true,
+            metadata: c.metadata,
             keep_lines,
             coverage: true,
             ..Settings::new(c.seed, c.plan())

@@ -8,7 +8,8 @@
 //! group size and the optional features), stack parameters, network conditions and a schedule of
 //! timed events. `primary` gives the `policy` and `minority` attributes of the PRIMARY protocol,
 //! which selects the side of a partition that may act. `uniform` delays ordered delivery until all
-//! members have a message. `windows` selects NAKACK4 and UNICAST4, with their capacity in messages
+//! members have a message. `metadata` gives the members random metadata.
+//! `windows` selects NAKACK4 and UNICAST4, with their capacity in messages
 //! and bytes. `drift` lists each node's clock rate error in parts per million.
 
 use super::action::{Seconds, seconds};
@@ -38,6 +39,9 @@ impl fmt::Display for Configuration {
         }
         if run_spec.has_primary() {
             writeln!(f, "primary {} {}", run_spec.policy.show(), run_spec.minority.show())?;
+        }
+        if self.metadata {
+            writeln!(f, "metadata")?;
         }
         if t.uniform {
             writeln!(f, "uniform")?;
@@ -99,6 +103,7 @@ impl FromStr for Configuration {
             schedule: Vec::new(),
             largest: 0,
             padding: 0,
+            metadata: false,
         };
         for (i, line) in text.lines().enumerate() {
             let line = line.split('#').next().unwrap_or_default();
@@ -138,6 +143,7 @@ impl Configuration {
                 run_spec.policy = attribute(w.next("the policy")?)?;
                 run_spec.minority = attribute(w.next("the minority setting")?)?;
             }
+            "metadata" => self.metadata = true,
             "uniform" => t.uniform = true,
             "transport" => t.transport = w.next(key)?.parse()?,
             "windows" => {

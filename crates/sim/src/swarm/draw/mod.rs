@@ -48,6 +48,8 @@ pub struct Configuration {
     pub largest: usize,
     /// Padding added to the application state in every state transfer, in bytes.
     pub padding: usize,
+    /// Whether each process draws metadata. Its size affects the timing of the run.
+    pub metadata: bool,
 }
 
 /// A scheduled event. The first field of most variants is the name of the node.
@@ -241,7 +243,17 @@ impl Configuration {
         let mut schedule = draw.schedule;
         schedule.sort_by_key(|(at, _)| *at);
         let run_spec = run_spec.clone();
-        Configuration { seed, run_spec, stack_params, link, drift, schedule, largest, padding }
+        Configuration {
+            seed,
+            run_spec,
+            stack_params,
+            link,
+            drift,
+            schedule,
+            largest,
+            padding,
+            metadata: true,
+        }
     }
 }
 
