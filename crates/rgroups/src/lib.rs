@@ -98,6 +98,11 @@ pub use types::view::{View, ViewDiff, ViewId};
 #[doc = include_str!("../../../docs/guide/flow-control.md")]
 struct FlowControlChapter;
 
+/// Runs the examples of the membership guide as doctests.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/membership.md")]
+struct MembershipChapter;
+
 /// Runs the examples of the partitions guide as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guide/partitions.md")]

@@ -96,14 +96,13 @@ impl ChannelBuilder {
         self
     }
 
-    /// Attaches a key-value pair to this member, replacing an earlier value of `key`. Every view that
-    /// contains the member shows it: see [`View::metadata`](crate::View::metadata). It cannot change
-    /// after the join. Default: no metadata.
+    /// Attaches a key-value pair to this member, replacing an earlier value of `key`. Every view
+    /// that contains the member shows it: see [`View::metadata`](crate::View::metadata). It cannot
+    /// change after the join. Default: no metadata.
     ///
     /// A key has 1 to 255 bytes and must not start with `rgroups.`. A value has up to 255 bytes. A
     /// member has up to 16 entries, and up to 1,024 bytes counting two more for each entry.
     /// Otherwise connecting fails with [`ConnectError::Metadata`].
-    #[must_use]
     pub fn metadata(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.metadata.insert(key.into(), value.into());
         self

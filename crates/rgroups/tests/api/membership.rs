@@ -177,7 +177,7 @@ fn messages_of_absent_protocols_are_dropped_and_return_their_credit() {
             }
             members.iter_mut().for_each(|m| assert_eq!(number(&message(m)).1, 0));
         }
-        // The driver, not the stack, decides where a topic message goes, so only its count is checked.
+        // The driver decides where a topic message goes, so only the drop count is checked.
         for n in [TOPIC, RSVP] {
             block_on(members[1].ch.send(Message::multicast(numbered(n, 10)))).unwrap();
         }
