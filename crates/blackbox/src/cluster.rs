@@ -54,9 +54,11 @@ impl Cluster {
     pub(crate) fn start(&mut self, host: usize, load_seed: u64) -> Result<()> {
         let generation = self.processes.iter().filter(|p| p.host == host).count();
         let name = format!("{}{generation}", char::from(b'A' + host as u8));
+        let votes = self.history.scenario.is_voter(host);
         let setup = Setup {
             name: name.clone(),
             scenario: self.history.scenario,
+            votes,
             load_seed,
             address: self.network.address(host),
             hosts: (0..HOSTS).map(|host| self.network.address(host)).collect(),
@@ -77,7 +79,9 @@ impl Cluster {
             log,
             unparsed: String::new(),
         });
-        self.history.members.push(MemberLog::new(name));
+        let mut member = MemberLog::new(name);
+        member.votes = votes;
+        self.history.members.push(member);
         Ok(())
     }
 
@@ -94,10 +98,12 @@ impl Cluster {
 
     /// Sends a command to the member on `host`.
     pub(crate) fn send_command(&mut self, host: usize, command: &Command) -> Result<()> {
-        let process = self.process(host);
-        process.exit_expected |= matches!(command, Command::Close);
+        if matches!(command, Command::Close) {
+            self.process(host).exit_expected = true;
+            self.mark_ended(host);
+        }
         // The process may have been killed. `failures` reports one that has exited by itself.
-        if let Some(stdin) = &mut process.child.stdin {
+        if let Some(stdin) = &mut self.process(host).child.stdin {
             let _ = stdin.write_all((serde_json::to_string(command)? + "\n").as_bytes());
         }
         Ok(())
@@ -112,6 +118,7 @@ impl Cluster {
     }
 
     pub(crate) fn kill(&mut self, host: usize) -> Result<()> {
+        self.mark_ended(host);
         let process = self.process(host);
         process.exit_expected |= process.child.try_wait()?.is_none();
         process.child.kill()?;
@@ -209,6 +216,11 @@ impl Cluster {
             process.unparsed.drain(..parsed);
         }
         Ok(())
+    }
+
+    fn mark_ended(&mut self, host: usize) {
+        let index = self.index(host);
+        self.history.members[index].ended.get_or_insert_with(record::now);
     }
 
     fn index(&self, host: usize) -> usize {

@@ -13,7 +13,7 @@ use crate::history::MemberLog;
 use crate::member::Command;
 use crate::network::{HOSTS, Network, NetworkKind};
 use crate::record::CallResult;
-use crate::scenario::Scenario;
+use crate::scenario::{QUORUM, Scenario};
 use crate::{check, record};
 use anyhow::{Result, ensure};
 use fastrand::Rng;
@@ -37,14 +37,17 @@ const LONG_FAULT_MS: Range<u64> = 3500..6000;
 #[derive(Clone, Debug)]
 enum Fault {
     Kill,
+    /// Kills a quorum of voters at once, which loses the state of locks, counters and maps.
+    KillQuorum,
     Leave,
     SlowReader,
     Pause(Range<u64>),
     Partition(Range<u64>),
 }
 
-const FAULTS: [Fault; 7] = [
+const FAULTS: [Fault; 8] = [
     Fault::Kill,
+    Fault::KillQuorum,
     Fault::Leave,
     Fault::SlowReader,
     Fault::Pause(SHORT_FAULT_MS),
@@ -105,6 +108,9 @@ impl Run {
                 self.cluster.failures()?
             );
         }
+        // Until every voter has the state, a single kill could lose it.
+        let is_ready = |member: &MemberLog| !member.coordination.available.is_empty();
+        self.expect("the voters to synchronize", |cluster| cluster.live().all(is_ready))?;
         self.sleep(500..1000);
         Ok(())
     }
@@ -126,6 +132,16 @@ impl Run {
                 self.cluster.set_blocked_links(|_, _| false)?;
                 self.sleep(0..1000);
                 self.start(host)?;
+            }
+            Fault::KillQuorum => {
+                let scenario = self.cluster.history.scenario;
+                let hosts = (0..HOSTS).map(|offset| (host + offset) % HOSTS);
+                let voters: Vec<_> = hosts.filter(|h| scenario.is_voter(*h)).take(QUORUM).collect();
+                for &voter in &voters {
+                    self.log_step(&format!("kill {}", self.cluster.member(voter).name))?;
+                    self.cluster.kill(voter)?;
+                }
+                voters.into_iter().try_for_each(|voter| self.start(voter))?;
             }
             Fault::Leave => {
                 self.log_step(&format!("close {name}"))?;
@@ -179,7 +195,11 @@ impl Run {
         if !self.expect("one view of all members", |cluster| cluster.has_converged())? {
             return Ok(());
         }
+        let converged = record::now();
         self.sleep(500..1000);
+        self.expect("every member to use a lock, the counter and the map", |cluster| {
+            cluster.live().all(|member| member.coordination.has_succeeded_since(converged))
+        })?;
         self.log_step("stop the load")?;
         self.send_command_to_all(&Command::StopLoad)?;
         if !self.expect("all calls to return", |cluster| cluster.live().all(|m| m.idle))? {

@@ -4,9 +4,21 @@
 //! files: `udp` and `tcp` use NAKACK2, while `udp-new` and `tcp-new` use NAKACK4, where only the
 //! sender keeps copies of its multicasts.
 
+use crate::network::HOSTS;
 use clap::{Args, ValueEnum};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::time::Duration;
+
+/// The number of voters that must store an update. All hosts but one run a voter.
+pub(crate) const QUORUM: usize = 2;
+const _: () = assert!(HOSTS - 1 == 2 * QUORUM - 1);
+
+/// How long a lock holder keeps its lock without reaching a quorum.
+pub(crate) const LEASE: Duration = Duration::from_millis(1500);
+
+/// How long restarted voters wait for absent ones before they report a state loss.
+pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A preset protocol stack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -61,6 +73,11 @@ impl Scenario {
 
     pub(crate) fn has_view_synchrony(&self) -> bool {
         self.has_tail_repair() && self.ordering != Ordering::Fifo
+    }
+
+    /// Returns whether the members on `host` are voters.
+    pub(crate) fn is_voter(&self, host: usize) -> bool {
+        host as u64 != self.seed % HOSTS as u64
     }
 
     /// Returns a name that is suitable for a directory.

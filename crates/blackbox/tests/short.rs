@@ -15,7 +15,20 @@ const RUNS: [(&str, &str, &str); 4] = [
 ];
 
 /// Rules that every run must have applied at least once.
-const RULES: [&str; 6] = ["Integrity", "NoGap", "NoLoss", "Acknowledged", "Coverage", "Flush"];
+const RULES: [&str; 12] = [
+    "Integrity",
+    "NoGap",
+    "NoLoss",
+    "Acknowledged",
+    "Coverage",
+    "Flush",
+    "MutualExclusion",
+    "FencingToken",
+    "Counter",
+    "Map",
+    "MapVersion",
+    "StateLoss",
+];
 
 #[test]
 fn the_guarantees_hold_under_faults_on_every_stack() {

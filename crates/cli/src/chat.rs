@@ -50,14 +50,7 @@ pub(crate) async fn run(a: &ChatArgs, json: bool) -> Result<u8, Failure> {
 
 async fn show(ch: &Channel, ev: &Event, json: bool) {
     match ev {
-        Event::View(v) => {
-            output::await_names(ch, v).await;
-            if json {
-                output::object("view", output::view_json(ch, v));
-            } else {
-                output::line(&format!("** view {}", output::view(ch, v)));
-            }
-        }
+        Event::View(v) => output::print_view(ch, v, json).await,
         Event::Message(m) if !confirmation::is_request(m) => {
             let from = m.source().map(|s| output::member(ch, s)).unwrap_or_default();
             if json {

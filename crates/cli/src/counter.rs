@@ -2,9 +2,8 @@
 
 use crate::args::{CounterAction, CounterArgs};
 use crate::failure::Failure;
-use crate::signals::{Signals, leave};
-use crate::{join, members, output};
-use rgroups::{Counter, CounterError, Diagnose};
+use crate::{host_cluster, join, output};
+use rgroups::{Channel, jgroups};
 use serde_json::json;
 use std::time::Duration;
 
@@ -14,21 +13,49 @@ const CAS_MISMATCH: u8 = 6;
 /// Runs the command.
 pub(crate) async fn run(a: &CounterArgs, json: bool) -> Result<u8, Failure> {
     let operation = parse_operation(a)?;
-    let mut signals = Signals::new()?;
-    let s = &a.shared;
-    let (ch, events) = join::join_with_protocol(&s.cluster, &s.join, "COUNTER").await?;
-    // Dropping the event stream signals to senders that this member does not receive messages.
-    drop(events);
-    let outcome = tokio::select! {
-        code = async {
-            members::wait_for(s.members, s.join.timeout, &ch).await?;
-            let counter = ch.counter(&a.counter).initially(a.initial).timeout(a.within);
-            execute(&counter, operation, json).await.map_err(|e| failed(&a.counter, &e))
-        } => code,
-        code = signals.next() => Ok(code),
+    if a.jgroups {
+        return host_cluster::session(join_jgroups(a), async |ch, counter| {
+            host_cluster::jgroups_ready(&a.shared, ch, "counter").await?;
+            execute(&a.counter, &counter, operation, json).await
+        })
+        .await;
+    }
+    host_cluster::run(&a.shared, async |ch| {
+        host_cluster::note_if_volatile(ch, "counter");
+        let counter = ch.counter(&a.counter).initially(a.initial).timeout(a.within);
+        execute(&a.counter, &Counter::Native(counter), operation, json).await
+    })
+    .await
+}
+
+async fn join_jgroups(a: &CounterArgs) -> Result<(Channel, Counter), Failure> {
+    let (cluster, options) = (&a.shared.cluster, &a.shared.join);
+    let mut config = join::config(options.transport, &options.hosts, &options.stack)?;
+    if !config.protocols().contains(&"COUNTER") {
+        config = config.on_top("COUNTER").map_err(|e| Failure::config_error(&e))?;
+    }
+    let joining = host_cluster::jgroups_builder(&a.shared, config)?.join(cluster);
+    let ch = join::within_timeout(cluster, options, joining).await?;
+    let counter = jgroups::Counter::new(&ch, &a.counter).initially(a.initial).timeout(a.within);
+    Ok((ch, Counter::JGroups(counter)))
+}
+
+/// A counter that the group's voters store, or one that Java members can share.
+enum Counter {
+    Native(rgroups::Counter),
+    JGroups(jgroups::Counter),
+}
+
+/// Awaits a method that both kinds of [`Counter`] have, and converts its error to a [`Failure`].
+macro_rules! call {
+    ($counter:ident.$method:ident($($arg:expr),*)) => {
+        match $counter {
+            Counter::Native(c) => c.$method($($arg),*).await.map_err(Failure::from),
+            Counter::JGroups(c) => c.$method($($arg),*).await.map_err(|e| {
+                Failure::from(e).context(&format!("counter {:?}", c.name()))
+            }),
+        }
     };
-    leave(ch, &mut signals).await;
-    outcome
 }
 
 /// A counter operation with its operands.
@@ -70,41 +97,48 @@ fn parse_operation(a: &CounterArgs) -> Result<Operation, Failure> {
     })
 }
 
-async fn execute(counter: &Counter, operation: Operation, json: bool) -> Result<u8, CounterError> {
+async fn execute(
+    name: &str,
+    counter: &Counter,
+    operation: Operation,
+    json: bool,
+) -> Result<u8, Failure> {
     let value = match operation {
-        Operation::Get => counter.get().await?,
-        Operation::Set(value) => counter.set(value).await.map(|()| value)?,
-        Operation::Add(delta) => counter.add_and_get(delta).await?,
+        Operation::Get => call!(counter.get())?,
+        Operation::Set(value) => call!(counter.set(value)).map(|()| value)?,
+        Operation::Add(delta) => call!(counter.add_and_get(delta))?,
         Operation::Cas { expected, update } => {
-            let previous = counter.compare_and_swap(expected, update).await?;
+            let previous = call!(counter.compare_and_swap(expected, update))?;
             let swapped = previous == expected;
-            print_value(
-                counter.name(),
-                if swapped { update } else { previous },
-                Some(swapped),
-                json,
-            );
+            print_value(name, if swapped { update } else { previous }, Some(swapped), json);
             return Ok(if swapped { 0 } else { CAS_MISMATCH });
         }
-        Operation::Watch(every) => return watch(counter, every, json).await,
+        Operation::Watch(every) => return watch(name, counter, every, json).await,
         Operation::Delete => {
-            counter.delete().await?;
+            call!(counter.delete())?;
             if json {
-                output::object("counter", json!({"name": counter.name(), "deleted": true}));
+                output::object("counter", json!({"name": name, "deleted": true}));
             }
             return Ok(0);
         }
     };
-    print_value(counter.name(), value, None, json);
+    print_value(name, value, None, json);
     Ok(0)
 }
 
-async fn watch(counter: &Counter, every: Duration, json: bool) -> Result<u8, CounterError> {
+async fn watch(name: &str, counter: &Counter, every: Duration, json: bool) -> Result<u8, Failure> {
     let mut last = None;
     loop {
-        let value = counter.get().await?;
+        let value = match counter {
+            Counter::Native(counter) => match counter.get().await {
+                // A read has no effect, so it is safe to repeat.
+                Err(e) if *e.kind() == rgroups::CoordinationErrorKind::Uncertain => continue,
+                result => result?,
+            },
+            Counter::JGroups(_) => call!(counter.get())?,
+        };
         if last.replace(value) != Some(value) {
-            print_value(counter.name(), value, None, json);
+            print_value(name, value, None, json);
         }
         tokio::time::sleep(every).await;
     }
@@ -119,14 +153,5 @@ fn print_value(name: &str, value: i64, swapped: Option<bool>, json: bool) {
         output::object("counter", fields);
     } else {
         output::line(&value.to_string());
-    }
-}
-
-fn failed(name: &str, e: &CounterError) -> Failure {
-    let f =
-        Failure::run(format!("cannot use counter {}: {e}", output::escaped(name))).coded(e.code());
-    match e.hint() {
-        Some(hint) => f.hint(hint),
-        None => f,
     }
 }

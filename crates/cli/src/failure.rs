@@ -27,6 +27,13 @@ pub(crate) fn finding(f: &Diagnostic) -> Value {
     })
 }
 
+/// Converts an error of the library to a runtime failure.
+impl<E: Diagnose> From<E> for Failure {
+    fn from(e: E) -> Self {
+        Self { rg: Some(e.code()), hint: e.hint(), ..Self::run(e.to_string()) }
+    }
+}
+
 impl Failure {
     /// Creates a runtime failure (exit code 1).
     pub(crate) fn run(message: impl Into<String>) -> Self {
@@ -71,6 +78,12 @@ impl Failure {
     /// Sets the stable error code of the underlying library error.
     pub(crate) fn coded(mut self, rg: &'static str) -> Self {
         self.rg = Some(rg);
+        self
+    }
+
+    /// Prefixes the message with the object to which it refers.
+    pub(crate) fn context(mut self, object: &str) -> Self {
+        self.message = format!("{object}: {}", self.message);
         self
     }
 

@@ -3,7 +3,9 @@
 use crate::args::{JoinArgs, StackArgs, StateProtocol, Transport};
 use crate::failure::Failure;
 use crate::output;
-use rgroups::{Channel, Config, ConfigLoader, ConnectError, Diagnose, Endpoint, Events};
+use rgroups::{
+    Channel, ChannelBuilder, Config, ConfigLoader, ConnectError, Diagnose, Endpoint, Events,
+};
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -15,14 +17,22 @@ pub(crate) fn config(
 ) -> Result<Config, Failure> {
     let loader = loader(stack)?;
     let Some(file) = &stack.config else {
+        if transport == Transport::Udp && !hosts.is_empty() {
+            return Err(Failure::usage("--hosts does not apply to the udp transport")
+                .hint("use --transport tcp, or omit --hosts"));
+        }
         return loader.apply(preset(transport, hosts)).map_err(|e| Failure::config_error(&e));
     };
+    let config = loader.load(file).map_err(|e| Failure::config_error(&e))?;
     if file.ends_with(".xml") && !Path::new(file).exists() {
         let name = output::escaped(file);
         tracing::warn!("stack file {name} not found; using the built-in preset of that name");
     }
-    let config = loader.load(file).map_err(|e| Failure::config_error(&e))?;
-    if hosts.is_empty() || !config.protocols().contains(&"TCPPING") {
+    if hosts.is_empty() {
+        return Ok(config);
+    }
+    if !config.protocols().contains(&"TCPPING") {
+        tracing::warn!("ignoring --hosts: stack {} has no TCPPING", output::escaped(file));
         return Ok(config);
     }
     let list: Vec<String> = hosts.iter().map(ToString::to_string).collect();
@@ -68,19 +78,6 @@ pub(crate) async fn join(cluster: &str, a: &JoinArgs) -> Result<(Channel, Events
     join_for_state(cluster, a, None).await
 }
 
-/// Joins `cluster`, adding `protocol` to the top of the stack if it is missing.
-pub(crate) async fn join_with_protocol(
-    cluster: &str,
-    a: &JoinArgs,
-    protocol: &str,
-) -> Result<(Channel, Events), Failure> {
-    let mut config = config(a.transport, &a.hosts, &a.stack)?;
-    if !config.protocols().contains(&protocol) {
-        config = config.on_top(protocol).map_err(|e| Failure::config_error(&e))?;
-    }
-    join_with(cluster, a, config).await
-}
-
 /// Joins `cluster`, replacing the stack's state transfer protocol with `protocol` if given.
 pub(crate) async fn join_for_state(
     cluster: &str,
@@ -104,31 +101,53 @@ async fn join_with(
     a: &JoinArgs,
     config: Config,
 ) -> Result<(Channel, Events), Failure> {
+    within_timeout(cluster, a, builder_with(a, config)?.connect(cluster)).await
+}
+
+/// Returns a builder for the stack and the member name that the options select.
+pub(crate) fn builder(a: &JoinArgs) -> Result<ChannelBuilder, Failure> {
+    builder_with(a, config(a.transport, &a.hosts, &a.stack)?)
+}
+
+/// Like [`builder`], with a given stack.
+pub(crate) fn builder_with(a: &JoinArgs, config: Config) -> Result<ChannelBuilder, Failure> {
     if config.transport() == Some("SHARED_LOOPBACK") {
         return Err(Failure::usage(
             "cannot join: the inproc transport cannot reach other processes",
         )
         .hint("use --transport udp or tcp, or run: rgroups up --transport inproc"));
     }
-    let mut builder = Channel::builder(config);
-    if let Some(n) = &a.name {
-        builder = builder.name(n.as_str());
-    }
-    match tokio::time::timeout(a.timeout, builder.connect(cluster)).await {
-        Ok(joined) => joined.map_err(|e| connect_failure(cluster, &e)),
-        Err(_) => {
-            let message = format!("could not join {cluster:?} within {:?}", a.timeout);
-            let hint = format!("to diagnose, run: rgroups doctor --cluster {cluster:?}");
-            Err(Failure::join(message).coded("RG0301").hint(hint))
-        }
-    }
+    let builder = Channel::builder(config);
+    Ok(match &a.name {
+        Some(name) => builder.name(name.as_str()),
+        None => builder,
+    })
+}
+
+/// Awaits a join for at most `--timeout`.
+pub(crate) async fn within_timeout<T>(
+    cluster: &str,
+    a: &JoinArgs,
+    joining: impl Future<Output = Result<T, ConnectError>>,
+) -> Result<T, Failure> {
+    let joined = tokio::time::timeout(a.timeout, joining).await;
+    joined.map_err(|_| timed_out(cluster, a))?.map_err(|e| connect_failure(cluster, &e))
+}
+
+/// Returns the failure of a join that has exceeded `--timeout`.
+pub(crate) fn timed_out(cluster: &str, a: &JoinArgs) -> Failure {
+    Failure::join(format!("could not join {cluster:?} within {:?}", a.timeout))
+        .coded("RG0301")
+        .hint(format!("to diagnose, run: rgroups doctor --cluster {cluster:?}"))
 }
 
 /// Converts a connect error to a command failure.
 pub(crate) fn connect_failure(cluster: &str, e: &ConnectError) -> Failure {
     let message = match e {
         // This error's message already says that the join failed.
-        ConnectError::Join { .. } | ConnectError::StackMismatch { .. } => e.to_string(),
+        ConnectError::Join { .. }
+        | ConnectError::StackMismatch { .. }
+        | ConnectError::VoterRefused { .. } => e.to_string(),
         _ => format!("could not join {cluster:?}: {e}"),
     };
     let mut f = Failure::join(message).coded(e.code());

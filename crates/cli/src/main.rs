@@ -1,7 +1,7 @@
 //! The `rgroups` command-line tool.
 //!
 //! Data goes to standard output, diagnostics to standard error. Exit codes: 0 success; 1 runtime
-//! failure; 2 invalid usage; 3 invalid configuration; 4 could not join; 5 partial success; 6 a
+//! failure; 2 invalid usage; 3 invalid configuration; 4 could not join or found no member; 5 partial success; 6 a
 //! check failed; 130 and 143 stopped by a signal, after leaving gracefully. `lock run` passes on
 //! the exit code of its command and defines some additional codes.
 
@@ -19,14 +19,18 @@ mod counter;
 mod decode;
 mod doctor;
 mod failure;
+mod host_cluster;
 mod join;
 mod leader;
 mod lock;
 mod manual;
 mod map;
 mod members;
+mod node;
+mod observe;
 mod output;
 mod probe;
+mod quorum;
 mod recv;
 mod request;
 mod send;
@@ -85,10 +89,15 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
         Command::Recv(a) => block_on(recv::run(a, json)),
         Command::Request(a) => block_on(request::run(a, json)),
         Command::Serve(a) => block_on(serve::run(a, json)),
+        Command::Node(a) => block_on(node::run(a, json)),
+        Command::Quorum(a) => block_on(quorum::run(a, json)),
         Command::Map(a) => block_on(map::run(a, json)),
         Command::Counter(a) => block_on(counter::run(a, json)),
         Command::Lock(a) => block_on(lock::run(a, json)),
         Command::Leader(a) => block_on(leader::run(a, json)),
+        Command::LockSupervisor(a) => {
+            run_on(tokio::runtime::Builder::new_current_thread(), lock::supervisor::run(a))
+        }
         Command::State(a) => block_on(state::run(a, json)),
         Command::View(a) => block_on(view::run(a, json)),
         Command::Up(a) => block_on(up::parent::run(a, json)),
@@ -148,20 +157,23 @@ fn default_log(command: &Command) -> &'static str {
         | Command::Recv(_)
         | Command::Request(_)
         | Command::Serve(_)
+        | Command::Node(_)
+        | Command::Quorum(_)
         | Command::Map(_)
-        | Command::View(_)
         | Command::Counter(_)
         | Command::Lock(_)
-        | Command::Leader(_)
         | Command::State(_) => "warn,rgroups::founded=info",
         Command::Up(_)
         | Command::UpCtl(_)
         | Command::UpMember(_)
+        | Command::LockSupervisor(_)
         | Command::Bench(_)
         | Command::BenchMember(_)
         | Command::Config(_)
         | Command::Decode(_)
         | Command::Doctor(_)
+        | Command::Leader(_)
+        | Command::View(_)
         | Command::Probe(_)
         | Command::Sim(_)
         | Command::Completions { .. }

@@ -14,7 +14,7 @@ pub(crate) async fn wait_for(count: usize, timeout: Duration, ch: &Channel) -> R
     let enough = async {
         while views.latest().members().len() < count {
             views
-                .changed()
+                .next()
                 .await
                 .ok_or_else(|| Failure::run("cannot wait for members: the channel closed"))?;
         }

@@ -20,6 +20,11 @@ pub(crate) fn line(text: &str) {
     }
 }
 
+/// Writes a remark for the user to standard error.
+pub(crate) fn note(text: &str) {
+    anstream::eprintln!("note: {text}");
+}
+
 /// Writes one JSON line: `fields` plus the schema version, a timestamp and the type `kind`.
 pub(crate) fn object(kind: &str, fields: Value) {
     line(&object_line(kind, fields));
@@ -43,6 +48,19 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 /// Escapes control and other non-printable characters, so that a peer's text is safe to display.
 pub(crate) fn escaped(text: &str) -> String {
     text.escape_debug().to_string()
+}
+
+/// Formats a value for display: a string as escaped text, anything else as JSON in which the
+/// non-printable characters are escaped.
+pub(crate) fn value(value: &Value) -> String {
+    let escape = |c: char| match c.is_ascii_graphic() || c.escape_debug().len() == 1 {
+        true => c.to_string(),
+        false => c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")).collect(),
+    };
+    match value {
+        Value::String(text) => escaped(text),
+        other => other.to_string().chars().map(escape).collect(),
+    }
 }
 
 /// Formats a payload for display: UTF-8 of up to 4096 bytes as escaped text, anything else as its
@@ -95,13 +113,28 @@ pub(crate) async fn await_names(ch: &Channel, v: &View) {
     let _ = tokio::time::timeout(NAMES_TIMEOUT, ch.names_known(v)).await;
 }
 
+/// Prints a view once its members' names are known: `** view [A|2] (3) [A, B, C]`.
+pub(crate) async fn print_view(ch: &Channel, v: &View, json: bool) {
+    await_names(ch, v).await;
+    if json {
+        object("view", view_json(ch, v));
+    } else {
+        line(&format!("** view {}", view(ch, v)));
+    }
+}
+
 /// Prints the primary status of a view: `** primary: yes (view 3)`.
 pub(crate) fn primary_status(view: ViewId, primary_status: PrimaryStatus, json: bool) {
     if json {
         object("primary", primary_status_json(view, primary_status));
     } else {
-        line(&format!("** primary: {primary_status} (view {})", view.id));
+        line(&primary_status_text(view, primary_status));
     }
+}
+
+/// Returns the line that [`primary_status`] prints as text.
+pub(crate) fn primary_status_text(view: ViewId, primary_status: PrimaryStatus) -> String {
+    format!("** primary: {primary_status} (view {})", view.id)
 }
 
 /// Returns the primary status of a view as JSON fields.
@@ -189,6 +222,12 @@ mod tests {
     #[test]
     fn terminal_escapes_are_escaped() {
         assert_eq!(payload(b"a\x1b[2Jb"), "a\\u{1b}[2Jb");
+    }
+
+    #[test]
+    fn structured_values_stay_json_when_escaped() {
+        let structured = json!({"a b": ["\u{9b}2J\"é"]});
+        assert_eq!(value(&structured), r#"{"a b":["\u009b2J\"é"]}"#);
     }
 
     #[test]

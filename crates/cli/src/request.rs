@@ -4,7 +4,7 @@ use crate::args::{RequestArgs, WaitMode};
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
 use crate::{join, members, output, values};
-use rgroups::rpc::{CallOptions, Dispatcher, JavaClass, Responses, RpcError, ValueCall};
+use rgroups::rpc::{CallOptions, JavaClass, Responses, RpcError, ValueCall};
 use rgroups::{Address, Channel, Diagnose, ObjectValue};
 use serde_json::json;
 
@@ -12,9 +12,8 @@ use serde_json::json;
 pub(crate) async fn run(a: &RequestArgs, json: bool) -> Result<u8, Failure> {
     let call = call(&a.method, &a.args)?;
     let mut signals = Signals::new()?;
-    let (ch, events) = join::join(&a.cluster, &a.join).await?;
-    // Dropping the event stream signals to senders that this member does not receive messages.
-    drop(events);
+    let ch =
+        join::within_timeout(&a.cluster, &a.join, join::builder(&a.join)?.join(&a.cluster)).await?;
     let outcome = tokio::select! {
         code = request(a, call, json, &ch) => code,
         code = signals.next() => Ok(code),
@@ -47,9 +46,8 @@ async fn request(
             ch.view().members().iter().copied().filter(|m| *m != ch.address()).collect()
         }
     };
-    let rpc = Dispatcher::builder(ch).build();
     let options = CallOptions { wait: a.wait.into(), timeout: a.within, ..CallOptions::default() };
-    let responses = rpc.call_values(to, call, options).await;
+    let responses = ch.call_values(to, call, options).await;
     let responses =
         responses.map_err(|e| Failure::run(format!("request failed: {e}")).coded(e.code()))?;
     responses.iter().for_each(|(member, response)| show(ch, member, response, json));

@@ -6,8 +6,8 @@ use crate::args::ServeArgs;
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
 use crate::{join, output};
-use rgroups::rpc::{Caller, Dispatcher};
-use rgroups::{Channel, Event, ObjectValue};
+use rgroups::rpc::Caller;
+use rgroups::{Address, Channel, Event, ObjectValue};
 use serde_json::json;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -16,15 +16,13 @@ use tokio::sync::mpsc;
 
 /// The caller and outcome of a completed RPC.
 struct CompletedRpc {
-    caller: Caller,
+    from: Address,
     outcome: Result<ObjectValue, String>,
 }
 
 /// Runs the command.
 pub(crate) async fn run(a: &ServeArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
-    let (ch, mut events) = join::join(&a.cluster, &a.join).await?;
-    events.ignore_messages();
     let (served_tx, mut served) = mpsc::unbounded_channel();
     let command: Arc<[String]> = a.command.clone().into();
     let handler = move |caller: Caller, args: Vec<ObjectValue>| {
@@ -32,35 +30,26 @@ pub(crate) async fn run(a: &ServeArgs, json: bool) -> Result<u8, Failure> {
         async move {
             let outcome = execute(&command, &args).await;
             // The receiver is dropped only when the command is exiting.
-            let _ = served_tx.send(CompletedRpc { caller, outcome: outcome.clone() });
+            let _ = served_tx.send(CompletedRpc { from: caller.from, outcome: outcome.clone() });
             outcome
         }
     };
-    let runtime = tokio::runtime::Handle::current();
-    let rpc = Dispatcher::builder(&ch)
-        .handle_values(a.method.as_str(), handler)
-        .spawn_with(move |task| drop(runtime.spawn(task)))
-        .build();
+    let builder = join::builder(&a.join)?.serve_values(a.method.as_str(), handler);
+    let (ch, mut events) =
+        join::within_timeout(&a.cluster, &a.join, builder.connect(&a.cluster)).await?;
+    events.ignore_messages();
     let code = loop {
         tokio::select! {
             ev = events.next() => match ev {
-                Some(Event::View(v)) => {
-                    output::await_names(&ch, &v).await;
-                    if json {
-                        output::object("view", output::view_json(&ch, &v));
-                    } else {
-                        output::line(&format!("** view {}", output::view(&ch, &v)));
-                    }
-                }
+                Some(Event::View(v)) => output::print_view(&ch, &v, json).await,
                 Some(_) => {}
                 None => return Err(Failure::run("cannot serve RPCs: the channel closed")),
             },
-            // The handler keeps the sender alive as long as the dispatcher exists.
+            // The handler keeps the sender alive as long as the channel is open.
             Some(one) = served.recv() => show(&ch, &one, json),
             code = signals.next() => break code,
         }
     };
-    drop(rpc);
     leave(ch, &mut signals).await;
     Ok(code)
 }
@@ -105,7 +94,7 @@ fn text(value: &ObjectValue) -> Result<String, String> {
 }
 
 fn show(ch: &Channel, served: &CompletedRpc, json: bool) {
-    let from = output::name(ch, served.caller.from);
+    let from = output::name(ch, served.from);
     let (key, text) = match &served.outcome {
         Ok(ObjectValue::Str(text)) => ("value", text.clone()),
         Ok(other) => ("value", format!("{other:?}")),

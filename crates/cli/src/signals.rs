@@ -1,32 +1,47 @@
 //! Signal handling: the first signal leaves the group, the second exits immediately.
 
 use crate::failure::Failure;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use rustix::process::Signal;
+use std::task::Poll;
+use tokio::signal::unix::{self, SignalKind};
 
-/// A listener for SIGINT and SIGTERM.
-pub(crate) struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
+/// A listener for a set of signals.
+pub(crate) struct Signals(Vec<(Signal, unix::Signal)>);
+
+/// Returns the exit code with which a shell reports a termination by the signal `number`.
+pub(crate) fn exit_code(number: i32) -> u8 {
+    u8::try_from(number).map_or(u8::MAX, |number| number.saturating_add(128))
 }
 
 impl Signals {
-    /// Starts listening.
+    /// Starts listening for SIGINT and SIGTERM.
     pub(crate) fn new() -> Result<Self, Failure> {
-        let on = |kind| {
-            signal(kind).map_err(|e| Failure::run(format!("cannot install a signal handler: {e}")))
+        Self::of([Signal::INT, Signal::TERM])
+    }
+
+    /// Starts listening for the given signals.
+    pub(crate) fn of(signals: impl IntoIterator<Item = Signal>) -> Result<Self, Failure> {
+        let listen = |signal: Signal| {
+            let listener = unix::signal(SignalKind::from_raw(signal.as_raw()))
+                .map_err(|e| Failure::run(format!("cannot install a signal handler: {e}")))?;
+            Ok((signal, listener))
         };
-        Ok(Self {
-            interrupt: on(SignalKind::interrupt())?,
-            terminate: on(SignalKind::terminate())?,
+        signals.into_iter().map(listen).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Waits for the next signal. Cancel safe.
+    pub(crate) async fn received(&mut self) -> Signal {
+        std::future::poll_fn(|cx| {
+            let mut all = self.0.iter_mut();
+            all.find_map(|(signal, listener)| listener.poll_recv(cx).is_ready().then_some(*signal))
+                .map_or(Poll::Pending, Poll::Ready)
         })
+        .await
     }
 
     /// Waits for the next signal and returns the corresponding exit code. Cancel safe.
     pub(crate) async fn next(&mut self) -> u8 {
-        tokio::select! {
-            _ = self.interrupt.recv() => 130,
-            _ = self.terminate.recv() => 143,
-        }
+        exit_code(self.received().await.as_raw())
     }
 }
 

@@ -1,53 +1,41 @@
-//! `view`: joins a cluster and prints its view.
+//! `view`: prints the views of a cluster without joining it.
 
 use crate::args::ViewArgs;
 use crate::failure::Failure;
-use crate::signals::{Signals, leave};
-use crate::{join, output};
-use rgroups::{Event, PrimaryStatus};
-use std::time::Duration;
-use tokio::time::Instant;
-
-/// Maximum time to wait for the members to agree whether the view is primary.
-const PRIMARY_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::observe::{self, Line, name};
+use crate::output;
+use rgroups::ObservedView;
+use serde_json::{Map, Value, json};
 
 /// Runs the command.
 pub(crate) async fn run(a: &ViewArgs, json: bool) -> Result<u8, Failure> {
-    let mut signals = Signals::new()?;
-    let (ch, mut events) = join::join(&a.cluster, &a.join).await?;
-    events.ignore_messages();
-    let mut deadline = Instant::now() + PRIMARY_TIMEOUT;
-    let code = loop {
-        tokio::select! {
-            ev = events.next() => match ev {
-                Some(Event::View(v)) => {
-                    output::await_names(&ch, &v).await;
-                    if json {
-                        output::object("view", output::view_json(&ch, &v));
-                    } else {
-                        output::line(&output::view(&ch, &v));
-                    }
-                    if !a.follow && ch.primary_status().is_none() {
-                        break 0;
-                    }
-                    deadline = Instant::now() + PRIMARY_TIMEOUT;
-                }
-                Some(Event::Primary { view, primary_status }) if a.follow || primary_status != PrimaryStatus::Unknown => {
-                    output::primary_status(view, primary_status, json);
-                    if !a.follow {
-                        break 0;
-                    }
-                }
-                Some(_) => {}
-                None => return Err(Failure::run("cannot watch views: the channel closed")),
-            },
-            () = tokio::time::sleep_until(deadline), if !a.follow && ch.primary_status().is_some() => {
-                output::primary_status(ch.view().id(), PrimaryStatus::Unknown, json);
-                break 0;
-            }
-            code = signals.next() => break code,
-        }
+    observe::run(&a.cluster, &a.observe, json, async |observer, timeout| {
+        let views = observer.views(timeout).await?;
+        let lines = views.iter().enumerate().flat_map(|(i, v)| lines(v, i + 1, views.len()));
+        Ok((lines.collect(), 0))
+    })
+    .await
+}
+
+/// Returns the output for one view, which is that of group number `group` of `groups`.
+fn lines(observed: &ObservedView, group: usize, groups: usize) -> impl Iterator<Item = Line> {
+    let (view, id) = (observed.view(), observed.view().id());
+    let names: Vec<String> = view.members().iter().map(|m| name(observed, *m)).collect();
+    let metadata = |m| view.metadata_of(m).map(|(k, v)| (k.to_owned(), Value::from(v)));
+    let metadata: Vec<Map<_, _>> = view.members().iter().map(|m| metadata(*m).collect()).collect();
+    let fields = json!({
+        "creator": name(observed, id.creator), "id": id.id, "members": names,
+        "merge": view.is_merge(), "coordinator": name(observed, view.coordinator()),
+        "metadata": metadata, "groups": groups,
+    });
+    let text = match groups {
+        1 => observed.to_string(),
+        _ => format!("{observed} (group {group} of {groups})"),
     };
-    leave(ch, &mut signals).await;
-    Ok(code)
+    let primary = observed.primary_status().map(|status| Line {
+        kind: "primary",
+        fields: output::primary_status_json(id, status),
+        text: output::primary_status_text(id, status),
+    });
+    [Line { kind: "view", fields, text }].into_iter().chain(primary)
 }

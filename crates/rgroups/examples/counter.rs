@@ -2,7 +2,7 @@
 //!
 //! `cargo run -p rgroups --example counter`
 
-use rgroups::{Channel, Config, CounterError, block_on};
+use rgroups::{Channel, Config, CoordinationError, Partitions};
 use std::collections::BTreeSet;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -10,32 +10,32 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 const TICKETS: usize = 100;
 
 /// Draws ticket numbers that are unique across the group.
-fn draw(channel: &Channel) -> Result<Vec<i64>, CounterError> {
-    let tickets = channel.counter("tickets");
-    (0..TICKETS).map(|_| block_on(tickets.increment())).collect()
+async fn draw(channel: Channel) -> Result<Vec<i64>, CoordinationError> {
+    let mut tickets = Vec::new();
+    for _ in 0..TICKETS {
+        tickets.push(channel.counter("tickets").increment().await?);
+    }
+    Ok(tickets)
 }
 
-pub(crate) fn main() -> Result<(), Failure> {
-    let config =
-        Config::in_process().set("SHARED_LOOPBACK", "hub", "counter example")?.on_top("COUNTER")?;
+#[tokio::main]
+pub(crate) async fn main() -> Result<(), Failure> {
+    // An update succeeds once two of the three members have stored it.
+    let builder = Channel::builder(Config::in_process()).partitions(Partitions::Quorum(2));
     let mut members = Vec::new();
     for name in ["A", "B", "C"] {
-        // This example needs no events. Once `Events` is dropped, messages are discarded.
-        let (channel, _events) =
-            block_on(Channel::builder(config.clone()).name(name).connect("tickets"))?;
-        members.push(channel);
+        members.push(builder.clone().name(name).join("tickets").await?);
     }
-    let drawing: Vec<_> =
-        members.iter().cloned().map(|channel| std::thread::spawn(move || draw(&channel))).collect();
+    let tasks: Vec<_> = members.iter().map(|member| tokio::spawn(draw(member.clone()))).collect();
     let mut all = BTreeSet::new();
-    for d in drawing {
-        all.extend(d.join().map_err(|_| "a thread that draws tickets panicked")??);
+    for task in tasks {
+        all.extend(task.await??);
     }
     let last = i64::try_from(members.len() * TICKETS)?;
     assert_eq!(all, (1..=last).collect(), "each number is drawn exactly once");
     println!("{} tickets, no duplicates", all.len());
     for channel in members.into_iter().rev() {
-        block_on(channel.close())?;
+        channel.close().await?;
     }
     Ok(())
 }

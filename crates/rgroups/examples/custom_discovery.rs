@@ -65,8 +65,8 @@ pub(crate) fn main() -> Result<(), Box<dyn std::error::Error>> {
         .define("location", &location.to_string_lossy())
         .load_xml(STACK)?;
     block_on(async {
-        let (a, _events) = Channel::builder(config.clone()).name("A").connect("demo").await?;
-        let (b, _events) = Channel::builder(config).name("B").connect("demo").await?;
+        let a = Channel::builder(config.clone()).name("A").join("demo").await?;
+        let b = Channel::builder(config).name("B").join("demo").await?;
         println!("{}", b.describe(&b.view()));
         assert_eq!(b.view().members().len(), 2);
         b.close().await?;

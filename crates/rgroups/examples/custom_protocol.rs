@@ -83,7 +83,7 @@ pub(crate) fn main() -> Result<(), Box<dyn std::error::Error>> {
     let config = |zone| loader.clone().define("zone", zone).load_xml(STACK);
     block_on(async {
         let (a, mut events) = Channel::builder(config("1")?).connect("zones").await?;
-        let (b, _events) = Channel::builder(config("2")?).connect("zones").await?;
+        let b = Channel::builder(config("2")?).join("zones").await?;
         b.send(rgroups::Message::multicast("hello")).await?;
         while !matches!(events.next().await, Some(Event::Message(_)) | None) {}
         let counters =

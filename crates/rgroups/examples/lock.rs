@@ -2,7 +2,8 @@
 //!
 //! `cargo run -p rgroups --example lock`
 
-use rgroups::{Channel, Config, block_on};
+use rgroups::{Channel, Config, Partitions};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -30,35 +31,39 @@ impl Store {
 }
 
 /// Increments the value by read-modify-write, which would lose updates without the lock.
-async fn work(channel: &Channel, store: &Store) -> Result<(), Failure> {
+async fn work(channel: Channel, store: Arc<Store>) -> Result<(), Failure> {
     for _ in 0..INCREMENTS {
-        let guard = channel.lock("store").try_lock(Duration::from_secs(30)).await?;
-        let read = store.value.load(SeqCst);
-        std::thread::sleep(Duration::from_millis(1));
-        store.write(guard.token(), read + 1)?;
-        guard.unlock().await?;
+        let increment = async |token| {
+            let read = store.value.load(SeqCst);
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            store.write(token, read + 1)
+        };
+        // The job is cancelled if the lock is lost.
+        channel.lock("store").run(increment).await??;
     }
     Ok(())
 }
 
-pub(crate) fn main() -> Result<(), Failure> {
-    let config =
-        Config::in_process().set("SHARED_LOOPBACK", "hub", "lock example")?.on_top("LOCK")?;
+#[tokio::main]
+pub(crate) async fn main() -> Result<(), Failure> {
+    // A new group waits for one lease before it grants its first lock.
+    let builder = Channel::builder(Config::in_process())
+        .partitions(Partitions::Quorum(2))
+        .lease(Duration::from_secs(2));
     let mut members = Vec::new();
     for name in ["A", "B", "C"] {
-        let (channel, _events) =
-            block_on(Channel::builder(config.clone()).name(name).connect("depot"))?;
-        members.push(channel);
+        members.push(builder.clone().name(name).join("depot").await?);
     }
-    let store = Store::default();
-    std::thread::scope(|s| {
-        let all: Vec<_> = members.iter().map(|m| s.spawn(|| block_on(work(m, &store)))).collect();
-        all.into_iter().try_for_each(|w| w.join().map_err(|_| "a worker thread panicked")?)
-    })?;
+    let store = Arc::new(Store::default());
+    let workers: Vec<_> =
+        members.iter().map(|member| tokio::spawn(work(member.clone(), store.clone()))).collect();
+    for worker in workers {
+        worker.await??;
+    }
     assert_eq!(store.value.load(SeqCst), 3 * INCREMENTS);
     println!("{} increments, none lost", 3 * INCREMENTS);
     for channel in members.into_iter().rev() {
-        block_on(channel.close())?;
+        channel.close().await?;
     }
     Ok(())
 }

@@ -1,68 +1,65 @@
 //! RPCs between two members: a unicast RPC, a handler that makes a nested RPC to the group, and an
-//! RPC to a method that does not exist.
+//! error that a handler returns.
 //!
 //! `cargo run -p rgroups --example rpc`
 
-use rgroups::rpc::{CallOptions, Caller, Dispatcher, RpcError};
-use rgroups::{Channel, Config, block_on};
+use rgroups::rpc::{CallError, CallOptions, Method, Targets};
+use rgroups::{Channel, Config, ConnectError};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
-struct Member {
-    channel: Channel,
-    rpc: Dispatcher,
+const ADD: Method<u64, u64, TooLarge> = Method::new("add");
+const SHARE: Method<(), u64> = Method::new("share");
+const SUM: Method<(), u64> = Method::new("sum");
+
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
+#[error("the amount exceeds {limit}")]
+struct TooLarge {
+    limit: u64,
 }
 
-async fn join(name: &str) -> Result<Member, Box<dyn std::error::Error>> {
-    // This example needs no events. Once `Events` is dropped, messages are discarded.
-    let (channel, _events) =
-        Channel::builder(Config::in_process()).name(name).connect("rpc-example").await?;
+async fn join(name: &str) -> Result<Channel, ConnectError> {
     let total = Arc::new(AtomicU64::new(0));
     let share = Arc::clone(&total);
-    let rpc = Dispatcher::builder(&channel)
-        .handle("add", move |_: Caller, n: u64| {
-            let now = total.fetch_add(n, Ordering::Relaxed) + n;
-            async move { Ok(now) }
+    Channel::builder(Config::in_process())
+        .name(name)
+        .serve(ADD, move |_, n| {
+            std::future::ready(match n {
+                ..=100 => Ok(total.fetch_add(n, Ordering::Relaxed) + n),
+                _ => Err(TooLarge { limit: 100 }),
+            })
         })
-        .handle("share", move |_: Caller, (): ()| {
-            let share = share.load(Ordering::Relaxed);
-            async move { Ok(share) }
-        })
+        .serve(SHARE, move |_, ()| std::future::ready(Ok(share.load(Ordering::Relaxed))))
         // A nested RPC: this handler responds after all members have responded to it.
-        .handle("sum", |caller: Caller, (): ()| async move {
-            let rpc = caller.dispatcher().ok_or("the dispatcher was dropped")?;
+        .serve(SUM, |caller, ()| async move {
             let options = CallOptions { timeout: caller.remaining(), ..CallOptions::default() };
-            let shares = rpc.call_all::<_, u64>("share", (), options).await;
-            let shares = shares.and_then(|s| s.all_ok()).map_err(|e| e.to_string())?;
-            Ok(shares.iter().map(|(_, share)| share).sum::<u64>())
+            let shares = caller.channel().call_many(Targets::All, SHARE, &(), options).await;
+            let shares = shares.map_err(|e| e.to_string())?.all_ok().map_err(|e| e.to_string())?;
+            Ok(shares.iter().map(|(_, share)| share).sum())
         })
-        .build();
-    Ok(Member { channel, rpc })
+        .join("rpc-example")
+        .await
 }
 
-pub(crate) fn main() -> Result<(), Box<dyn std::error::Error>> {
-    block_on(async {
-        let (a, b) = (join("A").await?, join("B").await?);
-        let mut views = a.channel.views();
-        while views.latest().members().len() < 2 {
-            views.changed().await;
-        }
-        let to = b.channel.address();
-        for n in 1..=10u64 {
-            a.rpc.call::<_, u64>(to, "add", n, CallOptions::default()).await?;
-        }
-        let sum: u64 = a.rpc.call(to, "sum", (), CallOptions::default()).await?;
-        println!("the sum of all shares is {sum}");
-        assert_eq!(sum, 55);
+#[tokio::main]
+pub(crate) async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let (a, b) = (join("A").await?, join("B").await?);
+    let mut views = a.views();
+    while views.next().await.is_some_and(|view| !view.contains(b.address())) {}
 
-        let short = CallOptions { timeout: Duration::from_millis(50), ..CallOptions::default() };
-        match a.rpc.call::<_, u64>(to, "subtract", 1u64, short).await {
-            Err(RpcError::NoSuchMethod { method, .. }) => println!("no such method: {method}"),
-            other => println!("{other:?}"),
-        }
-        a.channel.close().await?;
-        b.channel.close().await?;
-        Ok(())
-    })
+    for n in 1..=10 {
+        a.call(b.address(), ADD, &n).await?;
+    }
+    let sum = a.call(b.address(), SUM, &()).await?;
+    println!("the sum of all shares is {sum}");
+    assert_eq!(sum, 55);
+
+    match a.call(b.address(), ADD, &1_000).await {
+        Err(CallError::Handler(TooLarge { limit })) => println!("B accepts at most {limit}"),
+        other => return Err(format!("expected the handler's error, got {other:?}").into()),
+    }
+    a.close().await?;
+    b.close().await?;
+    Ok(())
 }

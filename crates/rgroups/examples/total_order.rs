@@ -34,7 +34,7 @@ pub(crate) fn main() -> Result<(), Failure> {
     let (b, at_b) = block_on(join(&config, "B"))?;
     let mut views = a.views();
     while views.latest().members().len() < 2 {
-        block_on(views.changed());
+        block_on(views.next());
     }
     let readers =
         [at_a, at_b].map(|events| std::thread::spawn(|| block_on(read(events, 2 * LINES))));

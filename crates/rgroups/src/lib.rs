@@ -1,54 +1,74 @@
 #![deny(unsafe_code)]
-//! Reliable group communication, wire-compatible with [JGroups](http://www.jgroups.org) 5.5.
+//! Clustering and reliable group communication, wire-compatible with
+//! [JGroups](http://www.jgroups.org) 5.5.
 //!
-//! Processes join a *cluster*, agree on its membership (*views*), and send messages to all members
-//! or to one. Every surviving member receives a sender's messages in the order in which they were
-//! sent, and flow control limits senders to the rate of the slowest reader. Rust and Java members
-//! can share a cluster.
+//! Processes join a *cluster* and track its membership (*views*). One [`Channel`] provides
+//! publish/subscribe, RPC, distributed locks, leader election, counters and replicated maps, without
+//! a broker or a separate server.
 //!
 //! ```
-//! use rgroups::{Channel, Config, Event, Message};
+//! use rgroups::{Channel, Config, Partitions};
+//! use std::time::Duration;
 //!
-//! # fn main() -> Result<(), Box<dyn std::error::Error>> { rgroups::block_on(async {
-//! let (ch, mut events) = Channel::builder(Config::in_process()).name("A").connect("demo").await?;
-//! ch.send(Message::multicast("hello, group")).await?; // waits when receivers are slow
-//! while let Some(ev) = events.next().await {
-//!     match ev {
-//!         Event::View(v) => println!("members: {:?}", v.members()),
-//!         Event::Message(m) => {
-//!             println!("{:?}: {:?}", m.source(), m.text());
-//!             break;
-//!         }
-//!         _ => {}
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let channel = Channel::builder(Config::in_process())
+//!         .partitions(Partitions::Quorum(1))
+//!         .join("shop")
+//!         .await?;
+//!
+//!     let changed = channel.topic::<String>("changed");
+//!     let mut changes = changed.subscribe();
+//!
+//!     let prices = channel.map::<String, u64>("prices").await?;
+//!     prices.put("tea".into(), 3).await?;
+//!     changed.publish(&"tea".into()).await?;
+//!
+//!     if let Some(change) = changes.next().await {
+//!         assert_eq!(prices.get(&change?.value).await?, Some(3));
 //!     }
+//!     Ok(channel.shutdown(Duration::from_secs(10)).await?)
 //! }
-//! ch.close().await?;
-//! # Ok(()) }) }
 //! ```
 //!
-//! With `Config::udp()`, the same program discovers other members on the local network.
+//! For three processes on a network, use [`Config::udp`] or [`ChannelBuilder::seeds`], and
+//! `Partitions::Quorum(2)`. The guide starts at
+//! [building a service](https://github.com/rgroups/rgroups/blob/main/docs/guide/building-a-service.md).
+//!
+//! # Overview
+//!
+//! | task | API |
+//! |---|---|
+//! | join and leave | [`ChannelBuilder::join`], [`Channel::shutdown`] |
+//! | membership | [`Channel::views`], [`ChannelBuilder::metadata`] |
+//! | publish/subscribe | [`topic`] |
+//! | remote procedure calls | [`rpc`] |
+//! | coordination | [`Lock`], [`Semaphore`], [`Election`], [`Counter`], [`Map`] |
+//! | raw messages and events | [`ChannelBuilder::connect`], [`Channel::send`], [`Events`] |
+//! | a counter or map shared with Java members | [`jgroups`] |
+//! | tests with partitions and crashes, in virtual time | `rgroups::testing` (cargo feature `testing`) |
 //!
 //! # Key concepts
 //!
-//! - The [guarantees](https://github.com/rgroups/rgroups/blob/main/docs/reference/guarantees.md) page
-//!   lists every guarantee per stack, with its limits and the [`Event`] that signals each. In
-//!   particular, messages are not replayed after a partition, and locks, counters and leaders are
-//!   only safe with PRIMARY in the stack.
-//! - [`Channel::send`] resolves when flow control has *accepted* the message;
-//!   [`Channel::send_and_wait`] reports which members have *received* it.
-//! - The application must read [`Events`]. Senders regain credit only for consumed messages, which
-//!   bounds memory on every member without dropping messages. It is safe to send from the loop that
-//!   reads events.
-//! - Views and messages arrive in one stream. A message is delivered only while its sender is in
-//!   the receiver's view. Delivery in the view in which it was sent requires view synchrony.
-//! - The API works on any async executor and needs no particular runtime. By default each member
-//!   runs on a dedicated thread, so a stalled application never delays heartbeats. For
-//!   alternatives, see [`Driver`] and [`ChannelBuilder::connect_pumped`].
+//! - Coordination needs a [partition policy](Partitions): a quorum of *voters*, or split brain
+//!   accepted. The voters keep the state in memory only, and report when it may have been lost.
+//! - Every surviving member receives a sender's messages once and in order. Messages are not
+//!   replayed after a partition.
+//! - [`Channel::send`] and [`Topic::publish`](topic::Topic::publish) resolve when flow control has
+//!   *accepted* the message; [`Channel::send_and_wait`] reports which members have *received* it.
+//! - Senders run at the pace of the slowest reader, which bounds memory without dropping messages.
+//!   Read every [`Subscription`](topic::Subscription) and [`Events`], or drop it.
+//! - RPC handlers and leader jobs run on the caller's tokio runtime. The protocols run on a
+//!   dedicated thread by default ([`Driver`]), so a stalled application never delays heartbeats.
+//!   Programs without a runtime can use [`block_on`] or [`blocking`].
 //! - Logging uses `tracing`: one record per view, warnings about slow members and operations, and
 //!   no record per message.
+//! - The [guarantees](https://github.com/rgroups/rgroups/blob/main/docs/reference/guarantees.md) page
+//!   lists every guarantee, with its limits and the signal of each.
 
 pub mod blocking;
 mod channel;
+pub mod codec;
 mod config;
 mod diag;
 pub mod discovery;
@@ -57,7 +77,10 @@ mod log;
 mod net;
 pub mod protocol;
 mod services;
+#[cfg(feature = "testing")]
+pub mod testing;
 mod types;
+mod watch;
 
 pub use channel::events::Events;
 pub use channel::receiver::{Failed, Receiver};
@@ -76,15 +99,21 @@ pub use net::bind::{
 #[doc(no_inline)]
 pub use pollster::block_on;
 pub use rgroups_core::Endpoint;
+pub use rgroups_core::services::store::{Availability, Partitions};
 pub use rgroups_core::types::metadata::MetadataError;
-pub use services::counter::{Counter, CounterError};
-pub use services::leader::{Leader, Leaders};
-pub use services::lock::{Lock, LockError, LockGuard, LockHolder, LockLoss, LockStatus, Semaphore};
-pub use services::{map, rpc};
+pub use services::coordination::{
+    Campaign, CoordinationError, CoordinationErrorKind, Counter, Election, Leader, Leaders, Lock,
+    LockGuard, LockHolder, LockLoss, LockStatus, Map, MapChanges, MapEvent, QuorumStatus,
+    QuorumStatuses, Semaphore, Versioned,
+};
+pub use services::observer::{ObservedView, Observer};
+pub use services::{jgroups, rpc, topic};
 pub use types::address::Address;
 pub use types::codes;
 pub use types::config_report::{ConfigReport, Diagnostic, Location, Severity};
-pub use types::error::{CloseError, ConfigError, ConnectError, Diagnose, SendError, TrySendError};
+pub use types::error::{
+    CloseError, ConfigError, ConnectError, Diagnose, ObserveError, SendError, TrySendError,
+};
 pub use types::message::{Flags, Message, ObjectValue, Payload};
 pub use types::primary_status::PrimaryStatus;
 pub use types::state_error::{StateAttempt, StateError};
@@ -93,57 +122,51 @@ pub use types::stats::{
 };
 pub use types::view::{View, ViewDiff, ViewId};
 
-/// Runs the examples of the flow control guide as doctests.
+/// Runs the examples of the README and the guide as doctests.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/flow-control.md")]
-struct FlowControlChapter;
-
-/// Runs the examples of the membership guide as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/membership.md")]
-struct MembershipChapter;
-
-/// Runs the examples of the partitions guide as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/partitions.md")]
-struct PartitionChapter;
-
-/// Runs the examples of the locks guide as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/locks.md")]
-struct LockChapter;
-
-/// Runs the examples of the view synchrony guide as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/view-synchrony.md")]
-struct SynchronyChapter;
-
-/// Runs the examples of the sending guide as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/sending.md")]
-struct SendChapter;
-
-/// Runs the examples of the RPC guide as doctests.
-#[cfg(all(doctest, feature = "rpc"))]
-#[doc = include_str!("../../../docs/guide/rpc.md")]
-struct RpcChapter;
-
-/// Runs the examples of the map guide as doctests.
-#[cfg(all(doctest, feature = "rpc"))]
-#[doc = include_str!("../../../docs/guide/map.md")]
-struct MapChapter;
-
-/// Runs the examples of the state transfer guide as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/state-transfer.md")]
-struct StateChapter;
+mod guide {
+    #[doc = include_str!("../../../README.md")]
+    struct Readme;
+    #[doc = include_str!("../../../docs/guide/building-a-service.md")]
+    struct BuildingAService;
+    #[doc = include_str!("../../../docs/guide/configuration.md")]
+    struct Configuration;
+    #[doc = include_str!("../../../docs/guide/coordination.md")]
+    struct Coordination;
+    #[doc = include_str!("../../../docs/guide/drivers.md")]
+    struct Drivers;
+    #[doc = include_str!("../../../docs/guide/flow-control.md")]
+    struct FlowControl;
+    #[doc = include_str!("../../../docs/guide/java.md")]
+    struct Java;
+    #[doc = include_str!("../../../docs/guide/membership.md")]
+    struct Membership;
+    #[doc = include_str!("../../../docs/guide/partitions.md")]
+    struct Partitions;
+    #[doc = include_str!("../../../docs/guide/rpc.md")]
+    struct Rpc;
+    #[doc = include_str!("../../../docs/guide/sending.md")]
+    struct Sending;
+    #[doc = include_str!("../../../docs/guide/state-transfer.md")]
+    struct StateTransfer;
+    #[doc = include_str!("../../../docs/guide/testing.md")]
+    struct Testing;
+    #[doc = include_str!("../../../docs/guide/topics.md")]
+    struct Topics;
+    #[doc = include_str!("../../../docs/guide/total-order.md")]
+    struct TotalOrder;
+    #[doc = include_str!("../../../docs/guide/view-synchrony.md")]
+    struct ViewSynchrony;
+}
 
 const _: () = {
     const fn assert_send_sync<T: Send + std::marker::Sync>() {}
     assert_send_sync::<Channel>();
     assert_send_sync::<Message>();
     assert_send_sync::<View>();
-    assert_send_sync::<rpc::Dispatcher>();
+    assert_send_sync::<topic::Topic<u8>>();
+    assert_send_sync::<Map<u8, u8>>();
+    assert_send_sync::<LockGuard>();
     const fn assert_send<T: Send>() {}
     assert_send::<Events>();
     assert_send::<Pump>();

@@ -4,16 +4,38 @@
 
 mod common;
 
-use common::{Kind, config, join};
+use common::{Kind, TIMEOUT, config, join};
 use rgroups::{Channel, Config, block_on};
 use std::net::TcpListener;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 fn descriptors() -> usize {
     // A thread that has just ended may take a moment to close its poll descriptor.
     thread::sleep(Duration::from_millis(100));
     std::fs::read_dir("/proc/self/fd").expect("Linux").count()
+}
+
+/// Returns the numbers of descriptors and threads.
+fn resources() -> (usize, usize) {
+    (descriptors(), std::fs::read_dir("/proc/self/task").expect("Linux").count())
+}
+
+/// Checks that a member that stays keeps nothing of the members that have come and gone.
+async fn reconnect_repeatedly() {
+    let builder = Channel::builder(config(Kind::Tcp));
+    let a = builder.clone().join("test").await.expect("joins");
+    let before = resources();
+    for _ in 0..20 {
+        let b = builder.clone().join("test").await.expect("joins");
+        assert_eq!(b.view().members().len(), 2);
+        b.close().await.expect("leaves");
+    }
+    let end = Instant::now() + TIMEOUT;
+    while resources() != before {
+        assert!(Instant::now() < end, "{:?} instead of {before:?}", resources());
+    }
+    a.close().await.expect("leaves");
 }
 
 #[test]
@@ -45,4 +67,7 @@ fn a_closed_or_failed_member_leaves_no_descriptor() {
     }
     drop(taken);
     assert_eq!(descriptors(), before);
+
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("starts");
+    runtime.block_on(reconnect_repeatedly());
 }

@@ -13,10 +13,10 @@
 //! - No request is executed twice.
 //! - No timeout is reported before the deadline.
 //! - Only the killed member is reported as having left.
-#![cfg(all(unix, feature = "rpc"))]
+#![cfg(unix)]
 
-use rgroups::rpc::{CallOptions, Caller, Dispatcher, RpcError};
-use rgroups::{Address, Channel, Config, block_on};
+use rgroups::rpc::{CallError, CallOptions, Caller, Method, Responses, RpcError, Targets};
+use rgroups::{Address, Channel, ChannelBuilder, Config, block_on};
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -34,6 +34,11 @@ const DEADLINE: Duration = Duration::from_secs(1);
 /// Allowance for scheduling delay, as eight processes share the CPUs.
 const SLACK: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Executes the request with the given number.
+const WORK: Method<u32, u32> = Method::new("work");
+/// Returns the caller's bitmap of executed requests, and the number of duplicates.
+const DONE: Method<(), (Vec<u8>, u32)> = Method::new("done");
 
 // ---- Member process
 
@@ -76,26 +81,24 @@ struct Observations {
     violations: Vec<String>,
 }
 
-fn serve(channel: &Channel) -> (Dispatcher, Arc<Mutex<Executed>>) {
-    let done = Arc::new(Mutex::new(Executed::default()));
-    let (work, report) = (Arc::clone(&done), Arc::clone(&done));
-    let rpc = Dispatcher::builder(channel)
-        .handle("work", move |caller: Caller, n: u32| {
+fn serve(builder: ChannelBuilder) -> ChannelBuilder {
+    let work = Arc::new(Mutex::new(Executed::default()));
+    let report = Arc::clone(&work);
+    builder
+        .serve(WORK, move |caller: Caller, n: u32| {
             work.lock().expect("not poisoned").record(caller.from, n);
             async move { Ok(n ^ 0x5555) }
         })
-        .handle("done", move |caller: Caller, (): ()| {
+        .serve(DONE, move |caller: Caller, (): ()| {
             let done = report.lock().expect("not poisoned");
             let bits = done.by_client.get(&caller.from).cloned().unwrap_or_default();
             let duplicates = done.duplicates;
             async move { Ok((bits, duplicates)) }
         })
-        .build();
-    (rpc, done)
 }
 
 fn call_at_full_speed(
-    rpc: &Dispatcher,
+    channel: &Channel,
     names: &HashMap<Address, String>,
     until: Instant,
 ) -> Observations {
@@ -107,7 +110,7 @@ fn call_at_full_speed(
                     let n = next.fetch_add(1, Ordering::Relaxed);
                     let options = CallOptions { timeout: DEADLINE, ..CallOptions::default() };
                     let began = Instant::now();
-                    let results = block_on(rpc.call_all::<_, u32>("work", n, options));
+                    let results = block_on(channel.call_many(Targets::All, WORK, &n, options));
                     let took = began.elapsed();
                     let mut observed = observed.lock().expect("not poisoned");
                     observed.record(names, n, took, results.map_err(|e| e.to_string()));
@@ -124,7 +127,7 @@ impl Observations {
         names: &HashMap<Address, String>,
         n: u32,
         took: Duration,
-        results: Result<rgroups::rpc::Responses<u32>, String>,
+        results: Result<Responses<u32, CallError<String>>, String>,
     ) {
         self.calls += 1;
         self.max_latency = self.max_latency.max(took);
@@ -151,14 +154,16 @@ impl Observations {
                 }
                 // Flow control holds a multicast until the slowest member has credit, so a request
                 // that is reported as not sent must not have reached any member.
-                Err(RpcError::Timeout { sent: false, .. }) if took >= DEADLINE => {
+                Err(CallError::Rpc(RpcError::Timeout { sent: false, .. })) if took >= DEADLINE => {
                     self.unsent.entry(member).or_default().push(n);
                     "timeout, not sent"
                 }
                 // Any member may time out on a busy machine, but not before the deadline.
-                Err(RpcError::Timeout { sent: true, .. }) if took >= DEADLINE => "timeout",
-                Err(RpcError::Left(_)) if name == "KILLED" => "left",
-                Err(RpcError::Overloaded(_)) if name == "PAUSED" => {
+                Err(CallError::Rpc(RpcError::Timeout { sent: true, .. })) if took >= DEADLINE => {
+                    "timeout"
+                }
+                Err(CallError::Rpc(RpcError::Left(_))) if name == "KILLED" => "left",
+                Err(CallError::Rpc(RpcError::Overloaded(_))) if name == "PAUSED" => {
                     self.unsent.entry(member).or_default().push(n);
                     "overloaded"
                 }
@@ -172,11 +177,10 @@ impl Observations {
     }
 
     /// Compares the results with the requests that the members report as executed.
-    fn compare(&mut self, rpc: &Dispatcher, names: &HashMap<Address, String>) {
+    fn compare(&mut self, channel: &Channel, names: &HashMap<Address, String>) {
         let options = CallOptions { timeout: TIMEOUT, ..CallOptions::default() };
-        let all = block_on(rpc.call_all::<_, (Vec<u8>, u32)>("done", (), options));
-        let all =
-            all.and_then(rgroups::rpc::Responses::all_ok).expect("all surviving members respond");
+        let all = block_on(channel.call_many(Targets::All, DONE, &(), options));
+        let all = all.expect("sent").all_ok().expect("all surviving members respond");
         for (member, (bits, duplicates)) in all {
             let name = names.get(&member).map_or("?", String::as_str);
             let lost = self
@@ -210,16 +214,15 @@ fn load_member() {
         .and_then(|c| c.set("TCP", "port_range", "20"))
         .and_then(|c| c.set("TCPPING", "port_range", "20"))
         .expect("valid");
-    let (channel, _events) =
-        block_on(Channel::builder(config).name(name.as_str()).connect("load")).expect("joins");
-    let (rpc, _done) = serve(&channel);
+    let builder = serve(Channel::builder(config).name(name.as_str()));
+    let channel = block_on(builder.join("load")).expect("joins");
     println!("joined");
     let mut commands = std::io::stdin().lock().lines();
     let mut command = || commands.next().and_then(Result::ok);
     assert_eq!(command().as_deref(), Some("all"));
     let mut views = channel.views();
     while views.latest().members().len() < NAMES.len() {
-        block_on(views.changed());
+        block_on(views.next());
     }
     let view = channel.view();
     block_on(channel.names_known(&view));
@@ -229,10 +232,10 @@ fn load_member() {
     let Some(seconds) = command().and_then(|s| s.parse::<f64>().ok()) else { return };
     if name.starts_with('C') {
         let until = Instant::now() + Duration::from_secs_f64(seconds);
-        let mut observed = call_at_full_speed(&rpc, &names, until);
+        let mut observed = call_at_full_speed(&channel, &names, until);
         println!("called");
         assert_eq!(command().as_deref(), Some("compare"));
-        observed.compare(&rpc, &names);
+        observed.compare(&channel, &names);
         println!("calls {}", observed.calls);
         println!("latest {}", observed.max_latency.as_micros());
         observed.results.iter().for_each(|(result, n)| println!("result {result}: {n}"));

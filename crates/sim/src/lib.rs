@@ -24,6 +24,7 @@ mod panics;
 pub mod payload;
 pub mod scale;
 pub mod script;
+pub mod store;
 pub mod swarm;
 pub mod traffic;
 pub mod transcript;

@@ -5,7 +5,7 @@
 //! from inside a protocol stack.
 //!
 //! Terms in the events: an application *consumes* a message when it finishes processing it.
-//! `Resolved` is the result of a send. An *object* is a counter or a lock. A *flush* is an
+//! `Resolved` is the result of a send. An *object* is a COUNTER counter. A *flush* is an
 //! application operation that waits until all members have consumed the multicasts that any member
 //! sent before it. *Tail repair* is the survivors' agreement on the last multicasts (the *tail*) of
 //! a departed member; `FlushIncomplete` warns that it could not be confirmed. A view is
@@ -15,9 +15,7 @@
 //! (`Exempt`). A `Phase` is a stage of a randomized run.
 
 use crate::cluster::{StateTransferResult, object_op_index, rpc_index};
-use crate::history::{
-    EventKind, History, HistoryEntry, MessageId, ObjectRequest, ObjectResult, Phase, RpcResult,
-};
+use crate::history::{EventKind, History, HistoryEntry, MessageId, Phase, RpcResult};
 use rgroups_core::services::rpc::MemberResponse;
 use rgroups_core::stack::app::SyncEnd;
 use rgroups_core::types::send::SendRefusal;
@@ -138,26 +136,18 @@ fn write_event(w: &mut String, event: &EventKind, h: &History) -> std::fmt::Resu
                 u.object,
                 u.within
             )?;
-            match u.request {
-                ObjectRequest::Counter(action) => write!(w, "{action:?}"),
-                ObjectRequest::Lock { hold } => write!(w, "lock for {hold:?}"),
-            }
+            write!(w, "{:?}", u.action)
         }
         EventKind::ObjectOpEnded(op, how) => {
-            write!(w, "operation {}: {}", object_op_index(*op), object_result(how))
+            write!(w, "operation {}: {how:?}", object_op_index(*op))
         }
         EventKind::StateFetchStarted(_, within) => write!(w, "requests state within {within:?}"),
         EventKind::StateApplied(known) => {
             write!(w, "installs a state with {} messages", known.len())
         }
+        EventKind::Store(event) => write!(w, "store: {event:?}"),
         EventKind::Map(entry) => write!(w, "map: {entry:?}"),
         EventKind::NotUniform => write!(w, "uniform delivery is suspended until the next view"),
-        EventKind::LockReleased(op) => {
-            write!(w, "releases the lock of operation {}", object_op_index(*op))
-        }
-        EventKind::LockLost(op, why) => {
-            write!(w, "loses the lock of operation {}: {why:?}", object_op_index(*op))
-        }
         EventKind::StateRequested(by) => {
             write!(w, "receives a state request from {}", h.name_of(*by))
         }
@@ -325,15 +315,6 @@ fn call_end(end: &RpcResult, h: &History) -> String {
     match end {
         Ok(outcome) => outcome.responses.iter().map(response).collect::<Vec<_>>().join(", "),
         Err(why) => result(&OpResult::Refused(why.clone()), h),
-    }
-}
-
-fn object_result(end: &ObjectResult) -> String {
-    match end {
-        ObjectResult::Counted(Ok(value)) => format!("{value}"),
-        ObjectResult::Locked(Ok(token)) => format!("acquired with fencing token {token:#x}"),
-        ObjectResult::Counted(Err(why)) => format!("failed: {why:?}"),
-        ObjectResult::Locked(Err(why)) => format!("not acquired: {why:?}"),
     }
 }
 

@@ -8,6 +8,7 @@
 
 mod acknowledgements;
 mod agreement;
+mod coordination;
 mod delivery;
 mod report;
 mod separation;
@@ -21,13 +22,14 @@ use crate::scenario::Ordering;
 pub(crate) use report::{Report, Rule};
 use rgroups::Flags;
 
-/// Applies every safety rule to `history`.
+/// Applies every rule except [`Rule::Recovery`] to `history`.
 pub(crate) fn check(history: &History) -> Report {
     let mut report = Report::default();
     views::check(history, &mut report);
     delivery::check(history, &mut report);
     acknowledgements::check(history, &mut report);
     agreement::check(history, &mut report);
+    coordination::check(history, &mut report);
     report
 }
 

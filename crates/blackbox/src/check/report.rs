@@ -41,6 +41,22 @@ pub(crate) enum Rule {
     ViewSynchrony,
     /// Surviving members deliver the same multicasts of a removed member.
     TailAgreement,
+    /// A lock never has two holders at one instant.
+    MutualExclusion,
+    /// Each grant of a lock has a higher token than all earlier ones, also after a state loss.
+    FencingToken,
+    /// Increments and reads of a counter are linearizable, so no increment is lost or repeated.
+    Counter,
+    /// Reads, writes and conditional writes of a map key are linearizable.
+    Map,
+    /// Each value of a map key has its own version, and the versions increase.
+    MapVersion,
+    /// State is lost only if a quorum of voters has lost its memory or timed out in recovery.
+    StateLoss,
+    /// A state loss starts a new generation of the state, after which the old one serves nobody.
+    Generation,
+    /// Enough operations on locks, counters and maps succeed for their rules to be meaningful.
+    Progress,
     /// No process fails, and the group merges and works again once the faults have ended.
     Recovery,
 }

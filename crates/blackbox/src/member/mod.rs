@@ -6,17 +6,19 @@
 //! (survivors may differ in the last messages of the listed members), `NotSynchronous` (a view was
 //! installed without view synchrony) or `Rejoining` (the member was excluded).
 
+mod coordination;
 mod load;
 mod log;
 mod payload;
 
 use crate::record;
 use crate::record::{MemberId, Notice, Record};
-use crate::scenario::{Ordering, Scenario, Stack};
+use crate::scenario::{LEASE, Ordering, QUORUM, RECOVERY_TIMEOUT, Scenario, Stack};
 use anyhow::Result;
+use coordination::CoordinationLoad;
 use load::Load;
 use log::Log;
-use rgroups::{Address, Channel, Config, Event, Events, View, ViewId};
+use rgroups::{Address, Channel, Config, Event, Events, Partitions, View, ViewId};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -44,6 +46,8 @@ const TIMERS: [(&str, &str, &str); 6] = [
 pub(crate) struct Setup {
     pub(crate) name: String,
     pub(crate) scenario: Scenario,
+    /// Whether the member is one of the voters, which store locks, counters and maps.
+    pub(crate) votes: bool,
     pub(crate) load_seed: u64,
     pub(crate) address: SocketAddr,
     pub(crate) hosts: Vec<SocketAddr>,
@@ -85,7 +89,9 @@ pub(crate) fn main(setup: &str) -> Result<()> {
 
 async fn run(setup: Setup) -> Result<()> {
     let log = Rc::new(Log::open(&setup.log)?);
-    let builder = Channel::builder(config(&setup)?).name(&setup.name);
+    let policy = if setup.votes { Partitions::Quorum(QUORUM as u32) } else { Partitions::NonVoter };
+    let builder = Channel::builder(config(&setup)?).name(&setup.name).partitions(policy);
+    let builder = builder.lease(LEASE).recovery_timeout(RECOVERY_TIMEOUT);
     let (channel, events) = builder.connect("blackbox").await?;
     log.write(&Record::Connected(member_id(channel.address())));
 
@@ -97,6 +103,9 @@ async fn run(setup: Setup) -> Result<()> {
     for caller in 0..CALLERS {
         callers.spawn_local(Rc::clone(&load).run(setup.load_seed.wrapping_add(caller)));
     }
+    spawn_local(coordination::watch_quorum(channel.quorum_statuses()?, Rc::clone(&log)));
+    let mut coordination =
+        CoordinationLoad::spawn(channel.clone(), Rc::clone(&log), setup.load_seed);
 
     let mut commands = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = commands.next_line().await? {
@@ -105,6 +114,7 @@ async fn run(setup: Setup) -> Result<()> {
             Command::Block(peers) => channel.admin().block(peers),
             Command::StopLoad => {
                 load.stop();
+                coordination.shutdown().await;
                 while callers.join_next().await.transpose()?.is_some() {}
                 log.write(&Record::Idle);
             }
@@ -114,6 +124,7 @@ async fn run(setup: Setup) -> Result<()> {
             }
             Command::Close => {
                 callers.shutdown().await;
+                coordination.shutdown().await;
                 log.write(&Record::Closing);
                 let ok = channel.close().await.is_ok();
                 reader.await?;
@@ -192,7 +203,7 @@ async fn read(mut events: Events, log: Rc<Log>, delay: Rc<Cell<Duration>>) {
 
 async fn watch_views(channel: Channel, log: Rc<Log>) {
     let mut views = channel.views();
-    while let Some(view) = views.changed().await {
+    while let Some(view) = views.next().await {
         log.write(&Record::Installed(view.id().id));
     }
 }

@@ -1,4 +1,4 @@
-//! Arguments of `request`, `serve` and `map`.
+//! Arguments of `request` and `serve`.
 
 use super::{JoinArgs, duration};
 use clap::{Args, ValueEnum};
@@ -51,45 +51,6 @@ impl From<WaitMode> for Wait {
             WaitMode::None => Wait::None,
         }
     }
-}
-
-/// A map operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum MapVerb {
-    /// Print the value of KEY.
-    Get,
-    /// Set KEY to VALUE.
-    Put,
-    /// Remove KEY and print its value.
-    Del,
-    /// Print all entries.
-    List,
-    /// Print all entries, then every change until interrupted.
-    Watch,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct MapArgs {
-    /// Cluster name, which identifies the map.
-    pub(crate) cluster: String,
-    /// Operation to perform.
-    #[arg(value_enum)]
-    pub(crate) verb: MapVerb,
-    /// KEY, or KEY VALUE: text, or int:5, long:5, double:0.5, bool:true, bytes:0aff.
-    #[arg(value_name = "KEY|VALUE")]
-    pub(crate) args: Vec<String>,
-    /// Do not use SEQUENCER, for JGroups clusters that lack it. Replicas may diverge if two members
-    /// change the same key concurrently.
-    #[arg(long)]
-    pub(crate) unordered: bool,
-    /// Timeout for each update and for fetching the map.
-    #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
-    pub(crate) within: Duration,
-    /// Wait until the view has at least N members.
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    pub(crate) members: usize,
-    #[command(flatten)]
-    pub(crate) join: JoinArgs,
 }
 
 #[derive(Debug, Args)]

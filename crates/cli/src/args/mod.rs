@@ -4,6 +4,7 @@ mod bench;
 mod calls;
 mod link;
 mod objects;
+mod observe;
 mod sim;
 mod stack;
 mod up;
@@ -12,15 +13,18 @@ pub(crate) use bench::{
     BenchAction, BenchArgs, BenchMemberArgs, CallArgs, ChangeArgs, IdleArgs, Implementation, Level,
     McastArgs, MulticastOrder, RpcArgs, TableArgs, WorkerArgs, WorkerRole,
 };
-pub(crate) use calls::{MapArgs, MapVerb, RequestArgs, ServeArgs, WaitMode};
+pub(crate) use calls::{RequestArgs, ServeArgs, WaitMode};
 pub(crate) use link::Link;
 pub(crate) use objects::{
-    CounterAction, CounterArgs, LeaderArgs, LockAction, LockArgs, LockRunArgs, LockShowArgs,
+    CounterAction, CounterArgs, HostClusterArgs, LockAction, LockArgs, LockRunArgs, LockStatusArgs,
+    LockSupervisorArgs, MapArgs, MapVerb, NodeArgs, Quorum, QuorumArgs,
 };
+pub(crate) use observe::{LeaderArgs, ObserveArgs, ViewArgs};
 pub(crate) use sim::{ScenarioOptions, SimAction, SimArgs};
 pub(crate) use stack::{ConfigAction, ConfigArgs, StackArgs, StackFormat};
 pub(crate) use up::{UpAction, UpArgs, UpCtlArgs, UpMemberArgs};
 
+use clap::builder::ArgPredicate;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use rgroups::Endpoint;
 use std::net::IpAddr;
@@ -109,32 +113,49 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups serve demo uptime -- uptime --pretty
     Serve(ServeArgs),
-    /// Read, change or watch a replicated map (JGroups' ReplicatedHashMap).
+    /// Run a voter, which stores the locks, counters, elections and maps of a cluster.
     ///
-    /// The map exists only in the members, so one of them, such as `watch`, must keep running. Exit
-    /// code 5: the key does not exist.
+    /// Prints a ready line once it has joined and copied the state, then every view and every
+    /// change of the quorum status. SIGTERM or SIGINT makes it leave gracefully. The state is in
+    /// memory only.
     ///
-    /// Example: rgroups map demo put colour blue
+    /// Example: rgroups node demo --quorum 2
+    Node(NodeArgs),
+    /// Show the voters of a cluster, or change their quorum.
+    ///
+    /// Exit code 6: the voters cannot execute operations.
+    ///
+    /// Example: rgroups quorum demo
+    Quorum(QuorumArgs),
+    /// Read, change or watch a replicated map.
+    ///
+    /// The voters (`rgroups node`) store the map. Exit code 5: the key does not exist.
+    ///
+    /// Example: rgroups map demo settings put colour blue
     Map(MapArgs),
     /// Read or change a distributed counter.
     ///
-    /// Example: rgroups counter tickets add 5
+    /// The voters (`rgroups node`) store the counter.
+    ///
+    /// Example: rgroups counter demo tickets add 5
     Counter(CounterArgs),
     /// Run a command while holding a distributed lock, or show the holder of a lock.
     ///
-    /// Example: rgroups lock run deploy --wait 30s -- ./deploy.sh
+    /// Example: rgroups lock run demo deploy --wait 30s -- ./deploy.sh
     Lock(LockArgs),
-    /// Print the leader of a cluster (the first member of its view) and every change of leader.
+    /// Print the leader of an election, without joining the cluster.
     ///
-    /// With PRIMARY in the stack, there is no leader unless the view is known to be primary.
+    /// Exit code 5: the election has no leader, or the voters have no quorum.
     ///
-    /// Example: rgroups leader demo --once
+    /// Example: rgroups leader demo scheduler --follow
     Leader(LeaderArgs),
     /// Fetch the state of a cluster into a file, or provide a file as the state.
     ///
     /// Example: rgroups state get demo state.bin
     State(StateArgs),
-    /// Show the view of a cluster.
+    /// Print the view of a cluster, without joining it.
+    ///
+    /// If the cluster is partitioned, the view of each reachable group is printed.
     ///
     /// Example: rgroups view demo --follow
     View(ViewArgs),
@@ -189,6 +210,9 @@ pub(crate) enum Command {
     /// Run a member process of `up` (internal).
     #[command(hide = true)]
     UpMember(UpMemberArgs),
+    /// Supervise the command of `lock run` (internal).
+    #[command(hide = true)]
+    LockSupervisor(LockSupervisorArgs),
     /// Run a worker process of `bench` (internal).
     #[command(hide = true)]
     BenchMember(BenchMemberArgs),
@@ -197,14 +221,15 @@ pub(crate) enum Command {
 /// Options for joining a cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct JoinArgs {
-    /// Transport preset.
+    /// Transport preset; the default is tcp if --hosts is given.
     #[arg(long, value_enum, default_value_t = Transport::Udp, env = "RGROUPS_TRANSPORT")]
+    #[arg(default_value_if("hosts", ArgPredicate::IsPresent, "tcp"))]
     pub(crate) transport: Transport,
     /// Logical name of this member (default: the host name and a number).
     #[arg(short, long)]
     pub(crate) name: Option<String>,
-    /// TCP only: comma-separated addresses for discovery, such as 192.0.2.7:7800 or 192.0.2.7[7800]
-    /// (default: 127.0.0.1:7800).
+    /// Comma-separated addresses for discovery over TCP, such as node1:7800 or 192.0.2.7[7800]
+    /// (default with --transport tcp: 127.0.0.1:7800).
     #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = stack::host)]
     pub(crate) hosts: Vec<Endpoint>,
     /// Filled in from the global options.
@@ -307,17 +332,6 @@ pub(crate) struct StatePutArgs {
     /// protocol.
     #[arg(long, value_enum, value_name = "PROTOCOL")]
     pub(crate) protocol: Option<StateProtocol>,
-    #[command(flatten)]
-    pub(crate) join: JoinArgs,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ViewArgs {
-    /// Cluster name.
-    pub(crate) cluster: String,
-    /// Print each view change until interrupted.
-    #[arg(short, long)]
-    pub(crate) follow: bool,
     #[command(flatten)]
     pub(crate) join: JoinArgs,
 }
@@ -444,11 +458,12 @@ pub(crate) struct DoctorArgs {
     /// Write the findings and the configuration to a file, for a bug report.
     #[arg(long, value_name = "FILE")]
     pub(crate) report: Option<PathBuf>,
-    /// Transport preset.
+    /// Transport preset; the default is tcp if --hosts is given.
     #[arg(long, value_enum, default_value_t = Transport::Udp, env = "RGROUPS_TRANSPORT")]
+    #[arg(default_value_if("hosts", ArgPredicate::IsPresent, "tcp"))]
     pub(crate) transport: Transport,
-    /// TCP only: comma-separated addresses for discovery, such as 192.0.2.7:7800 or 192.0.2.7[7800]
-    /// (default: 127.0.0.1:7800).
+    /// Comma-separated addresses for discovery over TCP, such as node1:7800 or 192.0.2.7[7800]
+    /// (default with --transport tcp: 127.0.0.1:7800).
     #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = stack::host)]
     pub(crate) hosts: Vec<Endpoint>,
     /// Filled in from the global options.

@@ -1,44 +1,156 @@
-//! Arguments of `counter`, `lock` and `leader`.
+//! Arguments of the commands for locks, counters, elections and maps, and for their voters.
 
 use super::{JoinArgs, duration};
 use clap::{Args, Subcommand, ValueEnum};
+use rgroups::ChannelBuilder;
+use rgroups_core::services::store::MAX_QUORUM;
 use std::time::Duration;
+
+/// The partition policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Quorum {
+    /// This many voters must store an update.
+    Voters(u32),
+    /// Split brain is accepted.
+    None,
+}
+
+fn quorum(text: &str) -> Result<Quorum, String> {
+    match text.parse() {
+        Ok(voters @ 1..=MAX_QUORUM) => Ok(Quorum::Voters(voters)),
+        _ if text == "none" => Ok(Quorum::None),
+        _ => Err(format!("expected a number of voters from 1 to {MAX_QUORUM}, or `none`")),
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct LeaseArgs {
+    /// Time for which a holder keeps a lock without reaching a quorum, and delay before the lock of
+    /// a failed holder is granted again. The shortest lease of the holder and the voters applies
+    /// (default: 5s).
+    #[arg(long, value_parser = duration, value_name = "TIME")]
+    lease: Option<Duration>,
+}
+
+impl LeaseArgs {
+    pub(crate) fn apply(&self, builder: ChannelBuilder) -> ChannelBuilder {
+        match self.lease {
+            Some(lease) => builder.lease(lease),
+            None => builder,
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NodeArgs {
+    /// Cluster name.
+    pub(crate) cluster: String,
+    /// Partition policy (required). N: every update needs N voters, of at most 2N - 1. `none`:
+    /// accept split brain, in which every partition continues on its own.
+    #[arg(long, env = "RGROUPS_QUORUM", value_parser = quorum, value_name = "N|none")]
+    pub(crate) quorum: Option<Quorum>,
+    #[command(flatten)]
+    pub(crate) lease: LeaseArgs,
+    #[command(flatten)]
+    pub(crate) join: JoinArgs,
+}
+
+/// Options for joining the cluster that hosts a lock, counter or map.
+#[derive(Debug, Args)]
+pub(crate) struct HostClusterArgs {
+    /// Cluster name.
+    pub(crate) cluster: String,
+    /// Behaviour in a cluster without voters (`rgroups node`). N: wait for them, up to --timeout.
+    /// `none`: continue and accept split brain. Default: fail. The policy of existing voters always
+    /// applies.
+    #[arg(long, env = "RGROUPS_QUORUM", value_parser = quorum, value_name = "N|none")]
+    pub(crate) quorum: Option<Quorum>,
+    #[command(flatten)]
+    pub(crate) lease: LeaseArgs,
+    /// Wait until the view has at least N members before starting the operation.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    pub(crate) members: usize,
+    #[command(flatten)]
+    pub(crate) join: JoinArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct QuorumArgs {
+    #[command(flatten)]
+    pub(crate) shared: HostClusterArgs,
+    /// New quorum. The cluster must have N to 2N - 1 voters.
+    #[arg(value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_QUORUM)))]
+    pub(crate) new_quorum: Option<u32>,
+}
+
+/// A map operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum MapVerb {
+    /// Print the value of KEY.
+    Get,
+    /// Set KEY to VALUE.
+    Put,
+    /// Remove KEY and print its value.
+    Del,
+    /// Print all entries.
+    List,
+    /// Print all entries, then every change until interrupted.
+    Watch,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct MapArgs {
+    #[command(flatten)]
+    pub(crate) shared: HostClusterArgs,
+    /// Map name.
+    #[arg(value_name = "NAME")]
+    pub(crate) map: String,
+    /// Operation to perform.
+    #[arg(value_enum)]
+    pub(crate) verb: MapVerb,
+    /// KEY, or KEY VALUE: text, or int:5, long:5, double:0.5, bool:true, bytes:0aff, null:, or
+    /// json: followed by any JSON value (not with --jgroups).
+    #[arg(value_name = "KEY|VALUE")]
+    pub(crate) args: Vec<String>,
+    /// Time after which the entry that `put` writes expires (default: never).
+    #[arg(long, value_parser = duration, value_name = "TIME", conflicts_with = "jgroups")]
+    pub(crate) ttl: Option<Duration>,
+    /// Use JGroups' ReplicatedHashMap, which every member must open. A cluster has only one, so
+    /// NAME is ignored. Needs --quorum none, or PRIMARY in the stack. Without SEQUENCER in the
+    /// stack, replicas may diverge if two members change the same key concurrently.
+    #[arg(long)]
+    pub(crate) jgroups: bool,
+    /// Timeout of the operation.
+    #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
+    pub(crate) within: Duration,
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct CounterArgs {
+    #[command(flatten)]
+    pub(crate) shared: HostClusterArgs,
     /// Counter name.
     #[arg(value_name = "NAME")]
     pub(crate) counter: String,
     /// Operation to perform.
     #[arg(value_enum)]
     pub(crate) action: CounterAction,
-    /// Operands of the operation.
+    /// The value (set, add), or the expected and the new value (cas).
     #[arg(value_name = "N", allow_negative_numbers = true)]
     pub(crate) numbers: Vec<i64>,
-    #[command(flatten)]
-    pub(crate) shared: HostClusterArgs,
     /// Initial value, if the counter does not exist yet.
     #[arg(long, default_value_t = 0, value_name = "N", allow_negative_numbers = true)]
     pub(crate) initial: i64,
-    /// Maximum time to wait for the coordinator's response.
+    /// Use JGroups' COUNTER protocol, which the coordinator must run. Needs --quorum none, or
+    /// PRIMARY in the stack.
+    #[arg(long)]
+    pub(crate) jgroups: bool,
+    /// Timeout of the operation.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) within: Duration,
     /// Polling interval of `watch`.
     #[arg(long, value_parser = duration, default_value = "1s", value_name = "TIME")]
     pub(crate) every: Duration,
-}
-
-/// Options for joining the cluster that hosts a counter or lock.
-#[derive(Debug, Args)]
-pub(crate) struct HostClusterArgs {
-    /// Cluster that hosts the counter or lock, which ceases to exist when the last member leaves.
-    #[arg(long, default_value = "shared")]
-    pub(crate) cluster: String,
-    /// Wait until the view has at least N members before starting the operation.
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    pub(crate) members: usize,
-    #[command(flatten)]
-    pub(crate) join: JoinArgs,
 }
 
 /// A counter operation.
@@ -53,7 +165,7 @@ pub(crate) enum CounterAction {
     /// Compare and swap: set the value to the second N if it equals the first. Exit code 6: the
     /// value differs, and is printed.
     Cas,
-    /// Print the value and every observed change, until stopped. Also keeps the counter alive.
+    /// Print the value and every observed change, until stopped.
     Watch,
     /// Delete the counter; its next use starts from the initial value.
     Delete,
@@ -71,63 +183,74 @@ pub(crate) enum LockAction {
     ///
     /// The command receives the lock name in RGROUPS_LOCK and the fencing token in
     /// RGROUPS_LOCK_TOKEN. The token increases with every grant: pass it to the protected resource,
-    /// which should reject lower tokens. If the lock is lost, the command and its child processes
-    /// receive SIGTERM, then SIGKILL after the grace period.
+    /// which should reject lower tokens.
+    ///
+    /// The command and its descendants end before the lock is released or expires. They receive
+    /// the terminating signals that rgroups receives, and SIGKILL after the grace period. If the
+    /// lease is not renewed, they receive SIGTERM when 40 % of it remains and SIGKILL at 10 %. If
+    /// rgroups is killed, so are they.
+    ///
+    /// A stopped rgroups process or a suspended host cannot end the command, which may then run
+    /// beside the next holder's. Only the fencing token protects against that.
     ///
     /// Exit codes: that of the command (128 plus the signal number if a signal terminated it); 121
-    /// the lock was not acquired; 122 the lock was lost while the command ran; 123 not connected;
-    /// 126 the command cannot be run; 127 the command was not found; 2 invalid usage; 3 invalid
-    /// configuration.
+    /// the lock was not acquired; 122 the lock was lost while the command ran; 123 not connected,
+    /// or no voters; 126 the command cannot be run; 127 the command was not found; 2 invalid usage;
+    /// 3 invalid configuration.
     ///
-    /// Example: rgroups lock run deploy --wait 30s -- sh -c './deploy.sh --fence
+    /// Example: rgroups lock run demo deploy --wait 30s -- sh -c './deploy.sh --fence
     /// $RGROUPS_LOCK_TOKEN'
     Run(LockRunArgs),
     /// Print the holder of a lock, how long it has been held, and the number of waiters.
     ///
-    /// Example: rgroups lock show deploy
-    Show(LockShowArgs),
+    /// Example: rgroups lock status demo deploy
+    Status(LockStatusArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct LockRunArgs {
+    #[command(flatten)]
+    pub(crate) shared: HostClusterArgs,
     /// Lock name.
     #[arg(value_name = "NAME")]
     pub(crate) lock: String,
     /// Command to run, with its arguments.
     #[arg(last = true, required = true, value_name = "CMD")]
     pub(crate) command: Vec<String>,
+    /// Campaign in the election NAME instead, and run the command as its leader, which `rgroups
+    /// leader` shows. The fencing token is the term.
+    #[arg(long, conflicts_with = "no_wait")]
+    pub(crate) election: bool,
     /// Maximum time to wait for the lock (default: unlimited).
     #[arg(long, value_parser = duration, value_name = "TIME")]
     pub(crate) wait: Option<Duration>,
     /// Fail instead of waiting if the lock is held.
     #[arg(long = "try", conflicts_with = "wait")]
     pub(crate) no_wait: bool,
-    /// Time between SIGTERM and SIGKILL if the lock is lost.
+    /// Time between a terminating signal and SIGKILL. An expiring lease shortens it.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) grace: Duration,
-    #[command(flatten)]
-    pub(crate) shared: HostClusterArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct LockShowArgs {
+pub(crate) struct LockStatusArgs {
+    #[command(flatten)]
+    pub(crate) shared: HostClusterArgs,
     /// Lock name.
     #[arg(value_name = "NAME")]
     pub(crate) lock: String,
-    /// Maximum time to wait for the lock server's response.
+    /// Maximum time to wait for the voters' response.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) within: Duration,
-    #[command(flatten)]
-    pub(crate) shared: HostClusterArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct LeaderArgs {
-    /// Cluster name.
-    pub(crate) cluster: String,
-    /// Print the current leader and exit. Exit code 5: no leader within 10 s.
+pub(crate) struct LockSupervisorArgs {
+    /// Process id of `lock run`.
     #[arg(long)]
-    pub(crate) once: bool,
-    #[command(flatten)]
-    pub(crate) join: JoinArgs,
+    pub(crate) parent: i32,
+    #[arg(long, value_parser = duration)]
+    pub(crate) grace: Duration,
+    #[arg(last = true, required = true)]
+    pub(crate) command: Vec<String>,
 }

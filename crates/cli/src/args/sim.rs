@@ -27,7 +27,7 @@ pub(crate) enum SimAction {
         #[arg(long)]
         threads: Option<usize>,
         /// Print the coverage tables: the fate of messages by kind, the outcomes of waits, and
-        /// overlapping membership changes. Uncovered cells are always reported.
+        /// overlapping membership changes. Also lists the cells that no seed hit.
         #[arg(long)]
         coverage: bool,
         /// Exit with code 6 if an invariant was checked less often than this file requires.
@@ -145,10 +145,13 @@ pub(crate) struct ScenarioOptions {
     /// (docs/guide/state-transfer.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) states: Option<bool>,
-    /// Add LOCK and PRIMARY to the stack, and use locks (docs/guide/locks.md).
+    /// Add STORE to the stack, and use its locks, semaphores, elections, counters and maps.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub(crate) locks: Option<bool>,
-    /// Add SEQUENCER and PRIMARY to the stack, and use a replicated map (docs/guide/map.md).
+    pub(crate) store: Option<bool>,
+    /// Like `--store`, but the voters accept split brain instead of requiring a quorum.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) split_brain: Option<bool>,
+    /// Add SEQUENCER and PRIMARY to the stack, and use a replicated map (docs/guide/java.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) maps: Option<bool>,
     /// Send bursts of multicasts around every fault, which the stack processes as message runs.

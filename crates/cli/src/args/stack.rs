@@ -57,14 +57,16 @@ impl Cli {
             Command::Recv(a) => a.join.stack = stack,
             Command::Request(a) => a.join.stack = stack,
             Command::Serve(a) => a.join.stack = stack,
-            Command::Map(a) => a.join.stack = stack,
-            Command::View(a) => a.join.stack = stack,
+            Command::Map(a) => a.shared.join.stack = stack,
+            Command::Node(a) => a.join.stack = stack,
+            Command::Quorum(a) => a.shared.join.stack = stack,
+            Command::View(a) => a.observe.stack = stack,
             Command::Counter(a) => a.shared.join.stack = stack,
             Command::Lock(a) => match &mut a.action {
                 LockAction::Run(a) => a.shared.join.stack = stack,
-                LockAction::Show(a) => a.shared.join.stack = stack,
+                LockAction::Status(a) => a.shared.join.stack = stack,
             },
-            Command::Leader(a) => a.join.stack = stack,
+            Command::Leader(a) => a.observe.stack = stack,
             Command::Doctor(a) => a.stack = stack,
             Command::State(a) => match &mut a.action {
                 StateAction::Get(a) => a.join.stack = stack,
@@ -72,6 +74,7 @@ impl Cli {
             },
             Command::Config(_)
             | Command::UpCtl(_)
+            | Command::LockSupervisor(_)
             | Command::Decode(_)
             | Command::Sim(_)
             | Command::Probe(_)

@@ -11,7 +11,7 @@ use super::member::{await_members, builder};
 use super::process::{instructions, send_report};
 use crate::args::BenchMemberArgs;
 use bytes::Bytes;
-use rgroups::rpc::{CallOptions, Dispatcher};
+use rgroups::rpc::CallOptions;
 use rgroups::{Address, Channel, Flags};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -27,12 +27,14 @@ struct Timings {
 
 /// Runs the worker until its parent exits.
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
+    let (value, stored) = watch::channel(Bytes::new());
     let (ch, mut events) = builder(a)?
+        .serve_bytes("get", move |_, _key| std::future::ready(Ok(stored.borrow().clone())))
+        .serve_bytes("put", |_, _value| async { Ok(Bytes::new()) })
+        .serve_on_driver_thread()
         .connect(&a.cluster)
         .await
         .map_err(|e| format!("cannot join the benchmark cluster: {e}"))?;
-    let (value, stored) = watch::channel(Bytes::new());
-    let rpc = dispatcher(&ch, stored);
     let mut instructions = instructions();
     let members = await_members(a.nodes, &ch, &mut events).await?;
     // Drain the events so that they do not accumulate.
@@ -41,25 +43,17 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     while let Some(instruction) = instructions.recv().await {
         let Instruction::RpcRound(params) = instruction else { continue };
         value.send_replace(vec![0; params.size].into());
-        send_report(&Report::Done(run_round(a.index, params, &members, &rpc).await?));
+        send_report(&Report::Done(run_round(a.index, params, &members, &ch).await?));
     }
     let _ = ch.close().await;
     Ok(())
-}
-
-fn dispatcher(ch: &Channel, stored: watch::Receiver<Bytes>) -> Dispatcher {
-    Dispatcher::builder(ch)
-        .handle_bytes("get", move |_, _key| std::future::ready(Ok(stored.borrow().clone())))
-        .handle_bytes("put", |_, _value| async { Ok(Bytes::new()) })
-        .on_channel_thread()
-        .build()
 }
 
 async fn run_round(
     index: usize,
     params: RpcRound,
     members: &[Address],
-    rpc: &Dispatcher,
+    ch: &Channel,
 ) -> Result<Measurements, String> {
     let (cpu, began) = (machine::process_cpu_micros(), Instant::now());
     let callers = if index < params.clients { usize::from(params.callers) } else { 0 };
@@ -67,7 +61,7 @@ async fn run_round(
     let all = Arc::new(Mutex::new(Timings::new()?));
     let start = |n| {
         let caller =
-            Invoker { members: members.to_vec(), own_index: index, params, rpc: rpc.clone() };
+            Invoker { members: members.to_vec(), own_index: index, params, ch: ch.clone() };
         tokio::spawn(caller.call_until(end, n, Arc::clone(&all)))
     };
     let running: Vec<_> = (0..callers).map(start).collect();
@@ -104,7 +98,7 @@ struct Invoker {
     own_index: usize,
     /// The parameters of the round, including the mix of reads and writes.
     params: RpcRound,
-    rpc: Dispatcher,
+    ch: Channel,
 }
 
 impl Invoker {
@@ -138,7 +132,7 @@ impl Invoker {
             } else {
                 ("put", copies.clone(), payload.clone())
             };
-            let responses = self.rpc.call_bytes(to, method, args, options.clone()).await;
+            let responses = self.ch.call_bytes(to, method, args, options.clone()).await;
             responses
                 .and_then(|responses| responses.all_ok())
                 .map_err(|e| format!("RPC {method} failed: {e}"))?;

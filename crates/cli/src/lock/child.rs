@@ -1,125 +1,105 @@
-//! Starts, signals and waits for the command that runs under a lock.
+//! Starts, signals and waits for the command that runs under a lock. All of this goes through the
+//! *supervisor*, a child process that outlives `lock run` if that is killed.
 
+use super::descendants::{self, Process, Scope};
+use super::supervisor::{CANNOT_RUN, FORWARDED, KILL_REQUEST, POLL_INTERVAL};
+use crate::args::LockRunArgs;
 use crate::failure::Failure;
-use crate::output;
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
-use std::io::{ErrorKind, IsTerminal};
+use crate::signals;
+use rustix::process::{Pid, Signal, getpgrp, kill_process};
+use rustix::termios::tcgetpgrp;
+use std::io::{stderr, stdin, stdout};
 use std::os::unix::process::ExitStatusExt;
-use std::process::ExitStatus;
-use std::time::Duration;
+use std::path::Path;
 use tokio::process::Command;
 
-/// Exit codes by shell convention.
-const CANNOT_RUN: u8 = 126;
-const NOT_FOUND: u8 = 127;
-const BY_SIGNAL: u8 = 128;
-
-/// A running command, in its own process group. If standard input is a terminal, the command stays
-/// in the foreground group instead, and signals are sent only to it and not to its children.
+/// A running command. Dropping it kills the command.
 #[derive(Debug)]
 pub(super) struct Child {
-    process: tokio::process::Child,
-    id: Option<Pid>,
-    /// Whether the command has its own process group.
-    is_group: bool,
-}
-
-/// The exit status of a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Exit {
-    Code(u8),
-    Signal(u8),
-}
-
-impl Exit {
-    /// Returns the corresponding shell exit code.
-    pub(super) fn code(self) -> u8 {
-        match self {
-            Exit::Code(code) => code,
-            Exit::Signal(n) => BY_SIGNAL.saturating_add(n),
-        }
-    }
-
-    fn of(status: ExitStatus) -> Self {
-        match (status.code(), status.signal()) {
-            (Some(code), _) => Exit::Code(u8::try_from(code & 0xff).unwrap_or(u8::MAX)),
-            (None, signal) => Exit::Signal(u8::try_from(signal.unwrap_or(0)).unwrap_or(0)),
-        }
-    }
+    supervisor: tokio::process::Child,
+    /// The processes that were descendants before the command started, such as those of a shell's
+    /// process substitution.
+    inherited: Vec<Process>,
 }
 
 impl Child {
-    pub(super) fn start(command: &[String], env: &[(&str, &str)]) -> Result<Child, Failure> {
-        let (program, args) = command
-            .split_first()
-            .ok_or_else(|| Failure::usage("cannot run under the lock: no command given"))?;
-        let is_group = !std::io::stdin().is_terminal();
-        let mut start = Command::new(program);
-        start.args(args).envs(env.iter().copied()).kill_on_drop(true);
-        if is_group {
-            start.process_group(0);
-        }
-        let process = start.spawn().map_err(|e| {
-            let code = if e.kind() == ErrorKind::NotFound { NOT_FOUND } else { CANNOT_RUN };
-            Failure::run(format!("cannot run {}: {e}", output::escaped(program)))
-                .with_exit_code(code)
-        })?;
-        let id = process.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-        Ok(Child { process, id, is_group })
-    }
-
-    /// Waits for the command to exit. Cancel safe.
-    pub(super) async fn ended(&mut self) -> Result<Exit, Failure> {
-        let status = self.process.wait().await;
-        status.map(Exit::of).map_err(|e| Failure::run(format!("cannot wait for the command: {e}")))
-    }
-
-    /// Forwards a signal to the command. `code` is the shell exit code of the signal: 130 for
-    /// SIGINT, otherwise SIGTERM. SIGINT is not forwarded if the command is in the terminal's
-    /// foreground group, because the terminal has already sent it to the command.
-    pub(super) fn forward_signal(&self, code: u8) {
-        match code {
-            130 if self.is_group => self.signal(Signal::INT),
-            130 => {}
-            _ => self.signal(Signal::TERM),
-        }
-    }
-
-    /// Sends SIGTERM, then SIGKILL if the command has not exited after `grace`.
-    pub(super) async fn stop(&mut self, grace: Duration) -> Result<Exit, Failure> {
-        self.signal(Signal::TERM);
-        let ended = match tokio::time::timeout(grace, self.ended()).await {
-            Ok(ended) => ended,
-            Err(_) => {
-                self.signal(Signal::KILL);
-                self.ended().await
-            }
+    pub(super) fn start(a: &LockRunArgs, token: u64, json: bool) -> Result<Self, Failure> {
+        let failed = |e| {
+            Failure::run(format!("cannot start the supervisor of the command: {e}"))
+                .with_exit_code(CANNOT_RUN)
         };
-        // Also kill any processes that the command left behind.
-        if self.is_group {
-            self.signal(Signal::KILL);
+        // This path stays valid if the binary is replaced during the wait for the lock.
+        let mut start = match Path::new("/proc/self/exe") {
+            path if path.exists() => Command::new(path),
+            _ => Command::new(std::env::current_exe().map_err(failed)?),
+        };
+        start
+            .arg0("rgroups")
+            .args(json.then_some("--json"))
+            .arg("lock-supervisor")
+            .arg(format!("--parent={}", std::process::id()))
+            .arg(format!("--grace={}ms", a.grace.as_millis()))
+            .arg("--")
+            .args(&a.command)
+            .env("RGROUPS_LOCK", &a.lock)
+            .env("RGROUPS_LOCK_TOKEN", token.to_string());
+        descendants::adopt_orphans();
+        let inherited = descendants::list(Scope::All).unwrap_or_default();
+        Ok(Self { supervisor: start.spawn().map_err(failed)?, inherited })
+    }
+
+    /// Waits until the command and its descendants have ended, and returns the shell exit code of
+    /// the command. Cancel safe.
+    pub(super) async fn ended(&mut self) -> Result<u8, Failure> {
+        let status = self.supervisor.wait().await;
+        let status =
+            status.map_err(|e| Failure::run(format!("cannot wait for the command: {e}")))?;
+        let Some(signal) = status.signal() else {
+            return Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX));
+        };
+        // The supervisor was killed, so this process has adopted the command.
+        loop {
+            let mut left = descendants::list(Scope::All).unwrap_or_default();
+            left.retain(|process| !self.inherited.iter().any(|other| other.id == process.id));
+            if left.is_empty() {
+                return Ok(signals::exit_code(signal));
+            }
+            left.iter().for_each(|process| process.signal(Signal::KILL));
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        ended
+    }
+
+    /// Sends `signal` to the command and its descendants, or SIGTERM if it is not [`FORWARDED`].
+    pub(super) fn terminate(&self, signal: Signal) {
+        self.signal(if FORWARDED.contains(&signal) { signal } else { Signal::TERM });
+    }
+
+    /// Sends SIGKILL to the command and its descendants.
+    pub(super) fn kill(&self) {
+        self.signal(KILL_REQUEST);
     }
 
     fn signal(&self, signal: Signal) {
-        let Some(id) = self.id else { return };
-        // The process may already have exited.
-        let _ = match self.is_group {
-            true => kill_process_group(id, signal),
-            false => kill_process(id, signal),
-        };
+        // The supervisor has no id once its exit has been observed.
+        if let Some(id) = self.supervisor.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+            let _ = kill_process(id, signal);
+            let _ = kill_process(id, Signal::CONT);
+        }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn exit_codes_follow_shell_convention() {
-        assert_eq!(Exit::of(ExitStatus::from_raw(7 << 8)).code(), 7);
-        assert_eq!(Exit::of(ExitStatus::from_raw(9)).code(), 137);
-        assert_eq!(Exit::of(ExitStatus::from_raw(255 << 8)).code(), 255);
+impl Drop for Child {
+    fn drop(&mut self) {
+        self.kill();
     }
+}
+
+/// Returns whether `signal` is presumably Ctrl-C or Ctrl-\ on a terminal. The command has then
+/// received it too, and may handle it without exiting.
+pub(super) fn is_from_keyboard(signal: Signal) -> bool {
+    [Signal::INT, Signal::QUIT].contains(&signal)
+        && [tcgetpgrp(stdin()), tcgetpgrp(stdout()), tcgetpgrp(stderr())]
+            .into_iter()
+            .flatten()
+            .any(|foreground| foreground == getpgrp())
 }

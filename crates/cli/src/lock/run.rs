@@ -1,13 +1,18 @@
-//! `lock run`: runs a command only while a lock is held.
+//! `lock run`: runs a command only while a lock, or the leadership of an election, is held.
+//!
+//! The *lease* is the time for which the lock is certain to remain held without contact with the
+//! *voters*, the members that store it. The command is ended before the lease runs out.
 
-use super::child::{Child, Exit};
-use super::{describe, failed};
+use super::child::{Child, is_from_keyboard};
+use super::{describe, supervisor};
 use crate::args::LockRunArgs;
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
-use crate::{join, members, output};
-use rgroups::{Channel, Diagnose, LockError, LockGuard, LockLoss};
+use crate::{host_cluster, output, quorum};
+use rgroups::{Availability, Channel, CoordinationError, CoordinationErrorKind as Kind, LockGuard};
+use rustix::process::Signal;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Exit code when acquiring the lock timed out or failed.
 const NOT_ACQUIRED: u8 = 121;
@@ -21,132 +26,175 @@ const NOTICE_DELAY: Duration = Duration::from_secs(1);
 /// Timeout for querying the holder of a lock for use in a message.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) async fn run(a: &LockRunArgs) -> Result<u8, Failure> {
-    let mut signals = Signals::new()?;
-    let s = &a.shared;
+/// The remaining shares of the lease at which the command receives SIGTERM and SIGKILL. A healthy
+/// holder has at least 80 % left.
+const TERMINATE_AT: f64 = 0.4;
+const KILL_AT: f64 = 0.1;
+
+pub(super) async fn run(a: &LockRunArgs, json: bool) -> Result<u8, Failure> {
+    // Any other fatal signal has the effect of SIGKILL: the supervisor kills the command.
+    let others = [Signal::ALARM, Signal::PIPE, Signal::VTALARM, Signal::XCPU, Signal::XFSZ];
+    let mut signals = supervisor::listen(&others)?;
     let not_connected =
         |f: Failure| if f.exit_code() == 4 { f.with_exit_code(NOT_CONNECTED) } else { f };
-    let joined = tokio::select! {
-        joined = join::join_with_protocol(&s.cluster, &s.join, "LOCK") => joined,
+    let ch = tokio::select! {
+        joined = host_cluster::join(&a.shared) => joined.map_err(not_connected)?,
         code = signals.next() => return Ok(code),
     };
-    let (ch, events) = joined.map_err(not_connected)?;
-    // Dropping the event stream signals to senders that this member does not receive messages.
-    drop(events);
+    let acquiring = async {
+        host_cluster::ready(&a.shared, &ch).await.map_err(not_connected)?;
+        acquire(a, &ch).await
+    };
     let acquired = tokio::select! {
-        acquired = async {
-            let enough = members::wait_for(s.members, s.join.timeout, &ch);
-            enough.await.map_err(not_connected)?;
-            acquire(a, &ch).await
-        } => acquired,
+        acquired = acquiring => acquired,
         code = signals.next() => {
             leave(ch, &mut signals).await;
             return Ok(code);
         }
     };
     let outcome = match acquired {
-        Ok(guard) => run_locked(a, &ch, guard, &mut signals).await,
+        Ok(guard) => run_locked(a, &ch, guard, &mut signals, json).await,
         Err(f) => Err(f),
     };
     leave(ch, &mut signals).await;
     outcome
 }
 
+/// Names the lock in a message.
+fn subject(a: &LockRunArgs) -> String {
+    let kind = if a.election { "the leadership of election" } else { "lock" };
+    format!("{kind} {:?}", a.lock)
+}
+
 /// Acquires the lock. If it is held by another member, the error names the holder.
 async fn acquire(a: &LockRunArgs, ch: &Channel) -> Result<LockGuard, Failure> {
-    let lock = ch.lock(&a.lock);
-    let within = if a.no_wait { Some(Duration::ZERO) } else { a.wait };
+    let wait = if a.no_wait { Some(Duration::ZERO) } else { a.wait };
+    // `None` stands for a lock that was not granted in time.
     let acquiring = async {
-        match within {
-            Some(within) => lock.try_lock(within).await,
-            None => lock.lock().await,
-        }
+        let (lock, election) = (ch.lock(&a.lock), ch.election(&a.lock));
+        let result = match (a.election, wait) {
+            (false, None) => lock.lock().await,
+            (false, Some(wait)) => lock.try_lock(wait).await,
+            (true, None) => election.campaign().await,
+            (true, Some(wait)) => tokio::time::timeout(wait, election.campaign()).await.ok()?,
+        };
+        Some(result).filter(|result| !result.as_ref().is_err_and(|e| *e.kind() == Kind::Held))
     };
-    let mut acquiring = std::pin::pin!(acquiring);
-    let early = tokio::time::timeout(NOTICE_DELAY, acquiring.as_mut()).await;
-    let result = match early {
-        Ok(result) => result,
-        Err(_) => {
-            let notice = async {
-                let held = describe_status(ch, &a.lock)
-                    .await
-                    .unwrap_or_else(|| "holder unknown".to_owned());
-                anstream::eprintln!("waiting for lock {}: {held}", output::escaped(&a.lock));
-                std::future::pending().await
-            };
-            tokio::select! {
-                result = acquiring => result,
-                never = notice => never,
+    let notice = async {
+        tokio::time::sleep(NOTICE_DELAY).await;
+        anstream::eprintln!("waiting for {}: {}", subject(a), describe_obstacle(a, ch).await);
+        std::future::pending().await
+    };
+    let result = tokio::select! {
+        result = acquiring => result,
+        never = notice => never,
+    };
+    let Some(result) = result else {
+        let message = match wait.filter(|wait| !wait.is_zero()) {
+            Some(wait) => {
+                let obstacle = describe_obstacle(a, ch).await;
+                format!("timed out after {wait:?} acquiring {}: {obstacle}", subject(a))
             }
-        }
+            None => {
+                let holder = describe_holder(a, ch).await;
+                format!("{} is {}", subject(a), holder.as_deref().unwrap_or("held"))
+            }
+        };
+        return Err(Failure::run(message).coded("RG0912").with_exit_code(NOT_ACQUIRED));
     };
-    match result {
-        Ok(guard) => Ok(guard),
-        Err(LockError::Closed) => {
-            Err(failed(&a.lock, &LockError::Closed).with_exit_code(NOT_CONNECTED))
+    result.map_err(|e: CoordinationError| {
+        let code = if *e.kind() == Kind::Closed { NOT_CONNECTED } else { NOT_ACQUIRED };
+        Failure::from(e).with_exit_code(code)
+    })
+}
+
+/// Describes the holder as "held by …". Returns `None` if there is none, or if the query fails.
+async fn describe_holder(a: &LockRunArgs, ch: &Channel) -> Option<String> {
+    output::await_names(ch, &ch.view()).await;
+    if a.election {
+        let leader = tokio::time::timeout(STATUS_TIMEOUT, ch.election(&a.lock).leader()).await;
+        let leader = leader.ok()?.ok()??;
+        return Some(format!(
+            "held by {} (term {})",
+            output::member(ch, leader.member),
+            leader.term
+        ));
+    }
+    let status = ch.lock(&a.lock).status(STATUS_TIMEOUT).await.ok()?;
+    (!status.holders.is_empty()).then(|| describe(ch, &status))
+}
+
+/// Describes why the lock has not been granted.
+async fn describe_obstacle(a: &LockRunArgs, ch: &Channel) -> String {
+    match ch.quorum_status() {
+        Some(status) if status.availability != Availability::Available => {
+            quorum::describe(ch, &status)
         }
-        Err(e @ (LockError::Taken | LockError::Timeout)) => {
-            let within = within.filter(|d| !d.is_zero());
-            let when = within.map_or("immediately".to_owned(), |d| format!("within {d:?}"));
-            let held = describe_status(ch, &a.lock).await.unwrap_or_else(|| e.to_string());
-            let message =
-                format!("could not acquire lock {} {when}: {held}", output::escaped(&a.lock));
-            Err(Failure::run(message).coded(e.code()).with_exit_code(NOT_ACQUIRED))
-        }
-        Err(e) => Err(failed(&a.lock, &e).with_exit_code(NOT_ACQUIRED)),
+        _ => describe_holder(a, ch).await.unwrap_or_else(|| {
+            "no holder is known; a new group waits one lease before its first grant".to_owned()
+        }),
     }
 }
 
-/// Describes the lock's status, or returns `None` if the query fails.
-async fn describe_status(ch: &Channel, name: &str) -> Option<String> {
-    let status = ch.lock(name).status(STATUS_TIMEOUT).await.ok()?;
-    output::await_names(ch, &ch.view()).await;
-    Some(describe(ch, &status))
-}
-
-/// Runs the command until it exits or the lock is lost.
+/// Runs the command, and releases the lock after it has ended.
 async fn run_locked(
     a: &LockRunArgs,
     ch: &Channel,
     guard: LockGuard,
     signals: &mut Signals,
+    json: bool,
 ) -> Result<u8, Failure> {
-    let token = guard.token().to_string();
-    let mut child = Child::start(
-        &a.command,
-        &[("RGROUPS_LOCK", a.lock.as_str()), ("RGROUPS_LOCK_TOKEN", token.as_str())],
-    )?;
-    let ended = loop {
-        tokio::select! {
-            ended = child.ended() => break ended?,
-            why = guard.lost() => {
-                let stopped = child.stop(a.grace).await?;
-                return Err(lost(a, ch, why, stopped).await);
+    // The voters may have a shorter lease than this member, so it is measured.
+    let lease = guard.valid_for();
+    let mut child = Child::start(a, guard.token(), json)?;
+    let (mut is_expiring, mut is_killed, mut kill_at) = (false, false, None);
+    // Nothing is printed in this loop, because a full pipe would block it.
+    let code = loop {
+        let overdue = async {
+            match kill_at {
+                Some(at) => {
+                    drop(tokio::time::timeout_at(at, guard.expiring(lease.mul_f64(KILL_AT))).await)
+                }
+                None => guard.expiring(lease.mul_f64(KILL_AT)).await,
             }
-            code = signals.next() => child.forward_signal(code),
+        };
+        let signal = tokio::select! {
+            biased;
+            code = child.ended() => break code?,
+            () = overdue, if !is_killed => {
+                is_expiring |= guard.valid_for() <= lease.mul_f64(TERMINATE_AT);
+                is_killed = true;
+                child.kill();
+                continue;
+            }
+            () = guard.expiring(lease.mul_f64(TERMINATE_AT)), if !is_expiring => {
+                is_expiring = true;
+                Signal::TERM
+            }
+            signal = signals.received() => signal,
+        };
+        if !is_from_keyboard(signal) {
+            child.terminate(signal);
+            kill_at.get_or_insert(Instant::now() + a.grace);
         }
     };
-    match guard.unlock().await {
-        Ok(()) => Ok(ended.code()),
-        // The lock was lost while the command was exiting.
-        Err(LockError::Lost) => Err(failed(&a.lock, &LockError::Lost).with_exit_code(LOST)),
-        Err(e) => {
-            anstream::eprintln!("warning: cannot release lock {}: {e}", output::escaped(&a.lock));
-            Ok(ended.code())
-        }
+    if is_expiring || guard.is_lost().is_some() {
+        let why = match guard.is_lost() {
+            Some(loss) => loss.to_string(),
+            None => {
+                "the lease was about to expire because this member did not reach a quorum".into()
+            }
+        };
+        drop(guard);
+        let now = describe_holder(a, ch).await.map(|held| format!("; now {held}"));
+        let how = if is_killed { "was killed".to_owned() } else { format!("exited with {code}") };
+        let message =
+            format!("lost {}: {why}{}. The command {how}", subject(a), now.unwrap_or_default());
+        return Err(Failure::run(message).coded("RG0915").with_exit_code(LOST));
     }
-}
-
-async fn lost(a: &LockRunArgs, ch: &Channel, why: LockLoss, stopped: Exit) -> Failure {
-    let how = match stopped {
-        Exit::Code(code) => format!("was stopped and exited with {code}"),
-        Exit::Signal(9) => format!("did not exit within {:?} and was killed", a.grace),
-        Exit::Signal(n) => format!("was stopped by signal {n}"),
-    };
-    let now =
-        describe_status(ch, &a.lock).await.map(|held| format!("; now {held}")).unwrap_or_default();
-    let name = output::escaped(&a.lock);
-    Failure::run(format!("lock {name} was lost: {why}{now}. The command {how}"))
-        .coded(LockError::Lost.code())
-        .with_exit_code(LOST)
+    // The command has ended under a valid lease, so a failed release does not affect its result.
+    if let Err(e) = guard.unlock().await {
+        anstream::eprintln!("warning: {e}");
+    }
+    Ok(code)
 }

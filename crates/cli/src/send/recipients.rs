@@ -138,7 +138,7 @@ impl Recipient {
             _ if self.confirmed == Some(sent) && joined_late => Status::JoinedLate,
             _ if self.confirmed == Some(sent) => Status::Confirmed,
             // Omit a member that joined and left during the transfer without ever responding. It is
-            // assumed to be a short-lived command such as `rgroups view`, not a receiver.
+            // assumed to be a short-lived command such as `rgroups request`, not a receiver.
             (Role::Unknown, Presence::Left) if self.joined_after.is_some() => return None,
             (_, Presence::Left | Presence::Returned) => Status::Left,
             (_, Presence::Member) => Status::TimedOut,

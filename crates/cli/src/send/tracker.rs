@@ -154,7 +154,7 @@ impl Task {
                         requested = self.request_confirmation();
                     }
                 }
-                changed = self.views.changed() => {
+                changed = self.views.next() => {
                     changed.ok_or_else(|| Failure::run("cannot confirm delivery: the channel closed"))?;
                     self.apply_latest_view(sending);
                 }

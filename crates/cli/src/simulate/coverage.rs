@@ -11,7 +11,7 @@ use super::output;
 use rgroups_sim::coverage::{Change, Coverage, MessageFault, Order, Row};
 use serde_json::{Value, json};
 
-/// Prints the cells that no seed hit. Includes the full tables if `full_tables` or `json` is set.
+/// Prints the tables and the cells that no seed hit, if `full_tables` or `json` is set.
 pub(super) fn report(c: &Coverage, full_tables: bool, json: bool) {
     let missing = c.missing();
     let message_outcomes: Vec<&str> = MessageFault::ALL.iter().map(|f| f.name()).collect();
@@ -28,14 +28,15 @@ pub(super) fn report(c: &Coverage, full_tables: bool, json: bool) {
             }),
         );
     }
-    if full_tables {
-        table("messages", &c.messages(), &message_outcomes);
-        for (wait, n) in c.waits() {
-            output::line(&format!("{wait:<32}{n:>10}"));
-        }
-        table("then, within 10 s", &c.changes(Order::Sequential), &changes);
-        table("at once", &c.changes(Order::Concurrent), &changes);
+    if !full_tables {
+        return;
     }
+    table("messages", &c.messages(), &message_outcomes);
+    for (wait, n) in c.waits() {
+        output::line(&format!("{wait:<32}{n:>10}"));
+    }
+    table("then, within 10 s", &c.changes(Order::Sequential), &changes);
+    table("at once", &c.changes(Order::Concurrent), &changes);
     match missing.is_empty() {
         true => output::line("every cell of the coverage table was hit"),
         false => {

@@ -11,7 +11,7 @@ pub(crate) const LOCKS: &[Behaviour] = &[
     row(
         "L02",
         "a lock has one holder at a time; a cancelled wait leaves no lock behind, even if the \
-         lock server changes",
+         leading voter changes",
         Full(&[
             "timed_out_acquire_is_not_granted_later",
             "cancelled_waiter_is_skipped",
@@ -27,7 +27,9 @@ pub(crate) const LOCKS: &[Behaviour] = &[
             "lock_of_crashed_holder_passes_to_next_waiter",
             "smaller_partition_loses_its_locks_in_a_merge",
             "paused_holder_loses_lock_when_its_lease_expires",
-            "lost_lock_kills_the_process_group",
+            "minority_loses_its_locks_and_cannot_write",
+            "expiring_lease_terminates_and_then_kills_the_command",
+            "paused_holder_kills_the_command_when_it_resumes",
         ]),
     ),
     row(

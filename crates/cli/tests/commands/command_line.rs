@@ -10,6 +10,7 @@ fn wrong_usage_exits_with_2() {
     assert_eq!(run(&["send", "demo", "--size", "5"]).code, Some(2), "--size needs --count");
     assert_eq!(run(&["up", "--nodes", "0"]).code, Some(2));
     assert_eq!(run(&["recv", "demo", "--for", "soon"]).code, Some(2));
+    assert_eq!(run(&["chat", "demo", "--timeout", "1e30"]).code, Some(2));
     assert_eq!(run(&["chat", "demo", "-D", "nonsense"]).code, Some(2));
     assert_eq!(run(&["chat", "demo", "--transport", "inproc"]).code, Some(2));
     assert_eq!(run(&["up-ctl", "partition", "A,B"]).code, Some(2));
@@ -46,6 +47,25 @@ fn invalid_stack_file_exits_with_3_and_lists_all_errors() {
 }
 
 #[test]
+fn missing_stack_file_is_not_announced_as_a_preset() {
+    let ended = run(&["chat", "demo", "-c", "nope.xml"]);
+    assert_eq!(ended.code, Some(3), "{ended:?}");
+    assert!(ended.stderr.contains("cannot read configuration file \"nope.xml\""), "{ended:?}");
+    assert!(!ended.stderr.contains("using the built-in preset"), "{ended:?}");
+}
+
+#[test]
+fn sim_run_lists_uncovered_cells_only_on_request() {
+    let mentions_coverage = |options: &[&str]| {
+        let ended = run(&[&["sim", "run", "--seeds=1", "--members=2"], options].concat());
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+        ended.stdout.concat().contains("coverage table")
+    };
+    assert!(!mentions_coverage(&[]));
+    assert!(mentions_coverage(&["--coverage"]));
+}
+
+#[test]
 fn presets_are_checked_shown_converted_and_compared() {
     assert_eq!(run(&["config", "check"]).code, Some(0));
     assert_eq!(run(&["config", "check", "tcp", "-D", "no.such.property=1"]).code, Some(0));
@@ -70,7 +90,7 @@ fn failed_operation_exits_with_1_and_gives_a_hint() {
 
 #[test]
 fn non_local_bind_address_exits_with_4() {
-    let args = ["view", "demo", "-DUDP.bind_addr=203.0.113.7", "--timeout", "2s"];
+    let args = ["chat", "demo", "-DUDP.bind_addr=203.0.113.7", "--timeout", "2s"];
     let ended = run(&args);
     assert_eq!(ended.code, Some(4), "{}", ended.stderr);
 }
@@ -92,11 +112,11 @@ fn json_output_is_one_object_a_line_with_a_schema() {
     let version = run(&["--json", "version"]);
     assert_eq!(version.code, Some(0));
     assert_eq!(version.objects()[0]["jgroups_wire"], "5.5.6");
-    let view = Net::udp().start("view", "A", &[]).wait(TIMEOUT);
-    assert_eq!(view.code, Some(0), "{}", view.stderr);
-    let objects = view.objects();
+    let ended = Net::udp().start("quorum", "A", &["--quorum=none"]).wait(TIMEOUT);
+    assert_eq!(ended.code, Some(0), "{}", ended.stderr);
+    let objects = ended.objects();
     assert!(objects.iter().all(|o| o["schema"] == 1 && o["ts"].is_string()), "{objects:?}");
-    assert_eq!(view.object("view")["coordinator"], "A");
+    assert_eq!(ended.object("quorum")["voters"][0], "A");
 }
 
 #[test]

@@ -1,16 +1,17 @@
-//! `counter`: a value persists across processes while at least one member holds it.
+//! `counter`: a value persists across processes while a node, or with `--jgroups` any member, holds it.
 //!
 //! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
 //! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
-//! for a view of the given members. Exit code 6 means that a compare-and-swap failed, and RG0902
-//! that a counter operation timed out.
+//! for a view of the given members. Exit code 6 means that a compare-and-swap failed, and RG0904
+//! that the coordinator refused an operation.
 
-use crate::common;
+use crate::common::{CommandOutput, Net, Proc, TIMEOUT};
+use crate::nodes::{error, node};
 
-use common::{CommandOutput, Net, Proc, TIMEOUT};
+const JGROUPS: [&str; 2] = ["--jgroups", "--quorum=none"];
 
 fn start(net: &Net, name: &str, extra_args: &[&str]) -> Proc {
-    let mut args = vec!["--json", "counter", "tickets"];
+    let mut args = vec!["--json", "counter", "demo", "tickets"];
     args.extend(extra_args);
     args.extend(["-n", name]);
     args.extend(net.options());
@@ -28,8 +29,8 @@ fn value(ended: &CommandOutput) -> i64 {
     ended.objects()[0]["value"].as_i64().unwrap_or_else(|| panic!("{ended:?}"))
 }
 
-fn counter_persists_across_processes(net: &Net) {
-    let mut watcher = start(net, "A", &["watch", "--every", "100ms"]);
+fn counter_persists_across_processes(net: &Net, options: &[&str]) {
+    let mut watcher = start(net, "A", &[&["watch", "--every", "100ms"], options].concat());
     watcher.find(TIMEOUT, |v| v["type"] == "counter" && v["value"] == 0);
 
     for (words, after, code) in [
@@ -41,7 +42,7 @@ fn counter_persists_across_processes(net: &Net) {
         (&["set", "100"][..], 100, 0),
         (&["get"][..], 100, 0),
     ] {
-        let ended = counter(net, words);
+        let ended = counter(net, &[words, options].concat());
         assert_eq!((value(&ended), ended.code), (after, Some(code)), "{words:?}: {ended:?}");
     }
     watcher.find(TIMEOUT, |v| v["type"] == "counter" && v["value"] == 100);
@@ -49,26 +50,42 @@ fn counter_persists_across_processes(net: &Net) {
 
 #[test]
 fn counter_persists_across_processes_over_udp() {
-    counter_persists_across_processes(&Net::udp());
+    let net = Net::udp();
+    let _node = node(&net, "N", "1", &[]);
+    counter_persists_across_processes(&net, &[]);
 }
 
 #[test]
 fn counter_persists_across_processes_over_tcp() {
-    counter_persists_across_processes(&Net::tcp());
+    counter_persists_across_processes(&Net::tcp(), &["--quorum=none"]);
 }
 
 #[test]
-fn coordinator_without_counter_causes_a_timeout() {
+fn jgroups_counter_persists_across_processes() {
+    counter_persists_across_processes(&Net::udp(), &JGROUPS);
+}
+
+#[test]
+fn jgroups_counter_needs_a_policy() {
+    let ended = start(&Net::udp(), "A", &["get", "--jgroups"]).wait(TIMEOUT);
+    assert_eq!(ended.code, Some(2), "{ended:?}");
+    assert!(error(&ended).contains("--quorum none"), "{ended:?}");
+}
+
+#[test]
+fn jgroups_counter_names_a_coordinator_without_counter() {
     let net = Net::udp();
-    let mut args = vec!["--json", "view", "shared", "--follow", "-n", "A"];
-    args.extend(net.options());
-    let mut other = Proc::start(&args);
+    let mut other = net.start("chat", "A", &[]);
     other.view(TIMEOUT, &["A"]);
-    let ended = counter(&net, &["add", "1", "--within", "1s"]);
+    let ended = counter(&net, &[&["add", "1"][..], &JGROUPS].concat());
     assert_eq!(ended.code, Some(1), "{ended:?}");
     let error = &ended.objects()[0]["error"];
-    assert_eq!(error["code"], "RG0902", "{error}");
-    assert!(error["message"].as_str().is_some_and(|m| m.contains("tickets")), "{error}");
+    assert_eq!(error["code"], "RG0904", "{error}");
+    let message = error["message"].as_str().unwrap();
+    assert!(
+        message.contains("tickets") && message.contains("A does not have COUNTER"),
+        "{message}"
+    );
 }
 
 #[test]

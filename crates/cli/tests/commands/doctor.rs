@@ -441,7 +441,7 @@ fn loopback_bind_address_is_a_warning() {
 fn probe_finds_a_member_on_an_ipv6_only_host() {
     // The script's first argument is the binary. It ends with the probe and never runs `doctor`.
     let script = format!(
-        "{}; timeout 30 \"$1\" view demo --follow -n A -DUDP.diag.enabled=true >/dev/null 2>&1 & \
+        "{}; timeout 30 \"$1\" recv demo -n A -DUDP.diag.enabled=true >/dev/null 2>&1 & \
          for i in $(seq 20); do \"$1\" --json probe | grep physical && break; done; \
          echo '{{}}'; kill $!; exit",
         ipv6_only()

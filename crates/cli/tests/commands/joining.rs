@@ -1,4 +1,4 @@
-//! Log output of a joining member.
+//! Discovery options and log output of a joining member.
 //!
 //! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
 //! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
@@ -12,10 +12,25 @@ use common::{Net, Proc, TIMEOUT};
 #[test]
 fn founded_event_describes_discovery() {
     let net = Net::tcp();
-    let mut args = vec!["view", "demo", "-n", "A"];
+    let mut args = vec!["recv", "demo", "--for=1ms", "-n", "A"];
     args.extend(net.options());
-    let view = Proc::start_with_env(&args, &[("RGROUPS_LOG", "info")]).wait(TIMEOUT);
-    assert_eq!(view.code, Some(0), "{}", view.stderr);
-    let note = view.stderr.lines().find(|l| l.contains("RG0302")).expect(&view.stderr);
+    let ended = Proc::start_with_env(&args, &[("RGROUPS_LOG", "info")]).wait(TIMEOUT);
+    assert_eq!(ended.code, Some(0), "{}", ended.stderr);
+    let note = ended.stderr.lines().find(|l| l.contains("RG0302")).expect(&ended.stderr);
     assert!(note.contains("asked at 127.0.0.1:") && note.contains("no response"), "{note}");
+}
+
+#[test]
+fn hosts_may_be_names_and_select_tcp() {
+    let net = Net::tcp();
+    let mut first = net.start("chat", "A", &[]);
+    first.view(TIMEOUT, &["A"]);
+    let hosts = net.options().find(|o| o.starts_with("--hosts")).unwrap();
+    let hosts = hosts.replace("127.0.0.1", "localhost");
+    let args = ["--json", "chat", "demo", "-n", "B", &hosts].into_iter().chain(net.settings());
+    Proc::start(&args.collect::<Vec<_>>()).view(TIMEOUT, &["A", "B"]);
+
+    let ignored = common::run(&["chat", "demo", "--transport=udp", &hosts]);
+    assert_eq!(ignored.code, Some(2), "{ignored:?}");
+    assert!(ignored.stderr.contains("--transport tcp"), "{ignored:?}");
 }

@@ -1,58 +1,62 @@
-//! `leader`: reports the leader and every change of leader.
+//! `leader`: prints the leader of an election without joining the cluster.
 //!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
-//! for a view of the given members. The *leader* is the coordinator of the view. With the PRIMARY
-//! protocol, a view without a quorum has no leader.
+//! `Net` holds transport settings that isolate a test's group. A `Proc` is a running `rgroups`
+//! command, whose `find` waits for a matching line of its JSON output. The members run in the test
+//! process.
 
 use crate::common;
 
 use common::{Net, Proc, TIMEOUT};
+use rgroups::{Channel, Config, Partitions, block_on};
 use serde_json::Value;
 
-fn leads(v: &Value, leader: &str, me: bool) -> bool {
-    v["type"] == "leader" && v["leader"] == leader && v["me"] == me && v["view"].is_u64()
+fn voter(net: &Net, name: &str) -> Channel {
+    let hosts = net.options().filter_map(|option| option.strip_prefix("--hosts="));
+    let mut config = match net.transport {
+        "tcp" => Config::tcp(hosts.map(|host| host.parse().expect("an address"))),
+        _ => Config::udp(),
+    };
+    for setting in net.settings() {
+        let parts: Vec<&str> = setting.trim_start_matches("-D").splitn(3, ['.', '=']).collect();
+        config = config.set(parts[0], parts[1], parts[2]).expect("a valid setting");
+    }
+    let builder = Channel::builder(config).name(name).partitions(Partitions::Quorum(2));
+    block_on(builder.join("demo")).expect("joins")
+}
+
+fn leader(net: &Net, election: &str, extra_args: &[&str]) -> Proc {
+    let args = ["leader", "demo", election, "--timeout", "30s"];
+    Proc::start(&[&args, extra_args, &net.options().collect::<Vec<_>>()].concat())
 }
 
 #[test]
-fn leader_failover_is_reported_to_all_members() {
-    let net = Net::tcp();
-    let mut a = net.start("leader", "A", &[]);
-    a.find(TIMEOUT, |v| leads(v, "A", true));
-    let mut b = net.start("leader", "B", &[]);
-    b.find(TIMEOUT, |v| leads(v, "A", false));
-    let mut c = net.start("leader", "C", &[]);
-    c.find(TIMEOUT, |v| leads(v, "A", false));
-    a.kill();
-    b.find(TIMEOUT, |v| leads(v, "B", true));
-    c.find(TIMEOUT, |v| leads(v, "B", false));
-    c.signal("TERM");
-    assert_eq!(c.wait(TIMEOUT).code, Some(143));
-}
+fn leader_is_printed_and_followed_across_a_change() {
+    for net in [Net::udp(), Net::tcp()] {
+        let (a, b) = (voter(&net, "A"), voter(&net, "B"));
+        let first = block_on(b.election("db").campaign()).unwrap();
+        let once = leader(&net, "db", &[]).wait(TIMEOUT);
+        assert_eq!(once.code, Some(0), "{once:?}");
+        assert_eq!(once.stdout, [format!("B leads (term {})", first.token())]);
+        let other = leader(&net, "other", &[]).wait(TIMEOUT);
+        assert_eq!((other.code, other.stdout), (Some(5), vec!["no leader".to_owned()]));
 
-#[test]
-fn once_prints_the_leader_and_exits() {
-    let net = Net::udp();
-    let mut a = net.start("leader", "A", &[]);
-    a.find(TIMEOUT, |v| leads(v, "A", true));
-    let mut args = vec!["leader", "demo", "--once", "-n", "B"];
-    args.extend(net.options());
-    let ended = Proc::start(&args).wait(TIMEOUT);
-    assert_eq!((ended.code, ended.stdout), (Some(0), vec!["A leads".to_owned()]));
+        let mut follower = leader(&net, "db", &["--json", "--follow"]);
+        follower.find(TIMEOUT, |v| v["type"] == "leader" && v["leader"] == "B");
+        drop(first);
+        let second = block_on(a.election("db").campaign()).unwrap();
+        let (_, line) = follower.find(TIMEOUT, |v| v["leader"] == "A");
+        assert_eq!((&line["term"], &line["view"]), (&second.token().into(), &1.into()));
+        assert_eq!(a.view().id().id, 1);
+    }
 }
 
 #[test]
 fn no_leader_without_a_quorum() {
     let net = Net::udp();
-    let file = std::env::temp_dir().join(format!("rgroups-leader-{}.toml", std::process::id()));
-    let shown = common::run(&["config", "show", "-c", "udp", "--to", "toml"]).stdout;
-    // Insert PRIMARY before MFC, which places it directly above GMS.
-    let above = "[[stack]]\nprotocol = \"MFC\"";
-    let primary = format!("[[stack]]\nprotocol = \"PRIMARY\"\nquorum = 2\n\n{above}");
-    std::fs::write(&file, shown.join("\n").replacen(above, &primary, 1)).expect("writable");
-    let file = file.to_str().expect("UTF-8");
-    let ended = net.start("leader", "A", &["--once", "-c", file]).wait(TIMEOUT);
+    let (a, b) = (voter(&net, "A"), voter(&net, "B"));
+    let _leading = block_on(a.election("db").campaign()).unwrap();
+    block_on(b.close()).unwrap();
+    let ended = leader(&net, "db", &["--json"]).wait(TIMEOUT);
     assert_eq!(ended.code, Some(5), "{ended:?}");
     assert_eq!(ended.object("leader")["leader"], Value::Null);
-    std::fs::remove_file(file).expect("removable");
 }

@@ -5,11 +5,9 @@
 //! for a view of the given members. `lock run` exits with 121 if it did not acquire the lock, 122
 //! if it lost the lock, and 123 if it failed to join or too few members joined.
 
-use crate::common;
-
-use common::{CommandOutput, Net, Proc, TIMEOUT};
+use crate::common::{Net, Proc, TIMEOUT, names};
+use crate::nodes::{LEASE, error, node, three_nodes};
 use serde_json::Value;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// A script that prints its fencing token, then reads its exit code from standard input.
@@ -17,8 +15,8 @@ const HOLD_LOCK_SCRIPT: &str = r#"echo "{\"token\": $RGROUPS_LOCK_TOKEN, \"lock\
     read code; exit "$code""#;
 
 fn lock(net: &Net, name: &str, words: &[&str], command: &[&str]) -> Proc {
-    let mut args = vec!["--json", "lock"];
-    args.extend(words);
+    let mut args = vec!["--json", "lock", words[0], "demo"];
+    args.extend(&words[1..]);
     args.extend(["-n", name]);
     args.extend(net.options());
     if !command.is_empty() {
@@ -32,25 +30,16 @@ fn run_script_under_lock(net: &Net, name: &str, extra_args: &[&str], script: &st
     lock(net, name, &[&["run", "l"], extra_args].concat(), &["sh", "-c", script])
 }
 
-/// Starts a member that joins the group and does not use the lock.
-fn bystander(net: &Net) -> Proc {
-    let mut args = vec!["--json", "leader", "shared", "-n", "K"];
-    args.extend(net.options());
-    let mut p = Proc::start(&args);
-    p.find(TIMEOUT, |v| v["type"] == "leader");
-    p
-}
-
 fn token(p: &mut Proc) -> u64 {
     let (_, v) = p.find(TIMEOUT * 2, |v| v["lock"] == "l");
     v["token"].as_u64().unwrap_or_else(|| panic!("{v}"))
 }
 
-/// Polls `lock show` until it reports `waiting` waiters, and returns that status.
+/// Polls `lock status` until it reports `waiting` waiters, and returns that status.
 fn await_lock_status(net: &Net, waiting: u64) -> Value {
     let end = Instant::now() + TIMEOUT;
     loop {
-        let ended = lock(net, "S", &["show", "l", "--members", "2"], &[]).wait(TIMEOUT * 2);
+        let ended = lock(net, "S", &["status", "l"], &[]).wait(TIMEOUT * 2);
         assert_eq!(ended.code, Some(0), "{ended:?}");
         let status = ended.object("lock");
         if status["waiting"] == waiting {
@@ -60,20 +49,15 @@ fn await_lock_status(net: &Net, waiting: u64) -> Value {
     }
 }
 
-fn error(ended: &CommandOutput) -> String {
-    let object = ended.objects().into_iter().find(|o| o["error"].is_object());
-    let object = object.unwrap_or_else(|| panic!("no error in {ended:?}"));
-    object["error"]["message"].as_str().expect("a text").to_owned()
-}
-
 fn run_in_sequence(net: &Net) {
+    let _node = node(net, "N", "1", &[]);
     let mut a = run_script_under_lock(net, "A", &[], HOLD_LOCK_SCRIPT);
     let first = token(&mut a);
-    let mut b = run_script_under_lock(net, "B", &["--members", "2"], HOLD_LOCK_SCRIPT);
+    let mut b = run_script_under_lock(net, "B", &[], HOLD_LOCK_SCRIPT);
     let status = await_lock_status(net, 1);
     let holder = &status["holders"][0];
     assert_eq!((holder["member"].as_str(), holder["token"].as_u64()), (Some("A"), Some(first)));
-    assert!(holder["held_ms"].is_u64() && holder["at_least"] == false, "{status}");
+    assert!(holder["held_ms"].is_u64(), "{status}");
     assert_eq!(b.lines(), [""; 0], "B must wait");
     a.write("7");
     let ended = a.wait(TIMEOUT);
@@ -97,9 +81,10 @@ fn tcp_commands_run_in_sequence_with_increasing_tokens() {
 #[test]
 fn waiter_acquires_the_lock_of_a_killed_holder() {
     let net = Net::tcp();
+    let _node = node(&net, "N", "1", &[]);
     let mut a = run_script_under_lock(&net, "A", &[], HOLD_LOCK_SCRIPT);
     let first = token(&mut a);
-    let mut b = run_script_under_lock(&net, "B", &["--members", "2"], HOLD_LOCK_SCRIPT);
+    let mut b = run_script_under_lock(&net, "B", &[], HOLD_LOCK_SCRIPT);
     await_lock_status(&net, 1);
     a.kill();
     assert!(token(&mut b) > first);
@@ -110,22 +95,24 @@ fn waiter_acquires_the_lock_of_a_killed_holder() {
 #[test]
 fn failed_acquire_names_the_holder_and_runs_nothing() {
     let net = Net::tcp();
+    let _node = node(&net, "N", "1", &[]);
     let mut a = run_script_under_lock(&net, "A", &[], HOLD_LOCK_SCRIPT);
     let token = token(&mut a);
-    for how in [&["--try"][..], &["--wait", "4s"]] {
-        let extra_args = [how, &["--members", "2"]].concat();
-        let ended =
-            run_script_under_lock(&net, "B", &extra_args, "echo '{\"ran\": 1}'").wait(TIMEOUT * 2);
+    for (how, start) in [
+        (&["--try"][..], "lock \"l\" is held by"),
+        (&["--wait", "4s"], "timed out after 4s acquiring lock \"l\": held by"),
+    ] {
+        let ended = run_script_under_lock(&net, "B", how, "echo '{\"ran\": 1}'").wait(TIMEOUT * 2);
         assert_eq!(ended.code, Some(121), "{ended:?}");
         let printed = error(&ended);
-        assert!(printed.contains("could not acquire lock l"), "{printed}");
+        assert!(printed.starts_with(start), "{printed}");
         assert!(
             printed.contains("held by A for ") && printed.contains(&token.to_string()),
             "{printed}"
         );
         assert_eq!(ended.stdout.len(), 1, "the command must not run: {ended:?}");
         // A long wait reports the holder.
-        let reported = ended.stderr.contains("waiting for lock l: held by A for ");
+        let reported = ended.stderr.contains("waiting for lock \"l\": held by A for ");
         assert_eq!(reported, how[0] == "--wait", "{ended:?}");
     }
     a.write("0");
@@ -133,58 +120,87 @@ fn failed_acquire_names_the_holder_and_runs_nothing() {
 }
 
 #[test]
-fn lost_lock_kills_the_process_group() {
-    let net = Net::tcp();
-    let quick: Vec<&str> = "-DFD_ALL3.interval=300ms -DFD_ALL3.timeout=1500ms \
-        -DVERIFY_SUSPECT2.timeout=300ms -DMERGE3.min_interval=500ms -DMERGE3.max_interval=1s"
-        .split_whitespace()
-        .collect();
-    let with = |extra_args: &[&'static str]| [extra_args, &quick].concat();
-    // The script and its children ignore SIGTERM.
-    let ignores_sigterm = r#"trap "" TERM; echo "{\"token\": $RGROUPS_LOCK_TOKEN, \"lock\": \"$RGROUPS_LOCK\",
-        \"pid\": $$}" | tr -d '\n'; echo; sleep 300; true"#;
-    let mut a = run_script_under_lock(&net, "A", &with(&["--grace", "500ms"]), ignores_sigterm);
-    let (_, printed) = a.find(TIMEOUT, |v| v["lock"] == "l");
-    let group = format!("-{}", printed["pid"]);
-    let is_running = || {
-        let probe = Command::new("kill").args(["-s", "0", "--", &group]).output();
-        probe.expect("kill is installed").status.success()
-    };
-    let mut b = run_script_under_lock(&net, "B", &with(&["--members", "2"]), HOLD_LOCK_SCRIPT);
-    // Waiters are queued in request order, which may differ from the order of process starts.
-    await_lock_status(&net, 1);
-    let mut c = run_script_under_lock(&net, "C", &with(&["--members", "3"]), HOLD_LOCK_SCRIPT);
-    await_lock_status(&net, 2);
-    a.signal("STOP");
-    token(&mut b);
-    assert!(is_running(), "the command runs on while A is paused");
-    a.signal("CONT");
-    let ended = a.wait(TIMEOUT * 2);
-    assert_eq!(ended.code, Some(122), "{ended:?}");
-    let printed = error(&ended);
-    assert!(printed.contains("lock l was lost: ") && printed.contains("was killed"), "{printed}");
-    assert!(printed.contains("now held by B for "), "{printed}");
-    let end = Instant::now() + TIMEOUT;
-    while is_running() {
-        assert!(Instant::now() < end, "the process group is still running");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    b.write("0");
-    token(&mut c);
+fn tokens_increase_across_groups() {
+    let net = Net::udp();
+    let tokens = [(); 3].map(|()| {
+        let mut holder =
+            run_script_under_lock(&net, "A", &["--quorum=none", LEASE], HOLD_LOCK_SCRIPT);
+        let token = token(&mut holder);
+        holder.write("0");
+        assert_eq!(holder.wait(TIMEOUT).code, Some(0));
+        token
+    });
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
 
 #[test]
-fn signal_is_forwarded_and_the_lock_is_released() {
-    let net = Net::tcp();
-    let _member = bystander(&net);
-    let mut a = run_script_under_lock(&net, "A", &["--members", "2"], HOLD_LOCK_SCRIPT);
-    token(&mut a);
-    a.signal("TERM");
-    let ended = a.wait(TIMEOUT);
-    assert_eq!(ended.code, Some(143), "{ended:?}");
-    let ended =
-        run_script_under_lock(&net, "B", &["--try", "--members", "2"], "exit 3").wait(TIMEOUT);
-    assert_eq!(ended.code, Some(3), "{ended:?}");
+fn racing_commands_never_overlap() {
+    let net = Net::udp();
+    let _node = node(&net, "N", "1", &[]);
+    let log = std::env::temp_dir().join(format!("rgroups-race-{}", std::process::id()));
+    let script = format!(
+        "exec >>'{}'; echo $RGROUPS_LOCK_TOKEN; sleep 0.2; echo $RGROUPS_LOCK_TOKEN",
+        log.display()
+    );
+    for racer in [(); 8].map(|()| run_script_under_lock(&net, "R", &[], &script)) {
+        let ended = racer.wait(TIMEOUT * 2);
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+    }
+    let text = std::fs::read_to_string(&log).unwrap();
+    std::fs::remove_file(&log).unwrap();
+    let tokens: Vec<u64> = text.lines().map(|line| line.parse().unwrap()).collect();
+    assert!(tokens.is_sorted(), "{tokens:?}");
+    assert_eq!(tokens.chunk_by(u64::eq).map(<[u64]>::len).collect::<Vec<_>>(), [2; 8]);
+}
+
+#[test]
+fn lock_of_a_briefly_paused_holder_is_not_granted_again() {
+    let (net, slow) = (Net::udp(), "-DFD_ALL3.timeout=120s");
+    let _node = node(&net, "N", "1", &[slow]);
+    let mut holder = run_script_under_lock(&net, "A", &[slow], HOLD_LOCK_SCRIPT);
+    token(&mut holder);
+    holder.signal("STOP");
+    let mut second = run_script_under_lock(&net, "B", &["--try", slow], "echo '{\"ran\": 1}'");
+    let (_, first_line) = second.find(TIMEOUT, |_| true);
+    assert_eq!(first_line["error"]["code"], "RG0912", "{first_line}");
+    holder.signal("CONT");
+    assert_eq!(second.wait(TIMEOUT).code, Some(121));
+}
+
+#[test]
+fn holder_keeps_the_lock_when_other_members_crash() {
+    let net = Net::udp();
+    let [mut first, _second, mut third] = three_nodes(&net);
+    let mut bystander = net.start("chat", "K", &[]);
+    bystander.find(TIMEOUT, |v| v["type"] == "view");
+    let mut holder = run_script_under_lock(&net, "A", &[], HOLD_LOCK_SCRIPT);
+    let token = token(&mut holder);
+    first.find(TIMEOUT, |v| names(v).contains(&"A"));
+    bystander.kill();
+    third.kill();
+    first.view(TIMEOUT, &["N1", "N2", "A"]);
+    // A lease that is no longer renewed would expire in this time.
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(await_lock_status(&net, 0)["holders"][0]["token"], token);
+    holder.write("0");
+    let ended = holder.wait(TIMEOUT);
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+}
+
+#[test]
+fn election_has_one_leader_and_its_own_namespace() {
+    let net = Net::udp();
+    let _node = node(&net, "N", "1", &[]);
+    let mut leader = run_script_under_lock(&net, "A", &["--election"], HOLD_LOCK_SCRIPT);
+    let term = token(&mut leader);
+    let rival =
+        run_script_under_lock(&net, "B", &["--election", "--wait=1s"], "true").wait(TIMEOUT);
+    assert_eq!(rival.code, Some(121), "{rival:?}");
+    assert!(error(&rival).ends_with(&format!("held by A (term {term})")), "{rival:?}");
+    assert_eq!(run_script_under_lock(&net, "B", &["--try"], "exit 3").wait(TIMEOUT).code, Some(3));
+    let mut successor = run_script_under_lock(&net, "C", &["--election"], HOLD_LOCK_SCRIPT);
+    leader.write("0");
+    assert!(token(&mut successor) > term);
 }
 
 #[test]
@@ -194,29 +210,32 @@ fn spawn_and_connect_failures_have_distinct_exit_codes() {
         let ended = lock(&net, "A", words, command).wait(TIMEOUT);
         (ended.code, ended.stderr)
     };
+    let voter = node(&net, "N", "1", &[]);
     let (not_found, printed) = code(&["run", "l"], &["no-such-program-anywhere"]);
     assert_eq!(not_found, Some(127), "{printed}");
     assert_eq!(code(&["run", "l"], &["/"]).0, Some(126));
     assert_eq!(code(&["run", "l"], &[]).0, Some(2), "no command");
     assert_eq!(code(&["run", "l", "--try", "--wait", "1s"], &["true"]).0, Some(2));
-    let no_group = &["run", "l", "-DGMS.must_join_timeout=1s"];
+    drop(voter);
+    let no_group = &["run", "l", "--quorum=none", "-DGMS.must_join_timeout=1s"];
     let (not_connected, printed) = code(no_group, &["true"]);
     assert_eq!(not_connected, Some(123), "{printed}");
-    let too_few = &["run", "l", "--members", "2", "--timeout", "2s"];
+    let too_few = &["run", "l", "--quorum=none", "--members", "2", "--timeout", "2s"];
     assert_eq!(code(too_few, &["true"]).0, Some(123));
 }
 
 #[test]
-fn show_prints_the_holder_as_text() {
+fn status_prints_the_holder_as_text() {
     let net = Net::udp();
+    let _node = node(&net, "N", "1", &[]);
     let mut a = run_script_under_lock(&net, "A", &[], HOLD_LOCK_SCRIPT);
     let token = token(&mut a);
-    let mut args = vec!["lock", "show", "l", "--members", "2", "-n", "S"];
+    let mut args = vec!["lock", "status", "demo", "l", "-n", "S"];
     args.extend(net.options());
     let ended = Proc::start(&args).wait(TIMEOUT);
     let line = &ended.stdout[0];
     assert!(line.starts_with("l: held by A for "), "{line}");
     assert!(line.ends_with(&format!(" s (token {token}), 0 waiting")), "{line}");
-    args[2] = "other";
+    args[3] = "other";
     assert_eq!(Proc::start(&args).wait(TIMEOUT).stdout, ["other: free"]);
 }

@@ -3,9 +3,11 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod forge;
+mod nodes;
 
 mod bench;
 mod chat;
+mod coexistence;
 mod command_line;
 mod counter;
 mod counters;
@@ -19,10 +21,13 @@ mod leader;
 mod lock;
 mod map;
 mod probe;
+mod quorum;
 mod request;
 mod state;
 mod state_size;
+mod supervision;
 mod terminal;
 mod transfer;
 mod up;
+mod view;
 mod warnings;

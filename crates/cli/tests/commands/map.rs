@@ -4,22 +4,24 @@
 //! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
 //! for a view of the given members.
 
-use crate::common;
-
-use common::{CommandOutput, Net, TIMEOUT};
+use crate::common::{self, CommandOutput, Net, TIMEOUT};
+use crate::nodes::node;
+use rgroups::{Channel, Config, Partitions, block_on};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 fn run(net: &Net, words: &[&str]) -> CommandOutput {
     let members = ["--members", "2"];
-    net.start("map", "A", &[words, &members].concat()).wait(TIMEOUT * 2)
+    net.start("map", "A", &[&["m"], words, &members].concat()).wait(TIMEOUT * 2)
 }
 
 fn of_type(ended: &CommandOutput, kind: &str) -> Vec<Value> {
     ended.objects().iter().filter(|o| o["type"] == kind).cloned().collect()
 }
 
-fn members_share_a_map(net: &Net) {
-    let mut watching = net.start("map", "W", &["watch"]);
+fn members_share_a_map(net: &Net, options: &[&str]) {
+    let run = |net, words: &[&str]| run(net, &[words, options].concat());
+    let mut watching = net.start("map", "W", &[&["m", "watch"], options].concat());
     watching.find(TIMEOUT, |v| v["type"] == "watching");
 
     assert_eq!(run(net, &["put", "colour", "blue"]).code, Some(0));
@@ -42,20 +44,66 @@ fn members_share_a_map(net: &Net) {
 
 #[test]
 fn members_share_a_map_over_udp() {
-    members_share_a_map(&Net::udp());
+    let net = Net::udp();
+    let _node = node(&net, "N", "1", &[]);
+    members_share_a_map(&net, &[]);
 }
 
 #[test]
 fn members_share_a_map_over_tcp() {
-    members_share_a_map(&Net::tcp());
+    members_share_a_map(&Net::tcp(), &["--quorum=none"]);
+}
+
+#[test]
+fn members_share_a_jgroups_map() {
+    members_share_a_map(&Net::udp(), &["--jgroups", "--quorum=none"]);
+}
+
+#[test]
+fn entry_with_a_ttl_expires() {
+    let net = Net::udp();
+    let _node = node(&net, "N", "1", &[]);
+    let mut watching = net.start("map", "W", &["m", "watch"]);
+    watching.find(TIMEOUT, |v| v["type"] == "watching");
+    assert_eq!(run(&net, &["put", "kept", "v"]).code, Some(0));
+    assert_eq!(run(&net, &["put", "expiring", "v", "--ttl=300ms"]).code, Some(0));
+    assert_eq!(watching.find(TIMEOUT, |v| v["type"] == "removed").1["key"], "expiring");
+}
+
+#[test]
+fn values_are_shared_with_typed_maps() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct User {
+        name: String,
+        visits: u32,
+    }
+
+    let net = Net::udp();
+    let settings = net.settings().filter_map(|s| s.strip_prefix("-DUDP.")?.split_once('='));
+    let config =
+        settings.fold(Config::udp(), |c, (name, value)| c.set("UDP", name, value).unwrap());
+    let joining = Channel::builder(config).partitions(Partitions::Quorum(1)).join("demo");
+    let ch = block_on(joining).unwrap();
+    let users = block_on(ch.map::<u64, User>("m")).unwrap();
+    block_on(users.put(1, User { name: "Ann".into(), visits: 3 })).unwrap();
+
+    let list: Vec<&str> = ["map", "demo", "m", "list"].into_iter().chain(net.options()).collect();
+    assert_eq!(common::run(&list).stdout, [r#"1 = {"name":"Ann","visits":3}"#]);
+    assert_eq!(run(&net, &["put", "int:2", r#"json:{"name": "Bo", "visits": 0}"#]).code, Some(0));
+    assert_eq!(block_on(users.get(&2)).unwrap(), Some(User { name: "Bo".into(), visits: 0 }));
+    block_on(ch.close()).unwrap();
 }
 
 #[test]
 fn invalid_map_arguments_are_rejected() {
     let net = Net::udp();
-    for words in [&["get"][..], &["put", "k"], &["get", "int:x"], &["list", "k"]] {
-        assert_eq!(net.start("map", "A", words).wait(TIMEOUT).code, Some(2), "{words:?}");
+    for words in
+        [&["get"][..], &["put", "k"], &["get", "int:x"], &["list", "k"], &["list", "--ttl=1s"]]
+    {
+        assert_eq!(run(&net, words).code, Some(2), "{words:?}");
     }
-    let null = net.start("map", "A", &["put", "k", "null:"]).wait(TIMEOUT);
+    let null = net
+        .start("map", "A", &["m", "put", "k", "null:", "--jgroups", "--quorum=none"])
+        .wait(TIMEOUT);
     assert_eq!(null.code, Some(1), "{null:?}");
 }

@@ -193,3 +193,11 @@ fn pause_shorter_than_the_timeout_causes_no_exclusion() {
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     assert!(!ended.objects().iter().any(|v| v["suspect"] == "C"), "{:?}", ended.stdout);
 }
+
+#[test]
+fn up_reports_the_timers_that_it_shortens() {
+    let mut up = Up::start(&Net::udp(), "timers", &["--nodes=1", "-DFD_ALL3.timeout=9s"]);
+    let (_, timers) = up.proc.find(TIMEOUT, |v| v["type"] == "timers");
+    let expected = ["MERGE3.min_interval=1s", "MERGE3.max_interval=2s", "FD_ALL3.interval=1s"];
+    assert_eq!(timers["shortened"], serde_json::json!(expected));
+}

@@ -125,6 +125,7 @@ impl Proc {
     /// Starts the command with additional environment variables.
     pub(crate) fn start_with_env(args: &[&str], env: &[(&str, &str)]) -> Proc {
         let mut command = Command::new(env!("CARGO_BIN_EXE_rgroups"));
+        command.env_remove("RGROUPS_QUORUM");
         command.args(args).envs(env.iter().copied());
         Self::start_command(command)
     }

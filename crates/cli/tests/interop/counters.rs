@@ -8,17 +8,16 @@
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::{Report, versions};
 use crate::test_group::TestGroup;
-use rgroups::{Channel, Config, block_on};
+use rgroups::jgroups::Counter;
+use rgroups::{Channel, Config, Partitions, block_on};
 
 const INCREMENTS: i64 = 10_000;
 
 fn rust_member(world: &TestGroup) -> Channel {
     let config =
         Config::from_xml(&world.plan("<COUNTER num_backups='1'/>")).expect("JGroups' file");
-    let builder = Channel::builder(config).name("R");
-    let (channel, mut events) = block_on(builder.connect(&world.cluster)).expect("joins");
-    std::thread::spawn(move || block_on(async { while events.next().await.is_some() {} }));
-    channel
+    let builder = Channel::builder(config).name("R").partitions(Partitions::AllowSplitBrain);
+    block_on(builder.join(&world.cluster)).expect("joins")
 }
 
 fn java(world: &TestGroup) -> Peer {
@@ -37,7 +36,7 @@ fn java_value(java: &Peer, command: &str) -> i64 {
 }
 
 fn increment_on_both(java: &Peer, channel: &Channel) {
-    let counter = channel.counter("orders");
+    let counter = Counter::new(channel, "orders");
     java.send_line(&format!("increment orders {INCREMENTS}"));
     block_on(async {
         for _ in 0..INCREMENTS {
@@ -75,7 +74,7 @@ fn java_first(world: &TestGroup, table: &mut Report) -> Vec<String> {
         "Java is coordinator; both increment one counter {INCREMENTS} times, giving {}",
         2 * INCREMENTS
     ));
-    let counter = channel.counter("orders");
+    let counter = Counter::new(&channel, "orders");
     assert_eq!(block_on(counter.compare_and_swap(2 * INCREMENTS, 5)), Ok(2 * INCREMENTS));
     assert_eq!(java_value(&java, "cas orders 5 6"), 5);
     assert_eq!(java_value(&java, "cas orders 5 7"), 6, "the swap must fail");

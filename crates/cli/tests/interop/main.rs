@@ -14,6 +14,8 @@ mod member;
 mod merges;
 mod metadata;
 mod non_members;
+mod observers;
+mod one_sided;
 mod order;
 mod pairs;
 mod partition_filter;

@@ -8,8 +8,8 @@
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::{Report, versions};
 use crate::test_group::TestGroup;
-use rgroups::map::{Map, ValueMap};
-use rgroups::{Channel, Config, ObjectValue, block_on};
+use rgroups::jgroups::ReplicatedMap;
+use rgroups::{Channel, Config, ObjectValue, Partitions, block_on};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -30,8 +30,8 @@ fn text(value: &ObjectValue) -> String {
 }
 
 /// Returns the entries of a Rust replica as sorted lines, in the format of `MapMember.java`.
-fn rust_entries(map: &ValueMap) -> Vec<String> {
-    let all = map.entries().expect("values of any kind");
+fn rust_entries(map: &ReplicatedMap) -> Vec<String> {
+    let all = map.entries();
     let mut lines: Vec<String> =
         all.iter().map(|(k, v)| format!("entry {} = {}", text(k), text(v))).collect();
     lines.sort();
@@ -48,7 +48,7 @@ fn java_entries(peer: &Peer) -> Vec<String> {
 /// Two Java and two Rust members that joined alternately.
 struct MixedGroup {
     java: Vec<Peer>,
-    rust: Vec<ValueMap>,
+    rust: Vec<ReplicatedMap>,
 }
 
 impl MixedGroup {
@@ -67,7 +67,8 @@ impl MixedGroup {
                 _ => {
                     let config = Config::from_xml(&world.plan("")).expect("JGroups' file");
                     let channel = Channel::builder(config).name(format!("R{i}"));
-                    let map = Map::builder(channel).timeout(TIMEOUT);
+                    let channel = channel.partitions(Partitions::AllowSplitBrain);
+                    let map = ReplicatedMap::builder(channel).timeout(TIMEOUT);
                     group.rust.push(block_on(map.open(&world.cluster)).expect("the member joins"));
                 }
             }
@@ -150,11 +151,7 @@ fn java_changes(group: &MixedGroup, table: &mut Report) {
             (!result.is_empty()).then(|| format!("result {result}")).into_iter().collect();
         assert_eq!(output, expected.iter().collect::<Vec<_>>(), "{change}");
         for m in &group.rust {
-            assert_eq!(
-                m.get(&key).expect("a value").as_ref().map(text).as_deref(),
-                then,
-                "{change}"
-            );
+            assert_eq!(m.get(key.clone()).as_ref().map(text).as_deref(), then, "{change}");
         }
         group.assert_replicas_equal();
         table.line(&format!("| Java | `{change}` | `{result}` | `{}` |", then.unwrap_or("-")));
@@ -167,7 +164,7 @@ fn rust_changes(group: &MixedGroup, table: &mut Report) {
     let shown = |v: Option<ObjectValue>| v.as_ref().map_or_else(|| "null".to_owned(), text);
     let mut row = |operation: &str, result: String| {
         group.assert_replicas_equal();
-        let then = map.get(&k()).expect("a value").as_ref().map_or_else(|| "-".to_owned(), text);
+        let then = map.get(k()).as_ref().map_or_else(|| "-".to_owned(), text);
         table.line(&format!("| Rust | `{operation}` | `{result}` | `{then}` |"));
         (result, then)
     };

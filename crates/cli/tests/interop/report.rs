@@ -58,7 +58,7 @@ pub(crate) fn versions(peers: &[Peer]) -> Vec<String> {
 }
 
 /// Warnings that are expected in these tests: a fragment of the text, and its meaning.
-const KNOWN_WARNINGS: [(&str, &str); 15] = [
+const KNOWN_WARNINGS: [(&str, &str); 16] = [
     ("timed out (after", "a join timed out on a busy machine and was retried"),
     ("is in preview state", "NAKACK4 is a preview feature in JGroups"),
     ("JGRP000015", "a socket buffer is smaller than JGroups requested"),
@@ -71,6 +71,7 @@ const KNOWN_WARNINGS: [(&str, &str); 15] = [
     ("different cluster", "a packet from another cluster on the same port"),
     ("RG0308", "a partitioned or crashed member is excluded"),
     ("RG0410", "a send waits for a slow receiver"),
+    ("RG0437", "the application has stopped reading"),
     ("RG0415", "a crashed sequencer's tail cannot be fetched from JGroups members"),
     ("JGRP000041", "a message to retransmit is no longer in the table"),
     ("no physical address", "the physical address of a departed member is unknown"),

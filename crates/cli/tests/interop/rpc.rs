@@ -1,4 +1,4 @@
-//! RPCs in both directions between a JGroups `RpcDispatcher` and an rgroups `Dispatcher`, with
+//! RPCs in both directions between a JGroups `RpcDispatcher` and an rgroups channel, with
 //! every value type, null and exceptions.
 //!
 //! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
@@ -8,63 +8,61 @@
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::{Report, versions};
 use crate::test_group::TestGroup;
-use rgroups::rpc::{CallOptions, Caller, Dispatcher, JavaClass, RpcError, ValueCall};
-use rgroups::{Address, Channel, Config, Events, ObjectValue, block_on};
+use rgroups::rpc::{CallOptions, Caller, JavaClass, Method, RpcError, Targets, ValueCall};
+use rgroups::{Address, Channel, ChannelBuilder, Config, ObjectValue, block_on};
 
-/// A Java member "J" and a Rust member "R" in one view, each with a dispatcher.
+/// A Java member "J" and a Rust member "R" in one view, each serving the same methods.
 struct Pair {
     java: Peer,
-    rpc: Dispatcher,
+    channel: Channel,
     /// The address of the Java member.
     j: Address,
     /// The address of the Rust member.
     r: Address,
-    _events: Events,
 }
 
 fn no_such_arguments() -> String {
     "other arguments are needed".to_owned()
 }
 
-/// Builds a dispatcher with the methods of `Caller.java`.
-fn rust_dispatcher(channel: &Channel) -> Dispatcher {
+/// Registers the methods of `Caller.java`.
+fn serve_methods(builder: ChannelBuilder) -> ChannelBuilder {
     use ObjectValue::{ByteArray, Int, Long, Null, Str};
-    Dispatcher::builder(channel)
-        .handle_values("add", |_: Caller, args: Vec<ObjectValue>| async move {
+    builder
+        .serve_values("add", |_: Caller, args: Vec<ObjectValue>| async move {
             match args[..] {
                 [Int(a), Int(b)] => Ok(Int(a + b)),
                 _ => Err(no_such_arguments()),
             }
         })
-        .handle_values("twice", |_: Caller, args: Vec<ObjectValue>| async move {
+        .serve_values("twice", |_: Caller, args: Vec<ObjectValue>| async move {
             match args[..] {
                 [Long(n)] => Ok(Long(2 * n)),
                 _ => Err(no_such_arguments()),
             }
         })
-        .handle_values("greet", |_: Caller, args: Vec<ObjectValue>| async move {
+        .serve_values("greet", |_: Caller, args: Vec<ObjectValue>| async move {
             match &args[..] {
                 [Str(name)] => Ok(Str(format!("hello {name}"))),
                 _ => Err(no_such_arguments()),
             }
         })
-        .handle_values("reverse", |_: Caller, args: Vec<ObjectValue>| async move {
+        .serve_values("reverse", |_: Caller, args: Vec<ObjectValue>| async move {
             match &args[..] {
                 [ByteArray(bytes)] => Ok(bytes.iter().rev().copied().collect::<Vec<u8>>().into()),
                 _ => Err(no_such_arguments()),
             }
         })
-        .handle_values("isNull", |_: Caller, args: Vec<ObjectValue>| async move {
+        .serve_values("isNull", |_: Caller, args: Vec<ObjectValue>| async move {
             Ok((args == [Null]).into())
         })
-        .handle_values("nothing", |_: Caller, _: Vec<ObjectValue>| async { Ok(Null) })
-        .handle_values("fail", |_: Caller, args: Vec<ObjectValue>| async move {
+        .serve_values("nothing", |_: Caller, _: Vec<ObjectValue>| async { Ok(Null) })
+        .serve_values("fail", |_: Caller, args: Vec<ObjectValue>| async move {
             match &args[..] {
                 [Str(why)] => Err(why.clone()),
                 _ => Err(no_such_arguments()),
             }
         })
-        .build()
 }
 
 /// Runs `case` over each transport.
@@ -74,14 +72,13 @@ fn on_every_pair(mut case: impl FnMut(&TestGroup, Pair)) {
         let java = world.java_caller("J");
         java.expect_line("^joined");
         let config = Config::from_xml(&world.plan("")).expect("JGroups' file");
-        let builder = Channel::builder(config).name("R");
-        let (channel, events) = block_on(builder.connect(&world.cluster)).expect("joins");
-        let rpc = rust_dispatcher(&channel);
+        let builder = serve_methods(Channel::builder(config).name("R"));
+        let channel = block_on(builder.join(&world.cluster)).expect("joins");
         java.expect_line("^view 1 J,R");
         let r = channel.address();
         let members = channel.view().members().to_vec();
         let j = members.into_iter().find(|m| *m != r).expect("the Java member");
-        case(&world, Pair { java, rpc, j, r, _events: events });
+        case(&world, Pair { java, channel, j, r });
     }
 }
 
@@ -96,7 +93,8 @@ impl Pair {
     /// Calls the Java member from the Rust member.
     fn rust_calls(&self, call: ValueCall) -> Result<ObjectValue, RpcError> {
         let options = CallOptions { timeout: TIMEOUT, ..CallOptions::default() };
-        let rows = block_on(self.rpc.call_values(self.j, call, options)).expect("the RPC is sent");
+        let rows =
+            block_on(self.channel.call_values(self.j, call, options)).expect("the RPC is sent");
         rows.of(self.j).cloned().expect("one row for one member")
     }
 }
@@ -178,12 +176,13 @@ fn group_rpc_has_results_from_java_and_rust() {
     on_every_pair(|_, pair| {
         let options = CallOptions { timeout: TIMEOUT, ..CallOptions::default() };
         let add = ValueCall::new("add").arg(20).arg(22);
-        let rows = block_on(pair.rpc.call_values(vec![pair.j, pair.r], add, options.clone()));
+        let rows = block_on(pair.channel.call_values(vec![pair.j, pair.r], add, options.clone()));
         let both = vec![(pair.j, ObjectValue::Int(42)), (pair.r, ObjectValue::Int(42))];
         assert_eq!(rows.expect("the RPC is sent").all_ok(), Ok(both));
-        let rows = block_on(pair.rpc.call_all::<_, i64>("add", (1i64, 2i64), options))
+        let typed: Method<(i64, i64), i64, String> = Method::new("add");
+        let rows = block_on(pair.channel.call_many(Targets::All, typed, &(1, 2), options))
             .expect("the RPC is sent");
-        assert_eq!(rows.of(pair.j), Some(&Err(RpcError::OnlyValues(pair.j))));
+        assert_eq!(rows.of(pair.j), Some(&Err(RpcError::OnlyValues(pair.j).into())));
         assert_eq!(
             pair.java_calls("add int:1 int:2"),
             "row R Integer 3",

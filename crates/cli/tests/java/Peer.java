@@ -23,6 +23,7 @@ import org.jgroups.Message;
 import org.jgroups.Receiver;
 import org.jgroups.Version;
 import org.jgroups.View;
+import org.jgroups.fork.ForkChannel;
 import org.jgroups.protocols.DISCARD;
 import org.jgroups.protocols.FlowControl;
 import org.jgroups.protocols.MFC;
@@ -147,6 +148,7 @@ public class Peer implements Receiver {
             case "ucastn" -> load(words[1], number(words[2]), number(words[3]));
             case "steady" -> steadily(words);
             case "rsvp" -> confirmed(words[1].getBytes());
+            case "fork" -> sendForked(member(words[1]), words[2].getBytes());
             case "discard" -> discard.discardAll(words[1].equals("on"));
             case "ignore" -> {
                 discard.resetIgnoredMembers();
@@ -286,6 +288,14 @@ public class Peer implements Receiver {
 
     private void confirmed(byte[] payload) throws Exception {
         channel.send(new BytesMessage(null, payload).setFlag(Message.Flag.RSVP));
+    }
+
+    /** Sends a multicast and a unicast on a fork channel. The stack must contain FORK. */
+    private void sendForked(Address to, byte[] payload) throws Exception {
+        ForkChannel fork = new ForkChannel(channel, "side-stack", "side-channel");
+        fork.connect(channel.getClusterName());
+        fork.send(new BytesMessage(null, payload));
+        fork.send(new BytesMessage(to, payload));
     }
 
     private synchronized void pause(boolean on) {

@@ -25,9 +25,10 @@ fn member_warns_when_its_address_is_removed() {
     assert!(warning.contains("10.77.0.3"), "the warning omits the local address: {warning}");
 }
 
-/// Starts `lock run` with a command that holds the lock until its standard input closes.
+/// Starts `lock run` with a command that holds the lock until its standard input closes. It
+/// accepts split brain, so that only the membership protocol prevents a second holder.
 fn hold_lock(world: &Topology, host: usize, lock_args: &[&str]) -> Proc {
-    let command = [&["lock", "run"], lock_args].concat();
+    let command = [&["lock", "run", "demo"], lock_args, &["--quorum", "none"]].concat();
     members::start(world, host, &command, &["--", "sh", "-c", r#"echo '{"held": true}'; cat"#])
 }
 

@@ -10,6 +10,8 @@ const CORE: &[&str] = &["types", "stack", "protocols", "services", "plan", "node
 const LIBRARY: &[&str] = &[
     "block_on",
     "log",
+    "watch",
+    "codec",
     "net",
     "types",
     "protocol",
@@ -20,6 +22,7 @@ const LIBRARY: &[&str] = &[
     "channel",
     "services",
     "blocking",
+    "testing",
 ];
 
 fn identifiers(text: &str) -> impl Iterator<Item = &str> {

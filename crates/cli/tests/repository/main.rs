@@ -3,6 +3,7 @@
 mod imports;
 mod layout;
 mod prose;
+mod quotes;
 
 use std::path::{Path, PathBuf};
 

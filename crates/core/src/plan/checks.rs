@@ -288,9 +288,9 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     }
     let unfragmented =
         plan.protocols.iter().map(ProtocolConfig::name).take_while(|name| *name != "FRAG2");
-    for name in unfragmented.filter(|name| udp && ["LOCK", "COUNTER"].contains(name)) {
+    for name in unfragmented.filter(|name| udp && *name == "COUNTER") {
         let what = format!(
-            "no FRAG2 below {name}: it stalls once the names of all locks or counters in use \
+            "no FRAG2 below {name}: it stalls once the names of all counters in use \
              exceed one datagram"
         );
         problems.push(PlanProblem::Warning { what });

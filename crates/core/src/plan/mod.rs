@@ -34,6 +34,7 @@ pub use registry::Registry;
 use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::protocols::flow::MfcConfig;
 use crate::protocols::gms::GmsConfig;
+use crate::protocols::observer::{self, Observer};
 use crate::protocols::reliable::Nakack2Config;
 use crate::protocols::sequencer::SequencerConfig;
 use crate::protocols::stable::StableConfig;
@@ -236,6 +237,25 @@ impl StackPlan {
             None => self.failed_edits.push(self.no_such_protocol(protocol)),
         }
         self
+    }
+
+    /// Returns the plan of an [observer](crate::protocols::observer) of groups that use this plan: the
+    /// protocols up to discovery, and the observer layer. Its transport binds to an ephemeral port,
+    /// so that it never occupies the port of a member.
+    pub fn for_observer(&self) -> Self {
+        let spec = |p: &ProtocolConfig| p.build().spec();
+        let last =
+            self.protocols.iter().rposition(|p| spec(p).provides.contains(&Facility::Discovery));
+        let lower = self.protocols.iter().take(last.map_or(1, |last| last + 1));
+        let kept = lower.filter(|p| spec(p).needs_above.is_empty()).cloned();
+        let top = ProtocolConfig::custom(observer::SERVICE.0, Observer::default);
+        let plan = Self { wire: self.wire, ..Self::new(kept.chain([top])) };
+        match self.transport() {
+            Some(t @ (TransportConfig::Udp(_) | TransportConfig::Tcp(_))) => {
+                plan.with(t.name(), "bind_port", "0").with(t.name(), "external_port", "0")
+            }
+            Some(TransportConfig::InProcess(_)) | None => plan,
+        }
     }
 
     /// Returns all errors and warnings.

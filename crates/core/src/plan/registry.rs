@@ -36,7 +36,7 @@ use crate::protocols::stable::{Stable, StableConfig};
 use crate::protocols::state::{StateConfig, StateSockConfig, StateTransfer, StateTransferConfig};
 use crate::protocols::transport::{InProcessConfig, TcpConfig, Transport, UdpConfig};
 use crate::services::counter::{Counter, CounterConfig};
-use crate::services::lock::{Lock, LockConfig};
+use crate::services::store::{Store, StoreConfig};
 use crate::stack::net::Listener;
 use crate::stack::provider::DiscoveryProvider;
 use crate::types::attributes::Attributes;
@@ -174,9 +174,13 @@ built_in! {
             capabilities::COUNTER_REPLICATION
         }
     },
-    LockConfig => Lock {
+    StoreConfig => Store {
         fn capabilities(&self) -> u32 {
-            capabilities::LOCKS
+            self.capability_bits()
+        }
+
+        fn check(&self, _plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+            problems.extend(self.problems().into_iter().map(|what| PlanProblem::BadSetting { what }));
         }
     },
     DiscardConfig => Discard,

@@ -14,6 +14,7 @@ pub mod flow;
 pub mod frag;
 pub mod gms;
 pub mod merge3;
+pub mod observer;
 pub mod primary;
 pub mod reliable;
 pub mod rsvp;

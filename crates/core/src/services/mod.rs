@@ -1,6 +1,6 @@
-//! Services built on the group: RPC, counters, locks and replicated maps.
+//! Services built on the group: RPC, the replicated store, and JGroups' counters and maps.
 
 pub mod counter;
-pub mod lock;
 pub mod map;
 pub mod rpc;
+pub mod store;

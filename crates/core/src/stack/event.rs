@@ -348,7 +348,7 @@ pub enum Purpose {
     Join,
     /// MERGE3 is announcing the installed view.
     Merge,
-    /// The transport is resolving physical addresses.
+    /// The transport is resolving physical addresses, or an observer is looking for members.
     Addresses,
 }
 

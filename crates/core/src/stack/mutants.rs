@@ -6,7 +6,7 @@
 //! *primary*, that is, allowed to keep working. The *lease* is the time for which a member may
 //! trust that status without hearing from enough other members. A *synchronous send* completes only
 //! when its receivers have acknowledged it (RSVP). A *merge digest* tells the other partitions of a
-//! merge from which sequence number to receive each member's multicasts. COUNTER and LOCK provide
+//! merge from which sequence number to receive each member's multicasts. COUNTER and STORE provide
 //! distributed counters and locks.
 
 use crate::Cx;
@@ -71,9 +71,13 @@ pub enum Mutant {
     RequestsForgotten,
     /// The first fragments of a message that straddles a merge are not retransmitted.
     FragmentsNotRepeated,
-    /// LOCK starts granting as soon as one member of a view has reported the locks that it holds.
-    ClaimsNotAwaited,
-    /// LOCK keeps its locks after the lease on the primary view has expired.
+    /// STORE grants the locks of a removed member without waiting for its lease to expire.
+    LeaseNotAwaited,
+    /// The leader of STORE commits an entry before a quorum has it.
+    CommittedWithoutQuorum,
+    /// STORE counts restarted voters, which have no state, when it continues a generation.
+    EmptyVotersCount,
+    /// A member keeps its locks after its lease has expired.
     LockOutlivesLease,
     /// The acknowledgement of a synchronous send covers only the earlier messages of the same class
     /// (ordered, regular or out of band).
@@ -85,7 +89,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Mutant; 28] = [
+    pub const ALL: [Mutant; 30] = [
         Mutant::CreditsGrantedTwice,
         Mutant::WindowPurgedTooEarly,
         Mutant::ViewSkipped,
@@ -110,7 +114,9 @@ impl Mutant {
         Mutant::SubsetIsMulticast,
         Mutant::RequestsForgotten,
         Mutant::FragmentsNotRepeated,
-        Mutant::ClaimsNotAwaited,
+        Mutant::LeaseNotAwaited,
+        Mutant::CommittedWithoutQuorum,
+        Mutant::EmptyVotersCount,
         Mutant::LockOutlivesLease,
         Mutant::AckCoversOnePath,
         Mutant::TailNotConfirmed,
@@ -144,7 +150,9 @@ impl Mutant {
             Mutant::SubsetIsMulticast => "subset-is-multicast",
             Mutant::RequestsForgotten => "requests-forgotten",
             Mutant::FragmentsNotRepeated => "fragments-not-repeated",
-            Mutant::ClaimsNotAwaited => "claims-not-awaited",
+            Mutant::LeaseNotAwaited => "lease-not-awaited",
+            Mutant::CommittedWithoutQuorum => "committed-without-quorum",
+            Mutant::EmptyVotersCount => "empty-voters-count",
             Mutant::LockOutlivesLease => "lock-outlives-lease",
             Mutant::AckCoversOnePath => "ack-covers-one-path",
             Mutant::TailNotConfirmed => "tail-not-confirmed",

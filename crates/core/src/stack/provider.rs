@@ -3,6 +3,7 @@
 //! The *driver* is the event loop that connects a member's I/O-free protocol code to sockets and a
 //! clock.
 
+use crate::types::capabilities::is_observer;
 use crate::{Endpoint, Uuid};
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -51,7 +52,7 @@ pub struct MemberRecord {
 /// A request from a layer to its discovery provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProviderRequest {
-    /// Publish the record, then look up its cluster.
+    /// Publish the record, unless it is that of an observer, then look up its cluster.
     Refresh(MemberRecord),
     /// Remove the record.
     Remove(MemberRecord),
@@ -78,12 +79,17 @@ impl ProviderRequest {
         let mut failed = |step: &str, e| errors.push(alloc::format!("failed to {step}: {e}"));
         let record = match self {
             Self::Refresh(record) => record,
+            Self::Remove(record) if is_observer(record.member) => {
+                return ProviderOutcome::default();
+            }
             Self::Remove(record) => {
                 provider.remove(record).unwrap_or_else(|e| failed("remove this member", e));
                 return ProviderOutcome { addresses: None, errors };
             }
         };
-        provider.publish(record).unwrap_or_else(|e| failed("publish this member", e));
+        if !is_observer(record.member) {
+            provider.publish(record).unwrap_or_else(|e| failed("publish this member", e));
+        }
         let endpoints = provider.lookup(&record.cluster).map_err(|e| failed("look up members", e));
         let addresses = endpoints.ok().map(|endpoints| {
             let mut addresses = Vec::new();

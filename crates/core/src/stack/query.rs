@@ -50,8 +50,17 @@ impl<T> Reply<T> {
         query: impl FnOnce(&Self) -> Query<'_>,
         offer: impl FnOnce(&Query<'_>) -> Option<Replied>,
     ) -> Option<T> {
+        Self::collect_with(&(), |(), reply| query(reply), offer)
+    }
+
+    /// Like [`Reply::collect`], for a query that borrows `argument`.
+    pub(crate) fn collect_with<A: ?Sized>(
+        argument: &A,
+        query: impl for<'a> FnOnce(&'a A, &'a Self) -> Query<'a>,
+        offer: impl FnOnce(&Query<'_>) -> Option<Replied>,
+    ) -> Option<T> {
         let reply = Self(Cell::new(None));
-        offer(&query(&reply))?;
+        offer(&query(argument, &reply))?;
         reply.0.into_inner()
     }
 }
@@ -259,6 +268,9 @@ pub enum Query<'a> {
     /// Members of earlier primary views, or attempted ones, that have announced that they are
     /// leaving and no longer count as voters (PRIMARY).
     DepartedVoters(&'a Reply<Vec<Uuid>>),
+    /// The leader and term of the named election according to the local replica, or `None` if it has
+    /// no leader. There is no reply unless the replica is current (STORE).
+    ElectionLeader(&'a str, &'a Reply<Option<(Uuid, u64)>>),
 }
 
 /// The position of a received message in the reliable stream that carried it.

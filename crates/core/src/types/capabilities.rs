@@ -12,7 +12,8 @@
 //! A *flush* is an operation that waits until all members have delivered all multicasts sent before
 //! it. A *primary* view is the only view of a partitioned group that is allowed to keep working. A
 //! view change is *synchronous* if the members deliver the same multicasts before they install the
-//! new view (view synchrony). COUNTER and LOCK provide distributed counters and locks.
+//! new view (view synchrony). COUNTER provides JGroups' counters, and STORE replicates locks, counters
+//! and maps.
 
 use crate::{Rng, Uuid};
 
@@ -127,13 +128,13 @@ pub fn replicates_counters(m: Uuid) -> bool {
     capabilities(m) & COUNTER_REPLICATION != 0
 }
 
-/// The member runs LOCK.
-pub const LOCKS: u32 = 128;
+/// The member runs STORE.
+pub const STORE: u32 = 128;
 
-/// Returns whether `m` runs LOCK.
+/// Returns whether `m` runs STORE.
 #[must_use]
-pub fn locks(m: Uuid) -> bool {
-    capabilities(m) & LOCKS != 0
+pub fn has_store(m: Uuid) -> bool {
+    capabilities(m) & STORE != 0
 }
 
 /// Returns the capability bits of `m`, or 0 for a JGroups member.
@@ -147,6 +148,21 @@ pub const QUORUM_VOTER: u32 = 256;
 
 /// The member votes in a replicated store, and lets each partition decide on its own.
 pub const SPLIT_BRAIN_VOTER: u32 = 512;
+
+/// The process is an observer: it queries the group and never joins it.
+pub const OBSERVER: u32 = 1 << 23;
+
+/// Creates the UUID of an observer from 64 random bits. It sorts after the UUIDs of members, because
+/// a joining JGroups member takes every sender of a discovery request for another joiner, and waits
+/// for the one with the lowest UUID to become the coordinator.
+pub fn observer(random: u64) -> Uuid {
+    tagged(i64::MAX as u64, random, OBSERVER)
+}
+
+/// Returns whether `m` is an observer.
+pub fn is_observer(m: Uuid) -> bool {
+    capabilities(m) & OBSERVER != 0
+}
 
 #[cfg(test)]
 mod tests {

@@ -43,10 +43,8 @@ pub struct Group {
     /// The primary status of the installed view; `None` without PRIMARY in the stack. Written by
     /// PRIMARY.
     pub primary: Option<PrimaryClaim>,
-    /// The end of this member's lease on the last primary view that it knows of. No primary view
-    /// without this member takes effect before then. The lease remains valid after that view has
-    /// been replaced by another. Written by PRIMARY.
-    pub lease_expiry: Time,
+    /// The wall-clock time at [`Time::ZERO`], in microseconds since 1970. Written by the driver.
+    pub(crate) wall_clock_origin: u64,
     /// The wire format that this member uses.
     pub wire: crate::wire::Context,
     /// The properties of this member's UDP sockets.
@@ -163,6 +161,11 @@ impl Group {
         self.primary.is_some_and(|claim| claim.at(now) == PrimaryStatus::Yes)
     }
 
+    /// Returns the wall-clock time at `now`, in microseconds since 1970.
+    pub fn wall_clock(&self, now: Time) -> u64 {
+        self.wall_clock_origin.saturating_add(now.0 / 1_000)
+    }
+
     /// Creates the state of a member that has no view yet.
     #[must_use]
     pub fn new(local: Uuid, name: Arc<str>, physical: SocketAddr) -> Self {
@@ -178,7 +181,7 @@ impl Group {
             addresses,
             calls_pending: false,
             primary: None,
-            lease_expiry: Time::ZERO,
+            wall_clock_origin: 0,
             wire: crate::wire::Context::default(),
             socket: SocketLimits::default(),
             packet_payload: usize::MAX,
@@ -234,11 +237,6 @@ impl Group {
             GroupChange::PacketPayload(bytes) => self.packet_payload = bytes,
             GroupChange::CallsPending(p) => self.calls_pending = p,
             GroupChange::Primary(claim) => {
-                match claim.primary_status {
-                    PrimaryStatus::Yes => self.lease_expiry = self.lease_expiry.max(claim.until),
-                    PrimaryStatus::No => self.lease_expiry = Time::ZERO,
-                    PrimaryStatus::Unknown => {}
-                }
                 self.primary = Some(claim);
             }
         }

@@ -124,3 +124,14 @@ pub(crate) fn is_rpc_request(m: &Message) -> bool {
             if h.kind == CorrelatorKind::Request && h.correlator == ProtId::REQUEST_CORRELATOR.0
     )
 }
+
+/// The fork stack of topic messages. Their fork channel is the name of the topic.
+pub const TOPIC_STACK: &str = "rgroups.topic";
+
+/// Returns the name of the topic if `m` is a topic message.
+pub fn topic_of(m: &wire::Message) -> Option<&str> {
+    match m.headers.get(ProtId::FORK)? {
+        Header::Fork(fork) if fork.stack.as_deref() == Some(TOPIC_STACK) => fork.channel.as_deref(),
+        _ => None,
+    }
+}

@@ -1,5 +1,6 @@
 //! Configures a channel and joins a cluster.
 
+use super::store::StoreService;
 use super::{Channel, Owner, Pump};
 use crate::Address;
 use crate::channel::events::Events;
@@ -9,22 +10,28 @@ use crate::config::Config;
 use crate::diag::Diagnostics;
 use crate::driver::command_queue::{CommandQueue, Request};
 use crate::driver::event_queue::{EventQueue, reserved_per_sender};
-use crate::driver::shared::{ChannelStatus, Clock, LatestStateDigest, Shared};
+use crate::driver::runtime::{Clock, SimulatedHost, Spawner};
+use crate::driver::shared::{ChannelStatus, LatestStateDigest, Shared};
 use crate::driver::size_limits::SizeLimits;
 use crate::driver::state::{State, StateReader, TransferMode};
+use crate::driver::subscriptions::Subscriptions;
 use crate::driver::{Budget, Member, Providers, thread};
 use crate::log::log;
-use crate::net::Net;
+use crate::net::{Net, NetPlan, SimulatedPort};
 use crate::types::error::ConnectError;
+use crate::watch::Watch;
 use rgroups_core::node::{Node, NodeEnv};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::flow::{MfcConfig, UfcConfig};
 use rgroups_core::types::capabilities;
 use rgroups_core::{Command, Uuid};
+use std::any::Any;
+use std::fmt::Debug;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 /// The maximum length of a cluster name in bytes. The wire format has a signed 16-bit length.
 const CLUSTER_NAME_LIMIT: usize = 32_767;
@@ -63,12 +70,66 @@ impl Driver {
     }
 }
 
+/// The settings of a service that must be running before the member joins.
+pub(crate) trait Extension: Any + Debug + Send + Sync {
+    fn start(&self, owner: &Arc<Owner>) -> Result<(), ConnectError>;
+}
+
+/// What a node does in its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Member,
+    Observer,
+}
+
+/// A member that is bound to its sockets but not running yet.
+struct Prepared {
+    member: Member,
+    /// Shared by all handles. Dropping it makes the member leave.
+    owner: Arc<Owner>,
+    joined: oneshot::Receiver<Result<(), ConnectError>>,
+    driver: Driver,
+    simulation: Option<(Arc<dyn SimulatedHost>, Arc<dyn SimulatedPort>)>,
+}
+
+impl Prepared {
+    /// Starts the driver. Returns the channel, and the receiver of the outcome of its join.
+    fn start(self) -> Result<(Channel, oneshot::Receiver<Result<(), ConnectError>>), ConnectError> {
+        let Self { member, owner, joined, driver, simulation } = self;
+        match simulation {
+            Some((host, port)) => host.drive(member, port),
+            None => driver
+                .spawn(member)
+                .map_err(|e| ConnectError::system("start the I/O driver", &e))?,
+        }
+        Ok((Channel::new(owner), joined))
+    }
+
+    /// Starts the member, and waits for its first view and for the verdict of the voters.
+    async fn join(self) -> Result<Channel, ConnectError> {
+        let (channel, joined) = self.start()?;
+        joined.await.map_err(|_| ConnectError::Closed)??;
+        if let Some(store) = channel.shared().services.get::<StoreService>()
+            && let Err(error) = store.joined(channel.shared()).await
+        {
+            // The refusal is the error to report, whether or not the leave is confirmed.
+            let _ = channel.close().await;
+            return Err(error);
+        }
+        Ok(channel)
+    }
+}
+
 /// Configures a [`Channel`] and joins a cluster. Created by [`Channel::builder`].
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct ChannelBuilder {
-    config: Config,
+    pub(super) config: Config,
     name: Option<String>,
+    runtime: Option<Handle>,
+    host: Option<Arc<dyn SimulatedHost>>,
+    /// The settings of services, at most one of each type.
+    extensions: Vec<Arc<dyn Extension>>,
     metadata: std::collections::BTreeMap<String, String>,
     driver: Driver,
     discard_own: bool,
@@ -81,6 +142,9 @@ impl ChannelBuilder {
         Self {
             config,
             name: None,
+            runtime: None,
+            host: None,
+            extensions: Vec::new(),
             metadata: std::collections::BTreeMap::new(),
             driver: Driver::default(),
             discard_own: false,
@@ -145,31 +209,67 @@ impl ChannelBuilder {
         self
     }
 
+    /// Sets the tokio runtime on which RPC handlers and `while_leader` jobs run. Default: the runtime
+    /// in which the join is awaited, or a shared one with 4 threads outside a runtime.
+    pub fn runtime(mut self, runtime: Handle) -> Self {
+        self.runtime = Some(runtime);
+        self
+    }
+
+    /// Runs the member on a simulated host.
+    #[cfg(feature = "testing")]
+    pub(crate) fn simulated(mut self, host: Arc<dyn SimulatedHost>) -> Self {
+        self.host = Some(host);
+        self
+    }
+
+    /// Changes the settings of a service.
+    pub(crate) fn extend<E: Extension + Clone + Default>(
+        mut self,
+        change: impl FnOnce(&mut E),
+    ) -> Self {
+        let of_type = |e: &Arc<dyn Extension>| (&**e as &dyn Any).downcast_ref::<E>().cloned();
+        let mut extension = self.extensions.iter().find_map(of_type).unwrap_or_default();
+        change(&mut extension);
+        self.extensions.retain(|e| !(&**e as &dyn Any).is::<E>());
+        self.extensions.push(Arc::new(extension));
+        self
+    }
+
     pub(crate) fn config(&self) -> &Config {
         &self.config
     }
 
     /// Joins the cluster, or creates it if no other member is found (JGroups `JChannel.connect`).
     ///
-    /// Resolves once the first view is installed. That view is also the first event.
+    /// Resolves once the first view is installed. With a [partition policy](Self::partitions), it also
+    /// waits until the voters are ready and a new voter has copied their state, unless the view has
+    /// no quorum.
+    ///
+    /// The member discards raw messages, so it never blocks their senders. To receive them, use
+    /// [`ChannelBuilder::connect`].
     ///
     /// # Errors
-    /// Returns a [`ConnectError`] if the configuration or cluster name is invalid, a socket or
-    /// other OS resource is unavailable, or the join fails.
+    /// Returns a [`ConnectError`] if the configuration or cluster name is invalid, a socket or other
+    /// OS resource is unavailable, or the group refuses the member.
     ///
     /// # Cancel safety
     /// Dropping the future cancels the join.
+    pub async fn join(self, cluster: &str) -> Result<Channel, ConnectError> {
+        let prepared = self.prepare(cluster)?;
+        drop(Events::new(Arc::clone(&prepared.owner)));
+        prepared.join().await
+    }
+
+    /// Like [`ChannelBuilder::join`], and also subscribes to raw messages and all other [`Events`],
+    /// starting with the first view.
+    ///
+    /// The application must read or drop the events. If it only keeps them, as in
+    /// `let (channel, _events)`, the other members eventually block and this one logs `RG0437`.
     pub async fn connect(self, cluster: &str) -> Result<(Channel, Events), ConnectError> {
-        let driver = self.driver;
-        let (member, owner, joined) = self.prepare(cluster)?;
-        driver.spawn(member).map_err(|e| ConnectError::system("start the I/O driver", &e))?;
-        // Dropping this future drops the last handles, which makes the member leave.
-        let events = Events::new(Arc::clone(&owner));
-        match joined.await {
-            Ok(Ok(())) => Ok((Channel::new(owner), events)),
-            Ok(Err(e)) => Err(e),
-            Err(_) => Err(ConnectError::Closed),
-        }
+        let prepared = self.prepare(cluster)?;
+        let events = Events::new(Arc::clone(&prepared.owner));
+        Ok((prepared.join().await?, events))
     }
 
     /// Joins the cluster and fetches another member's state before any message is delivered.
@@ -221,19 +321,13 @@ impl ChannelBuilder {
         timeout: Duration,
         prepare: impl FnOnce(&Channel) -> std::io::Result<()>,
     ) -> Result<(Channel, Events, StateReader), ConnectError> {
-        let driver = self.driver;
-        let (member, owner, joined) = self.prepare(cluster)?;
-        let channel = Channel::new(Arc::clone(&owner));
+        let prepared = self.prepare(cluster)?;
+        let channel = Channel::new(Arc::clone(&prepared.owner));
         prepare(&channel).map_err(|e| ConnectError::system("start the channel's service", &e))?;
         // Request the state before the first view, so that no message is delivered ahead of it.
-        let reader = StateReader::request(&owner.shared, None, timeout)?;
-        driver.spawn(member).map_err(|e| ConnectError::system("start the I/O driver", &e))?;
-        let events = Events::new(owner);
-        match joined.await {
-            Ok(Ok(())) => Ok((channel, events, reader)),
-            Ok(Err(e)) => Err(e),
-            Err(_) => Err(ConnectError::Closed),
-        }
+        let reader = StateReader::request(channel.shared(), None, timeout)?;
+        let events = Events::new(Arc::clone(&prepared.owner));
+        Ok((prepared.join().await?, events, reader))
     }
 
     /// Joins the cluster and passes every event to `receiver` on a dedicated thread.
@@ -265,36 +359,69 @@ impl ChannelBuilder {
     /// Returns a [`ConnectError`] if the configuration or cluster name is invalid, or a socket or
     /// other OS resource is unavailable.
     pub fn connect_pumped(self, cluster: &str) -> Result<(Pump, Events), ConnectError> {
-        let (member, owner, _joined) = self.prepare(cluster)?;
+        let Prepared { member, owner, .. } = self.prepare(cluster)?;
         let events = Events::new(Arc::clone(&owner));
         Ok((Pump::new(member, owner), events))
     }
 
-    /// Binds the sockets and creates the member, without starting its driver. Also returns the
-    /// `Owner` that all channel handles share (dropping it makes the member leave), and a receiver
-    /// for the result of the join.
-    #[expect(clippy::type_complexity, reason = "callers destructure the tuple immediately")]
-    fn prepare(
-        self,
-        cluster: &str,
-    ) -> Result<(Member, Arc<Owner>, oneshot::Receiver<Result<(), ConnectError>>), ConnectError>
-    {
+    /// Starts the node of an observer. The returned channel never has a view.
+    pub(crate) fn start_observer(mut self, cluster: &str) -> Result<Channel, ConnectError> {
+        self.extensions.clear();
+        self.metadata.clear();
+        let (channel, _) = self.prepare_as(Role::Observer, cluster)?.start()?;
+        Ok(channel)
+    }
+
+    fn prepare(self, cluster: &str) -> Result<Prepared, ConnectError> {
+        self.prepare_as(Role::Member, cluster)
+    }
+
+    /// Binds the sockets and creates the member and its services.
+    fn prepare_as(mut self, role: Role, cluster: &str) -> Result<Prepared, ConnectError> {
         if cluster.is_empty() || cluster.len() > CLUSTER_NAME_LIMIT {
             return Err(ConnectError::ClusterName(cluster.len()));
         }
+        let simulation = self.host.take().map(|host| (Arc::clone(&host), host.open_port()));
+        if simulation.is_some() {
+            let plan = self.config.plan_mut();
+            super::settings::use_network_of(plan, &StackPlan::udp());
+            plan.protocols.retain(|protocol| protocol.listener().is_none());
+        }
         self.config.check()?;
+        if role == Role::Observer {
+            *self.config.plan_mut() = self.config.plan().for_observer();
+        }
+        let (clock, tasks, random, net_plan) = match &simulation {
+            Some((host, port)) => {
+                let (origin, wall_clock) = host.origin();
+                (
+                    Clock::Simulated(origin, wall_clock),
+                    Spawner::Simulated(Arc::clone(host)),
+                    [(); 3].map(|()| host.random()),
+                    NetPlan::simulated(Arc::clone(port)),
+                )
+            }
+            None => {
+                let runtime = self.runtime.take().or_else(|| Handle::try_current().ok());
+                let tasks = runtime.map_or(Spawner::Fallback, Spawner::Runtime);
+                (Clock::system(), tasks, random_words()?, self.config.net_plan(CONNECT_TIMEOUT)?)
+            }
+        };
+        let [msb, lsb, seed] = random;
+        let local = match role {
+            Role::Member => capabilities::tagged(msb, lsb, self.config.plan().capabilities()),
+            Role::Observer => capabilities::observer(lsb),
+        };
         let mut plan = self.config.plan().clone();
         for (key, value) in self.metadata {
             let inserted = plan.metadata.insert(&key, &value);
             inserted.map_err(|reason| ConnectError::Metadata { key, reason })?;
         }
-        let (local, seed) = fresh_identity(self.config.plan().capabilities())?;
         let name: Arc<str> = self.name.unwrap_or_else(|| default_name(local)).into();
-        let net =
-            Net::bind(&self.config.net_plan(CONNECT_TIMEOUT)?).map_err(|f| match f.socket {
-                Some(what) => ConnectError::Bind { what, source: f.source },
-                None => ConnectError::System(f.source),
-            })?;
+        let net = Net::bind(&net_plan).map_err(|f| match f.socket {
+            Some(what) => ConnectError::Bind { what, source: f.source },
+            None => ConnectError::System(f.source),
+        })?;
         let physical = net.bound().transport;
         let transfer_mode = TransferMode::of(&self.config, physical.ip())?;
         let env =
@@ -307,16 +434,15 @@ impl ChannelBuilder {
             local: Address(local),
             name,
             cluster: cluster.to_owned(),
-            clock: Clock::start(),
+            clock,
             commands: CommandQueue::new(local, waker.clone()),
             events: EventQueue::new(self.inbound_limit, reserved_per_sender(self.config.plan())),
             size_limits: SizeLimits::new(node.stack(), self.config.plan(), cluster),
             consumed_report_threshold: consumed_report_threshold(self.config.plan()),
-            view: watch::Sender::default(),
-            leader_state: watch::Sender::default(),
-            ended: watch::Sender::new(ChannelStatus::Running),
+            view: Watch::default(),
+            ended: Watch::new(ChannelStatus::Running),
             undelivered: std::sync::OnceLock::new(),
-            names: watch::Sender::default(),
+            names: Watch::default(),
             stats: Mutex::default(),
             blocked: Mutex::default(),
             latest_state_digest: LatestStateDigest::default(),
@@ -325,6 +451,9 @@ impl ChannelBuilder {
             transfer_mode,
             acceptor: Mutex::default(),
             services: crate::driver::Services::default(),
+            subscriptions: Subscriptions::new(self.inbound_limit),
+            tasks,
+            work: Arc::default(),
         });
         let (join, joined) = oneshot::channel();
         match Diagnostics::start(&self.config, physical, &shared) {
@@ -342,7 +471,12 @@ impl ChannelBuilder {
         let member = Member::new(node, net, shared_with, self.discard_own, providers, budget, join);
         let cluster = bytes::Bytes::copy_from_slice(cluster.as_bytes());
         shared.commands.push(Request::Command(Command::Connect { cluster }));
-        Ok((member, Arc::new(Owner { shared }), joined))
+        if capabilities::has_store(local) {
+            shared.services.insert(Arc::new(StoreService::default()));
+        }
+        let owner = Arc::new(Owner { shared });
+        self.extensions.iter().try_for_each(|extension| extension.start(&owner))?;
+        Ok(Prepared { member, owner, joined, driver: self.driver, simulation })
     }
 }
 
@@ -358,16 +492,12 @@ fn consumed_report_threshold(plan: &StackPlan) -> u64 {
     min_credit.map_or(MAX_BYTES, |credit| MAX_BYTES.min(credit / DIVISOR))
 }
 
-/// Generates the member's identity, a random UUID that encodes the flags `capabilities` (the
-/// rgroups extensions that the member supports), and a seed for the stack's random numbers.
-fn fresh_identity(capabilities: u32) -> Result<(Uuid, u64), ConnectError> {
+/// Returns the random bits of the member's UUID, and the seed of its stack.
+fn random_words() -> Result<[u64; 3], ConnectError> {
     let mut words = [[0u8; 8]; 3];
-    for w in &mut words {
-        getrandom::fill(w)
-            .map_err(|e| ConnectError::system("get random bytes", &std::io::Error::other(e)))?;
-    }
-    let [msb, lsb, seed] = words.map(u64::from_ne_bytes);
-    Ok((capabilities::tagged(msb, lsb, capabilities), seed))
+    getrandom::fill(words.as_flattened_mut())
+        .map_err(|e| ConnectError::system("get random bytes", &std::io::Error::other(e)))?;
+    Ok(words.map(u64::from_ne_bytes))
 }
 
 /// Returns the short host name followed by a number, as JGroups does.

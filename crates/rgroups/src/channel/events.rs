@@ -473,9 +473,11 @@ mod tests {
     use super::*;
     use crate::driver::command_queue::CommandQueue;
     use crate::driver::event_queue::EventQueue;
-    use crate::driver::shared::{ChannelStatus, Clock, Shared};
+    use crate::driver::runtime::{Clock, Spawner};
+    use crate::driver::shared::{ChannelStatus, Shared};
+    use crate::driver::subscriptions::Subscriptions;
+    use crate::watch::Watch;
     use rgroups_core::{Pool, Receipt, RsvpTag, wire};
-    use tokio::sync::watch;
 
     const FROM: Uuid = Uuid::new(1, 1);
 
@@ -486,16 +488,15 @@ mod tests {
             local: Address(FROM),
             name: "A".into(),
             cluster: "test".into(),
-            clock: Clock::start(),
+            clock: Clock::system(),
             commands: CommandQueue::new(FROM, std::task::Waker::noop().clone()),
             events: EventQueue::new(1000, 16_000_000),
             size_limits: crate::driver::size_limits::SizeLimits::default(),
             consumed_report_threshold,
-            view: watch::Sender::default(),
-            leader_state: watch::Sender::default(),
-            ended: watch::Sender::new(ChannelStatus::Running),
+            view: Watch::default(),
+            ended: Watch::new(ChannelStatus::Running),
             undelivered: std::sync::OnceLock::new(),
-            names: watch::Sender::default(),
+            names: Watch::default(),
             stats: std::sync::Mutex::default(),
             blocked: std::sync::Mutex::default(),
             latest_state_digest: crate::driver::shared::LatestStateDigest::default(),
@@ -504,6 +505,9 @@ mod tests {
             transfer_mode: crate::driver::state::TransferMode::Whole,
             acceptor: std::sync::Mutex::default(),
             services: crate::driver::Services::default(),
+            subscriptions: Subscriptions::new(1000),
+            tasks: Spawner::Fallback,
+            work: Arc::default(),
         };
         Events::new(Arc::new(Owner { shared: Arc::new(shared) }))
     }

@@ -6,28 +6,31 @@ pub(crate) mod events;
 mod pump;
 pub(crate) mod receiver;
 mod send;
+mod settings;
+mod shutdown;
 mod state;
+pub(crate) mod store;
 mod sync;
+mod views;
 
 pub use admin::Admin;
+pub(crate) use builder::Extension;
 pub use builder::{ChannelBuilder, Driver};
 pub use pump::Pump;
 pub use send::TrySend;
 pub use sync::{AckOptions, SyncEnd, SyncLevel, SyncOutcome};
+pub use views::Views;
 
 use crate::driver::command_queue::Request;
-use crate::driver::shared::{ChannelStatus, Shared, ViewState};
-use crate::types::error::CloseError;
+use crate::driver::runtime::first;
+use crate::driver::shared::Shared;
 use crate::types::stats::{Gauges, Inspection, SendWindow, Stats};
 use crate::{Address, Config, PrimaryStatus, SendError, View};
 use rgroups_core::node::QueueId;
 use rgroups_core::{OpId, SendRefusal, ServiceRequest};
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::{Arc, PoisonError};
-use std::task::Poll;
-use std::time::{Duration, Instant};
-use tokio::sync::{oneshot, watch};
+use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// A handle to one member of a cluster (JGroups `JChannel`).
 ///
@@ -35,10 +38,9 @@ use tokio::sync::{oneshot, watch};
 ///
 /// When the last handle and the [`Events`](crate::Events) are dropped, the member leaves in the
 /// background. Use [`Channel::close`] to wait for the leave.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Channel {
     owner: Arc<Owner>,
-    views: watch::Receiver<ViewState>,
 }
 
 /// Shared by all handles and `Events`. Dropping it makes the member leave.
@@ -53,32 +55,10 @@ impl Drop for Owner {
     }
 }
 
-/// A watcher of the installed view. A slow reader skips views and sees only the newest.
-#[derive(Clone, Debug)]
-pub struct Views {
-    inner: watch::Receiver<ViewState>,
-}
-
-impl Views {
-    /// Returns the current view and marks it as seen.
-    pub fn latest(&mut self) -> View {
-        let view = self.inner.borrow_and_update().view.clone();
-        // A channel is handed out only after its first view, and the view is never cleared.
-        view.expect("a connected channel has a view")
-    }
-
-    /// Waits for an unseen view and returns it. Returns `None` once the channel is closed.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe. A view is marked as seen only when it is returned.
-    pub async fn changed(&mut self) -> Option<View> {
-        if !self.inner.borrow().closed {
-            self.inner.changed().await.ok()?;
-        }
-        if self.inner.borrow().closed {
-            return None;
-        }
-        Some(self.latest())
+impl std::fmt::Debug for Channel {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut fields = f.debug_struct("Channel");
+        fields.field("cluster", &self.cluster()).field("name", &self.name()).finish_non_exhaustive()
     }
 }
 
@@ -89,8 +69,7 @@ impl Channel {
     }
 
     pub(crate) fn new(owner: Arc<Owner>) -> Self {
-        let views = owner.shared.view.subscribe();
-        Self { owner, views }
+        Self { owner }
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -131,22 +110,13 @@ impl Channel {
     /// # Cancel safety
     /// This method is cancel safe. It has no side effects.
     pub async fn names_known(&self, view: &View) {
-        let mut names = self.shared().names.subscribe();
-        let mut views = self.views();
-        let known = names.wait_for(|n| view.members().iter().all(|m| n.contains_key(&m.0)));
-        let mut known = pin!(known);
-        let mut replaced = pin!(async {
-            while views.latest().id() == view.id() && views.changed().await.is_some() {}
+        let Shared { names, view: current, .. } = &**self.shared();
+        let known =
+            names.wait_for(|n| view.members().iter().all(|m| n.contains_key(&m.0)).then_some(()));
+        let replaced = current.wait_for(|current| {
+            (current.closed || current.view.as_ref().map(View::id) != Some(view.id())).then_some(())
         });
-        poll_fn(|cx| {
-            let named = known.as_mut().poll(cx).is_ready();
-            if named || replaced.as_mut().poll(cx).is_ready() {
-                Poll::Ready(())
-            } else {
-                Poll::Pending
-            }
-        })
-        .await;
+        first(known, replaced).await;
     }
 
     /// Formats a view with logical names, as in `[A|2] (3) [A, B, C]`.
@@ -158,16 +128,14 @@ impl Channel {
     /// Returns the installed view.
     #[must_use]
     pub fn view(&self) -> View {
-        let view = self.views.borrow().view.clone();
-        // See `Views::latest`.
-        view.expect("a connected channel has a view")
+        self.shared().installed_view()
     }
 
-    /// Returns a watcher of the installed view, for tasks that do not read
+    /// Subscribes to the installed view, for tasks that do not read
     /// [`Events`](crate::Events).
     #[must_use]
     pub fn views(&self) -> Views {
-        Views { inner: self.views.clone() }
+        Views::new(self.shared())
     }
 
     /// Returns the primary status of the view, or `None` if the stack has no PRIMARY.
@@ -253,34 +221,6 @@ impl Channel {
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.shared().commands.is_open()
-    }
-
-    /// Leaves the cluster gracefully.
-    ///
-    /// Sends all accepted messages, waits until their receivers have them, notifies the coordinator
-    /// and waits for its confirmation. This closes every handle to the member, and pending
-    /// operations end as closed. On return, all sockets of the member are closed, even after an
-    /// error.
-    ///
-    /// # Errors
-    /// Returns [`CloseError::Undelivered`] if accepted messages may be lost, and
-    /// [`CloseError::Unconfirmed`] if the coordinator did not confirm in time.
-    ///
-    /// # Cancel safety
-    /// Dropping the future only cancels the wait. The member still leaves.
-    pub async fn close(self) -> Result<(), CloseError> {
-        let began = Instant::now();
-        self.shared().commands.close();
-        let mut ended = self.shared().ended.subscribe();
-        // `self` keeps the watch sender alive, so the wait always yields a value.
-        let how = ended.wait_for(|e| *e != ChannelStatus::Running).await.map(|e| *e);
-        if let Some(error) = self.shared().undelivered.get() {
-            return Err(error.clone());
-        }
-        match how {
-            Ok(ChannelStatus::Unconfirmed) => Err(CloseError::Unconfirmed(began.elapsed())),
-            Ok(ChannelStatus::Confirmed | ChannelStatus::Running) | Err(_) => Ok(()),
-        }
     }
 
     /// Stops the member without leaving, to simulate a crash in tests and demonstrations.

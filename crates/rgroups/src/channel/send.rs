@@ -60,12 +60,20 @@ impl Channel {
         {
             return Ok(());
         }
-        let commands = &self.shared().commands;
         let (queue, cost) = queue_of(&message);
         if let Some(non_member) = self.non_member(queue, &message) {
             return Err(SendError::NotMember(non_member));
         }
-        let mut message = message.into_sent()?;
+        self.send_wire(message.into_sent()?, (queue, cost)).await
+    }
+
+    /// Sends a wire message, which is charged `cost` bytes in `queue`.
+    pub(crate) async fn send_wire(
+        &self,
+        mut message: rgroups_core::wire::Message,
+        (queue, cost): (QueueId, u64),
+    ) -> Result<(), SendError> {
+        let commands = &self.shared().commands;
         // The fast path returns `Ok` without waiting for the stack's reply. Skip it if the reply
         // matters: the message needs acknowledgements, may be too large, or may be refused because
         // the view is not primary.

@@ -182,6 +182,10 @@ impl Config {
         &self.plan
     }
 
+    pub(crate) fn plan_mut(&mut self) -> &mut StackPlan {
+        &mut self.plan
+    }
+
     /// Sets one attribute of one protocol, for example `set("UDP", "bind_port", "7800")`.
     ///
     /// Names and units (`500ms`, `4M`) follow JGroups.

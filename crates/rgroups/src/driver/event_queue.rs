@@ -97,6 +97,8 @@ pub(crate) struct EventQueue {
     reserved: u64,
     /// Bytes delivered but not yet consumed, whether still queued or already taken by the reader.
     unconsumed: AtomicU64,
+    /// The total of consumed bytes.
+    consumed: AtomicU64,
     dropped_over_limit: AtomicU64,
 }
 
@@ -107,6 +109,7 @@ impl EventQueue {
             exempt_limit,
             reserved,
             unconsumed: AtomicU64::new(0),
+            consumed: AtomicU64::new(0),
             dropped_over_limit: AtomicU64::new(0),
         }
     }
@@ -238,6 +241,12 @@ impl EventQueue {
     /// Records that `bytes` bytes were consumed.
     pub(crate) fn consumed(&self, bytes: u64) {
         self.unconsumed.fetch_sub(bytes, Ordering::Relaxed);
+        self.consumed.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Returns the total of consumed bytes, and the bytes that are not consumed yet.
+    pub(super) fn progress(&self) -> (u64, u64) {
+        (self.consumed.load(Ordering::Relaxed), self.unconsumed.load(Ordering::Relaxed))
     }
 
     /// Called when the reader is dropped. Discards the queued messages and returns their

@@ -15,8 +15,9 @@ use super::command_queue::Request;
 use super::pending::Pending;
 use super::providers::Providers;
 use super::report;
-use super::shared::LeaderState;
 use super::socket_errors::SocketErrors;
+use super::stalled_reader::StalledReader;
+use super::subscriptions::Subscriptions;
 use super::timer_deferral::TimerDeferral;
 use super::transfers::StateTransfers;
 use super::warnings::Warnings;
@@ -52,6 +53,9 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Names of former members are evicted once the name cache exceeds the view size by this many
 /// entries.
 const MAX_FORMER_NAMES: usize = 512;
+
+/// The interval at which the wall clock is read and stalled readers are looked for.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of [`Pump::step`](crate::Pump::step).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,6 +127,9 @@ pub(crate) struct Member {
     transfers: StateTransfers,
     /// The last published primary status of this member's view, with its expiry time.
     claim: Option<PrimaryClaim>,
+    /// When the periodic checks are due next.
+    next_check: Time,
+    stalled_reader: StalledReader,
 }
 
 impl Member {
@@ -162,6 +169,8 @@ impl Member {
             work_remaining: false,
             transfers: StateTransfers::default(),
             claim: None,
+            next_check: Time::ZERO,
+            stalled_reader: StalledReader::default(),
         }
     }
 
@@ -172,9 +181,10 @@ impl Member {
     /// Blocks until there is work or `at_most` has passed, then runs one turn. Returns false once
     /// the member has ended.
     pub(crate) fn wait_and_turn(&mut self, at_most: Option<Duration>) -> bool {
-        let Step::Wait(deadline) = self.prepare_to_wait() else { return false };
-        let timeout = deadline.map(|at| at.saturating_duration_since(Instant::now()));
-        self.net.wait(timeout.into_iter().chain(at_most).min());
+        let Some(deadline) = self.prepare_to_wait() else { return false };
+        let timers = deadline.map(|at| at.since(self.shared.clock.now()));
+        let sockets = self.net.deadline().map(|at| at.saturating_duration_since(Instant::now()));
+        self.net.wait([timers, sockets, at_most].into_iter().flatten().min());
         self.turn();
         !matches!(self.phase, Phase::Stopped)
     }
@@ -185,23 +195,43 @@ impl Member {
             self.net.wait(Some(Duration::ZERO));
             self.turn();
         }
+        let Some(deadline) = self.prepare_to_wait() else { return Step::Ended };
+        let timers = deadline.map(|at| self.shared.clock.instant(at));
+        Step::Wait(timers.into_iter().chain(self.net.deadline()).min())
+    }
+
+    /// Runs one turn on a simulated network. Returns the deadline of the next one, or `None` once the
+    /// member has ended.
+    #[cfg(feature = "testing")]
+    pub(crate) fn simulated_turn(&mut self) -> Option<Option<Time>> {
+        self.turn();
         self.prepare_to_wait()
     }
 
-    /// Returns the time by which the next turn must run. If the driver may sleep until then, it is
-    /// marked as asleep, so that a new request wakes it by making the poll descriptor readable.
-    fn prepare_to_wait(&self) -> Step {
+    /// Returns the time by which the next turn must run, if any, or `None` once the member has ended.
+    /// If the driver may sleep until then, it is marked as asleep, so that a new request wakes it.
+    fn prepare_to_wait(&self) -> Option<Option<Time>> {
         let phase_ends = match self.phase {
             Phase::Running => None,
             Phase::Leaving { deadline } | Phase::Flushing { deadline, .. } => Some(deadline),
-            Phase::Stopped => return Step::Ended,
+            Phase::Stopped => return None,
         };
-        let clock = &self.shared.clock;
         if self.work_remaining || self.net.has_input() || !self.shared.commands.may_sleep() {
-            return Step::Wait(Some(clock.instant(Time::ZERO)));
+            return Some(Some(Time::ZERO));
         }
-        let timers = self.node.poll_deadline().into_iter().chain(phase_ends).min();
-        Step::Wait(timers.map(|at| clock.instant(at)).into_iter().chain(self.net.deadline()).min())
+        Some(self.node.poll_deadline().into_iter().chain(phase_ends).min())
+    }
+
+    /// Passes the wall clock to the stack, and warns about readers that have stopped reading.
+    fn check_periodically(&mut self, now: Time) {
+        self.next_check = now + CHECK_INTERVAL;
+        let shared = &self.shared;
+        // Reading the wall clock first can only err towards the past, which tokens tolerate.
+        let wall_clock = shared.clock.wall_clock();
+        self.node.stack_mut().set_wall_clock(shared.clock.now(), wall_clock);
+        self.stalled_reader
+            .check(shared, now, shared.events.progress(), || "its events".to_owned());
+        Subscriptions::check_readers(shared, now);
     }
 
     /// Runs one turn, which does a bounded amount of work.
@@ -209,6 +239,9 @@ impl Member {
         self.shared.commands.awake();
         let now = self.shared.clock.now();
 
+        if now >= self.next_check {
+            self.check_periodically(now);
+        }
         let input_left = self.net.receive(&mut self.received);
         self.providers.receive(&self.shared, now, &mut self.received);
         for ev in self.received.drain(..) {
@@ -238,7 +271,7 @@ impl Member {
             self.handle_event(now, ev);
         }
         self.publish_names();
-        self.publish(now);
+        self.publish();
         self.complete_join();
         self.log_foreign_traffic(now);
         if let Some(error) = self.net.take_error() {
@@ -476,7 +509,7 @@ impl Member {
         self.shared.commands.install(v);
         self.max.clear();
         self.dirty_queues.insert(QueueId::Multicast);
-        self.shared.view.send_modify(|w| w.view = Some(view.clone()));
+        self.shared.view.modify(|w| w.view = Some(view.clone()));
         self.emit(Event::View(view));
     }
 
@@ -494,7 +527,15 @@ impl Member {
         self.items.push(Item::Event(event));
     }
 
-    fn deliver(&mut self, batch: MessageBatch) {
+    fn deliver(&mut self, mut batch: MessageBatch) {
+        if let MessageBatch::List(list) = &mut batch
+            && list.messages.iter().any(|m| rgroups_core::types::message::topic_of(m).is_some())
+        {
+            Subscriptions::route(&self.shared, list, &mut self.released);
+            if batch.is_empty() {
+                return;
+            }
+        }
         if self.discard_own && batch.is_multicast() && batch.sender() == self.shared.local.0 {
             return self.released.extend(batch.consumed());
         }
@@ -524,20 +565,20 @@ impl Member {
                 Some((*m, name?.clone()))
             })
             .collect();
-        self.shared.names.send_if_modified(|names| {
-            let mut changed = false;
+        self.shared.names.modify(|names| {
             for (m, name) in learned {
-                changed |= names.insert(m, name.clone()).as_ref() != Some(&name);
+                if names.insert(m, name.clone()).as_ref() != Some(&name) {
+                    crate::types::names::remember(Address(m), &name);
+                }
             }
             if names.len() > group.members().len() + MAX_FORMER_NAMES {
                 names.retain(|m, _| group.is_member(*m));
             }
-            changed
         });
     }
 
-    /// Publishes the send windows, the primary status and the leader to the channel's handles.
-    fn publish(&mut self, now: Time) {
+    /// Publishes the send windows and the primary status to the channel's handles.
+    fn publish(&mut self) {
         let mut completed = self.pending.take_completed();
         let mut queues = std::mem::take(&mut self.dirty_queues);
         queues.extend(completed.keys());
@@ -568,19 +609,9 @@ impl Member {
             self.claim = claim;
             self.shared.set_claim(claim);
         }
-        self.publish_leader(now);
         if !self.pending.has_sends() {
             *self.shared.blocked.lock().unwrap_or_else(PoisonError::into_inner) = None;
         }
-    }
-
-    /// Publishes the leader. The view and its primary status are consistent only at the end of a
-    /// turn.
-    fn publish_leader(&self, now: Time) {
-        let coordinator = self.shared.view.borrow().view.as_ref().map(View::coordinator);
-        let Some(coordinator) = coordinator else { return };
-        let primary_status = self.node.stack().group().primary.map(|c| c.at(now));
-        self.shared.leader_state.send_if_modified(|l| l.set(coordinator, primary_status));
     }
 
     fn update_stats(&mut self, now: Time) {
@@ -647,13 +678,14 @@ impl Member {
         self.shared.stop_listening();
         self.join = None;
         self.shared.events.end();
-        self.shared.view.send_modify(|w| w.closed = true);
-        self.shared.leader_state.send_modify(LeaderState::close);
+        self.shared.view.modify(|w| w.closed = true);
+        self.shared.subscriptions.close();
+        self.shared.work.start_draining();
         log!(debug, self.shared; "member ended: {how:?}");
         // Flush the log first, because the process may exit as soon as the application learns that
         // the member has ended.
         crate::log::flush();
-        self.shared.ended.send_replace(how);
+        self.shared.ended.modify(|ended| *ended = how);
     }
 }
 

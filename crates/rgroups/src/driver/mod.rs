@@ -16,17 +16,21 @@ mod member;
 mod pending;
 mod providers;
 mod report;
+pub(crate) mod runtime;
 mod service;
 pub(crate) mod shared;
 pub(crate) mod size_limits;
 mod socket_errors;
+mod stalled_reader;
 pub(crate) mod state;
+pub(crate) mod subscriptions;
 #[cfg(unix)]
 pub(crate) mod task;
 pub(crate) mod thread;
 mod timer_deferral;
 mod transfers;
 mod warnings;
+pub(crate) mod work;
 
 pub(crate) use budget::Budget;
 pub use event::Event;

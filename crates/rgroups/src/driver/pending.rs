@@ -11,12 +11,15 @@ use rgroups_core::{OpId, OpResult};
 use std::collections::{BTreeMap, HashMap};
 use tokio::sync::oneshot;
 
+/// A hasher without a random seed, so that closing the member wakes callers in a reproducible order.
+type FixedState = std::hash::BuildHasherDefault<std::hash::DefaultHasher>;
+
 /// The pending operations of one member, of all kinds.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     /// The reply channel of each pending operation. A send also records the flow control queue that
     /// it uses.
-    open: HashMap<OpId, (oneshot::Sender<OpResult>, Option<QueueId>)>,
+    open: HashMap<OpId, (oneshot::Sender<OpResult>, Option<QueueId>), FixedState>,
     /// The number of sends in `open`.
     sends: usize,
     /// Results that have not been passed to their callers yet.

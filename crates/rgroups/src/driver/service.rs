@@ -32,6 +32,9 @@ pub(crate) trait Service: Any + Debug + Send + Sync {
 
     /// Observes a fetched state.
     fn install_state(&self, _shared: &Shared, _state: &Bytes) {}
+
+    /// Ends the service's subscriptions, because the member has ended.
+    fn close(&self) {}
 }
 
 type List = Arc<[Arc<dyn Service>]>;
@@ -65,28 +68,17 @@ impl Services {
         });
     }
 
-    /// Returns the service of type `S`, and registers one if there is none.
-    pub(crate) fn get_or_default<S: Service + Default>(&self) -> Arc<S> {
-        if let Some(service) = self.all().iter().find_map(downcast) {
-            return service;
-        }
-        let mut service = Arc::<S>::default();
-        self.update(|list| match list.iter().find_map(downcast) {
-            Some(existing) => service = existing,
-            None => list.push(service.clone()),
-        });
-        service
-    }
-
-    /// Removes a service unless another has replaced it.
-    pub(crate) fn remove<S: Service>(&self, service: &Arc<S>) {
-        self.update(|list| list.retain(|s| !downcast(s).is_some_and(|s| Arc::ptr_eq(&s, service))));
+    /// Returns the service of type `S`.
+    pub(crate) fn get<S: Service>(&self) -> Option<Arc<S>> {
+        self.all().iter().find_map(downcast)
     }
 
     /// Drops all services, and refuses new ones.
     pub(super) fn close(&self) {
         let services = self.lock().take();
-        drop(services);
+        services.iter().flat_map(|list| list.iter()).for_each(|service| service.close());
+        // The services own the application's handlers, whose destructors may panic.
+        let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| drop(services)));
     }
 
     fn update(&self, change: impl FnOnce(&mut Vec<Arc<dyn Service>>)) {

@@ -1,29 +1,31 @@
 //! State shared between a channel's handles and its driver.
 //!
 //! The *driver* is the member's event loop. PRIMARY is the optional protocol that marks at most one
-//! view of a partitioned group as *primary*, that is, allowed to keep working. The *leader* is the
-//! coordinator, with PRIMARY only that of a primary view. `Minority` selects what a member outside
+//! view of a partitioned group as *primary*, that is, allowed to keep working. `Minority` selects what a member outside
 //! that view does: report it, refuse sends or leave. A *state* is the application snapshot that
 //! state transfer copies between members; STATE_SOCK sends it over a separate TCP connection.
 
 use super::Services;
+use super::runtime::{Clock, Spawner};
+use super::subscriptions::Subscriptions;
+use super::work::Work;
 use crate::driver::command_queue::CommandQueue;
 use crate::driver::event_queue::EventQueue;
 use crate::driver::size_limits::SizeLimits;
 use crate::driver::state::{Acceptor, StateDigest, TransferMode};
 use crate::types::error::CloseError;
 use crate::types::stats::{Gauges, Stats};
+use crate::watch::Watch;
 use crate::{Address, View};
 use rgroups_core::node::QueueId;
 use rgroups_core::types::group::Minority;
 use rgroups_core::types::state_contents::Contents;
-use rgroups_core::{PrimaryClaim, PrimaryStatus, Time, Uuid};
+use rgroups_core::{PrimaryClaim, PrimaryStatus, Uuid};
 use std::collections::HashMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
-use tokio::sync::watch;
+use std::time::Instant;
 
 /// Whether the channel is running, and if not, how it stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,59 +47,6 @@ pub(crate) struct ViewState {
     pub(crate) closed: bool,
 }
 
-/// The value published to leader watchers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct LeaderState {
-    /// The number of leader changes, or 0 while the leader is still undetermined.
-    pub(crate) changes: u64,
-    pub(crate) leader: Option<Address>,
-    pub(crate) closed: bool,
-}
-
-impl LeaderState {
-    /// Updates the leader from a view's coordinator and primary status. Returns whether it changed.
-    pub(crate) fn set(
-        &mut self,
-        coordinator: Address,
-        primary_status: Option<PrimaryStatus>,
-    ) -> bool {
-        let leads = primary_status.is_none_or(|p| p == PrimaryStatus::Yes);
-        let leader = leads.then_some(coordinator);
-        let is_new = self.changes == 0 || self.leader != leader;
-        if is_new {
-            (self.leader, self.changes) = (leader, self.changes + 1);
-        }
-        is_new
-    }
-
-    /// Marks the channel as ended.
-    pub(crate) fn close(&mut self) {
-        self.closed = true;
-    }
-}
-
-/// Converts between the monotonic system clock and the stack's [`Time`].
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Clock {
-    origin: Instant,
-}
-
-impl Clock {
-    pub(crate) fn start() -> Self {
-        Self { origin: Instant::now() }
-    }
-
-    pub(crate) fn now(&self) -> Time {
-        Time(u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX))
-    }
-
-    /// Converts a stack time to an [`Instant`]. On overflow, returns an instant in the far future.
-    pub(crate) fn instant(&self, at: Time) -> Instant {
-        const FAR: Duration = Duration::from_secs(30 * 365 * 86_400);
-        self.origin.checked_add(Duration::from_nanos(at.0)).unwrap_or_else(|| Instant::now() + FAR)
-    }
-}
-
 /// The state shared by all handles and the driver.
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -113,13 +62,12 @@ pub(crate) struct Shared {
     pub(crate) consumed_report_threshold: u64,
     /// A description of where discovery searches for members, for the log.
     pub(crate) discovery_targets: String,
-    pub(crate) view: watch::Sender<ViewState>,
-    pub(crate) leader_state: watch::Sender<LeaderState>,
-    pub(crate) ended: watch::Sender<ChannelStatus>,
+    pub(crate) view: Watch<ViewState>,
+    pub(crate) ended: Watch<ChannelStatus>,
     /// Set if the leave abandoned undelivered messages.
     pub(crate) undelivered: OnceLock<CloseError>,
     /// The logical names of members, updated as they become known.
-    pub(crate) names: watch::Sender<HashMap<Uuid, Arc<str>>>,
+    pub(crate) names: Watch<HashMap<Uuid, Arc<str>>>,
     pub(crate) stats: Mutex<Stats>,
     /// The members that block a send, set once it has been blocked for a second.
     pub(crate) blocked: Mutex<Option<Blocked>>,
@@ -135,6 +83,9 @@ pub(crate) struct Shared {
     pub(crate) transfer_mode: TransferMode,
     pub(crate) acceptor: Mutex<ListenerState>,
     pub(crate) services: Services,
+    pub(crate) subscriptions: Subscriptions,
+    pub(crate) tasks: Spawner,
+    pub(crate) work: Arc<Work>,
 }
 
 /// The state of the STATE_SOCK listener.
@@ -255,6 +206,11 @@ impl Shared {
             drop(listening);
             acceptor.stop();
         }
+    }
+
+    pub(crate) fn installed_view(&self) -> View {
+        // A channel is handed out only after its first view, and the view is never cleared.
+        self.view.borrow().view.clone().expect("a connected channel has a view")
     }
 
     pub(crate) fn name_of(&self, member: Address) -> Option<Arc<str>> {

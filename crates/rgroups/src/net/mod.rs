@@ -88,11 +88,26 @@ impl std::fmt::Display for SocketError {
     }
 }
 
+/// A member's socket on the simulated network of `rgroups::testing`.
+#[cfg_attr(not(feature = "testing"), expect(dead_code))]
+pub(crate) trait SimulatedPort: std::fmt::Debug + Send + Sync {
+    fn address(&self) -> SocketAddr;
+    /// Returns a waker that signals [`SimulatedPort::wakeup`].
+    fn waker(&self) -> std::task::Waker;
+    /// Signals that the member has a new command or datagram.
+    fn wakeup(&self) -> &tokio::sync::Notify;
+    fn next_arrival(&self) -> Option<rgroups_core::Time>;
+    /// Appends the datagrams that have arrived.
+    fn receive(&self, out: &mut Vec<RawEvent>);
+    fn send(&self, to: DatagramDest, bytes: &bytes::Bytes);
+}
+
 /// The datagram backend.
 #[derive(Debug)]
 enum Datagrams {
     Udp(udp::Udp),
     Hub(hub::Port),
+    Simulated(Arc<dyn SimulatedPort>),
     None,
 }
 
@@ -121,6 +136,8 @@ pub(crate) enum TransportPlan {
     Tcp(tcp::ListenPlan),
     /// A port in the in-process hub with this name.
     Hub(String),
+    /// A port on a simulated network.
+    Simulated(Arc<dyn SimulatedPort>),
 }
 
 /// Overrides for the address that is advertised to other members.
@@ -158,6 +175,18 @@ pub(crate) struct NetPlan {
     /// The time without an acknowledgement after which a connection of the transport is closed, and
     /// the same for a connection of another protocol.
     pub(crate) dead_timeouts: (Duration, Duration),
+}
+
+impl NetPlan {
+    pub(crate) fn simulated(port: Arc<dyn SimulatedPort>) -> Self {
+        Self {
+            endpoint: TransportPlan::Simulated(port),
+            listeners: Vec::new(),
+            mping: None,
+            connect_timeout: Duration::ZERO,
+            dead_timeouts: (Duration::ZERO, Duration::ZERO),
+        }
+    }
 }
 
 /// A failure to bind a socket, or to set up another network resource such as the poller.
@@ -208,6 +237,15 @@ impl Net {
                 streams.listen_layers(plan.local_ip, at.port(), listeners)?;
                 (Datagrams::None, at, plan.external, plan.local_ip)
             }
+            TransportPlan::Simulated(port) => {
+                let at = port.address();
+                (
+                    Datagrams::Simulated(Arc::clone(port)),
+                    at,
+                    External::default(),
+                    LocalIp::from(at.ip()),
+                )
+            }
             TransportPlan::Hub(name) => {
                 let waker = Waker::new(registry, WAKER)
                     .map_err(|e| BindFailure::system("create the I/O poller's waker", e))?;
@@ -253,6 +291,7 @@ impl Net {
     pub(crate) fn waker(&self) -> io::Result<std::task::Waker> {
         let waker = match &self.datagrams {
             Datagrams::Hub(port) => port.waker(),
+            Datagrams::Simulated(port) => return Ok(port.waker()),
             Datagrams::Udp(_) | Datagrams::None => {
                 Arc::new(Waker::new(self.poll.registry(), WAKER)?)
             }
@@ -297,7 +336,7 @@ impl Net {
         let datagrams = match &self.datagrams {
             Datagrams::Udp(udp) => udp.has_input(),
             Datagrams::Hub(port) => port.has_input(),
-            Datagrams::None => false,
+            Datagrams::Simulated(_) | Datagrams::None => false,
         };
         // If the event buffer is full, the poll may hold further events.
         datagrams
@@ -310,6 +349,7 @@ impl Net {
     pub(crate) fn receive(&mut self, out: &mut Vec<RawEvent>) -> bool {
         match &mut self.datagrams {
             Datagrams::Udp(udp) => udp.receive(&self.faults, &mut self.counters, out),
+            Datagrams::Simulated(port) => port.receive(out),
             Datagrams::Hub(port) => port.receive(&self.faults, &mut self.counters, out),
             Datagrams::None => {}
         }
@@ -323,7 +363,9 @@ impl Net {
     /// Executes one operation. Datagrams are queued until [`Net::flush`].
     pub(crate) fn apply(&mut self, op: RawOp) {
         match op {
-            RawOp::Datagram { to: DatagramDest::To(peer), bytes, dont_fragment: true } => {
+            RawOp::Datagram { to: DatagramDest::To(peer), bytes, dont_fragment: true }
+                if matches!(self.datagrams, Datagrams::Udp(_)) =>
+            {
                 if let (Datagrams::Udp(udp), false) =
                     (&mut self.datagrams, self.faults.blocks(peer))
                 {
@@ -353,6 +395,7 @@ impl Net {
                 self.counters.datagrams_dropped += 1
             }
             (_, Datagrams::Udp(udp), _) => udp.queue(to, bytes, &mut self.counters),
+            (_, Datagrams::Simulated(port), _) => port.send(to, &bytes),
             (_, Datagrams::Hub(port), _) => port.send(to, &bytes, &mut self.counters),
         }
     }
@@ -362,7 +405,7 @@ impl Net {
         match &mut self.datagrams {
             Datagrams::Udp(udp) => udp.flush(self.poll.registry(), &mut self.counters),
             Datagrams::Hub(port) => port.flush(),
-            Datagrams::None => {}
+            Datagrams::Simulated(_) | Datagrams::None => {}
         }
         self.streams.flush(&mut self.counters);
     }
@@ -371,7 +414,7 @@ impl Net {
     pub(crate) fn is_flushed(&self) -> bool {
         let datagrams = match &self.datagrams {
             Datagrams::Udp(udp) => udp.is_flushed(),
-            Datagrams::Hub(_) | Datagrams::None => true,
+            Datagrams::Hub(_) | Datagrams::Simulated(_) | Datagrams::None => true,
         };
         datagrams && self.streams.is_flushed()
     }

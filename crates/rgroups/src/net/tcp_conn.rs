@@ -6,11 +6,11 @@ use mio::net::TcpStream;
 use rgroups_core::node::Port;
 use std::collections::VecDeque;
 use std::io;
-use std::io::{ErrorKind, IoSlice, Write};
+use std::io::{ErrorKind, IoSlice};
 use std::net::{Shutdown, SocketAddr};
 use std::time::Instant;
 
-/// Slices per `writev`.
+/// Slices per system call.
 const SLICES: usize = 64;
 /// Maximum bytes read from one connection per turn (event-loop iteration).
 pub(crate) const READ_CHUNK: usize = 256 * 1024;
@@ -133,7 +133,7 @@ impl Conn {
                 *slice = IoSlice::new(bytes);
             }
             *system_calls += 1;
-            match stream.write_vectored(&slices[..n]) {
+            match write_slices(stream, &slices[..n]) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(n) => {
                     written += n;
@@ -221,3 +221,14 @@ const ENOBUFS: i32 = 55;
 pub(crate) const EINPROGRESS: i32 = libc::EINPROGRESS;
 #[cfg(not(target_os = "linux"))]
 pub(crate) const EINPROGRESS: i32 = 36;
+
+/// Writes to a connection without raising SIGPIPE, which the application may not ignore.
+#[cfg(target_os = "linux")]
+fn write_slices(stream: &TcpStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    socket2::SockRef::from(stream).send_vectored_with_flags(slices, libc::MSG_NOSIGNAL)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn write_slices(mut stream: &TcpStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    io::Write::write_vectored(&mut stream, slices)
+}

@@ -2,10 +2,10 @@
 //!
 //! A service submits its requests with `Channel::request`. If it needs notices (unsolicited
 //! notifications from its protocol layer), views or the channel's state, it also registers a
-//! `driver::Service`. Neither the channel nor the driver depends on a specific service.
+//! `driver::Service`.
 
-pub(crate) mod counter;
-pub(crate) mod leader;
-pub(crate) mod lock;
-pub mod map;
+pub(crate) mod coordination;
+pub mod jgroups;
+pub(crate) mod observer;
 pub mod rpc;
+pub mod topic;

@@ -41,7 +41,7 @@ const fn code(
 /// | `RG04` | sending and receiving |
 /// | `RG06` | state transfer |
 /// | `RG08` | RPC |
-/// | `RG09` | counters and locks |
+/// | `RG09` | locks, counters, elections and quorums |
 /// | `RG10` | maps |
 pub const ALL: &[Code] = &[
     code(
@@ -257,6 +257,18 @@ pub const ALL: &[Code] = &[
         "restart one group with the configuration of the other, or with another cluster name",
     ),
     code(
+        "RG0314",
+        None,
+        "an observer found no member of the cluster, or none that reported its view",
+        "check the cluster name, and use the transport and discovery settings of the members",
+    ),
+    code(
+        "RG0320",
+        None,
+        "a shutdown timed out waiting for RPC handlers or for jobs that run under a lock",
+        "allow more time in Channel::shutdown, or make the handlers finish sooner",
+    ),
+    code(
         "RG0402",
         Some("JGRP000032"),
         "cannot send to a member because its IP address and port are not known",
@@ -389,6 +401,27 @@ pub const ALL: &[Code] = &[
         "a message or request was not sent: a user-defined protocol in the stack dropped it, or \
          no configured protocol handles that kind of request",
         "check the custom protocols of the stack, or add the one that provides the service",
+    ),
+    code(
+        "RG0437",
+        None,
+        "the application has stopped reading its events or a topic subscription, which blocks \
+         the members that send to it",
+        "keep reading the stream or drop it; if the application needs no raw messages, use \
+         ChannelBuilder::join instead of connect",
+    ),
+    code(
+        "RG0438",
+        None,
+        "a message was not published because the view contains a JGroups member, which would \
+         mistake a topic message for one of its application",
+        "use raw messages (Channel::send) in a cluster with JGroups members",
+    ),
+    code(
+        "RG0439",
+        None,
+        "failed to encode or decode a topic message",
+        "use the same type and codec for the topic on all members",
     ),
     code(
         "RG0440",
@@ -569,6 +602,12 @@ pub const ALL: &[Code] = &[
         "send the RPC to that member again; this is safe because the member did not execute it",
     ),
     code(
+        "RG0814",
+        None,
+        "the called member did not execute an RPC because it is shutting down",
+        "send the RPC to another member; this is safe because it was not executed",
+    ),
+    code(
         "RG0901",
         None,
         "a distributed counter operation failed because the COUNTER protocol is not configured",
@@ -603,13 +642,6 @@ pub const ALL: &[Code] = &[
         "wait for pending operations to complete, or use a shorter name",
     ),
     code(
-        "RG0911",
-        None,
-        "a distributed lock or semaphore operation failed because the LOCK protocol is not \
-         configured",
-        "add it with config.on_top(\"LOCK\")",
-    ),
-    code(
         "RG0912",
         None,
         "failed to acquire a lock because it was already held or the timeout expired",
@@ -623,13 +655,6 @@ pub const ALL: &[Code] = &[
         "use the same number of permits on all members while the semaphore is in use",
     ),
     code(
-        "RG0914",
-        None,
-        "a lock request was refused: this member holds or awaits too many locks, or the lock \
-         name is too long",
-        "release some locks, raise LOCK.max_requests, or use a shorter name",
-    ),
-    code(
         "RG0915",
         None,
         "a distributed lock was revoked while this member was still using it (for example, \
@@ -640,11 +665,53 @@ pub const ALL: &[Code] = &[
          and make it reject numbers below the highest that it has seen",
     ),
     code(
-        "RG0916",
+        "RG0920",
         None,
-        "failed to query who holds a lock: the member that manages the locks did not respond \
-         before the timeout",
-        "retry: the membership has changed, the network may be split, or a member is slow",
+        "a lock, counter, election or map was used without a partition policy",
+        "choose a quorum with ChannelBuilder::partitions(Partitions::Quorum(n)) or --quorum \
+         N, or accept split brain with Partitions::AllowSplitBrain or --quorum none",
+    ),
+    code(
+        "RG0921",
+        None,
+        "locks, counters, elections and maps are unavailable because the view of this member \
+         has no quorum of voters with the state",
+        "start the missing voters (`rgroups node CLUSTER --quorum N`) or repair the network",
+    ),
+    code(
+        "RG0922",
+        None,
+        "a voter or a change of the quorum was refused: a quorum of N needs N to 2N - 1 \
+         voters, all configured with that quorum",
+        "join as a non-voter, or change the quorum first with Channel::set_quorum or `rgroups \
+         quorum CLUSTER N`",
+    ),
+    code(
+        "RG0923",
+        None,
+        "acknowledged updates of counters and maps may have been lost, because a quorum of \
+         voters lost its memory at once or a merge discarded a partition",
+        "set each counter to a value that is safe to continue from, and rebuild the maps if \
+         necessary",
+    ),
+    code(
+        "RG0924",
+        None,
+        "an operation on a lock, counter or map got no result and may have been applied",
+        "read the counter or key before repeating an operation that is not idempotent",
+    ),
+    code(
+        "RG0925",
+        None,
+        "a map update timed out because other members kept changing the same entry",
+        "retry, spread the updates over more keys, or use a counter",
+    ),
+    code(
+        "RG0926",
+        None,
+        "an operation on a lock, counter or map exceeds 1 MB, or this member has too many \
+         pending operations or held locks",
+        "use smaller values, wait for pending operations, or raise STORE.max_requests",
     ),
     code(
         "RG1001",

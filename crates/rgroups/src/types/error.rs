@@ -2,6 +2,7 @@
 
 use crate::net::bind::{NetInterface, interfaces};
 use crate::net::failed_to;
+use crate::types::names::{Named, list};
 use crate::{Address, ConfigReport, Diagnostic, Message};
 use rgroups_core::SendRefusal;
 use std::io;
@@ -133,6 +134,14 @@ pub enum ConnectError {
         /// A human-readable reason.
         reason: String,
     },
+    /// The member is configured as a voter, but the group did not admit it as one. It has left again.
+    #[error("failed to join cluster {cluster:?} as a voter: {reason}")]
+    VoterRefused {
+        /// The cluster name.
+        cluster: String,
+        /// A human-readable reason.
+        reason: String,
+    },
     /// The group runs a protocol stack that this member's stack cannot work with.
     #[error("failed to join cluster {cluster:?}: {difference}")]
     StackMismatch {
@@ -165,6 +174,7 @@ impl Diagnose for ConnectError {
             ConnectError::State(e) => e.code(),
             ConnectError::NoAddress { .. } | ConnectError::Bind { .. } => "RG0201",
             ConnectError::System(_) => "RG0202",
+            ConnectError::VoterRefused { .. } => "RG0922",
             ConnectError::ClusterName(_) => "RG0103",
             ConnectError::Join { .. } | ConnectError::Closed => "RG0301",
             ConnectError::StackMismatch { .. } => "RG0311",
@@ -176,6 +186,9 @@ impl Diagnose for ConnectError {
         match self {
             ConnectError::Config(e) => e.hint(),
             ConnectError::State(e) => e.hint(),
+            ConnectError::VoterRefused { .. } => {
+                crate::codes::find(self.code()).map(|c| c.remedy.to_owned())
+            }
             ConnectError::NoAddress { .. } => {
                 Some("set RGROUPS_BIND_ADDR or the transport's bind_addr attribute".into())
             }
@@ -243,7 +256,7 @@ pub enum SendError {
     #[error("failed to send: the connection to the cluster is closed")]
     Closed,
     /// The destination is not in the view.
-    #[error("message was not sent: {0} is not a current member of the cluster")]
+    #[error("message was not sent: {} is not a current member of the cluster", Named(*.0))]
     NotMember(Address),
     /// The message exceeds the size limit of the stack.
     #[error("message was not sent: its size of {size} bytes exceeds the limit of {limit} bytes")]
@@ -304,10 +317,6 @@ pub enum SendError {
     },
 }
 
-fn list(members: &[Address]) -> String {
-    members.iter().map(Address::to_string).collect::<Vec<_>>().join(", ")
-}
-
 impl Diagnose for SendError {
     fn code(&self) -> &'static str {
         match self {
@@ -358,7 +367,7 @@ pub enum TrySendError {
     #[error("send would block: {}", .blocked_on.map_or(
         "a receiver is slow, the send queue is full, or this member may be cut off by a network \
          split".to_owned(),
-        |a| format!("flow control is waiting for {a} to process earlier messages"),
+        |a| format!("flow control is waiting for {} to process earlier messages", Named(a)),
     ))]
     NoCredits {
         /// The member whose credit is exhausted, if known.
@@ -397,6 +406,14 @@ pub enum CloseError {
     /// through failure detection. Contains the time waited.
     #[error("left the cluster without confirmation from the coordinator after {0:?}")]
     Unconfirmed(Duration),
+    /// The drain timed out. The callers of the running RPC handlers get no response.
+    #[error(
+        "left the cluster while {running} RPC handlers or jobs under a lock were still running"
+    )]
+    Abandoned {
+        /// The number of handlers and jobs.
+        running: usize,
+    },
     /// Accepted messages may be lost. Either a member granted no credit or sent no acknowledgement
     /// for 2 s, or draining took 10 s in total.
     #[error(
@@ -413,12 +430,50 @@ impl Diagnose for CloseError {
     fn code(&self) -> &'static str {
         match self {
             CloseError::Unconfirmed(_) => "RG0303",
+            CloseError::Abandoned { .. } => "RG0320",
             CloseError::Undelivered { .. } => "RG0309",
         }
     }
 
     fn hint(&self) -> Option<String> {
         None
+    }
+}
+
+/// An error from a query of an [`Observer`](crate::Observer).
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ObserveError {
+    /// No member reported a view in time.
+    #[error("no member of cluster {cluster:?} responded within {timeout:?}; searched: {searched}")]
+    NoMembers {
+        /// The cluster name.
+        cluster: String,
+        /// A description of where discovery searched.
+        searched: String,
+        /// The time waited.
+        timeout: Duration,
+    },
+    /// The observer's driver has ended, for example because its runtime was shut down.
+    #[error("failed to query the cluster: the observer is closed")]
+    Closed,
+}
+
+impl Diagnose for ObserveError {
+    fn code(&self) -> &'static str {
+        match self {
+            ObserveError::NoMembers { .. } => "RG0314",
+            ObserveError::Closed => "RG0411",
+        }
+    }
+
+    fn hint(&self) -> Option<String> {
+        match self {
+            ObserveError::NoMembers { .. } => {
+                crate::codes::find(self.code()).map(|c| c.remedy.to_owned())
+            }
+            ObserveError::Closed => None,
+        }
     }
 }
 

@@ -5,6 +5,7 @@ pub mod codes;
 pub(crate) mod config_report;
 pub(crate) mod error;
 pub(crate) mod message;
+pub(crate) mod names;
 pub(crate) mod primary_status;
 mod serialization;
 pub(crate) mod state_error;

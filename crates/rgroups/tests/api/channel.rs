@@ -297,7 +297,7 @@ fn closed_channel_refuses_sends_and_ends_events(kind: Kind) {
     assert_eq!(refused, Err(SendError::Closed));
     block_on(async { while events.next().await.is_some() {} });
     views.latest();
-    assert_eq!(block_on(views.changed()), None);
+    assert_eq!(block_on(views.next()), None);
     assert_eq!(block_on(other.inspect()), None);
     block_on(other.close()).expect("close is idempotent");
 }

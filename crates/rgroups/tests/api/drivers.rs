@@ -6,7 +6,7 @@
 #![cfg(unix)]
 
 use crate::common::{Kind, TIMEOUT, config, number, numbered};
-use rgroups::rpc::{CallOptions, Dispatcher, Targets};
+use rgroups::rpc::{CallOptions, Targets};
 use rgroups::{
     AckOptions, Channel, CloseError, Config, ConnectError, Driver, Event, Events, Message, Pump,
     Step,
@@ -37,7 +37,12 @@ fn event_loop(mut pump: Pump, mut on_step: impl FnMut(&Pump)) {
 }
 
 async fn join(mode: Mode, config: &Config) -> (Channel, Events) {
-    let builder = Channel::builder(config.clone());
+    let runtime_thread = std::thread::current().id();
+    let builder = Channel::builder(config.clone()).serve_bytes("echo", move |_, args| async move {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        assert_eq!(std::thread::current().id(), runtime_thread);
+        Ok(args)
+    });
     if let Mode::Driver(driver) = mode {
         return builder.driver(driver).connect("drivers").await.expect("joins");
     }
@@ -72,7 +77,7 @@ async fn pair(mode: Mode, kind: Kind) -> [(Channel, Events); 2] {
 async fn await_size(channel: &Channel, size: usize) {
     let mut views = channel.views();
     while views.latest().members().len() != size {
-        let changed = tokio::time::timeout(TIMEOUT, views.changed()).await;
+        let changed = tokio::time::timeout(TIMEOUT, views.next()).await;
         let Ok(Some(_)) = changed else {
             panic!("expected {size} members, the view is {:?}", views.latest());
         };
@@ -103,16 +108,8 @@ async fn delivers_in_order_under_backpressure(mode: Mode, kind: Kind) {
 /// The handler uses a tokio timer, and so needs the ambient runtime.
 async fn serves_rpcs_on_the_ambient_runtime(mode: Mode, kind: Kind) {
     let [(a, _a_events), (b, _b_events)] = pair(mode, kind).await;
-    let runtime_thread = std::thread::current().id();
-    let _server = Dispatcher::builder(&b)
-        .handle_bytes("echo", move |_, args| async move {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-            assert_eq!(std::thread::current().id(), runtime_thread);
-            Ok(args)
-        })
-        .build();
-    let (client, to) = (Dispatcher::builder(&a).build(), Targets::from(b.address()));
-    let responses = client.call_bytes(to, "echo", "ping", CallOptions::default()).await;
+    let to = Targets::from(b.address());
+    let responses = a.call_bytes(to, "echo", "ping", CallOptions::default()).await;
     assert_eq!(responses.expect("sent").ok().count(), 1);
 }
 

@@ -4,10 +4,8 @@
 mod counter;
 #[path = "../../examples/lock.rs"]
 mod lock;
-#[cfg(feature = "rpc")]
 #[path = "../../examples/map.rs"]
 mod map;
-#[cfg(feature = "rpc")]
 #[path = "../../examples/rpc.rs"]
 mod rpc;
 #[path = "../../examples/state_transfer.rs"]
@@ -20,13 +18,11 @@ fn state_transfer_example_misses_no_increment() {
     state_transfer::main().expect("both members count to the end");
 }
 
-#[cfg(feature = "rpc")]
 #[test]
 fn rpc_example_computes_the_sum() {
     rpc::main().expect("the sum is correct");
 }
 
-#[cfg(feature = "rpc")]
 #[test]
 fn map_example_assigns_each_seat_once() {
     map::main().expect("the replicas are equal");
@@ -52,6 +48,10 @@ fn examples_are_short() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/examples");
     for entry in std::fs::read_dir(folder).expect("the directory exists") {
         let path = entry.expect("a file").path();
+        // The `shop` example has its own tests.
+        if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("shop")) {
+            continue;
+        }
         let lines = std::fs::read_to_string(&path).expect("text").lines().count();
         // The two `custom_*` examples get a higher limit, because they also define a configuration
         // type. They are tested in `extensions.rs`.

@@ -321,7 +321,7 @@ fn view_stream_skips_to_the_latest_view() {
     let _b = join(&config, "B");
     let _c = join(&config, "C");
     await_view(&mut a, |v| v.members().len() == 3);
-    let newest = block_on(views.changed()).expect("open");
+    let newest = block_on(views.next()).expect("open");
     assert_eq!(newest.members().len(), 3);
     assert!(next(&mut a.events, Duration::ZERO).is_none());
 }

@@ -1,14 +1,15 @@
 //! Locks and semaphores, over sockets and in process.
 //!
-//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
-//! members with it, and a `Member` is a channel (`ch`) with its events. The *lock server* is the
-//! member that grants locks. A holder is `inherited` if an earlier server made the grant, and
-//! `known_for` is how long the current server has known of it.
+//! `config(kind)` returns an isolated configuration for one transport, and a `Member` is a channel
+//! (`ch`) with its events. A *voter* is a member that stores the locks.
 
 use crate::common;
 
-use common::{Kind, Member, TIMEOUT, cluster, config};
-use rgroups::{Diagnose, LockError, LockLoss, LockStatus, block_on};
+use common::{Kind, Member, TIMEOUT, cluster_with, config};
+use rgroups::{
+    CoordinationError, CoordinationErrorKind as ErrorKind, LockLoss, LockStatus, Partitions,
+    block_on,
+};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,9 +17,16 @@ use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
-/// Returns a test configuration with LOCK.
-fn lock_config(kind: Kind) -> rgroups::Config {
-    config(kind).on_top("LOCK").expect("valid position")
+/// Starts `n` voters with a majority quorum.
+fn voters(kind: Kind, n: usize) -> Vec<Member> {
+    let policy = Partitions::Quorum(n as u32 / 2 + 1);
+    cluster_with(&config(kind), n, |_, builder| {
+        builder.partitions(policy).lease(Duration::from_secs(2))
+    })
+}
+
+fn failure<T>(result: Result<T, CoordinationError>) -> Option<ErrorKind> {
+    result.err().map(|error| error.kind().clone())
 }
 
 /// Has each member acquire the lock `times` times. Checks mutual exclusion and that fencing tokens
@@ -44,23 +52,23 @@ fn contend(members: &[Member], times: usize) {
 
 #[test]
 fn lock_is_exclusive_over_udp() {
-    contend(&cluster(&lock_config(Kind::Udp), 3), 100);
+    contend(&voters(Kind::Udp, 3), 100);
 }
 
 #[test]
 fn lock_is_exclusive_over_tcp() {
-    contend(&cluster(&lock_config(Kind::Tcp), 3), 100);
+    contend(&voters(Kind::Tcp, 3), 100);
 }
 
 #[test]
 fn dropping_a_guard_or_acquire_releases_the_lock() {
-    let members = cluster(&lock_config(Kind::InProcess), 2);
+    let members = voters(Kind::InProcess, 2);
     let (a, b) = (members[0].ch.lock("l"), members[1].ch.lock("l"));
     block_on(async {
         let guard = a.lock().await.expect("acquired");
-        assert_eq!(b.try_lock(Duration::ZERO).await.err(), Some(LockError::Taken));
+        assert_eq!(failure(b.try_lock(Duration::ZERO).await), Some(ErrorKind::Held));
         let short = Duration::from_millis(50);
-        assert_eq!(b.try_lock(short).await.err(), Some(LockError::Timeout));
+        assert_eq!(failure(b.try_lock(short).await), Some(ErrorKind::Held));
         // Cancel a pending acquire.
         {
             let mut cancelled = pin!(b.lock());
@@ -75,7 +83,7 @@ fn dropping_a_guard_or_acquire_releases_the_lock() {
 
 #[test]
 fn lock_of_killed_holder_can_be_reacquired() {
-    let members = cluster(&lock_config(Kind::Tcp), 3);
+    let members = voters(Kind::Tcp, 3);
     let first = block_on(members[0].ch.lock("l").lock()).expect("acquired");
     let before = first.token();
     members[0].ch.kill();
@@ -86,36 +94,33 @@ fn lock_of_killed_holder_can_be_reacquired() {
 
 #[test]
 fn semaphore_enforces_its_permit_count() {
-    let members = cluster(&lock_config(Kind::InProcess), 2);
+    let members = voters(Kind::InProcess, 2);
     let of = |i: usize, permits| members[i].ch.semaphore("s", permits);
     block_on(async {
         let _one = of(0, 2).acquire().await.expect("acquired");
         let two = of(1, 2).acquire().await.expect("acquired");
         let three = of(0, 2).try_acquire(Duration::ZERO).await;
-        assert_eq!(three.err(), Some(LockError::Taken));
+        assert_eq!(failure(three), Some(ErrorKind::Held));
         let other = of(0, 3).acquire().await;
-        assert_eq!(other.err(), Some(LockError::PermitMismatch { permits: 2 }));
+        assert_eq!(failure(other), Some(ErrorKind::PermitMismatch { permits: 2 }));
         assert_eq!(two.unlock().await, Ok(()));
         assert!(of(0, 2).acquire().await.is_ok());
     });
 }
 
 #[test]
-fn lock_fails_without_protocol_or_after_close() {
-    let members = cluster(&config(Kind::InProcess), 1);
-    let e = block_on(members[0].ch.lock("l").lock()).expect_err("there is no LOCK");
-    assert_eq!((e.clone(), e.code()), (LockError::NotInStack, "RG0911"));
-    assert!(e.hint().is_some_and(|h| h.contains("on_top")));
-    let ch = members[0].ch.clone();
-    let lock = ch.lock("l");
-    assert_eq!(block_on(lock.status(TIMEOUT)).err(), Some(LockError::NotInStack));
-    block_on(ch.close()).expect("leaves");
-    assert_eq!(block_on(lock.lock()).err(), Some(LockError::Closed));
-    assert_eq!(block_on(lock.status(TIMEOUT)).err(), Some(LockError::Closed));
+fn lock_fails_after_close() {
+    let members = voters(Kind::InProcess, 1);
+    let lock = members[0].ch.lock("l");
+    let guard = block_on(lock.lock()).expect("acquired");
+    block_on(members[0].ch.clone().close()).expect("leaves");
+    assert_eq!(guard.is_lost(), Some(LockLoss::Closed));
+    assert_eq!(failure(block_on(lock.lock())), Some(ErrorKind::Closed));
+    assert_eq!(failure(block_on(lock.status(TIMEOUT))), Some(ErrorKind::Closed));
 }
 
 fn lock_status_reports_the_holder(kind: Kind) {
-    let members = cluster(&lock_config(kind), 3);
+    let members = voters(kind, 3);
     let of = |i: usize| members[i].ch.lock("l");
     block_on(async {
         let free = of(2).status(TIMEOUT).await;
@@ -131,7 +136,7 @@ fn lock_status_reports_the_holder(kind: Kind) {
             assert!(i != 2 || status.waiting == 1, "{status:?}");
             let holder = status.holders[0];
             assert_eq!((holder.member, holder.token), (members[1].ch.address(), guard.token()));
-            assert!(!holder.inherited && holder.known_for < TIMEOUT, "{holder:?}");
+            assert!(holder.held_for < TIMEOUT, "{holder:?}");
         }
     });
 }

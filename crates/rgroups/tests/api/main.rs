@@ -1,4 +1,4 @@
-//! Tests of the public API over real sockets and the in-process transport.
+//! Tests of the public API over real sockets, the in-process transport and `TestNet`.
 
 #[path = "../common/mod.rs"]
 mod common;
@@ -8,23 +8,34 @@ mod acknowledgements;
 mod addresses;
 mod channel;
 mod codes;
+mod composition;
 mod config_broken;
 mod config_files;
 mod config_shipped;
-mod counter;
+mod coordination;
 mod drivers;
+mod election;
 mod examples;
 mod extensions;
 mod graceful_close;
-mod leader;
+mod jgroups_counter;
+mod jgroups_map;
 mod lifecycle;
 mod lock;
 mod map;
 mod membership;
+mod observer;
+mod panics;
 mod payloads;
 mod primary;
+mod random_faults;
 mod rpc;
+mod shutdown;
+mod simulated;
 mod state;
 mod state_stream;
 mod tail;
+mod testnet;
+mod topics;
 mod view_synchrony;
+mod warnings;

@@ -1,327 +1,152 @@
-//! Replicated maps, in process and over sockets, across joins, crashes and merges.
+//! Typed maps: operations, versions, expiry and change events.
 //!
-//! An update is a totally ordered multicast that every member applies to its replica. A merge keeps
-//! the replica of one partition (the `survivors`). Other members get the entries that differed as
-//! `lost`, with their own value (`ours`) and the surviving one (`theirs`). A `ValueMap` holds
-//! Java-compatible values.
-#![cfg(feature = "rpc")]
+//! A *voter* is a member that stores the maps. A *replica* is a member's local copy of a map.
 
-use crate::common;
+use crate::simulated::{failure, join, ms, secs, simulate, size, start, until, voter};
+use futures_util::future::join_all;
+use rgroups::{CoordinationErrorKind, MapEvent, Partitions};
+use serde_json::{Value, json};
+use std::collections::HashMap;
+use tokio::time::sleep;
 
-use common::{Kind, TIMEOUT, config};
-use rgroups::map::{Changes, Item, LostEntry, Map, MapError, MapEvent, ValueMap};
-use rgroups::{Channel, Config, Diagnose, ObjectValue, block_on};
-use std::net::SocketAddr;
-use std::sync::mpsc;
-use std::thread;
-use std::time::{Duration, Instant};
+#[test]
+fn writes_return_previous_values_and_emit_changes_in_order() {
+    simulate(async |net| {
+        let (_, [a, b]) = start(&net, voter).await;
+        let observer = join(net.host("observer").builder().partitions(Partitions::NonVoter)).await;
+        let (a, b) = (a.map::<u8, u8>("m").await.unwrap(), b.map::<u8, u8>("m").await.unwrap());
+        let replica = observer.map::<u8, u8>("m").await.unwrap();
+        let mut changes = replica.changes();
+        observer.map("other").await.unwrap().put(1, 9).await.unwrap();
 
-fn total_order_config(kind: Kind) -> Config {
-    config(kind).with_total_order().expect("valid position")
+        assert_eq!(a.replace(1, 1).await, Ok(None));
+        assert_eq!(a.update(1, |value| *value += 1).await, Ok(None));
+        assert_eq!(a.put_if_absent(1, 2).await, Ok(None));
+        assert_eq!(b.put_if_absent(1, 3).await, Ok(Some(2)));
+        assert_eq!(b.replace(1, 4).await, Ok(Some(2)));
+        assert_eq!(a.remove(1).await, Ok(Some(4)));
+        assert_eq!(b.put_all([(2, 5)]).await, Ok(()));
+        assert_eq!(replica.get(&2).await, Ok(Some(5)));
+        assert_eq!(a.clear().await, Ok(()));
+        for expected in [
+            MapEvent::Set { key: 1, value: 2, before: None },
+            MapEvent::Set { key: 1, value: 4, before: Some(2) },
+            MapEvent::Removed { key: 1, before: 4 },
+            MapEvent::Set { key: 2, value: 5, before: None },
+            MapEvent::Removed { key: 2, before: 5 },
+        ] {
+            assert_eq!(changes.next().await, Some(expected));
+        }
+        assert_eq!(replica.is_empty(), Ok(true));
+        assert_eq!(observer.map("other").await.unwrap().get_local(&1), Ok(Some(9)));
+    });
 }
 
-fn open<K: Item, V: Item>(config: &Config, name: &str) -> Map<K, V> {
-    let builder = Map::builder(Channel::builder(config.clone()).name(name));
-    block_on(builder.timeout(TIMEOUT).open("map")).expect("joins")
+#[test]
+fn conditional_writes_compare_versions_not_values() {
+    simulate(async |net| {
+        let (_, [a, _b]) = start(&net, voter).await;
+        // Equal hash maps have different encodings.
+        let map = a.map::<u8, HashMap<u32, u32>>("m").await.unwrap();
+        let value: HashMap<_, _> = (0..20).map(|n| (n, n)).collect();
+        map.put(1, value.clone()).await.unwrap();
+        for _ in 0..100 {
+            let read = map.get_versioned(&1).await.unwrap().unwrap();
+            assert_eq!(map.replace_if(1, read.version, read.value.clone()).await, Ok(true));
+            assert_eq!(map.replace_if(1, read.version, read.value).await, Ok(false));
+        }
+        let old = map.get_versioned(&1).await.unwrap().unwrap().version;
+        map.remove(1).await.unwrap();
+        map.put(1, value).await.unwrap();
+        assert_eq!(map.remove_if(1, old).await, Ok(false), "a version is never reused");
+        let new = map.get_versioned(&1).await.unwrap().unwrap().version;
+        assert!(new > old);
+        assert_eq!(map.remove_if(1, new).await, Ok(true));
+    });
 }
 
-/// Opens the map on `n` members, and waits until each has installed the full view.
-fn group(config: &Config, n: usize) -> Vec<Map<String, u64>> {
-    let maps: Vec<Map<String, u64>> =
-        ["A", "B", "C", "D"][..n].iter().map(|name| open(config, name)).collect();
-    wait_until(|| maps.iter().all(|m| m.channel().view().members().len() == n));
-    maps
-}
-
-/// Polls until `done` holds. Panics on timeout.
-fn wait_until(mut done: impl FnMut() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !done() {
-        assert!(Instant::now() < end, "timed out waiting for the condition");
-        thread::sleep(Duration::from_millis(5));
-    }
-}
-
-/// Forwards the events of a map to a channel, so that tests can wait for them with a timeout.
-fn watch<K: Item + Send + 'static, V: Item + Send + 'static>(
-    mut changes: Changes<K, V>,
-) -> mpsc::Receiver<MapEvent<K, V>> {
-    let (tx, rx) = mpsc::channel();
-    thread::spawn(move || {
-        while let Some(event) = block_on(changes.next()) {
-            if tx.send(event).is_err() {
-                break;
+#[test]
+fn concurrent_updates_are_atomic() {
+    simulate(async |net| {
+        let (_, members) = start::<3>(&net, voter).await;
+        join_all(members.iter().map(async |member| {
+            let map = member.map::<u8, u32>("m").await.unwrap();
+            for _ in 0..30 {
+                map.upsert(1, |sum| *sum += 1).await.unwrap();
             }
-        }
+        }))
+        .await;
+        assert_eq!(members[0].map("m").await.unwrap().get(&1).await, Ok(Some(90)));
     });
-    rx
-}
-
-/// Asserts that all replicas are equal, and returns their entries.
-fn assert_replicas_equal(maps: &[Map<String, u64>]) -> Vec<(String, u64)> {
-    let first = maps[0].entries().expect("decodes");
-    for m in maps {
-        assert_eq!(m.entries().expect("decodes"), first);
-    }
-    first
 }
 
 #[test]
-fn update_is_on_all_replicas_when_it_returns() {
-    let maps = group(&total_order_config(Kind::InProcess), 3);
-    let key = || "k".to_owned();
-    assert_eq!(block_on(maps[0].put(key(), 1)).expect("applied"), None);
-    for m in &maps {
-        assert_eq!(m.get(&key()).expect("decodes"), Some(1));
-    }
-    assert_eq!(block_on(maps[1].put(key(), 2)).expect("applied"), Some(1));
-    assert_eq!(block_on(maps[2].put_if_absent(key(), 3)).expect("applied"), Some(2));
-    assert!(!block_on(maps[2].replace_if(key(), 1, 3)).expect("applied"));
-    assert!(block_on(maps[2].replace_if(key(), 2, 3)).expect("applied"));
-    assert_eq!(block_on(maps[0].replace("new".into(), 3)).expect("applied"), None);
-    assert!(!block_on(maps[1].remove_if(key(), 2)).expect("applied"));
-    assert!(block_on(maps[1].remove_if(key(), 3)).expect("applied"));
-    block_on(maps[1].put_all([("a".to_owned(), 1), ("b".to_owned(), 2)])).expect("applied");
-    assert_eq!(block_on(maps[2].remove("a".into())).expect("applied"), Some(1));
-    assert_eq!(assert_replicas_equal(&maps), [("b".to_owned(), 2)]);
-    block_on(maps[0].clear()).expect("applied");
-    assert!(maps.iter().all(Map::is_empty));
-}
-
-fn update_concurrently(kind: Kind) {
-    const TIMES: u64 = 60;
-    let maps = group(&total_order_config(kind), 3);
-    thread::scope(|scope| {
-        for m in &maps {
-            scope.spawn(move || {
-                for _ in 0..TIMES {
-                    // Increment a shared counter with a compare-and-swap loop.
-                    loop {
-                        let current = block_on(m.put_if_absent("sum".into(), 0)).expect("applied");
-                        let current = current.unwrap_or(0);
-                        if block_on(m.replace_if("sum".into(), current, current + 1))
-                            .expect("applied")
-                        {
-                            break;
-                        }
-                    }
-                }
-            });
+fn values_are_self_describing_and_a_type_mismatch_is_an_error() {
+    simulate(async |net| {
+        let (_, [a, b]) = start(&net, voter).await;
+        let (documents, numbers) =
+            (a.map::<u8, Value>("m").await.unwrap(), b.map::<u8, u64>("m").await.unwrap());
+        let mut changes = numbers.changes();
+        let document = json!({ "tags": ["new", null, -1.5], "count": 1 });
+        documents.put(1, document.clone()).await.unwrap();
+        assert_eq!(documents.get(&1).await, Ok(Some(document)));
+        assert!(matches!(changes.next().await, Some(MapEvent::Undecodable { .. })));
+        for kind in [
+            failure(numbers.get(&1).await),
+            failure(numbers.get_local(&1)),
+            failure(numbers.update(1, |n| *n += 1).await),
+        ] {
+            assert!(matches!(kind, CoordinationErrorKind::Decode(_)), "{kind}");
         }
+        let too_large = failure(documents.put(1, "x".repeat(1_000_000).into()).await);
+        assert!(matches!(too_large, CoordinationErrorKind::TooLarge { .. }), "{too_large}");
     });
-    assert_eq!(assert_replicas_equal(&maps), [("sum".to_owned(), 3 * TIMES)]);
 }
 
 #[test]
-fn concurrent_map_updates_are_serialized() {
-    update_concurrently(Kind::InProcess);
-}
-
-#[test]
-fn concurrent_map_updates_are_serialized_over_tcp() {
-    update_concurrently(Kind::Tcp);
-}
-
-#[test]
-fn replica_opened_during_updates_converges() {
-    let config = total_order_config(Kind::InProcess);
-    let mut maps = group(&config, 2);
-    let stop = std::sync::atomic::AtomicBool::new(false);
-    let joined = thread::scope(|scope| {
-        for (i, m) in maps.iter().enumerate() {
-            let stop = &stop;
-            scope.spawn(move || {
-                let mut n = 0;
-                while !stop.load(std::sync::atomic::Ordering::Relaxed) {
-                    block_on(m.put(format!("{i} {}", n % 50), n)).expect("applied");
-                    block_on(m.put("same".into(), n)).expect("applied");
-                    n += 1;
-                }
-            });
+fn entries_expire_unless_they_are_rewritten() {
+    simulate(async |net| {
+        let ([host_a, _, _], [_a, b, _c]) = start(&net, voter).await;
+        let permanent = b.map::<u8, u8>("m").await.unwrap();
+        let expiring = permanent.clone().with_ttl(secs(30));
+        expiring.put_all([(1, 0), (2, 0), (3, 0)]).await.unwrap();
+        let began = net.elapsed();
+        sleep(secs(10)).await;
+        expiring.put(2, 0).await.unwrap();
+        permanent.put(3, 0).await.unwrap();
+        // The deadlines survive the leading voter.
+        host_a.crash();
+        sleep(secs(1)).await;
+        let mut changes = permanent.changes();
+        for (key, at) in [(1, secs(30)), (2, secs(40))] {
+            assert_eq!(changes.next().await, Some(MapEvent::Removed { key, before: 0 }));
+            assert!((net.elapsed() - began).abs_diff(at) < ms(100), "{:?}", net.elapsed() - began);
+            assert_eq!(permanent.get(&key).await, Ok(None));
         }
-        thread::sleep(Duration::from_millis(50));
-        let joined: Map<String, u64> = open(&config, "C");
-        assert!(!joined.is_empty(), "the joining member starts with the group's entries");
-        thread::sleep(Duration::from_millis(50));
-        stop.store(true, std::sync::atomic::Ordering::Relaxed);
-        joined
+        sleep(secs(60)).await;
+        assert_eq!(permanent.entries(), Ok(vec![(3, 0)]));
     });
-    maps.push(joined);
-    assert_replicas_equal(&maps);
 }
 
 #[test]
-fn map_survives_a_killed_sequencer() {
-    let maps = group(&total_order_config(Kind::Tcp), 3);
-    block_on(maps[0].put("k".into(), 1)).expect("applied");
-    maps[0].channel().kill();
-    wait_until(|| maps[1..].iter().all(|m| m.channel().view().members().len() == 2));
-    assert_eq!(block_on(maps[2].put("k".into(), 2)).expect("applied"), Some(1));
-    assert_eq!(assert_replicas_equal(&maps[1..]), [("k".to_owned(), 2)]);
-}
-
-#[test]
-fn map_changes_are_emitted_in_order() {
-    let maps = group(&total_order_config(Kind::InProcess), 2);
-    let rx = watch(maps[1].changes());
-    block_on(maps[0].put("k".into(), 1)).expect("applied");
-    block_on(maps[0].put("k".into(), 1)).expect("applied");
-    block_on(maps[1].put("k".into(), 2)).expect("applied");
-    block_on(maps[0].remove("k".into())).expect("applied");
-    let key = || "k".to_owned();
-    for expected in [
-        MapEvent::Set { key: key(), value: 1, before: None },
-        MapEvent::Set { key: key(), value: 2, before: Some(1) },
-        MapEvent::Removed { key: key(), before: 2 },
-    ] {
-        assert_eq!(rx.recv_timeout(TIMEOUT).expect("an event"), expected);
-    }
-}
-
-fn addresses(maps: &[Map<String, u64>]) -> Vec<SocketAddr> {
-    let physical = block_on(maps[0].channel().inspect()).expect("open").physical;
-    let of = |m: &Map<String, u64>| {
-        physical.iter().find(|(a, _)| *a == m.channel().address()).map(|(_, at)| *at)
-    };
-    maps.iter().filter_map(of).collect()
-}
-
-#[test]
-fn merge_keeps_larger_partition_and_reports_lost_entries() {
-    let config = total_order_config(Kind::InProcess)
-        .set("FD_ALL3", "timeout", "1s")
-        .and_then(|c| c.set("FD_ALL3", "interval", "200ms"))
-        .and_then(|c| c.set("VERIFY_SUSPECT2", "timeout", "300ms"))
-        .and_then(|c| c.set("MERGE3", "min_interval", "500ms"))
-        .and_then(|c| c.set("MERGE3", "max_interval", "1s"))
-        .expect("valid");
-    let maps = group(&config, 3);
-    for key in ["same", "other", "mine"] {
-        block_on(maps[0].put(key.into(), 1)).expect("applied");
-    }
-    let at = addresses(&maps);
-    maps[..2].iter().for_each(|m| m.channel().admin().block([at[2]]));
-    maps[2].channel().admin().block([at[0], at[1]]);
-    wait_until(|| maps[2].channel().view().members().len() == 1);
-    wait_until(|| maps[0].channel().view().members().len() == 2);
-    let (majority, minority) = (watch(maps[0].changes()), watch(maps[2].changes()));
-    block_on(maps[0].put("other".into(), 2)).expect("applied");
-    block_on(maps[1].remove("mine".into())).expect("applied");
-    block_on(maps[2].put("other".into(), 3)).expect("applied");
-    block_on(maps[2].put("alone".into(), 3)).expect("applied");
-    maps.iter().for_each(|m| m.channel().admin().heal());
-
-    let merged = |rx: &mpsc::Receiver<MapEvent<String, u64>>| loop {
-        let event = rx.recv_timeout(TIMEOUT).expect("the merge is reported");
-        if let MapEvent::Merged { survivors, lost } = event {
-            break (survivors, lost);
+fn large_map_reaches_a_new_voter() {
+    const ENTRIES: u8 = 40;
+    let value = |key: u8| char::from(b'0' + key).to_string().repeat(500_000);
+    simulate(async |net| {
+        let ([host_a, _], [a, b]) = start(&net, voter).await;
+        let map = a.map("m").await.unwrap();
+        for key in 0..ENTRIES {
+            map.put(key, value(key)).await.unwrap();
         }
-    };
-    let survivors: Vec<_> = maps[..2].iter().map(|m| m.channel().address()).collect();
-    let (mut named, lost) = merged(&majority);
-    named.sort();
-    let mut sorted = survivors.clone();
-    sorted.sort();
-    assert_eq!((named, lost), (sorted, vec![]));
-    let (_, mut lost) = merged(&minority);
-    lost.sort_by(|a, b| a.key.cmp(&b.key));
-    let one = |key: &str, ours, theirs| LostEntry { key: key.to_owned(), ours, theirs };
-    let expected =
-        [one("alone", Some(3), None), one("mine", Some(1), None), one("other", Some(3), Some(2))];
-    assert_eq!(lost, expected);
-    wait_until(|| maps[2].entries().expect("decodes") == maps[0].entries().expect("decodes"));
-    block_on(maps[2].put("together".into(), 4)).expect("applied");
-    assert_eq!(assert_replicas_equal(&maps).len(), 3);
-}
-
-#[test]
-fn jgroups_values_keep_their_types() {
-    let config = total_order_config(Kind::InProcess);
-    let maps: Vec<ValueMap> = ["A", "B"].iter().map(|n| open(&config, n)).collect();
-    let values = [
-        ObjectValue::Bool(true),
-        ObjectValue::Int(1),
-        ObjectValue::Long(1),
-        ObjectValue::Str("1".into()),
-        ObjectValue::ByteArray(vec![1].into()),
-    ];
-    for v in &values {
-        block_on(maps[0].put(v.clone(), v.clone())).expect("applied");
-    }
-    let joined: ValueMap = open(&config, "C");
-    for v in &values {
-        assert_eq!(joined.get(v).expect("decodes").as_ref(), Some(v));
-    }
-    assert_eq!(joined.len(), values.len());
-}
-
-#[test]
-fn unsupported_keys_and_values_are_refused() {
-    let config = total_order_config(Kind::InProcess);
-    let map: ValueMap = open(&config, "A");
-    let (key, null) = (|| ObjectValue::Str("k".into()), ObjectValue::Null);
-    for (k, v) in [
-        (key(), null.clone()),
-        (null, key()),
-        (ObjectValue::JavaSerialized(vec![1].into()), key()),
-        (key(), ObjectValue::JGroups("a view".into())),
-    ] {
-        let refused = block_on(map.put(k, v)).expect_err("unsupported key or value");
-        assert_eq!(refused.code(), "RG1003", "{refused}");
-    }
-    assert!(map.is_empty());
-    block_on(map.put(key(), ObjectValue::Int(1))).expect("applied");
-    let typed: Map<String, u64> = open(&config, "B");
-    assert_eq!(typed.entries().expect_err("entries of another type").code(), "RG1003");
-}
-
-#[test]
-fn map_without_total_order_requires_opt_in() {
-    let config = config(Kind::InProcess);
-    let builder = || Map::<String, u64>::builder(Channel::builder(config.clone()));
-    let refused = block_on(builder().open("map")).expect_err("no SEQUENCER");
-    assert!(matches!(refused, MapError::NoTotalOrder));
-    assert!(refused.hint().is_some_and(|h| h.contains("with_total_order")), "{refused}");
-    let map = block_on(builder().unordered().open("map")).expect("joins");
-    assert_eq!(block_on(map.put("k".into(), 1)).expect("applied"), None);
-}
-
-#[test]
-fn closed_map_refuses_updates() {
-    let maps = group(&total_order_config(Kind::InProcess), 2);
-    let rx = watch(maps[0].changes());
-    block_on(maps[0].clone().close()).expect("leaves");
-    let refused = block_on(maps[0].put("k".into(), 1)).expect_err("the map is closed");
-    assert!(matches!(refused, MapError::Call(_)), "{refused}");
-    wait_until(|| maps[1].channel().view().members().len() == 1);
-    assert_eq!(block_on(maps[1].put("k".into(), 1)).expect("applied"), None);
-    drop(maps);
-    assert!(rx.recv_timeout(TIMEOUT).is_err(), "the stream ends without events");
-}
-
-#[test]
-fn two_maps_and_a_dispatcher_share_a_channel() {
-    use rgroups::rpc::{CallOptions, Dispatcher};
-
-    let config = total_order_config(Kind::Udp);
-    let maps = group(&config, 2);
-    let users = maps[0].named::<u32, String>("users");
-    let events = watch(maps[1].named::<u32, String>("users").changes());
-    let _server = Dispatcher::builder(maps[1].channel())
-        .handle("double", |_, n: u32| async move { Ok(2 * n) })
-        .build();
-    block_on(maps[0].put("visits".into(), 1)).expect("applied");
-    block_on(maps[0].named::<u32, u32>("ages").put(7, 30)).expect("applied");
-    block_on(users.put(7, "ada".into())).expect("applied");
-    let set = MapEvent::Set { key: 7, value: "ada".to_owned(), before: None };
-    assert_eq!(events.recv_timeout(TIMEOUT), Ok(set), "only the events of this map");
-
-    let (client, to) = (Dispatcher::builder(users.channel()).build(), maps[1].channel().address());
-    assert_eq!(block_on(client.call(to, "double", 21_u32, CallOptions::default())), Ok(42_u32));
-
-    block_on(maps[1].clear()).expect("applied");
-    block_on(maps[1].named::<u32, u32>("ages").clear()).expect("applied");
-    let joiner = open::<String, u64>(&config, "C");
-    assert!(joiner.is_empty() && joiner.named::<u32, u32>("ages").is_empty());
-    assert_eq!(joiner.named("users").entries().expect("decodes"), [(7_u32, "ada".to_owned())]);
+        let c = join(voter(net.host("C").builder())).await;
+        // The join has waited for the copy, so the group can lose another voter at once.
+        host_a.crash();
+        let replica = c.map::<u8, String>("m").await.unwrap();
+        assert!(
+            replica.entries().unwrap().into_iter().eq((0..ENTRIES).map(|key| (key, value(key))))
+        );
+        until(|| size(&b) == 2).await;
+        assert!(replica.remove(7).await == Ok(Some(value(7))));
+        assert_eq!(c.quorum_status().unwrap().state_losses, 0);
+    });
 }

@@ -6,8 +6,8 @@
 
 use crate::common;
 
-use common::{Kind, cluster, config, message};
-use rgroups::rpc::{CallOptions, Caller, Dispatcher, RpcError, ValueCall};
+use common::{Kind, cluster, cluster_with, config, message};
+use rgroups::rpc::{CallOptions, Caller, RpcError, ValueCall};
 use rgroups::{Config, Flags, Message, ObjectValue, Payload, SendError, TrySendError, block_on};
 
 /// A message that got a seqno but fit no packet would block all later messages indefinitely.
@@ -132,14 +132,13 @@ fn forwarded_message_has_the_forwarder_as_source() {
 #[test]
 fn unsendable_argument_or_result_fails_only_its_rpc() {
     let plan = config(Kind::Udp).plan().clone().without("FRAG2");
-    let members = cluster(&Config::from_plan(plan), 2);
-    let caller = Dispatcher::builder(&members[0].ch).build();
-    let _server = Dispatcher::builder(&members[1].ch)
-        .handle_values("twice", |_: Caller, args: Vec<ObjectValue>| async move {
+    let members = cluster_with(&Config::from_plan(plan), 2, |_, builder| {
+        builder.serve_values("twice", |_: Caller, args: Vec<ObjectValue>| async move {
             let [ObjectValue::Str(s)] = &args[..] else { return Err("no text".to_owned()) };
             Ok(ObjectValue::Str(s.repeat(2)))
         })
-        .build();
+    });
+    let caller = &members[0].ch;
     let call = |s: String| -> Result<ObjectValue, RpcError> {
         let call = ValueCall::new("twice").arg(ObjectValue::Str(s));
         let responses =

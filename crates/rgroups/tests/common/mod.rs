@@ -2,7 +2,7 @@
 
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
-use rgroups::{Address, Channel, Config, Event, Events, Message, View, block_on};
+use rgroups::{Address, Channel, ChannelBuilder, Config, Event, Events, Message, View, block_on};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -53,9 +53,18 @@ pub(crate) fn config(kind: Kind) -> Config {
 
 /// Starts `n` members named A, B, C and D, and waits until each has installed the full view.
 pub(crate) fn cluster(config: &Config, n: usize) -> Vec<Member> {
+    cluster_with(config, n, |_, builder| builder)
+}
+
+/// Like [`cluster`], and passes each member's index and builder through `customize`.
+pub(crate) fn cluster_with(
+    config: &Config,
+    n: usize,
+    customize: impl Fn(usize, ChannelBuilder) -> ChannelBuilder,
+) -> Vec<Member> {
     let mut members: Vec<Member> = Vec::new();
-    for name in ["A", "B", "C", "D"].iter().take(n) {
-        members.push(join(config, name));
+    for (i, name) in ["A", "B", "C", "D"].into_iter().take(n).enumerate() {
+        members.push(connect(customize(i, Channel::builder(config.clone()).name(name))));
     }
     for m in &mut members {
         assert_eq!(await_view(m, |v| v.members().len() == n).members().len(), n);
@@ -64,7 +73,10 @@ pub(crate) fn cluster(config: &Config, n: usize) -> Vec<Member> {
 }
 
 pub(crate) fn join(config: &Config, name: &str) -> Member {
-    let builder = Channel::builder(config.clone()).name(name);
+    connect(Channel::builder(config.clone()).name(name))
+}
+
+fn connect(builder: ChannelBuilder) -> Member {
     let (ch, events) = block_on(builder.connect("test")).expect("joins");
     Member { ch, events }
 }

@@ -206,7 +206,7 @@ impl Cluster {
         op
     }
 
-    /// Returns whether a running member has a pending RPC, or a pending counter, lock or map
+    /// Returns whether a running member has a pending RPC, or a pending counter or map
     /// operation.
     #[must_use]
     pub fn operations_are_pending(&self) -> bool {

@@ -13,6 +13,7 @@ use super::calls::{IncomingRpc, RpcHandlerMode};
 use super::maps::SharedMap;
 use super::providers::Providers;
 use super::state::{PartialState, StateChunk, StatePolicy, StateRequest};
+use super::store::StoreApp;
 use crate::connections::Incarnation;
 use crate::event_queue::ClockDrift;
 use crate::history::MessageId;
@@ -76,8 +77,9 @@ pub(super) struct Process {
     /// The application's replica of the shared map.
     pub(super) map: Option<SharedMap>,
     pub(super) partial_state: Option<PartialState>,
-    /// Pending counter and lock operations.
+    /// Pending COUNTER operations.
     pub(super) object_ops: BTreeSet<OpId>,
+    pub(super) store: StoreApp,
     /// Pending state transfers.
     pub(super) fetches: BTreeSet<OpId>,
     /// Pending outgoing RPCs.
@@ -135,6 +137,7 @@ impl Process {
             map: None,
             partial_state: None,
             object_ops: BTreeSet::new(),
+            store: StoreApp::default(),
             fetches: BTreeSet::new(),
             calls: BTreeSet::new(),
             nested: BTreeMap::new(),

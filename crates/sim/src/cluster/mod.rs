@@ -35,6 +35,7 @@ mod payloads;
 mod providers;
 mod sampling;
 mod state;
+mod store;
 mod turn;
 
 use crate::addresses;
@@ -45,6 +46,7 @@ use crate::filter::Rule;
 use crate::history::{EventKind, History, HistoryEntry, MessageId, ResponseKind, SentMessage};
 use crate::network::{Host, Link, Network};
 use crate::payload::Kind;
+use crate::store::{StoreEvent, StoreSetup};
 use crate::traffic::Traffic;
 use crate::transcript::Transcript;
 use bytes::Bytes;
@@ -76,6 +78,8 @@ pub struct Settings {
     pub plan: StackPlan,
     /// Whether every application holds a replica of a shared map, and fetches its state on start.
     pub map: bool,
+    /// The deployment of STORE, which is added to `plan` according to the role of each host.
+    pub store: Option<StoreSetup>,
     /// Whether multicasts that have credit are admitted immediately and enter the stack as message
     /// runs (consecutive multicasts processed as a unit), as in a channel. Otherwise the stack
     /// completes each send individually.
@@ -118,6 +122,7 @@ impl Settings {
             seed,
             plan,
             map: false,
+            store: None,
             bursts: false,
             metadata: false,
             link: Link::lan(),
@@ -195,8 +200,10 @@ enum SimEvent {
     Consume(Incarnation),
     /// The application responds to an RPC.
     Respond(Incarnation, calls::IncomingRpc),
-    /// The application releases a lock.
-    ReleaseLock(Incarnation, OpId),
+    /// The application releases the lock that this STORE operation acquired.
+    ReleaseLock(Incarnation, u64),
+    /// The application cancels this STORE operation.
+    CancelStoreOp(Incarnation, u64),
     /// A discovery provider returns its result.
     Lookup(Incarnation, RawEvent),
     /// Gauges are sampled.
@@ -251,10 +258,9 @@ pub struct Cluster {
     fetches: u64,
     /// Number of flushes started.
     flushes: u64,
-    /// Number of counter and lock operations started.
+    /// Number of COUNTER operations started.
     object_ops: u64,
-    /// The hold time of each pending lock acquisition.
-    lock_hold_times: BTreeMap<OpId, Duration>,
+    store: store::StoreUsers,
 }
 
 /// Maximum number of events at one instant. Exceeding it counts as a livelock.
@@ -269,6 +275,7 @@ impl Cluster {
             event_queue.schedule(Time::ZERO, SimEvent::Sample);
         }
         let mut history = History::default();
+        history.store.clone_from(&settings.store);
         if let Some(primary) = settings.plan.config::<PrimaryConfig>() {
             history.primary = primary.clone();
         }
@@ -297,7 +304,7 @@ impl Cluster {
             fetches: 0,
             flushes: 0,
             object_ops: 0,
-            lock_hold_times: BTreeMap::new(),
+            store: store::StoreUsers::default(),
             settings,
         }
     }
@@ -573,7 +580,8 @@ impl Cluster {
                 self.respond_to_rpc(incarnation, rpc, ResponseKind::Value)
             }
             SimEvent::Lookup(incarnation, result) => self.finish_lookup(incarnation, result),
-            SimEvent::ReleaseLock(incarnation, hold) => self.release_lock(incarnation, hold),
+            SimEvent::ReleaseLock(incarnation, op) => self.release_lock(incarnation, op),
+            SimEvent::CancelStoreOp(incarnation, op) => self.cancel_store_op(incarnation, op),
             SimEvent::Sample => self.sample_and_reschedule(),
         }
         true
@@ -652,6 +660,7 @@ impl EventKind {
             self,
             EventKind::Credits(..)
                 | EventKind::Windows(_)
+                | EventKind::Store(StoreEvent::Lease(_))
                 | EventKind::UnreadBytes(_)
                 | EventKind::Partitioned(_)
                 | EventKind::Consumed(_)

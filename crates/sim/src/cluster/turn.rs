@@ -10,7 +10,7 @@
 //! Delivered messages wait in `unread` until the application *consumes* (finishes processing) them.
 //! Their *receipts* then go back to the stack, which returns flow control credit and
 //! acknowledgements. With `bursts`, multicasts that have credit are *admitted*: their sends
-//! complete before the stack sees them. An *object op* is a counter or lock operation, and a
+//! complete before the stack sees them. An *object op* is a COUNTER operation, and a
 //! *token* stands for a send whose result has not been reported. A *flush* is an application
 //! operation that waits until all members have consumed the multicasts that any member sent before
 //! it.
@@ -19,6 +19,7 @@ use super::calls::is_rpc;
 use super::duplicate_sends::Route;
 use super::member::{Consumption, Unread};
 use super::objects::is_object_op;
+use super::store::is_store_op;
 use super::{Cluster, SimEvent, admission};
 use crate::connections::{Exit, Incarnation};
 use crate::history::{EventKind, MessageId};
@@ -26,7 +27,6 @@ use crate::network::Host;
 use crate::{addresses, panics};
 use bytes::Bytes;
 use rgroups_core::node::{DatagramDest, Node, RawEvent, RawOp};
-use rgroups_core::services::lock::LockLost;
 use rgroups_core::services::rpc;
 use rgroups_core::{
     AppEvent, Command, Duration, MessageList, OpId, OpResult, Operation, Time, Trace,
@@ -77,7 +77,9 @@ impl Cluster {
         for event in &inputs {
             self.with_streams(|s, cx| s.on_read(incarnation, event, cx));
         }
+        let wall_clock = self.wall_clock(incarnation);
         let completed = self.catch_panic(incarnation, |node| {
+            node.stack_mut().set_wall_clock(local, wall_clock);
             if !consumed.is_empty() {
                 node.submit(local, Command::Consumed(consumed));
             }
@@ -90,6 +92,7 @@ impl Cluster {
         });
         self.turn_count += 1;
         if completed {
+            self.observe_voter(incarnation);
             self.drain(incarnation, local);
         }
         self.schedule_next_turn(incarnation);
@@ -215,6 +218,10 @@ impl Cluster {
             AppEvent::NotUniform => EventKind::NotUniform,
             AppEvent::Undelivered { by } => EventKind::Undelivered(by),
             AppEvent::View(v) => EventKind::View(v),
+            AppEvent::Resolved { op, result } if is_store_op(op) => {
+                self.store_op_ended(incarnation, op, result);
+                return None;
+            }
             AppEvent::Resolved { op, result } if is_object_op(op) => {
                 self.object_op_ended(incarnation, op, result);
                 return None;
@@ -230,8 +237,8 @@ impl Cluster {
                 if let Some(request) = notice.body.get() {
                     self.requested(incarnation, local, request);
                 }
-                let LockLost { hold, why } = notice.body.take()?;
-                EventKind::LockLost(hold, why)
+                self.store_notice(incarnation, notice.body.take()?);
+                return None;
             }
             AppEvent::Resolved { op, result } => {
                 self.member_of(incarnation)?.process.as_mut()?.admission.resolved(op);

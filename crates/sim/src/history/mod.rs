@@ -20,10 +20,10 @@ pub use entries::HistoryEntries;
 use crate::cluster::RpcBehaviour;
 use crate::connections::Incarnation;
 use crate::network::Host;
+use crate::store::{StoreEvent, StoreSetup};
 use rgroups_core::protocols::admission::NO_FC_ALLOWANCE;
 use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::services::counter::{CounterAction, CounterFailure};
-use rgroups_core::services::lock::{LockFailure, LockLoss};
 use rgroups_core::services::map::{Change, Replica};
 use rgroups_core::services::rpc::{CallOutcome, Wait};
 use rgroups_core::stack::query::{CreditAccount, WindowGauge};
@@ -38,15 +38,6 @@ use std::sync::Arc;
 
 /// The result of an RPC.
 pub type RpcResult = Result<CallOutcome, SendRefusal>;
-
-/// The result of an operation on a counter or a lock.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ObjectResult {
-    /// The value of the counter.
-    Counted(Result<i64, CounterFailure>),
-    /// The fencing token of the lock.
-    Locked(Result<u64, LockFailure>),
-}
 
 /// Identifies an application message within a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -68,6 +59,8 @@ pub struct History {
     pub flow_control_entries: Vec<HistoryEntry>,
     /// The configuration of PRIMARY, or the defaults if the stack has no PRIMARY.
     pub primary: PrimaryConfig,
+    /// The deployment of STORE, if the run has one.
+    pub store: Option<StoreSetup>,
     by_identity: BTreeMap<Uuid, Incarnation>,
 }
 
@@ -135,29 +128,17 @@ pub enum ResponseKind {
     NoSuchMethod,
 }
 
-/// An operation on a counter or a lock.
+/// An operation on a counter of COUNTER.
 #[derive(Clone, Debug)]
 pub struct ObjectOperation {
     /// The operation id, repeated in [`EventKind::ObjectOpEnded`].
     pub op: OpId,
-    /// The name of the counter or lock.
+    /// The name of the counter.
     pub object: Arc<str>,
     /// The requested operation.
-    pub request: ObjectRequest,
+    pub action: CounterAction,
     /// The timeout.
     pub within: Duration,
-}
-
-/// The request of an [`ObjectOperation`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ObjectRequest {
-    /// A counter operation.
-    Counter(CounterAction),
-    /// A lock acquisition.
-    Lock {
-        /// How long the lock is held once acquired.
-        hold: Duration,
-    },
 }
 
 /// An event of an application's replicated map.
@@ -258,21 +239,19 @@ pub enum EventKind {
     RpcExecuted(OpId, Uuid),
     /// The application responded to this RPC from this caller.
     RpcResponded(OpId, Uuid, ResponseKind),
+    /// An event of STORE.
+    Store(StoreEvent),
     /// An event of the replicated map.
     Map(MapHistoryEvent),
     /// The application was notified that the remaining deliveries in this view are not guaranteed
     /// to be uniform (received by all members before any member delivers them).
     NotUniform,
-    /// The application started an operation on a counter or a lock.
+    /// The application started an operation on a counter of COUNTER.
     ObjectOpStarted(ObjectOperation),
-    /// The counter or lock operation completed. An acquired lock is held from this point.
-    ObjectOpEnded(OpId, ObjectResult),
+    /// The counter operation completed with this value.
+    ObjectOpEnded(OpId, Result<i64, CounterFailure>),
     /// The application requested a state transfer with this timeout.
     StateFetchStarted(OpId, Duration),
-    /// The application released the lock that this operation acquired.
-    LockReleased(OpId),
-    /// The application was notified that it lost the lock that this operation acquired.
-    LockLost(OpId, LockLoss),
     /// This member requested the application's state.
     StateRequested(Uuid),
     /// The application replaced its state with a transferred one, which contains these messages.

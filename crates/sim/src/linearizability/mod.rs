@@ -14,8 +14,8 @@
 //! because the earlier path can still apply the others later. And of two equal indeterminate
 //! operations, only the one invoked first needs to be tried.
 //!
-//! A [`Model`] gives the sequential specification; [`models`] has a counter, a register, a map and
-//! a lock. Check independent objects separately: a history is linearizable if it is linearizable
+//! A [`Model`] gives the sequential specification; [`models`] has a counter, a register and a
+//! map. Check independent objects separately: a history is linearizable if it is linearizable
 //! for each object.
 
 pub mod models;

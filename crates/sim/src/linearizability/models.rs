@@ -51,38 +51,6 @@ impl Model for Counter {
     }
 }
 
-/// A lock and its holder. Waiters are not modelled, only acquisitions and releases.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Lock;
-
-/// A lock operation. The id identifies the requester and its acquisition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LockOp {
-    /// Acquires the lock.
-    Acquire(u64),
-    /// Releases the lock. A release by a former holder that has lost the lock has no effect.
-    Release(u64),
-}
-
-impl Model for Lock {
-    type State = Option<u64>;
-    type Op = LockOp;
-    type Response = ();
-
-    fn initial(&self) -> Option<u64> {
-        None
-    }
-
-    fn step(&self, state: &Option<u64>, op: &LockOp, _: Option<&()>) -> Option<Option<u64>> {
-        match (op, state) {
-            (LockOp::Acquire(id), None) => Some(Some(*id)),
-            (LockOp::Acquire(_), Some(_)) => None,
-            (LockOp::Release(id), Some(holder)) if id == holder => Some(None),
-            (LockOp::Release(_), _) => Some(*state),
-        }
-    }
-}
-
 /// A map. With one key, it is a register.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Map;

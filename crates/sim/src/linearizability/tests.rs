@@ -1,4 +1,4 @@
-use super::models::{Counter, CounterOp, Lock, LockOp, Map, MapOp, MapResponse};
+use super::models::{Counter, CounterOp, Map, MapOp, MapResponse};
 use super::*;
 use rgroups_core::Rng;
 
@@ -88,16 +88,6 @@ fn swap_returns_the_previous_value() {
     let swap = |e, u, b, t, a| call(CounterOp::CompareAndSwap { expected: e, update: u }, b, t, a);
     assert!(is_linearizable(&[swap(0, 5, 0, 1, 0), swap(0, 6, 2, 3, 5), get(4, 5, 5)]));
     assert!(!is_linearizable(&[swap(0, 5, 0, 9, 0), swap(0, 6, 0, 9, 0)]), "both succeeded");
-}
-
-#[test]
-fn a_lock_has_one_holder() {
-    let acquire = |n, b, e| call(LockOp::Acquire(n), b, e, ());
-    let release = |n, b, e| call(LockOp::Release(n), b, e, ());
-    let fine = [acquire(1, 0, 1), acquire(2, 0, 5), release(1, 2, 3), release(2, 6, 7)];
-    assert_eq!(check(&Lock, &fine), Verdict::Linearizable);
-    let both = [acquire(1, 0, 1), acquire(2, 0, 3), release(1, 4, 5)];
-    assert!(matches!(check(&Lock, &both), Verdict::NotLinearizable { .. }));
 }
 
 #[test]

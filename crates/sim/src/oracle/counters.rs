@@ -19,7 +19,7 @@
 use super::objects::{Availability, Timeouts, not_linearizable};
 use super::{Exemption, Violation, primary};
 use crate::connections::Incarnation;
-use crate::history::{EventKind, History, ObjectOperation, ObjectRequest, ObjectResult};
+use crate::history::{EventKind, History, ObjectOperation};
 use crate::linearizability;
 use crate::linearizability::Call;
 use crate::linearizability::models::{Counter, CounterOp};
@@ -66,13 +66,11 @@ fn operations(h: &History) -> Vec<CounterOperation<'_>> {
     let mut index_by_op = BTreeMap::new();
     for f in &h.entries {
         match (&f.event, f.incarnation) {
-            (EventKind::ObjectOpStarted(call), Some(by))
-                if matches!(call.request, ObjectRequest::Counter(_)) =>
-            {
+            (EventKind::ObjectOpStarted(call), Some(by)) => {
                 index_by_op.insert(call.op, operations.len());
                 operations.push(CounterOperation { by, call, begun: f.at, ended: None });
             }
-            (EventKind::ObjectOpEnded(op, ObjectResult::Counted(outcome)), _) => {
+            (EventKind::ObjectOpEnded(op, outcome), _) => {
                 if let Some(i) = index_by_op.get(op) {
                     operations[*i].ended = Some((f.at, outcome));
                 }
@@ -86,7 +84,7 @@ fn operations(h: &History) -> Vec<CounterOperation<'_>> {
 /// Converts an operation for the linearizability checker, as it stood at `end`. Returns `None` if
 /// it certainly had no effect.
 fn as_call(operation: &CounterOperation<'_>, end: Time) -> Option<Call<CounterOp, i64>> {
-    let ObjectRequest::Counter(action) = operation.call.request else { return None };
+    let action = operation.call.action;
     let op = match action {
         CounterAction::Get => CounterOp::Get,
         CounterAction::Set(value) => CounterOp::Set(value),
@@ -170,17 +168,12 @@ mod tests {
 
     fn begin(h: &mut History, by: Incarnation, n: u64, action: CounterAction) {
         let within = Duration::from_secs(1);
-        let call = ObjectOperation {
-            op: OpId(n),
-            object: "c".into(),
-            request: ObjectRequest::Counter(action),
-            within,
-        };
+        let call = ObjectOperation { op: OpId(n), object: "c".into(), action, within };
         push(h, by, EventKind::ObjectOpStarted(call));
     }
 
     fn end(h: &mut History, by: Incarnation, n: u64, outcome: Result<i64, CounterFailure>) {
-        push(h, by, EventKind::ObjectOpEnded(OpId(n), ObjectResult::Counted(outcome)));
+        push(h, by, EventKind::ObjectOpEnded(OpId(n), outcome));
     }
 
     fn add(h: &mut History, by: Incarnation, n: u64, returned: i64) {
@@ -223,7 +216,7 @@ mod tests {
                 push(&mut h, A, EventKind::Paused(true));
             }
             let late = now(&h) + Duration::from_secs(2);
-            let end = EventKind::ObjectOpEnded(OpId(1), ObjectResult::Counted(Ok(0)));
+            let end = EventKind::ObjectOpEnded(OpId(1), Ok(0));
             push_at(&mut h, late, Some(A), end);
             assert_eq!(names(&check(&h, 3)), if frozen { vec![] } else { vec!["J1"] });
         }

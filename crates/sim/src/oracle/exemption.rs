@@ -117,8 +117,6 @@ exemptions! {
     QuorumRestart = "quorum-restart",
     /// Every up-to-date replica of a map was lost.
     LostReplicas = "lost-replicas",
-    /// Known defect: fencing tokens start again in a new group.
-    FencingTokenReset = "fencing-tokens-can-decrease",
 }
 
 impl fmt::Display for Exemption {

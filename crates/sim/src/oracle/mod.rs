@@ -30,7 +30,6 @@ pub mod determinism;
 mod exclusions;
 mod exemption;
 mod faults;
-pub mod locks;
 pub mod maps;
 pub mod memory;
 mod objects;
@@ -42,6 +41,7 @@ pub mod roles;
 pub mod sequencer;
 pub mod stability;
 pub mod states;
+pub mod store;
 pub mod sync;
 pub mod synchrony;
 pub mod tails;
@@ -164,7 +164,7 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
     }
     found.extend(counters::check(h, c.members));
     found.extend(maps::check(h, c.members));
-    found.extend(locks::check(h, c.members));
+    found.extend(store::check(h, c.loss == 0.0 && c.dropped_by_path == 0));
     found.extend(wire::check(h, c));
     if c.flow_control {
         found.extend(credits::check(installed, c));

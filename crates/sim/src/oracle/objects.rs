@@ -1,4 +1,4 @@
-//! Checks shared by the oracles for locks, counters and maps: timeouts, availability and
+//! Checks shared by the oracles for STORE, counters and maps: timeouts, availability and
 //! linearizability.
 //!
 //! An *oracle* checks invariants on a simulated run. A *primary* view is the one that the PRIMARY

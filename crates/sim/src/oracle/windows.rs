@@ -18,6 +18,7 @@ use super::faults::Faults;
 use super::{Conditions, Exemption, Violation, WindowCapacity, exclusions, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
+use rgroups_core::services::store::MAX_OPERATION_BYTES;
 use rgroups_core::stack::query::{WindowGauge, WindowKind};
 use rgroups_core::{Time, Trace, Uuid};
 
@@ -25,6 +26,10 @@ use rgroups_core::{Time, Trace, Uuid};
 const CONTROL_MESSAGES: u64 = 64;
 /// The allowance per window for membership messages, in bytes.
 const CONTROL_BYTES: u64 = 20_000;
+
+/// The bytes that STORE may have in flight to one member: the 1 MB windows of a client and of the
+/// leader, each exceeded by at most one operation.
+const STORE_BYTES: u64 = 2 * (1_000_000 + MAX_OPERATION_BYTES as u64);
 
 /// Checks the size of each window (F1) and the unread bytes of each sender (F2) in every sample. A
 /// sample is a snapshot of a member's buffers that the simulator recorded in the history.
@@ -87,10 +92,14 @@ fn window_overflow(
     };
     let fits_without_control = || {
         let (messages, bytes) = control_traffic(h, sampled, incarnation, g);
-        // State transfer is the only large control traffic, and the byte limit already includes an
-        // allowance for it. The bytes of control messages are therefore exempt only if
-        // acknowledgements may have been delayed, which lets them accumulate in the window.
-        let bytes = if acknowledgements_may_lag(h, c, sampled) { bytes } else { 0 };
+        // The byte limit already includes an allowance for state transfer, and STORE has windows of
+        // its own. Further bytes of control messages are exempt only if acknowledgements may have
+        // been delayed, which lets them accumulate in the window.
+        let bytes = match g.kind {
+            _ if acknowledgements_may_lag(h, c, sampled) => bytes,
+            WindowKind::UnicastSend if h.store.is_some() => bytes.min(STORE_BYTES),
+            _ => 0,
+        };
         fits(g.messages.saturating_sub(messages), g.bytes.saturating_sub(bytes))
     };
     let holds = fits(g.messages, g.bytes);

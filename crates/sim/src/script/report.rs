@@ -57,7 +57,6 @@ fn is_significant(f: &HistoryEntry) -> bool {
         | EventKind::UnreliableRepeated(_)
         | EventKind::RpcEnded(..)
         | EventKind::ObjectOpEnded(..)
-        | EventKind::LockLost(..)
         | EventKind::StateRequested(_)
         | EventKind::StateFetched(..) => true,
         EventKind::Resolved(_, how) => !matches!(how, OpResult::Sent),
@@ -68,6 +67,7 @@ fn is_significant(f: &HistoryEntry) -> bool {
         EventKind::Started
         | EventKind::RpcStarted(_)
         | EventKind::Map(_)
+        | EventKind::Store(_)
         | EventKind::NotUniform
         | EventKind::FlushStarted(..)
         | EventKind::FlushEnded(..)
@@ -75,7 +75,6 @@ fn is_significant(f: &HistoryEntry) -> bool {
         | EventKind::ObjectOpStarted(_)
         | EventKind::StateFetchStarted(..)
         | EventKind::StateApplied(_)
-        | EventKind::LockReleased(_)
         | EventKind::RpcExecuted(..)
         | EventKind::RpcResponded(..)
         | EventKind::Died { .. }

@@ -24,8 +24,8 @@ pub enum Feature {
     Counters,
     /// State transfer: members fetch the application state when they start and at random times.
     StateTransfer,
-    /// Contended acquisitions of distributed locks. Implies `Primary`.
-    Locks,
+    /// The STORE protocol, with locks, semaphores, elections, counters and maps.
+    Store,
     /// Concurrent updates of a replicated map. Implies `TotalOrder` and `Primary`.
     Maps,
     /// Bursts of small multicasts, mostly sent close in time to a fault or another event.
@@ -43,11 +43,13 @@ pub enum Feature {
     /// An MTU of 1,500 bytes and switch ports with a limited rate and queue. Some paths also drop
     /// packets above 1,300 bytes.
     Ethernet,
+    /// The voters of STORE accept split brain instead of requiring a quorum. Implies `Store`.
+    SplitBrain,
 }
 
 impl Feature {
     /// All features.
-    pub const ALL: [Feature; 15] = [
+    pub const ALL: [Feature; 16] = [
         Feature::SyncSends,
         Feature::Primary,
         Feature::ViewSynchrony,
@@ -55,7 +57,7 @@ impl Feature {
         Feature::Rpcs,
         Feature::Counters,
         Feature::StateTransfer,
-        Feature::Locks,
+        Feature::Store,
         Feature::Maps,
         Feature::Bursts,
         Feature::Flags,
@@ -63,6 +65,7 @@ impl Feature {
         Feature::CorrelatedFaults,
         Feature::HostNames,
         Feature::Ethernet,
+        Feature::SplitBrain,
     ];
 
     /// Returns the name used on the command line and in saved scenarios.
@@ -76,7 +79,7 @@ impl Feature {
             Feature::Rpcs => "calls",
             Feature::Counters => "counters",
             Feature::StateTransfer => "states",
-            Feature::Locks => "locks",
+            Feature::Store => "store",
             Feature::Maps => "maps",
             Feature::Bursts => "bursts",
             Feature::Flags => "flags",
@@ -84,6 +87,7 @@ impl Feature {
             Feature::CorrelatedFaults => "cascades",
             Feature::HostNames => "names",
             Feature::Ethernet => "ethernet",
+            Feature::SplitBrain => "split-brain",
         }
     }
 }
@@ -114,7 +118,7 @@ impl RunSpec {
             Feature::Rpcs => &mut self.calls,
             Feature::Counters => &mut self.counters,
             Feature::StateTransfer => &mut self.states,
-            Feature::Locks => &mut self.locks,
+            Feature::Store => &mut self.store,
             Feature::Maps => &mut self.maps,
             Feature::Bursts => &mut self.bursts,
             Feature::Flags => &mut self.flags,
@@ -122,6 +126,7 @@ impl RunSpec {
             Feature::CorrelatedFaults => &mut self.cascades,
             Feature::HostNames => &mut self.names,
             Feature::Ethernet => &mut self.ethernet,
+            Feature::SplitBrain => &mut self.split_brain,
         }
     }
 }

@@ -63,9 +63,9 @@ const MEMBERS: [usize; 16] = [2, 2, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5, 6, 7, 8, 9];
 
 /// Pairs of a feature and another feature that it requires.
 const REQUIRES: [(Feature, Feature); 4] = [
+    (Feature::SplitBrain, Feature::Store),
     (Feature::Maps, Feature::TotalOrder),
     (Feature::Maps, Feature::Primary),
-    (Feature::Locks, Feature::Primary),
     (Feature::Counters, Feature::Primary),
 ];
 
@@ -76,11 +76,13 @@ fn feature_probability(feature: Feature) -> f64 {
         Feature::SyncSends | Feature::ViewSynchrony | Feature::TotalOrder => 0.4,
         Feature::Rpcs
         | Feature::StateTransfer
+        | Feature::Store
         | Feature::Bursts
         | Feature::CorrelatedFaults
         | Feature::HostNames
         | Feature::Ethernet => 0.25,
-        Feature::Primary | Feature::Counters | Feature::Locks | Feature::Maps => 0.15,
+        Feature::Primary | Feature::Counters | Feature::Maps => 0.15,
+        Feature::SplitBrain => 0.08,
     }
 }
 
@@ -136,7 +138,7 @@ impl Generator {
             self.stack.unwrap_or(if windows { Stack::WindowBased } else { Stack::CreditBased });
         for feature in Feature::ALL
             .into_iter()
-            .filter(|f| ![Feature::HostNames, Feature::Ethernet].contains(f))
+            .filter(|f| ![Feature::HostNames, Feature::Ethernet, Feature::SplitBrain].contains(f))
         {
             *run_spec.feature_flag_mut(feature) =
                 rng.chance(feature_probability(feature)) && self.allows(feature, run_spec.stack);
@@ -148,6 +150,8 @@ impl Generator {
         // Drawn last, so that the other choices of a seed do not depend on them.
         run_spec.names = rng.chance(feature_probability(Feature::HostNames));
         run_spec.ethernet = rng.chance(feature_probability(Feature::Ethernet));
+        run_spec.split_brain = rng.chance(feature_probability(Feature::SplitBrain))
+            && self.allows(Feature::SplitBrain, run_spec.stack);
         run_spec
     }
 }

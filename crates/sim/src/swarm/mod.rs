@@ -184,8 +184,10 @@ pub struct RunSpec {
     pub counters: bool,
     /// Members fetch state on start and on demand.
     pub states: bool,
-    /// The stack has LOCK and PRIMARY, and applications use locks.
-    pub locks: bool,
+    /// The stack has STORE, and applications use its locks, counters and maps.
+    pub store: bool,
+    /// As `store`, but the voters accept split brain instead of requiring a quorum.
+    pub split_brain: bool,
     /// The stack has SEQUENCER and PRIMARY with `minority` set to `refuse`, and applications share
     /// a map.
     pub maps: bool,
@@ -221,7 +223,8 @@ impl RunSpec {
             calls: false,
             counters: false,
             states: false,
-            locks: false,
+            store: false,
+            split_brain: false,
             maps: false,
             bursts: false,
             flags: false,
@@ -239,7 +242,7 @@ impl RunSpec {
 
     /// Returns whether the stack has PRIMARY.
     fn has_primary(&self) -> bool {
-        self.primary || self.counters || self.locks || self.maps
+        self.primary || self.counters || self.maps
     }
 
     /// Returns whether the stack has SEQUENCER.

@@ -22,7 +22,6 @@ use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::protocols::state::StateConfig;
 use rgroups_core::services::counter::CounterConfig;
-use rgroups_core::services::lock::LockConfig;
 use rgroups_core::types::attributes::{AttrValue, ByteSize};
 use rgroups_core::types::group::Minority;
 use rgroups_core::{Duration, Rng};
@@ -277,9 +276,6 @@ impl Configuration {
         }
         if run_spec.counters {
             plan.protocols.push(CounterConfig::default().into());
-        }
-        if run_spec.locks {
-            plan.protocols.push(LockConfig::default().into());
         }
         if run_spec.vsync {
             plan = plan.with("GMS", "view_synchrony", "true");

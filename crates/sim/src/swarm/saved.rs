@@ -10,7 +10,8 @@
 //! which selects the side of a partition that may act. `uniform` delays ordered delivery until all
 //! members have a message. `metadata` gives the members random metadata.
 //! `windows` selects NAKACK4 and UNICAST4, with their capacity in messages
-//! and bytes. `drift` lists each node's clock rate error in parts per million.
+//! and bytes. `drift` lists each node's clock rate error in parts per million. `store` gives
+//! STORE's quorum and timeouts, then the role of each host and the lead of its wall clock.
 
 use super::action::{Seconds, seconds};
 use super::plan::StackParams;
@@ -18,6 +19,7 @@ use super::{Configuration, Feature, Profile, RunSpec, Stack, node_name};
 use crate::network::Link;
 use crate::oracle::WindowCapacity;
 use crate::script::Words;
+use crate::store::StoreSetup;
 use rgroups_core::types::attributes::AttrValue;
 use std::fmt;
 use std::str::FromStr;
@@ -42,6 +44,9 @@ impl fmt::Display for Configuration {
         }
         if self.metadata {
             writeln!(f, "metadata")?;
+        }
+        if let Some(setup) = &self.store {
+            writeln!(f, "store {setup}")?;
         }
         if t.uniform {
             writeln!(f, "uniform")?;
@@ -103,6 +108,7 @@ impl FromStr for Configuration {
             schedule: Vec::new(),
             largest: 0,
             padding: 0,
+            store: None,
             metadata: false,
         };
         for (i, line) in text.lines().enumerate() {
@@ -144,6 +150,7 @@ impl Configuration {
                 run_spec.minority = attribute(w.next("the minority setting")?)?;
             }
             "metadata" => self.metadata = true,
+            "store" => self.store = Some(StoreSetup::read(w)?),
             "uniform" => t.uniform = true,
             "transport" => t.transport = w.next(key)?.parse()?,
             "windows" => {

@@ -94,3 +94,17 @@ fn only_members_of_one_wire_version_form_a_group() {
         assert_eq!(delivered.count(), 20);
     }
 }
+
+#[test]
+fn joiner_finds_a_coordinator_that_is_not_among_its_seeds() {
+    let mut c =
+        Cluster::new(Settings::new(1, StackPlan::tcp([0, 2].map(|h| named_endpoint(Host(h))))));
+    for name in ["A", "B", "C"] {
+        c.start(name);
+        c.run_for(3 * SECOND);
+    }
+    c.leave("A");
+    c.run_for(SECOND);
+    c.start("D");
+    assert!(c.run_until(SECOND, |c| sizes(c) == [3; 3]), "{:?}", sizes(&c));
+}

@@ -26,6 +26,7 @@ mod rpc;
 mod scenarios;
 mod state_streaming;
 mod state_transfer;
+mod store;
 mod tail_checks;
 mod tail_repair;
 mod view_change_cost;

@@ -1,15 +1,11 @@
-//! Locks and counters under heavy use while successive coordinators crash.
-//!
-//! *Object* is the common term for a cluster-wide lock or counter, and `ObjectResult` is the result
-//! of an operation on one. `Cluster::lock` takes a timeout and a hold time. `oracle::locks::check`
-//! checks the recorded events against the lock invariants, such as mutual exclusion.
+//! Locks of STORE and counters of COUNTER under heavy use while successive coordinators crash.
 
 use rgroups_core::Duration;
-use rgroups_core::plan::{ProtocolConfig, StackPlan};
+use rgroups_core::plan::StackPlan;
 use rgroups_core::services::counter::{CounterAction, CounterConfig};
-use rgroups_core::services::lock::LockConfig;
-use rgroups_sim::history::{EventKind, ObjectResult};
+use rgroups_sim::history::{EventKind, HistoryEntry};
 use rgroups_sim::network::Link;
+use rgroups_sim::store::{Lock, StoreCall, StoreEvent, StoreRequest, StoreSetup};
 use rgroups_sim::{Cluster, Settings, oracle};
 
 const MS: Duration = Duration::from_millis(1);
@@ -17,12 +13,8 @@ const NAMES: [&str; 3] = ["A", "B", "C"];
 
 /// Runs ten rounds. In each, the two younger members call `act` fifty times each, and the oldest
 /// member crashes halfway through.
-fn run_with_coordinator_crashes(
-    protocol: impl Into<ProtocolConfig>,
-    act: impl Fn(&mut Cluster, &str),
-) -> Cluster {
-    let mut c =
-        Cluster::new(Settings::new(1, StackPlan::udp().insert_above("STATE_TRANSFER", protocol)));
+fn run_with_coordinator_crashes(settings: Settings, act: impl Fn(&mut Cluster, &str)) -> Cluster {
+    let mut c = Cluster::new(settings);
     c.form(&NAMES);
     c.set_links(Link { jitter: 40 * MS, ..Link::lan() });
     for oldest in NAMES.into_iter().cycle().take(10) {
@@ -40,37 +32,40 @@ fn run_with_coordinator_crashes(
     c
 }
 
-fn outcomes(c: &Cluster) -> impl Iterator<Item = &ObjectResult> {
-    c.history().entries.iter().filter_map(|f| match &f.event {
-        EventKind::ObjectOpEnded(_, how) => Some(how),
-        _ => None,
-    })
-}
-
 #[test]
 fn lock_timeouts_leak_no_lock_across_coordinator_crashes() {
-    let mut c = run_with_coordinator_crashes(LockConfig::default(), |c, member| {
-        c.lock(member, "door", 50 * MS, 5 * MS);
+    let lock = |wait| {
+        let request = StoreRequest::Acquire { lock: Lock::DOOR, wait, hold: 5 * MS };
+        StoreCall { request, within: if wait { 150 * MS } else { 1_000 * MS }, cancels: false }
+    };
+    let settings =
+        Settings { store: Some(StoreSetup::new(2)), ..Settings::new(1, StackPlan::udp()) };
+    let mut c = run_with_coordinator_crashes(settings, |c, member| {
+        c.store_call(member, lock(true));
     });
-    let acquired = |end: &&ObjectResult| matches!(end, ObjectResult::Locked(Ok(_)));
-    let before = outcomes(&c).filter(acquired).count();
+    let grants = |c: &Cluster| {
+        let events = c.history().entries.iter().map(|f| &f.event);
+        events.filter(|e| matches!(e, EventKind::Store(StoreEvent::Ended(_, Ok(_))))).count()
+    };
+    let before = grants(&c);
     assert!((50..950).contains(&before), "grants must race with deadlines: {before} of 1,000");
-    c.lock("A", "door", Duration::ZERO, MS);
+    c.store_call("A", lock(false));
     c.run_for(1_000 * MS);
-    assert_eq!(outcomes(&c).filter(acquired).count(), before + 1, "the lock is free immediately");
-    assert_eq!(oracle::locks::check(c.history(), 3), []);
+    assert_eq!(grants(&c), before + 1, "the lock is free immediately");
+    assert_eq!(oracle::store::check(c.history(), true), []);
 }
 
 #[test]
 fn increments_apply_once_across_coordinator_crashes() {
-    let c = run_with_coordinator_crashes(CounterConfig::default(), |c, member| {
+    let plan = StackPlan::udp().insert_above("STATE_TRANSFER", CounterConfig::default());
+    let c = run_with_coordinator_crashes(Settings::new(1, plan), |c, member| {
         c.count(member, "visits", CounterAction::AddAndGet(1), 10_000 * MS);
     });
-    let number = |end: &ObjectResult| match end {
-        ObjectResult::Counted(Ok(n)) => *n,
-        other => panic!("{other:?}"),
+    let number = |f: &HistoryEntry| match &f.event {
+        EventKind::ObjectOpEnded(_, result) => Some(result.clone().unwrap()),
+        _ => None,
     };
-    let mut numbers: Vec<i64> = outcomes(&c).map(number).collect();
+    let mut numbers: Vec<i64> = c.history().entries.iter().filter_map(number).collect();
     numbers.sort_unstable();
     assert_eq!(numbers, (1..=1_000).collect::<Vec<_>>());
 }

@@ -102,9 +102,18 @@ pub(crate) async fn run(a: &UpArgs, json: bool) -> Result<u8, Failure> {
         Some(_) | None => Transport::Inproc,
     };
     let hosts = if transport == Transport::Tcp { tcp_hosts(a, &config) } else { Vec::new() };
+    let timers = shortened_timers(&config, &a.stack.define);
+    if json {
+        output::object("timers", json!({"shortened": timers}));
+    } else if !timers.is_empty() {
+        output::line(&format!(
+            "timers are shortened, so faults resolve sooner than with the defaults: {}",
+            timers.join(" ")
+        ));
+    }
     let stack = StackArgs {
         config: a.stack.config.clone(),
-        define: settings(transport, &config, &a.stack.define),
+        define: settings(transport, &timers, &a.stack.define),
     };
     let hosts = hosts.into_iter().map(Into::into).collect();
     let spec = ClusterSpec { cluster: a.cluster.clone(), transport, hosts, stack, every: a.every };
@@ -130,31 +139,34 @@ pub(crate) async fn run(a: &UpArgs, json: bool) -> Result<u8, Failure> {
     stopped.map(|()| code)
 }
 
-/// Returns the `-D` settings for the members. They bind to loopback, and MERGE3 runs every one to
-/// two seconds instead of every ten to thirty so that partitions heal quickly. The user's settings
-/// come last and take precedence.
-fn settings(transport: Transport, config: &Config, define: &[String]) -> Vec<String> {
+/// Returns the `-D` settings that shorten the timers of the stack, so that partitions are detected
+/// and healed quickly. An attribute that the user has set with `-D` is left out.
+fn shortened_timers(config: &Config, define: &[String]) -> Vec<&'static str> {
+    const TIMERS: [&str; 4] = [
+        "MERGE3.min_interval=1s",
+        "MERGE3.max_interval=2s",
+        "FD_ALL3.timeout=4s",
+        "FD_ALL3.interval=1s",
+    ];
+    let protocols = config.protocols();
+    let applies = |setting: &&str| {
+        let attribute = setting.split('=').next();
+        setting.split_once('.').is_some_and(|(protocol, _)| protocols.contains(&protocol))
+            && !define.iter().any(|own| own.split('=').next() == attribute)
+    };
+    TIMERS.into_iter().filter(applies).collect()
+}
+
+/// Returns the `-D` settings for the members, which bind to loopback. The user's settings come last
+/// and take precedence.
+fn settings(transport: Transport, timers: &[&str], define: &[String]) -> Vec<String> {
     let local = match transport {
         Transport::Udp => Some("UDP.bind_addr=127.0.0.1"),
         Transport::Tcp => Some("TCP.bind_addr=127.0.0.1"),
         Transport::Inproc => None,
     };
-    let protocols = config.protocols();
-    let has = |setting: &&str| {
-        setting.split_once('.').is_some_and(|(protocol, _)| protocols.contains(&protocol))
-    };
-    local
-        .into_iter()
-        .chain([
-            "MERGE3.min_interval=1s",
-            "MERGE3.max_interval=2s",
-            "FD_ALL3.timeout=4s",
-            "FD_ALL3.interval=1s",
-        ])
-        .filter(has)
-        .map(str::to_owned)
-        .chain(define.iter().cloned())
-        .collect()
+    let own = local.into_iter().chain(timers.iter().copied());
+    own.map(str::to_owned).chain(define.iter().cloned()).collect()
 }
 
 /// Returns the discovery addresses. Each member takes the first free port from `TCP.bind_port`

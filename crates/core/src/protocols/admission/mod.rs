@@ -7,7 +7,7 @@
 //!
 //! An *operation* is an application request that awaits its result. Its *token* is the handle
 //! through which a layer reports that result. A *service* is a layer that executes operations, such
-//! as RPC, LOCK or COUNTER. A *synchronous* send (`sync`) completes when its receivers have
+//! as RPC, STORE or COUNTER. A *synchronous* send (`sync`) completes when its receivers have
 //! acknowledged it, and may address a *subset* of the members. A *flush* waits for the
 //! acknowledgement of earlier sends. The *driver* is the code that connects the stack to the
 //! application, sockets and a clock.

@@ -4,6 +4,8 @@
 
 use super::{Discovery, DiscoveryKind, Recipients, Role};
 use crate::stack::net::{NetOp, without_scope};
+use crate::types::capabilities::is_observer;
+use crate::types::capabilities::is_rgroups;
 use crate::wire::header::{Header, PingHeader, PingKind};
 use crate::wire::{Address, Body, Decoded, Flags, PingData, Reader};
 use crate::{Cx, Message, Uuid, wire};
@@ -95,7 +97,8 @@ impl Discovery {
             hosts.extend(ports.map(|port| SocketAddr::new(at.ip(), port)));
         }
         hosts.extend(self.dynamic_hosts.iter());
-        hosts.extend(cx.group().addresses.known().map(|(_, at)| at));
+        let known = cx.group().addresses.known().filter(|(m, _)| !is_observer(*m));
+        hosts.extend(known.map(|(_, at)| at));
         hosts.retain(|at| without_scope(*at) != without_scope(own));
         hosts
     }
@@ -109,20 +112,31 @@ impl Discovery {
             descriptions.push(self.describe(local, cx));
         }
         let all = self.common.return_entire_cache;
-        let named = wanted.is_some() && self.responds_for_others(cx);
+        let named = wanted.is_some() && self.responds_for_others_to(to, cx);
         if all || named {
             let others: Vec<Uuid> = cx
                 .group()
                 .addresses
                 .known()
                 .map(|(m, _)| m)
-                .filter(|m| *m != local && *m != to)
+                .filter(|m| *m != local && *m != to && !is_observer(*m))
                 .filter(|m| wanted.is_none_or(|w| w.contains(m)))
                 .filter(|m| all || cx.is_member(*m))
                 .collect();
             descriptions.extend(others.into_iter().map(|m| self.describe(m, cx)));
+        } else if wanted.is_none() {
+            descriptions.extend(self.coordinator_hint(to, cx));
         }
         self.respond(to, &descriptions, cx);
+    }
+
+    /// Tells a joiner of a TCP stack the address of the coordinator, which may not be among its seeds.
+    /// The record does not name it as the coordinator, so the joiner asks it directly.
+    fn coordinator_hint(&self, to: Uuid, cx: &Cx<'_>) -> Option<PingData> {
+        let is_joiner = is_rgroups(to) && !is_observer(to) && !cx.is_member(to);
+        let is_needed = is_joiner && self.role == Role::Server && !self.requests_reach_all();
+        let coordinator = cx.group().coordinator().filter(|c| is_needed && *c != cx.local())?;
+        Some(PingData { coordinator: false, ..self.describe(coordinator, cx) })
     }
 
     /// Sends new members the addresses of all others, and existing members the addresses of the new

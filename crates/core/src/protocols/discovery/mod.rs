@@ -17,7 +17,9 @@ mod messages;
 
 pub use config::{DiscoveryKind, LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
 
+use super::observer::Responder;
 use crate::stack::net::{NetEvent, without_scope};
+use crate::types::capabilities::is_observer;
 use crate::wire::header::{Header, PingHeader, PingKind};
 use crate::wire::{Address, PingData, ProtId};
 use crate::{
@@ -86,6 +88,8 @@ pub struct Discovery {
     dynamic_hosts: VecDeque<SocketAddr>,
     /// Members of the last view.
     members: Vec<Uuid>,
+    /// Responds to the view and leader requests of observers.
+    responder: Responder,
     counters: Counters,
 }
 
@@ -147,6 +151,7 @@ impl Discovery {
             address_lookup: AddressLookup::default(),
             dynamic_hosts: VecDeque::new(),
             members: Vec::new(),
+            responder: Responder::default(),
             counters: Counters::default(),
         }
     }
@@ -280,6 +285,10 @@ impl Discovery {
         }
         let name = data.name.as_deref().filter(|n| n.len() <= MAX_NAME).map(Into::into);
         cx.learn(member, name, found.physical);
+        if is_observer(member) {
+            // An observer's address is only for responses: it is not a candidate for any search.
+            return;
+        }
         if let Some(at) = found.physical {
             self.remember_host(at);
             self.address_lookup.found(member);
@@ -307,9 +316,23 @@ impl Discovery {
                     let ends = found.coordinator && self.common.break_on_coord_rsp;
                     self.found_coordinator |= found.coordinator;
                     search.responded = true;
-                    search.found.insert(found.member, found);
+                    // A member that another one has reported may not have been asked yet.
+                    let unasked = match (&mut search.recipients, found.physical) {
+                        (Recipients::Hosts(hosts), Some(at)) if !found.first_hand && !ends => {
+                            hosts.insert(without_scope(at)).then_some(at)
+                        }
+                        _ => None,
+                    };
+                    let is_known =
+                        search.found.get(&found.member).is_some_and(|f| f.first_hand && f.server);
+                    if found.first_hand || found.coordinator || !is_known {
+                        search.found.insert(found.member, found);
+                    }
+                    let wanted = search.wanted.clone();
                     if ends {
                         self.end_search(cx);
+                    } else if let Some(at) = unasked {
+                        self.request_from(Some([at].into()), wanted.as_deref(), true, cx);
                     }
                 }
             }
@@ -343,6 +366,8 @@ impl Discovery {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         };
         match h.kind {
+            // An observer must not appear in the search of a joiner.
+            PingKind::Request if is_observer(cx.local()) => {}
             PingKind::Request => self.on_request(src, h, &list, cx),
             PingKind::Response => {
                 self.counters.responses += 1;
@@ -359,6 +384,12 @@ impl Discovery {
     fn responds_for_others(&self, cx: &Cx<'_>) -> bool {
         let sends_cache = matches!(&self.kind, DiscoveryKind::TcpPing(c) if c.send_cache_on_join);
         sends_cache && self.role == Role::Server && cx.group().is_coordinator()
+    }
+
+    /// Like [`Discovery::responds_for_others`], for a request of `requester`. An observer may reach
+    /// only a seed that is not the coordinator, so every member of a TCP stack responds to it.
+    fn responds_for_others_to(&self, requester: Uuid, cx: &Cx<'_>) -> bool {
+        self.responds_for_others(cx) || is_observer(requester) && !self.requests_reach_all()
     }
 
     /// Handles a discovery request.
@@ -379,7 +410,7 @@ impl Discovery {
             wanted.map(|w| w.iter().filter_map(Address::uuid).collect());
         let addressed = wanted.as_ref().is_none_or(|w| w.contains(&cx.local()))
             || self.common.return_entire_cache
-            || self.responds_for_others(cx);
+            || self.responds_for_others_to(src, cx);
         let max_rank = self.common.max_rank_to_reply as usize;
         let ranked_out =
             h.initial && max_rank > 0 && cx.group().rank(cx.local()).is_some_and(|r| r >= max_rank);
@@ -436,7 +467,12 @@ impl Protocol for Discovery {
         Spec {
             name: self.name,
             id: Some(self.id),
-            interests: Interests { events: true, ..Interests::default() },
+            // Observers send their requests under the header of MERGE3.
+            interests: Interests {
+                up_with: Some(ProtId::MERGE3),
+                events: true,
+                ..Interests::default()
+            },
             provides: &[Facility::Discovery],
             needs_below: &[Facility::Transport],
             needs_above: &[],
@@ -458,11 +494,15 @@ impl Protocol for Discovery {
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let (src, id) = (batch.src, self.id);
         batch.retain(|m| {
-            if m.headers.get(id).is_none() {
+            let is_discovery = m.headers.get(id).is_some();
+            let is_query = is_observer(src) && m.headers.get(ProtId::MERGE3).is_some();
+            if !is_discovery && !is_query {
                 return true;
             }
             if self.role == Role::Leaving {
                 cx.drop_from_peer(DropReason::NotConnected, Some(src));
+            } else if is_query {
+                self.responder.receive(src, m, cx);
             } else if src != cx.local() {
                 self.receive(src, m, cx);
             }

@@ -393,7 +393,7 @@ impl Merge3 {
     }
 }
 
-fn message(dest: Option<Address>, header: Merge3Header, body: Body) -> Message {
+pub(super) fn message(dest: Option<Address>, header: Merge3Header, body: Body) -> Message {
     let m = wire::Message { dest, body, ..wire::Message::default() };
     m.with_header(ProtId::MERGE3, Header::Merge3(header.into())).into()
 }
@@ -410,15 +410,20 @@ fn own_info(cx: &Cx<'_>) -> Merge3Header {
 
 /// Encodes the payload of VIEW_RSP: a presence byte and the view without subgroups.
 fn body_of(view: &View) -> Body {
+    Body::bytes(encode_view(view).freeze())
+}
+
+/// Like [`body_of`], but returns a buffer that can be extended.
+pub(super) fn encode_view(view: &View) -> BytesMut {
     let mut b = BytesMut::new();
     b.bool(true);
     let plain = wire::View { subgroups: None, ..view.to_wire() };
     plain.encode(&mut b);
-    Body::bytes(b.freeze())
+    b
 }
 
 /// Decodes the payload of VIEW_RSP. Ignores the subgroups that may follow a merged view.
-fn read_view(body: &Body) -> Option<View> {
+pub(super) fn read_view(body: &Body) -> Option<View> {
     let mut r = Reader::new(body.as_bytes()?.clone());
     if !r.bool("view").ok()? {
         return None;

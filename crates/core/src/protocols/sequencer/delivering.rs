@@ -430,13 +430,15 @@ impl Sequencer {
         };
         let loopback_disabled =
             sender == cx.local() && self.own_messages.is_loopback_disabled(seqno);
-        if !self.accept(sender, seqno, flush_ack, is_non_final_fragment(&m), cx) {
+        let partial = is_non_final_fragment(&m);
+        if !self.accept(sender, seqno, flush_ack, partial, cx) {
             if let Some(ordered) = ordered {
-                self.report_if_ordered_before_removal(sender, ordered, cx);
+                self.record_if_ordered_before_removal(sender, ordered, partial, cx);
                 // Report the seqno as skipped only if the message is never delivered here: it
-                // disabled loopback, or its author has left. Any other rejected message is a
-                // duplicate of a delivered one.
-                if loopback_disabled || !cx.is_member(sender) {
+                // disabled loopback, its author has left, or its first copy was discarded. Any
+                // other rejected message is a duplicate of a delivered one.
+                let discarded = self.delivering.seen.was_discarded(sender, seqno);
+                if loopback_disabled || !cx.is_member(sender) || discarded {
                     cx.raise(Dir::Up, Event::skipped(src, ordered.sequencer_seqno));
                 }
             }
@@ -450,25 +452,34 @@ impl Sequencer {
 
     /// Raises `FlushIncomplete` if a discarded message was ordered before the view that removed its
     /// sender. Members that did not lag behind the sequencer have delivered it.
-    fn report_if_ordered_before_removal(
+    ///
+    /// The message therefore has its position in the total order, and is recorded as seen. If a
+    /// merge brings the sender back and it forwards the message again, this member drops that copy
+    /// as the others do, instead of delivering it at a later position.
+    fn record_if_ordered_before_removal(
         &mut self,
         sender: Uuid,
         ordered: Ordered,
+        partial: bool,
         cx: &mut Cx<'_>,
     ) {
         if cx.is_member(sender) || self.delivering.seen.has(sender, ordered.sender_seqno) {
             return;
         }
-        if cx
-            .ask_below(|reply| Query::PrecedesRemoval {
-                of: sender,
-                src: ordered.by,
-                seqno: ordered.sequencer_seqno,
-                reply,
-            })
-            .unwrap_or(false)
-            && self.delivering.reported.insert(sender)
-        {
+        let precedes_removal = cx.ask_below(|reply| Query::PrecedesRemoval {
+            of: sender,
+            src: ordered.by,
+            seqno: ordered.sequencer_seqno,
+            reply,
+        });
+        if !precedes_removal.unwrap_or(false) {
+            return;
+        }
+        // A fragmented message counts as ordered only with its last fragment.
+        if !partial && capabilities::is_rgroups(sender) {
+            self.delivering.seen.record_discarded(sender, ordered.sender_seqno);
+        }
+        if self.delivering.reported.insert(sender) {
             cx.trace(|| Trace::OrderedTailDiscarded { of: sender });
             cx.notify_app(AppEvent::FlushIncomplete { of: [sender].into() });
         }

@@ -34,6 +34,9 @@ struct Seqnos {
     /// Element `i` records whether `highest - i` was delivered. Empty for a sender that forwards in
     /// order.
     last: VecDeque<bool>,
+    /// The latest range of seqnos that count as delivered but were discarded, as its exclusive
+    /// start and inclusive end.
+    discarded: Option<(i64, i64)>,
 }
 
 impl DeliveredSeqnos {
@@ -68,7 +71,7 @@ impl DeliveredSeqnos {
         if self.has(sender, seqno) {
             return false;
         }
-        let fresh = Seqnos { highest: seqno, last: VecDeque::new() };
+        let fresh = Seqnos { highest: seqno, last: VecDeque::new(), discarded: None };
         let seqnos = self.senders.entry(sender).or_insert(fresh);
         if in_order {
             return true;
@@ -88,6 +91,24 @@ impl DeliveredSeqnos {
             seqnos.last[back] = true;
         }
         true
+    }
+
+    /// Records that the messages of the rgroups member `sender` up to `seqno` were discarded here
+    /// although other members may have delivered them. Further copies count as duplicates.
+    pub(super) fn record_discarded(&mut self, sender: Uuid, seqno: i64) {
+        let before = self.senders.get(&sender).map_or(i64::MIN, |seqnos| seqnos.highest);
+        if self.record(sender, seqno)
+            && let Some(seqnos) = self.senders.get_mut(&sender)
+        {
+            let adjacent = seqnos.discarded.filter(|(_, last)| *last == before);
+            seqnos.discarded = Some((adjacent.map_or(before, |(after, _)| after), seqno));
+        }
+    }
+
+    /// Returns whether `seqno` is among the last discarded messages of `sender`.
+    pub(super) fn was_discarded(&self, sender: Uuid, seqno: i64) -> bool {
+        let discarded = self.senders.get(&sender).and_then(|seqnos| seqnos.discarded);
+        discarded.is_some_and(|(after, last)| after < seqno && seqno <= last)
     }
 
     /// Updates the departed members for a new view, and forgets the oldest beyond the limit.
@@ -118,6 +139,17 @@ mod tests {
         assert!(seen.record(rgroups_uuid(1), 5) && seen.record(rgroups_uuid(1), 7));
         assert!([5, 6, 7, i64::MIN].iter().all(|n| seen.has(rgroups_uuid(1), *n)));
         assert!(!seen.record(rgroups_uuid(1), 6) && seen.record(rgroups_uuid(1), 8));
+    }
+
+    #[test]
+    fn discarded_seqnos_are_duplicates_and_stay_marked() {
+        let (mut seen, sender) = (DeliveredSeqnos::new(10), rgroups_uuid(1));
+        assert!(seen.record(sender, 5));
+        seen.record_discarded(sender, 7);
+        seen.record_discarded(sender, 8);
+        assert!(!seen.record(sender, 8) && seen.record(sender, 9));
+        let discarded = [5, 6, 7, 8, 9].map(|n| seen.was_discarded(sender, n));
+        assert_eq!(discarded, [false, true, true, true, false]);
     }
 
     #[test]

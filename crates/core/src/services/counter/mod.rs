@@ -18,7 +18,7 @@
 //! The *primary* view is the only view of a partitioned group that may act, as decided by the
 //! optional PRIMARY protocol. A member's *table* holds its copy of the counters. An *operation* is
 //! an application request that awaits its result. A received message's `receipt` records the flow
-//! control credit and acknowledgement owed to its sender. `mark_consumed` releases them. LOCK
+//! control credit and acknowledgement owed to its sender. `mark_consumed` releases them. STORE
 //! shares COUNTER's header, so its payloads are passed on.
 
 mod client;
@@ -31,7 +31,7 @@ mod tests;
 use self::client::Client;
 use self::payload::{ExtensionMessage, ExtensionPayload};
 use self::server::Server;
-use crate::services::lock::LockPayload;
+use crate::services::store::is_store_payload;
 use crate::wire::{CounterPayload, Decode, ProtId};
 use crate::{
     Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, FlowEvent, Interests,
@@ -89,7 +89,7 @@ impl From<SendRefusal> for CounterFailure {
 }
 
 /// An action on a counter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum CounterAction {
     /// Returns the value.
     Get,
@@ -267,8 +267,8 @@ impl Protocol for Counter {
         let from = batch.src;
         let mut taken = alloc::vec::Vec::new();
         batch.retain(|m| {
-            let is_lock = || m.body.as_bytes().is_some_and(LockPayload::is_lock_payload);
-            if m.headers.get(ProtId::COUNTER).is_none() || is_lock() {
+            let is_store = || m.body.as_bytes().is_some_and(is_store_payload);
+            if m.headers.get(ProtId::COUNTER).is_none() || is_store() {
                 return true;
             }
             taken.push(m.body.as_bytes().cloned().unwrap_or_default());

@@ -255,7 +255,8 @@ impl Server {
     fn choose_backups(&mut self, cx: &mut Cx<'_>) {
         let Some(view) = self.view.clone() else { return };
         let local = cx.local();
-        let primary = cx.group().primary.is_some();
+        // With a partition policy, any member may continue the counters and so needs a copy.
+        let replicate_to_all = cx.group().primary.is_some() || capabilities::has_store(local);
         let mut remaining = self.config.num_backups as usize;
         let mut chosen = Vec::new();
         for m in view.members.iter().copied().filter(|m| *m != local) {
@@ -263,7 +264,7 @@ impl Server {
             if !acknowledges && capabilities::is_rgroups(m) {
                 continue;
             }
-            if remaining > 0 || (primary && acknowledges) {
+            if remaining > 0 || (replicate_to_all && acknowledges) {
                 remaining = remaining.saturating_sub(1);
                 chosen.push(m);
             }

@@ -1,8 +1,7 @@
 //! Map changes and their encoding as RPCs.
 //!
 //! A `Value` is a value in JGroups' encoding. `Value::Java` holds a Java serialization stream, and
-//! `java_map` reads and writes a serialized Java map. A replica holds the *unnamed* map, which
-//! JGroups members share, and any number of *named* maps, which are an rgroups extension.
+//! `java_map` reads and writes a serialized Java map.
 
 use crate::wire::{Method, MethodCall, Value, java_map};
 use alloc::vec;
@@ -56,10 +55,8 @@ pub enum Change {
         /// The new value.
         value: Value,
     },
-    /// Removes all entries of the unnamed map.
+    /// Removes all entries.
     Clear,
-    /// Removes all entries of the named map; see [`Namespace`](super::Namespace).
-    ClearNamed(alloc::string::String),
 }
 
 /// The reason why a key, a value or an RPC is invalid for a map.
@@ -75,8 +72,6 @@ pub enum Unusable {
     Call,
     /// The argument of `putAll` is not a `java.util.HashMap` of supported values.
     NoMap,
-    /// The key has the prefix that is reserved for named maps.
-    Reserved,
 }
 
 impl fmt::Display for Unusable {
@@ -85,7 +80,6 @@ impl fmt::Display for Unusable {
             Unusable::Null => "a map key or value cannot be null",
             Unusable::Object => "a map key cannot be a JGroups or Java object",
             Unusable::TooLong => "a string over 32,767 bytes must be ASCII to be stored in a map",
-            Unusable::Reserved => "the key has a prefix that is reserved for named maps",
             Unusable::Call => "unknown map method or invalid arguments",
             Unusable::NoMap => {
                 "putAll requires a java.util.HashMap of boxed numbers, strings and byte arrays"
@@ -103,8 +97,6 @@ const REMOVE_IF_EQUALS: i16 = 5;
 const REPLACE: i16 = 6;
 const REPLACE_IF_EQUALS: i16 = 7;
 const CLEAR: i16 = 8;
-/// An rgroups extension.
-const CLEAR_NAMED: i16 = 9;
 
 impl Change {
     /// Returns an RPC that every replica executes without effect: it replaces a value with itself.
@@ -118,7 +110,7 @@ impl Change {
     /// Returns the range of method numbers that carry changes.
     #[must_use]
     pub fn methods() -> core::ops::RangeInclusive<i16> {
-        PUT..=CLEAR_NAMED
+        PUT..=CLEAR
     }
 
     /// Decodes a change from an RPC's method number and arguments.
@@ -128,7 +120,6 @@ impl Change {
     /// Fails if the RPC is not a change, or if a key or value cannot be in a map.
     pub fn of_call(method: i16, args: Vec<Value>) -> Result<Self, Unusable> {
         let change = match (method, <[Value; 1]>::try_from(args)) {
-            (CLEAR_NAMED, Ok([Value::Str(name)])) => Change::ClearNamed(name),
             (REMOVE, Ok([key])) => Change::Remove { key },
             (PUT_ALL, Ok([Value::Java(stream)])) => {
                 Change::PutAll(java_map::read(&stream).map_err(|_| Unusable::NoMap)?)
@@ -176,7 +167,6 @@ impl Change {
                 (REPLACE_IF_EQUALS, vec![key.clone(), expected.clone(), value.clone()])
             }
             Change::Clear => (CLEAR, vec![]),
-            Change::ClearNamed(name) => (CLEAR_NAMED, vec![Value::Str(name.clone())]),
         };
         Ok(MethodCall { method: Method::Numbered(method), args })
     }
@@ -202,7 +192,6 @@ impl Change {
                 check_value(value)
             }
             Change::Clear => Ok(()),
-            Change::ClearNamed(name) => check_value(&Value::Str(name.clone())),
         }
     }
 
@@ -217,7 +206,7 @@ impl Change {
             Change::RemoveIfEquals { .. } => "remove if equal",
             Change::Replace { .. } => "replace",
             Change::ReplaceIfEquals { .. } => "replace if equal",
-            Change::Clear | Change::ClearNamed(_) => "clear",
+            Change::Clear => "clear",
         }
     }
 }

@@ -17,7 +17,6 @@ mod change;
 mod commit;
 mod comparison;
 mod merging;
-mod namespace;
 mod replica;
 mod replicator;
 #[cfg(test)]
@@ -26,6 +25,5 @@ mod tests;
 pub use change::{Change, Unusable};
 pub use commit::{Commit, CommitFailure, Next};
 pub use merging::{Partition, surviving_partition};
-pub use namespace::Namespace;
 pub use replica::{Applied, Difference, Lost, Replica, SnapshotError};
 pub use replicator::{Replicator, ReplicatorAction, SyncStatus};

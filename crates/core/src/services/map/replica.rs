@@ -1,6 +1,6 @@
 //! One member's replica of the map.
 
-use super::{Change, Namespace, Unusable};
+use super::{Change, Unusable};
 use crate::wire::{Value, java_map};
 use alloc::collections::BTreeMap;
 use alloc::string::ToString;
@@ -145,18 +145,14 @@ impl Replica {
                 }
                 Value::Bool(equal)
             }
-            Change::Clear => self.clear(&Namespace::default(), &mut differences),
-            Change::ClearNamed(name) => self.clear(&Namespace::named(&name), &mut differences),
+            Change::Clear => self.clear(&mut differences),
         };
         Applied { reply, differences }
     }
 
-    fn clear(&mut self, map: &Namespace, differences: &mut Vec<Difference>) -> Value {
-        let (gone, kept): (BTreeMap<_, _>, _) =
-            core::mem::take(&mut self.entries).into_iter().partition(|(_, e)| map.contains(&e.key));
-        self.entries = kept;
+    fn clear(&mut self, differences: &mut Vec<Difference>) -> Value {
         let removed = |e: Entry| Difference { key: e.key, before: Some(e.value), now: None };
-        differences.extend(gone.into_values().map(removed));
+        differences.extend(core::mem::take(&mut self.entries).into_values().map(removed));
         Value::Null
     }
 

@@ -13,8 +13,8 @@
 //!
 //! | bytes | response in the rgroups format |
 //! |-------|-------|
-//! | 1 | RSP: 1 bytes, 2 value; EXC_RSP: 0 error, 1 no such method, 2 overloaded, 3 malformed, 4 covered by the state, 5 missing from the state |
-//! | … | 1: the bytes; 2: the value in stream encoding; error: str kind, str message |
+//! | 1 | RSP: 1 bytes, 2 value; EXC_RSP: 0 error, 1 no such method, 2 overloaded, 3 malformed, 4 covered by the state, 5 missing from the state, 6 shutting down, 7 typed error |
+//! | … | 1: the bytes; 2: the value in stream encoding; error: str kind, str message; typed error: its bytes |
 //!
 //! A `clong` is JGroups' variable-length encoding of a 64-bit integer, and a `Value` is a value in
 //! JGroups' encoding. The *state* is a snapshot that the target fetched by state transfer instead
@@ -51,6 +51,8 @@ const OVERLOADED: u8 = 2;
 const UNREADABLE: u8 = 3;
 const IN_STATE: u8 = 4;
 const MISSING_FROM_STATE: u8 = 5;
+const SHUTTING_DOWN: u8 = 6;
+const TYPED_ERROR: u8 = 7;
 
 /// Encodes the payload of a request. The caller must have checked that `payload_format` can express `invocation`.
 pub(crate) fn write_request(
@@ -217,6 +219,11 @@ fn encode_failure(failure: &Failure) -> Vec<u8> {
             out.str(class.as_deref());
             out.str(Some(message));
         }
+        Failure::Typed(error) => {
+            out.u8(TYPED_ERROR);
+            out.put(error);
+        }
+        Failure::ShuttingDown => out.u8(SHUTTING_DOWN),
         Failure::Overloaded => out.u8(OVERLOADED),
         Failure::Unreadable => out.u8(UNREADABLE),
         Failure::CoveredByState => out.u8(IN_STATE),
@@ -230,6 +237,10 @@ fn exception(answer: &CallAnswer) -> Value {
     let (exception, text) = match answer {
         CallAnswer::Failed(Failure::Error { message, .. }) => {
             (JavaException::Runtime, message.as_str())
+        }
+        CallAnswer::Failed(Failure::Typed(_)) => (JavaException::Runtime, "the handler failed"),
+        CallAnswer::Failed(Failure::ShuttingDown) => {
+            (JavaException::Runtime, "not executed: the member is shutting down")
         }
         CallAnswer::Failed(Failure::Overloaded) => {
             (JavaException::Runtime, "overloaded: too many concurrent requests")
@@ -315,6 +326,8 @@ fn read_failure(bytes: &Bytes) -> Option<CallAnswer> {
             message: r.str("error").ok()?.unwrap_or_default(),
         }),
         NO_SUCH_METHOD => CallAnswer::NoSuchMethod,
+        TYPED_ERROR => CallAnswer::Failed(Failure::Typed(r.rest())),
+        SHUTTING_DOWN => CallAnswer::Failed(Failure::ShuttingDown),
         OVERLOADED => CallAnswer::Failed(Failure::Overloaded),
         UNREADABLE => CallAnswer::Failed(Failure::Unreadable),
         IN_STATE => CallAnswer::Failed(Failure::CoveredByState),

@@ -221,6 +221,10 @@ pub enum Failure {
         /// The error message.
         message: String,
     },
+    /// The handler of a typed method returned this encoded error.
+    Typed(Bytes),
+    /// The request was not executed, because the target is shutting down.
+    ShuttingDown,
     /// The request was not executed, because the target is handling too many requests.
     Overloaded,
     /// The request was not executed, because the target could not decode it.

@@ -21,16 +21,14 @@ use std::sync::Arc;
 pub struct Filter(pub(super) rpc::Filter);
 
 impl Filter {
-    /// Creates a filter for typed RPCs. A response that does not decode as `T` is accepted, so that
-    /// its entry reports the decoding error.
-    #[cfg(feature = "rpc")]
-    pub fn new<T: serde::de::DeserializeOwned>(
+    /// Creates a filter for the results of `method`. A response that fails to decode is accepted, so
+    /// that its entry reports the decoding error.
+    pub fn new<A, T: serde::de::DeserializeOwned, E, C: crate::codec::Codec>(
+        _method: super::Method<A, T, E, C>,
         accepts: impl Fn(Address, T) -> bool + Send + Sync + 'static,
     ) -> Self {
         Self::of_values(move |from, value| match value {
-            ObjectValue::ByteArray(bytes) => {
-                super::typed::read(&bytes).map_or(true, |v| accepts(from, v))
-            }
+            ObjectValue::ByteArray(bytes) => C::decode(&bytes).map_or(true, |v| accepts(from, v)),
             _ => true,
         })
     }
@@ -40,9 +38,26 @@ impl Filter {
     pub fn of_values(
         accepts: impl Fn(Address, ObjectValue) -> bool + Send + Sync + 'static,
     ) -> Self {
+        let accepts = CatchDrop(Some(accepts));
         Self(rpc::Filter(Arc::new(move |from, reply: &Reply| {
+            let Some(accepts) = accepts.get() else { return false };
             let run_filter = || accepts(Address(from), value_of(reply.clone()));
             catch_unwind(AssertUnwindSafe(run_filter)).unwrap_or(false)
         })))
+    }
+}
+
+/// Catches a panic in the destructor of a filter, which is dropped on the driver thread.
+struct CatchDrop<T>(Option<T>);
+
+impl<T> CatchDrop<T> {
+    fn get(&self) -> Option<&T> {
+        self.0.as_ref()
+    }
+}
+
+impl<T> Drop for CatchDrop<T> {
+    fn drop(&mut self) {
+        let _ = catch_unwind(AssertUnwindSafe(|| drop(self.0.take())));
     }
 }

@@ -4,7 +4,9 @@
 //! that a joining member fetches from another member. *Typed* arguments are encoded with serde,
 //! which only rgroups members can decode.
 
+use crate::codec::printable;
 use crate::types::error::Diagnose;
+use crate::types::names::Named;
 use crate::{Address, Flags, SendError};
 use rgroups_core::services::rpc::{Failure, MemberResponse, Reply, Status, Unreachable, Wait};
 use std::time::Duration;
@@ -19,7 +21,7 @@ pub struct CallOptions {
     /// The flags of the request and its responses. With [`Flags::OOB`], the request can overtake
     /// messages that are waiting for in-order delivery. Default: none.
     pub flags: Flags,
-    /// The members that [`Dispatcher::call_all`](super::Dispatcher::call_all) skips, such as this
+    /// The members that [`Targets::All`](super::Targets::All) skips, such as this
     /// member. Default: empty.
     pub exclude: Vec<Address>,
     /// Selects the responses that count towards `wait`. Default: `None`, which accepts all.
@@ -58,7 +60,7 @@ pub enum RpcError {
         why: String,
     },
     /// The target did not respond before the timeout.
-    #[error("RPC to {from} timed out{}", if *sent { "" } else { " before it was sent" })]
+    #[error("RPC to {} timed out{}", Named(*from), if *sent { "" } else { " before it was sent" })]
     Timeout {
         /// The target.
         from: Address,
@@ -68,17 +70,17 @@ pub enum RpcError {
     },
     /// The target left the group during the RPC, or was in another partition and rejoined through a
     /// merge. It may or may not have executed the request.
-    #[error("RPC to {0} got no response: that member left the cluster during the RPC")]
+    #[error("RPC to {} got no response: that member left the cluster during the RPC", Named(*.0))]
     Left(Address),
     /// The target is not in the view. The request was not sent to it.
-    #[error("RPC was not sent: {0} is not a current member of the cluster")]
+    #[error("RPC was not sent: {} is not a current member of the cluster", Named(*.0))]
     NotMember(Address),
     /// The target is a JGroups member, which cannot decode typed or byte arguments. Use a
     /// [`ValueCall`](super::ValueCall) instead. The request was not sent to it.
-    #[error("RPC to {0} was not sent: JGroups members cannot decode typed or byte arguments")]
+    #[error("RPC to {} was not sent: JGroups members cannot decode typed or byte arguments", Named(*.0))]
     OnlyValues(Address),
     /// The target has no handler with this name.
-    #[error("RPC failed: {from} has no method {method}")]
+    #[error("RPC failed: {} has no method {method}", Named(*from))]
     NoSuchMethod {
         /// The target.
         from: Address,
@@ -86,7 +88,7 @@ pub enum RpcError {
         method: String,
     },
     /// The handler returned an error or panicked, or a Java method threw an exception.
-    #[error("RPC failed at {from}: {}{message}", .class.as_ref().map(|c| format!("{c}: ")).unwrap_or_default())]
+    #[error("RPC failed at {}: {}{}", Named(*from), .class.as_ref().map(|c| format!("{}: ", printable(c))).unwrap_or_default(), printable(message))]
     Remote {
         /// The target.
         from: Address,
@@ -96,29 +98,32 @@ pub enum RpcError {
         message: String,
     },
     /// The target has reached its limit of concurrent requests. It did not execute the request.
-    #[error("{0} did not execute the RPC: it has reached its limit of concurrent requests")]
+    #[error("{} did not execute the RPC: it has reached its limit of concurrent requests", Named(*.0))]
     Overloaded(Address),
+    /// The target is shutting down. It did not execute the request, so another member can.
+    #[error("{} did not execute the RPC: it is shutting down", Named(*.0))]
+    ShuttingDown(Address),
     /// The target could not decode the request. It did not execute the request.
-    #[error("{0} did not execute the RPC: failed to decode the request")]
+    #[error("{} did not execute the RPC: failed to decode the request", Named(*.0))]
     Unreadable(Address),
     /// The target has just joined or rejoined, and the state that it fetched already contains the
     /// effect of the request. It did not execute the request and has no result.
     #[error(
-        "{0} did not execute the RPC because that would apply it twice: it had just copied the \
-         data of a member that had already executed the RPC"
+        "{} did not execute the RPC because that would apply it twice: it had just copied the \
+         data of a member that had already executed the RPC", Named(*.0)
     )]
     CoveredByState(Address),
     /// The target did not execute the request. It has just fetched a state that lacks the request's
     /// effect but includes later messages from the caller, so executing the request now would
     /// violate the caller's order.
     #[error(
-        "{0} did not execute the RPC because that would break the sending order: it had just \
+        "{} did not execute the RPC because that would break the sending order: it had just \
          copied another member's data, which reflects the caller's later messages but not this \
-         RPC"
+         RPC", Named(*.0)
     )]
     MissingFromState(Address),
     /// The response does not have the expected type.
-    #[error("failed to decode the response from {from}: {why}")]
+    #[error("failed to decode the response from {}: {why}", Named(*from))]
     Decode {
         /// The target.
         from: Address,
@@ -128,12 +133,12 @@ pub enum RpcError {
     /// The RPC completed before the target responded, because it had enough responses
     /// ([`CallOptions::wait`]).
     #[error(
-        "no RPC response from {0}: the RPC returned as soon as enough other members had \
-         responded"
+        "no RPC response from {}: the RPC returned as soon as enough other members had \
+         responded", Named(*.0)
     )]
     NotAwaited(Address),
     /// [`CallOptions::filter`] rejected the target's response.
-    #[error("the RPC's response filter rejected the response from {0}")]
+    #[error("the RPC's response filter rejected the response from {}", Named(*.0))]
     Rejected(Address),
 }
 
@@ -150,6 +155,7 @@ impl Diagnose for RpcError {
             RpcError::NoSuchMethod { .. } => "RG0806",
             RpcError::Remote { .. } => "RG0807",
             RpcError::Overloaded(_) => "RG0808",
+            RpcError::ShuttingDown(_) => "RG0814",
             RpcError::Unreadable(_) => "RG0809",
             RpcError::NotAwaited(_) => "RG0810",
             RpcError::CoveredByState(_) => "RG0811",
@@ -164,6 +170,7 @@ impl Diagnose for RpcError {
             RpcError::Timeout { sent: false, .. } => {
                 Some("the target reads too slowly: check for blocked sends".into())
             }
+            RpcError::ShuttingDown(_) => Some("repeat the RPC at another member".into()),
             RpcError::OnlyValues(_) => Some("use call_values".into()),
             RpcError::MissingFromState(_) => Some("repeat the RPC for that member".into()),
             RpcError::TooManyCalls { .. }
@@ -187,8 +194,8 @@ impl Diagnose for RpcError {
 ///
 /// The entries are in view order, or in the order in which the caller listed the targets.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Responses<T> {
-    entries: Vec<(Address, Result<T, RpcError>)>,
+pub struct Responses<T, E = RpcError> {
+    entries: Vec<(Address, Result<T, E>)>,
 }
 
 impl<T> Responses<T> {
@@ -198,15 +205,22 @@ impl<T> Responses<T> {
         method: &str,
         read: impl Fn(Reply) -> Result<T, String>,
     ) -> Self {
-        let one = |entry: MemberResponse| {
-            let from = Address(entry.member);
-            (from, outcome(from, entry.status, method, &read))
-        };
+        Self::with(entries, |from, status| outcome(from, status, method, &read))
+    }
+}
+
+impl<T, E> Responses<T, E> {
+    pub(super) fn with(
+        entries: Vec<MemberResponse>,
+        convert: impl Fn(Address, Status) -> Result<T, E>,
+    ) -> Self {
+        let one =
+            |MemberResponse { member, status }| (Address(member), convert(Address(member), status));
         Self { entries: entries.into_iter().map(one).collect() }
     }
 
     /// Returns every target with its result.
-    pub fn iter(&self) -> impl Iterator<Item = (Address, &Result<T, RpcError>)> {
+    pub fn iter(&self) -> impl Iterator<Item = (Address, &Result<T, E>)> {
         self.entries.iter().map(|(member, entry)| (*member, entry))
     }
 
@@ -216,13 +230,13 @@ impl<T> Responses<T> {
     }
 
     /// Returns the targets that failed, with their errors.
-    pub fn errors(&self) -> impl Iterator<Item = (Address, &RpcError)> {
+    pub fn errors(&self) -> impl Iterator<Item = (Address, &E)> {
         self.iter().filter_map(|(member, entry)| Some((member, entry.as_ref().err()?)))
     }
 
     /// Returns the result of `member`, or `None` if it was not a target.
     #[must_use]
-    pub fn of(&self, member: Address) -> Option<&Result<T, RpcError>> {
+    pub fn of(&self, member: Address) -> Option<&Result<T, E>> {
         self.entries.iter().find(|(m, _)| *m == member).map(|(_, entry)| entry)
     }
 
@@ -242,7 +256,7 @@ impl<T> Responses<T> {
     ///
     /// # Errors
     /// Returns the first error if any target failed.
-    pub fn all_ok(self) -> Result<Vec<(Address, T)>, RpcError> {
+    pub fn all_ok(self) -> Result<Vec<(Address, T)>, E> {
         self.entries.into_iter().map(|(member, entry)| Ok((member, entry?))).collect()
     }
 
@@ -251,17 +265,10 @@ impl<T> Responses<T> {
     pub fn into_first(self) -> Option<(Address, T)> {
         self.entries.into_iter().find_map(|(member, entry)| Some((member, entry.ok()?)))
     }
-
-    /// Returns the result of an RPC with a single target.
-    #[cfg(feature = "rpc")]
-    pub(super) fn into_only(self, to: Address) -> Result<T, RpcError> {
-        let entry = self.entries.into_iter().next();
-        entry.map_or(Err(RpcError::NotMember(to)), |(_, entry)| entry)
-    }
 }
 
-impl<T> IntoIterator for Responses<T> {
-    type Item = (Address, Result<T, RpcError>);
+impl<T, E> IntoIterator for Responses<T, E> {
+    type Item = (Address, Result<T, E>);
     type IntoIter = std::vec::IntoIter<Self::Item>;
 
     fn into_iter(self) -> Self::IntoIter {
@@ -269,7 +276,7 @@ impl<T> IntoIterator for Responses<T> {
     }
 }
 
-fn outcome<T>(
+pub(super) fn outcome<T>(
     from: Address,
     status: Status,
     method: &str,
@@ -282,6 +289,12 @@ fn outcome<T>(
         Status::Failed(Failure::Error { class, message }) => {
             RpcError::Remote { from, class, message }
         }
+        Status::Failed(Failure::Typed(_)) => RpcError::Remote {
+            from,
+            class: None,
+            message: "the handler returned a typed error".into(),
+        },
+        Status::Failed(Failure::ShuttingDown) => RpcError::ShuttingDown(from),
         Status::Failed(Failure::Overloaded) => RpcError::Overloaded(from),
         Status::Failed(Failure::Unreadable) => RpcError::Unreadable(from),
         Status::Failed(Failure::CoveredByState) => RpcError::CoveredByState(from),

@@ -1,28 +1,29 @@
 //! Dispatches incoming requests to a channel's handlers.
 //!
 //! The *driver* is the member's event loop. The RPC layer of the stack announces each request with
-//! a `Requested` notice (an unsolicited notification), and is answered with a `Respond` command;
-//! `detached` submits it without waiting for a result. Arguments are either bytes, which also carry
-//! typed (serde) arguments, or *JGroups values*, the encoding that Java members understand.
+//! a `Requested` notice, and is answered with a `Respond` command. Arguments are either bytes, which
+//! also carry typed arguments, or *JGroups values*, the encoding that Java members understand.
 
-use super::dispatcher::{Dispatcher, Inner};
-use super::ordering::CallerQueues;
-use super::tasks::{Task, Tasks};
-use super::values::MethodName;
-use crate::driver::Service;
-use crate::driver::command_queue::Request;
-use crate::driver::shared::Shared;
-use crate::{Address, ObjectValue};
-use bytes::Bytes;
-use rgroups_core::services::rpc::{CallAnswer, Failure, Invocation, Reply, Requested, Respond};
-use rgroups_core::wire::{Method, Value};
-use rgroups_core::{Notice, ServiceRequest};
 use std::collections::HashMap;
 use std::fmt;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use rgroups_core::services::rpc::{CallAnswer, Failure, Invocation, Reply, Requested, Respond};
+use rgroups_core::wire::{Method, Value};
+use rgroups_core::{Notice, ServiceRequest, Time};
+
+use super::ordering::CallerQueues;
+use super::values::MethodName;
+use crate::channel::{Extension, Owner};
+use crate::driver::Service;
+use crate::driver::command_queue::Request;
+use crate::driver::runtime::{Clock, Task};
+use crate::driver::shared::Shared;
+use crate::driver::work::Job;
+use crate::{Address, Channel, ConfigError, ConnectError, ObjectValue};
 
 /// The context of a request, passed to its handler.
 #[derive(Clone, Debug)]
@@ -30,143 +31,138 @@ use std::time::{Duration, Instant};
 pub struct Caller {
     /// The calling member.
     pub from: Address,
-    /// The time at which the caller stops waiting, or `None` if it sent no deadline. JGroups
-    /// members never send one.
-    pub deadline: Option<Instant>,
     /// Whether the caller waits for a response.
     pub waits: bool,
-    dispatcher: Weak<Inner>,
+    until: Option<Time>,
+    clock: Clock,
+    channel: Channel,
 }
 
 impl Caller {
-    /// Returns the time until the caller's deadline, for use as the timeout of nested RPCs. Without
-    /// a deadline, returns the default timeout of [`CallOptions`](super::CallOptions).
-    #[must_use]
-    pub fn remaining(&self) -> Duration {
-        match self.deadline {
-            Some(at) => at.saturating_duration_since(Instant::now()),
-            None => super::CallOptions::default().timeout,
-        }
+    /// Returns the time at which the caller stops waiting, or `None` if it sent no deadline. JGroups
+    /// members never send one.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.until.map(|at| self.clock.instant(at))
     }
 
-    /// Returns the handler's dispatcher for nested RPCs, or `None` if it has been dropped.
-    ///
-    /// Prefer this to capturing a clone of the dispatcher in the handler, which keeps the member in
-    /// the group until the channel is closed.
-    #[must_use]
-    pub fn dispatcher(&self) -> Option<Dispatcher> {
-        self.dispatcher.upgrade().map(Dispatcher::from)
+    /// Returns the time until the caller's deadline, for use as the timeout of nested RPCs. Without
+    /// a deadline, returns the default timeout of [`CallOptions`](super::CallOptions).
+    pub fn remaining(&self) -> Duration {
+        self.until.map_or(super::CallOptions::default().timeout, |at| at.since(self.clock.now()))
+    }
+
+    /// Returns the channel that received the request, for nested RPCs, maps and so on.
+    pub fn channel(&self) -> &Channel {
+        &self.channel
     }
 }
 
 /// The future that a handler returns.
-type Outcome = Pin<Box<dyn Future<Output = Result<Reply, String>> + Send>>;
-type BytesHandler = Box<dyn Fn(Caller, Bytes) -> Outcome + Send + Sync>;
-type ValuesHandler = Box<dyn Fn(Caller, Vec<ObjectValue>) -> Outcome + Send + Sync>;
-/// Spawns a handler's task.
-type Spawn = Box<dyn Fn(Task) + Send + Sync>;
-
-/// The executor on which handlers run.
-pub(super) enum Executor {
-    /// On a tokio runtime.
-    Runtime,
-    /// On the driver thread, until the handler first waits.
-    Channel,
-    /// On a custom executor.
-    Custom(Spawn),
-}
+type Outcome = Pin<Box<dyn Future<Output = Result<Reply, Failure>> + Send>>;
 
 pub(super) enum Handler {
-    Bytes(BytesHandler),
-    Values(ValuesHandler),
+    Bytes(Box<dyn Fn(Caller, Bytes) -> Outcome + Send + Sync>),
+    Values(Box<dyn Fn(Caller, Vec<ObjectValue>) -> Outcome + Send + Sync>),
 }
 
-/// All handlers of a channel.
-pub(super) struct Handlers {
+impl fmt::Debug for Handler {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Handler")
+    }
+}
+
+/// The handlers that a builder has collected.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Registry {
+    pub(super) handlers: Vec<(MethodName, Arc<Handler>)>,
+    pub(super) in_order: bool,
+    /// Whether handlers start on the driver's thread.
+    pub(super) inline: bool,
+}
+
+impl Extension for Registry {
+    fn start(&self, owner: &Arc<Owner>) -> Result<(), ConnectError> {
+        let mut handlers = HashMap::new();
+        for (method, handler) in &self.handlers {
+            if handlers.insert(method.clone(), Arc::clone(handler)).is_some() {
+                let problem = match method {
+                    MethodName::Named(name) => format!("the RPC method {name:?} has two handlers"),
+                    MethodName::Numbered(n) => format!("the RPC method {n} has two handlers"),
+                };
+                return Err(ConfigError::Stack(vec![problem]).into());
+            }
+        }
+        let queues = self.in_order.then(CallerQueues::default);
+        let service =
+            Handlers { handlers, inline: self.inline, queues, owner: Arc::downgrade(owner) };
+        owner.shared.services.insert(Arc::new(service));
+        Ok(())
+    }
+}
+
+/// The handlers of a running member.
+#[derive(Debug)]
+struct Handlers {
     handlers: HashMap<MethodName, Arc<Handler>>,
-    spawn: Spawn,
+    inline: bool,
     /// The per-caller queues, if requests are executed in order.
     queues: Option<CallerQueues>,
-    dispatcher: Weak<Inner>,
+    owner: Weak<Owner>,
 }
 
-impl fmt::Debug for Handlers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Handlers").field("handlers", &self.handlers.len()).finish_non_exhaustive()
-    }
-}
-
-/// Ensures that a request gets a response, even if its handler panics or is cancelled.
-struct ResponseGuard {
-    shared: Arc<Shared>,
+/// Ensures that a request gets a response, even if its handler panics or is cancelled. The channel
+/// keeps the member in the group, and the job delays a shutdown, until the response is queued.
+struct Responder {
+    channel: Channel,
     request: u64,
-    responded: bool,
+    answer: Option<CallAnswer>,
+    _job: Job,
 }
 
-impl ResponseGuard {
-    fn respond(&mut self, answer: CallAnswer) {
-        self.responded = true;
-        send_response(&self.shared, self.request, answer);
-    }
-}
-
-impl Drop for ResponseGuard {
+impl Drop for Responder {
     fn drop(&mut self) {
-        if !self.responded {
-            self.respond(failed("the handler panicked or was cancelled before it responded"));
-        }
+        let cancelled = "the handler panicked or was cancelled before it responded";
+        let answer =
+            self.answer.take().unwrap_or_else(|| CallAnswer::Failed(error(cancelled.into())));
+        respond(self.channel.shared(), self.request, answer);
     }
 }
 
 /// Passes a response to the driver. It is discarded if the driver has stopped.
-fn send_response(shared: &Shared, request: u64, answer: CallAnswer) {
+fn respond(shared: &Shared, request: u64, answer: CallAnswer) {
     shared.commands.push(Request::Command(Respond { request, answer }.detached()));
 }
 
-fn failed(message: &str) -> CallAnswer {
-    CallAnswer::Failed(Failure::Error { class: None, message: message.to_owned() })
+pub(super) fn error(message: String) -> Failure {
+    Failure::Error { class: None, message }
 }
 
 impl Handlers {
-    pub(super) fn new(
-        handlers: HashMap<MethodName, Handler>,
-        executor: Executor,
-        threads: Option<usize>,
-        in_order: bool,
-        dispatcher: Weak<Inner>,
-    ) -> Self {
-        let handlers = handlers.into_iter().map(|(name, h)| (name, Arc::new(h))).collect();
-        let tasks = Tasks::new(threads);
-        let spawn: Spawn = match executor {
-            Executor::Runtime => Box::new(move |task| tasks.spawn(task)),
-            Executor::Channel => Box::new(move |task| tasks.start_inline(task)),
-            Executor::Custom(spawn) => spawn,
-        };
-        Self { handlers, spawn, queues: in_order.then(CallerQueues::default), dispatcher }
-    }
-
-    /// Spawns the handler for a request. This runs on the driver, so it must not block.
-    fn accept(&self, shared: &Arc<Shared>, requested: Requested) {
-        let Requested { request, from, invocation, until, awaited, oob } = requested;
-        let name = match &invocation {
+    fn find(&self, invocation: &Invocation) -> Option<Arc<Handler>> {
+        let name = match invocation {
             Invocation::Bytes { method, .. } => MethodName::Named(method.clone()),
             Invocation::Values(call) => match &call.method {
                 Method::Named { name, .. } => MethodName::Named(name.clone()),
                 Method::Numbered(number) => MethodName::Numbered(*number),
             },
         };
-        let Some(handler) = self.handlers.get(&name).cloned() else {
-            return send_response(shared, request, CallAnswer::NoSuchMethod);
+        self.handlers.get(&name).cloned()
+    }
+
+    /// Starts the handler of a request. This runs on the driver, so it must not block.
+    fn accept(&self, shared: &Shared, handler: Arc<Handler>, requested: Requested) {
+        let Requested { request, from, invocation, until, awaited, oob } = requested;
+        let job = shared.work.begin();
+        let Some(owner) = self.owner.upgrade().filter(|_| !shared.work.is_draining()) else {
+            return respond(shared, request, CallAnswer::Failed(Failure::ShuttingDown));
         };
-        let caller = Caller {
-            from: Address(from),
-            deadline: until.map(|at| shared.clock.instant(at)),
-            waits: awaited,
-            dispatcher: self.dispatcher.clone(),
-        };
-        let mut guard = ResponseGuard { shared: Arc::clone(shared), request, responded: false };
+        let (channel, clock) = (Channel::new(owner), shared.clock);
+        let caller = Caller { from: Address(from), waits: awaited, until, clock, channel };
+        let responder =
+            Responder { channel: caller.channel.clone(), request, answer: None, _job: job };
         let mut ticket = self.queues.as_ref().filter(|_| !oob).map(|queues| queues.next(from));
-        (self.spawn)(Box::pin(async move {
+        let task: Task = Box::pin(async move {
+            let mut responder = responder;
             if let Some(ticket) = &mut ticket {
                 ticket.wait().await;
             }
@@ -176,26 +172,27 @@ impl Handlers {
                     h(caller, call.args.into_iter().map(ObjectValue::from_value).collect()).await
                 }
                 (Handler::Bytes(_), Invocation::Values(_)) => {
-                    Err("this method takes typed arguments, not JGroups values".to_owned())
+                    Err(error("this method takes typed arguments, not JGroups values".into()))
                 }
                 (Handler::Values(_), Invocation::Bytes { .. }) => {
-                    Err("this method takes JGroups values, not typed arguments".to_owned())
+                    Err(error("this method takes JGroups values, not typed arguments".into()))
                 }
             };
-            guard.respond(match outcome {
-                Ok(reply) => CallAnswer::Done(reply),
-                Err(message) => failed(&message),
-            });
-        }));
+            responder.answer = Some(outcome.map_or_else(CallAnswer::Failed, CallAnswer::Done));
+            drop(responder);
+        });
+        match self.inline {
+            true => shared.tasks.start_inline(task),
+            false => shared.tasks.spawn(task),
+        }
     }
 }
 
 impl Service for Handlers {
     fn on_notice(&self, shared: &Arc<Shared>, notice: Notice) -> Option<Notice> {
-        if notice.body.get::<Requested>().is_none() {
-            return Some(notice);
-        }
-        self.accept(shared, notice.body.take()?);
+        let handler = notice.body.get().and_then(|r: &Requested| self.find(&r.invocation));
+        let Some(handler) = handler else { return Some(notice) };
+        self.accept(shared, handler, notice.body.take()?);
         None
     }
 }

@@ -135,7 +135,12 @@ impl EndedRpc<'_> {
             Status::Failed(Failure::MissingFromState) => {
                 !was_executed && self.reported_missing_from_state(h, m)
             }
-            Status::Failed(Failure::Overloaded | Failure::Unreadable) => false,
+            Status::Failed(
+                Failure::Overloaded
+                | Failure::Unreadable
+                | Failure::Typed(_)
+                | Failure::ShuttingDown,
+            ) => false,
             Status::NoSuchMethod => responded == Some(ResponseKind::NoSuchMethod),
             Status::Left => was_removed(false),
             Status::Unreachable(Unreachable::NotMember) => {

@@ -13,6 +13,7 @@
 //! (`OnContiguous`), or once its application has consumed them all (`OnDeliver`).
 
 mod read;
+mod store;
 
 use super::draw::Action;
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
@@ -46,8 +47,9 @@ impl Action {
             | Action::CounterOp(n, ..)
             | Action::UpdateMap(n, ..)
             | Action::FetchState(n, ..)
-            | Action::SetStatePolicy(n, _)
-            | Action::Lock(n, ..) => Some(n),
+            | Action::Store(n, _)
+            | Action::Watch(n)
+            | Action::SetStatePolicy(n, _) => Some(n),
             Action::Partition(_) | Action::BlockLink(..) | Action::Heal => None,
         }
     }
@@ -80,9 +82,8 @@ impl fmt::Display for Action {
             Action::Flush(n, Some(timeout)) => write!(f, "flush {n} within {}", Seconds(*timeout)),
             Action::SetFailing(n, on) => write!(f, "fail {n} {}", if *on { "on" } else { "off" }),
             Action::Rpc(from, call) => write_call(f, from, call),
-            Action::Lock(n, lock, within, hold) => {
-                write!(f, "lock {n} {lock} within {} for {}", Seconds(*within), Seconds(*hold))
-            }
+            Action::Store(n, call) => write!(f, "store {n} {call}"),
+            Action::Watch(n) => write!(f, "watch {n}"),
             Action::UpdateMap(n, change, within) => {
                 write!(f, "change {n} ")?;
                 match change {
@@ -99,15 +100,7 @@ impl fmt::Display for Action {
             }
             Action::CounterOp(n, counter, action, within) => {
                 write!(f, "count {n} {counter} ")?;
-                match action {
-                    CounterAction::Get => write!(f, "get"),
-                    CounterAction::Set(value) => write!(f, "set {value}"),
-                    CounterAction::AddAndGet(delta) => write!(f, "add {delta}"),
-                    CounterAction::CompareAndSwap { expected, update } => {
-                        write!(f, "swap {expected} {update}")
-                    }
-                    CounterAction::Delete => write!(f, "delete"),
-                }?;
+                write_count(f, *action)?;
                 write!(f, " within {}", Seconds(*within))
             }
             Action::FetchState(n, from, within) => {
@@ -121,6 +114,18 @@ impl fmt::Display for Action {
             Action::SetStatePolicy(n, StatePolicy::Refuses) => write!(f, "state {n} off"),
             Action::SetStatePolicy(n, StatePolicy::Silent) => write!(f, "state {n} silent"),
         }
+    }
+}
+
+fn write_count(f: &mut fmt::Formatter<'_>, action: CounterAction) -> fmt::Result {
+    match action {
+        CounterAction::Get => write!(f, "get"),
+        CounterAction::Set(value) => write!(f, "set {value}"),
+        CounterAction::AddAndGet(delta) => write!(f, "add {delta}"),
+        CounterAction::CompareAndSwap { expected, update } => {
+            write!(f, "swap {expected} {update}")
+        }
+        CounterAction::Delete => write!(f, "delete"),
     }
 }
 

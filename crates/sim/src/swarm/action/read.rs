@@ -6,14 +6,14 @@
 //! from a non-member, `consume` sets how fast an application processes messages, `fail` makes that
 //! processing fail, and `state` sets whether it responds to state requests. `within` gives a
 //! timeout, `among` restricts a send to the named members, and `LEVELS` names the points at which a
-//! receiver may acknowledge a send. `LOCKS` and `COUNTERS` are the only valid lock and counter
-//! names.
+//! receiver may acknowledge a send. `COUNTERS` are the only valid names of COUNTER's counters.
 
 use super::{Action, LEVELS, seconds};
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
 use crate::payload::Kind;
 use crate::script::Words;
-use crate::swarm::draw::{COUNTERS, LOCKS};
+use crate::store::StoreCall;
+use crate::swarm::draw::COUNTERS;
 use rgroups_core::Duration;
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
@@ -50,10 +50,8 @@ impl Action {
             "flush" => Action::Flush(n, None),
             "fail" => Action::SetFailing(n, one_of(w, &[(true, "on"), (false, "off")])?),
             "call" => Action::Rpc(n, call(w)?),
-            "lock" => {
-                let lock = one_of(w, &LOCKS.map(|l| (l, l)))?;
-                Action::Lock(n, lock, after(w, "within")?, after(w, "for")?)
-            }
+            "store" => Action::Store(n, StoreCall::read(w)?),
+            "watch" => Action::Watch(n),
             "change" => Action::UpdateMap(n, change(w)?, after(w, "within")?),
             "count" => {
                 let counter = one_of(w, &COUNTERS.map(|c| (c, c)))?;
@@ -73,12 +71,12 @@ impl Action {
 }
 
 /// Parses a duration in seconds, such as `1.5s`.
-fn time(w: &mut Words<'_>) -> Result<Duration, String> {
+pub(super) fn time(w: &mut Words<'_>) -> Result<Duration, String> {
     seconds(w.next("a time")?)
 }
 
 /// Parses `keyword` followed by a duration.
-fn after(w: &mut Words<'_>, keyword: &str) -> Result<Duration, String> {
+pub(super) fn after(w: &mut Words<'_>, keyword: &str) -> Result<Duration, String> {
     one_of(w, &[((), keyword)])?;
     time(w)
 }
@@ -89,7 +87,7 @@ fn member_after(w: &mut Words<'_>, keyword: &str) -> Result<Option<String>, Stri
 }
 
 /// Parses one of the keywords in `choices` and returns its value.
-fn one_of<T: Copy>(w: &mut Words<'_>, choices: &[(T, &str)]) -> Result<T, String> {
+pub(super) fn one_of<T: Copy>(w: &mut Words<'_>, choices: &[(T, &str)]) -> Result<T, String> {
     let word = w.next("a word")?;
     choices.iter().find(|(_, name)| *name == word).map(|(value, _)| *value).ok_or_else(|| {
         let names: Vec<&str> = choices.iter().map(|(_, name)| *name).collect();
@@ -176,7 +174,7 @@ fn change(w: &mut Words<'_>) -> Result<Change, String> {
 }
 
 /// Parses a counter operation.
-fn count(w: &mut Words<'_>) -> Result<CounterAction, String> {
+pub(super) fn count(w: &mut Words<'_>) -> Result<CounterAction, String> {
     let verb = w.next("the counter operation")?;
     let mut int = || w.number("a value");
     match verb {

@@ -17,12 +17,16 @@
 mod bursts;
 mod cascades;
 mod shared;
+mod store;
 mod variety;
+
+pub(super) use store::{STORE_COUNTERS, STORE_KEYS};
 
 use super::plan::StackParams;
 use super::{Profile, RunSpec, node_name};
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
 use crate::network::Link;
+use crate::store::{StoreCall, StoreSetup};
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::Wait;
@@ -48,6 +52,8 @@ pub struct Configuration {
     pub largest: usize,
     /// Padding added to the application state in every state transfer, in bytes.
     pub padding: usize,
+    /// The deployment of STORE, if the run has one.
+    pub store: Option<StoreSetup>,
     /// Whether each process draws metadata. Its size affects the timing of the run.
     pub metadata: bool,
 }
@@ -99,8 +105,10 @@ pub enum Action {
     FetchState(String, Option<String>, Duration),
     /// Sets how the application responds to state requests.
     SetStatePolicy(String, StatePolicy),
-    /// Acquires a lock. The durations are the timeout and the hold time.
-    Lock(String, &'static str, Duration, Duration),
+    /// Starts a STORE operation.
+    Store(String, StoreCall),
+    /// Makes the application watch the maps and the election of STORE.
+    Watch(String),
 }
 
 /// The message load during the fault phase.
@@ -123,9 +131,6 @@ pub(super) const COUNTERS: [&str; 8] =
 /// Number of map keys. As with [`COUNTERS`], spreading the operations over many keys keeps the
 /// linearizability check of each key cheap.
 pub(super) const KEYS: i32 = 12;
-
-/// The names of the distributed locks.
-pub(super) const LOCKS: [&str; 3] = ["door", "gate", "hatch"];
 
 /// Returns the maximum nesting depth of RPCs. An RPC of depth `d` causes `members` to the power of
 /// `d` RPCs.
@@ -196,10 +201,6 @@ impl Configuration {
                 padding %= stack_params.max_credits as usize / 2;
             }
         }
-        if run_spec.locks {
-            draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0007);
-            draw.lock_ops();
-        }
         draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0008);
         stack_params.uniform = run_spec.is_ordered() && draw.rng.chance(0.5);
         stack_params.uniform =
@@ -227,6 +228,10 @@ impl Configuration {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0030);
             draw.correlated_faults(run_spec.profile);
         }
+        let store = (run_spec.store || run_spec.split_brain).then(|| {
+            draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0007);
+            draw.store(run_spec)
+        });
         let mut link = link;
         if run_spec.ethernet && stack_params.transport != super::Transport::InProcess {
             let rng = &mut Rng::new(seed ^ 0x5eed_0000_0000_0040);
@@ -252,6 +257,7 @@ impl Configuration {
             schedule,
             largest,
             padding,
+            store,
             metadata: true,
         }
     }

@@ -1,12 +1,12 @@
 //! Adds operations on data that the members share to the schedule of a randomized simulation run:
-//! counter operations, changes to the replicated map, state transfers and lock acquisitions.
+//! counter operations, changes to the replicated map and state transfers.
 //!
 //! `ScheduleBuilder` collects the run's timed events (`Action`s), chosen with a seeded random
 //! number generator; its `at` method adds one. Faults are scheduled between the simulated times
-//! `FAULTS_FROM` and `FAULTS_UNTIL`. `COUNTERS` and `LOCKS` are the names in use, and `KEYS` is the
+//! `FAULTS_FROM` and `FAULTS_UNTIL`. `COUNTERS` are the names in use, and `KEYS` is the
 //! number of map keys.
 
-use super::{Action, COUNTERS, FAULTS_FROM, FAULTS_UNTIL, KEYS, LOCKS, ScheduleBuilder};
+use super::{Action, COUNTERS, FAULTS_FROM, FAULTS_UNTIL, KEYS, ScheduleBuilder};
 use crate::cluster::StatePolicy;
 use rgroups_core::Duration;
 use rgroups_core::services::counter::CounterAction;
@@ -101,30 +101,6 @@ impl ScheduleBuilder {
             0 => 0,
             1 => self.rng.between(1, 20_000) as usize,
             _ => self.rng.between(20_000, 500_000) as usize,
-        }
-    }
-
-    /// Adds contended acquisitions of a few locks, with short and long hold times.
-    pub(super) fn lock_ops(&mut self) {
-        const OPERATIONS: u64 = 120;
-        for _ in 0..OPERATIONS {
-            let when =
-                self.random_duration(Duration::from_secs(2), FAULTS_UNTIL + Duration::from_secs(4));
-            let name = self.random_node();
-            let lock = *self.rng.pick(&LOCKS).unwrap_or(&LOCKS[0]);
-            let timeout = match self.rng.below(5) {
-                0 => Duration::ZERO,
-                1 => self.random_duration(Duration::from_millis(1), Duration::from_millis(500)),
-                _ => self.random_duration(Duration::from_millis(500), Duration::from_secs(15)),
-            };
-            let hold = match self.rng.below(20) {
-                // Hold the lock for longer than failure detection takes, so that a member can be
-                // excluded from the group while it still holds the lock.
-                0 => self.random_duration(Duration::from_secs(8), Duration::from_secs(20)),
-                1..=3 => self.random_duration(Duration::from_secs(1), Duration::from_secs(8)),
-                _ => self.random_duration(Duration::ZERO, Duration::from_millis(800)),
-            };
-            self.at(when, Action::Lock(name, lock, timeout, hold));
         }
     }
 }

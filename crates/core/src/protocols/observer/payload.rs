@@ -1,0 +1,105 @@
+//! The messages between an observer and a member, under MERGE3's VIEW_REQ and VIEW_RSP headers.
+//!
+//! An *observer* reads the state of a cluster without joining it, in numbered *rounds*. The layouts
+//! are specified in `docs/reference/wire-extensions.md`.
+
+use crate::protocols::merge3;
+use crate::types::capabilities::is_rgroups;
+use crate::wire::header::Merge3Header;
+use crate::wire::{Body, Reader, Writer};
+use crate::{Message, PrimaryStatus, Uuid, View};
+use alloc::string::String;
+use bytes::BytesMut;
+
+/// The first byte of a leader request or response. A view starts with JGroups' presence byte, 0 or 1.
+const LEADER: u8 = 2;
+/// The primary statuses, indexed by their encoding.
+const STATUSES: [Option<PrimaryStatus>; 4] =
+    [None, Some(PrimaryStatus::Unknown), Some(PrimaryStatus::Yes), Some(PrimaryStatus::No)];
+
+/// A request of an observer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Request {
+    /// JGroups' view request.
+    View,
+    /// Sent only to rgroups members.
+    Leader { round: u32, election: String },
+}
+
+/// The response of a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Response {
+    View(View, Option<PrimaryStatus>),
+    Leader { round: u32, leader: Option<(Uuid, u64)> },
+}
+
+impl Request {
+    pub(super) fn to(&self, member: Uuid) -> Message {
+        let body = match self {
+            Request::View => Body::Empty,
+            Request::Leader { round, election } => {
+                let mut b = leader_prefix(*round);
+                b.extend_from_slice(election.as_bytes());
+                Body::bytes(b.freeze())
+            }
+        };
+        merge3::message(Some(member.into()), Merge3Header::ViewRequest, body)
+    }
+
+    pub(super) fn decode(body: &Body) -> Option<Self> {
+        if body.as_bytes().is_none_or(|bytes| bytes.is_empty()) {
+            return Some(Request::View);
+        }
+        let (round, mut r) = read_leader_prefix(body)?;
+        Some(Request::Leader { round, election: String::from_utf8(r.rest().into()).ok()? })
+    }
+}
+
+impl Response {
+    pub(super) fn to(&self, observer: Uuid) -> Message {
+        let b = match self {
+            Response::View(view, status) => {
+                let mut b = merge3::encode_view(view);
+                b.u8(STATUSES.iter().position(|s| s == status).unwrap_or_default() as u8);
+                b
+            }
+            Response::Leader { round, leader } => {
+                let mut b = leader_prefix(*round);
+                if let Some((member, term)) = leader {
+                    [member.lsb, member.msb, *term].into_iter().for_each(|word| b.u64(word));
+                }
+                b
+            }
+        };
+        merge3::message(Some(observer.into()), Merge3Header::ViewResponse, Body::bytes(b.freeze()))
+    }
+
+    pub(super) fn decode(src: Uuid, body: &Body) -> Option<Self> {
+        let Some((round, mut r)) = read_leader_prefix(body) else {
+            let status = match is_rgroups(src) {
+                true => *STATUSES.get(usize::from(*body.as_bytes()?.last()?))?,
+                false => None,
+            };
+            return Some(Response::View(merge3::read_view(body)?, status));
+        };
+        if r.remaining() == 0 {
+            return Some(Response::Leader { round, leader: None });
+        }
+        let (lsb, msb) = (r.u64("leader").ok()?, r.u64("leader").ok()?);
+        Some(Response::Leader { round, leader: Some((Uuid::new(msb, lsb), r.u64("term").ok()?)) })
+    }
+}
+
+fn leader_prefix(round: u32) -> BytesMut {
+    let mut b = BytesMut::new();
+    b.u8(LEADER);
+    b.u32(round);
+    b
+}
+
+/// Returns the round of a leader request or response, and a reader of the rest.
+fn read_leader_prefix(body: &Body) -> Option<(u32, Reader)> {
+    let mut r = Reader::new(body.as_bytes()?.clone());
+    r.u8("kind").ok().filter(|kind| *kind == LEADER)?;
+    Some((r.u32("round").ok()?, r))
+}

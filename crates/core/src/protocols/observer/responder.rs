@@ -1,0 +1,54 @@
+//! A member's responses to observers, which read the state of a cluster without joining it.
+//!
+//! The discovery layer owns the responder, because every stack that can be found has that layer, and
+//! because no layer above it then sees a message of a non-member.
+
+use super::payload::{Request, Response};
+use crate::wire::header::Merge3Header;
+use crate::wire::{Header, ProtId};
+use crate::{Cx, DropReason, Message, Query, Time, Uuid};
+use core::time::Duration;
+
+/// The maximum number of requests handled per [`INTERVAL`], for all observers together.
+pub(super) const MAX_REQUESTS: u32 = 100;
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Responds to the requests of observers, at a limited rate.
+#[derive(Debug, Default)]
+pub(crate) struct Responder {
+    /// The start of the current interval, and the number of requests handled in it.
+    interval: Option<(Time, u32)>,
+}
+
+impl Responder {
+    /// Handles a message of `observer`. A request that cannot be answered yet gets no response.
+    pub(crate) fn receive(&mut self, observer: Uuid, m: &Message, cx: &mut Cx<'_>) {
+        if !self.admit(cx.now) {
+            return cx.drop_from_peer(DropReason::OverLimit, Some(observer));
+        }
+        let request = match m.headers.get(ProtId::MERGE3) {
+            Some(Header::Merge3(h)) if **h == Merge3Header::ViewRequest => Request::decode(&m.body),
+            _ => None,
+        };
+        let response = match request {
+            None => return cx.drop_from_peer(DropReason::Malformed, Some(observer)),
+            Some(Request::View) => {
+                let status = cx.group().primary.map(|claim| claim.at(cx.now));
+                cx.group().view.as_deref().map(|view| Response::View(view.clone(), status))
+            }
+            Some(Request::Leader { round, election }) => cx
+                .ask_above_with(election.as_str(), |name, reply| Query::ElectionLeader(name, reply))
+                .map(|leader| Response::Leader { round, leader }),
+        };
+        if let Some(response) = response {
+            cx.send_down(response.to(observer));
+        }
+    }
+
+    fn admit(&mut self, now: Time) -> bool {
+        self.interval.take_if(|(start, _)| now.since(*start) >= INTERVAL);
+        let (_, handled) = self.interval.get_or_insert((now, 0));
+        *handled = handled.saturating_add(1);
+        *handled <= MAX_REQUESTS
+    }
+}

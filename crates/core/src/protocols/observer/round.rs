@@ -1,0 +1,203 @@
+//! One round of an observer: the requests and responses that serve one [`Observe`] operation.
+//!
+//! An *observer* reads the state of a cluster without joining it. All messages are unreliable, so a
+//! round repeats its unanswered requests at every *tick*. Each coordinator is asked for its view.
+//! Another member is asked only if no reported view contains it, so a round normally transfers each
+//! view once. A *voter* is a member that stores the state of elections.
+
+use super::payload::{Request, Response};
+use super::{Observation, Observe, TICK};
+use crate::types::capabilities::{QUORUM_VOTER, SPLIT_BRAIN_VOTER, capabilities};
+use crate::{Cx, Dir, DiscoveryEvent, Found, PrimaryStatus, Purpose, SendToken, Time, Uuid};
+use crate::{View, ViewId};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use core::time::Duration;
+
+const TICK_INTERVAL: Duration = Duration::from_millis(200);
+/// After this many ticks without a view, discovery runs only once per as many ticks.
+const EAGER_TICKS: u32 = 5;
+/// The number of ticks from the first view until a round with complete results ends. Discovery has
+/// then been repeated, so one lost packet does not hide another partition.
+const MIN_SETTLE_TICKS: u32 = 2;
+/// The number of ticks from the first view until a round ends although responses are missing.
+const MAX_SETTLE_TICKS: u32 = 6;
+/// The maximum number of members that a round records.
+const MAX_MEMBERS: usize = 4096;
+
+/// A running round.
+#[derive(Debug)]
+pub(super) struct Round {
+    pub(super) token: SendToken,
+    number: u32,
+    election: Option<String>,
+    deadline: Time,
+    ticks: u32,
+    /// The number of ticks since the first view arrived.
+    settle_ticks: u32,
+    /// The members that have responded to discovery.
+    members: BTreeMap<Uuid, Progress>,
+    views: BTreeMap<ViewId, (View, Option<PrimaryStatus>)>,
+    /// The leader and term that each voter has reported.
+    leaders: BTreeMap<Uuid, Option<(Uuid, u64)>>,
+}
+
+/// What a round knows about the view of one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    /// The member is a coordinator, and has not reported its view.
+    Coordinator,
+    /// The member is not a coordinator, and has not reported its view.
+    Participant,
+    Reported,
+}
+
+fn is_voter(member: Uuid) -> bool {
+    capabilities(member) & (QUORUM_VOTER | SPLIT_BRAIN_VOTER) != 0
+}
+
+impl Round {
+    pub(super) fn new(
+        token: SendToken,
+        number: u32,
+        election: Option<String>,
+        deadline: Time,
+    ) -> Self {
+        let (members, views, leaders) = Default::default();
+        Self {
+            token,
+            number,
+            election,
+            deadline,
+            ticks: 0,
+            settle_ticks: 0,
+            members,
+            views,
+            leaders,
+        }
+    }
+
+    /// Handles a discovery response. Only a member that has responded itself is asked, because only
+    /// it is known to have the observer's address.
+    pub(super) fn found(&mut self, found: &Found, cx: &mut Cx<'_>) {
+        let is_new = !self.members.contains_key(&found.member);
+        if !found.first_hand || !found.server || !is_new || self.members.len() >= MAX_MEMBERS {
+            return;
+        }
+        if found.coordinator {
+            self.members.insert(found.member, Progress::Coordinator);
+            cx.send_down(Request::View.to(found.member));
+        } else {
+            self.members.insert(found.member, Progress::Participant);
+        }
+        self.request_leader(found.member, cx);
+    }
+
+    pub(super) fn receive(&mut self, src: Uuid, response: Response) {
+        let Some(progress) = self.members.get_mut(&src) else { return };
+        match response {
+            Response::View(view, status) if *progress != Progress::Reported => {
+                *progress = Progress::Reported;
+                self.views.entry(view.id).or_insert((view, status));
+            }
+            Response::Leader { round, leader } if round == self.number => {
+                self.leaders.insert(src, leader);
+            }
+            Response::View(..) | Response::Leader { .. } => {}
+        }
+    }
+
+    /// Sends the requests that are due and returns the round, or completes its operation.
+    pub(super) fn tick(mut self, cx: &mut Cx<'_>) -> Option<Self> {
+        self.settle_ticks += u32::from(!self.views.is_empty());
+        let (awaited, unnamed) = (self.awaited(), self.unnamed(cx));
+        let is_complete = awaited.is_empty() && unnamed.is_empty() && self.has_leaders();
+        let enough_ticks = if is_complete { MIN_SETTLE_TICKS } else { MAX_SETTLE_TICKS };
+        if self.settle_ticks >= enough_ticks || cx.now >= self.deadline {
+            let observations = self.observations(cx);
+            cx.complete::<Observe>(self.token, observations);
+            return None;
+        }
+        let mut find = |wanted| {
+            cx.raise(Dir::Down, DiscoveryEvent::FindMembers { purpose: Purpose::Addresses, wanted })
+        };
+        if self.ticks < EAGER_TICKS
+            || self.ticks.is_multiple_of(EAGER_TICKS)
+            || self.settle_ticks > 0
+        {
+            find(None);
+        }
+        if !unnamed.is_empty() {
+            find(Some(unnamed));
+        }
+        awaited.into_iter().for_each(|member| cx.send_down(Request::View.to(member)));
+        self.members.keys().for_each(|member| self.request_leader(*member, cx));
+        self.ticks = self.ticks.wrapping_add(1);
+        cx.arm(TICK, self.deadline.min(cx.now + TICK_INTERVAL));
+        Some(self)
+    }
+
+    fn request_leader(&self, member: Uuid, cx: &mut Cx<'_>) {
+        if let Some(election) = &self.election
+            && is_voter(member)
+            && !self.leaders.contains_key(&member)
+        {
+            let request = Request::Leader { round: self.number, election: election.clone() };
+            cx.send_down(request.to(member));
+        }
+    }
+
+    /// Returns the members of all reported views.
+    fn listed(&self) -> BTreeSet<Uuid> {
+        self.views.values().flat_map(|(view, _)| view.members.iter().copied()).collect()
+    }
+
+    /// Returns the members whose view is still needed.
+    fn awaited(&self) -> Vec<Uuid> {
+        let listed = self.listed();
+        let awaited = self.members.iter().filter(|(member, progress)| match progress {
+            Progress::Coordinator => true,
+            Progress::Participant => !listed.contains(*member),
+            Progress::Reported => false,
+        });
+        awaited.map(|(member, _)| *member).collect()
+    }
+
+    /// Returns members of the reported views whose names are unknown, as many as fit in a request.
+    fn unnamed(&self, cx: &Cx<'_>) -> Vec<Uuid> {
+        const MAX_WANTED: usize = 500;
+        let is_unnamed = |member: &Uuid| cx.group().addresses.name(*member).is_none();
+        self.listed().into_iter().filter(is_unnamed).take(MAX_WANTED).collect()
+    }
+
+    /// Returns the report of the first voter of `view` that has responded. The first voter orders all
+    /// operations, so its replica is the most recent.
+    fn leader_report(&self, view: &View) -> Option<Option<(Uuid, u64)>> {
+        view.members.iter().find_map(|member| self.leaders.get(member).copied())
+    }
+
+    /// Returns whether no view lacks a report of the requested election that its voters could give.
+    fn has_leaders(&self) -> bool {
+        let is_known = |view: &View| {
+            self.leader_report(view).is_some() || !view.members.iter().copied().any(is_voter)
+        };
+        self.election.is_none() || self.views.values().all(|(view, _)| is_known(view))
+    }
+
+    /// Returns the results, largest view first.
+    fn observations(&self, cx: &Cx<'_>) -> Vec<Observation> {
+        let observe = |(view, primary_status): &(View, Option<PrimaryStatus>)| {
+            let leader = self.leader_report(view).flatten();
+            let others = [view.id.creator].into_iter().chain(leader.map(|(member, _)| member));
+            let named = view.members.iter().copied().chain(others);
+            let names = named.filter_map(|m| Some((m, cx.group().addresses.name(m)?.clone())));
+            let (view, names) = (view.clone(), names.collect());
+            Observation { view, primary_status: *primary_status, names, leader }
+        };
+        let mut observations: Vec<Observation> = self.views.values().map(observe).collect();
+        observations.sort_by_key(|observation| Reverse(observation.view.members.len()));
+        observations
+    }
+}

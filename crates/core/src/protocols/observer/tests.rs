@@ -1,0 +1,96 @@
+//! The encoding of the observer's messages, and what observers leave behind at a member.
+
+use super::payload::{Request, Response};
+use super::responder::MAX_REQUESTS;
+use crate::protocols::discovery::{Discovery, TcpPingConfig};
+use crate::testing::test_stack::{TestStack, id, view};
+use crate::types::capabilities;
+use crate::wire::header::{Header, PingHeader, PingKind};
+use crate::wire::{self, Body, PingData, ProtId};
+use crate::{Batch, Cx, DiscoveryEvent, Duration, MembershipEvent, PrimaryStatus, Protocol};
+use crate::{Purpose, Spec, Uuid};
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+const OBSERVER_ADDRESS: ([u8; 4], u16) = ([192, 0, 2, 9], 40_000);
+
+#[test]
+fn leader_messages_match_the_specified_vectors() {
+    let request = Request::Leader { round: 5, election: "db".into() };
+    let body = request.to(id(1)).wire.body;
+    assert_eq!(body, Body::bytes(&b"\x02\0\0\0\x05db"[..]));
+    assert_eq!(Request::decode(&body), Some(request));
+
+    let named = b"\x02\0\0\0\x05\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x07";
+    for (leader, bytes) in [(None, &named[..5]), (Some((Uuid::new(1, 2), 7)), &named[..])] {
+        let response = Response::Leader { round: 5, leader };
+        assert_eq!(response.to(id(1)).wire.body, Body::bytes(bytes));
+        assert_eq!(Response::decode(id(1), &Body::bytes(bytes)), Some(response));
+    }
+    assert_eq!(Response::decode(id(1), &Body::bytes(&named[..20])), None);
+}
+
+#[test]
+fn only_rgroups_members_report_a_primary_status() {
+    let view = (*view(3, &[1, 2])).clone();
+    let response = Response::View(view.clone(), Some(PrimaryStatus::No));
+    let body = response.to(id(9)).wire.body;
+    assert_eq!(Response::decode(capabilities::tagged(1, 1, 0), &body), Some(response));
+    assert_eq!(Response::decode(Uuid::new(1, 2), &body), Some(Response::View(view, None)));
+}
+
+/// A layer that makes the test stack's messages from member 9 come from an observer.
+#[derive(Debug)]
+struct AsObserver;
+
+impl Protocol for AsObserver {
+    fn spec(&self) -> Spec {
+        let interests = crate::Interests { up: crate::Traffic::Both, ..Default::default() };
+        Spec { interests, ..Spec::new("AS_OBSERVER") }
+    }
+
+    fn up(&mut self, batch: &mut Batch, _cx: &mut Cx<'_>) {
+        batch.src = capabilities::observer(9);
+    }
+}
+
+fn tcp_member() -> TestStack {
+    let discovery = Discovery::new(TcpPingConfig::default());
+    let mut member = TestStack::new(1, alloc::vec![Box::new(AsObserver), Box::new(discovery)]);
+    member.install(view(1, &[1]));
+    member.event_down(MembershipEvent::BecomeServer.into());
+    member
+}
+
+#[test]
+fn responses_are_rate_limited() {
+    let mut member = tcp_member();
+    for _ in 0..2 {
+        let requests = (0..2 * MAX_REQUESTS).map(|_| Request::View.to(id(1)).wire);
+        member.arrive_all(9, requests);
+        assert_eq!(member.sent().len(), MAX_REQUESTS as usize);
+        member.run(Duration::from_secs(1));
+    }
+}
+
+#[test]
+fn observers_do_not_become_discovery_candidates() {
+    let mut member = tcp_member();
+    let data = PingData {
+        sender: Some(capabilities::observer(9).into()),
+        server: false,
+        coordinator: false,
+        name: None,
+        physical: Some(core::net::SocketAddr::from(OBSERVER_ADDRESS).into()),
+        wanted: None,
+    };
+    let mut bytes = Vec::new();
+    PingData::encode_list(&[data], &mut bytes);
+    let cluster = alloc::string::String::from_utf8(member.stack.group().cluster.to_vec()).ok();
+    let header = Header::Ping(PingHeader { kind: PingKind::Request, cluster, initial: false });
+    let request = wire::Message { body: Body::bytes(bytes), ..wire::Message::default() };
+    member.arrive(9, request.with_header(ProtId::TCPPING, header));
+    assert_eq!(member.sent().len(), 1, "the member responds");
+    member.event_down(DiscoveryEvent::FindMembers { purpose: Purpose::Merge, wanted: None }.into());
+    assert_eq!(member.sent(), []);
+}

@@ -1,0 +1,112 @@
+//! Typed builder methods for common attributes of the protocol stack.
+//!
+//! Each method edits the builder's [`Config`](crate::Config). An invalid value is reported by the
+//! join.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use rgroups_core::plan::{ProtocolConfig, StackPlan};
+use rgroups_core::services::store::{Partitions, StoreConfig};
+use rgroups_core::types::attributes::AttrValue;
+
+use super::ChannelBuilder;
+
+/// The built-in discovery protocols.
+const NETWORK_PROTOCOLS: [&str; 4] = ["PING", "MPING", "TCPPING", "SHARED_LOOPBACK_PING"];
+
+/// Replaces the transport and discovery of `plan` by those of `preset`.
+pub(super) fn use_network_of(plan: &mut StackPlan, preset: &StackPlan) {
+    let is_network = |p: &ProtocolConfig| {
+        p.transport().is_some() || p.provider().is_some() || NETWORK_PROTOCOLS.contains(&p.name())
+    };
+    plan.protocols.retain(|p| !is_network(p));
+    plan.protocols.splice(..0, preset.protocols.iter().filter(|p| is_network(p)).cloned());
+    let dependent =
+        [("MERGE3", "multicast"), ("NAKACK2", "use_mcast_xmit"), ("GMS", "join_timeout")];
+    for (protocol, attribute) in dependent {
+        if let Ok(value) = preset.get(protocol, attribute) {
+            // A stack without the protocol has nothing to adapt.
+            let _ = plan.set(protocol, attribute, &value);
+        }
+    }
+}
+
+impl ChannelBuilder {
+    fn set(mut self, protocol: &str, attribute: &str, value: &str) -> Self {
+        let plan = self.config.plan_mut();
+        *plan = std::mem::take(plan).with(protocol, attribute, value);
+        self
+    }
+
+    fn set_transport(self, attribute: &str, value: &str) -> Self {
+        let transport = self.config.transport().unwrap_or("UDP");
+        self.set(transport, attribute, value)
+    }
+
+    /// Sets an attribute of STORE, and adds that protocol if the stack lacks it.
+    fn set_store(mut self, attribute: &str, value: &str) -> Self {
+        let plan = self.config.plan_mut();
+        if plan.config::<StoreConfig>().is_none() {
+            *plan = std::mem::take(plan).insert_above("FRAG2", StoreConfig::default());
+        }
+        self.set("STORE", attribute, value)
+    }
+
+    /// Sets the partition policy, which locks, counters, elections and maps require. Default: none,
+    /// so that they fail with [`NoPolicy`](crate::CoordinationErrorKind::NoPolicy).
+    ///
+    /// Messages, topics and RPCs need no policy. See `docs/guide/coordination.md`.
+    pub fn partitions(self, policy: Partitions) -> Self {
+        self.set_store("quorum", &policy.show())
+    }
+
+    /// Sets how long this member keeps its locks and leaderships without reaching a quorum. It is
+    /// also the delay before they are granted again after this member has failed. Default: 5 s.
+    ///
+    /// The shortest lease among this member and the voters applies.
+    pub fn lease(self, lease: Duration) -> Self {
+        self.set_store("lease", &lease.show())
+    }
+
+    /// Sets how long a quorum that includes restarted voters waits for absent voters before it
+    /// continues and reports a state loss. Default: 60 s.
+    pub fn recovery_timeout(self, timeout: Duration) -> Self {
+        self.set_store("recovery_timeout", &timeout.show())
+    }
+
+    /// Discovers members by contacting these `host:port` addresses; one responding seed is enough.
+    /// Host names are resolved again periodically.
+    ///
+    /// A stack without TCPPING switches to the transport and discovery of
+    /// [`Config::tcp`](crate::Config::tcp), so call this before setting the address or port.
+    pub fn seeds(mut self, seeds: impl IntoIterator<Item: AsRef<str>>) -> Self {
+        if self.config.plan().find("TCPPING").is_none() {
+            use_network_of(self.config.plan_mut(), &StackPlan::tcp([] as [crate::Endpoint; 0]));
+        }
+        let seeds: Vec<String> = seeds.into_iter().map(|seed| seed.as_ref().to_owned()).collect();
+        self.set("TCPPING", "initial_hosts", &seeds.join(","))
+    }
+
+    /// Sets the local address, which other members must be able to reach. Default:
+    /// `RGROUPS_BIND_ADDR`, or an address chosen from the host's routes.
+    pub fn bind_addr(self, addr: IpAddr) -> Self {
+        self.set_transport("bind_addr", &addr.to_string())
+    }
+
+    /// Sets the first port that the transport tries to bind. Default: 7800 for TCP, and an ephemeral
+    /// port for UDP.
+    pub fn bind_port(self, port: u16) -> Self {
+        self.set_transport("bind_port", &port.to_string())
+    }
+
+    /// Sets how long a member may be silent before it is suspected (`FD_ALL3.timeout`), and sends
+    /// heartbeats six times as often. Default in the presets: 6.5 s. Verification adds 1.5 s.
+    ///
+    /// Use the same value on all members.
+    pub fn failure_timeout(self, timeout: Duration) -> Self {
+        let interval = (timeout / 6).max(Duration::from_millis(1));
+        let interval = Duration::from_millis(interval.as_millis() as u64);
+        self.set("FD_ALL3", "timeout", &timeout.show()).set("FD_ALL3", "interval", &interval.show())
+    }
+}

@@ -1,0 +1,92 @@
+//! Graceful shutdown: drains the application's work, releases its locks and leaves the group.
+
+use std::time::Duration;
+
+use rgroups_core::Time;
+
+use super::Channel;
+use super::store::StoreService;
+use crate::driver::command_queue::Request;
+use crate::driver::shared::{ChannelStatus, Shared};
+use crate::types::error::CloseError;
+
+/// How long [`Channel::close`] waits for running handlers and jobs.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The most that [`Channel::shutdown`] reserves of its timeout for leaving the group.
+const LEAVE_RESERVE: Duration = Duration::from_secs(2);
+
+/// Starts the leave when it is dropped, so that a cancelled shutdown still ends the member.
+struct Leave<'a>(&'a Shared);
+
+impl Drop for Leave<'_> {
+    fn drop(&mut self) {
+        if let Some(store) = self.0.services.get::<StoreService>() {
+            store.revoke_guards(self.0);
+        }
+        self.0.commands.close();
+    }
+}
+
+impl Channel {
+    /// Shuts the member down gracefully, within `timeout`. This closes every handle to it.
+    ///
+    /// 1. **Drain.** New RPCs are refused with
+    ///    [`RpcError::ShuttingDown`](crate::rpc::RpcError::ShuttingDown), and the jobs of
+    ///    [`Election::while_leader`](crate::Election::while_leader) are cancelled. Running RPC
+    ///    handlers and the jobs of [`Lock::run`](crate::Lock::run) may finish, and can still use the
+    ///    channel. Half of `timeout`, at most 2 s, is reserved for the following steps.
+    /// 2. **Release.** Remaining lock guards are marked as lost, and their locks are released. If the
+    ///    drain has timed out, the locks expire after their lease instead.
+    /// 3. **Leave.** Pending operations end as closed. The member sends all accepted messages, waits
+    ///    until their receivers have them, and waits for the coordinator to confirm the leave.
+    ///
+    /// On return, all sockets of the member are closed, even after an error. A handler that awaits
+    /// the shutdown waits for itself, so it should spawn a task instead.
+    ///
+    /// # Errors
+    /// Returns [`CloseError::Abandoned`] if handlers or jobs were still running,
+    /// [`CloseError::Undelivered`] if accepted messages may be lost, and
+    /// [`CloseError::Unconfirmed`] if the leave was not confirmed in time.
+    ///
+    /// # Cancel safety
+    /// Dropping the future skips the rest of the drain. The member still leaves.
+    pub async fn shutdown(&self, timeout: Duration) -> Result<(), CloseError> {
+        let drain = timeout - LEAVE_RESERVE.min(timeout / 2);
+        self.drain_and_leave(drain, Some(self.shared().clock.now() + timeout)).await
+    }
+
+    /// Like [`Channel::shutdown`], with up to 10 s for the drain and up to 15 s for the leave.
+    pub async fn close(self) -> Result<(), CloseError> {
+        self.drain_and_leave(DRAIN_TIMEOUT, None).await
+    }
+
+    async fn drain_and_leave(
+        &self,
+        drain: Duration,
+        until: Option<Time>,
+    ) -> Result<(), CloseError> {
+        let shared = self.shared();
+        let began = shared.clock.now();
+        let leave = Leave(shared);
+        shared.work.start_draining();
+        let is_drained = shared.clock.timeout_at(began + drain, shared.work.idle()).await.is_some();
+        let running = shared.work.running();
+        drop(leave);
+        let ended = || shared.ended.wait_for(|s| Some(*s).filter(|s| *s != ChannelStatus::Running));
+        if let Some(until) = until
+            && shared.clock.timeout_at(until, ended()).await.is_none()
+        {
+            shared.commands.push(Request::Abort);
+        }
+        let status = ended().await;
+        match shared.undelivered.get() {
+            Some(error) => Err(error.clone()),
+            None if !is_drained && running > 0 => Err(CloseError::Abandoned { running }),
+            None if status == ChannelStatus::Unconfirmed => {
+                Err(CloseError::Unconfirmed(shared.clock.now().since(began)))
+            }
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Replicated counters.
+
+use std::time::Duration;
+
+use rgroups_core::services::counter::CounterAction;
+use rgroups_core::services::store::{DEFAULT_TIMEOUT, Execute, Outcome};
+
+use super::{CoordinationError, CoordinationErrorKind};
+use crate::Channel;
+
+/// A 64-bit counter shared by all members. Created by [`Channel::counter`].
+///
+/// Under a quorum all operations are linearizable, and an acknowledged update is applied exactly
+/// once and stored on a quorum of voters. To share a counter with Java members, use
+/// [`jgroups::Counter`](crate::jgroups::Counter).
+///
+/// ```
+/// use rgroups::{Channel, Config, Partitions};
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let builder = Channel::builder(Config::in_process()).partitions(Partitions::Quorum(1));
+/// let channel = builder.join("tickets").await?;
+/// let tickets = channel.counter("tickets");
+/// assert_eq!(tickets.increment().await?, 1);
+/// assert_eq!(tickets.add_and_get(10).await?, 11);
+/// assert!(tickets.compare_and_set(11, 0).await?);
+/// # Ok(()) }
+/// ```
+///
+/// # State loss
+/// If a quorum of voters loses its memory at once, a counter may lack acknowledged updates. Its
+/// operations then fail with [`StateLost`](CoordinationErrorKind::StateLost) until it is
+/// [`set`](Counter::set) or [deleted](Counter::delete). If no copy survives, or a merge after a
+/// split brain discards updates, each member that had used the counter gets that error once.
+///
+/// # Errors
+/// An operation waits for a quorum until its [timeout](Counter::timeout).
+/// [`CoordinationError::may_have_applied`] tells whether it is safe to repeat.
+///
+/// # Cancel safety
+/// Dropping the future of an operation only cancels the wait. It may still be applied.
+#[derive(Clone, Debug)]
+pub struct Counter {
+    channel: Channel,
+    name: String,
+    initial: i64,
+    timeout: Duration,
+}
+
+impl Channel {
+    /// Returns a handle to the counter called `name`. Nothing is sent until the first operation,
+    /// which requires a [partition policy](crate::ChannelBuilder::partitions).
+    pub fn counter(&self, name: &str) -> Counter {
+        Counter { channel: self.clone(), name: name.into(), initial: 0, timeout: DEFAULT_TIMEOUT }
+    }
+}
+
+impl Counter {
+    /// Sets the value with which the counter is created if it does not exist yet. Default: 0.
+    #[must_use]
+    pub fn initially(self, initial: i64) -> Self {
+        Self { initial, ..self }
+    }
+
+    /// Sets the timeout of each operation. Default: 10 s.
+    #[must_use]
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Returns the counter's name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the current value.
+    pub async fn get(&self) -> Result<i64, CoordinationError> {
+        self.execute("read", CounterAction::Get).await
+    }
+
+    /// Sets the value.
+    pub async fn set(&self, value: i64) -> Result<(), CoordinationError> {
+        self.execute("set", CounterAction::Set(value)).await.map(drop)
+    }
+
+    /// Adds `delta`, wrapping on overflow, and returns the new value.
+    pub async fn add_and_get(&self, delta: i64) -> Result<i64, CoordinationError> {
+        self.execute("add to", CounterAction::AddAndGet(delta)).await
+    }
+
+    /// Adds 1 and returns the new value.
+    pub async fn increment(&self) -> Result<i64, CoordinationError> {
+        self.add_and_get(1).await
+    }
+
+    /// Subtracts 1 and returns the new value.
+    pub async fn decrement(&self) -> Result<i64, CoordinationError> {
+        self.add_and_get(-1).await
+    }
+
+    /// Sets the value to `update` if it equals `expected`. Returns the previous value, which equals
+    /// `expected` on success.
+    pub async fn compare_and_swap(
+        &self,
+        expected: i64,
+        update: i64,
+    ) -> Result<i64, CoordinationError> {
+        self.execute("update", CounterAction::CompareAndSwap { expected, update }).await
+    }
+
+    /// Sets the value to `update` if it equals `expected`. Returns `true` on success.
+    pub async fn compare_and_set(
+        &self,
+        expected: i64,
+        update: i64,
+    ) -> Result<bool, CoordinationError> {
+        self.compare_and_swap(expected, update).await.map(|previous| previous == expected)
+    }
+
+    /// Deletes the counter, so that its next use starts from the initial value.
+    pub async fn delete(&self) -> Result<(), CoordinationError> {
+        self.execute("delete", CounterAction::Delete).await.map(drop)
+    }
+
+    async fn execute(&self, verb: &str, action: CounterAction) -> Result<i64, CoordinationError> {
+        let request = Execute::Counter { name: self.name.clone(), initial: self.initial, action };
+        let kind = match self.channel.execute(request, self.timeout).await {
+            Ok(Outcome::Counter(value)) => return Ok(value),
+            Ok(_) => CoordinationErrorKind::unexpected(),
+            Err(kind) => kind,
+        };
+        Err(kind.during(format!("{verb} counter {:?}", self.name)))
+    }
+}

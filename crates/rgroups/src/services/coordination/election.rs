@@ -1,0 +1,195 @@
+//! Named leader elections. The leader is the holder of a lock, and its *term* is the fencing token.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use rgroups_core::services::store::{DEFAULT_TIMEOUT, LockKind};
+
+use super::{CoordinationError, CoordinationErrorKind, Lock, LockGuard};
+use crate::channel::store::LocalElection;
+use crate::driver::runtime::first;
+use crate::log::log;
+use crate::watch::{Listener, Watch, stream};
+use crate::{Address, Channel};
+
+/// A leader election. Created by [`Channel::election`].
+///
+/// Candidates become the leader in the order in which they campaign. The guarantees are those of a
+/// [`Lock`]: under a quorum there are never two leaders, and a leader keeps its role through joins
+/// and unrelated crashes.
+///
+/// ```
+/// use rgroups::{Channel, Config, Partitions};
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let builder = Channel::builder(Config::in_process()).partitions(Partitions::AllowSplitBrain);
+/// let channel = builder.join("workers").await?;
+/// channel.election("cron").while_leader(|term| async move {
+///     loop {
+///         println!("running the nightly job in term {term}");
+///         tokio::time::sleep(std::time::Duration::from_secs(86_400)).await;
+///     }
+/// })?;
+/// # channel.close().await?;
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Election(Lock);
+
+/// The leader of an election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Leader {
+    /// The leading member.
+    pub member: Address,
+    /// A number that increases with every change of the leader; see [`LockGuard::token`].
+    pub term: u64,
+}
+
+/// A background task started by [`Election::while_leader`]. Dropping the handle does not stop it.
+#[derive(Debug)]
+pub struct Campaign(Arc<Watch<CampaignState>>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CampaignState {
+    Running,
+    Resigning,
+    Ended,
+}
+
+/// Marks the campaign as ended, also if its job panics.
+struct EndOnDrop(Arc<Watch<CampaignState>>);
+
+impl Drop for EndOnDrop {
+    fn drop(&mut self) {
+        self.0.modify(|state| *state = CampaignState::Ended);
+    }
+}
+
+impl Campaign {
+    /// Withdraws the candidacy, and waits until a running job has been cancelled.
+    ///
+    /// # Cancel safety
+    /// Once the future has been polled, dropping it only cancels the wait.
+    pub async fn resign(self) {
+        self.0.modify(|state| {
+            if *state == CampaignState::Running {
+                *state = CampaignState::Resigning;
+            }
+        });
+        self.0.wait_for(|state| (*state == CampaignState::Ended).then_some(())).await;
+    }
+}
+
+impl Channel {
+    /// Returns a handle to the election called `name`. Nothing is sent until the first operation,
+    /// which requires a [partition policy](crate::ChannelBuilder::partitions).
+    pub fn election(&self, name: &str) -> Election {
+        Election(Lock::new(self, LockKind::Election, name, 1))
+    }
+}
+
+impl Election {
+    /// Returns the election's name.
+    pub fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    /// Waits until this member is the leader. It leads until the guard is dropped or lost. See
+    /// [`Lock::lock`] for errors and cancel safety.
+    pub async fn campaign(&self) -> Result<LockGuard, CoordinationError> {
+        self.0.lock().await
+    }
+
+    /// Campaigns in a background task, and runs `job` with the term whenever this member leads.
+    ///
+    /// If the leadership is lost, the job is cancelled and the member campaigns again. The campaign
+    /// ends when the job returns or panics, on [`Campaign::resign`], and when the channel shuts down.
+    /// Until then it keeps the member in the group.
+    ///
+    /// # Errors
+    /// Fails if the channel has no partition policy or is closed.
+    pub fn while_leader<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        mut job: impl FnMut(u64) -> F + Send + 'static,
+    ) -> Result<Campaign, CoordinationError> {
+        let lock = self.0.clone();
+        lock.channel.store().map_err(|kind| lock.error("campaign for", kind))?;
+        let state = Arc::new(Watch::new(CampaignState::Running));
+        let ends = EndOnDrop(Arc::clone(&state));
+        self.0.channel.shared().tasks.spawn(Box::pin(async move {
+            let shared = lock.channel.shared();
+            let resigned = ends.0.wait_for(|s| (*s != CampaignState::Running).then_some(()));
+            let lead = async {
+                loop {
+                    let guard = match lock.lock().await {
+                        Ok(guard) => guard,
+                        Err(error) if *error.kind() == CoordinationErrorKind::Closed => return,
+                        Err(error) => return log!(warn, shared; "{error}"),
+                    };
+                    let _running = shared.work.begin();
+                    log!(info, shared; "acquired {lock} in term {}", guard.token());
+                    match guard.while_held(job(guard.token())).await {
+                        Ok(()) => return,
+                        Err(loss) => log!(warn, shared, code = "RG0915"; "lost {lock}: {loss}"),
+                    }
+                }
+            };
+            first(first(shared.work.draining(), resigned), lead).await;
+        }));
+        Ok(Campaign(state))
+    }
+
+    /// Asks the voters for the current leader. The result may be stale when it arrives, so only a
+    /// [`LockGuard`] entitles this member to act as the leader.
+    ///
+    /// # Errors
+    /// Fails if the voters do not respond within 10 s, or if the channel has no partition policy or is
+    /// closed.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. It has no side effects.
+    pub async fn leader(&self) -> Result<Option<Leader>, CoordinationError> {
+        let holder = self.0.status(DEFAULT_TIMEOUT).await?.holders.first().copied();
+        let holder = holder.filter(|holder| self.0.channel.view().contains(holder.member));
+        Ok(holder.map(|holder| Leader { member: holder.member, term: holder.token }))
+    }
+
+    /// Subscribes to the leader according to the local replica, without campaigning.
+    ///
+    /// # Errors
+    /// Fails if the channel has no partition policy or is closed.
+    pub fn leaders(&self) -> Result<Leaders, CoordinationError> {
+        let store = self.0.channel.store().map_err(|kind| self.0.error("watch", kind))?;
+        let election = store.election(self.0.channel.shared(), self.name());
+        Ok(Leaders { election, seen: None, listener: Listener::default() })
+    }
+}
+
+/// A [`Stream`](futures_core::Stream) of an election's leaders. Created by [`Election::leaders`].
+///
+/// It yields the current leader and then each change, and ends when the channel is closed. The item
+/// is `None` while there is no leader or this member's view has no quorum. A slow reader sees only
+/// the newest leader.
+#[derive(Clone, Debug)]
+pub struct Leaders {
+    election: Arc<Watch<LocalElection>>,
+    seen: Option<Option<Leader>>,
+    listener: Listener,
+}
+
+impl Leaders {
+    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Option<Leader>>> {
+        self.listener.poll(&self.election, cx, |election| {
+            if election.closed {
+                return Some(None);
+            }
+            let leader = if election.is_isolated { None } else { election.leader? };
+            let leader = leader.map(|(member, term)| Leader { member: Address(member), term });
+            (self.seen.replace(leader) != Some(leader)).then_some(Some(leader))
+        })
+    }
+}
+
+stream!([] Leaders => Option<Leader>);

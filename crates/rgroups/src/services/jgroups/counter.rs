@@ -1,0 +1,227 @@
+//! Distributed counters.
+//!
+//! The COUNTER protocol layer does the work; this module submits operations to it. PRIMARY is the
+//! optional protocol that marks at most one view of a partitioned group as *primary*, that is,
+//! allowed to keep working.
+
+use crate::types::error::Diagnose;
+use crate::types::names::Named;
+use crate::{Address, Channel, SendError};
+use rgroups_core::Uuid;
+use rgroups_core::services::counter::{CounterAction, CounterCall, CounterFailure};
+use rgroups_core::types::capabilities;
+use std::time::Duration;
+
+/// A 64-bit counter shared by all members of a group (JGroups `CounterService`).
+///
+/// Every member that uses it needs COUNTER in its stack: `config.on_top("COUNTER")`.
+///
+/// The coordinator stores the value, so each operation is a round trip to the coordinator. An
+/// operation that received a response was applied exactly once, and survives a failure of the
+/// coordinator as long as a backup survives (`COUNTER.num_backups`). A new counter starts at its
+/// [initial value](Counter::initially).
+///
+/// ```
+/// use rgroups::{Channel, Config, Partitions, jgroups};
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> { rgroups::block_on(async {
+/// let config = Config::in_process().on_top("COUNTER")?;
+/// let ch = Channel::builder(config).partitions(Partitions::AllowSplitBrain).join("tickets").await?;
+/// let tickets = jgroups::Counter::new(&ch, "tickets");
+/// assert_eq!(tickets.increment().await?, 1);
+/// assert_eq!(tickets.add_and_get(10).await?, 11);
+/// assert!(tickets.compare_and_set(11, 0).await?);
+/// # ch.close().await?;
+/// # Ok(()) }) }
+/// ```
+///
+/// # Errors
+/// Every operation can fail with a [`CounterError`]. Each variant states whether the operation may
+/// have been applied.
+///
+/// # Cancel safety
+/// Dropping the future of an operation only cancels the wait. The operation may still be applied.
+#[derive(Clone, Debug)]
+pub struct Counter {
+    channel: Channel,
+    name: String,
+    initial: i64,
+    timeout: Option<Duration>,
+}
+
+/// An error from a counter operation.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum CounterError {
+    /// The channel has no partition policy; see the [module documentation](super).
+    #[error("counter operation failed: {}", super::NO_POLICY)]
+    NoPolicy,
+    /// The stack has no COUNTER. The operation had no effect.
+    #[error("counter operation failed: the COUNTER protocol is not in the channel's stack")]
+    NotInStack,
+    /// The channel is closed. An operation in flight may have been applied.
+    #[error("counter operation failed: the connection to the cluster is closed")]
+    Closed,
+    /// This member's view is not primary. The operation had no effect.
+    #[error(
+        "counter operation was refused: this member is not in the primary partition (the members \
+         allowed to keep working after a network split)"
+    )]
+    NotPrimary,
+    /// No response arrived in time. If the request was sent, it may still be applied.
+    #[error("counter operation timed out{}", match asked {
+        Some(coordinator) => format!(" waiting for coordinator {}; the update may have been applied", Named(*coordinator)),
+        None => " before its request was sent".to_owned(),
+    })]
+    Timeout {
+        /// The coordinator that the request was sent to, or `None` if it was not sent.
+        asked: Option<Address>,
+    },
+    /// The coordinator left before it responded, and the operation may or may not have been
+    /// applied. This happens when a JGroups member is or was the coordinator, because JGroups keeps
+    /// no record of requests.
+    #[error("the outcome of the counter operation is unknown: coordinator {} has left", Named(*asked))]
+    Unknown {
+        /// The coordinator that the request was sent to.
+        asked: Address,
+    },
+    /// The coordinator refused the operation.
+    #[error("the coordinator refused the counter operation: {why}")]
+    Refused {
+        /// The coordinator's reason.
+        why: String,
+    },
+    /// This member has too many pending counter operations. The operation had no effect.
+    #[error("counter operation was refused: too many operations are pending (limit {limit})")]
+    TooMany {
+        /// The maximum number of pending operations.
+        limit: u64,
+    },
+    /// The counter name is too long. The operation had no effect.
+    #[error("counter operation was refused: the counter name is longer than {limit} bytes")]
+    NameTooLong {
+        /// The maximum length in bytes.
+        limit: u64,
+    },
+}
+
+impl Diagnose for CounterError {
+    fn code(&self) -> &'static str {
+        match self {
+            CounterError::NoPolicy => "RG0920",
+            CounterError::NotInStack => "RG0901",
+            CounterError::Closed => SendError::Closed.code(),
+            CounterError::NotPrimary => SendError::NotPrimary.code(),
+            CounterError::Timeout { .. } => "RG0902",
+            CounterError::Unknown { .. } => "RG0903",
+            CounterError::Refused { .. } => "RG0904",
+            CounterError::TooMany { .. } | CounterError::NameTooLong { .. } => "RG0905",
+        }
+    }
+
+    fn hint(&self) -> Option<String> {
+        crate::types::codes::find(self.code()).map(|c| c.remedy.to_owned())
+    }
+}
+
+impl Counter {
+    /// Returns a handle to the counter called `name`. Nothing is sent until the first operation.
+    pub fn new(channel: &Channel, name: &str) -> Self {
+        Self { channel: channel.clone(), name: name.to_owned(), initial: 0, timeout: None }
+    }
+
+    /// Sets the value with which the counter is created if it does not exist yet. Default: 0.
+    #[must_use]
+    pub fn initially(self, initial: i64) -> Self {
+        Self { initial, ..self }
+    }
+
+    /// Sets the timeout of each operation. Default: `COUNTER.timeout` (60 s).
+    #[must_use]
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout: Some(timeout), ..self }
+    }
+
+    /// Returns the counter's name.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the current value.
+    pub async fn get(&self) -> Result<i64, CounterError> {
+        self.execute(CounterAction::Get).await
+    }
+
+    /// Sets the value.
+    pub async fn set(&self, value: i64) -> Result<(), CounterError> {
+        self.execute(CounterAction::Set(value)).await.map(|_| ())
+    }
+
+    /// Adds `delta`, wrapping on overflow, and returns the new value.
+    pub async fn add_and_get(&self, delta: i64) -> Result<i64, CounterError> {
+        self.execute(CounterAction::AddAndGet(delta)).await
+    }
+
+    /// Adds 1 and returns the new value.
+    pub async fn increment(&self) -> Result<i64, CounterError> {
+        self.add_and_get(1).await
+    }
+
+    /// Subtracts 1 and returns the new value.
+    pub async fn decrement(&self) -> Result<i64, CounterError> {
+        self.add_and_get(-1).await
+    }
+
+    /// Sets the value to `update` if it equals `expected`. Returns the previous value, which equals
+    /// `expected` on success.
+    pub async fn compare_and_swap(&self, expected: i64, update: i64) -> Result<i64, CounterError> {
+        self.execute(CounterAction::CompareAndSwap { expected, update }).await
+    }
+
+    /// Sets the value to `update` if it equals `expected`. Returns `true` on success.
+    pub async fn compare_and_set(&self, expected: i64, update: i64) -> Result<bool, CounterError> {
+        self.compare_and_swap(expected, update).await.map(|previous| previous == expected)
+    }
+
+    /// Deletes the counter, so that its next use starts from the initial value.
+    ///
+    /// A backup on a JGroups member may restore the counter when that member becomes the
+    /// coordinator.
+    pub async fn delete(&self) -> Result<(), CounterError> {
+        self.execute(CounterAction::Delete).await.map(|_| ())
+    }
+
+    async fn execute(&self, action: CounterAction) -> Result<i64, CounterError> {
+        if !super::has_policy(&self.channel) {
+            return Err(CounterError::NoPolicy);
+        }
+        // Only an rgroups member reveals whether it runs COUNTER.
+        let lacks_counter = |m: Address| m.is_rgroups() && !capabilities::replicates_counters(m.0);
+        let coordinator = self.channel.view().coordinator();
+        if lacks_counter(coordinator) && !lacks_counter(self.channel.address()) {
+            let why = format!("{} does not have COUNTER in its stack", Named(coordinator));
+            return Err(CounterError::Refused { why });
+        }
+        let call = CounterCall { name: self.name.clone(), initial: self.initial, action };
+        let op = self.channel.shared().commands.next_op();
+        let result = self.channel.perform(op, call, self.timeout).await;
+        result.unwrap_or_else(|refusal| Err(refusal.into())).map_err(failure)
+    }
+}
+
+fn failure(f: CounterFailure) -> CounterError {
+    let address = |m: Uuid| Address(m);
+    match f {
+        CounterFailure::NotInStack => CounterError::NotInStack,
+        CounterFailure::NotPrimary => CounterError::NotPrimary,
+        CounterFailure::TimedOut { asked } => CounterError::Timeout { asked: asked.map(address) },
+        CounterFailure::Unknown { asked } => CounterError::Unknown { asked: Address(asked) },
+        CounterFailure::Refused { why } => CounterError::Refused { why },
+        CounterFailure::TooMany { limit } => CounterError::TooMany { limit },
+        CounterFailure::NameTooLong { limit } => CounterError::NameTooLong { limit },
+        // The remaining failures mean that the channel closed or that the operation was cancelled.
+        // A cancelled operation has no caller left to see the error.
+        _ => CounterError::Closed,
+    }
+}

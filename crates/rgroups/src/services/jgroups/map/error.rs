@@ -1,0 +1,96 @@
+//! Errors of replicated maps.
+//!
+//! Every member holds a *replica* of the map. A change is sent to all members as an RPC, and
+//! SEQUENCER makes them apply changes in the same order. The *state* is the snapshot of a replica
+//! that a joining member fetches.
+
+use crate::services::rpc::RpcError;
+use crate::types::error::Diagnose;
+use crate::{Address, ConnectError};
+
+/// An error from opening, reading or changing a map.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum MapError {
+    /// The channel has no partition policy; see the [module documentation](crate::jgroups).
+    #[error("map change was refused: {}", crate::services::jgroups::NO_POLICY)]
+    NoPolicy,
+    /// The stack has no SEQUENCER, so replicas could diverge.
+    #[error(
+        "failed to open the map: the SEQUENCER protocol, which gives changes the same order on \
+         all members, is not configured"
+    )]
+    NoTotalOrder,
+    /// Joining the cluster or fetching the state failed.
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    /// The fetched state is not a map of supported values.
+    #[error("failed to load the fetched map state: {why}")]
+    State {
+        /// The reason why the state is invalid.
+        why: String,
+    },
+    /// The key or value cannot be stored. The operation had no effect.
+    #[error("map operation {operation} failed: {why}")]
+    Unusable {
+        /// The name of the operation.
+        operation: &'static str,
+        /// The reason for the rejection.
+        why: String,
+    },
+    /// The RPC that carries the change failed before this member applied the change. The inner
+    /// error determines whether it may still be applied: after [`RpcError::Timeout`] with `sent`
+    /// set, the change is in flight to all members, including this one.
+    #[error("map change was not applied locally: {0}")]
+    Call(#[from] RpcError),
+    /// This member applied the change, but other members have not confirmed it. The change is still
+    /// in flight to them.
+    #[error("map change was applied locally but not confirmed by all members: {}", listed(.missing))]
+    Unconfirmed {
+        /// The members that have not confirmed, each with its error.
+        missing: Vec<(Address, RpcError)>,
+    },
+    /// After a view change, the members compare their replicas and fetch a new one if they differ.
+    /// That did not finish before the change timed out. The operation had no effect.
+    #[error("map change was not applied: replicas are not in sync (waiting for {})", .waiting_for.join(", "))]
+    NotSynchronized {
+        /// The names of the members that have not reported or provided their replica.
+        waiting_for: Vec<String>,
+    },
+    /// The view changed while the change was in flight, and this member was partitioned away or had
+    /// to replace its replica. The replica that the group keeps has applied the change either once
+    /// or not at all; read the key to find out.
+    #[error(
+        "the map change may or may not have been applied: the cluster membership changed while \
+         it was in progress"
+    )]
+    Uncertain,
+}
+
+fn listed(missing: &[(Address, RpcError)]) -> String {
+    missing.iter().map(|(_, why)| why.to_string()).collect::<Vec<_>>().join("; ")
+}
+
+impl Diagnose for MapError {
+    fn code(&self) -> &'static str {
+        match self {
+            MapError::Connect(e) => e.code(),
+            MapError::Call(e) => e.code(),
+            MapError::NoPolicy => "RG0920",
+            MapError::NoTotalOrder => "RG1001",
+            MapError::State { .. } => "RG1002",
+            MapError::Unusable { .. } => "RG1003",
+            MapError::Unconfirmed { .. } => "RG1004",
+            MapError::NotSynchronized { .. } => "RG1005",
+            MapError::Uncertain => "RG1007",
+        }
+    }
+
+    fn hint(&self) -> Option<String> {
+        match self {
+            MapError::Connect(e) => e.hint(),
+            MapError::Call(e) => e.hint(),
+            _ => crate::types::codes::find(self.code()).map(|c| c.remedy.to_owned()),
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Reads the views and election leaders of a cluster without joining it.
+
+use crate::types::error::ObserveError;
+use crate::{Address, Channel, ChannelBuilder, ConnectError, Leader, PrimaryStatus, View};
+use rgroups_core::Uuid;
+use rgroups_core::protocols::observer::{Observation, Observe};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Queries a cluster without joining it. Created by
+/// [`ChannelBuilder::observe`].
+///
+/// An observer causes no view change and never creates a group. It needs only the group's transport
+/// and discovery settings. The results are snapshots for monitoring and may already be outdated, so
+/// they must not be used for mutual exclusion. Dropping the observer closes its sockets.
+///
+/// ```
+/// use rgroups::{Channel, Config};
+/// use std::time::Duration;
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> { rgroups::block_on(async {
+/// let member = Channel::builder(Config::in_process()).name("A").join("shop").await?;
+/// let mut observer = Channel::builder(Config::in_process()).observe("shop")?;
+/// let views = observer.views(Duration::from_secs(3)).await?;
+/// assert_eq!(views[0].to_string(), "[A|0] (1) [A]");
+/// assert_eq!(views[0].view(), &member.view());
+/// # Ok(()) }) }
+/// ```
+#[derive(Debug)]
+pub struct Observer(Channel);
+
+impl ChannelBuilder {
+    /// Creates an [`Observer`], which queries the cluster without joining it.
+    ///
+    /// It uses the stack up to discovery, and binds to an ephemeral port whatever `bind_port` is.
+    /// Metadata, handlers and the partition policy are ignored.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`ConnectError`] if the configuration or cluster name is invalid, or a socket or other
+    /// OS resource is unavailable.
+    pub fn observe(self, cluster: &str) -> Result<Observer, ConnectError> {
+        self.start_observer(cluster).map(Observer)
+    }
+}
+
+impl Observer {
+    /// Returns the views that the members report, largest first. The list is never empty, and has
+    /// several entries if the cluster is partitioned or its groups have not merged yet.
+    ///
+    /// Resolves 0.2 s to 1.2 s after the first view has arrived, and after `timeout` at the latest.
+    /// JGroups members respond if their stack has MERGE3.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ObserveError::NoMembers`] if no member reports a view within `timeout`.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn views(&mut self, timeout: Duration) -> Result<Vec<ObservedView>, ObserveError> {
+        Ok(self.observe(None, timeout).await?.into_iter().map(ObservedView::new).collect())
+    }
+
+    /// Like [`Observer::views`], and also returns each view's leader of the
+    /// [`Election`](crate::Election) named `election`.
+    ///
+    /// The leader is `None` if no member leads, or if no voter of the view responds with a current
+    /// replica, as in a view without a quorum. A voter that is cut off from the others reports its
+    /// last leader until it detects the failure.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ObserveError::NoMembers`] if no member reports a view within `timeout`.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn leaders(
+        &mut self,
+        election: &str,
+        timeout: Duration,
+    ) -> Result<Vec<(ObservedView, Option<Leader>)>, ObserveError> {
+        let with_leader = |observation: Observation| {
+            let leader = observation.leader.map(|(m, term)| Leader { member: Address(m), term });
+            (ObservedView::new(observation), leader)
+        };
+        Ok(self.observe(Some(election), timeout).await?.into_iter().map(with_leader).collect())
+    }
+
+    async fn observe(
+        &self,
+        election: Option<&str>,
+        timeout: Duration,
+    ) -> Result<Vec<Observation>, ObserveError> {
+        let request = Observe { election: election.map(str::to_owned) };
+        match self.0.request(request, Some(timeout)).await {
+            Ok(observations) if observations.is_empty() => Err(ObserveError::NoMembers {
+                cluster: self.0.cluster().to_owned(),
+                searched: self.0.shared().discovery_targets.clone(),
+                timeout,
+            }),
+            Ok(observations) => Ok(observations),
+            Err(_) => Err(ObserveError::Closed),
+        }
+    }
+}
+
+/// A view that a member has reported to an [`Observer`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ObservedView {
+    view: View,
+    primary_status: Option<PrimaryStatus>,
+    names: BTreeMap<Uuid, Arc<str>>,
+}
+
+impl ObservedView {
+    fn new(Observation { view, primary_status, names, .. }: Observation) -> Self {
+        Self { view: View::from_core(&view), primary_status: primary_status.map(Into::into), names }
+    }
+
+    /// Returns the view, with the members' metadata. Members do not report subgroups, so
+    /// [`View::is_merge`] is always `false`.
+    pub fn view(&self) -> &View {
+        &self.view
+    }
+
+    /// Returns the primary status of the view, or `None` if the reporting member has no PRIMARY.
+    pub fn primary_status(&self) -> Option<PrimaryStatus> {
+        self.primary_status
+    }
+
+    /// Returns the logical name of a member, of the view's creator or of the leader. It is unknown if
+    /// discovery reached neither that member nor, over TCP, any rgroups member of the view.
+    pub fn name_of(&self, member: Address) -> Option<&str> {
+        self.names.get(&member.0).map(|name| &**name)
+    }
+}
+
+/// Formats the view with escaped logical names, as in `[A|2] (3) [A, B, C]`.
+impl fmt::Display for ObservedView {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&crate::types::view::describe(&self.view, |m| match self.name_of(m) {
+            Some(name) => name.escape_debug().to_string(),
+            None => m.to_string(),
+        }))
+    }
+}

@@ -1,0 +1,112 @@
+//! The builder's methods for registering RPC handlers.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rgroups_core::services::rpc::{Failure, Reply};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::service::{Handler, Registry, error, reply_of};
+use super::{Caller, Method, MethodName};
+use crate::codec::{self, Codec};
+use crate::{ChannelBuilder, ObjectValue};
+
+impl ChannelBuilder {
+    fn register(self, method: MethodName, handler: Handler) -> Self {
+        self.extend(|registry: &mut Registry| registry.handlers.push((method, Arc::new(handler))))
+    }
+
+    /// Registers the handler of `method`. It is in place before any member can see this one.
+    ///
+    /// Each request runs as a task on the channel's [runtime](ChannelBuilder::runtime). A panic is
+    /// reported to the caller as [`RpcError::Remote`](super::RpcError::Remote) and affects nothing
+    /// else. Registering a name twice makes the join fail.
+    pub fn serve<A, T, E, C, F>(
+        self,
+        method: Method<A, T, E, C>,
+        handler: impl Fn(Caller, A) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        A: DeserializeOwned,
+        T: Serialize,
+        E: Serialize,
+        C: Codec,
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        let handler = Handler::Bytes(Box::new(move |caller, args| {
+            let started = codec::decode::<C, A>(&args).map(|args| handler(caller, args));
+            Box::pin(async move {
+                let started = started
+                    .map_err(|why| error(format!("failed to decode the arguments: {why}")))?;
+                let unencodable = |why| error(format!("failed to encode the result: {why}"));
+                match started.await {
+                    Ok(value) => {
+                        codec::encode::<C, T>(&value).map(Reply::Bytes).map_err(unencodable)
+                    }
+                    Err(e) => {
+                        Err(codec::encode::<C, E>(&e).map_or_else(unencodable, Failure::Typed))
+                    }
+                }
+            })
+        }));
+        self.register(method.name().into(), handler)
+    }
+
+    /// Like [`ChannelBuilder::serve`], for a method with a byte argument
+    /// ([`Channel::call_bytes`](crate::Channel::call_bytes)). The empty name receives the requests of
+    /// a JGroups `MessageDispatcher`.
+    pub fn serve_bytes<F>(
+        self,
+        method: &str,
+        handler: impl Fn(Caller, Bytes) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<Bytes, String>> + Send + 'static,
+    {
+        let handler = Handler::Bytes(Box::new(move |caller, args| {
+            let started = handler(caller, args);
+            Box::pin(async move { started.await.map(Reply::Bytes).map_err(error) })
+        }));
+        self.register(method.into(), handler)
+    }
+
+    /// Like [`ChannelBuilder::serve`], for a method with JGroups values as arguments, as sent by a
+    /// JGroups `RpcDispatcher` or by [`Channel::call_values`](crate::Channel::call_values).
+    ///
+    /// A Java caller receives an `Err` as a `RuntimeException` with the same text. An argument that is
+    /// not a JGroups value is passed as opaque bytes ([`ObjectValue::JavaSerialized`]).
+    pub fn serve_values<F>(
+        self,
+        method: impl Into<MethodName>,
+        handler: impl Fn(Caller, Vec<ObjectValue>) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<ObjectValue, String>> + Send + 'static,
+    {
+        let handler = Handler::Values(Box::new(move |caller, args| {
+            let started = handler(caller, args);
+            Box::pin(async move { started.await.map(reply_of).map_err(error) })
+        }));
+        self.register(method.into(), handler)
+    }
+
+    /// Executes each caller's requests sequentially, in arrival order, as JGroups does. Default:
+    /// all requests run concurrently.
+    ///
+    /// Requests from different callers, and those with [`Flags::OOB`](crate::Flags::OOB), still run
+    /// concurrently. A nested RPC that may return to this member needs that flag. Otherwise it can
+    /// queue behind the handler that awaits it, and deadlock until its deadline.
+    pub fn serve_in_order(self) -> Self {
+        self.extend(|registry: &mut Registry| registry.in_order = true)
+    }
+
+    /// Starts handlers on the channel's driver thread, which halves the latency of a handler that
+    /// never waits. A handler that waits continues on the runtime.
+    ///
+    /// Use this only for handlers that take microseconds. A handler that blocks or computes for a
+    /// long time stalls the whole member, including its heartbeats.
+    pub fn serve_on_driver_thread(self) -> Self {
+        self.extend(|registry: &mut Registry| registry.inline = true)
+    }
+}

@@ -1,0 +1,147 @@
+//! A simulated host, which runs members and application tasks, and can be paused or crashed.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
+use rgroups_core::Time;
+use rgroups_sim::network as model;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use super::network::Network;
+use crate::driver::Member;
+use crate::driver::runtime::{Clock, SimulatedHost, Task, first};
+use crate::net::SimulatedPort;
+use crate::watch::{Listener, Watch};
+use crate::{Channel, ChannelBuilder, Config};
+
+/// The wall-clock time at which every test network starts: 2030-01-01, in microseconds since 1970.
+const WALL_CLOCK_ORIGIN: u64 = 1_893_456_000_000_000;
+
+/// A host of a [`TestNet`](super::TestNet). Clones refer to the same host.
+///
+/// Its members, their RPC handlers and `while_leader` jobs, and the tasks started by
+/// [`Host::spawn`] all pause and crash with it. Tasks started by `tokio::spawn` do not.
+#[derive(Clone, Debug)]
+pub struct Host {
+    network: Arc<Network>,
+    runtime: Handle,
+    id: model::Host,
+    name: Arc<str>,
+    state: Arc<Watch<State>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    crashes: u64,
+    paused_until: Option<Time>,
+}
+
+impl Host {
+    pub(super) fn new(network: Arc<Network>, name: &str) -> Self {
+        let mut state = network.lock();
+        let id = model::Host(state.hosts);
+        state.hosts += 1;
+        drop(state);
+        Self { network, runtime: Handle::current(), id, name: name.into(), state: Arc::default() }
+    }
+
+    pub(super) fn id(&self) -> model::Host {
+        self.id
+    }
+
+    /// Returns the host's name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns a builder for a member on this host, with the stack of [`Config::udp`].
+    pub fn builder(&self) -> ChannelBuilder {
+        self.builder_with(Config::udp())
+    }
+
+    /// Like [`Host::builder`], with another stack. Its transport and discovery are replaced.
+    pub fn builder_with(&self, config: Config) -> ChannelBuilder {
+        Channel::builder(config).name(&*self.name).simulated(Arc::new(self.clone()))
+    }
+
+    /// Spawns a task on this host. Its output is `None` if the host crashes first.
+    pub fn spawn<F>(&self, task: F) -> JoinHandle<Option<F::Output>>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let state = Arc::clone(&self.state);
+        let crashes = state.borrow().crashes;
+        self.runtime.spawn(async move {
+            let (mut task, mut listener) = (pin!(task), Listener::default());
+            poll_fn(|cx| {
+                let crashed = listener.poll(&state, cx, |s| (s.crashes != crashes).then_some(()));
+                match crashed {
+                    Poll::Ready(()) => Poll::Ready(None),
+                    Poll::Pending if state.borrow().paused_until.is_some() => Poll::Pending,
+                    Poll::Pending => Poll::Ready(Some(ready!(task.as_mut().poll(cx)))),
+                }
+            })
+            .await
+        })
+    }
+
+    /// Stops all members and tasks of this host at once, like a power failure. Handles to its
+    /// channels then report that they are closed. The host can start new members afterwards.
+    pub fn crash(&self) {
+        self.network.close_ports(self.id);
+        self.state
+            .modify(|state| *state = State { crashes: state.crashes + 1, paused_until: None });
+    }
+
+    /// Stops running the members and tasks of this host for `duration`, like a long garbage collection
+    /// or a suspended virtual machine. It returns immediately. Clocks keep running, and packets wait.
+    pub fn pause(&self, duration: Duration) {
+        let until = self.network.now() + duration;
+        self.state.modify(|state| state.paused_until = state.paused_until.max(Some(until)));
+        let (state, clock) = (Arc::clone(&self.state), self.clock());
+        self.runtime.spawn(async move {
+            clock.sleep_until(until).await;
+            state.modify(|state| state.paused_until.take_if(|latest| *latest <= until));
+        });
+    }
+
+    fn clock(&self) -> Clock {
+        Clock::Simulated(self.network.origin, WALL_CLOCK_ORIGIN)
+    }
+}
+
+impl SimulatedHost for Host {
+    fn origin(&self) -> (Instant, u64) {
+        (self.network.origin, WALL_CLOCK_ORIGIN)
+    }
+
+    fn random(&self) -> u64 {
+        self.network.lock().rng.next_u64()
+    }
+
+    fn open_port(&self) -> Arc<dyn SimulatedPort> {
+        Arc::new(self.network.open_port(self.id))
+    }
+
+    fn spawn(&self, task: Task) {
+        Host::spawn(self, task);
+    }
+
+    fn drive(&self, mut member: Member, port: Arc<dyn SimulatedPort>) {
+        let clock = self.clock();
+        Host::spawn(self, async move {
+            while let Some(deadline) = member.simulated_turn() {
+                match deadline.into_iter().chain(port.next_arrival()).min() {
+                    Some(at) if at <= clock.now() => tokio::task::yield_now().await,
+                    Some(at) => first(port.wakeup().notified(), clock.sleep_until(at)).await,
+                    None => port.wakeup().notified().await,
+                }
+            }
+        });
+    }
+}

@@ -1,0 +1,140 @@
+//! Runs an application's own code, with real channels, on a simulated network in virtual time.
+//! Requires the cargo feature `testing`.
+//!
+//! A [`TestNet`] has any number of [`Host`]s. A host's [`builder`](Host::builder) is an ordinary
+//! [`ChannelBuilder`](crate::ChannelBuilder), so the code under test does not change. Time is tokio's
+//! paused clock, which jumps to the next timer whenever all tasks are idle.
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use rgroups::Partitions;
+//! use rgroups::testing::TestNet;
+//!
+//! TestNet::run(7, async |net| {
+//!     let hosts = net.hosts(["a", "b", "c"]);
+//!     let mut channels = Vec::new();
+//!     for host in &hosts {
+//!         let builder = host.builder().partitions(Partitions::Quorum(2));
+//!         channels.push(builder.join("shop").await.unwrap());
+//!     }
+//!     let [a, b, c] = &hosts;
+//!     net.partition([a, b], [c]);
+//!     tokio::time::sleep(Duration::from_secs(30)).await;
+//!     assert_eq!(channels[0].counter("orders").increment().await, Ok(1));
+//!     assert!(channels[2].counter("orders").increment().await.is_err());
+//! });
+//! ```
+//!
+//! # Determinism
+//! The same seed gives the same run, provided that the application is deterministic too. It must use
+//! `tokio::time` for time, write `biased;` in `tokio::select!`, and avoid threads, real I/O, OS
+//! randomness, the iteration order of a `HashMap`, and `tokio::sync::watch` with several receivers.
+//!
+//! # Limits
+//! - Every stack runs over simulated UDP with multicast discovery, without FD_SOCK2. A crash is
+//!   therefore detected by heartbeats, like the failure of a host.
+//! - Timers and packet delays are rounded up to whole milliseconds.
+//! - `connect_with`, `connect_pumped`, STATE_SOCK and `jgroups::ReplicatedMap` use threads or
+//!   sockets, and are not supported.
+
+mod host;
+mod network;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use self::host::Host;
+use self::network::Network;
+
+/// A simulated network. Clones refer to the same network. See the [module documentation](self).
+#[derive(Clone, Debug)]
+pub struct TestNet(Arc<Network>);
+
+impl TestNet {
+    /// Creates a lossless network with a latency below 1 ms. `seed` determines all its randomness and
+    /// that of its members.
+    ///
+    /// # Panics
+    /// Panics unless it is called in a tokio runtime whose clock is paused, as in
+    /// `#[tokio::test(start_paused = true)]`.
+    pub fn new(seed: u64) -> Self {
+        let (origin, real) = (tokio::time::Instant::now(), std::time::Instant::now());
+        while real.elapsed().is_zero() {}
+        assert!(
+            origin.elapsed().is_zero(),
+            "TestNet needs tokio's paused clock: use #[tokio::test(start_paused = true)] or \
+             TestNet::run"
+        );
+        Self(Arc::new(Network::new(seed, origin)))
+    }
+
+    /// Runs `test` with a new network on a runtime of its own, and returns its output.
+    ///
+    /// # Panics
+    /// Panics if it is called inside a tokio runtime.
+    pub fn run<T>(seed: u64, test: impl AsyncFnOnce(TestNet) -> T) -> T {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_time().start_paused(true).build();
+        runtime
+            .expect("a runtime without I/O needs no OS resources")
+            .block_on(async { test(Self::new(seed)).await })
+    }
+
+    /// Adds a host. Its name is the default name of its members.
+    pub fn host(&self, name: &str) -> Host {
+        Host::new(Arc::clone(&self.0), name)
+    }
+
+    /// Adds one host for each name.
+    pub fn hosts<const N: usize>(&self, names: [&str; N]) -> [Host; N] {
+        names.map(|name| self.host(name))
+    }
+
+    /// Returns the virtual time since the network was created.
+    pub fn elapsed(&self) -> Duration {
+        self.0.origin.elapsed()
+    }
+
+    /// Drops all packets between the hosts of `left` and those of `right`, until [`TestNet::heal`].
+    /// Other hosts still reach both sides, and earlier partitions remain.
+    pub fn partition<'a>(
+        &self,
+        left: impl IntoIterator<Item = &'a Host>,
+        right: impl IntoIterator<Item = &'a Host>,
+    ) {
+        let right: Vec<&Host> = right.into_iter().collect();
+        for a in left {
+            for b in &right {
+                self.block(a, b);
+                self.block(b, a);
+            }
+        }
+    }
+
+    /// Drops the packets from one host to another, in that direction only, until [`TestNet::heal`].
+    pub fn block(&self, from: &Host, to: &Host) {
+        self.0.lock().links.block_link(from.id(), to.id());
+    }
+
+    /// Ends all partitions. With the presets, the groups merge within about a minute.
+    pub fn heal(&self) {
+        self.0.lock().links.heal();
+    }
+
+    /// Sets the probability, from 0 to 1, that a packet between two hosts is lost. Default: 0.
+    ///
+    /// # Panics
+    /// Panics if `probability` is outside that range.
+    pub fn set_loss(&self, probability: f64) {
+        assert!((0.0..=1.0).contains(&probability), "loss must be between 0 and 1: {probability}");
+        self.0.lock().links.default_link.loss = probability;
+    }
+
+    /// Sets the one-way latency between hosts to `delay` plus a random time of up to `jitter`, which
+    /// reorders packets. Default: 0.1 ms and 0.2 ms.
+    pub fn set_latency(&self, delay: Duration, jitter: Duration) {
+        let link = &mut self.0.lock().links.default_link;
+        (link.delay, link.jitter) = (delay, jitter);
+    }
+}

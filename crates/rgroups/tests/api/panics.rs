@@ -1,0 +1,113 @@
+//! A panic in the application's code never ends its channel.
+
+use crate::common::{Kind, TIMEOUT, config};
+use crate::simulated::{join, secs, simulate, start, voter};
+use rgroups::rpc::{CallError, CallOptions, Filter, Method, RpcError};
+use rgroups::{Channel, ChannelBuilder, Partitions};
+use std::future::{Ready, pending, ready};
+use tokio::time::sleep;
+
+const PING: Method<(), ()> = Method::new("ping");
+const PANICS: [Method<(), ()>; 4] = [
+    Method::new("closure"),
+    Method::new("first poll"),
+    Method::new("later poll"),
+    Method::new("destructor"),
+];
+
+struct PanicsOnDrop;
+
+impl Drop for PanicsOnDrop {
+    fn drop(&mut self) {
+        panic!("a faulty destructor");
+    }
+}
+
+fn faulty_service(builder: ChannelBuilder) -> ChannelBuilder {
+    let owned = PanicsOnDrop;
+    builder
+        .serve(PING, move |_, ()| {
+            let _captured = &owned;
+            ready(Ok(()))
+        })
+        .serve(PANICS[0], |_, ()| -> Ready<_> { panic!("a faulty closure") })
+        .serve(PANICS[1], |_, ()| async { panic!("a faulty handler") })
+        .serve(PANICS[2], |_, ()| async {
+            tokio::task::yield_now().await;
+            panic!("a faulty handler")
+        })
+        .serve(PANICS[3], |_, ()| async {
+            let _local = PanicsOnDrop;
+            Ok(())
+        })
+}
+
+#[tokio::test]
+async fn panics_in_handlers_filters_and_destructors_affect_only_their_call() {
+    let modes: [fn(_) -> _; 3] =
+        [|builder| builder, ChannelBuilder::serve_in_order, ChannelBuilder::serve_on_driver_thread];
+    for mode in modes {
+        let builder =
+            Channel::builder(config(Kind::InProcess)).partitions(Partitions::AllowSplitBrain);
+        let (a, b) = (join(builder.clone()).await, join(mode(faulty_service(builder))).await);
+        let guard = b.lock("l").lock().await.unwrap();
+        for method in PANICS {
+            let result = a.call(b.address(), method, &()).await;
+            assert!(matches!(result, Err(CallError::Rpc(RpcError::Remote { .. }))), "{result:?}");
+        }
+        let with = |filter| CallOptions { filter: Some(filter), ..CallOptions::default() };
+        let filter = Filter::new(PING, |_, ()| panic!("a faulty filter"));
+        let result = b.call_with(b.address(), PING, &(), with(filter)).await;
+        assert_eq!(result, Err(RpcError::Rejected(b.address()).into()));
+
+        let owned = PanicsOnDrop;
+        let filter = Filter::new(PING, move |_, ()| {
+            let _captured = &owned;
+            true
+        });
+        assert_eq!(b.call_with(b.address(), PING, &(), with(filter)).await, Ok(()));
+
+        assert_eq!(a.call(b.address(), PING, &()).await, Ok(()));
+        assert_eq!(guard.is_lost(), None);
+        // This drops the handlers.
+        assert_eq!(b.shutdown(TIMEOUT).await, Ok(()));
+        assert!(a.lock("l").try_lock(TIMEOUT).await.is_ok());
+    }
+}
+
+#[test]
+fn panic_in_an_update_closure_leaves_the_entry_unchanged() {
+    simulate(async |net| {
+        let (_, [a, _b]) = start(&net, voter).await;
+        let map = a.map::<u8, u8>("m").await.unwrap();
+        map.put(1, 1).await.unwrap();
+        let handle = map.clone();
+        let update = async move { handle.update(1, |_| panic!("a faulty update")).await };
+        assert!(tokio::spawn(update).await.unwrap_err().is_panic());
+        assert_eq!(map.update(1, |value| *value += 1).await, Ok(Some(2)));
+    });
+}
+
+#[test]
+fn panic_in_a_job_releases_its_lock_or_leadership() {
+    simulate(async |net| {
+        let (_, [a, b]) = start(&net, voter).await;
+        let lock = a.lock("l");
+        let job = async move { lock.run(|_| async { panic!("a faulty job") }).await };
+        assert!(tokio::spawn(job).await.unwrap_err().is_panic());
+        assert!(b.lock("l").try_lock(secs(1)).await.is_ok());
+
+        a.election("job").while_leader(|_| async { panic!("a faulty job") }).unwrap();
+        let campaign = a.election("destructor").while_leader(|_| async {
+            let _local = PanicsOnDrop;
+            pending().await
+        });
+        sleep(secs(1)).await;
+        campaign.unwrap().resign().await;
+        for name in ["job", "destructor"] {
+            drop(b.election(name).campaign().await.unwrap());
+        }
+        assert_eq!(a.counter("c").increment().await, Ok(1));
+        assert_eq!(a.shutdown(secs(10)).await, Ok(()));
+    });
+}

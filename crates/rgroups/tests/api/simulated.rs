@@ -1,0 +1,95 @@
+//! Helpers for tests that run on a [`TestNet`], in virtual time.
+//!
+//! A *voter* is a member that stores locks, counters, elections and maps. `RGROUPS_SEED` selects
+//! the seed of the network (default 1).
+
+use rgroups::testing::{Host, TestNet};
+use rgroups::{
+    Availability, Channel, ChannelBuilder, CoordinationError, CoordinationErrorKind, Partitions,
+};
+use std::fmt::Debug;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// The default lease of locks and leaderships.
+pub(crate) const LEASE: Duration = secs(5);
+
+pub(crate) const fn secs(n: u64) -> Duration {
+    Duration::from_secs(n)
+}
+
+pub(crate) const fn ms(n: u64) -> Duration {
+    Duration::from_millis(n)
+}
+
+/// Returns the number in the environment variable `name`, or `default` if it is not set.
+pub(crate) fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+}
+
+/// Runs `test` on a new network. Panics if it has not finished after 15 virtual minutes.
+pub(crate) fn simulate(test: impl AsyncFnOnce(TestNet)) {
+    let limited = async |net| timeout(secs(900), test(net)).await;
+    TestNet::run(setting("RGROUPS_SEED", 1), limited).expect("the test finishes");
+}
+
+/// Waits until `condition` holds. Panics after 3 minutes.
+#[track_caller]
+pub(crate) fn until(mut condition: impl FnMut() -> bool) -> impl Future<Output = ()> {
+    let caller = std::panic::Location::caller();
+    async move {
+        let polling = async {
+            while !condition() {
+                sleep(ms(10)).await;
+            }
+        };
+        assert!(timeout(secs(180), polling).await.is_ok(), "timed out waiting at {caller}");
+    }
+}
+
+pub(crate) fn size(channel: &Channel) -> usize {
+    channel.view().members().len()
+}
+
+pub(crate) fn is_available(channel: &Channel) -> bool {
+    channel.quorum_status().is_some_and(|status| status.availability == Availability::Available)
+}
+
+/// Makes the member one of three voters.
+pub(crate) fn voter(builder: ChannelBuilder) -> ChannelBuilder {
+    builder.partitions(Partitions::Quorum(2))
+}
+
+pub(crate) async fn join(builder: ChannelBuilder) -> Channel {
+    builder.join("test").await.expect("joins")
+}
+
+/// Starts the members A, B, C and so on, each on its own host, and waits for the full view.
+pub(crate) async fn start<const N: usize>(
+    net: &TestNet,
+    customize: impl Fn(ChannelBuilder) -> ChannelBuilder,
+) -> ([Host; N], [Channel; N]) {
+    let hosts: [Host; N] = std::array::from_fn(|i| net.host(["A", "B", "C", "D", "E"][i]));
+    let mut channels = Vec::new();
+    for host in &hosts {
+        channels.push(join(customize(host.builder())).await);
+    }
+    until(|| {
+        channels.iter().all(|c| size(c) == N && (c.quorum_status().is_none() || is_available(c)))
+    })
+    .await;
+    (hosts, channels.try_into().expect("one channel per host"))
+}
+
+/// Returns the cause of an operation that must have failed.
+#[track_caller]
+pub(crate) fn failure<T: Debug>(result: Result<T, CoordinationError>) -> CoordinationErrorKind {
+    result.expect_err("the operation fails").kind().clone()
+}
+
+/// Starts `future` and runs it for 100 ms, in which it must not complete.
+pub(crate) async fn begin<F: Future>(future: F) -> std::pin::Pin<Box<F>> {
+    let mut future = Box::pin(future);
+    assert!(timeout(ms(100), &mut future).await.is_err(), "the operation completed early");
+    future
+}

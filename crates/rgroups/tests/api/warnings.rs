@@ -1,0 +1,76 @@
+//! Records the warnings of all members of this process. A test that reads them gives its members
+//! unique names.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::{Mutex, Once};
+use tracing::field::{Field, Visit};
+use tracing::span;
+
+static WARNINGS: Mutex<Vec<Fields>> = Mutex::new(Vec::new());
+
+#[derive(Default)]
+struct Fields(BTreeMap<&'static str, String>);
+
+impl Visit for Fields {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.0.insert(field.name(), value.to_owned());
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        self.0.insert(field.name(), format!("{value:?}"));
+    }
+}
+
+struct Recorder;
+
+impl tracing::Subscriber for Recorder {
+    fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
+        *metadata.level() == tracing::Level::WARN
+    }
+
+    fn event(&self, event: &tracing::Event<'_>) {
+        let mut fields = Fields::default();
+        event.record(&mut fields);
+        WARNINGS.lock().expect("not poisoned").push(fields);
+    }
+
+    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+        span::Id::from_u64(1)
+    }
+
+    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+    fn enter(&self, _: &span::Id) {}
+    fn exit(&self, _: &span::Id) {}
+}
+
+pub(crate) fn start_recording() {
+    static INSTALL: Once = Once::new();
+    INSTALL.call_once(|| {
+        tracing::subscriber::set_global_default(Recorder).expect("the only subscriber")
+    });
+}
+
+/// Returns the text of the first warning with this code that `member` has logged.
+pub(crate) fn find(member: &str, code: &str) -> Option<String> {
+    let has = |fields: &Fields, name, value| fields.0.get(name).is_some_and(|v| v == value);
+    let warnings = WARNINGS.lock().expect("not poisoned");
+    let found = warnings.iter().find(|w| has(w, "member", member) && has(w, "code", code))?;
+    found.0.get("message").cloned()
+}
+
+/// Waits in virtual time for a warning that is repeated every minute. Warnings are emitted by
+/// another thread, and dropped if it lags.
+pub(crate) async fn repeated(member: &str, code: &str) -> String {
+    for _ in 0..10 {
+        for _ in 0..60 {
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            std::thread::sleep(std::time::Duration::from_millis(10));
+            if let Some(text) = find(member, code) {
+                return text;
+            }
+        }
+    }
+    panic!("{member} did not log {code}")
+}
