@@ -69,7 +69,11 @@ pub(in crate::services::store) fn plan(
     let (mut admitted, mut refused, mut empty, mut eligible) = (Vec::new(), Vec::new(), 0, 0);
     for (member, s) in ranked {
         let configured = s.configured;
-        if !admitted.is_empty() && !is_holder(s) && ![low, quorum, previous].contains(&configured) {
+        // A voter of an older generation uses the quorum in its log, not the configured one.
+        let agrees = is_holder(s)
+            || s.ballot > 0 && s.quorum.1 == quorum
+            || [low, quorum, previous].contains(&configured);
+        if !admitted.is_empty() && !agrees {
             refused.push((*member, VoterRefusal::QuorumDiffers { quorum, configured }));
         } else if admitted.len() >= max_voters(low) {
             refused.push((*member, VoterRefusal::TooManyVoters { quorum: low }));

@@ -159,3 +159,13 @@ fn lease_ends_with_the_renewal_that_a_quorum_confirmed() {
     assert!(lease.confirm(voter(3), Time(30), 2, LEASE));
     assert_eq!(lease.until, Time(20) + LEASE);
 }
+
+#[test]
+fn voter_of_an_older_generation_counts_with_the_quorum_of_its_log() {
+    let voter = |i, configured, generation| {
+        let log = Summary { ballot: 1, quorum: (3, 3), previous_quorum: 3, ..Summary::default() };
+        (Uuid::new(0, i), Summary { configured, generation, ..log })
+    };
+    let decided = plan(&[voter(1, 3, 20), voter(2, 3, 20), voter(3, 2, 10)], false);
+    assert_eq!((decided.start, decided.refused.len()), (Start::RestartAfterTimeout, 0));
+}
