@@ -239,7 +239,7 @@ impl StackPlan {
         self
     }
 
-    /// Returns the plan of an [observer](crate::protocols::observer) of groups that use this plan: the
+    /// Returns the plan of an [observer] of groups that use this plan: the
     /// protocols up to discovery, and the observer layer. Its transport binds to an ephemeral port,
     /// so that it never occupies the port of a member.
     pub fn for_observer(&self) -> Self {
