@@ -52,6 +52,9 @@ pub(crate) struct Scenario {
     /// How many times each kind of fault is injected.
     #[arg(long, default_value_t = 1)]
     pub(crate) rounds: u32,
+    /// Use a cluster key, and rotate it every second.
+    #[arg(long)]
+    pub(crate) keyed: bool,
 }
 
 impl Scenario {
@@ -59,10 +62,20 @@ impl Scenario {
     pub(crate) fn cycle(first_seed: u64) -> impl Iterator<Item = Self> {
         let stacks = Stack::value_variants();
         let all = Ordering::value_variants().iter().rev().flat_map(move |&ordering| {
-            stacks.iter().map(move |&stack| Self { stack, ordering, seed: 0, rounds: 1 })
+            stacks.iter().map(move |&stack| Self {
+                stack,
+                ordering,
+                seed: 0,
+                rounds: 1,
+                keyed: false,
+            })
         });
         let valid = all.filter(|s| s.ordering != Ordering::ViewSynchrony || s.has_tail_repair());
-        valid.cycle().zip(first_seed..).map(|(scenario, seed)| Self { seed, ..scenario })
+        valid.cycle().zip(first_seed..).map(|(scenario, seed)| Self {
+            seed,
+            keyed: seed % 3 == 0,
+            ..scenario
+        })
     }
 
     /// Returns whether the stack lets survivors recover the last multicasts of a departed member
@@ -91,7 +104,8 @@ impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (stack, ordering) = (value_name(&self.stack), value_name(&self.ordering));
         let Self { seed, rounds, .. } = self;
-        write!(f, "--stack {stack} --ordering {ordering} --seed {seed} --rounds {rounds}")
+        let keyed = if self.keyed { " --keyed" } else { "" };
+        write!(f, "--stack {stack} --ordering {ordering} --seed {seed} --rounds {rounds}{keyed}")
     }
 }
 

@@ -9,8 +9,19 @@ use rgroups::{
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Loads the stack file, or else the transport's preset, and applies the user's overrides.
+/// Loads the stack file, or else the transport's preset, and applies the user's overrides and key.
 pub(crate) fn config(
+    transport: Transport,
+    hosts: &[Endpoint],
+    stack: &StackArgs,
+) -> Result<Config, Failure> {
+    let config = stack_config(transport, hosts, stack)?;
+    Ok(crate::key::open(stack.key_file.as_deref())?
+        .into_iter()
+        .fold(config, Config::with_cluster_key))
+}
+
+fn stack_config(
     transport: Transport,
     hosts: &[Endpoint],
     stack: &StackArgs,

@@ -21,6 +21,7 @@ mod doctor;
 mod failure;
 mod host_cluster;
 mod join;
+mod key;
 mod leader;
 mod lock;
 mod manual;
@@ -71,7 +72,9 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
         Command::Decode(_) => Err(not_built("decode")),
         #[cfg(feature = "decode")]
         Command::Decode(a) => decode::run(a, json),
-        Command::Probe(a) => probe::run(a, json),
+        Command::Probe(a) => probe::run(a, &cli.global.stack, json),
+        Command::Keygen { file } => key::generate(file, json),
+        Command::Key { action } => key::run(action, json),
         Command::Doctor(a) => doctor::run(a, json),
         #[cfg(not(feature = "sim"))]
         Command::Sim(_) => Err(not_built("sim")),
@@ -175,6 +178,8 @@ fn default_log(command: &Command) -> &'static str {
         | Command::Leader(_)
         | Command::View(_)
         | Command::Probe(_)
+        | Command::Keygen { .. }
+        | Command::Key { .. }
         | Command::Sim(_)
         | Command::Completions { .. }
         | Command::Man { .. }

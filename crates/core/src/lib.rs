@@ -41,6 +41,7 @@ pub use types::group::{
 };
 pub use types::message::{Message, Ordered, Priority};
 pub use types::message_run::{MessageRun, RunFlow};
+pub use types::rejection::Rejection;
 pub use types::rng::Rng;
 pub use types::send::SendRefusal;
 pub use types::suspicion::{Evidence, Suspicion};

@@ -44,6 +44,7 @@
 //! | publish/subscribe | [`topic`] |
 //! | remote procedure calls | [`rpc`] |
 //! | coordination | [`Lock`], [`Semaphore`], [`Election`], [`Counter`], [`Map`] |
+//! | authentication and encryption | [`security`] |
 //! | raw messages and events | [`ChannelBuilder::connect`], [`Channel::send`], [`Events`] |
 //! | a counter or map shared with Java members | [`jgroups`] |
 //! | tests with partitions and crashes, in virtual time | `rgroups::testing` (cargo feature `testing`) |
@@ -76,6 +77,7 @@ mod driver;
 mod log;
 mod net;
 pub mod protocol;
+pub mod security;
 mod services;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -88,7 +90,7 @@ pub use channel::{
     AckOptions, Admin, Channel, ChannelBuilder, Driver, Pump, SyncEnd, SyncLevel, SyncOutcome,
     TrySend, Views,
 };
-pub use config::{Config, ConfigLoader, Setting, StackFile, presets};
+pub use config::{Config, ConfigLoader, Setting, StackFile, presets, registry};
 pub use driver::state::{State, StatePart, StateReader, StateResponder, StateWriter};
 pub use driver::{Event, Step};
 pub use net::bind::{
@@ -145,6 +147,8 @@ mod guide {
     struct Partitions;
     #[doc = include_str!("../../../docs/guide/rpc.md")]
     struct Rpc;
+    #[doc = include_str!("../../../docs/guide/security.md")]
+    struct Security;
     #[doc = include_str!("../../../docs/guide/sending.md")]
     struct Sending;
     #[doc = include_str!("../../../docs/guide/state-transfer.md")]

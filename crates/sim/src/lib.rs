@@ -14,6 +14,7 @@ pub mod event_queue;
 pub mod explore;
 pub mod filter;
 mod filter_stream;
+pub mod fuzzing;
 pub mod headers;
 pub mod history;
 pub mod linearizability;

@@ -182,6 +182,11 @@ impl StreamDecoder {
         }
     }
 
+    /// Returns whether a part of an item has been received, but not all of it.
+    pub fn is_within_item(&self) -> bool {
+        matches!(self.state, State::Frame { .. }) || self.buffered() > 0
+    }
+
     /// Returns the number of bytes received but not yet decoded.
     #[must_use]
     pub fn buffered(&self) -> usize {

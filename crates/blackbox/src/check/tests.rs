@@ -34,7 +34,7 @@ struct HistoryBuilder {
 
 impl HistoryBuilder {
     fn new(stack: Stack, ordering: Ordering) -> Self {
-        let scenario = Scenario { stack, ordering, seed: 0, rounds: 0 };
+        let scenario = Scenario { stack, ordering, seed: 0, rounds: 0, keyed: false };
         let members = ["A", "B", "C"].map(|name| MemberLog::new(name.into())).into();
         let mut script = Self { history: History { scenario, start: 0, members }, time: 0 };
         ALL.iter().for_each(|member| script.log(*member, Record::Connected(*member)));

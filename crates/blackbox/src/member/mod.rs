@@ -7,6 +7,7 @@
 //! installed without view synchrony) or `Rejoining` (the member was excluded).
 
 mod coordination;
+mod keys;
 mod load;
 mod log;
 mod payload;
@@ -92,6 +93,8 @@ async fn run(setup: Setup) -> Result<()> {
     let policy = if setup.votes { Partitions::Quorum(QUORUM as u32) } else { Partitions::NonVoter };
     let builder = Channel::builder(config(&setup)?).name(&setup.name).partitions(policy);
     let builder = builder.lease(LEASE).recovery_timeout(RECOVERY_TIMEOUT);
+    let builder =
+        if setup.scenario.keyed { builder.cluster_key(keys::rotating()?) } else { builder };
     let (channel, events) = builder.connect("blackbox").await?;
     log.write(&Record::Connected(member_id(channel.address())));
 

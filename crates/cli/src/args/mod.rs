@@ -2,6 +2,7 @@
 
 mod bench;
 mod calls;
+mod key;
 mod link;
 mod objects;
 mod observe;
@@ -14,6 +15,7 @@ pub(crate) use bench::{
     McastArgs, MulticastOrder, RpcArgs, TableArgs, WorkerArgs, WorkerRole,
 };
 pub(crate) use calls::{RequestArgs, ServeArgs, WaitMode};
+pub(crate) use key::KeyAction;
 pub(crate) use link::Link;
 pub(crate) use objects::{
     CounterAction, CounterArgs, HostClusterArgs, LockAction, LockArgs, LockRunArgs, LockStatusArgs,
@@ -172,6 +174,22 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups probe jmx=GMS member-addrs
     Probe(ProbeArgs),
+    /// Create a key file, with which `--key-file` secures a cluster.
+    ///
+    /// Example: rgroups keygen cluster.key
+    Keygen {
+        /// The file to create, with mode 0600. It must not exist.
+        file: std::path::PathBuf,
+    },
+    /// List and rotate the keys of a key file. Running members follow its changes.
+    ///
+    /// To rotate, finish each step on all hosts before the next: add, use, remove.
+    ///
+    /// Example: rgroups key add cluster.key
+    Key {
+        #[command(subcommand)]
+        action: KeyAction,
+    },
     /// Diagnose why members do not find each other: addresses, multicast, buffers, ports,
     /// discovery.
     ///

@@ -173,6 +173,9 @@ pub(crate) struct ScenarioOptions {
     /// Use links with an MTU of 1,500 bytes, a limited rate and a finite queue.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) ethernet: Option<bool>,
+    /// Seal datagrams with a cluster key, and rotate it every two seconds.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) keyed: Option<bool>,
     /// Make total order uniform (default: in half of the seeds that use total order).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) uniform: Option<bool>,

@@ -3,7 +3,9 @@
 use super::{Cli, Command, LockAction, StateAction};
 use clap::{Args, Subcommand, ValueEnum};
 use rgroups::Endpoint;
+use std::ffi::OsStr;
 use std::net::{IpAddr, ToSocketAddrs};
+use std::path::PathBuf;
 
 /// The protocol stack and its overrides.
 #[derive(Clone, Debug, Default, Args)]
@@ -22,6 +24,18 @@ pub(crate) struct StackArgs {
     /// (`-D MFC.max_credits=2M`); may be repeated.
     #[arg(short = 'D', global = true, value_name = "NAME=VALUE")]
     pub(crate) define: Vec<String>,
+    /// Authenticate and encrypt all traffic with the cluster key in this file; see `keygen`.
+    #[arg(long, global = true, env = "RGROUPS_KEY_FILE", value_name = "FILE")]
+    pub(crate) key_file: Option<PathBuf>,
+}
+
+impl StackArgs {
+    /// Returns the options that give a child process the same stack file and key file.
+    pub(crate) fn file_options(&self) -> Vec<&OsStr> {
+        let config = self.config.iter().map(|file| ["--config".as_ref(), file.as_ref()]);
+        let key_file = self.key_file.iter().map(|file| ["--key-file".as_ref(), file.as_ref()]);
+        config.chain(key_file).flatten().collect()
+    }
 }
 
 /// Parses `host:port` or JGroups' `host[port]`. The host is an IP address or a name.
@@ -73,6 +87,8 @@ impl Cli {
                 StateAction::Put(a) => a.join.stack = stack,
             },
             Command::Config(_)
+            | Command::Keygen { .. }
+            | Command::Key { .. }
             | Command::UpCtl(_)
             | Command::LockSupervisor(_)
             | Command::Decode(_)

@@ -117,9 +117,7 @@ impl Process {
             let list: Vec<String> = spec.hosts.iter().map(ToString::to_string).collect();
             command.args(["--hosts", &list.join(",")]);
         }
-        if let Some(file) = &spec.stack.config {
-            command.args(["--config", file]);
-        }
+        command.args(spec.stack.file_options());
         if network.is_some() {
             let protocol = spec.transport.name().to_uppercase();
             command.args(["-D", &format!("{protocol}.bind_addr={}", network::address(host))]);

@@ -249,7 +249,7 @@ fn spec(a: &WorkerArgs, peer: WorkerRole) -> Result<WorkerSpec, Failure> {
         _ => {}
     }
     define.extend(a.stack.define.iter().cloned());
-    let stack = StackArgs { config: a.stack.config.clone(), define };
+    let stack = StackArgs { define, ..a.stack.clone() };
     Ok(WorkerSpec {
         peer,
         role: peer,

@@ -5,7 +5,6 @@ mod diff;
 use crate::args::{ConfigAction, ConfigArgs, StackArgs, StackFormat};
 use crate::failure::{Failure, finding};
 use crate::{join, output};
-use rgroups::protocol::Registry;
 use rgroups::{Config, ConfigError, ConfigReport, Setting, Severity};
 use serde_json::json;
 
@@ -108,7 +107,7 @@ fn explain(what: Option<&str>, config: &Config, json: bool) -> Result<u8, Failur
     let mut all = config.explain();
     if let Some(p) = protocol {
         if !config.protocols().iter().any(|n| n.eq_ignore_ascii_case(p)) {
-            let default = Registry::default().get(p).ok_or_else(|| {
+            let default = rgroups::registry().get(p).ok_or_else(|| {
                 let of = all.iter().find(|s| s.attribute.eq_ignore_ascii_case(p));
                 let hint = match of {
                     Some(s) => format!("{}.{} is an attribute", s.protocol, s.attribute),
@@ -165,7 +164,7 @@ fn format_setting(s: &Setting, long: bool) -> String {
 
 fn protocols(json: bool) {
     let all: Vec<(&str, &str)> =
-        Registry::default().iter().map(|p| (p.name(), p.purpose().trim())).collect();
+        rgroups::registry().iter().map(|p| (p.name(), p.purpose().trim())).collect();
     if json {
         let all: Vec<_> = all.iter().map(|(n, p)| json!({"name": n, "purpose": p})).collect();
         output::line(&json!({"schema": 1, "protocols": all}).to_string());

@@ -94,7 +94,13 @@ fn read_responses(
         match stream.read(&mut buffer) {
             Ok(0) if !responded => return Outcome::Closed,
             Ok(0) => break,
-            Ok(n) => decoder.push(Bytes::copy_from_slice(&buffer[..n])),
+            Ok(n) => match rgroups_security::stream::require_plain_text(&buffer[..n]) {
+                Err(rejected) if !responded => {
+                    observed.encrypted = Some((to, rejected));
+                    return Outcome::Member(observed);
+                }
+                _ => decoder.push(Bytes::copy_from_slice(&buffer[..n])),
+            },
             Err(e) if e.kind() == ErrorKind::ConnectionReset && !responded => {
                 return Outcome::Closed;
             }

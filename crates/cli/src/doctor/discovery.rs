@@ -88,6 +88,8 @@ pub(crate) struct ObservedTraffic {
     pub(crate) incompatible_versions: BTreeMap<u16, Traffic>,
     /// Datagrams that are not JGroups packets.
     pub(crate) non_jgroups: Traffic,
+    /// The last peer that requires encryption.
+    pub(crate) encrypted: Option<(SocketAddr, rgroups_security::Rejected)>,
 }
 
 /// The number and sources of the packets in one category.
@@ -117,6 +119,10 @@ impl Traffic {
 impl ObservedTraffic {
     /// Records a packet. Returns `false` if it is a loopback of the doctor's own request.
     pub(crate) fn packet(&mut self, from: SocketAddr, bytes: Bytes, local_uuid: Uuid) -> bool {
+        if let Err(rejected) = rgroups_security::datagram::require_plain_text(&bytes) {
+            self.encrypted = Some((from, rejected));
+            return true;
+        }
         let flags = bytes.get(2).copied();
         let frame = match Frame::decode(bytes) {
             Ok(frame) => frame,
@@ -156,6 +162,7 @@ impl ObservedTraffic {
     /// Merges in the traffic observed on another connection.
     pub(crate) fn join(&mut self, other: ObservedTraffic) {
         self.peers.extend(other.peers);
+        self.encrypted = other.encrypted.or(self.encrypted.take());
         for (name, traffic) in other.clusters {
             self.clusters.entry(name).or_default().join(&traffic);
         }

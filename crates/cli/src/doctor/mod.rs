@@ -8,6 +8,7 @@ mod host;
 mod machine;
 mod multicast;
 mod path_mtu;
+mod security;
 mod settings;
 
 use crate::args::DoctorArgs;
@@ -49,7 +50,9 @@ pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
             findings.add(Finding::new(Kind::Note, "transport", text));
         }
     }
-    findings.extend(security(&settings));
+    if settings.transport().is_some() {
+        findings.extend(security::settings(&config));
+    }
     let failed = findings.finish();
     if let Some(file) = &a.report {
         let text = report(&settings, &findings);
@@ -78,6 +81,15 @@ fn check_network(
     findings.add(machine::firewall(settings, t, &choice));
     findings.extend(machine::clock_and_cpu());
     match (t, settings.group(choice.ip)) {
+        (_, group) if security::is_encrypted(config) => {
+            let group = group.or(settings.mping_group(choice.ip));
+            findings.extend(group.map(|group| multicast::check_loopback(settings, &choice, group)));
+            findings.extend(security::discover(
+                config,
+                a.cluster.as_deref(),
+                a.listen.max(RESPONSE_TIMEOUT),
+            ));
+        }
         (Transport::Udp, Some(group)) => {
             check_multicast_discovery(settings, &choice, group, a, findings)
         }
@@ -232,6 +244,10 @@ fn report_observed(
         let remedy = "run one minor version on all members, or use separate multicast groups";
         findings.add(Finding::new(Kind::Fail, "versions", text).remedy(remedy).jgrp("JGRP000010"));
     }
+    if let Some((from, rejected)) = &observed.encrypted {
+        let kind = if observed.peers.is_empty() { Kind::Fail } else { Kind::Warn };
+        findings.add(security::mismatch(kind, &from.to_string(), &rejected.detail));
+    }
     if observed.non_jgroups.packets > 0 {
         let text = format!("received non-JGroups traffic: {}", sources_text(&observed.non_jgroups));
         let remedy = "another program uses the same group and port: set mcast_port";
@@ -271,13 +287,6 @@ fn sources_text(t: &Traffic) -> String {
         sources.push(format!("{} more", t.from.len() - sources.len()));
     }
     format!("{} packets from {}", t.packets, sources.join(", "))
-}
-
-fn security(settings: &Settings) -> Option<Finding> {
-    let guards = ["SYM_ENCRYPT", "ASYM_ENCRYPT", "AUTH"];
-    let guarded = settings.protocols().iter().any(|p| guards.contains(p));
-    let text = "the stack has no encryption or authentication: any host can join and read messages";
-    (!guarded && settings.transport().is_some()).then(|| Finding::new(Kind::Note, "crypto", text))
 }
 
 /// Returns the text of a bug report.

@@ -8,6 +8,7 @@ use crate::failure::Failure;
 use crate::output;
 use query::Query;
 use response::Response;
+use rgroups_security::stream::TlsContext;
 use serde_json::json;
 use sha1::{Digest, Sha1};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -20,12 +21,17 @@ const GROUPS: [IpAddr; 2] = [
 ];
 
 /// Runs the command.
-pub(crate) fn run(a: &ProbeArgs, json: bool) -> Result<u8, Failure> {
+pub(crate) fn run(
+    a: &ProbeArgs,
+    stack: &crate::args::StackArgs,
+    json: bool,
+) -> Result<u8, Failure> {
     let query = Query {
         request: request(a),
         members: authenticated(a, "member-addrs"),
         timeout: a.timeout,
         port_range: a.port_range,
+        tls: crate::key::open(stack.key_file.as_deref())?.as_ref().map(TlsContext::with_keyring),
     };
     let groups = |ip: &IpAddr| ip.is_multicast();
     let tcp = a.tcp || !a.addr.is_empty() && !a.addr.iter().any(groups);

@@ -2,6 +2,9 @@
 
 use super::response::Response;
 use crate::failure::Failure;
+use rgroups_security::Rejected;
+use rgroups_security::datagram::SealedSocket;
+use rgroups_security::stream::{self, Side, Stream, TlsContext};
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
@@ -23,6 +26,8 @@ pub(crate) struct Query {
     pub(crate) members: Vec<u8>,
     pub(crate) timeout: Duration,
     pub(crate) port_range: u16,
+    /// The TLS settings of the cluster key, if there is one.
+    pub(crate) tls: Option<TlsContext>,
 }
 
 impl Query {
@@ -47,11 +52,13 @@ impl Query {
         for (ip, group) in pairs.filter(|(ip, group)| ip.is_ipv4() == group.is_ipv4()) {
             let index = interfaces.iter().find(|i| i.ip == *ip).map_or(0, |i| i.index);
             match self.send(*ip, index, *group) {
-                Ok(socket) => {
+                Ok((socket, mut sealed)) => {
                     sent += 1;
                     let (tx, timeout) = (tx.clone(), self.timeout);
                     std::thread::spawn(move || {
-                        collect(&socket, timeout, |response| tx.send(response).is_ok());
+                        collect(&socket, &mut sealed, timeout, |response| {
+                            tx.send(response).is_ok()
+                        });
                     });
                 }
                 Err(e) => {
@@ -68,7 +75,12 @@ impl Query {
     }
 
     /// Sends the request from the address `from` of the interface with this `index`.
-    fn send(&self, from: IpAddr, index: u32, to: SocketAddr) -> std::io::Result<UdpSocket> {
+    fn send(
+        &self,
+        from: IpAddr,
+        index: u32,
+        to: SocketAddr,
+    ) -> std::io::Result<(UdpSocket, SealedSocket)> {
         let socket = UdpSocket::bind((from, 0))?;
         if to.ip().is_multicast() {
             let s = socket2::SockRef::from(&socket);
@@ -83,8 +95,10 @@ impl Query {
                 }
             }
         }
-        socket.send_to(&self.request, to)?;
-        Ok(socket)
+        let keyring = self.tls.as_ref().and_then(TlsContext::keyring);
+        let mut sealed = SealedSocket::new(keyring).map_err(std::io::Error::other)?;
+        socket.send_to(&sealed.seal(&self.request), to)?;
+        Ok((socket, sealed))
     }
 
     /// Queries every port of the range on `hosts`, and on the hosts that their members report.
@@ -128,21 +142,36 @@ impl Query {
     }
 
     fn query_one(&self, to: SocketAddr, request: &[u8]) -> Option<Response> {
-        let mut stream = TcpStream::connect_timeout(&to, self.timeout).ok()?;
-        stream.set_read_timeout(Some(self.timeout)).ok()?;
-        stream.set_write_timeout(Some(self.timeout)).ok()?;
+        let socket = TcpStream::connect_timeout(&to, self.timeout).ok()?;
+        let stream = Stream::new(socket, self.tls.as_ref(), Side::Client, self.timeout);
+        let mut stream = stream.inspect_err(|e| tracing::warn!("cannot query {to}: {e}")).ok()?;
+        stream.socket().set_read_timeout(Some(self.timeout)).ok()?;
+        stream.socket().set_write_timeout(Some(self.timeout)).ok()?;
         let mut line = request.to_vec();
         line.push(b'\n');
         stream.write_all(&line).ok()?;
         let mut bytes = Vec::new();
         // Keep whatever arrived before a timeout.
         let _ = (&mut stream).take(MAX_RESPONSE as u64).read_to_end(&mut bytes);
+        stream::require_plain_text(&bytes).inspect_err(|e| warn_rejected(to, e)).ok()?;
         let text = String::from_utf8_lossy(&bytes).into_owned();
         (!text.is_empty()).then_some(Response { from: to, text })
     }
 }
 
-fn collect(socket: &UdpSocket, timeout: Duration, mut each: impl FnMut(Response) -> bool) {
+fn warn_rejected(from: SocketAddr, rejected: &Rejected) {
+    // Requests go out on several interfaces, so duplicates are normal.
+    if rejected.why != rgroups::security::Rejection::Replayed {
+        tracing::warn!("cannot query {from}: {rejected}");
+    }
+}
+
+fn collect(
+    socket: &UdpSocket,
+    sealed: &mut SealedSocket,
+    timeout: Duration,
+    mut each: impl FnMut(Response) -> bool,
+) {
     let end = Instant::now() + timeout;
     let mut buffer = vec![0; 70_000];
     loop {
@@ -150,9 +179,12 @@ fn collect(socket: &UdpSocket, timeout: Duration, mut each: impl FnMut(Response)
         if left.is_zero() || socket.set_read_timeout(Some(left)).is_err() {
             return;
         }
-        if let Ok((n, from)) = socket.recv_from(&mut buffer) {
-            let text = String::from_utf8_lossy(&buffer[..n]).into_owned();
-            if !each(Response { from, text }) {
+        let Ok((n, from)) = socket.recv_from(&mut buffer) else { continue };
+        for (from, opened) in
+            sealed.open(from, &buffer[..n], |bytes, to| drop(socket.send_to(bytes, to)))
+        {
+            let Ok(bytes) = opened.inspect_err(|e| warn_rejected(from, e)) else { continue };
+            if !each(Response { from, text: String::from_utf8_lossy(&bytes).into_owned() }) {
                 return;
             }
         }

@@ -72,9 +72,7 @@ impl MemberHandle {
             let list: Vec<String> = spec.hosts.iter().map(ToString::to_string).collect();
             command.args(["--hosts", &list.join(",")]);
         }
-        if let Some(file) = &spec.stack.config {
-            command.args(["--config", file]);
-        }
+        command.args(spec.stack.file_options());
         for d in &spec.stack.define {
             command.args(["-D", d]);
         }

@@ -23,6 +23,7 @@ mod map;
 mod probe;
 mod quorum;
 mod request;
+mod security;
 mod state;
 mod state_size;
 mod supervision;

@@ -111,9 +111,10 @@ pub(crate) struct CommandOutput {
 }
 
 impl CommandOutput {
-    /// Returns standard error without the RG0302 notice that the member founded its group.
+    /// Returns standard error without the RG0302 notice that the member founded its group, and
+    /// the RG0500 warning that it has no security.
     pub(crate) fn warnings(&self) -> String {
-        self.stderr.lines().filter(|l| !l.contains("RG0302")).collect()
+        self.stderr.lines().filter(|l| !l.contains("RG0302") && !l.contains("RG0500")).collect()
     }
 }
 
@@ -125,7 +126,7 @@ impl Proc {
     /// Starts the command with additional environment variables.
     pub(crate) fn start_with_env(args: &[&str], env: &[(&str, &str)]) -> Proc {
         let mut command = Command::new(env!("CARGO_BIN_EXE_rgroups"));
-        command.env_remove("RGROUPS_QUORUM");
+        command.env_remove("RGROUPS_QUORUM").env_remove("RGROUPS_KEY_FILE");
         command.args(args).envs(env.iter().copied());
         Self::start_command(command)
     }

@@ -22,6 +22,7 @@ mod partition_filter;
 mod peer;
 mod report;
 mod rpc;
+mod security;
 mod slow_member;
 mod soak;
 mod states;

@@ -114,6 +114,17 @@ impl TestGroup {
         Peer::start(name, java)
     }
 
+    /// Starts a Java member if `name` begins with J, and otherwise a Rust member, with this stack.
+    pub(crate) fn member_with_xml(&self, name: &str, port_offset: u16, xml: &str) -> Peer {
+        let file = self.write_config(name, xml);
+        if !name.starts_with('J') {
+            return self.rust_with(file.to_string_lossy().into_owned(), name, port_offset, &[]);
+        }
+        let mut java = self.jvm(&[&format!("-Dpeer.port={}", self.port + port_offset)]);
+        java.arg("Peer").arg(file).args([name, &self.cluster]);
+        Peer::start(name, java)
+    }
+
     /// Writes a member's configuration file and returns its path.
     fn write_config(&self, name: &str, plan: &str) -> PathBuf {
         let file = scratch_dir().join(format!("{}-{}-{name}.xml", self.transport, self.port));

@@ -15,6 +15,7 @@ const LIBRARY: &[&str] = &[
     "net",
     "types",
     "protocol",
+    "security",
     "discovery",
     "config",
     "driver",

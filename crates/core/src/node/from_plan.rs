@@ -29,6 +29,12 @@ impl Node {
         let mut node =
             Node::from_layers(layers, kind, LinkConfig { wire: plan.wire, ..links }, env);
         node.stack.inner.group.extension = plan.extension();
+        for (owner, listener) in plan.listeners() {
+            for streams in node.streams.iter_mut().filter(|s| s.owner == owner) {
+                let last = listener.offset.saturating_add(listener.port_range);
+                streams.port_offsets = listener.offset..=last;
+            }
+        }
         Ok(node)
     }
 }

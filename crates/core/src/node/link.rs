@@ -36,9 +36,6 @@ pub struct LinkConfig {
     /// `conn_expire_time`). Zero, the default, disables it. It does not apply to FD_SOCK2, whose
     /// connections are idle by design.
     pub idle_timeout: Duration,
-    /// The maximum number of incoming connections with an incomplete handshake. Further ones are
-    /// closed immediately. Default 1024.
-    pub max_unidentified: usize,
     /// The maximum number of peers that are connected or in backoff. At the limit, connections from
     /// new peers are closed and frames to new peers are dropped. Default 4096.
     pub max_peers: usize,
@@ -54,7 +51,6 @@ impl Default for LinkConfig {
             handshake_timeout: Duration::from_secs(1),
             connect_timeout: Duration::from_secs(2),
             idle_timeout: Duration::ZERO,
-            max_unidentified: 1024,
             max_peers: 4096,
             wire: crate::wire::Context::default(),
         }
@@ -64,6 +60,9 @@ impl Default for LinkConfig {
 impl LinkConfig {
     /// The maximum size of a small frame, in bytes; see [`LinkConfig::max_send_queue`].
     pub const SMALL: usize = 2048;
+    /// The maximum size of a frame on a layer's own connection, in bytes. A frame of FD_SOCK2 holds
+    /// only a header, two addresses and the cluster name.
+    pub(super) const MAX_LAYER_FRAME: usize = 64 << 10;
     /// The limit, in bytes, on frames that are retained in case the peer rejects the connection,
     /// and on frames that wait for a connection.
     pub(super) const MAX_RESEND_BYTES: usize = 4 << 20;

@@ -20,6 +20,7 @@
 //! trace events and counters.
 
 use super::link::{Down, Link, LinkConfig, LinkEvent, Origin, Phase, ResendBuffer};
+use super::non_members::{NonMember, Usage};
 use super::out::Out;
 use super::peer::{IncomingDecision, Peer, State, Unidentified};
 use super::{Port, RawEvent, RawOp};
@@ -54,6 +55,8 @@ pub(super) struct Links {
     conns: BTreeMap<ConnId, SocketAddr>,
     /// Incoming connections whose handshake is not complete.
     unidentified: BTreeMap<ConnId, Unidentified>,
+    /// Incoming connections that are not known to belong to a member of the view.
+    non_members: BTreeMap<ConnId, NonMember>,
     /// At most one timer per connection, keyed by its id.
     timers: Timers,
     /// The id of the next outgoing connection.
@@ -81,6 +84,7 @@ impl Links {
             peers: BTreeMap::new(),
             conns: BTreeMap::new(),
             unidentified: BTreeMap::new(),
+            non_members: BTreeMap::new(),
             timers: Timers::default(),
             next_conn: first,
             accepted_count: 0,
@@ -92,6 +96,10 @@ impl Links {
     pub(super) fn with_id_range(mut self, range: u64) -> Self {
         self.next_conn += range << 48;
         self
+    }
+
+    pub(super) fn extend_handshake_timeout(&mut self, timeout: Duration) {
+        self.config.handshake_timeout = self.config.handshake_timeout.max(timeout);
     }
 
     /// Returns whether the connection belongs to this listener.
@@ -198,6 +206,7 @@ impl Links {
                 self.on_disconnected(now, conn, why, out, sink);
             }
             RawEvent::Closed { conn, .. } => {
+                self.non_members.remove(&conn);
                 if self.unidentified.remove(&conn).is_some() {
                     self.disarm(conn);
                 } else {
@@ -221,7 +230,7 @@ impl Links {
     }
 
     fn on_accepted(&mut self, now: Time, conn: ConnId, from: SocketAddr, out: &mut Out) {
-        if self.closed || self.unidentified.len() >= self.config.max_unidentified {
+        if self.closed {
             out.counters.unidentified += 1;
             return out.abort(conn);
         }
@@ -229,6 +238,7 @@ impl Links {
         let decoder = StreamDecoder::acceptor(self.config.max_frame).with_context(self.config.wire);
         self.unidentified.insert(conn, Unidentified { decoder, order: self.accepted_count, from });
         self.arm(conn, now + self.config.handshake_timeout);
+        self.non_members.insert(conn, NonMember::new(from, now));
     }
 
     fn on_connected(&mut self, now: Time, conn: ConnId, out: &mut Out, sink: Sink<'_>) {
@@ -317,6 +327,10 @@ impl Links {
                 }
             }
         };
+        let is_partial = link.decoder.is_within_item();
+        if let Some(non_member) = self.non_members.get_mut(&conn) {
+            non_member.on_read(now, frames, is_partial);
+        }
         if young && frames {
             self.establish(now, conn);
         }
@@ -633,12 +647,14 @@ impl Links {
         for (conn, _) in core::mem::take(&mut self.unidentified) {
             out.abort(conn);
         }
+        self.non_members.clear();
         self.timers.clear();
     }
 
     /// Returns the time at which [`Links::advance`] must be called next.
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.timers.next_deadline()
+        let frames = self.non_members.values().filter_map(NonMember::deadline);
+        frames.chain(self.timers.next_deadline()).min()
     }
 
     fn arm(&mut self, conn: ConnId, at: Time) {
@@ -682,5 +698,35 @@ impl Links {
         }
         self.close(now, peer, out);
         sink(LinkEvent::Down { peer, why: Down::Graceful });
+    }
+}
+
+// The connections of non-members; see [`super::non_members`].
+impl Links {
+    pub(super) fn has_non_members(&self) -> bool {
+        !self.non_members.is_empty()
+    }
+
+    /// Returns the resources that each connection of a non-member uses. Connections that have ended,
+    /// or whose peer `is_member` accepts, are no longer tracked.
+    pub(super) fn non_member_usage(
+        &mut self,
+        is_member: impl Fn(SocketAddr) -> bool,
+    ) -> Vec<Usage> {
+        let mut usage = Vec::new();
+        for (conn, state) in core::mem::take(&mut self.non_members) {
+            let bytes = match (self.unidentified.get(&conn), self.conns.get(&conn).copied()) {
+                (Some(pending), _) => Some(pending.decoder.buffered()),
+                (None, Some(peer)) if !is_member(peer) => {
+                    self.link_mut(conn).map(|link| link.decoder.buffered() + link.in_flight)
+                }
+                (None, _) => None,
+            };
+            if let Some(bytes) = bytes {
+                self.non_members.insert(conn, state);
+                usage.push(Usage { conn, bytes, state });
+            }
+        }
+        usage
     }
 }

@@ -17,6 +17,7 @@ mod from_plan;
 mod link;
 mod links;
 mod mesh;
+mod non_members;
 mod out;
 mod peer;
 pub mod raw;
@@ -28,12 +29,15 @@ pub use link::LinkConfig;
 pub use raw::{Bound, Closing, DatagramDest, Port, RawEvent, RawOp};
 pub use send_windows::{QueueId, SendWindows, WindowUpdate, send_cost};
 
+use crate::Rejection;
 use crate::stack::net::{NetEvent, NetOp, StreamEvent, StreamOp};
 use crate::types::send;
 use crate::{AppEvent, Command, Env, MessageBatch, Protocol, Stack, Time, Trace, Uuid};
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::net::SocketAddr;
 use datagrams::{Datagrams, MAX_DATAGRAM};
 use frames::Packet;
 use mesh::Mesh;
@@ -188,10 +192,26 @@ impl Node {
         }
     }
 
+    /// Counts traffic from `from` that the driver has rejected. Any text of the peer in `detail` must
+    /// be escaped.
+    pub fn reject(&mut self, now: Time, why: Rejection, from: SocketAddr, detail: String) {
+        self.stack.inner.foreign_traffic.reject(why, detail, now, Some(from));
+    }
+
+    /// Allows incoming connections at least `timeout` to identify themselves, because the driver
+    /// performs a TLS handshake first.
+    pub fn extend_handshake_timeout(&mut self, timeout: crate::Duration) {
+        if let TransportIo::Mesh(mesh) = &mut self.io {
+            mesh.links.extend_handshake_timeout(timeout);
+        }
+        self.streams.iter_mut().for_each(|s| s.links.extend_handshake_timeout(timeout));
+    }
+
     /// Fires the timers that are due. Set `input_left` if received input is still queued. This
     /// defers the timers of failure detection and of connections, because the queued input may show
     /// that a peer is alive.
     pub fn advance(&mut self, now: Time, input_left: bool) {
+        self.limit_non_members(now, !input_left);
         if !input_left {
             if let TransportIo::Mesh(mesh) = &mut self.io {
                 mesh.advance(now, &mut self.out, &mut |ev| self.stack.receive(now, ev));

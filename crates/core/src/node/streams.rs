@@ -16,6 +16,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use core::net::SocketAddr;
+use core::ops::RangeInclusive;
 
 /// Maps a layer's handles (the [`ConnId`]s that it chooses) to physical connections.
 #[derive(Debug)]
@@ -23,6 +24,8 @@ pub(super) struct Streams {
     /// The protocol id of the layer.
     pub(super) owner: ProtId,
     pub(super) links: Links,
+    /// The distances from a member's transport port at which its listener for this layer may be.
+    pub(super) port_offsets: RangeInclusive<u16>,
     users: BTreeMap<SocketAddr, Users>,
     /// The peer of each handle.
     handles: BTreeMap<ConnId, SocketAddr>,
@@ -47,9 +50,11 @@ impl Streams {
         local_addr: SocketAddr,
         config: LinkConfig,
     ) -> Self {
+        let config = LinkConfig { max_frame: LinkConfig::MAX_LAYER_FRAME, ..config };
         Self {
             owner,
             links: Links::new(Port::Layer(owner), local_addr, config).with_id_range(index as u64),
+            port_offsets: 0..=u16::MAX,
             users: BTreeMap::new(),
             handles: BTreeMap::new(),
             events: VecDeque::new(),

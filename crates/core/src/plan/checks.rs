@@ -13,6 +13,7 @@
 
 use super::{PlanProblem, ProtocolConfig, StackPlan};
 use crate::protocols::discovery::{MpingConfig, TcpPingConfig};
+use crate::protocols::transport::{ClientAuth, TcpConfig};
 use crate::protocols::transport::{TransportConfig, UdpConfig};
 use crate::stack::size::HEADROOM;
 use crate::types::attributes::{AttrValue, ByteSize};
@@ -220,6 +221,30 @@ fn check_addresses(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
              that of a specific interface"
         );
         problems.push(PlanProblem::BadSetting { what });
+    }
+}
+
+/// Checks the `tls.*` attributes of TCP, without reading the files that they name.
+pub(super) fn tls(c: &TcpConfig, problems: &mut Vec<PlanProblem>) {
+    let mut error = |what: &str| problems.push(PlanProblem::BadSetting { what: what.into() });
+    match (c.tls_enabled, &c.tls_keystore_path) {
+        (false, None) => return,
+        (false, Some(_)) => {
+            let what = "TCP.tls.keystore_path is set, but TCP.tls.enabled is not: connections are \
+                        not encrypted";
+            return problems.push(PlanProblem::Warning { what: what.into() });
+        }
+        (true, None) => error("TCP.tls.enabled=true requires tls.keystore_path"),
+        (true, Some(_)) => {}
+    }
+    if c.tls_protocols.as_ref().is_some_and(|list| !list.split(',').any(|v| v.trim() == "TLSv1.3"))
+    {
+        error("TCP.tls.protocols must include TLSv1.3, the only version that rgroups supports");
+    }
+    if c.tls_client_auth != ClientAuth::Need {
+        let what = "TCP.tls.client_auth is not NEED: a process without a certificate can join the \
+                    group and read its messages";
+        problems.push(PlanProblem::Warning { what: what.into() });
     }
 }
 

@@ -28,6 +28,16 @@ pub trait ProtocolFactory: Attributes + Any + fmt::Debug + Send + Sync {
     /// Creates the layer. Validation calls this too, so it must have no side effects.
     fn build(&self) -> Box<dyn Protocol>;
 
+    /// Creates the layer of a member that is about to start. Unlike [`ProtocolFactory::build`], it
+    /// may read files and generate keys.
+    ///
+    /// # Errors
+    ///
+    /// Returns one sentence that names the attribute and the problem.
+    fn open(&self) -> Result<Box<dyn Protocol>, String> {
+        Ok(self.build())
+    }
+
     /// Reports attribute values that are invalid, alone or in this plan.
     fn check(&self, _plan: &StackPlan, _problems: &mut Vec<PlanProblem>) {}
 

@@ -2,9 +2,8 @@
 //! They are attributes of the transport, with the prefix `diag.`.
 
 use crate::attributes;
-use crate::types::attributes::AttrValue;
+use crate::types::secret::Secret;
 use alloc::string::String;
-use core::fmt;
 use core::net::IpAddr;
 
 /// The prefix of these attribute names.
@@ -35,33 +34,5 @@ attributes! {
         bind_interfaces: String = String::new(),
         /// A shared secret that requests must prove knowledge of. Default none.
         passcode: Option<Secret> = None,
-    }
-}
-
-/// A string that is redacted when formatted.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
-
-impl Secret {
-    /// Returns the secret text.
-    #[must_use]
-    pub fn reveal(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(secret)")
-    }
-}
-
-impl AttrValue for Secret {
-    const KIND: &'static str = "text";
-    fn parse(text: &str) -> Option<Self> {
-        Some(Secret(text.into()))
-    }
-    fn show(&self) -> String {
-        String::from("(secret)")
     }
 }

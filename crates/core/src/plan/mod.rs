@@ -27,7 +27,7 @@ mod problem;
 mod registry;
 
 pub use config::{ProtocolConfig, ProtocolFactory};
-pub use diag::{DiagConfig, PREFIX as DIAG_PREFIX, Secret};
+pub use diag::{DiagConfig, PREFIX as DIAG_PREFIX};
 pub use problem::PlanProblem;
 pub use registry::Registry;
 
@@ -271,15 +271,18 @@ impl StackPlan {
     ///
     /// # Errors
     ///
-    /// Returns the errors found by [`StackPlan::validate`]. Warnings do not prevent the build.
+    /// Returns the errors found by [`StackPlan::validate`] or [`ProtocolFactory::open`].
+    /// Warnings do not prevent the build.
     pub fn build(&self) -> Result<Vec<Box<dyn Protocol>>, Vec<PlanProblem>> {
         let errors: Vec<PlanProblem> =
             self.validate().into_iter().filter(|p| !p.is_warning()).collect();
         if !errors.is_empty() {
             return Err(errors);
         }
-        let mut layers: Vec<Box<dyn Protocol>> =
-            self.protocols.iter().map(|p| self.with_derived_defaults(p).build()).collect();
+        let opened = self.protocols.iter().map(|p| self.with_derived_defaults(p).open());
+        let mut layers = opened
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|what| Vec::from([PlanProblem::BadSetting { what }]))?;
         // Without membership there is no view to send to, and the plan's top layer receives the
         // application's commands.
         if layers.iter().any(|l| l.spec().provides.contains(&Facility::Membership)) {

@@ -90,7 +90,11 @@ macro_rules! built_in {
 
 built_in! {
     UdpConfig => Transport,
-    TcpConfig => Transport,
+    TcpConfig => Transport {
+        fn check(&self, _plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+            checks::tls(self, problems);
+        }
+    },
     InProcessConfig => Transport,
     PingConfig => Discovery,
     MpingConfig => Discovery,

@@ -12,6 +12,7 @@
 //! is a layer that handles typed requests, such as RPC or locks. A *synchronous send* completes
 //! only when its receivers have acknowledged it (RSVP).
 
+use crate::Rejection;
 use crate::stack::net::NetOp;
 use crate::stack::{Inner, Loopback, Work};
 use crate::types::foreign_traffic::ForeignTrafficLog;
@@ -22,6 +23,7 @@ use crate::{
     SendToken, ServiceRequest, Time, TimerKey, Trace, Uuid, wire,
 };
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -356,6 +358,13 @@ impl Cx<'_> {
             self.inner.foreign_traffic.outsider(sender, self.now);
         }
         self.trace(|| Trace::Dropped { why, from });
+    }
+
+    /// Counts a message of `sender` that failed a security check. The driver logs `detail`, in which
+    /// any text of the peer must be escaped.
+    pub fn reject_peer(&mut self, why: Rejection, sender: Uuid, detail: impl Into<String>) {
+        let from = self.inner.group.addresses.physical(sender);
+        self.inner.foreign_traffic.reject(why, detail.into(), self.now, from);
     }
 
     /// Counts and traces undecodable bytes from a peer.

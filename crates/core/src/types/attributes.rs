@@ -203,6 +203,8 @@ fn edit_distance(a: &str, b: &str) -> usize {
 /// Declares a protocol's configuration: fields with documentation, type and default, and their
 /// [`Attributes`].
 ///
+/// An attribute has the name of its field, unless the field is followed by `as "other.name"`.
+///
 /// ```
 /// rgroups_core::attributes! {
 ///     /// An example.
@@ -218,10 +220,15 @@ fn edit_distance(a: &str, b: &str) -> usize {
 /// ```
 #[macro_export]
 macro_rules! attributes {
+    (@name $field:ident) => { stringify!($field) };
+    (@name $field:ident $alias:literal) => { $alias };
     (
         $(#[doc = $doc:literal])*
         pub struct $name:ident for $protocol:literal {
-            $($(#[doc = $fdoc:literal])+ $field:ident : $ty:ty = $default:expr),* $(,)?
+            $(
+                $(#[doc = $fdoc:literal])+
+                $field:ident $(as $alias:literal)? : $ty:ty = $default:expr
+            ),* $(,)?
         }
     ) => {
         $(#[doc = $doc])*
@@ -245,14 +252,14 @@ macro_rules! attributes {
             }
             fn list(&self) -> &'static [$crate::types::attributes::AttrInfo] {
                 &[$($crate::types::attributes::AttrInfo {
-                    name: stringify!($field),
+                    name: $crate::attributes!(@name $field $($alias)?),
                     doc: concat!($($fdoc),+),
                     kind: <$ty as $crate::types::attributes::AttrValue>::KIND,
                 },)*]
             }
             fn show(&self, name: &str) -> Option<$crate::types::attributes::Text> {
                 match name {
-                    $(stringify!($field) => {
+                    $($crate::attributes!(@name $field $($alias)?) => {
                         Some($crate::types::attributes::AttrValue::show(&self.$field))
                     })*
                     _ => None,
@@ -264,10 +271,10 @@ macro_rules! attributes {
                 value: &str,
             ) -> Result<(), $crate::types::attributes::AttrError> {
                 match name {
-                    $(stringify!($field) => {
+                    $($crate::attributes!(@name $field $($alias)?) => {
                         self.$field = <$ty as $crate::types::attributes::AttrValue>::parse(value)
                             .ok_or_else(|| $crate::types::attributes::AttrError::BadValue {
-                                name: stringify!($field),
+                                name: $crate::attributes!(@name $field $($alias)?),
                                 value: value.into(),
                                 expected: <$ty as $crate::types::attributes::AttrValue>::KIND,
                             })?;
@@ -277,7 +284,7 @@ macro_rules! attributes {
                         name: name.into(),
                         nearest: $crate::types::attributes::nearest(
                             name,
-                            [$(stringify!($field)),*].into_iter(),
+                            [$($crate::attributes!(@name $field $($alias)?)),*].into_iter(),
                         ),
                     }),
                 }

@@ -3,6 +3,7 @@
 //!
 //! The record is only for operators; no protocol acts on it. Its size is bounded for any input.
 
+use super::rejection::Rejection;
 use crate::wire::{DecodeError, ProtId, Version};
 use crate::{Time, Uuid};
 use alloc::collections::BTreeMap;
@@ -40,6 +41,8 @@ pub struct ForeignTrafficLog {
     pub incompatible_groups: BTreeMap<String, ForeignTraffic>,
     /// Bytes that are not a packet of any version, with the last decode error.
     pub garbage: Option<(DecodeError, ForeignTraffic)>,
+    /// Traffic that security or a resource limit rejected, with a description of the last case.
+    pub rejected: BTreeMap<Rejection, (String, ForeignTraffic)>,
     /// The number of occurrences that were not recorded because a map was full.
     pub overflow: u64,
 }
@@ -94,6 +97,20 @@ impl ForeignTrafficLog {
     ) {
         let difference = difference.chars().take(Self::MAX_DIFFERENCE).collect();
         self.overflow += add(&mut self.incompatible_groups, difference, now, from);
+    }
+
+    /// Records rejected traffic. Any text of the peer in `detail` must be escaped.
+    pub(crate) fn reject(
+        &mut self,
+        why: Rejection,
+        detail: String,
+        now: Time,
+        from: Option<SocketAddr>,
+    ) {
+        let first = || (String::new(), ForeignTraffic { times: 0, last: now, from });
+        let (last, entry) = self.rejected.entry(why).or_insert_with(first);
+        *last = detail;
+        *entry = ForeignTraffic { times: entry.times + 1, last: now, from };
     }
 
     /// Records undecodable bytes.

@@ -64,6 +64,9 @@ pub struct SocketLimits {
     pub datagram_size: Option<usize>,
     /// The datagram bytes that fit in the receive buffer; `None` if there is no limit.
     pub receive_buffer: Option<u64>,
+    /// The bytes that the driver adds to every datagram, for encryption. They count towards
+    /// `datagram_size`.
+    pub overhead: usize,
 }
 
 /// Whether a view is the primary view of its group, as known to one of its members.

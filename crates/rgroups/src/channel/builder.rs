@@ -17,6 +17,7 @@ use crate::driver::state::{State, StateReader, TransferMode};
 use crate::driver::subscriptions::Subscriptions;
 use crate::driver::{Budget, Member, Providers, thread};
 use crate::log::log;
+use crate::net::Protection;
 use crate::net::{Net, NetPlan, SimulatedPort};
 use crate::types::error::ConnectError;
 use crate::watch::Watch;
@@ -418,17 +419,24 @@ impl ChannelBuilder {
             inserted.map_err(|reason| ConnectError::Metadata { key, reason })?;
         }
         let name: Arc<str> = self.name.unwrap_or_else(|| default_name(local)).into();
-        let net = Net::bind(&net_plan).map_err(|f| match f.socket {
+        let protection = self.config.protection()?;
+        let mut net = Net::bind(&net_plan).map_err(|f| match f.socket {
             Some(what) => ConnectError::Bind { what, source: f.source },
             None => ConnectError::System(f.source),
         })?;
-        let physical = net.bound().transport;
-        let transfer_mode = TransferMode::of(&self.config, physical.ip())?;
-        let env =
-            NodeEnv { local, name: name.clone(), bound: net.bound().clone(), seed, tracing: false };
-        let node = Node::new(&plan, env).map_err(|problems| crate::config::problems(&problems))?;
         let waker =
             net.waker().map_err(|e| ConnectError::system("create the I/O poller's waker", &e))?;
+        net.protect(&protection, clock.now(), &waker)
+            .map_err(|e| ConnectError::system("start encryption", &e))?;
+        let physical = net.bound().transport;
+        let transfer_mode = TransferMode::of(&self.config, physical.ip(), &protection)?;
+        let env =
+            NodeEnv { local, name: name.clone(), bound: net.bound().clone(), seed, tracing: false };
+        let mut node =
+            Node::new(&plan, env).map_err(|problems| crate::config::problems(&problems))?;
+        if !matches!(protection, Protection::None) {
+            node.extend_handshake_timeout(rgroups_security::stream::HANDSHAKE_TIMEOUT);
+        }
         let shared = Arc::new(Shared {
             discovery_targets: self.config.discovery_targets(net.bound().transport.ip()),
             local: Address(local),
@@ -455,8 +463,15 @@ impl ChannelBuilder {
             tasks,
             work: Arc::default(),
         });
+        let is_exposed = simulation.is_none() && !net.local_addr().ip().is_loopback();
+        if is_exposed && role == Role::Member && !self.config.has_security() {
+            log!(warn, shared, code = "RG0500";
+                "{physical} has no authentication or encryption: any process that can reach it can join \
+                 the group, read its messages and change its views; use a cluster key or TLS"
+            );
+        }
         let (join, joined) = oneshot::channel();
-        match Diagnostics::start(&self.config, physical, &shared) {
+        match Diagnostics::start(&self.config, physical, &shared, &protection) {
             Ok(Some(diagnostics)) => shared.services.insert(Arc::new(diagnostics)),
             Ok(None) => {}
             // Diagnostics are optional, so a failure does not prevent the join.

@@ -3,6 +3,7 @@
 //! Each method edits the builder's [`Config`](crate::Config). An invalid value is reported by the
 //! join.
 
+use crate::security::Keyring;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -51,6 +52,17 @@ impl ChannelBuilder {
             *plan = std::mem::take(plan).insert_above("FRAG2", StoreConfig::default());
         }
         self.set("STORE", attribute, value)
+    }
+
+    /// Authenticates and encrypts every socket of this member with a key that all members share.
+    /// Default: none, so that any process can join and read.
+    ///
+    /// Pass a [`ClusterKey`](crate::security::ClusterKey), or a [`Keyring`] to rotate keys while the
+    /// member runs. Such a group cannot have Java members. A member with another key forms a group of
+    /// its own, and both sides log `RG0512`. See `docs/guide/security.md`.
+    pub fn cluster_key(mut self, keyring: impl Into<Keyring>) -> Self {
+        self.config = self.config.with_cluster_key(keyring);
+        self
     }
 
     /// Sets the partition policy, which locks, counters, elections and maps require. Default: none,

@@ -114,7 +114,7 @@ impl<'a> Assembler<'a> {
                                flow control); the attributes configured for FC apply to both";
                 self.session.note("RG0112", at, message);
                 for name in ["MFC", "UFC"] {
-                    if let Some(config) = Registry::default().get(name) {
+                    if let Some(config) = crate::config::registry().get(name) {
                         self.add(config, e);
                     }
                 }
@@ -122,6 +122,11 @@ impl<'a> Assembler<'a> {
             Resolution::Passive { why } => {
                 let message = format!("configured protocol {written} is ignored: it {why}");
                 self.session.note("RG0112", at, message);
+            }
+            Resolution::Unsupported { why } => {
+                self.out.incomplete = true;
+                let message = format!("{} is not available: {why}", names::strip_package(written));
+                self.session.error("RG0105", at, message);
             }
             Resolution::Unimplemented { instead } => {
                 self.out.incomplete = true;
@@ -477,7 +482,7 @@ mod tests {
     #[test]
     fn jgroups_defaults_name_valid_attributes() {
         for (protocol, attribute, value) in JGROUPS_DEFAULTS {
-            let mut config = Registry::default().get(protocol).expect("exists");
+            let mut config = crate::config::registry().get(protocol).expect("exists");
             config.set(attribute, value).expect(attribute);
         }
     }

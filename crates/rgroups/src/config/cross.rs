@@ -5,11 +5,12 @@ use super::assemble::Assembly;
 use super::source::{Session, Span};
 use crate::types::config_report::{Diagnostic, Severity};
 use rgroups_core::Facility;
-use rgroups_core::plan::{PlanProblem, ProtocolConfig, Registry};
+use rgroups_core::plan::{PlanProblem, ProtocolConfig};
 use std::collections::BTreeMap;
 
 /// Validates the whole stack.
 pub(super) fn check(session: &mut Session, assembly: &Assembly) {
+    super::security::check(session, assembly);
     let problems = assembly.plan.validate();
     let mut missing: BTreeMap<Facility, Vec<(&'static str, bool)>> = BTreeMap::new();
     for problem in &problems {
@@ -224,7 +225,7 @@ fn report_setting(session: &mut Session, assembly: &Assembly, message: &str, is_
 
 /// Returns the protocols that provide `service`.
 fn providers(service: Facility) -> Vec<&'static str> {
-    let all = Registry::default();
+    let all = crate::config::registry();
     let provides = |p: &&ProtocolConfig| p.build().spec().provides.contains(&service);
     all.iter().filter(provides).map(ProtocolConfig::name).collect()
 }

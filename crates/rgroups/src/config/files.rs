@@ -3,7 +3,6 @@
 use super::property::{Properties, Unclosed};
 use super::source::{Attribute, Element, Session, Source, SourceFormat, Span, Text};
 use super::{nested, presets, toml, xml};
-use rgroups_core::plan::Registry;
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -160,8 +159,9 @@ fn apply_include_attribute(elements: &mut [Element], attribute: &Attribute) {
         e.attribute(name).is_some() || {
             let protocol = super::names::strip_package(&e.name.text);
             let local_name = super::ignored_attributes::renamed(name);
-            let read =
-                Registry::default().get(protocol).is_some_and(|c| c.show(local_name).is_some());
+            let read = crate::config::registry()
+                .get(protocol)
+                .is_some_and(|c| c.show(local_name).is_some());
             read || super::ignored_attributes::find(protocol, name).is_some()
         }
     };

@@ -50,11 +50,17 @@ const MPING: &[&str] = &["MPING"];
 const RELIABLE: &[&str] = &["NAKACK2", "NAKACK4", "UNICAST3", "UNICAST4"];
 const NAKACKS: &[&str] = &["NAKACK2", "NAKACK4"];
 const UNICASTS: &[&str] = &["UNICAST3", "UNICAST4"];
+const ENCRYPTS: &[&str] = &["SYM_ENCRYPT", "ASYM_ENCRYPT"];
+const SYM: &[&str] = &["SYM_ENCRYPT"];
+const AUTH: &[&str] = &["AUTH"];
 const GMS: &[&str] = &["GMS"];
 const STATES: &[&str] = &["STATE", "STATE_SOCK"];
 
 /// This and the following texts are reasons that several table entries share.
 const ONE_THREAD: &str = "rgroups runs each member on one thread, without thread pools";
+const NO_PROVIDERS: &str = "rgroups has no Java security providers";
+const KEY_FROM_KEYSTORE: &str = "the only key is that of the keystore";
+const NO_KERBEROS: &str = "Kerberos is not supported";
 const NO_BUNDLER: &str = "rgroups bundles messages without a bundler queue or thread";
 const LOGS: &str = "logging is controlled by RGROUPS_LOG or --log";
 const WINDOWS: &str = "retransmission windows are resized automatically";
@@ -193,8 +199,24 @@ pub(super) const TABLE: &[IgnoredAttribute] = &[
         "outgoing connections use an ephemeral port",
     ),
     ignored(SOCKETS, "linger", Unimplemented("-1"), "sockets are closed without lingering"),
-    ignored(TCP, "tls.enabled", Rejected("false"), "TLS is not implemented"),
-    ignored(TCP, "tls.*", NotApplicable, "TLS is not implemented, and tls.enabled is not set"),
+    ignored(TCP, "tls.provider", NotApplicable, NO_PROVIDERS),
+    ignored(TCP, "tls.sni_matchers", Rejected(""), "rgroups cannot load Java classes"),
+    ignored(ENCRYPTS, "provider", NotApplicable, NO_PROVIDERS),
+    ignored(ENCRYPTS, "cipher_pool_size", NotApplicable, ONE_THREAD),
+    ignored(ENCRYPTS, "asym_algorithm", Rejected("RSA"), "keys are exchanged with RSA"),
+    ignored(SYM, "asym_keylength", NotApplicable, KEY_FROM_KEYSTORE),
+    ignored(SYM, "sym_keylength", NotApplicable, KEY_FROM_KEYSTORE),
+    ignored(SYM, "key_map_max_size", NotApplicable, KEY_FROM_KEYSTORE),
+    ignored(
+        &["ASYM_ENCRYPT"],
+        "use_external_key_exchange",
+        Rejected("false"),
+        "rgroups has no external key exchange",
+    ),
+    ignored(AUTH, "auth_token.cipher_type", Rejected("RSA"), "X509Token uses RSA"),
+    ignored(AUTH, "auth_token.client_principal_name", Rejected(""), NO_KERBEROS),
+    ignored(AUTH, "auth_token.service_principal_name", Rejected(""), NO_KERBEROS),
+    ignored(AUTH, "auth_token.client_password", NotApplicable, NO_KERBEROS),
     ignored(
         &["NAKACK4"],
         "discard_delivered_msgs",

@@ -21,12 +21,23 @@ use std::sync::Arc;
 ///     .load("udp.xml")?;
 /// # Ok(()) }
 /// ```
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct ConfigLoader {
     properties: Properties,
     registry: Registry,
     /// The attribute overrides, as (protocol, attribute, value).
     overrides: Vec<(String, String, String)>,
+}
+
+/// Omits the values of properties and overrides, which may be passwords.
+impl std::fmt::Debug for ConfigLoader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let overrides = self.overrides.iter().map(|(protocol, attribute, _)| (protocol, attribute));
+        f.debug_struct("ConfigLoader")
+            .field("properties", &Vec::from_iter(self.properties.defined()))
+            .field("overrides", &Vec::from_iter(overrides))
+            .finish_non_exhaustive()
+    }
 }
 
 impl Default for ConfigLoader {
@@ -41,7 +52,7 @@ impl ConfigLoader {
     pub fn new() -> Self {
         Self {
             properties: Properties::new(true),
-            registry: Registry::default(),
+            registry: crate::config::registry(),
             overrides: Vec::new(),
         }
     }
@@ -193,7 +204,7 @@ fn warn_unused(session: &mut Session, name: &str) {
     let message = format!("property {name} is defined but never used");
     let finding = session.report(Severity::Warning, "RG0107", None, message);
     let first = name.split_once('.').map_or(name, |(p, _)| p).to_uppercase();
-    if Registry::default().get(&first).is_some() {
+    if crate::config::registry().get(&first).is_some() {
         finding
             .help
             .push(format!("to set an attribute, write the protocol in upper case: -D {first}.…"));

@@ -20,6 +20,7 @@ mod names;
 mod nested;
 mod presets;
 mod property;
+mod security;
 mod source;
 mod toml;
 mod units;
@@ -28,6 +29,7 @@ mod xml;
 
 pub use load::ConfigLoader;
 pub use presets::presets;
+pub use security::registry;
 pub use write::StackFile;
 
 use crate::net::bind::{BindChoice, IpVersion, Peers, choose_for_peers};
@@ -38,7 +40,7 @@ use crate::net::{External, NetPlan, TransportPlan, bind};
 use crate::types::error::{ConfigError, ConnectError};
 use crate::{ConfigReport, Severity};
 use rgroups_core::Endpoint;
-use rgroups_core::plan::{DIAG_PREFIX, PlanProblem, ProtocolConfig, Registry, StackPlan};
+use rgroups_core::plan::{DIAG_PREFIX, PlanProblem, ProtocolConfig, StackPlan};
 use rgroups_core::protocols::discovery::{LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
 use rgroups_core::protocols::reliable::Nakack2Config;
 use rgroups_core::protocols::transport::{TransportConfig, UdpConfig};
@@ -61,6 +63,7 @@ pub struct Config {
     /// The origin of all other values: `preset` or `default`.
     base: &'static str,
     report: Arc<ConfigReport>,
+    keyring: Option<crate::security::Keyring>,
 }
 
 /// The effective value of one attribute, as returned by [`Config::explain`].
@@ -137,7 +140,13 @@ impl Config {
     }
 
     fn empty(base: &'static str) -> Self {
-        Self { plan: StackPlan::default(), origins: BTreeMap::new(), base, report: Arc::default() }
+        Self {
+            plan: StackPlan::default(),
+            origins: BTreeMap::new(),
+            base,
+            report: Arc::default(),
+            keyring: None,
+        }
     }
 
     /// Loads a configuration file.
@@ -226,9 +235,9 @@ impl Config {
             protocol: name.to_owned(),
             suggestion: nearest(name, all.iter().map(ProtocolConfig::name)).map(str::to_owned),
         };
-        let config = Registry::default().get(name);
+        let config = crate::config::registry().get(name);
         let config = config.ok_or_else(|| {
-            unknown(name, &Registry::default().iter().cloned().collect::<Vec<_>>())
+            unknown(name, &crate::config::registry().iter().cloned().collect::<Vec<_>>())
         })?;
         if self.plan.find(below).is_none() {
             return Err(unknown(below, &self.plan.protocols));
@@ -261,7 +270,7 @@ impl Config {
             return Ok(self);
         }
         let sequencer =
-            Registry::default().get("SEQUENCER").filter(|_| self.plan.find(ABOVE).is_some());
+            crate::config::registry().get("SEQUENCER").filter(|_| self.plan.find(ABOVE).is_some());
         let Some(sequencer) = sequencer else {
             return Err(ConfigError::Stack(vec![format!(
                 "cannot add SEQUENCER below {ABOVE}: the stack has no {ABOVE}"
@@ -292,7 +301,7 @@ impl Config {
     pub fn with_state_protocol(mut self, name: &str) -> Result<Self, ConfigError> {
         const NAMES: [&str; 3] = ["STATE", "STATE_SOCK", "STATE_TRANSFER"];
         let known = NAMES.into_iter().find(|n| n.eq_ignore_ascii_case(name));
-        let Some(config) = known.and_then(|name| Registry::default().get(name)) else {
+        let Some(config) = known.and_then(|name| crate::config::registry().get(name)) else {
             let suggestion = rgroups_core::types::attributes::nearest(name, NAMES.into_iter())
                 .map(str::to_owned);
             return Err(ConfigError::UnknownProtocol { protocol: name.to_owned(), suggestion });

@@ -23,6 +23,11 @@ pub(super) enum Resolution {
         /// The function of the protocol in JGroups.
         why: &'static str,
     },
+    /// A JGroups protocol that this build cannot run, for a specific reason.
+    Unsupported {
+        /// The reason and the alternative.
+        why: &'static str,
+    },
     /// A JGroups protocol that rgroups does not implement.
     Unimplemented {
         /// An implemented protocol with the same purpose but a different wire format.
@@ -49,9 +54,7 @@ const PASSIVE: [(&str, &str); 3] = [
 ];
 
 /// Unimplemented JGroups protocols, each with an optional alternative.
-const UNIMPLEMENTED: [(&str, Option<&str>); 67] = [
-    ("ASYM_ENCRYPT", None),
-    ("AUTH", None),
+const UNIMPLEMENTED: [(&str, Option<&str>); 62] = [
     ("AZURE_PING", None),
     ("BATCH2", None),
     ("BPING", Some("PING")),
@@ -60,7 +63,6 @@ const UNIMPLEMENTED: [(&str, Option<&str>); 67] = [
     ("COMPRESS", None),
     ("COUNTER", None),
     ("DAISYCHAIN", None),
-    ("DH_KEY_EXCHANGE", None),
     ("DISCARD_PAYLOAD", Some("DISCARD")),
     ("DNS_PING", None),
     ("ELECTION", None),
@@ -109,10 +111,8 @@ const UNIMPLEMENTED: [(&str, Option<&str>); 67] = [
     ("SIZE2", None),
     ("SNIFF", None),
     ("SOS", None),
-    ("SSL_KEY_EXCHANGE", None),
     ("STOMP", None),
     ("SWIFT_PING", None),
-    ("SYM_ENCRYPT", None),
     ("TCPGOSSIP", None),
     ("THREAD_COUNT", None),
     ("TRACE", None),
@@ -150,6 +150,14 @@ pub(super) fn resolve(registry: &Registry, name: &str) -> Resolution {
     {
         return Resolution::Alias { config, why };
     }
+    if super::security::PROTOCOLS.contains(&name) {
+        let why = "it requires the cargo feature `encrypt` of rgroups (`full` for the command)";
+        return Resolution::Unsupported { why };
+    }
+    if ["DH_KEY_EXCHANGE", "SSL_KEY_EXCHANGE"].contains(&name) {
+        let why = "external key exchange is not supported; use TLS, or ASYM_ENCRYPT with AUTH, on all members";
+        return Resolution::Unsupported { why };
+    }
     if name == "FC" {
         return Resolution::FlowControl;
     }
@@ -179,7 +187,7 @@ mod tests {
     fn package_prefixes_are_ignored() {
         for name in ["GMS", "pbcast.GMS", "org.jgroups.protocols.pbcast.GMS"] {
             assert!(
-                matches!(resolve(&Registry::default(), name), Resolution::Implemented(c) if c.name() == "GMS"),
+                matches!(resolve(&crate::config::registry(), name), Resolution::Implemented(c) if c.name() == "GMS"),
                 "{name}"
             );
         }
@@ -189,12 +197,12 @@ mod tests {
     #[test]
     fn unimplemented_protocol_differs_from_typo() {
         assert!(matches!(
-            resolve(&Registry::default(), "FD_SOCK"),
+            resolve(&crate::config::registry(), "FD_SOCK"),
             Resolution::Unimplemented { instead: Some("FD_SOCK2") }
         ));
         let typos = [("PNIG", "PING"), ("ping", "PING"), ("FD_SOK2", "FD_SOCK2")];
         for (typo, intended) in typos {
-            let Resolution::Unknown { nearest } = resolve(&Registry::default(), typo) else {
+            let Resolution::Unknown { nearest } = resolve(&crate::config::registry(), typo) else {
                 panic!("{typo} is unknown")
             };
             assert_eq!(nearest.as_deref(), Some(intended));
@@ -205,12 +213,15 @@ mod tests {
     fn aliases_and_alternatives_are_implemented() {
         for (name, ..) in ALIASES {
             assert!(
-                matches!(resolve(&Registry::default(), name), Resolution::Alias { .. }),
+                matches!(resolve(&crate::config::registry(), name), Resolution::Alias { .. }),
                 "{name}"
             );
         }
         for (_, instead) in UNIMPLEMENTED {
-            assert!(instead.is_none_or(|i| Registry::default().get(i).is_some()), "{instead:?}");
+            assert!(
+                instead.is_none_or(|i| crate::config::registry().get(i).is_some()),
+                "{instead:?}"
+            );
         }
     }
 }

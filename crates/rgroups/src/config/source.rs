@@ -1,7 +1,9 @@
 //! Configuration source texts, spans within them, and the collection of diagnostics.
 
 use crate::types::config_report::{Diagnostic, Excerpt, Location, Severity};
+use regex_lite::{Captures, Regex};
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 /// Maximum number of diagnostics kept.
 const MAX_FINDINGS: usize = 500;
@@ -71,6 +73,21 @@ impl Element {
 pub(super) struct Session {
     pub(super) sources: Vec<Source>,
     findings: Vec<Diagnostic>,
+}
+
+/// Masks the value of every attribute in `line` whose name suggests a secret, without moving any
+/// column. The name decides because the attribute may be misspelled or unknown. In a `definition`,
+/// the value is the rest of the line.
+fn redacted(line: &str, definition: bool) -> String {
+    static SECRET: LazyLock<[Regex; 2]> = LazyLock::new(|| {
+        [r#""(?:\\.|[^"])*"?|'[^']*'?|\S+"#, ".*"].map(|value| {
+            let pattern = format!(r#"(?i)((?:pass|secret|auth_value)[\w.]*"?\s*=\s*)({value})"#);
+            Regex::new(&pattern).expect("the pattern should be valid")
+        })
+    });
+    let mask =
+        |found: &Captures<'_>| format!("{}{}", &found[1], "*".repeat(found[2].chars().count()));
+    SECRET[usize::from(definition)].replace_all(line, mask).into_owned()
 }
 
 impl Session {
@@ -155,7 +172,7 @@ impl Session {
         let source = &self.sources[at.source];
         match source.source_format {
             SourceFormat::Xml | SourceFormat::Toml => format!("{}:{}", source.name, self.line(at)),
-            SourceFormat::Define => format!("{} {}", source.name, source.text),
+            SourceFormat::Define => format!("{} {}", source.name, redacted(&source.text, true)),
         }
     }
 
@@ -184,6 +201,7 @@ impl Session {
         let end = at.end.clamp(at.start, line_start + line.len().max(at.start - line_start));
         let width = source.text[at.start..end].chars().count();
         let printable = |c: char| if c.is_control() { ' ' } else { c };
+        let line = redacted(line, source.source_format == SourceFormat::Define);
         let excerpt = Excerpt { line: line.chars().map(printable).collect(), width };
         let location = Location { file: source.name.clone(), line: self.line(at), column };
         (Some(location), Some(excerpt))

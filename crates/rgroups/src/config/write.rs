@@ -6,8 +6,9 @@ use super::source::{Attribute, Element, Session, SourceFormat};
 use super::{Config, ignored_attributes, names, units};
 use crate::types::error::ConfigError;
 use rgroups_core::Endpoint;
-use rgroups_core::plan::{DIAG_PREFIX, DiagConfig, ProtocolConfig, Registry};
+use rgroups_core::plan::{DIAG_PREFIX, DiagConfig, ProtocolConfig};
 use rgroups_core::types::attributes::{AttrInfo, AttrValue, Attributes, ByteSize};
+use rgroups_core::types::secret::Secret;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
@@ -66,7 +67,7 @@ fn entry(loader: &ConfigLoader, session: &Session, e: &Element, is_protocol: boo
 
 /// Returns the value kind of an attribute, if rgroups implements the attribute.
 fn kind(protocol: &str, attribute: &str) -> Option<&'static str> {
-    let config = Registry::default().get(protocol)?;
+    let config = crate::config::registry().get(protocol)?;
     let attributes = config.list();
     attributes.iter().find(|a| a.name == ignored_attributes::renamed(attribute)).map(|a| a.kind)
 }
@@ -190,6 +191,8 @@ impl Config {
     /// Returns the effective stack: the protocols, and the attributes that differ from their
     /// defaults and are not derived from other attributes.
     #[must_use]
+    ///
+    /// Passwords and other secrets are omitted.
     pub fn stack(&self) -> StackFile {
         let protocols = self.plan.protocols.iter().map(|p| self.entry(p)).collect();
         StackFile { protocols }
@@ -197,13 +200,16 @@ impl Config {
 
     fn entry(&self, config: &ProtocolConfig) -> Entry {
         let name = config.name();
-        let default = Registry::default().get(name).map(with_jgroups_defaults);
+        let default = crate::config::registry().get(name).map(with_jgroups_defaults);
         let mut attributes = Vec::new();
         for info in config.list() {
             let value = |c: &ProtocolConfig| c.show(info.name);
             let key = (name.to_owned(), info.name.to_owned());
             let derived = self.origins.get(&key).is_some_and(|o| o == "derived");
-            if derived || value(config) == default.as_ref().and_then(value) {
+            if derived
+                || info.kind == Secret::KIND
+                || value(config) == default.as_ref().and_then(value)
+            {
                 continue;
             }
             let shown = value(config).unwrap_or_default();
@@ -229,7 +235,7 @@ impl Config {
         let shown = |info: &AttrInfo| {
             let value =
                 diag.show(info.name).filter(|v| Some(v) != default.show(info.name).as_ref());
-            let value = value.filter(|_| info.name != "passcode")?;
+            let value = value.filter(|_| info.kind != Secret::KIND)?;
             let name = format!("{DIAG_PREFIX}{}", info.name);
             Some(Written { name, xml: value.clone(), toml: value })
         };

@@ -13,6 +13,7 @@ mod sockets;
 use crate::config::Config;
 use crate::driver::command_queue::Request as DriverRequest;
 use crate::driver::shared::{ChannelStatus, Shared};
+use crate::net::Protection;
 use crate::types::stats::Inspection;
 use answer::Snapshot;
 use mio::Waker;
@@ -57,6 +58,7 @@ impl Diagnostics {
         config: &Config,
         physical: SocketAddr,
         shared: &Arc<Shared>,
+        protection: &Protection,
     ) -> io::Result<Option<Diagnostics>> {
         let plan: &DiagConfig = &config.plan().diag;
         if !plan.enabled {
@@ -64,7 +66,11 @@ impl Diagnostics {
         }
         // Behind NAT, the advertised address is not a local one, so prefer the bind address.
         let local_ip = config.bind_choice().ok().flatten().map_or(physical.ip(), |c| c.ip);
-        let mut sockets = Sockets::open(plan, local_ip)?;
+        let tls = match protection {
+            Protection::ClusterKey(tls) => Some(tls.clone()),
+            Protection::None | Protection::Certificates(_) => None,
+        };
+        let mut sockets = Sockets::open(plan, local_ip, tls)?;
         let waker = sockets.waker()?;
         let stop = Arc::new(AtomicBool::new(false));
         let handler = RequestHandler {

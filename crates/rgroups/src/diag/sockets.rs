@@ -5,6 +5,8 @@ use if_addrs::{IfAddr, Interface};
 use mio::net::{TcpListener, UdpSocket};
 use mio::{Events, Interest, Poll, Token, Waker};
 use rgroups_core::plan::DiagConfig;
+use rgroups_security::datagram::SealedSocket;
+use rgroups_security::stream::{Side, Stream, TlsContext};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::io::{ErrorKind, Read, Write};
@@ -29,19 +31,23 @@ pub(super) struct Sockets {
     listener: Option<TcpListener>,
     allowed_clients: AllowedClients,
     rate_limiter: RateLimiter,
+    /// The TLS settings of the cluster key, if the member has one.
+    tls: Option<TlsContext>,
+    sealed: SealedSocket,
 }
 
-/// The UDP sockets: one receives multicast requests, the other sends responses.
+/// The UDP sockets: one receives multicast requests, the other sends responses. With a cluster
+/// key, the latter also exchanges challenges.
 #[derive(Debug)]
 struct MulticastSockets {
     requests: UdpSocket,
-    responses: std::net::UdpSocket,
+    responses: UdpSocket,
 }
 
 /// The clients that may send requests.
 #[derive(Debug)]
 enum AllowedClients {
-    /// Any client, because requests are authenticated by the passcode.
+    /// Any client, because requests are authenticated by the passcode or the cluster key.
     Any,
     /// Clients on loopback or in the subnets of these interfaces.
     InSubnetsOf(Vec<Interface>),
@@ -56,7 +62,11 @@ struct RateLimiter {
 
 impl Sockets {
     /// Binds the sockets that `plan` enables. `local_ip` is the transport's address.
-    pub(super) fn open(plan: &DiagConfig, local_ip: IpAddr) -> io::Result<Sockets> {
+    pub(super) fn open(
+        plan: &DiagConfig,
+        local_ip: IpAddr,
+        tls: Option<TlsContext>,
+    ) -> io::Result<Sockets> {
         let poll = Poll::new()?;
         let interfaces = selected_interfaces(plan, local_ip)?;
         let group = match plan.enable_udp {
@@ -71,15 +81,19 @@ impl Sockets {
             poll,
             group,
             listener,
-            allowed_clients: match plan.passcode {
-                Some(_) => AllowedClients::Any,
-                None => AllowedClients::InSubnetsOf(interfaces),
+            allowed_clients: match plan.passcode.is_some() || tls.is_some() {
+                true => AllowedClients::Any,
+                false => AllowedClients::InSubnetsOf(interfaces),
             },
+            sealed: SealedSocket::new(tls.as_ref().and_then(TlsContext::keyring))
+                .map_err(io::Error::other)?,
+            tls,
             rate_limiter: RateLimiter { since: Instant::now(), left: MAX_REQUESTS_PER_SECOND },
         };
         let registry = sockets.poll.registry();
         if let Some(g) = &mut sockets.group {
             registry.register(&mut g.requests, UDP, Interest::READABLE)?;
+            registry.register(&mut g.responses, UDP, Interest::READABLE)?;
         }
         if let Some(l) = &mut sockets.listener {
             registry.register(l, TCP, Interest::READABLE)?;
@@ -108,19 +122,25 @@ impl Sockets {
 
     fn datagrams(&mut self, stop: &AtomicBool, respond: &impl Fn(&[u8]) -> Option<String>) {
         let Some(group) = &self.group else { return };
-        let mut request = vec![0; LIMIT];
-        while !stop.load(Ordering::Acquire) {
-            let (n, from) = match group.requests.recv_from(&mut request) {
-                Ok(received) => received,
-                Err(e) if e.kind() == ErrorKind::Interrupted => continue,
-                Err(_) => return,
-            };
-            if !self.allowed_clients.allow(from.ip()) || !self.rate_limiter.take() {
-                continue;
-            }
-            if let Some(text) = respond(&request[..n]) {
-                // The client may be gone.
-                let _ = group.responses.send_to(text.as_bytes(), from);
+        let mut buffer = vec![0; LIMIT + rgroups_security::datagram::OVERHEAD];
+        // The client may be gone.
+        let send_to = |bytes: &[u8], to| drop(group.responses.send_to(bytes, to));
+        for socket in [&group.requests, &group.responses] {
+            while !stop.load(Ordering::Acquire) {
+                let (n, from) = match socket.recv_from(&mut buffer) {
+                    Ok(received) => received,
+                    Err(e) if e.kind() == ErrorKind::Interrupted => continue,
+                    Err(_) => break,
+                };
+                for (from, request) in self.sealed.open(from, &buffer[..n], send_to) {
+                    if let Ok(request) = request
+                        && self.allowed_clients.allow(from.ip())
+                        && self.rate_limiter.take()
+                        && let Some(text) = respond(&request)
+                    {
+                        send_to(&self.sealed.seal(text.as_bytes()), from);
+                    }
+                }
             }
         }
     }
@@ -135,7 +155,7 @@ impl Sockets {
             };
             if self.allowed_clients.allow(from.ip()) && self.rate_limiter.take() {
                 // A slow or disconnected client gets no response.
-                let _ = serve_connection(stream.into(), respond);
+                let _ = serve_connection(stream.into(), self.tls.as_ref(), respond);
             }
         }
     }
@@ -143,17 +163,19 @@ impl Sockets {
 
 /// Reads a one-line request, writes the response and closes the connection.
 fn serve_connection(
-    mut stream: TcpStream,
+    socket: TcpStream,
+    tls: Option<&TlsContext>,
     respond: &impl Fn(&[u8]) -> Option<String>,
 ) -> io::Result<()> {
-    stream.set_nonblocking(false)?;
-    stream.set_write_timeout(Some(CLIENT_TIMEOUT))?;
+    socket.set_nonblocking(false)?;
+    let mut stream = Stream::new(socket, tls, Side::Server, CLIENT_TIMEOUT)?;
+    stream.socket().set_write_timeout(Some(CLIENT_TIMEOUT))?;
     let end = Instant::now() + CLIENT_TIMEOUT;
     let mut request = Vec::new();
     let mut part = [0; 1024];
     loop {
         let left = end.saturating_duration_since(Instant::now());
-        stream.set_read_timeout(Some(left.max(Duration::from_millis(1))))?;
+        stream.socket().set_read_timeout(Some(left.max(Duration::from_millis(1))))?;
         let n = stream.read(&mut part)?;
         let line_ends = part[..n].iter().position(|b| *b == b'\n');
         request.extend_from_slice(&part[..line_ends.unwrap_or(n)]);
@@ -164,10 +186,8 @@ fn serve_connection(
             return Err(ErrorKind::TimedOut.into());
         }
     }
-    match respond(&request) {
-        Some(text) => stream.write_all(text.as_bytes()),
-        None => Ok(()),
-    }
+    stream.write_all(respond(&request).unwrap_or_default().as_bytes())?;
+    stream.finish()
 }
 
 impl MulticastSockets {
@@ -214,7 +234,10 @@ impl MulticastSockets {
         let responses = std::net::UdpSocket::bind((any, 0))?;
         // If the send buffer is full, the response is dropped.
         responses.set_nonblocking(true)?;
-        Ok(MulticastSockets { requests: UdpSocket::from_std(s.into()), responses })
+        Ok(MulticastSockets {
+            requests: UdpSocket::from_std(s.into()),
+            responses: UdpSocket::from_std(responses),
+        })
     }
 }
 

@@ -219,7 +219,12 @@ impl Member {
         if self.work_remaining || self.net.has_input() || !self.shared.commands.may_sleep() {
             return Some(Some(Time::ZERO));
         }
-        Some(self.node.poll_deadline().into_iter().chain(phase_ends).min())
+        Some(
+            [self.node.poll_deadline(), self.net.challenge_deadline(), phase_ends]
+                .into_iter()
+                .flatten()
+                .min(),
+        )
     }
 
     /// Passes the wall clock to the stack, and warns about readers that have stopped reading.
@@ -242,7 +247,10 @@ impl Member {
         if now >= self.next_check {
             self.check_periodically(now);
         }
-        let input_left = self.net.receive(&mut self.received);
+        let input_left = self.net.receive(now, &mut self.received);
+        for (from, rejected) in self.net.take_rejected() {
+            self.node.reject(now, rejected.why, from, rejected.detail);
+        }
         self.providers.receive(&self.shared, now, &mut self.received);
         for ev in self.received.drain(..) {
             self.node.receive(now, ev);
@@ -264,7 +272,7 @@ impl Member {
         }
         self.node.advance(now, self.timer_deferral.should_defer(now, input_left));
         self.node.end_turn(now);
-        self.apply_raw_ops();
+        self.apply_raw_ops(now);
         self.net.flush();
 
         while let Some(ev) = self.node.poll_app() {
@@ -290,11 +298,11 @@ impl Member {
         self.advance_phase(now);
     }
 
-    fn apply_raw_ops(&mut self) {
+    fn apply_raw_ops(&mut self, now: Time) {
         while let Some(op) = self.node.poll_raw() {
             match op {
                 RawOp::Provider(owner, request) => self.providers.submit(owner, request),
-                op => self.net.apply(op),
+                op => self.net.apply(now, op),
             }
         }
     }
@@ -644,8 +652,8 @@ impl Member {
                 // this one, an abrupt close looks like a crash.
                 self.node.stack_mut().stop(now);
                 self.node.end_turn(now);
-                self.apply_raw_ops();
-                self.net.apply(RawOp::Finished);
+                self.apply_raw_ops(now);
+                self.net.apply(now, RawOp::Finished);
                 self.net.flush();
             }
             Phase::Flushing { .. } | Phase::Stopped => {}

@@ -14,6 +14,7 @@ use crate::driver::shared::Shared;
 use crate::log::log;
 use crate::types::error::CloseError;
 use crate::types::stats::{Credit, ForeignTraffic, Inspection, Stability, Suspicion, Window};
+use rgroups_core::Rejection;
 use rgroups_core::node::Node;
 use rgroups_core::stack::query::CreditAccount;
 use rgroups_core::types::foreign_traffic;
@@ -46,6 +47,9 @@ pub(crate) fn inspect(node: &Node, shared: &Shared, now: Time) -> Inspection {
     add("CHANNEL", "stalled_ms", stack.stalled().as_millis() as u64);
     for why in DropReason::ALL {
         add("DROPPED", why.as_str(), stack.dropped(why));
+    }
+    for why in Rejection::ALL {
+        add("REJECTED", why.as_str(), traffic.rejected.get(&why).map_or(0, |(_, h)| h.times));
     }
     let credits = |pool| -> Vec<Credit> {
         match stack.ask(|reply| Query::Credits(pool, reply)) {
@@ -97,6 +101,11 @@ pub(crate) fn inspect(node: &Node, shared: &Shared, now: Time) -> Inspection {
             .non_member_senders
             .iter()
             .map(|(member, h)| summarize(shared.label(Address(*member)), h))
+            .collect(),
+        rejected: traffic
+            .rejected
+            .iter()
+            .map(|(why, (detail, h))| (*why, summarize(detail.clone(), h)))
             .collect(),
         undecodable_input: traffic.garbage.as_ref().map(|(e, h)| summarize(e.to_string(), h)),
     }

@@ -12,6 +12,7 @@
 use super::report::escaped;
 use crate::types::codes;
 use bytes::Bytes;
+use rgroups_core::Rejection;
 use rgroups_core::types::foreign_traffic::{ForeignTraffic, ForeignTrafficLog};
 use rgroups_core::wire::{ProtId, Version};
 use rgroups_core::{Time, Uuid};
@@ -41,6 +42,7 @@ enum Cause {
     Undecodable,
     AbsentProtocol(ProtId),
     IncompatibleGroup(String),
+    Rejected(Rejection),
 }
 
 /// The rate-limiting state of one cause.
@@ -96,6 +98,13 @@ impl Warnings {
         }
         for (text, traffic) in &log.incompatible_groups {
             lines.extend(self.update(now, Cause::IncompatibleGroup(text.clone()), traffic, &name));
+        }
+        // Networks duplicate datagrams, and a group key arrives a moment after its first use.
+        let is_normal =
+            |why: &Rejection| matches!(why, Rejection::Replayed | Rejection::GroupKeyMissing);
+        for (why, (detail, traffic)) in log.rejected.iter().filter(|(why, _)| !is_normal(why)) {
+            let warning = self.update(now, Cause::Rejected(*why), traffic, &name);
+            lines.extend(warning.map(|w| Warning { text: format!("{}: {detail}", w.text), ..w }));
         }
         if let Some((_, traffic)) = &log.garbage {
             lines.extend(self.update(now, Cause::Undecodable, traffic, &name));
@@ -163,6 +172,7 @@ fn grace_period(cause: &Cause) -> Duration {
         Cause::NonMember(_) | Cause::UnknownAddress(_) => GRACE_PERIOD,
         Cause::Version(_) | Cause::Cluster(_) | Cause::Undecodable => Duration::ZERO,
         Cause::AbsentProtocol(_) | Cause::IncompatibleGroup(_) => Duration::ZERO,
+        Cause::Rejected(_) => Duration::ZERO,
     }
 }
 
@@ -175,6 +185,7 @@ fn code(cause: &Cause) -> &'static str {
         Cause::Undecodable => "RG0442",
         Cause::AbsentProtocol(_) => "RG0444",
         Cause::IncompatibleGroup(_) => "RG0313",
+        Cause::Rejected(why) => codes::of_rejection(*why),
     }
 }
 
@@ -198,6 +209,10 @@ fn message(cause: &Cause, traffic: &ForeignTraffic, name: impl Fn(Uuid) -> Strin
             "no physical address known for {}: queueing its messages and querying the group",
             name(*m)
         ),
+        Cause::Rejected(Rejection::NonMemberLimit) => {
+            format!("closed the connection of non-member {from}")
+        }
+        Cause::Rejected(_) => format!("rejected traffic from {from}"),
         Cause::Undecodable => format!("dropped undecodable data from {from}"),
         Cause::AbsentProtocol(id) => {
             let protocol = id.name().map_or_else(|| format!("protocol {}", id.0), str::to_owned);

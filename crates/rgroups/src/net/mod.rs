@@ -9,6 +9,7 @@ pub(crate) mod faults;
 pub(crate) mod hub;
 pub(crate) mod mmsg;
 pub(crate) mod mping;
+mod protection;
 pub(crate) mod tcp;
 pub(crate) mod tcp_conn;
 #[cfg(test)]
@@ -20,14 +21,19 @@ use faults::Faults;
 use mio::{Events, Poll, Token, Waker};
 use mping::{MpingPlan, MpingSocket};
 use rgroups_core::SocketLimits;
+use rgroups_core::Time;
 use rgroups_core::node::{Bound, DatagramDest, RawEvent, RawOp};
 use rgroups_core::stack::net::Listener;
 use rgroups_core::wire::ProtId;
+use rgroups_security::Rejected;
+use rgroups_security::datagram::{self, Datagram, Output, Sealer, Via};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tcp::Streams;
+
+pub(crate) use protection::Protection;
 
 const WAKER: Token = Token(0);
 const UDP_UNICAST: Token = Token(1);
@@ -125,6 +131,12 @@ pub(crate) struct Net {
     /// The address that the transport is bound to, which differs from the advertised one behind NAT.
     local: SocketAddr,
     counters: NetCounters,
+    /// Seals and opens all datagrams, if the member has a cluster key.
+    sealer: Option<Box<Sealer>>,
+    /// The datagrams that arrived in this turn, before they are checked.
+    arrived: Vec<Datagram>,
+    /// The traffic that was rejected in this turn, with its source.
+    rejected: Vec<(SocketAddr, Rejected)>,
 }
 
 /// The transport endpoint to bind.
@@ -279,7 +291,35 @@ impl Net {
             bound,
             local,
             counters: NetCounters::default(),
+            sealer: None,
+            arrived: Vec::new(),
+            rejected: Vec::new(),
         })
+    }
+
+    /// Protects all sockets. Call it before any I/O. `waker` is woken when the keys change.
+    pub(crate) fn protect(
+        &mut self,
+        protection: &Protection,
+        now: Time,
+        waker: &std::task::Waker,
+    ) -> io::Result<()> {
+        if let Some(keyring) = protection.keyring() {
+            self.sealer = Some(Box::new(Sealer::new(keyring, now).map_err(io::Error::other)?));
+            self.bound.socket.overhead = datagram::OVERHEAD;
+        }
+        self.streams.protect(protection.clone(), waker);
+        Ok(())
+    }
+
+    /// Returns the time on the member's clock at which [`Net::receive`] must repeat a challenge.
+    pub(crate) fn challenge_deadline(&self) -> Option<Time> {
+        self.sealer.as_ref()?.deadline()
+    }
+
+    /// Removes and returns the traffic that was rejected since the previous call, with its source.
+    pub(crate) fn take_rejected(&mut self) -> impl Iterator<Item = (SocketAddr, Rejected)> {
+        self.rejected.drain(..)
     }
 
     /// Returns the addresses at which the member is reachable.
@@ -346,7 +386,8 @@ impl Net {
     }
 
     /// Appends a bounded amount of input to `out`. Returns whether more may be available.
-    pub(crate) fn receive(&mut self, out: &mut Vec<RawEvent>) -> bool {
+    pub(crate) fn receive(&mut self, now: Time, out: &mut Vec<RawEvent>) -> bool {
+        let first = out.len();
         match &mut self.datagrams {
             Datagrams::Udp(udp) => udp.receive(&self.faults, &mut self.counters, out),
             Datagrams::Simulated(port) => port.receive(out),
@@ -354,14 +395,61 @@ impl Net {
             Datagrams::None => {}
         }
         if let Some(mping) = &mut self.mping {
-            mping.receive(&mut self.counters, out);
+            mping.receive(&mut self.counters, &mut self.arrived);
         }
-        self.streams.receive(&self.faults, &mut self.counters, out);
+        self.check_datagrams(now, first, out);
+        self.streams.receive(&self.faults, &mut self.counters, out, &mut self.rejected);
         self.has_input()
     }
 
+    /// Replaces the datagrams in `out` from index `first` on, and those in `arrived`, by the
+    /// plaintext of the acceptable ones.
+    fn check_datagrams(&mut self, now: Time, first: usize, out: &mut Vec<RawEvent>) {
+        let is_sealed = self.sealer.is_some();
+        let needs_check = |event: &mut RawEvent| matches!(event, RawEvent::Datagram { bytes, .. } if is_sealed || datagram::require_plain_text(bytes).is_err());
+        if !is_sealed && self.arrived.is_empty() && !out[first..].iter_mut().any(needs_check) {
+            return;
+        }
+        for event in out.extract_if(first.., needs_check) {
+            if let RawEvent::Datagram { from, bytes } = event {
+                self.arrived.push(Datagram { via: Via::Transport, peer: from, bytes });
+            }
+        }
+        let deliver = |Datagram { via, peer, bytes }| match via {
+            Via::Transport => RawEvent::Datagram { from: peer, bytes },
+            Via::Discovery => RawEvent::Discovery { bytes },
+        };
+        let Some(mut sealer) = self.sealer.take() else {
+            for arrived in self.arrived.drain(..) {
+                match datagram::require_plain_text(&arrived.bytes) {
+                    Ok(()) => out.push(deliver(arrived)),
+                    Err(rejected) => self.rejected.push((arrived.peer, rejected)),
+                }
+            }
+            return;
+        };
+        self.arrived.drain(..).for_each(|arrived| sealer.open(now, arrived));
+        sealer.advance(now);
+        while let Some(output) = sealer.poll() {
+            match (output, &self.mping) {
+                (Output::Deliver(plaintext), _) => out.push(deliver(plaintext)),
+                (Output::Transmit(Datagram { via: Via::Discovery, peer, bytes }), Some(mping)) => {
+                    mping.send(Some(peer), &bytes, &mut self.counters);
+                }
+                (Output::Transmit(control), _) => {
+                    self.send(DatagramDest::To(control.peer), control.bytes)
+                }
+                (Output::Reject(from, rejected), _) => self.rejected.push((from, rejected)),
+            }
+        }
+        self.sealer = Some(sealer);
+    }
+
     /// Executes one operation. Datagrams are queued until [`Net::flush`].
-    pub(crate) fn apply(&mut self, op: RawOp) {
+    pub(crate) fn apply(&mut self, now: Time, mut op: RawOp) {
+        if let (Some(sealer), RawOp::Datagram { to, bytes, .. }) = (&mut self.sealer, &mut op) {
+            *bytes = sealer.seal(now, !matches!(to, DatagramDest::To(_)), std::mem::take(bytes));
+        }
         match op {
             RawOp::Datagram { to: DatagramDest::To(peer), bytes, dont_fragment: true }
                 if matches!(self.datagrams, Datagrams::Udp(_)) =>
@@ -390,7 +478,9 @@ impl Net {
     fn send(&mut self, to: DatagramDest, bytes: bytes::Bytes) {
         match (to, &mut self.datagrams, &self.mping) {
             (DatagramDest::To(peer), _, _) if self.faults.blocks(peer) => {}
-            (DatagramDest::Discovery, _, Some(mping)) => mping.send(&bytes, &mut self.counters),
+            (DatagramDest::Discovery, _, Some(mping)) => {
+                mping.send(None, &bytes, &mut self.counters)
+            }
             (DatagramDest::Discovery, _, None) | (_, Datagrams::None, _) => {
                 self.counters.datagrams_dropped += 1
             }

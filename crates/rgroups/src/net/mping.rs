@@ -10,8 +10,8 @@ use super::{BindFailure, MPING, NetCounters, mmsg};
 use bytes::Bytes;
 use mio::net::UdpSocket;
 use mio::{Interest, Registry};
-use rgroups_core::node::RawEvent;
 use rgroups_core::stack::net::without_scope;
+use rgroups_security::datagram::{Datagram, Via};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 
@@ -47,8 +47,13 @@ impl MpingSocket {
         registry
             .register(&mut receiver, MPING, Interest::READABLE)
             .map_err(|e| BindFailure::system("register the MPING socket for polling", e))?;
+        // The challenges of members with a cluster key arrive at the sending socket.
+        let mut sender = UdpSocket::from_std(sender.into());
+        registry
+            .register(&mut sender, MPING, Interest::READABLE)
+            .map_err(|e| BindFailure::system("register the MPING socket for polling", e))?;
         Ok(MpingSocket {
-            sender: UdpSocket::from_std(sender.into()),
+            sender,
             local: without_scope(local),
             group: with_interface_scope(plan.local_ip, plan.group),
             receiver,
@@ -65,42 +70,44 @@ impl MpingSocket {
         self.readable
     }
 
-    /// Sends a request, or drops it if the send buffer is full. Discovery retries as needed.
-    pub(crate) fn send(&self, bytes: &Bytes, counters: &mut NetCounters) {
-        match self.sender.send_to(bytes, self.group) {
+    /// Sends a datagram to the group or to `peer`, or drops it if the send buffer is full. Discovery retries as needed.
+    pub(crate) fn send(&self, peer: Option<SocketAddr>, bytes: &Bytes, counters: &mut NetCounters) {
+        let to = peer.unwrap_or(self.group);
+        match self.sender.send_to(bytes, to) {
             Ok(n) => {
                 counters.datagrams_sent += 1;
                 counters.bytes_sent += n as u64;
             }
             Err(e) => {
-                counters.record("send a discovery request to", Some(self.group), &e);
+                counters.record("send a discovery request to", Some(to), &e);
                 counters.datagrams_dropped += 1;
             }
         }
     }
 
-    /// Appends the requests received in one system call to `out`.
-    pub(crate) fn receive(&mut self, counters: &mut NetCounters, out: &mut Vec<RawEvent>) {
-        if !self.readable {
+    /// Appends the datagrams received in one system call on each socket to `out`.
+    pub(crate) fn receive(&mut self, counters: &mut NetCounters, out: &mut Vec<Datagram>) {
+        if !std::mem::take(&mut self.readable) {
             return;
         }
-        let local = self.local;
-        let received = mmsg::receive(&self.receiver, &mut self.slots, |from, bytes| {
-            counters.datagrams_received += 1;
-            counters.bytes_received += bytes.len() as u64;
-            // Multicast loopback is enabled for other processes on this host, so filter out this
-            // member's own requests.
-            if without_scope(from) != local {
-                out.push(RawEvent::Discovery { bytes });
+        for socket in [&self.receiver, &self.sender] {
+            let received = mmsg::receive(socket, &mut self.slots, |from, bytes| {
+                counters.datagrams_received += 1;
+                counters.bytes_received += bytes.len() as u64;
+                // Multicast loopback is enabled for other processes on this host, so filter out this
+                // member's own requests.
+                if without_scope(from) != self.local {
+                    out.push(Datagram { via: Via::Discovery, peer: from, bytes });
+                }
+            });
+            match received {
+                Err(e) if e.kind() == ErrorKind::WouldBlock => continue,
+                Err(e) if e.kind() != ErrorKind::Interrupted => {
+                    counters.record("receive a discovery request", None, &e)
+                }
+                Ok(_) | Err(_) => {}
             }
-        });
-        match received {
-            Ok(_) => {}
-            Err(e) if e.kind() == ErrorKind::WouldBlock => self.readable = false,
-            Err(e) if e.kind() == ErrorKind::Interrupted => {}
-            Err(e) => {
-                counters.record("receive a discovery request", None, &e);
-            }
+            self.readable = true;
         }
     }
 }

@@ -6,8 +6,8 @@
 
 use super::bind::LocalIp;
 use super::faults::Faults;
-use super::tcp_conn::{Conn, Phase, READ_CHUNK, Read};
-use super::{BindFailure, External, FIRST_STREAM, NetCounters};
+use super::tcp_conn::{Conn, Layer, Phase, READ_CHUNK, Read};
+use super::{BindFailure, External, FIRST_STREAM, NetCounters, Protection};
 use bytes::{Bytes, BytesMut};
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
@@ -15,12 +15,16 @@ use mio::{Interest, Registry, Token};
 use rgroups_core::node::{Closing, Port, RawEvent, RawOp};
 use rgroups_core::stack::net::ConnId;
 use rgroups_core::wire::ProtId;
+use rgroups_security::Rejected;
+use rgroups_security::stream::Side;
 use socket2::TcpKeepalive;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 const BACKLOG: i32 = 128;
@@ -104,6 +108,11 @@ pub(crate) struct Streams {
     accept_paused_until: Option<Instant>,
     /// The read buffer that all connections share.
     chunk: BytesMut,
+    /// The buffer into which all connections decrypt.
+    plaintext: BytesMut,
+    protection: Protection,
+    /// The waker that the keyring wakes when it changes. It is subscribed for as long as it exists.
+    key_waker: Option<Arc<Waker>>,
     connect_timeout: Duration,
     /// See [`NetPlan::dead_timeouts`](super::NetPlan::dead_timeouts).
     dead_timeouts: (Duration, Duration),
@@ -131,11 +140,44 @@ impl Streams {
             urgent: false,
             accept_paused_until: None,
             chunk: BytesMut::new(),
+            plaintext: BytesMut::new(),
+            protection: Protection::None,
+            key_waker: None,
             connect_timeout,
             dead_timeouts,
             options: Options { recv_buf: 0, send_buf: 0, nodelay: true },
             local_ip: None,
         })
+    }
+
+    pub(crate) fn protect(&mut self, protection: Protection, waker: &Waker) {
+        if let Protection::ClusterKey(tls) = &protection {
+            tls.subscribe(self.key_waker.insert(Arc::new(waker.clone())));
+        }
+        self.protection = protection;
+    }
+
+    /// Returns the encryption of a new connection.
+    fn layer(&self, port: Port, side: Side) -> io::Result<Layer> {
+        let Some(tls) = self.protection.tls(port) else { return Ok(Layer::PlainUnchecked) };
+        Ok(Layer::Tls(Box::new(tls.session(side).map_err(io::Error::other)?)))
+    }
+
+    /// Applies any change of the keyring, and closes the connections of peers that it excludes.
+    fn check_keys(&mut self, out: &mut Vec<RawEvent>, rejected: &mut Vec<(SocketAddr, Rejected)>) {
+        let mut excluded = Vec::new();
+        for (id, conn) in &mut self.conns {
+            match conn.check_keys() {
+                Ok(()) => self.dirty.extend(conn.has_tls_output().then_some(*id)),
+                Err(why) => excluded.push((*id, conn.remote, why)),
+            }
+        }
+        for (id, from, why) in excluded {
+            rejected.push((from, why));
+            if self.remove(id).is_some_and(|conn| !matches!(conn.phase, Phase::Draining { .. })) {
+                out.push(RawEvent::Closed { conn: id, reset: true });
+            }
+        }
     }
 
     /// Binds the transport's listener to the first free port of the range.
@@ -288,6 +330,7 @@ impl Streams {
         faults: &Faults,
         counters: &mut NetCounters,
         out: &mut Vec<RawEvent>,
+        rejected: &mut Vec<(SocketAddr, Rejected)>,
     ) {
         self.accept(counters);
         self.expire();
@@ -298,7 +341,7 @@ impl Streams {
             let muted = matches!(conn.phase, Phase::Muted { .. } | Phase::Draining { .. })
                 || conn.peer.is_some_and(|p| faults.blocks_stream(p));
             counters.system_calls += 1;
-            match conn.read(&mut self.chunk) {
+            match conn.read(&mut self.chunk, &mut self.plaintext) {
                 Read::Bytes(bytes) => {
                     counters.bytes_received += bytes.len() as u64;
                     if !muted && !bytes.is_empty() {
@@ -306,9 +349,16 @@ impl Streams {
                     }
                     // Readiness is edge-triggered, so keep reading until the socket is drained.
                     self.readable.insert(id);
+                    // A TLS handshake may have produced output, or may have released the queue.
+                    if conn.may_write() {
+                        self.dirty.insert(id);
+                    }
                 }
                 Read::Nothing => {}
-                end @ (Read::End | Read::Broken(_)) => {
+                end @ (Read::End | Read::Broken(_) | Read::Rejected(_)) => {
+                    if let Read::Rejected(why) = &end {
+                        rejected.push((conn.remote, why.clone()));
+                    }
                     if let Read::Broken(e) = &end
                         && e.kind() == ErrorKind::TimedOut
                     {
@@ -317,11 +367,15 @@ impl Streams {
                     let notify = !matches!(conn.phase, Phase::Draining { .. });
                     self.remove(id);
                     if notify {
-                        let reset = matches!(end, Read::Broken(_));
+                        let reset = !matches!(end, Read::End);
                         out.push(RawEvent::Closed { conn: id, reset });
                     }
                 }
             }
+        }
+        // This follows the reads, which may have brought proofs of the new keys.
+        if self.key_waker.is_some() {
+            self.check_keys(out, rejected);
         }
     }
 
@@ -366,9 +420,10 @@ impl Streams {
         let token = self.new_token();
         let ready = Interest::READABLE | Interest::WRITABLE;
         let registered = self.registry.register(&mut stream, Token(token), ready);
-        if let Err(e) = registered {
-            return counters.record("accept a connection from", Some(from), &e);
-        }
+        let layer = match registered.and_then(|()| self.layer(port, Side::Server)) {
+            Ok(layer) => layer,
+            Err(e) => return counters.record("accept a connection from", Some(from), &e),
+        };
         if self.conns.len() >= MAX_CONNECTIONS {
             let error = ErrorKind::QuotaExceeded.into();
             return counters.record(
@@ -382,7 +437,10 @@ impl Streams {
         let id = ConnId(self.next_accepted);
         self.next_accepted += 1;
         self.by_token.insert(token, id);
-        self.conns.insert(id, Conn::new(Some(stream), token, Phase::Open, port, None));
+        self.conns.insert(
+            id,
+            Conn::new(Some(stream), token, Phase::Open, port, (from, Side::Server), layer),
+        );
         self.readable.insert(id);
         self.emit(RawEvent::Accepted { conn: id, port, from });
     }
@@ -420,12 +478,21 @@ impl Streams {
     ) {
         let until = Instant::now() + self.connect_timeout;
         if blackhole {
-            let conn = Conn::new(None, 0, Phase::Blackholed { until }, port, Some(to));
+            let conn = Conn::new(
+                None,
+                0,
+                Phase::Blackholed { until },
+                port,
+                (to, Side::Client),
+                Layer::Plain,
+            );
             self.conns.insert(id, conn);
             return;
         }
-        match open_connection(to, self.local_ip, self.options) {
-            Ok(mut stream) => {
+        let layer = self.layer(port, Side::Client);
+        match layer.and_then(|layer| Ok((open_connection(to, self.local_ip, self.options)?, layer)))
+        {
+            Ok((mut stream, layer)) => {
                 self.enable_keepalive(&stream, port);
                 let token = self.new_token();
                 let ready = Interest::READABLE | Interest::WRITABLE;
@@ -434,7 +501,10 @@ impl Streams {
                 }
                 self.by_token.insert(token, id);
                 let phase = Phase::Connecting { until };
-                self.conns.insert(id, Conn::new(Some(stream), token, phase, port, Some(to)));
+                self.conns.insert(
+                    id,
+                    Conn::new(Some(stream), token, phase, port, (to, Side::Client), layer),
+                );
             }
             Err(e) => self.connect_failed(id, to, &e, counters),
         }
@@ -515,6 +585,8 @@ impl Streams {
                         self.urgent |= n >= URGENT_PROGRESS;
                     }
                 }
+                // The peer may have sent an alert with its reason before it closed the connection.
+                Err(_) if conn.stop_writing_tls() => self.readable.extend([id]),
                 Err(_) => {
                     let notify = !matches!(conn.phase, Phase::Draining { .. });
                     self.remove(id);

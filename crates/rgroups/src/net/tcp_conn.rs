@@ -4,6 +4,8 @@ use super::mmsg;
 use bytes::{Buf, Bytes, BytesMut};
 use mio::net::TcpStream;
 use rgroups_core::node::Port;
+use rgroups_security::Rejected;
+use rgroups_security::stream::{self, Session, Side};
 use std::collections::VecDeque;
 use std::io;
 use std::io::{ErrorKind, IoSlice};
@@ -17,6 +19,8 @@ pub(crate) const READ_CHUNK: usize = 256 * 1024;
 /// Reads smaller than this many bytes are copied out of the shared read buffer, so that they do not
 /// keep the whole buffer allocated.
 const COPY_BELOW: usize = 4096;
+/// The maximum plaintext of a TLS record, in bytes.
+const MAX_TLS_RECORD: usize = 16 << 10;
 
 /// The lifecycle phase of a connection.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +41,15 @@ pub(crate) enum Phase {
     Draining { until: Instant, write_closed: bool },
 }
 
+/// The encryption of a connection.
+#[derive(Debug)]
+pub(crate) enum Layer {
+    /// Plain text. The first bytes have not arrived, so the peer may yet turn out to use TLS.
+    PlainUnchecked,
+    Plain,
+    Tls(Box<Session>),
+}
+
 /// A TCP connection.
 #[derive(Debug)]
 pub(crate) struct Conn {
@@ -49,6 +62,10 @@ pub(crate) struct Conn {
     /// The address dialled. `None` for an accepted connection, whose source port does not identify
     /// the peer.
     pub(crate) peer: Option<SocketAddr>,
+    /// The remote address of the socket.
+    pub(crate) remote: SocketAddr,
+    layer: Layer,
+    /// The plaintext that is neither written nor encrypted yet.
     queue: VecDeque<Bytes>,
     /// The total size of `queue`, in bytes.
     queued: usize,
@@ -61,6 +78,8 @@ pub(crate) enum Read {
     Nothing,
     End,
     Broken(io::Error),
+    /// The peer is not authentic, or disagrees on the use of TLS.
+    Rejected(Rejected),
 }
 
 impl Conn {
@@ -69,10 +88,29 @@ impl Conn {
         token: usize,
         phase: Phase,
         port: Port,
-        peer: Option<SocketAddr>,
+        (remote, side): (SocketAddr, Side),
+        layer: Layer,
     ) -> Self {
-        let queue = VecDeque::new();
-        Self { stream, token, phase, port, peer, queue, queued: 0, writable: true }
+        let (queue, peer) = (VecDeque::new(), (side == Side::Client).then_some(remote));
+        Self { stream, token, phase, port, peer, remote, layer, queue, queued: 0, writable: true }
+    }
+
+    /// Returns whether TLS has output to write, such as a handshake message.
+    pub(crate) fn has_tls_output(&self) -> bool {
+        matches!(&self.layer, Layer::Tls(session) if session.wants_write())
+    }
+
+    /// Stops writing after an error. Returns whether the connection uses TLS and was still writing.
+    pub(crate) fn stop_writing_tls(&mut self) -> bool {
+        matches!(self.layer, Layer::Tls(_)) && std::mem::take(&mut self.writable)
+    }
+
+    /// Applies a change of the keyring; see [`Session::check_keys`].
+    pub(crate) fn check_keys(&mut self) -> Result<(), Rejected> {
+        match &mut self.layer {
+            Layer::Tls(session) => session.check_keys(),
+            Layer::PlainUnchecked | Layer::Plain => Ok(()),
+        }
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
@@ -111,10 +149,14 @@ impl Conn {
     /// follow, so the caller must retry the flush.
     pub(crate) fn may_write(&self) -> bool {
         let open = matches!(self.phase, Phase::Open | Phase::Draining { .. });
-        open && self.writable && !self.queue.is_empty()
+        let has_output = match &self.layer {
+            Layer::Tls(session) if !session.is_established() => session.wants_write(),
+            _ => !self.queue.is_empty() || self.has_tls_output(),
+        };
+        open && self.writable && has_output
     }
 
-    /// Writes as much as the kernel accepts, and returns the number of bytes written.
+    /// Writes as much as the kernel accepts, and returns the number of plaintext bytes that have left the queue.
     pub(crate) fn flush(&mut self, system_calls: &mut u64) -> io::Result<usize> {
         let Some(stream) = self.stream.as_mut() else { return Ok(0) };
         match self.phase {
@@ -126,15 +168,31 @@ impl Conn {
             }
         }
         let mut written = 0;
-        while self.writable && !self.queue.is_empty() {
+        while self.writable {
             let mut slices = [IoSlice::new(&[]); SLICES];
             let n = self.queue.len().min(SLICES);
             for (slice, bytes) in slices.iter_mut().zip(&self.queue) {
                 *slice = IoSlice::new(bytes);
             }
-            *system_calls += 1;
-            match write_slices(stream, &slices[..n]) {
-                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+            let result = match &mut self.layer {
+                Layer::Tls(session) if session.wants_write() => {
+                    *system_calls += 1;
+                    session.write_to(&mut NoSignal(stream)).map(|_| 0)
+                }
+                _ if n == 0 => break,
+                Layer::Tls(session) => match session.encrypt(&slices[..n]) {
+                    0 => break,
+                    taken => Ok(taken),
+                },
+                Layer::PlainUnchecked | Layer::Plain => {
+                    *system_calls += 1;
+                    match write_slices(stream, &slices[..n]) {
+                        Ok(0) => Err(ErrorKind::WriteZero.into()),
+                        other => other,
+                    }
+                }
+            };
+            match result {
                 Ok(n) => {
                     written += n;
                     self.queued -= n;
@@ -147,10 +205,18 @@ impl Conn {
                 Err(e) => return Err(e),
             }
         }
-        if let (Phase::Draining { write_closed, .. }, true) =
-            (&mut self.phase, self.queue.is_empty())
-            && !*write_closed
+        if let Phase::Draining { write_closed: write_closed @ false, .. } = &mut self.phase
+            && self.queue.is_empty()
         {
+            if let Layer::Tls(session) = &mut self.layer {
+                session.close();
+                while session.wants_write() {
+                    if session.write_to(&mut NoSignal(stream)).is_err() {
+                        self.writable = false;
+                        return Ok(written);
+                    }
+                }
+            }
             *write_closed = true;
             // An error means that the peer is already gone.
             let _ = stream.shutdown(Shutdown::Write);
@@ -158,20 +224,46 @@ impl Conn {
         Ok(written)
     }
 
-    /// Reads one chunk.
-    pub(crate) fn read(&mut self, chunk: &mut BytesMut) -> Read {
+    /// Reads one chunk into `chunk`. With TLS, the plaintext is cut from `plaintext` and may be empty.
+    pub(crate) fn read(&mut self, chunk: &mut BytesMut, plaintext: &mut BytesMut) -> Read {
+        if matches!(&self.layer, Layer::Tls(session) if session.is_peer_closed()) {
+            return Read::End;
+        }
+        match (self.read_socket(chunk), &mut self.layer) {
+            (Read::Bytes(bytes), Layer::PlainUnchecked) if !bytes.is_empty() => {
+                self.layer = Layer::Plain;
+                stream::require_plain_text(&bytes)
+                    .map_or_else(Read::Rejected, |()| Read::Bytes(bytes))
+            }
+            (Read::Bytes(bytes), Layer::Tls(session)) if !bytes.is_empty() => {
+                if plaintext.capacity() < bytes.len() + MAX_TLS_RECORD {
+                    plaintext.reserve(READ_CHUNK + MAX_TLS_RECORD);
+                }
+                let Err(rejected) = session.decrypt(&bytes, plaintext) else {
+                    return take(plaintext);
+                };
+                plaintext.clear();
+                // The alert only tells the peer why, so it may be lost.
+                let _ = self.stream.as_ref().map(|stream| session.write_to(&mut NoSignal(stream)));
+                Read::Rejected(rejected)
+            }
+            (end @ (Read::End | Read::Broken(_)), Layer::Tls(session))
+                if matches!(self.phase, Phase::Open) =>
+            {
+                session.explain_close().map_or(end, Read::Rejected)
+            }
+            (read, _) => read,
+        }
+    }
+
+    fn read_socket(&mut self, chunk: &mut BytesMut) -> Read {
         let Some(stream) = self.stream.as_ref() else { return Read::Nothing };
         if chunk.capacity() - chunk.len() < READ_CHUNK / 4 {
             *chunk = BytesMut::with_capacity(READ_CHUNK);
         }
         match mmsg::read_stream(stream, chunk) {
             Ok(0) => Read::End,
-            Ok(n) if n < COPY_BELOW => {
-                let copy = Bytes::copy_from_slice(chunk);
-                chunk.clear();
-                Read::Bytes(copy)
-            }
-            Ok(_) => Read::Bytes(chunk.split().freeze()),
+            Ok(_) => take(chunk),
             Err(e) => match e.kind() {
                 ErrorKind::WouldBlock => Read::Nothing,
                 ErrorKind::Interrupted => Read::Bytes(Bytes::new()),
@@ -199,6 +291,33 @@ impl Conn {
             (Err(e), _) if e.raw_os_error() == Some(EINPROGRESS) => None,
             (Err(e), _) => Some(Err(e)),
         }
+    }
+}
+
+/// Removes the content of a shared buffer.
+fn take(buffer: &mut BytesMut) -> Read {
+    if buffer.len() >= COPY_BELOW {
+        return Read::Bytes(buffer.split().freeze());
+    }
+    let copy = Bytes::copy_from_slice(buffer);
+    buffer.clear();
+    Read::Bytes(copy)
+}
+
+/// Gives rustls access to [`write_slices`].
+struct NoSignal<'a>(&'a TcpStream);
+
+impl io::Write for NoSignal<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        write_slices(self.0, slices)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

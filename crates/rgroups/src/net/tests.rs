@@ -63,7 +63,7 @@ fn run(a: &mut Net, b: &mut Net, mut done: impl FnMut(&[RawEvent], &[RawEvent]) 
     while Instant::now() < end {
         for (net, out) in [(&mut *a, &mut events_a), (&mut *b, &mut events_b)] {
             net.wait(Some(Duration::from_millis(1)));
-            net.receive(out);
+            net.receive(Time::ZERO, out);
             net.flush();
         }
         if done(&events_a, &events_b) {
@@ -94,7 +94,10 @@ fn datagrams_of_all_sizes_arrive_intact() {
     // Send small batches that fit in the receive buffer of any system.
     for some in sizes.chunks(10) {
         for s in some {
-            a.apply(datagram(DatagramDest::To(b.bound().transport), vec![*s as u8; *s]));
+            a.apply(
+                Time::ZERO,
+                datagram(DatagramDest::To(b.bound().transport), vec![*s as u8; *s]),
+            );
         }
         a.flush();
         let mut batch = Vec::new();
@@ -111,7 +114,7 @@ fn datagrams_of_all_sizes_arrive_intact() {
 fn multicast_reaches_peers_but_not_sender() {
     let group = SocketAddr::from(([239, 8, 8, 8], 45_901));
     let (mut a, mut b) = (udp(Some(group)), udp(Some(group)));
-    a.apply(datagram(DatagramDest::Group, "to all"));
+    a.apply(Time::ZERO, datagram(DatagramDest::Group, "to all"));
     a.flush();
     let mut own = 0;
     assert!(run(&mut a, &mut b, |events_a, events_b| {
@@ -126,11 +129,11 @@ fn sending_a_datagram_does_not_wake_sender() {
     let (mut a, b) = (udp(None), udp(None));
     // Consume the initial readiness events of the new socket.
     a.wait(Some(Duration::ZERO));
-    assert!(a.receive(&mut Vec::new()) || !a.has_input());
+    assert!(a.receive(Time::ZERO, &mut Vec::new()) || !a.has_input());
     while a.has_input() {
-        a.receive(&mut Vec::new());
+        a.receive(Time::ZERO, &mut Vec::new());
     }
-    a.apply(datagram(DatagramDest::To(b.bound().transport), "one"));
+    a.apply(Time::ZERO, datagram(DatagramDest::To(b.bound().transport), "one"));
     a.flush();
     let (began, pause) = (Instant::now(), Duration::from_millis(50));
     a.wait(Some(pause));
@@ -141,8 +144,8 @@ fn sending_a_datagram_does_not_wake_sender() {
 fn oversized_datagram_does_not_block_queue() {
     let (mut a, mut b) = (udp(None), udp(None));
     let to = DatagramDest::To(b.bound().transport);
-    a.apply(datagram(to, vec![0; 70_000]));
-    a.apply(datagram(to, "next"));
+    a.apply(Time::ZERO, datagram(to, vec![0; 70_000]));
+    a.apply(Time::ZERO, datagram(to, "next"));
     a.flush();
     assert!(run(&mut a, &mut b, |_, events_b| data(events_b) == ["next"]));
     assert_eq!(a.counters().datagrams_dropped, 1);
@@ -153,8 +156,8 @@ fn dead_destination_does_not_block_socket() {
     let (mut a, mut b) = (udp(None), udp(None));
     let gone = udp(None).bound().transport;
     for _ in 0..10 {
-        a.apply(datagram(DatagramDest::To(gone), "nobody"));
-        a.apply(datagram(DatagramDest::To(b.bound().transport), "somebody"));
+        a.apply(Time::ZERO, datagram(DatagramDest::To(gone), "nobody"));
+        a.apply(Time::ZERO, datagram(DatagramDest::To(b.bound().transport), "somebody"));
         a.flush();
     }
     assert!(run(&mut a, &mut b, |_, events_b| data(events_b).len() == 10));
@@ -165,13 +168,13 @@ fn faults_drop_datagrams_in_both_directions() {
     let (mut a, mut b) = (udp(None), udp(None));
     let (at_a, at_b) = (a.bound().transport, b.bound().transport);
     a.set_faults(Faults::new([at_b]));
-    a.apply(datagram(DatagramDest::To(at_b), "x"));
-    b.apply(datagram(DatagramDest::To(at_a), "y"));
+    a.apply(Time::ZERO, datagram(DatagramDest::To(at_b), "x"));
+    b.apply(Time::ZERO, datagram(DatagramDest::To(at_a), "y"));
     b.flush();
     assert!(!run(&mut a, &mut b, |events_a, events_b| !data(events_a).is_empty()
         || !data(events_b).is_empty()));
     a.set_faults(Faults::default());
-    a.apply(datagram(DatagramDest::To(at_b), "z"));
+    a.apply(Time::ZERO, datagram(DatagramDest::To(at_b), "z"));
     assert!(run(&mut a, &mut b, |_, events_b| data(events_b) == ["z"]));
 }
 
@@ -179,9 +182,9 @@ fn faults_drop_datagrams_in_both_directions() {
 fn hub_delivers_multicasts_and_unicasts() {
     let (mut a, mut b) = (hub("deliver"), hub("deliver"));
     let _other_hub = hub("another");
-    a.apply(datagram(DatagramDest::Group, "all"));
-    a.apply(datagram(DatagramDest::To(b.bound().transport), "one"));
-    a.apply(datagram(DatagramDest::To(a.bound().transport), "self"));
+    a.apply(Time::ZERO, datagram(DatagramDest::Group, "all"));
+    a.apply(Time::ZERO, datagram(DatagramDest::To(b.bound().transport), "one"));
+    a.apply(Time::ZERO, datagram(DatagramDest::To(a.bound().transport), "self"));
     a.flush();
     assert!(run(&mut a, &mut b, |events_a, events_b| {
         data(events_a) == ["self"] && data(events_b) == ["all", "one"]
@@ -193,12 +196,12 @@ fn stream_write_may_exceed_kernel_buffers() {
     let (mut a, mut b) = (tcp(), tcp());
     let conn = ConnId(7);
     let to = b.bound().transport;
-    a.apply(RawOp::Connect { conn, port: Port::Transport, to });
+    a.apply(Time::ZERO, RawOp::Connect { conn, port: Port::Transport, to });
     let big = Bytes::from((0..20_000_000u32).map(|i| i as u8).collect::<Vec<u8>>());
     for chunk in big.chunks(1_000_000) {
-        a.apply(RawOp::Write { conn, bytes: big.slice_ref(chunk) });
+        a.apply(Time::ZERO, RawOp::Write { conn, bytes: big.slice_ref(chunk) });
     }
-    a.apply(RawOp::Write { conn, bytes: Bytes::from_static(b"end") });
+    a.apply(Time::ZERO, RawOp::Write { conn, bytes: Bytes::from_static(b"end") });
     let mut got = Vec::new();
     let mut seen = 0;
     let mut written = 0;
@@ -224,10 +227,10 @@ fn orderly_close_flushes_write_queue() {
     let (mut a, mut b) = (tcp(), tcp());
     let conn = ConnId(7);
     let to = b.bound().listeners[0].1;
-    a.apply(RawOp::Connect { conn, port: Port::MONITOR, to });
+    a.apply(Time::ZERO, RawOp::Connect { conn, port: Port::MONITOR, to });
     assert!(run(&mut a, &mut b, |events_a, _| events_a.contains(&RawEvent::Connected { conn })));
-    a.apply(RawOp::Write { conn, bytes: Bytes::from(vec![1; 3_000_000]) });
-    a.apply(RawOp::Close { conn, how: Closing::Orderly });
+    a.apply(Time::ZERO, RawOp::Write { conn, bytes: Bytes::from(vec![1; 3_000_000]) });
+    a.apply(Time::ZERO, RawOp::Close { conn, how: Closing::Orderly });
     let mut bytes = 0;
     assert!(run(&mut a, &mut b, |_, events_b| {
         let len =
@@ -244,8 +247,8 @@ fn close_after_peer_waits_for_peer_eof() {
     let (mut a, mut b) = (tcp(), tcp());
     let conn = ConnId(7);
     let to = b.bound().listeners[0].1;
-    a.apply(RawOp::Connect { conn, port: Port::MONITOR, to });
-    a.apply(RawOp::Write { conn, bytes: Bytes::from_static(b"the end comes") });
+    a.apply(Time::ZERO, RawOp::Connect { conn, port: Port::MONITOR, to });
+    a.apply(Time::ZERO, RawOp::Write { conn, bytes: Bytes::from_static(b"the end comes") });
     let mut accepted = None;
     assert!(run(&mut a, &mut b, |events_a, events_b| {
         accepted = events_b.iter().find_map(|e| match e {
@@ -254,8 +257,11 @@ fn close_after_peer_waits_for_peer_eof() {
         });
         accepted.is_some() && events_a.contains(&RawEvent::Connected { conn })
     }));
-    b.apply(RawOp::Close { conn: accepted.expect("accepted"), how: Closing::AfterPeer });
-    a.apply(RawOp::Write { conn, bytes: Bytes::from_static(b"one more word") });
+    b.apply(
+        Time::ZERO,
+        RawOp::Close { conn: accepted.expect("accepted"), how: Closing::AfterPeer },
+    );
+    a.apply(Time::ZERO, RawOp::Write { conn, bytes: Bytes::from_static(b"one more word") });
     let ended =
         |events_a: &[RawEvent]| events_a.iter().any(|e| matches!(e, RawEvent::Closed { .. }));
     let began = Instant::now();
@@ -263,7 +269,7 @@ fn close_after_peer_waits_for_peer_eof() {
         assert!(!ended(events_a), "the peer must not close first");
         began.elapsed() > Duration::from_millis(200)
     }));
-    a.apply(RawOp::Close { conn, how: Closing::Orderly });
+    a.apply(Time::ZERO, RawOp::Close { conn, how: Closing::Orderly });
     let began = Instant::now();
     while !(a.is_flushed() && b.is_flushed()) {
         assert!(began.elapsed() < Duration::from_millis(500), "closing must not time out");
@@ -275,7 +281,7 @@ fn close_after_peer_waits_for_peer_eof() {
 fn connect_without_listener_is_refused() {
     let (mut a, mut b) = (tcp(), tcp());
     let to = tcp().bound().transport;
-    a.apply(RawOp::Connect { conn: ConnId(1), port: Port::Transport, to });
+    a.apply(Time::ZERO, RawOp::Connect { conn: ConnId(1), port: Port::Transport, to });
     let refused = RawEvent::ConnectFailed { conn: ConnId(1), refused: true };
     assert!(run(&mut a, &mut b, |events_a, _| events_a.contains(&refused)));
 }
@@ -285,7 +291,7 @@ fn connect_to_blocked_peer_times_out() {
     let (mut a, mut b) = (tcp(), tcp());
     a.set_faults(Faults::new([b.bound().transport]));
     let to = b.bound().listeners[0].1;
-    a.apply(RawOp::Connect { conn: ConnId(1), port: Port::MONITOR, to });
+    a.apply(Time::ZERO, RawOp::Connect { conn: ConnId(1), port: Port::MONITOR, to });
     let failed = RawEvent::ConnectFailed { conn: ConnId(1), refused: false };
     assert!(
         run(&mut a, &mut b, |events_a, events_b| events_b.is_empty() && events_a.contains(&failed))
@@ -297,10 +303,10 @@ fn connection_to_blocked_peer_is_muted_then_reset() {
     let (mut a, mut b) = (tcp(), tcp());
     let conn = ConnId(1);
     let to = b.bound().transport;
-    a.apply(RawOp::Connect { conn, port: Port::Transport, to });
+    a.apply(Time::ZERO, RawOp::Connect { conn, port: Port::Transport, to });
     assert!(run(&mut a, &mut b, |events_a, events_b| !events_a.is_empty() && !events_b.is_empty()));
     a.set_faults(Faults::new([to]));
-    a.apply(RawOp::Write { conn, bytes: Bytes::from_static(b"lost") });
+    a.apply(Time::ZERO, RawOp::Write { conn, bytes: Bytes::from_static(b"lost") });
     assert!(run(&mut a, &mut b, |events_a, events_b| {
         assert!(!events_b.iter().any(|e| matches!(e, RawEvent::Received { .. })));
         events_a.contains(&RawEvent::Closed { conn, reset: true })

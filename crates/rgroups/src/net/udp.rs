@@ -146,6 +146,7 @@ impl Udp {
         SocketLimits {
             datagram_size: Some(self.max_datagram).filter(|size| *size < UNLIMITED_DATAGRAM),
             receive_buffer: sockets.filter_map(capacity).min().map(|bytes| bytes as u64 / 2),
+            overhead: 0,
         }
     }
 

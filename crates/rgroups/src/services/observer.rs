@@ -90,6 +90,16 @@ impl Observer {
         Ok(self.observe(Some(election), timeout).await?.into_iter().map(with_leader).collect())
     }
 
+    /// Returns the traffic that security has rejected so far. It shows why no member responds if this
+    /// observer has the wrong key or certificate.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    pub async fn rejected(&self) -> Vec<(crate::security::Rejection, crate::ForeignTraffic)> {
+        self.0.inspect().await.map(|inspection| inspection.rejected).unwrap_or_default()
+    }
+
     async fn observe(
         &self,
         election: Option<&str>,

@@ -2,6 +2,8 @@
 //!
 //! The meaning of a code never changes, and a retired code is never reused.
 
+use rgroups_core::Rejection;
+
 /// An entry in the table of codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -22,6 +24,19 @@ pub fn find(code: &str) -> Option<&'static Code> {
     ALL.iter().find(|c| c.code == code)
 }
 
+/// Returns the code under which rejected traffic is logged.
+pub(crate) fn of_rejection(why: Rejection) -> &'static str {
+    match why {
+        Rejection::PlainText => "RG0510",
+        Rejection::Encrypted => "RG0511",
+        Rejection::WrongKey | Rejection::GroupKeyMissing => "RG0512",
+        Rejection::Handshake => "RG0514",
+        Rejection::Unauthorized => "RG0515",
+        Rejection::NonMemberLimit => "RG0516",
+        _ => "RG0513",
+    }
+}
+
 const fn code(
     code: &'static str,
     jgrp: Option<&'static str>,
@@ -39,6 +54,7 @@ const fn code(
 /// | `RG02` | host |
 /// | `RG03` | joining and leaving |
 /// | `RG04` | sending and receiving |
+/// | `RG05` | security |
 /// | `RG06` | state transfer |
 /// | `RG08` | RPC |
 /// | `RG09` | locks, counters, elections and quorums |
@@ -455,6 +471,72 @@ pub const ALL: &[Code] = &[
         None,
         "dropped a message of a protocol that is not in this member's stack",
         "add the named protocol to this member, or remove it from the sender",
+    ),
+    code(
+        "RG0500",
+        None,
+        "the member is reachable from other hosts without authentication or encryption",
+        "create a key with `rgroups keygen` and give it to all members, or enable TLS; see docs/guide/security.md",
+    ),
+    code(
+        "RG0501",
+        None,
+        "a key file, keystore or truststore cannot be used",
+        "correct the file; a running member keeps its previous keys and reads the file again when it changes",
+    ),
+    code(
+        "RG0502",
+        None,
+        "the key file is readable by all users of the host",
+        "restrict it with `chmod 600`",
+    ),
+    code(
+        "RG0503",
+        None,
+        "the stack protects only a part of the traffic",
+        "use a cluster key unless the group has Java members; see SECURITY.md",
+    ),
+    code(
+        "RG0510",
+        None,
+        "rejected a peer that sends plain text",
+        "give the peer the same cluster key, TLS settings or encryption protocol",
+    ),
+    code(
+        "RG0511",
+        None,
+        "rejected a peer that requires encryption, which this member does not use",
+        "give this member the group's cluster key or TLS settings, or use another multicast address",
+    ),
+    code(
+        "RG0512",
+        None,
+        "rejected a peer that uses another key",
+        "compare the key ids with `rgroups key list`; add a new key on all members before any member uses it",
+    ),
+    code(
+        "RG0513",
+        None,
+        "rejected data that is damaged, forged or replayed",
+        "no action is needed for the group; find out why the named address sends such data",
+    ),
+    code(
+        "RG0514",
+        None,
+        "a TLS handshake failed",
+        "check that each side's certificate is valid and trusted by the other side",
+    ),
+    code(
+        "RG0515",
+        None,
+        "AUTH rejected the token of a peer",
+        "give the peer the same AUTH settings if it should be a member",
+    ),
+    code(
+        "RG0516",
+        None,
+        "closed a connection of a non-member, which exceeded a deadline or the budget of all non-members",
+        "find out why the named address connects, and restrict the ports with a firewall",
     ),
     code(
         "RG0602",

@@ -2,6 +2,7 @@
 
 use crate::Address;
 use rgroups_core as core;
+use rgroups_core::Rejection;
 use rgroups_core::stack::query::{CreditAccount, WindowGauge, WindowKind};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -121,8 +122,8 @@ pub struct SendWindow {
 pub struct Inspection {
     /// Counters and gauges as `(protocol, name, value)`.
     ///
-    /// Besides the protocols, there are three more sources: `EDGE` (connections and frames),
-    /// `CHANNEL` ([`Stats`] and [`Gauges`]) and `DROPPED` (discarded network input, by reason).
+    /// Besides the protocols, there are four more sources: `EDGE` (connections and frames),
+    /// `CHANNEL` ([`Stats`] and [`Gauges`]), `REJECTED` (by reason) and `DROPPED` (discarded network input, by reason).
     /// `docs/reference/metrics.md` lists all metrics.
     pub counters: Vec<(String, String, u64)>,
     /// The multicast credit account with each member (MFC).
@@ -154,6 +155,9 @@ pub struct Inspection {
     pub non_member_senders: Vec<ForeignTraffic>,
     /// The decoding error of the most recent input that was not a valid packet.
     pub undecodable_input: Option<ForeignTraffic>,
+    /// The traffic that security or the limits on non-members rejected, with the last case of each
+    /// reason.
+    pub rejected: Vec<(Rejection, ForeignTraffic)>,
 }
 
 /// A suspicion raised by failure detection.

@@ -129,6 +129,9 @@ impl Cluster {
         };
         let mut bound = addresses::bound(addresses::transport(host), plan);
         bound.socket.datagram_size = self.network.default_link.datagram_size();
+        if self.settings.cluster_key {
+            bound.socket.overhead = rgroups_security::datagram::OVERHEAD;
+        }
         let env = NodeEnv {
             local: id,
             name: incarnation_name.as_str().into(),
@@ -156,6 +159,7 @@ impl Cluster {
         }
         self.with_streams(|s, cx| s.power_on(host, cx));
         let mut process = Process::new(incarnation, node);
+        process.sealing = self.start_sealing(host);
         process.providers.0 = plan.providers().collect();
         process.commands.push_back(Command::Connect { cluster: Bytes::from_static(CLUSTER) });
         process.map = self.settings.map.then(|| {

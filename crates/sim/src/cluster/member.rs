@@ -56,6 +56,8 @@ pub enum Consumption {
 pub(super) struct Process {
     pub(super) incarnation: Incarnation,
     pub(super) node: Node,
+    /// The cluster keys, if the cluster has any.
+    pub(super) sealing: Option<super::sealing::Sealing>,
     /// Whether the process is paused.
     pub(super) frozen: bool,
     /// Time of the next scheduled turn. Turns scheduled for any other time are stale and skipped.
@@ -123,6 +125,7 @@ impl Process {
         Self {
             incarnation,
             node,
+            sealing: None,
             frozen: false,
             turn_at: None,
             inputs: VecDeque::new(),

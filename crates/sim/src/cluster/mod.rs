@@ -34,6 +34,7 @@ mod objects;
 mod payloads;
 mod providers;
 mod sampling;
+mod sealing;
 mod state;
 mod store;
 mod turn;
@@ -86,6 +87,8 @@ pub struct Settings {
     pub bursts: bool,
     /// Whether each process draws up to three metadata entries from the seed.
     pub metadata: bool,
+    /// Whether datagrams are sealed with a cluster key, which is rotated every two seconds.
+    pub cluster_key: bool,
     /// The default link between hosts.
     pub link: Link,
     /// The properties of the simulated kernels.
@@ -125,6 +128,7 @@ impl Settings {
             store: None,
             bursts: false,
             metadata: false,
+            cluster_key: false,
             link: Link::lan(),
             kernel,
             turn_delay: Duration::from_micros(20),
@@ -261,6 +265,8 @@ pub struct Cluster {
     /// Number of COUNTER operations started.
     object_ops: u64,
     store: store::StoreUsers,
+    /// The cluster keys, in the order of their use.
+    keys: Vec<rgroups_security::ClusterKey>,
 }
 
 /// Maximum number of events at one instant. Exceeding it counts as a livelock.
@@ -305,6 +311,7 @@ impl Cluster {
             flushes: 0,
             object_ops: 0,
             store: store::StoreUsers::default(),
+            keys: Vec::new(),
             settings,
         }
     }

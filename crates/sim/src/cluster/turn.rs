@@ -31,6 +31,7 @@ use rgroups_core::services::rpc;
 use rgroups_core::{
     AppEvent, Command, Duration, MessageList, OpId, OpResult, Operation, Time, Trace,
 };
+use rgroups_security::datagram::Via;
 
 /// Size in bytes of the length prefix of a packet on a connection.
 const LENGTH_PREFIX: usize = 4;
@@ -57,7 +58,7 @@ impl Cluster {
         }
         let mut commands = std::mem::take(&mut process.commands);
         let consumed = std::mem::take(&mut process.consumed);
-        let inputs = process.take_inputs();
+        let mut inputs = process.take_inputs();
         if bursts {
             for op in process.admission.admit(&process.node, &mut commands) {
                 self.record(Some(incarnation), EventKind::Resolved(message_of(op), OpResult::Sent));
@@ -74,6 +75,7 @@ impl Cluster {
                 _ => {}
             }
         }
+        self.open_datagrams(incarnation, local, &mut inputs);
         for event in &inputs {
             self.with_streams(|s, cx| s.on_read(incarnation, event, cx));
         }
@@ -385,7 +387,8 @@ impl Cluster {
             Some(crate::network::Filtered { packet, extra_delay: Duration::ZERO })
         };
         let Some(filtered) = filtered else { return };
-        let length = filtered.packet.len();
+        let sealed = self.seal(from, !matches!(cast, DatagramDest::To(_)), &filtered.packet);
+        let length = sealed.as_ref().unwrap_or(&filtered.packet).len();
         let drops = self.network.path_drops();
         let arrivals = self.network.arrivals(from, to, length, self.now, &mut self.rng);
         if self.network.path_drops() > drops {
@@ -396,9 +399,13 @@ impl Cluster {
         for at in arrivals {
             let in_flight = in_flight.clone();
             let bytes = filtered.packet.clone();
-            let event = match cast {
-                DatagramDest::Discovery => RawEvent::Discovery { bytes },
-                DatagramDest::Group | DatagramDest::To(_) => {
+            let via = if cast == DatagramDest::Discovery { Via::Discovery } else { Via::Transport };
+            let event = match (sealed.clone(), via) {
+                (Some(bytes), _) => {
+                    RawEvent::Datagram { from: super::sealing::source(from, via), bytes }
+                }
+                (None, Via::Discovery) => RawEvent::Discovery { bytes },
+                (None, Via::Transport) => {
                     RawEvent::Datagram { from: addresses::transport(from), bytes }
                 }
             };
@@ -412,7 +419,10 @@ impl Cluster {
         let Some(member) = self.member_of(incarnation) else { return };
         let drift = member.drift;
         let Some(process) = member.process.as_ref() else { return };
-        let Some(deadline) = process.node.poll_deadline() else { return };
+        let challenge = process.sealing.as_ref().and_then(|sealing| sealing.sealer.deadline());
+        let Some(deadline) = process.node.poll_deadline().into_iter().chain(challenge).min() else {
+            return;
+        };
         self.wake(incarnation, drift.global(deadline).since(now));
     }
 }

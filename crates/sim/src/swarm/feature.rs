@@ -45,11 +45,13 @@ pub enum Feature {
     Ethernet,
     /// The voters of STORE accept split brain instead of requiring a quorum. Implies `Store`.
     SplitBrain,
+    /// Datagrams are sealed with a cluster key, which is rotated during the run.
+    ClusterKey,
 }
 
 impl Feature {
     /// All features.
-    pub const ALL: [Feature; 16] = [
+    pub const ALL: [Feature; 17] = [
         Feature::SyncSends,
         Feature::Primary,
         Feature::ViewSynchrony,
@@ -66,6 +68,7 @@ impl Feature {
         Feature::HostNames,
         Feature::Ethernet,
         Feature::SplitBrain,
+        Feature::ClusterKey,
     ];
 
     /// Returns the name used on the command line and in saved scenarios.
@@ -88,6 +91,7 @@ impl Feature {
             Feature::HostNames => "names",
             Feature::Ethernet => "ethernet",
             Feature::SplitBrain => "split-brain",
+            Feature::ClusterKey => "keyed",
         }
     }
 }
@@ -127,6 +131,7 @@ impl RunSpec {
             Feature::HostNames => &mut self.names,
             Feature::Ethernet => &mut self.ethernet,
             Feature::SplitBrain => &mut self.split_brain,
+            Feature::ClusterKey => &mut self.keyed,
         }
     }
 }

@@ -80,6 +80,7 @@ fn feature_probability(feature: Feature) -> f64 {
         | Feature::Bursts
         | Feature::CorrelatedFaults
         | Feature::HostNames
+        | Feature::ClusterKey
         | Feature::Ethernet => 0.25,
         Feature::Primary | Feature::Counters | Feature::Maps => 0.15,
         Feature::SplitBrain => 0.08,
@@ -136,10 +137,10 @@ impl Generator {
         let windows = rng.chance(0.4) && self.features.get(&Feature::ViewSynchrony) != Some(&true);
         run_spec.stack =
             self.stack.unwrap_or(if windows { Stack::WindowBased } else { Stack::CreditBased });
-        for feature in Feature::ALL
-            .into_iter()
-            .filter(|f| ![Feature::HostNames, Feature::Ethernet, Feature::SplitBrain].contains(f))
-        {
+        for feature in Feature::ALL.into_iter().filter(|f| {
+            ![Feature::HostNames, Feature::Ethernet, Feature::SplitBrain, Feature::ClusterKey]
+                .contains(f)
+        }) {
             *run_spec.feature_flag_mut(feature) =
                 rng.chance(feature_probability(feature)) && self.allows(feature, run_spec.stack);
         }
@@ -152,6 +153,7 @@ impl Generator {
         run_spec.ethernet = rng.chance(feature_probability(Feature::Ethernet));
         run_spec.split_brain = rng.chance(feature_probability(Feature::SplitBrain))
             && self.allows(Feature::SplitBrain, run_spec.stack);
+        run_spec.keyed = rng.chance(feature_probability(Feature::ClusterKey));
         run_spec
     }
 }

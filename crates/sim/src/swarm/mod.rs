@@ -204,6 +204,8 @@ pub struct RunSpec {
     pub names: bool,
     /// The links are switched Ethernet with an MTU of 1,500 bytes.
     pub ethernet: bool,
+    /// Datagrams are sealed with a cluster key.
+    pub keyed: bool,
     /// The name of a deliberate protocol bug to enable (cargo feature `mutants`).
     pub mutant: Option<String>,
 }
@@ -232,6 +234,7 @@ impl RunSpec {
             cascades: false,
             names: false,
             ethernet: false,
+            keyed: false,
             transport: None,
             uniform: None,
             policy: PrimaryPolicy::default(),

@@ -249,6 +249,7 @@ impl Run {
             store: c.store.clone(),
             bursts: c.run_spec.bursts,
             metadata: c.metadata,
+            cluster_key: c.run_spec.keyed,
             keep_lines,
             coverage: true,
             ..Settings::new(c.seed, c.plan())

@@ -18,6 +18,14 @@ pub enum AuthToken {
     Regex,
     /// `Krb5Token` (identified by class name): a Base64-encoded Kerberos ticket.
     Kerberos(Option<String>),
+    /// A token of any other class. JGroups does not delimit a token's body, so the class must write
+    /// exactly one nullable byte array (`Util.writeByteBuffer`).
+    Custom {
+        /// The fully qualified name of the Java class.
+        class: String,
+        /// The body.
+        body: Option<Bytes>,
+    },
 }
 
 const FIXED_MEMBERSHIP: i16 = 16;
@@ -53,6 +61,11 @@ impl Encode for AuthToken {
                 w.utf(KERBEROS);
                 w.str(ticket.as_deref());
             }
+            AuthToken::Custom { class, body } => {
+                w.i16(BY_NAME);
+                w.utf(class);
+                w.buf(body.as_ref());
+            }
         }
     }
 }
@@ -67,7 +80,7 @@ impl Decode for AuthToken {
             BY_NAME => match r.utf(FIELD)?.as_str() {
                 REGEX => AuthToken::Regex,
                 KERBEROS => AuthToken::Kerberos(r.str(FIELD)?),
-                _ => return Err(r.error(FIELD, DecodeErrorKind::BadValue)),
+                class => AuthToken::Custom { class: class.into(), body: r.buf(FIELD)? },
             },
             n => return Err(r.error(FIELD, DecodeErrorKind::BadTag(u32::from(n as u16)))),
         })

@@ -32,7 +32,13 @@ struct Script {
 
 impl Script {
     fn new() -> Self {
-        let scenario = Scenario { stack: Stack::Udp, ordering: Ordering::Fifo, seed: 0, rounds: 0 };
+        let scenario = Scenario {
+            stack: Stack::Udp,
+            ordering: Ordering::Fifo,
+            seed: 0,
+            rounds: 0,
+            keyed: false,
+        };
         let members = ["A", "B", "C", "D"].map(|name| MemberLog::new(name.into())).into();
         let mut s =
             Self { history: History { scenario, start: 0, members }, time: 0, generation: 0 };

@@ -111,10 +111,8 @@ pub(crate) async fn run(a: &UpArgs, json: bool) -> Result<u8, Failure> {
             timers.join(" ")
         ));
     }
-    let stack = StackArgs {
-        config: a.stack.config.clone(),
-        define: settings(transport, &timers, &a.stack.define),
-    };
+    let stack =
+        StackArgs { define: settings(transport, &timers, &a.stack.define), ..a.stack.clone() };
     let hosts = hosts.into_iter().map(Into::into).collect();
     let spec = ClusterSpec { cluster: a.cluster.clone(), transport, hosts, stack, every: a.every };
     let mut p = Parent {

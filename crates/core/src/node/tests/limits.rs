@@ -29,12 +29,7 @@ fn at(port: u16) -> SocketAddr {
 }
 
 fn config() -> LinkConfig {
-    LinkConfig {
-        max_send_queue: 10_000,
-        max_unidentified: 2,
-        max_peers: 2,
-        ..LinkConfig::default()
-    }
+    LinkConfig { max_send_queue: 10_000, max_peers: 2, ..LinkConfig::default() }
 }
 
 /// Returns links with an open connection to port 1.
@@ -83,19 +78,6 @@ fn send_queue_per_peer_is_bounded() {
     links.on_event(Time::ZERO, written, &mut out, &mut |_| {});
     links.send(Time::ZERO, at(1), frame(5_000), &mut out);
     assert_eq!(sent(&mut out), 1);
-}
-
-#[test]
-fn connections_without_handshake_are_bounded() {
-    let mut out = Out::default();
-    let mut links = Links::new(Port::Transport, at(9), config());
-    for n in 0..3 {
-        let conn = ConnId(RawOp::ACCEPTED + n);
-        let ev = RawEvent::Accepted { conn, port: Port::Transport, from: at(4000) };
-        links.on_event(Time::ZERO, ev, &mut out, &mut |_| {});
-    }
-    let third = ConnId(RawOp::ACCEPTED + 2);
-    assert_eq!(out.raw, [RawOp::Close { conn: third, how: Closing::Abort }]);
 }
 
 #[test]

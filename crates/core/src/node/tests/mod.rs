@@ -7,4 +7,5 @@ mod plan;
 mod mesh;
 
 mod limits;
+mod non_members;
 pub(crate) mod pipe;

@@ -8,8 +8,10 @@
 
 use crate::attributes;
 use crate::stack::net::TransportKind;
+use crate::types::attributes::AttrValue;
 use crate::types::attributes::ByteSize;
 use crate::types::bind_addr::BindAddr;
+use crate::types::secret::Secret;
 use alloc::string::String;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use core::time::Duration;
@@ -206,6 +208,33 @@ attributes! {
         /// Maximum size of a packet that bundles several messages, in bytes (JGroups
         /// `bundler.max_size`). Default 64000.
         max_size: ByteSize = ByteSize(64_000),
+        /// Whether the connections of the transport and of STATE_SOCK use TLS 1.3. Default false.
+        tls_enabled as "tls.enabled": bool = false,
+        /// The file with this member's private key and certificate chain: PEM, PKCS#12 or JKS. It is
+        /// read again when it changes. Required with `tls.enabled`.
+        tls_keystore_path as "tls.keystore_path": Option<String> = None,
+        /// The password of the keystore and of its private key. PEM files have none. Default none.
+        tls_keystore_password as "tls.keystore_password": Option<Secret> = None,
+        /// The format of the keystore, for JGroups. rgroups detects it from the content. Default none.
+        tls_keystore_type as "tls.keystore_type": Option<String> = None,
+        /// The alias of the private key. Default none: the first private key.
+        tls_keystore_alias as "tls.keystore_alias": Option<String> = None,
+        /// The file with the trusted certificates, of authorities or of members: PEM, PKCS#12 or JKS.
+        /// It is read again when it changes. Default none: the keystore.
+        tls_truststore_path as "tls.truststore_path": Option<String> = None,
+        /// The password of the truststore. Default none.
+        tls_truststore_password as "tls.truststore_password": Option<Secret> = None,
+        /// The format of the truststore, for JGroups. rgroups detects it from the content. Default none.
+        tls_truststore_type as "tls.truststore_type": Option<String> = None,
+        /// Whether a connecting peer must present a trusted certificate. With NONE or WANT, any
+        /// process can join. Default NONE, as in JGroups.
+        tls_client_auth as "tls.client_auth": ClientAuth = ClientAuth::None,
+        /// The comma-separated TLS versions, which must include TLSv1.3. rgroups uses no other
+        /// version. Default none.
+        tls_protocols as "tls.protocols": Option<String> = None,
+        /// The comma-separated cipher suites of accepted connections, such as
+        /// TLS_AES_256_GCM_SHA384. Default none: all suites of TLS 1.3 that rgroups supports.
+        tls_cipher_suites as "tls.cipher_suites": Option<String> = None,
     }
 }
 
@@ -218,5 +247,33 @@ attributes! {
         /// Maximum size of a packet that bundles several messages, in bytes (JGroups
         /// `bundler.max_size`). Default 64000.
         max_size: ByteSize = ByteSize(64_000),
+    }
+}
+
+/// Whether the accepting side of a TLS connection requires a certificate (JGroups `TLSClientAuth`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientAuth {
+    /// No certificate is requested.
+    None,
+    /// A certificate is optional, but must be trusted if there is one.
+    Want,
+    /// A trusted certificate is required.
+    Need,
+}
+
+impl AttrValue for ClientAuth {
+    const KIND: &'static str = "NONE, WANT or NEED";
+
+    fn parse(text: &str) -> Option<Self> {
+        let all = [ClientAuth::None, ClientAuth::Want, ClientAuth::Need];
+        all.into_iter().find(|mode| mode.show().eq_ignore_ascii_case(text.trim()))
+    }
+
+    fn show(&self) -> String {
+        String::from(match self {
+            ClientAuth::None => "NONE",
+            ClientAuth::Want => "WANT",
+            ClientAuth::Need => "NEED",
+        })
     }
 }

@@ -29,7 +29,7 @@ mod receive;
 mod routing;
 mod unresolved;
 
-pub use config::{InProcessConfig, TcpConfig, TransportConfig, UdpConfig};
+pub use config::{ClientAuth, InProcessConfig, TcpConfig, TransportConfig, UdpConfig};
 
 use crate::stack::net::Route;
 use crate::stack::net::{NetEvent, NetOp};
@@ -240,7 +240,7 @@ impl Transport {
     fn too_large(&self, m: &Message, cx: &Cx<'_>) -> Option<SendRefusal> {
         // A single-message packet starts with the version and the packet flags.
         const PACKET_START: usize = 3;
-        let limit = self.config.packet_limit()?;
+        let limit = self.config.packet_limit()? - cx.group().socket.overhead;
         // Most payloads are far below the limit and need no exact measurement.
         if m.length() < limit / 2 && m.headers.len() < 16 {
             return None;
@@ -280,8 +280,10 @@ impl Protocol for Transport {
     fn start(&mut self, cx: &mut Cx<'_>) {
         self.started = true;
         if let TransportConfig::Udp(udp) = &self.config {
-            let link_size = cx.group().socket.datagram_size;
-            self.paths = Some(Paths::new(link_size, self.config.max_size(), udp.ip_mcast));
+            let socket = cx.group().socket;
+            let max_size = self.config.max_size().min(UdpConfig::MAX_DATAGRAM - socket.overhead);
+            self.bundler.set_max_size(max_size);
+            self.paths = Some(Paths::new(socket, max_size, udp.ip_mcast));
             self.apply_datagram_size(cx);
         }
     }

@@ -6,9 +6,12 @@
 
 use crate::config::Config;
 use crate::net::External;
+use crate::net::Protection;
 use crate::types::error::ConnectError;
+use rgroups_core::node::Port;
 use rgroups_core::protocols::state::{StateConfig, StateSockConfig};
 use rgroups_core::protocols::transport::TransportConfig;
+use rgroups_security::stream::TlsContext;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -35,6 +38,8 @@ pub(crate) struct SocketSettings {
     pub(super) recv_buf: usize,
     /// The transfer fails if the peer is silent for this long.
     pub(super) idle_timeout: Duration,
+    /// The TLS settings, which are those of the transport.
+    pub(super) tls: Option<TlsContext>,
 }
 
 /// The idle timeout that applies if `takeover_after` is zero, so that a socket always times out.
@@ -42,7 +47,11 @@ const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl TransferMode {
     /// Returns the mode of a stack whose transport is bound to `bound`.
-    pub(crate) fn of(config: &Config, bound: IpAddr) -> Result<Self, ConnectError> {
+    pub(crate) fn of(
+        config: &Config,
+        bound: IpAddr,
+        protection: &Protection,
+    ) -> Result<Self, ConnectError> {
         let bytes = |n: u64| usize::try_from(n.max(1)).unwrap_or(usize::MAX);
         if let Some(c) = config.plan().config::<StateConfig>() {
             return Ok(TransferMode::Parts { size: bytes(c.buffer_size.0) });
@@ -64,6 +73,7 @@ impl TransferMode {
             buffer: bytes(c.buffer_size.0),
             recv_buf: usize::try_from(c.recv_buf_size.0).unwrap_or(usize::MAX),
             idle_timeout,
+            tls: protection.tls(Port::Transport).cloned(),
         }))
     }
 }

@@ -21,6 +21,7 @@ use rgroups_core::stack::app::{StateAnswer, TakeState, Taken};
 use rgroups_core::wire::address_codec::{decode_addr, encode_addr};
 use rgroups_core::wire::{Address as WireAddress, Reader};
 use rgroups_core::{Command, OpId, Uuid};
+use rgroups_security::stream::{Side, Stream, TlsContext};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::collections::HashMap;
 use std::io::{Read, Write};
@@ -46,11 +47,12 @@ pub(crate) struct Acceptor {
     bound: SocketAddr,
     /// The address given to requesters; differs from `bound` if an external one is configured.
     announced: SocketAddr,
+    tls: Option<TlsContext>,
     stopped: AtomicBool,
     /// The number of connections that have not sent their address yet.
     unidentified: AtomicUsize,
     /// The requesters that are expected to connect.
-    expected: Mutex<HashMap<Uuid, mpsc::Sender<TcpStream>>>,
+    expected: Mutex<HashMap<Uuid, mpsc::Sender<Stream>>>,
 }
 
 impl Acceptor {
@@ -68,6 +70,7 @@ impl Acceptor {
         let acceptor = Arc::new(Self {
             bound,
             announced: settings.external.announced(bound),
+            tls: settings.tls.clone(),
             stopped: AtomicBool::new(false),
             unidentified: AtomicUsize::new(0),
             expected: Mutex::default(),
@@ -78,7 +81,7 @@ impl Acceptor {
         Ok(acceptor)
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<Uuid, mpsc::Sender<TcpStream>>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Uuid, mpsc::Sender<Stream>>> {
         // No code that can panic leaves the map inconsistent.
         self.expected.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -107,14 +110,21 @@ impl Acceptor {
 
     /// Reads the peer's address and passes the connection to the writer that expects it. Closes any
     /// other connection.
-    fn identify(&self, mut stream: TcpStream) {
+    fn identify(&self, socket: TcpStream) {
         let mut name = [0u8; ADDRESS_LEN];
-        let received = stream
-            .set_read_timeout(Some(CONNECT_TIMEOUT))
-            .and_then(|()| stream.read_exact(&mut name));
-        if received.is_err() {
-            return;
-        }
+        let deadline = Instant::now() + CONNECT_TIMEOUT;
+        let received = Stream::new(socket, self.tls.as_ref(), Side::Server, CONNECT_TIMEOUT)
+            .and_then(|mut stream| {
+                // The deadline applies to the whole address, however slowly its bytes arrive.
+                for byte in name.chunks_mut(1) {
+                    stream.socket().set_read_timeout(Some(
+                        deadline.saturating_duration_since(Instant::now()),
+                    ))?;
+                    stream.read_exact(byte)?;
+                }
+                Ok(stream)
+            });
+        let Ok(stream) = received else { return };
         let address = decode_addr(&mut Reader::new(Bytes::copy_from_slice(&name)));
         let peer = address.ok().flatten().and_then(|a| a.uuid());
         let stream_tx = peer.and_then(|peer| self.lock().remove(&peer));
@@ -210,7 +220,7 @@ pub(super) fn offer(
 }
 
 fn write_state(
-    stream_rx: &mpsc::Receiver<TcpStream>,
+    stream_rx: &mpsc::Receiver<Stream>,
     chunks: &mpsc::Receiver<Bytes>,
     progress: &SendProgress,
     idle_timeout: Duration,
@@ -218,8 +228,9 @@ fn write_state(
 ) -> io::Result<()> {
     let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "the requester did not connect");
     let mut stream = stream_rx.recv_timeout(idle_timeout).map_err(|_| timed_out())?;
-    socket2::SockRef::from(&stream).set_send_buffer_size(buffer.max(MAX_BUFFERED as usize / 4))?;
-    stream.set_write_timeout(Some(POLL_INTERVAL))?;
+    socket2::SockRef::from(stream.socket())
+        .set_send_buffer_size(buffer.max(MAX_BUFFERED as usize / 4))?;
+    stream.socket().set_write_timeout(Some(POLL_INTERVAL))?;
     let mut sent = 0u64;
     for piece in chunks {
         write_all(&mut stream, &piece, progress, idle_timeout)?;
@@ -229,28 +240,38 @@ fn write_state(
     if progress.abort_reason().is_some() {
         return Ok(());
     }
-    stream.shutdown(std::net::Shutdown::Write)
+    retry(progress, idle_timeout, || stream.finish())
 }
 
-/// Writes all bytes. Fails if the peer stalls and either the transfer was aborted or the timeout
-/// has expired.
+/// Writes all bytes; see [`retry`].
 fn write_all(
-    stream: &mut TcpStream,
+    stream: &mut Stream,
     mut bytes: &[u8],
     progress: &SendProgress,
     idle_timeout: Duration,
 ) -> io::Result<()> {
-    let mut last_progress = Instant::now();
     while !bytes.is_empty() {
-        match stream.write(bytes) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(n) => {
-                bytes = bytes.get(n..).unwrap_or_default();
-                last_progress = Instant::now();
-            }
+        match retry(progress, idle_timeout, || stream.write(bytes))? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            n => bytes = bytes.get(n..).unwrap_or_default(),
+        }
+    }
+    retry(progress, idle_timeout, || stream.flush())
+}
+
+/// Repeats a write that times out. Fails if the peer stalls and either the transfer was aborted or
+/// the timeout has expired.
+fn retry<T>(
+    progress: &SendProgress,
+    idle_timeout: Duration,
+    mut write: impl FnMut() -> io::Result<T>,
+) -> io::Result<T> {
+    let started = Instant::now();
+    loop {
+        match write() {
             Err(e) if is_retryable(&e) => {
                 if progress.abort_reason().is_some()
-                    || last_progress.elapsed() >= idle_timeout.max(MIN_WRITE_TIMEOUT)
+                    || started.elapsed() >= idle_timeout.max(MIN_WRITE_TIMEOUT)
                 {
                     return Err(io::Error::new(
                         io::ErrorKind::TimedOut,
@@ -258,10 +279,9 @@ fn write_all(
                     ));
                 }
             }
-            Err(e) => return Err(e),
+            result => return result,
         }
     }
-    Ok(())
 }
 
 /// The minimum timeout of a stalled write. It is long because the requester's own stack ends the
@@ -308,11 +328,13 @@ fn read(
         socket.bind(&SocketAddr::new(settings.ip, 0).into())?;
     }
     socket.connect_timeout(&at.into(), CONNECT_TIMEOUT)?;
-    let mut stream = TcpStream::from(socket);
+    let mut stream =
+        Stream::new(socket.into(), settings.tls.as_ref(), Side::Client, CONNECT_TIMEOUT)?;
     let mut name = bytes::BytesMut::new();
     encode_addr(Some(&WireAddress::Uuid(shared.local.0)), &mut name);
     stream.write_all(&name)?;
-    stream.set_read_timeout(Some(POLL_INTERVAL))?;
+    stream.flush()?;
+    stream.socket().set_read_timeout(Some(POLL_INTERVAL))?;
     let mut buffer = vec![0u8; settings.buffer];
     let mut last_progress = Instant::now();
     loop {

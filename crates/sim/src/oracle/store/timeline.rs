@@ -138,8 +138,12 @@ impl<'a> Timeline<'a> {
         members.filter(|m| self.voters.contains_key(m)).collect()
     }
 
-    /// Returns the generation in a voter's memory before the history index `index`, or 0.
+    /// Returns the generation in a voter's memory before the history index `index`, or 0 if it has
+    /// none or its process has ended.
     pub(super) fn stored_by(&self, voter: Incarnation, index: usize) -> u64 {
+        if self.h.end_of(voter).is_some_and(|end| end < index) {
+            return 0;
+        }
         let events = self.events_of(voter).take_while(|event| event.index < index);
         events.fold(0, |stored, e| if let StoreEvent::Stores(g) = e.kind { *g } else { stored })
     }

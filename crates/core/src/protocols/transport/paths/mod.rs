@@ -28,6 +28,7 @@ mod rtt;
 
 use super::bundler::{Content, Target};
 use super::packet::Packet;
+use crate::SocketLimits;
 use crate::stack::net::Route;
 use crate::stack::query::Outstanding;
 use crate::types::capabilities::is_rgroups;
@@ -71,6 +72,8 @@ pub(super) struct Paths {
     /// The largest datagram that the local interface sends unfragmented, in bytes; `None` if it
     /// carries any datagram.
     link_size: Option<usize>,
+    /// [`BASE_SIZE`] without the bytes that the driver adds, which no size of this module includes.
+    base_size: usize,
     /// The size of a full datagram, in bytes.
     segment: u64,
     /// Whether multicasts are sent by IP multicast.
@@ -96,16 +99,19 @@ pub(super) struct Paths {
 
 impl Paths {
     /// `max_size` is the configured limit of a bundle, in bytes.
-    pub(super) fn new(link_size: Option<usize>, max_size: usize, ip_multicast: bool) -> Self {
+    pub(super) fn new(socket: SocketLimits, max_size: usize, ip_multicast: bool) -> Self {
+        let link_size = socket.datagram_size.map(|size| size.saturating_sub(socket.overhead));
+        let base_size = BASE_SIZE - socket.overhead;
         Self {
             link_size,
-            segment: link_size.map_or(max_size, |size| size.min(max_size)).max(BASE_SIZE) as u64,
+            base_size,
+            segment: link_size.map_or(max_size, |size| size.min(max_size)).max(base_size) as u64,
             ip_multicast,
             receivers: Vec::new(),
             paths: BTreeMap::new(),
             multicast_queue: SendQueue::default(),
             backlogged: BTreeSet::new(),
-            datagram_size: link_size.map_or(usize::MAX, |size| size.min(BASE_SIZE)),
+            datagram_size: link_size.map_or(usize::MAX, |size| size.min(base_size)),
             unicast_receivers: Vec::new(),
             multicast_retest: None,
             segmented: 0,
@@ -242,7 +248,10 @@ impl Paths {
 
     fn path(&mut self, member: Uuid) -> &mut Path {
         self.paths.entry(member).or_insert_with(|| {
-            let mtu = self.link_size.filter(|_| is_rgroups(member)).map(MtuDiscovery::new);
+            let mtu = self
+                .link_size
+                .filter(|_| is_rgroups(member))
+                .map(|size| MtuDiscovery::new(self.base_size, size));
             Path::new(self.segment, mtu)
         })
     }
@@ -312,7 +321,7 @@ impl Paths {
 
     /// Passes a packet to the network and counts it.
     fn emit(&mut self, dest: Option<Uuid>, mut packet: Packet, cx: &mut Cx<'_>) {
-        if self.link_size.is_some() && packet.frame.size > BASE_SIZE {
+        if self.link_size.is_some() && packet.frame.size > self.base_size {
             let is_retransmission = |m: &Message| m.priority == Priority::Retransmission;
             let after_loss = match &packet.frame.content {
                 Content::Messages(messages) => messages.iter().any(is_retransmission),

@@ -23,6 +23,8 @@ const RAISE_INTERVAL: Duration = Duration::from_secs(600);
 /// The datagram size for one peer.
 #[derive(Debug)]
 pub(super) struct MtuDiscovery {
+    /// The size that needs no confirmation, in bytes.
+    base_size: usize,
     /// The largest datagram that the local interface sends unfragmented, in bytes.
     link_size: usize,
     confirmed: usize,
@@ -65,9 +67,17 @@ pub(super) struct SizeProbe {
 }
 
 impl MtuDiscovery {
-    pub(super) fn new(link_size: usize) -> Self {
-        let (confirmed, state) = (BASE_SIZE.min(link_size), State::Idle(None));
-        Self { link_size, confirmed, failed: None, unreported_failure: None, state, seq: 0 }
+    pub(super) fn new(base_size: usize, link_size: usize) -> Self {
+        let (confirmed, state) = (base_size.min(link_size), State::Idle(None));
+        Self {
+            base_size,
+            link_size,
+            confirmed,
+            failed: None,
+            unreported_failure: None,
+            state,
+            seq: 0,
+        }
     }
 
     /// Returns the largest datagram size known to reach the peer, in bytes.
@@ -105,7 +115,7 @@ impl MtuDiscovery {
         if ended.is_some_and(|at| now.since(at) < RECHECK_INTERVAL) {
             return None;
         }
-        let size = if after_loss && self.confirmed > BASE_SIZE {
+        let size = if after_loss && self.confirmed > self.base_size {
             self.confirmed
         } else if self.failed.is_some_and(|(_, at)| now.since(at) >= RAISE_INTERVAL) {
             self.link_size
@@ -146,7 +156,7 @@ impl MtuDiscovery {
         }
         if attempt.losses >= MAX_PROBES {
             if attempt.size <= self.confirmed {
-                self.confirmed = BASE_SIZE;
+                self.confirmed = self.base_size;
             }
             if self.failed.replace((attempt.size, now)).is_none() {
                 self.unreported_failure = Some(attempt.size);
@@ -221,7 +231,7 @@ mod tests {
 
     #[test]
     fn size_follows_the_path_down_and_up() {
-        let mut mtu = MtuDiscovery::new(8_972);
+        let mut mtu = MtuDiscovery::new(BASE_SIZE, 8_972);
         assert_eq!((search(&mut mtu, 8_972, false, 0), mtu.size()), (None, 8_972));
         assert_eq!(search(&mut mtu, 1_472, true, 10), Some(8_972));
         let reduced = mtu.size();
@@ -233,7 +243,7 @@ mod tests {
 
     #[test]
     fn unresponsive_peer_keeps_its_size() {
-        let mut mtu = MtuDiscovery::new(1_472);
+        let mut mtu = MtuDiscovery::new(BASE_SIZE, 1_472);
         search(&mut mtu, 1_472, false, 0);
         assert_eq!((search(&mut mtu, 0, true, 10), mtu.size()), (None, 1_472));
     }

@@ -6,10 +6,10 @@
 //! one part of a packet that is too large for its path. A *path* is the state for one peer, and a
 //! `dest` of `None` is the group. A *checkpoint* records a probe's position among the packets sent.
 //! Setting a queue's cached `limits` to `None` forces their recomputation from the congestion
-//! windows. `BASE_SIZE` is the datagram size that every path is assumed to carry. An *rgroups
+//! windows. `self.base_size` is the datagram size that every path is assumed to carry. An *rgroups
 //! member* (`is_rgroups`) runs this library rather than JGroups.
 
-use super::mtu::{BASE_SIZE, MtuDiscovery, SizeProbe};
+use super::mtu::{MtuDiscovery, SizeProbe};
 use super::path::MulticastRoute;
 use super::probe::{Probe, Report, Segment};
 use super::{PROBE_TIMER, Paths, TrafficKind, arm_no_later_than};
@@ -247,11 +247,11 @@ impl Paths {
         let Some(link_size) = self.link_size else { return };
         let size_of = |m: &Uuid| match self.paths.get(m).and_then(|p| p.mtu.as_ref()) {
             Some(mtu) => mtu.size(),
-            None if is_rgroups(*m) => BASE_SIZE,
+            None if is_rgroups(*m) => self.base_size,
             None => link_size,
         };
         self.datagram_size =
-            self.receivers.iter().map(size_of).min().unwrap_or(BASE_SIZE).min(link_size);
+            self.receivers.iter().map(size_of).min().unwrap_or(self.base_size).min(link_size);
     }
 
     fn search_mtu(&mut self, member: Uuid, after_loss: bool, cx: &mut Cx<'_>) {
@@ -314,7 +314,8 @@ impl Paths {
     /// Sends an encoded packet in segments of the base size. Returns `false` if the cluster name
     /// leaves too little space for that.
     fn send_segments(&mut self, member: Uuid, packet: Bytes, cx: &mut Cx<'_>) -> bool {
-        let size = BASE_SIZE.saturating_sub(SEGMENT_OVERHEAD + cx.group().cluster.len()).max(1);
+        let size =
+            self.base_size.saturating_sub(SEGMENT_OVERHEAD + cx.group().cluster.len()).max(1);
         let Ok(count) = u8::try_from(packet.len().div_ceil(size)) else { return false };
         self.segmented = (self.segmented + 1) % Probe::SEQ_LIMIT;
         for (index, part) in (0..count).zip(packet.chunks(size)) {

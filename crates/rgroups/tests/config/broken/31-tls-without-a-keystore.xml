@@ -1,5 +1,5 @@
 <config xmlns="urn:org:jgroups">
-    <TCP bind_addr="loopback" bind_port="7800" tls.enabled="true"/>
+    <TCP bind_addr="loopback" bind_port="7800" tls.enabled="true" tls.client_auth="NEED"/>
     <TCPPING initial_hosts="localhost[7800]"/>
     <MERGE3 min_interval="10s" max_interval="30s"/>
     <FD_SOCK2/>

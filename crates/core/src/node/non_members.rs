@@ -1,0 +1,141 @@
+//! Bounds the descriptors and the memory that non-members use through incoming connections.
+//!
+//! A connection belongs to a *non-member* until its handshake names the address of a member of the
+//! view. All listeners share one budget. When it is exceeded, old connections make room for new
+//! ones, so that idle connections cannot lock out a joining member. A `Node` is a member's protocol
+//! stack with its connection handling, and `Links` holds the connections of one listener.
+
+use super::{Node, RawEvent, TransportIo};
+use crate::stack::net::{ConnId, without_scope};
+use crate::{Duration, Rejection, Time};
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+/// The maximum number of connections of non-members, a quarter of the usual descriptor limit.
+pub(super) const MAX_CONNECTIONS: usize = 256;
+/// The maximum bytes that are buffered for them, in both directions.
+pub(super) const MAX_BYTES: usize = 32 << 20;
+/// The time in which a non-member must complete its first frame, and any other that it has begun.
+pub(super) const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The state of a non-member's connection.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NonMember {
+    /// The remote (ephemeral) address.
+    from: SocketAddr,
+    progress: Progress,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Progress {
+    /// The first frame is due at this time.
+    NoFrame(Time),
+    /// A later frame has begun, and is due at this time.
+    WithinFrame(Time),
+    BetweenFrames,
+}
+
+impl NonMember {
+    pub(super) fn new(from: SocketAddr, now: Time) -> Self {
+        Self { from, progress: Progress::NoFrame(now + FRAME_TIMEOUT) }
+    }
+
+    /// Records a read, which may have completed a frame and may have ended within one.
+    pub(super) fn on_read(&mut self, now: Time, completed_frame: bool, is_partial: bool) {
+        if completed_frame || matches!(self.progress, Progress::BetweenFrames) {
+            self.progress = match is_partial {
+                true => Progress::WithinFrame(now + FRAME_TIMEOUT),
+                false => Progress::BetweenFrames,
+            };
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        match self.progress {
+            Progress::NoFrame(at) | Progress::WithinFrame(at) => Some(at),
+            Progress::BetweenFrames => None,
+        }
+    }
+}
+
+/// The resources of one connection.
+#[derive(Debug)]
+pub(super) struct Usage {
+    pub(super) conn: ConnId,
+    pub(super) bytes: usize,
+    pub(super) state: NonMember,
+}
+
+impl Node {
+    /// Aborts the connections of non-members that exceed the budget. With `check_deadlines`, also
+    /// those whose frame is overdue.
+    pub(super) fn limit_non_members(&mut self, now: Time, check_deadlines: bool) {
+        let mut usage = self.non_member_usage();
+        let is_overdue =
+            |u: &mut Usage| check_deadlines && u.state.deadline().is_some_and(|at| at <= now);
+        for overdue in usage.extract_if(.., is_overdue).collect::<Vec<_>>() {
+            self.evict(
+                now,
+                &overdue,
+                &format!("it did not complete a frame within {FRAME_TIMEOUT:?}"),
+            );
+        }
+        if usage.len() > MAX_CONNECTIONS {
+            // Connections that have never sent a frame go first, and then the oldest.
+            usage.sort_by_key(|u| (!matches!(u.state.progress, Progress::NoFrame(_)), u.conn));
+            for oldest in usage.drain(..usage.len() - MAX_CONNECTIONS) {
+                self.evict(
+                    now,
+                    &oldest,
+                    &format!("non-members have more than {MAX_CONNECTIONS} connections"),
+                );
+            }
+        }
+        let mut total: usize = usage.iter().map(|u| u.bytes).sum();
+        usage.sort_by_key(|u| u.bytes);
+        while total > MAX_BYTES
+            && let Some(largest) = usage.pop()
+        {
+            total -= largest.bytes;
+            self.evict(
+                now,
+                &largest,
+                &format!("non-members have more than {MAX_BYTES} bytes buffered"),
+            );
+        }
+    }
+
+    fn non_member_usage(&mut self) -> Vec<Usage> {
+        let mesh = match &mut self.io {
+            TransportIo::Mesh(mesh) => Some(&mut mesh.links).filter(|l| l.has_non_members()),
+            TransportIo::Datagrams(_) => None,
+        };
+        if mesh.is_none() && !self.streams.iter().any(|s| s.links.has_non_members()) {
+            return Vec::new();
+        }
+        let group = self.stack.group();
+        let physical = group.members().iter().filter_map(|m| group.addresses.physical(*m));
+        let members: BTreeSet<SocketAddr> = physical.map(without_scope).collect();
+        let mut usage =
+            mesh.map_or_else(Vec::new, |l| l.non_member_usage(|at| members.contains(&at)));
+        for streams in &mut self.streams {
+            let offsets = streams.port_offsets.clone();
+            usage.extend(streams.links.non_member_usage(|at| {
+                let transport = |offset| SocketAddr::new(at.ip(), at.port().saturating_sub(offset));
+                members
+                    .range(transport(*offsets.end())..=transport(*offsets.start()))
+                    .next()
+                    .is_some()
+            }));
+        }
+        usage
+    }
+
+    fn evict(&mut self, now: Time, usage: &Usage, why: &str) {
+        self.out.abort(usage.conn);
+        self.receive(now, RawEvent::Closed { conn: usage.conn, reset: true });
+        self.reject(now, Rejection::NonMemberLimit, usage.state.from, why.into());
+    }
+}

@@ -1,0 +1,121 @@
+//! Tests of the limits on the connections of non-members, on a node that has formed a group alone.
+
+use crate::node::non_members::{FRAME_TIMEOUT, MAX_BYTES, MAX_CONNECTIONS};
+use crate::node::*;
+use crate::plan::StackPlan;
+use crate::stack::net::ConnId;
+use crate::wire::tcp::Handshake;
+use crate::wire::{Encode, ProtId, Version};
+use crate::{Duration, GroupChange, View};
+use alloc::sync::Arc;
+use bytes::Bytes;
+
+const MONITOR: Port = Port::Layer(ProtId::FD_SOCK2);
+
+fn at(port: u16) -> SocketAddr {
+    ([127, 0, 0, 1], port).into()
+}
+
+struct Victim {
+    node: Node,
+    now: Time,
+    accepted: u64,
+}
+
+impl Victim {
+    /// Creates a node whose view has one other member, at port 7810.
+    fn new() -> Self {
+        let (local, other) = (Uuid::new(1, 1), Uuid::new(2, 2));
+        let listeners = [(ProtId::FD_SOCK2, at(7900))].into();
+        let bound = Bound { transport: at(7800), listeners, socket: Default::default() };
+        let env = NodeEnv { local, name: "A".into(), bound, seed: 1, tracing: false };
+        let mut node = Node::new(&StackPlan::tcp([at(7800)]), env).unwrap();
+        let group = &mut node.stack.inner.group;
+        group.apply(GroupChange::View(Some(Arc::new(View::new(1, local, [local, other])))));
+        group.apply(GroupChange::Learn { member: other, name: None, physical: Some(at(7810)) });
+        Self { node, now: Time::ZERO, accepted: 0 }
+    }
+
+    /// Accepts a connection whose handshake names the port `peer`.
+    fn accept(&mut self, port: Port, peer: u16) -> ConnId {
+        let conn = ConnId(RawOp::ACCEPTED + self.accepted);
+        self.accepted += 1;
+        self.node.receive(self.now, RawEvent::Accepted { conn, port, from: at(40_000) });
+        self.read(conn, &Handshake { version: Version::CURRENT, peer: at(peer).into() }.to_bytes());
+        conn
+    }
+
+    fn read(&mut self, conn: ConnId, bytes: &[u8]) {
+        self.node
+            .receive(self.now, RawEvent::Received { conn, bytes: Bytes::copy_from_slice(bytes) });
+    }
+
+    /// Advances the time, and returns the connections that the node has closed.
+    fn closed_after(&mut self, delay: Duration) -> Vec<ConnId> {
+        self.now += delay;
+        self.node.advance(self.now, false);
+        let closed = |op| if let RawOp::Close { conn, .. } = op { Some(conn) } else { None };
+        core::iter::from_fn(|| self.node.poll_raw()).filter_map(closed).collect()
+    }
+
+    fn evictions(&self) -> u64 {
+        self.node
+            .stack()
+            .foreign_traffic()
+            .rejected
+            .get(&Rejection::NonMemberLimit)
+            .map_or(0, |r| r.1.times)
+    }
+}
+
+#[test]
+fn listeners_share_one_budget_and_new_connections_replace_silent_ones() {
+    let mut v = Victim::new();
+    let members = [v.accept(Port::Transport, 7810), v.accept(MONITOR, 7910)];
+    let active = v.accept(Port::Transport, 19_999);
+    v.read(active, &[0, 0, 0, 1, 7]);
+    let ports = [Port::Transport, MONITOR];
+    let idle: Vec<_> =
+        (0..MAX_CONNECTIONS + 2).map(|n| v.accept(ports[n % 2], 20_000 + n as u16)).collect();
+    assert_eq!(v.closed_after(Duration::ZERO), idle[..3]);
+    assert_eq!(v.node.poll_deadline(), Some(Time::ZERO + FRAME_TIMEOUT));
+    let mut rest = v.closed_after(FRAME_TIMEOUT);
+    rest.sort();
+    assert_eq!(rest, idle[3..], "only {members:?} and {active:?} stay open");
+    assert_eq!(v.evictions(), idle.len() as u64);
+}
+
+#[test]
+fn connections_without_handshake_are_bounded() {
+    let mut v = Victim::new();
+    for n in 0..=MAX_CONNECTIONS as u64 {
+        let conn = ConnId(RawOp::ACCEPTED + n);
+        v.node.receive(v.now, RawEvent::Accepted { conn, port: Port::Transport, from: at(4000) });
+    }
+    assert_eq!(v.closed_after(Duration::ZERO), [ConnId(RawOp::ACCEPTED)]);
+}
+
+#[test]
+fn unfinished_frames_of_non_members_are_bounded() {
+    let mut v = Victim::new();
+    let sizes = [(7810, MAX_BYTES + 1), (20_000, MAX_BYTES / 2), (20_001, MAX_BYTES / 2 + 1)];
+    let conns = sizes.map(|(peer, size)| {
+        let conn = v.accept(Port::Transport, peer);
+        v.read(conn, &60_000_000u32.to_be_bytes());
+        v.read(conn, &std::vec![0; size]);
+        conn
+    });
+    assert_eq!(v.closed_after(Duration::ZERO), [conns[2]]);
+    // A byte now and then does not extend the deadline.
+    assert_eq!(v.closed_after(FRAME_TIMEOUT / 2), []);
+    v.read(conns[1], &[0]);
+    assert_eq!(v.closed_after(FRAME_TIMEOUT / 2), [conns[1]]);
+}
+
+#[test]
+fn monitor_connection_accepts_only_small_frames() {
+    let mut v = Victim::new();
+    let conn = v.accept(MONITOR, 7910);
+    v.read(conn, &100_000u32.to_be_bytes());
+    assert_eq!(v.closed_after(Duration::ZERO), [conn]);
+}

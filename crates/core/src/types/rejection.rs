@@ -1,0 +1,55 @@
+//! The reasons for which security and resource limits reject the traffic of a peer.
+
+/// The reason for rejecting a datagram, a connection or a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Rejection {
+    /// The peer sends plain text, but this member requires encryption.
+    PlainText,
+    /// The peer requires encryption, but this member sends plain text.
+    Encrypted,
+    /// The peer uses a key that this member does not have, or lacks the key of this member.
+    WrongKey,
+    /// The data was damaged or forged.
+    Forged,
+    /// The datagram was received before, or its sender has not confirmed that it is recent.
+    Replayed,
+    /// A TLS handshake failed for another reason, such as an untrusted or expired certificate.
+    Handshake,
+    /// AUTH did not accept the peer's token.
+    Unauthorized,
+    /// The message is encrypted with a group key of ASYM_ENCRYPT that has not arrived yet.
+    GroupKeyMissing,
+    /// A connection of a non-member exceeded a deadline or the budget of all non-members.
+    NonMemberLimit,
+}
+
+impl Rejection {
+    /// All reasons.
+    pub const ALL: [Rejection; 9] = [
+        Rejection::PlainText,
+        Rejection::Encrypted,
+        Rejection::WrongKey,
+        Rejection::Forged,
+        Rejection::Replayed,
+        Rejection::Handshake,
+        Rejection::Unauthorized,
+        Rejection::GroupKeyMissing,
+        Rejection::NonMemberLimit,
+    ];
+
+    /// Returns the name of the metric that counts this reason.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Rejection::PlainText => "plain_text",
+            Rejection::Encrypted => "encrypted",
+            Rejection::WrongKey => "wrong_key",
+            Rejection::Forged => "forged",
+            Rejection::Replayed => "replayed",
+            Rejection::Handshake => "handshake",
+            Rejection::Unauthorized => "unauthorized",
+            Rejection::GroupKeyMissing => "group_key_missing",
+            Rejection::NonMemberLimit => "non_member_limit",
+        }
+    }
+}

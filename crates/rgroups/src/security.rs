@@ -1,0 +1,25 @@
+//! Authentication and encryption.
+//!
+//! | mode | enabled by | Java members | protects |
+//! |---|---|---|---|
+//! | cluster key | [`ChannelBuilder::cluster_key`](crate::ChannelBuilder::cluster_key) | no | every socket |
+//! | TLS with certificates | the `tls.*` attributes of TCP (cargo feature `tls`) | yes | the transport and STATE_SOCK |
+//! | SYM_ENCRYPT, ASYM_ENCRYPT, AUTH | the stack (cargo feature `encrypt`) | yes | payloads, against eavesdropping only |
+//!
+//! ```
+//! use rgroups::security::{ClusterKey, Keyring};
+//! use rgroups::{Channel, Config};
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> { rgroups::block_on(async {
+//! // In a service: Keyring::from_file("/etc/shop/cluster.key")?
+//! let keyring = Keyring::new(ClusterKey::generate()?);
+//! let channel = Channel::builder(Config::in_process()).cluster_key(keyring).join("shop").await?;
+//! # Ok(()) }) }
+//! ```
+//!
+//! See `docs/guide/security.md`, and SECURITY.md for the threat model.
+
+pub use rgroups_core::Rejection;
+#[cfg(feature = "encrypt")]
+pub use rgroups_security::jgroups::{AuthPeer, Authenticator, auth_protocol};
+pub use rgroups_security::{ClusterKey, KeyError, KeyId, Keyring, key_file};

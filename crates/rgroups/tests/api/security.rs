@@ -1,0 +1,369 @@
+//! Groups with a cluster key or TLS, on real sockets.
+
+use crate::common::{
+    self, Kind, Member, TIMEOUT, await_view, cluster, join, message, number, numbered,
+};
+use crate::warnings;
+use rgroups::security::{ClusterKey, Keyring, Rejection};
+use rgroups::{Address, Config, Event, Message, block_on};
+use std::collections::BTreeMap;
+use std::io::Read as _;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+fn key() -> ClusterKey {
+    ClusterKey::generate().expect("random bytes")
+}
+
+#[track_caller]
+pub(crate) fn eventually<T>(mut check: impl FnMut() -> Option<T>) -> T {
+    let end = Instant::now() + TIMEOUT;
+    loop {
+        if let Some(value) = check() {
+            return value;
+        }
+        assert!(Instant::now() < end, "timed out");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Sends a large multicast from every member, and checks that all members receive all of them.
+pub(crate) fn exchange(members: &mut [Member]) {
+    let payload: Vec<u8> = (0..300_000).map(|i| (i % 251) as u8).collect();
+    for m in &*members {
+        block_on(m.ch.send(Message::multicast(payload.clone()))).expect("sent");
+    }
+    let count = members.len();
+    for m in members {
+        (0..count).for_each(|_| assert!(message(m).bytes().is_some_and(|bytes| *bytes == payload)));
+    }
+}
+
+fn rejected(m: &Member) -> BTreeMap<Rejection, u64> {
+    let inspection = block_on(m.ch.inspect()).expect("a running member");
+    inspection.rejected.iter().map(|(why, traffic)| (*why, traffic.times)).collect()
+}
+
+fn address(m: &Member) -> SocketAddr {
+    let physical = block_on(m.ch.inspect()).expect("a running member").physical;
+    physical.iter().find(|(member, _)| *member == m.ch.address()).expect("its own address").1
+}
+
+/// Returns a TCP stack that discovers members by multicast.
+fn tcp_with_mping() -> Config {
+    let port = common::config(Kind::Udp).plan().get("UDP", "mcast_port").expect("a port");
+    let tcp = common::config(Kind::Tcp).insert_above("TCP", "MPING").expect("valid");
+    let plan = tcp.plan().clone().without("TCPPING").with("MPING", "mcast_port", &port);
+    Config::from_plan(plan.with("MPING", "ip_ttl", "0").with("MPING", "join_wait", "300ms"))
+}
+
+#[test]
+fn keyed_group_works_on_every_transport_and_detects_a_crash() {
+    let configs = [Kind::Udp, Kind::Tcp, Kind::InProcess].map(common::config);
+    for config in configs.into_iter().chain([tcp_with_mping()]) {
+        let mut members = cluster(&config.with_cluster_key(key()), 3);
+        exchange(&mut members);
+        assert!(members.iter().all(|m| rejected(m).keys().all(|why| *why == Rejection::Replayed)));
+        members.remove(0).ch.kill();
+        await_view(&mut members[1], |view| view.members().len() == 2);
+    }
+}
+
+#[test]
+fn process_without_the_key_stays_outside_and_both_sides_say_why() {
+    warnings::start_recording();
+    for (n, config) in [common::config(Kind::Udp), common::config(Kind::Tcp), tcp_with_mping()]
+        .into_iter()
+        .enumerate()
+    {
+        let name = |role: &str| format!("{role} {n}");
+        let group = join(&config.clone().with_cluster_key(key()), &name("keyed"));
+        let wrong = join(&config.clone().with_cluster_key(key()), &name("wrong"));
+        let plain = join(&config, &name("plain"));
+        for (role, code) in
+            [("keyed", "RG0512"), ("wrong", "RG0512"), ("keyed", "RG0510"), ("plain", "RG0511")]
+        {
+            eventually(|| warnings::find(&name(role), code));
+        }
+        assert!([group, wrong, plain].iter().all(|m| m.ch.view().members().len() == 1));
+    }
+}
+
+#[test]
+fn member_with_only_a_removed_key_is_excluded_and_reads_nothing() {
+    for kind in [Kind::Udp, Kind::Tcp] {
+        let (old, keyring) = (key(), Keyring::new(key()));
+        keyring.use_key(keyring.add(old.clone()).unwrap()).unwrap();
+        let config = common::config(kind)
+            .set("FD_ALL3", "timeout", "2s")
+            .and_then(|c| c.set("FD_ALL3", "interval", "300ms"))
+            .unwrap();
+        let mut members = cluster(&config.clone().with_cluster_key(keyring.clone()), 2);
+        let mut stale = join(&config.with_cluster_key(old.clone()), "stale");
+        await_view(&mut members[1], |view| view.members().len() == 3);
+        keyring.use_key(keyring.keys()[1].id()).unwrap();
+        keyring.remove(old.id()).unwrap();
+        block_on(members[0].ch.send(Message::multicast("secret"))).unwrap();
+        await_view(&mut members[1], |view| view.members().len() == 2);
+        eventually(|| (stale.ch.view().members().len() == 1).then_some(()));
+        assert!(
+            std::iter::from_fn(|| stale.events.try_next())
+                .all(|event| !matches!(event, Event::Message(_)))
+        );
+    }
+}
+
+#[test]
+fn rotation_under_load_loses_no_message_and_changes_no_view() {
+    const MESSAGES: u32 = 2_000;
+    for kind in [Kind::Udp, Kind::Tcp] {
+        let first = key();
+        let keyrings = [(); 3].map(|()| Keyring::new(first.clone()));
+        let members = common::cluster_with(&common::config(kind), 3, |i, b| {
+            b.cluster_key(keyrings[i].clone())
+        });
+        let view = members[0].ch.view();
+        let done = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                while !done.load(Ordering::Relaxed) {
+                    let (old, new) = (keyrings[0].primary(), key());
+                    let steps: [&dyn Fn(&Keyring) -> bool; 3] =
+                        [&|k| k.add(new.clone()).is_ok(), &|k| k.use_key(new.id()).is_ok(), &|k| {
+                            k.remove(old).is_ok()
+                        }];
+                    for step in steps {
+                        assert!(keyrings.iter().all(step));
+                        std::thread::sleep(Duration::from_millis(200));
+                    }
+                }
+            });
+            let readers = members.into_iter().map(|mut m| {
+                let channel = m.ch.clone();
+                scope.spawn(move || {
+                    for n in 0..MESSAGES {
+                        block_on(channel.send(Message::multicast(numbered(n, 1_000)))).unwrap();
+                        std::thread::sleep(Duration::from_millis(1));
+                    }
+                });
+                scope.spawn(move || {
+                    let mut next: BTreeMap<Address, u32> = BTreeMap::new();
+                    for _ in 0..3 * MESSAGES {
+                        let (from, n) = number(&message(&mut m));
+                        assert_eq!(next.insert(from, n + 1).unwrap_or(0), n);
+                    }
+                    m
+                })
+            });
+            let results: Vec<_> =
+                readers.collect::<Vec<_>>().into_iter().map(|reader| reader.join()).collect();
+            done.store(true, Ordering::Relaxed);
+            assert!(results.iter().all(|m| m.as_ref().is_ok_and(|m| m.ch.view() == view)));
+        });
+        assert_ne!(keyrings[0].primary(), first.id());
+    }
+}
+
+/// Records all IP packets of this host while `life` runs, or returns `None` without the privilege.
+fn capture(life: impl FnOnce()) -> Option<Vec<Vec<u8>>> {
+    // AF_PACKET and ETH_P_IP.
+    let protocol = socket2::Protocol::from(i32::from(0x0800u16.to_be()));
+    let tap = socket2::Socket::new(17.into(), socket2::Type::DGRAM, Some(protocol))
+        .ok()
+        .filter(|_| cfg!(target_os = "linux"));
+    let Some(mut tap) = tap else {
+        println!("skipped: capturing packets requires CAP_NET_RAW");
+        return None;
+    };
+    tap.set_recv_buffer_size(8 << 20)
+        .and(tap.set_read_timeout(Some(Duration::from_millis(100))))
+        .ok()?;
+    let done = std::sync::Arc::new(AtomicBool::new(false));
+    let stop = std::sync::Arc::clone(&done);
+    let reader = std::thread::spawn(move || {
+        let (mut packets, mut buffer) = (Vec::new(), vec![0; 70_000]);
+        while !stop.load(Ordering::Relaxed) {
+            // Large packets belong to other tests.
+            packets.extend(
+                tap.read(&mut buffer).ok().filter(|n| *n < 4_000).map(|n| buffer[..n].to_vec()),
+            );
+        }
+        packets
+    });
+    life();
+    std::thread::sleep(Duration::from_millis(300));
+    done.store(true, Ordering::Relaxed);
+    reader.join().ok()
+}
+
+/// Runs a group through a join, messages, a state transfer over STATE_SOCK and a leave. Returns the
+/// cluster name, a member name, a payload and the state, which all start with `tag`.
+fn life(config: &Config, tag: &str) -> [String; 4] {
+    let texts = ["cluster", "name", "payload", "state"].map(|kind| format!("{tag}-{kind}"));
+    let config = config.clone().with_state_protocol("STATE_SOCK").expect("valid");
+    let [mut a, mut b] = [(); 2].map(|()| {
+        let (ch, events) =
+            block_on(rgroups::Channel::builder(config.clone()).name(&texts[1]).connect(&texts[0]))
+                .expect("joins");
+        Member { ch, events }
+    });
+    await_view(&mut a, |view| view.members().len() == 2);
+    block_on(a.ch.send(Message::multicast(texts[2].clone()))).expect("sent");
+    assert_eq!(message(&mut b).text(), Some(texts[2].as_str()));
+    std::thread::scope(|scope| {
+        let fetch = scope.spawn(|| block_on(b.ch.fetch_state(None, TIMEOUT)));
+        let request = eventually(|| match a.events.try_next()? {
+            Event::StateRequested(request) => Some(request),
+            _ => None,
+        });
+        block_on(request.send(texts[3].clone())).expect("provided");
+        let state = fetch.join().expect("no panic").expect("fetched").expect("a state");
+        assert_eq!(state.bytes(), texts[3].as_bytes());
+    });
+    assert!([b, a].into_iter().all(|m| block_on(m.ch.close()).is_ok()));
+    texts
+}
+
+#[test]
+fn capture_of_a_keyed_group_has_no_payload_and_no_name() {
+    for (n, make) in [|| common::config(Kind::Udp), || common::config(Kind::Tcp), tcp_with_mping]
+        .into_iter()
+        .enumerate()
+    {
+        let (mut plain, mut keyed) = Default::default();
+        let mut run = || {
+            plain = life(&make(), &format!("exposed{n}"));
+            keyed = life(&make().with_cluster_key(key()), &format!("hidden{n}"));
+        };
+        let Some(packets) = capture(&mut run) else { return run() };
+        let contains = |text: &String| {
+            packets.iter().any(|p| p.windows(text.len()).any(|w| w == text.as_bytes()))
+        };
+        // A busy capture may miss a packet, but it must be able to find the texts.
+        assert!(plain.iter().filter(|text| contains(text)).count() >= 2, "{plain:?}");
+        assert_eq!(keyed.iter().find(|text| contains(text)), None);
+    }
+}
+
+#[test]
+fn forged_and_replayed_datagrams_are_counted_and_have_no_effect() {
+    let config = common::config(Kind::Udp).with_cluster_key(key());
+    let port: u16 = config.plan().get("UDP", "mcast_port").unwrap().parse().unwrap();
+    let tap = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::DGRAM, None).unwrap();
+    tap.set_reuse_address(true)
+        .and(tap.bind(&SocketAddr::from(([239, 8, 8, 8], port)).into()))
+        .unwrap();
+    tap.join_multicast_v4(&[239, 8, 8, 8].into(), &[127, 0, 0, 1].into())
+        .and(tap.set_nonblocking(true))
+        .unwrap();
+    let mut members = cluster(&config, 2);
+    // Only the replay window stops an unreliable message from being delivered again.
+    let unreliable = Message::multicast("once").with_flags(rgroups::Flags::NO_RELIABILITY);
+    block_on(members[0].ch.send(unreliable)).unwrap();
+    message(&mut members[1]);
+    let (tap, mut buffer) = (UdpSocket::from(tap), vec![0; 70_000]);
+    let recorded: Vec<Vec<u8>> =
+        std::iter::from_fn(|| tap.recv(&mut buffer).ok().map(|n| buffer[..n].to_vec())).collect();
+    members.push(join(&config, "later"));
+    let attacker = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let view = await_view(&mut members[1], |view| view.members().len() == 3);
+    for victim in &mut members[1..] {
+        let (at, before) = (address(victim), rejected(victim).values().sum::<u64>());
+        for (n, packet) in recorded.iter().cycle().take(1_000).enumerate() {
+            let mut mutated = packet.clone();
+            mutated[n % packet.len()] ^= 1 << (n % 7);
+            attacker.send_to(packet, at).and(attacker.send_to(&mutated, at)).unwrap();
+            if n % 50 == 49 {
+                eventually(|| (victim.ch.stats().datagrams_received > 2 * n as u64).then_some(()));
+            }
+        }
+        eventually(|| (rejected(victim).values().sum::<u64>() >= before + 2_000).then_some(()));
+        assert!(
+            std::iter::from_fn(|| victim.events.try_next())
+                .all(|event| !matches!(event, Event::Message(_)))
+        );
+        assert_eq!(victim.ch.view(), view);
+    }
+}
+
+pub(crate) fn testdata(name: &str) -> String {
+    format!("{}/../security/testdata/{name}", env!("CARGO_MANIFEST_DIR"))
+}
+
+fn with_tls(config: &Config, keystore: &str) -> Config {
+    let path = testdata(keystore);
+    let settings = [
+        ("enabled", "true"),
+        ("client_auth", "NEED"),
+        ("keystore_path", &path),
+        ("keystore_password", "store-secret"),
+    ];
+    settings.iter().fold(config.clone(), |c, (name, value)| {
+        c.set("TCP", &format!("tls.{name}"), value).expect("valid")
+    })
+}
+
+#[test]
+fn tls_group_rejects_plain_and_untrusted_peers() {
+    warnings::start_recording();
+    let config = common::config(Kind::Tcp);
+    let mut members = cluster(&with_tls(&config, "rsa.p12"), 2);
+    exchange(&mut members);
+    let outsiders = [join(&with_tls(&config, "ec.jks"), "untrusted"), join(&config, "without TLS")];
+    assert!(eventually(|| warnings::find("untrusted", "RG0514")).contains("trust"));
+    eventually(|| warnings::find("without TLS", "RG0511"));
+    assert!(outsiders.iter().all(|m| m.ch.view().members().len() == 1));
+    assert_eq!(members[0].ch.view().members().len(), 2);
+    life(&with_tls(&common::config(Kind::Tcp), "version1.pem"), "tls");
+}
+
+#[test]
+fn security_never_falls_back_to_plain_text() {
+    let tcp = common::config(Kind::Tcp);
+    for (config, expected) in [
+        (with_tls(&tcp, "absent.p12"), "TCP.tls.keystore_path: failed to read"),
+        (
+            with_tls(&tcp, "rsa.p12").with_cluster_key(key()),
+            "cannot be combined with a cluster key",
+        ),
+        (tcp.clone().set("TCP", "tls.enabled", "true").unwrap(), "requires tls.keystore_path"),
+        (tcp.clone().insert_above("BARRIER", "SYM_ENCRYPT").unwrap(), "keystore_name is not set"),
+        (tcp.clone().insert_above("STABLE", "AUTH").unwrap(), "AUTH.auth_class"),
+    ] {
+        let error =
+            block_on(rgroups::Channel::builder(config).join("test")).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn secrets_are_not_shown() {
+    let xml = |extra: &str| {
+        format!(
+            r#"<config><TCP tls.enabled="true" tls.keystore_path="k" tls.keystore_password = "hunter2 hunter2" {extra}/><TCPPING/>
+            <SYM_ENCRYPT keystore_name="k" store_password="${{sym:hunter2}}"/><pbcast.NAKACK2/><UNICAST3/><pbcast.STABLE/>
+            <AUTH auth_class="org.jgroups.auth.X509Token" auth_token.auth_value="hunter2" auth_token.keystore_path="k"/>
+            <pbcast.GMS/></config>"#
+        )
+    };
+    let loader = rgroups::ConfigLoader::new()
+        .set("TCP", "tls.truststore_password", "a hunter2")
+        .set("TCP", "diag.passcode", "hunter2");
+    let secret = key();
+    let config = loader.load_xml(&xml("")).unwrap().with_cluster_key(secret.clone());
+    let error = loader
+        .clone()
+        .set("TCP", "tls.keystore_passwort", "hunter2")
+        .load_xml(&xml("colour=\"1\""))
+        .unwrap_err();
+    let shown = [
+        format!("{config:?} {:?} {}", config.explain(), config.report()),
+        config.stack().to_xml() + &config.stack().to_toml(),
+        format!("{:?} {error} {error:?} {loader:?}", rgroups::Channel::builder(config.clone())),
+    ];
+    for text in shown {
+        assert!(!text.contains("hunter2") && !text.contains(&secret.reveal()), "{text}");
+    }
+    assert_eq!(config.report().findings().iter().filter(|f| f.code() == "RG0503").count(), 2);
+}

@@ -1,0 +1,117 @@
+//! TLS with the certificates that the `tls.*` attributes of TCP name (JGroups `TLS`).
+
+use super::trust::{Leaf, Trust};
+use super::{Configs, TlsContext};
+use crate::keystore::{self, Identity, Keystore};
+use rgroups_core::protocols::transport::{ClientAuth, TcpConfig};
+use rgroups_core::types::secret::Secret;
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::{default_provider, sign};
+use rustls::pki_types::UnixTime;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, ClientConfig, ServerConfig};
+use std::path::PathBuf;
+use std::sync::{Arc, PoisonError, RwLock};
+
+impl TlsContext {
+    /// Reads the keystore and the truststore of `config`, and follows their changes. New connections
+    /// use the new files, and existing ones stay open.
+    ///
+    /// # Errors
+    ///
+    /// Returns a sentence that names the attribute, the file and the problem.
+    pub fn with_certificates(config: &TcpConfig) -> Result<Self, String> {
+        let keystore = config.tls_keystore_path.as_deref().map(keystore::resolve);
+        let keystore = keystore.ok_or("TCP.tls.keystore_path is not set")?;
+        let truststore = config.tls_truststore_path.as_deref().map(keystore::resolve);
+        let paths = truststore.iter().chain([&keystore]).cloned().collect();
+        let files = Files { config: config.clone(), keystore, truststore };
+        let configs = Arc::new(RwLock::new(files.load()?));
+        crate::reload::watch(paths, Arc::downgrade(&configs), move |configs| {
+            let loaded = files.load()?;
+            *configs.write().unwrap_or_else(PoisonError::into_inner) = loaded;
+            Ok(())
+        })
+        .map_err(|e| e.to_string())?;
+        Ok(Self { configs, keyring: None })
+    }
+}
+
+struct Files {
+    config: TcpConfig,
+    keystore: PathBuf,
+    truststore: Option<PathBuf>,
+}
+
+impl Files {
+    fn load(&self) -> Result<Configs, String> {
+        let Self { config, keystore, truststore } = self;
+        let in_keystore = |e| format!("TCP.tls.keystore_path: {e}");
+        let password = config.tls_keystore_password.as_ref().map_or("", Secret::reveal);
+        let keys = Keystore::read(keystore, password, Some(password)).map_err(in_keystore)?;
+        let identity = keys.identity(config.tls_keystore_alias.as_deref()).map_err(in_keystore)?;
+        let own = certified_key(identity).map_err(|e| in_keystore(format!("{keystore:?}: {e}")))?;
+        let own = Arc::new(SingleCertAndKey::from(own));
+        let trusted = match truststore {
+            Some(path) => {
+                let password = config.tls_truststore_password.as_ref().map_or("", Secret::reveal);
+                Keystore::read(path, password, None)
+                    .map_err(|e| format!("TCP.tls.truststore_path: {e}"))?
+                    .trusted()
+            }
+            None => keys.trusted(),
+        };
+        let provider = Arc::new(default_provider());
+        let trust = Trust::new(trusted, config.tls_client_auth == ClientAuth::Need, &provider);
+        let path = truststore.as_ref().unwrap_or(keystore);
+        let trust = Arc::new(
+            trust.ok_or_else(|| format!("TCP.tls.truststore_path: {path:?} has no certificate"))?,
+        );
+        let client = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .map_err(|e| e.to_string())?
+            .dangerous()
+            .with_custom_certificate_verifier(trust.clone())
+            .with_client_cert_resolver(own.clone());
+        let server = ServerConfig::builder_with_provider(Arc::new(server_provider(config)))
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .map_err(|_| "TCP.tls.cipher_suites has no supported cipher suite of TLS 1.3")?;
+        let server = match config.tls_client_auth {
+            ClientAuth::None => server.with_no_client_auth(),
+            ClientAuth::Want | ClientAuth::Need => server.with_client_cert_verifier(trust),
+        };
+        Ok(Configs::new(client, server.with_cert_resolver(own)))
+    }
+}
+
+/// Returns the provider with the cipher suites that accepted connections may use.
+fn server_provider(config: &TcpConfig) -> CryptoProvider {
+    let mut provider = default_provider();
+    if let Some(allowed) = &config.tls_cipher_suites {
+        provider.cipher_suites.retain(|suite| {
+            // rustls writes TLS13_ where IANA and Java write TLS_.
+            let name = suite.suite().as_str().unwrap_or_default().replacen("TLS13_", "TLS_", 1);
+            allowed.split(',').any(|allowed| allowed.trim() == name)
+        });
+    }
+    provider
+}
+
+/// Checks that the certificate is valid now and belongs to the key.
+fn certified_key(identity: &Identity) -> Result<CertifiedKey, String> {
+    let certificate = identity.chain.first().ok_or("the private key has no certificate")?;
+    let leaf = Leaf::parse(certificate).map_err(|_| "the certificate is not valid X.509")?;
+    match leaf.check_validity(UnixTime::now()) {
+        Ok(()) => {}
+        Err(CertificateError::Expired) => {
+            return Err(format!("the certificate expired at {}", leaf.not_after));
+        }
+        Err(_) => return Err("the certificate is not valid yet; check the clock".into()),
+    }
+    let signer = sign::any_supported_type(&identity.key)
+        .map_err(|_| "the private key is not RSA with 2,048 to 8,192 bits, ECDSA or Ed25519")?;
+    if signer.public_key().is_some_and(|key| key != leaf.public_key_info) {
+        return Err("the private key does not match its certificate".into());
+    }
+    Ok(CertifiedKey::new(identity.chain.clone(), signer))
+}

@@ -1,0 +1,246 @@
+//! Tests of TLS sessions that exchange bytes in memory.
+
+use super::*;
+use crate::ClusterKey;
+use bytes::BytesMut;
+use std::io::IoSlice;
+
+/// A connection, with the plaintext and the error of each side. The client comes first.
+struct Pair {
+    sessions: [Session; 2],
+    received: [BytesMut; 2],
+    errors: [Option<Rejected>; 2],
+}
+
+impl Pair {
+    fn connect(client: &TlsContext, server: &TlsContext) -> Self {
+        let sessions =
+            [client.session(Side::Client).unwrap(), server.session(Side::Server).unwrap()];
+        let mut pair = Self { sessions, received: Default::default(), errors: Default::default() };
+        pair.settle();
+        pair
+    }
+
+    /// Moves all output to the other side, in pieces of 7 bytes.
+    fn settle(&mut self) {
+        for (session, error) in self.sessions.iter_mut().zip(&mut self.errors) {
+            *error = error.take().or(session.check_keys().err());
+        }
+        while let Some(from) = self.sessions.iter().position(Session::wants_write) {
+            let (mut bytes, to) = (Vec::new(), 1 - from);
+            self.sessions[from].write_to(&mut bytes).unwrap();
+            for piece in bytes.chunks(7) {
+                if self.errors[to].is_none() {
+                    self.errors[to] =
+                        self.sessions[to].decrypt(piece, &mut self.received[to]).err();
+                }
+            }
+        }
+    }
+
+    #[track_caller]
+    fn assert_works(&mut self) {
+        self.settle();
+        assert_eq!(self.errors, [None, None]);
+        for from in 0..2 {
+            assert_eq!(
+                self.sessions[from].encrypt(&[IoSlice::new(b"hello, "), IoSlice::new(b"world")]),
+                12
+            );
+            self.settle();
+            assert_eq!(self.received[1 - from].split(), "hello, world");
+        }
+    }
+
+    fn reasons(&self) -> [Option<Rejection>; 2] {
+        self.errors.clone().map(|error| error.map(|e| e.why))
+    }
+}
+
+fn key(n: u8) -> ClusterKey {
+    ClusterKey::from_bytes([n; 32])
+}
+
+fn keyed(primary: u8, others: &[u8]) -> TlsContext {
+    let keyring = Keyring::new(key(primary));
+    assert!(others.iter().all(|n| keyring.add(key(*n)).is_ok()));
+    TlsContext::with_keyring(&keyring)
+}
+
+#[test]
+fn each_side_must_accept_the_primary_key_of_the_other() {
+    Pair::connect(&keyed(1, &[2]), &keyed(2, &[1])).assert_works();
+    for (client, server) in [
+        (keyed(1, &[]), keyed(2, &[])),
+        (keyed(1, &[2]), keyed(2, &[])),
+        (keyed(1, &[]), keyed(2, &[1])),
+    ] {
+        let pair = Pair::connect(&client, &server);
+        assert_eq!(pair.reasons(), [Some(Rejection::WrongKey); 2]);
+        assert!(!pair.sessions[1].is_established());
+    }
+}
+
+#[test]
+fn connection_survives_rotation_only_if_the_peer_rotates_too() {
+    let [client, server, stale] = [(); 3].map(|()| keyed(0, &[]));
+    let (mut pair, mut excluded) =
+        (Pair::connect(&client, &server), Pair::connect(&stale, &server));
+    for n in 1..4 {
+        let steps: [&dyn Fn(&Keyring); 3] = [
+            &|keys| assert!(keys.add(key(n)).is_ok()),
+            &|keys| keys.use_key(key(n).id()).unwrap(),
+            &|keys| keys.remove(key(n - 1).id()).unwrap(),
+        ];
+        for (step, side) in steps.iter().flat_map(|step| [(step, &client), (step, &server)]) {
+            step(side.keyring().unwrap());
+            pair.assert_works();
+        }
+        excluded.settle();
+        assert_eq!(excluded.reasons()[1], Some(Rejection::WrongKey));
+    }
+}
+
+#[test]
+fn plain_text_is_named_on_both_sides() {
+    let mut server = keyed(1, &[]).session(Side::Server).unwrap();
+    let error = server.decrypt(b"bela\x29\x46\0\x07\x04", &mut BytesMut::new()).unwrap_err();
+    let mut alert = Vec::new();
+    server.write_to(&mut alert).unwrap();
+    assert_eq!(
+        (error.why, require_plain_text(&alert).unwrap_err().why),
+        (Rejection::PlainText, Rejection::Encrypted)
+    );
+}
+
+#[cfg(feature = "tls")]
+mod with_certificates {
+    use super::*;
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+    use rgroups_core::protocols::transport::TcpConfig;
+    use rgroups_core::types::attributes::Attributes as _;
+
+    fn open(settings: &[(&str, &str)]) -> Result<TlsContext, String> {
+        let mut config = TcpConfig::default();
+        let defaults = [
+            ("keystore_password", "store-secret"),
+            ("truststore_password", "store-secret"),
+            ("client_auth", "NEED"),
+        ];
+        for (name, value) in defaults.iter().chain(settings) {
+            config.set(&format!("tls.{name}"), value).unwrap();
+        }
+        TlsContext::with_certificates(&config)
+    }
+
+    fn context(keystore: &str, truststore: &str) -> TlsContext {
+        open(&[("keystore_path", keystore), ("truststore_path", truststore)]).unwrap()
+    }
+
+    fn write(name: &str, content: impl AsRef<[u8]>) -> String {
+        let path = std::env::temp_dir().join(format!("rgroups-{}-{name}", std::process::id()));
+        std::fs::write(&path, content).unwrap();
+        path.to_str().unwrap().into()
+    }
+
+    fn details(pair: &Pair) -> [String; 2] {
+        pair.errors.clone().map(|error| error.map(|e| e.detail).unwrap_or_default())
+    }
+
+    #[test]
+    fn shared_self_signed_certificate_works_in_every_format() {
+        let stores = ["testdata/rsa.p12", "testdata/ec.jks", "testdata/version1.pem"];
+        let contexts = stores.map(|path| open(&[("keystore_path", path)]).unwrap());
+        for (i, shared) in contexts.iter().enumerate() {
+            Pair::connect(shared, shared).assert_works();
+            let [client, server] = details(&Pair::connect(shared, &contexts[(i + 1) % 3]));
+            assert!(
+                client.contains("not trusted") && server.contains("does not trust"),
+                "{client}; {server}"
+            );
+        }
+    }
+
+    #[test]
+    fn client_auth_decides_whether_an_untrusted_client_is_accepted() {
+        let client = context("testdata/ec.jks", "testdata/rsa.p12");
+        let server =
+            |mode| open(&[("keystore_path", "testdata/rsa.p12"), ("client_auth", mode)]).unwrap();
+        Pair::connect(&client, &server("NONE")).assert_works();
+        for mode in ["WANT", "NEED"] {
+            assert_eq!(
+                Pair::connect(&client, &server(mode)).reasons(),
+                [Some(Rejection::Handshake); 2]
+            );
+        }
+        let keyed = Pair::connect(&keyed(1, &[]), &server("NONE"));
+        assert!(
+            details(&keyed).iter().all(|d| d.contains("both a cluster key or both certificates")),
+            "{:?}",
+            keyed.errors
+        );
+    }
+
+    #[test]
+    fn authority_is_trusted_until_a_certificate_expires() {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(rcgen::DnType::CommonName, "authority");
+        let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+        let truststore = write("authority.pem", authority.pem());
+        let issue = |name: &str, seconds: u64| {
+            let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+            params.not_after = (std::time::SystemTime::now() + Duration::from_secs(seconds)).into();
+            write(name, key.serialize_pem() + &params.signed_by(&key, &authority).unwrap().pem())
+        };
+        let (lasting, path) =
+            (context(&issue("lasting.pem", 9_999), &truststore), issue("short.pem", 3));
+        let short = context(&path, &truststore);
+        Pair::connect(&lasting, &context(&issue("other.pem", 9_999), &truststore)).assert_works();
+        let eventually = |done: &dyn Fn([String; 2]) -> bool| {
+            let poll = |_| {
+                std::thread::sleep(Duration::from_millis(100));
+                done(details(&Pair::connect(&short, &lasting)))
+            };
+            assert!((0..300).any(poll));
+        };
+        eventually(&|details| details.iter().all(|d| d.contains("has expired")));
+        assert!(
+            open(&[("keystore_path", &path)]).unwrap_err().contains("the certificate expired at 2")
+        );
+        issue("short.pem", 9_999);
+        eventually(&|details| details == ["", ""]);
+    }
+
+    #[test]
+    fn unusable_files_are_explained() {
+        let [one, other] = [(); 2].map(|()| rcgen::generate_simple_self_signed([]).unwrap());
+        let mismatched =
+            write("mismatched.pem", one.signing_key.serialize_pem() + &other.cert.pem());
+        let jceks = write("old.keystore", b"\xce\xce\xce\xce\0\0\0\x02");
+        for (setting, path, expected) in [
+            (("keystore_password", "wrong-secret"), "testdata/rsa.p12", "the password is wrong"),
+            (("keystore_password", "wrong-secret"), "testdata/ec.jks", "wrong password"),
+            (
+                ("keystore_alias", "absent"),
+                "testdata/rsa.p12",
+                "alias \"absent\"; it has [\"member\"]",
+            ),
+            (
+                ("cipher_suites", "TLS_RSA_WITH_NULL_MD5"),
+                "testdata/rsa.p12",
+                "no supported cipher suite",
+            ),
+            (("client_auth", "NEED"), "testdata/aes.p12", "has no private key"),
+            (("client_auth", "NEED"), "testdata/README.md", "not a valid PEM, PKCS#12 or JKS file"),
+            (("client_auth", "NEED"), "testdata/absent", "failed to read"),
+            (("client_auth", "NEED"), &mismatched, "does not match its certificate"),
+            (("client_auth", "NEED"), &jceks, "keytool -importkeystore"),
+        ] {
+            let error = open(&[("keystore_path", path), setting]).unwrap_err();
+            assert!(error.contains(expected) && !error.contains("-secret"), "{error}");
+        }
+        open(&[("keystore_path", "testdata/rsa.p12"), ("cipher_suites", "TLS_AES_128_GCM_SHA256")])
+            .unwrap();
+    }
+}
