@@ -1,6 +1,6 @@
 //! Restarts real shop processes one by one under HTTP load, and changes their number.
 //!
-//! Each instance is this test binary, which runs the example's `main` in [`instance`].
+//! Each instance is this test binary, which runs the example's `main` if `SHOP_SEEDS` is set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -16,14 +16,10 @@ use rgroups::{Channel, Config, Partitions, block_on};
 
 use crate::Result;
 
+/// The test that the child processes run.
+const TEST_NAME: &str = "tests::rolling_restart::rolling_restarts_and_resizing_lose_nothing";
 /// The longest wait for any step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
-
-#[test]
-#[ignore = "started as a child process"]
-fn instance() -> Result<()> {
-    if std::env::var_os("SHOP_SEEDS").is_some() { crate::main() } else { Ok(()) }
-}
 
 /// What the instances have printed and the clients have seen.
 #[derive(Default)]
@@ -141,7 +137,7 @@ impl Cluster {
         self.started += 1;
         let http = format!("127.0.0.1:{}", self.first_port + 200 + self.started);
         let child = Command::new(std::env::current_exe()?)
-            .args(["--exact", "tests::rolling_restart::instance", "--ignored", "--nocapture"])
+            .args(["--exact", TEST_NAME, "--nocapture"])
             .env("SHOP_HTTP", &http)
             .env("SHOP_SEEDS", self.seeds().join(","))
             .env("SHOP_PORT", (self.first_port + slot).to_string())
@@ -190,6 +186,9 @@ impl Cluster {
 
 #[test]
 fn rolling_restarts_and_resizing_lose_nothing() -> Result<()> {
+    if std::env::var_os("SHOP_SEEDS").is_some() {
+        return crate::main();
+    }
     let mut cluster = Cluster::new(20_000 + (std::process::id() % 40) as u16 * 300)?;
     (0..3).try_for_each(|slot| cluster.start(slot, 2))?;
     let operator = Channel::builder(Config::udp()).seeds(cluster.seeds());
