@@ -101,6 +101,12 @@ pub(crate) fn warn_if_public(path: &Path) {
     }
 }
 
+/// Returns whether a key was given where a path is expected. No error may show it.
+pub(crate) fn is_key(path: &Path) -> bool {
+    path.to_str().is_some_and(|text| text.trim().parse::<ClusterKey>().is_ok())
+}
+
 fn io_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> KeyError {
+    let path = if is_key(path) { Path::new("<a key instead of a path>") } else { path };
     move |source| KeyError::Io { operation, path: path.into(), source }
 }

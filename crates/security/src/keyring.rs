@@ -50,7 +50,9 @@ impl Keyring {
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, KeyError> {
         // An absolute path survives a change of the working directory. Links stay unresolved,
         // because Kubernetes updates a Secret by replacing one.
-        let path = std::path::absolute(&path).unwrap_or_else(|_| path.as_ref().to_owned());
+        let path = path.as_ref();
+        let absolute = std::path::absolute(path).ok().filter(|_| !key_file::is_key(path));
+        let path = absolute.unwrap_or_else(|| path.to_owned());
         let keyring = key_file::read(&path)?;
         key_file::warn_if_public(&path);
         let reloaded = path.clone();

@@ -30,7 +30,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
 pub(crate) fn watch<T: Send + Sync + 'static>(
     paths: Vec<PathBuf>,
     target: Weak<T>,
-    reload: impl Fn(Arc<T>) -> Result<(), String> + Send + 'static,
+    mut reload: impl FnMut(Arc<T>) -> Result<(), String> + Send + 'static,
 ) -> Result<(), KeyError> {
     if !paths.iter().all(|path| path.is_file()) {
         return Ok(());
@@ -44,7 +44,10 @@ pub(crate) fn watch<T: Send + Sync + 'static>(
         loop {
             std::thread::sleep(INTERVAL);
             let Some(target) = target.upgrade() else { return };
-            let contents: Vec<_> = paths.iter().map(|path| read(path).ok()).collect();
+            // Opening a pipe would block this thread for good.
+            let special = paths.iter().find(|path| path.exists() && !path.is_file());
+            let read = |path: &PathBuf| special.is_none().then(|| read(path).ok()).flatten();
+            let contents: Vec<_> = paths.iter().map(read).collect();
             if known.as_ref() == Some(&contents) {
                 // A file that is being written is invalid for a moment, so only a lasting failure
                 // is logged.
@@ -53,7 +56,10 @@ pub(crate) fn watch<T: Send + Sync + 'static>(
                 }
                 continue;
             }
-            failure = reload(target).err();
+            failure = match special {
+                Some(path) => Some(format!("{path:?} is not a regular file")),
+                None => reload(target).err(),
+            };
             if known.replace(contents).is_some() && failure.is_none() {
                 tracing::info!("reloaded {paths:?}");
             }

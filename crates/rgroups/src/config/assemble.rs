@@ -258,7 +258,8 @@ impl<'a> Assembler<'a> {
                  {written}.{} keeps its default value",
                 attribute.name.text
             );
-            let finding = self.session.warn("RG0107", raw.at, message);
+            let severity = super::security::severity_of_fallback(&attribute.name.text);
+            let finding = self.session.report(severity, "RG0107", Some(raw.at), message);
             finding.help.push(format!(
                 "define it with -D {}=…, or write ${{{names}:default}}",
                 names.split(',').next().unwrap_or(names)
@@ -309,7 +310,9 @@ impl<'a> Assembler<'a> {
                     return None;
                 };
                 if let Some(quirk) = normalized.quirk {
-                    let finding = self.session.warn("RG0110", written.at, quirk.message);
+                    let severity = super::security::severity_of_fallback(info.name);
+                    let finding =
+                        self.session.report(severity, "RG0110", Some(written.at), quirk.message);
                     finding.help.push(quirk.help);
                 }
                 Some(normalized.text)

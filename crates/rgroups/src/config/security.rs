@@ -76,6 +76,15 @@ impl Config {
 const NO_TLS: &str =
     "TCP.tls.enabled=true requires the cargo feature `tls` of rgroups (`full` for the command)";
 
+/// Returns the severity of an unclear value, which JGroups replaces by a default. It is an error if
+/// that default turns security off.
+pub(super) fn severity_of_fallback(attribute: &str) -> Severity {
+    match attribute {
+        "tls.enabled" | "tls.client_auth" => Severity::Error,
+        _ => Severity::Warning,
+    }
+}
+
 /// Reports what the security settings of a stack file leave unprotected.
 pub(super) fn check(session: &mut Session, assembly: &Assembly) {
     let has = |name: &str| assembly.plan.find(name).is_some();

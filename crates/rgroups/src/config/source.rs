@@ -75,19 +75,26 @@ pub(super) struct Session {
     findings: Vec<Diagnostic>,
 }
 
-/// Masks the value of every attribute in `line` whose name suggests a secret, without moving any
-/// column. The name decides because the attribute may be misspelled or unknown. In a `definition`,
-/// the value is the rest of the line.
-fn redacted(line: &str, definition: bool) -> String {
+/// Masks the value of every attribute in `text` whose name suggests a secret, and anything that looks
+/// like a cluster key, without moving any line or column. The name decides because the attribute may
+/// be misspelled or unknown. In a `definition`, the value is the rest of the text.
+pub(super) fn redacted(text: &str, definition: bool) -> String {
+    const NAME: &str = r#"(?:pas[sw]|pwd|secret|auth_value)[\w.]*"?\s*=\s*"#;
+    // Text that directly follows the closing quote is part of a value with an unescaped quote.
+    const VALUE: &str = r#"(?:"(?:\\.|[^"])*"?|'[^']*'?)[^\s/>,}]*|\S+"#;
+    const CLUSTER_KEY: &str = r"(?m:^)\s*[a-z0-9+/]{43}=";
     static SECRET: LazyLock<[Regex; 2]> = LazyLock::new(|| {
-        [r#""(?:\\.|[^"])*"?|'[^']*'?|\S+"#, ".*"].map(|value| {
-            let pattern = format!(r#"(?i)((?:pass|secret|auth_value)[\w.]*"?\s*=\s*)({value})"#);
+        [VALUE, "(?s:.*)"].map(|value| {
+            let pattern = format!("(?i)({NAME})(?:{value})|{CLUSTER_KEY}");
             Regex::new(&pattern).expect("the pattern should be valid")
         })
     });
-    let mask =
-        |found: &Captures<'_>| format!("{}{}", &found[1], "*".repeat(found[2].chars().count()));
-    SECRET[usize::from(definition)].replace_all(line, mask).into_owned()
+    let mask = |found: &Captures<'_>| {
+        let name = found.get(1).map_or("", |name| name.as_str());
+        let value = found[0][name.len()..].chars().map(|c| if c == '\n' { c } else { '*' });
+        name.chars().chain(value).collect::<String>()
+    };
+    SECRET[usize::from(definition)].replace_all(text, mask).into_owned()
 }
 
 impl Session {
@@ -201,7 +208,12 @@ impl Session {
         let end = at.end.clamp(at.start, line_start + line.len().max(at.start - line_start));
         let width = source.text[at.start..end].chars().count();
         let printable = |c: char| if c.is_control() { ' ' } else { c };
-        let line = redacted(line, source.source_format == SourceFormat::Define);
+        // A value may begin on an earlier line than it ends.
+        let context =
+            source.text[..line_start].rmatch_indices('\n').nth(4).map_or(0, |(i, _)| i + 1);
+        let lines = &source.text[context..line_start + line.len()];
+        let lines = redacted(lines, source.source_format == SourceFormat::Define);
+        let line = lines.rsplit('\n').next().unwrap_or_default();
         let excerpt = Excerpt { line: line.chars().map(printable).collect(), width };
         let location = Location { file: source.name.clone(), line: self.line(at), column };
         (Some(location), Some(excerpt))

@@ -274,6 +274,13 @@ impl<'a> Reader<'a> {
         let name = self.word();
         self.whitespace();
         if !self.rest().starts_with('=') {
+            // The text is not shown, because it may be the rest of a password.
+            if self.text[..name.at.start].ends_with(['"', '\'']) {
+                let finding =
+                    self.session.error("RG0106", name.at, "unexpected text after a value");
+                finding.label = "write a quote inside a value as &quot; or &apos;".into();
+                return;
+            }
             let message = format!("attribute {} has no value", name.text);
             self.session.error("RG0106", name.at, message).label =
                 format!("write {}=\"…\"", name.text);
@@ -306,8 +313,9 @@ impl<'a> Reader<'a> {
             self.pos += len;
             let at = if len == 0 { name.at } else { self.span(start, self.pos) };
             let message = format!("the value of {} must be quoted", name.text);
+            let quoted = format!("{}=\"{}\"", name.text, &self.text[start..self.pos]);
             self.session.error("RG0106", at, message).label =
-                format!("write {}=\"{}\"", name.text, &self.text[start..self.pos]);
+                format!("write {}", super::source::redacted(&quoted, false));
             return None;
         };
         let inside = start + 1;

@@ -133,6 +133,7 @@ pub(crate) struct Net {
     counters: NetCounters,
     /// Seals and opens all datagrams, if the member has a cluster key.
     sealer: Option<Box<Sealer>>,
+    no_key_notices: datagram::NoKeyNotices,
     /// The datagrams that arrived in this turn, before they are checked.
     arrived: Vec<Datagram>,
     /// The traffic that was rejected in this turn, with its source.
@@ -292,6 +293,7 @@ impl Net {
             local,
             counters: NetCounters::default(),
             sealer: None,
+            no_key_notices: datagram::NoKeyNotices::default(),
             arrived: Vec::new(),
             rejected: Vec::new(),
         })
@@ -420,29 +422,36 @@ impl Net {
             Via::Discovery => RawEvent::Discovery { bytes },
         };
         let Some(mut sealer) = self.sealer.take() else {
+            let mut notice = None;
             for arrived in self.arrived.drain(..) {
                 match datagram::require_plain_text(&arrived.bytes) {
                     Ok(()) => out.push(deliver(arrived)),
-                    Err(rejected) => self.rejected.push((arrived.peer, rejected)),
+                    Err(rejected) => {
+                        notice = notice.or(self.no_key_notices.respond(now, &arrived));
+                        self.rejected.push((arrived.peer, rejected));
+                    }
                 }
             }
-            return;
+            return notice.into_iter().for_each(|notice| self.transmit(notice));
         };
         self.arrived.drain(..).for_each(|arrived| sealer.open(now, arrived));
         sealer.advance(now);
         while let Some(output) = sealer.poll() {
-            match (output, &self.mping) {
-                (Output::Deliver(plaintext), _) => out.push(deliver(plaintext)),
-                (Output::Transmit(Datagram { via: Via::Discovery, peer, bytes }), Some(mping)) => {
-                    mping.send(Some(peer), &bytes, &mut self.counters);
-                }
-                (Output::Transmit(control), _) => {
-                    self.send(DatagramDest::To(control.peer), control.bytes)
-                }
-                (Output::Reject(from, rejected), _) => self.rejected.push((from, rejected)),
+            match output {
+                Output::Deliver(plaintext) => out.push(deliver(plaintext)),
+                Output::Transmit(control) => self.transmit(control),
+                Output::Reject(from, rejected) => self.rejected.push((from, rejected)),
             }
         }
         self.sealer = Some(sealer);
+    }
+
+    /// Sends a datagram as it is.
+    fn transmit(&mut self, Datagram { via, peer, bytes }: Datagram) {
+        match (via, &self.mping) {
+            (Via::Discovery, Some(mping)) => mping.send(Some(peer), &bytes, &mut self.counters),
+            _ => self.send(DatagramDest::To(peer), bytes),
+        }
     }
 
     /// Executes one operation. Datagrams are queued until [`Net::flush`].

@@ -180,6 +180,8 @@ impl Conn {
                     session.write_to(&mut NoSignal(stream)).map(|_| 0)
                 }
                 _ if n == 0 => break,
+                // The peer may have only a removed key. `check_keys` decides in the next turn.
+                Layer::Tls(session) if session.keys_changed() => break,
                 Layer::Tls(session) => match session.encrypt(&slices[..n]) {
                     0 => break,
                     taken => Ok(taken),

@@ -91,6 +91,20 @@ fn process_without_the_key_stays_outside_and_both_sides_say_why() {
 }
 
 #[test]
+fn keyed_observer_learns_that_an_idle_member_has_no_key() {
+    for config in [common::config(Kind::Udp), common::config(Kind::Tcp)] {
+        let _plain = join(&config, "plain");
+        let builder = rgroups::Channel::builder(config.with_cluster_key(key()));
+        let mut observer = builder.observe("test").unwrap();
+        eventually(|| {
+            let _ = block_on(observer.views(Duration::from_millis(200)));
+            let rejected = block_on(observer.rejected());
+            rejected.into_iter().find(|(why, _)| *why == rgroups::security::Rejection::PlainText)
+        });
+    }
+}
+
+#[test]
 fn member_with_only_a_removed_key_is_excluded_and_reads_nothing() {
     for kind in [Kind::Udp, Kind::Tcp] {
         let (old, keyring) = (key(), Keyring::new(key()));
@@ -197,6 +211,33 @@ fn capture(life: impl FnOnce()) -> Option<Vec<Vec<u8>>> {
     reader.join().ok()
 }
 
+/// Transfers `text` as the state from `a` to `b`.
+fn transfer_state(a: &mut Member, b: &Member, text: &str) {
+    std::thread::scope(|scope| {
+        let fetch = scope.spawn(|| block_on(b.ch.fetch_state(None, TIMEOUT)));
+        let request = eventually(|| match a.events.try_next()? {
+            Event::StateRequested(request) => Some(request),
+            _ => None,
+        });
+        block_on(request.send(text.to_owned())).expect("provided");
+        let state = fetch.join().expect("no panic").expect("fetched").expect("a state");
+        assert_eq!(state.bytes(), text.as_bytes());
+    });
+}
+
+#[test]
+fn idle_connections_do_not_block_a_state_transfer() {
+    let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).unwrap();
+    let config = common::config(Kind::Tcp).with_state_protocol("STATE_SOCK").unwrap();
+    let config = config.set("STATE_SOCK", "bind_port", &free.port().to_string()).unwrap();
+    let mut members = cluster(&config.with_cluster_key(key()), 2);
+    let [a, b] = &mut members[..] else { unreachable!() };
+    // The first transfer opens the port.
+    transfer_state(a, b, "first");
+    let _idle = [(); 20].map(|()| std::net::TcpStream::connect(free).unwrap());
+    transfer_state(a, b, "second");
+}
+
 /// Runs a group through a join, messages, a state transfer over STATE_SOCK and a leave. Returns the
 /// cluster name, a member name, a payload and the state, which all start with `tag`.
 fn life(config: &Config, tag: &str) -> [String; 4] {
@@ -211,16 +252,7 @@ fn life(config: &Config, tag: &str) -> [String; 4] {
     await_view(&mut a, |view| view.members().len() == 2);
     block_on(a.ch.send(Message::multicast(texts[2].clone()))).expect("sent");
     assert_eq!(message(&mut b).text(), Some(texts[2].as_str()));
-    std::thread::scope(|scope| {
-        let fetch = scope.spawn(|| block_on(b.ch.fetch_state(None, TIMEOUT)));
-        let request = eventually(|| match a.events.try_next()? {
-            Event::StateRequested(request) => Some(request),
-            _ => None,
-        });
-        block_on(request.send(texts[3].clone())).expect("provided");
-        let state = fetch.join().expect("no panic").expect("fetched").expect("a state");
-        assert_eq!(state.bytes(), texts[3].as_bytes());
-    });
+    transfer_state(&mut a, &b, &texts[3]);
     assert!([b, a].into_iter().all(|m| block_on(m.ch.close()).is_ok()));
     texts
 }
@@ -335,6 +367,37 @@ fn security_never_falls_back_to_plain_text() {
             block_on(rgroups::Channel::builder(config).join("test")).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
+}
+
+fn load_error(tcp_attributes: &str) -> String {
+    let xml = format!(
+        "<config><TCP {tcp_attributes}/><TCPPING/><pbcast.NAKACK2/><UNICAST3/><pbcast.STABLE/><pbcast.GMS/></config>"
+    );
+    let error = rgroups::ConfigLoader::new().load_xml(&xml).expect_err(tcp_attributes);
+    format!("{error} {error:?}")
+}
+
+#[test]
+fn unclear_tls_switch_is_an_error() {
+    assert!(load_error("tls.enabled='yes'").contains("RG0110"));
+    assert!(load_error("tls.enabled='${UNDEFINED}'").contains("RG0107"));
+    let attributes = "tls.enabled='true' tls.keystore_path='k' tls.client_auth='${UNDEFINED}'";
+    assert!(load_error(attributes).contains("RG0107"));
+}
+
+#[test]
+fn secrets_are_not_shown_in_syntax_errors() {
+    for attributes in [
+        "tls.keystore_password=hunter2",
+        "tls.keystore_pasword='hunter2'",
+        "tls.keystore_password =\n'hunter2' colour='1'",
+        "tls.keystore_password='a'hunter2'",
+    ] {
+        assert!(!load_error(attributes).contains("hunter2"), "{}", load_error(attributes));
+    }
+    let key = key().reveal();
+    let error = rgroups::security::Keyring::from_file(&key).unwrap_err();
+    assert!(!format!("{error} {error:?}").contains(&key));
 }
 
 #[test]

@@ -67,6 +67,22 @@ pub fn require_plain_text(datagram: &[u8]) -> Result<(), Rejected> {
     })
 }
 
+/// Tells the senders of sealed datagrams that this process has no cluster key.
+#[derive(Debug, Default)]
+pub struct NoKeyNotices {
+    next: Time,
+}
+
+impl NoKeyNotices {
+    /// Returns the response to a datagram that [`require_plain_text`] has rejected, unless that is a
+    /// notice itself or the previous response was too recent.
+    pub fn respond(&mut self, now: Time, rejected: &Datagram) -> Option<Datagram> {
+        Header::decode(&rejected.bytes).filter(|_| now >= self.next)?;
+        self.next = now + NOTICE_INTERVAL;
+        Some(Datagram { bytes: Bytes::from_static(&[MAGIC, NOTICE]), ..*rejected })
+    }
+}
+
 /// The socket on which a datagram arrived or is to be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Via {
@@ -258,6 +274,9 @@ impl Sealer {
                 let detail =
                     format!("the peer does not accept cluster key {ours}, and uses {theirs}");
                 return Err(Rejected::new(Rejection::WrongKey, detail));
+            }
+            (None, [MAGIC, NOTICE]) => {
+                return Err(Rejected::new(Rejection::PlainText, "the peer has no cluster key"));
             }
             (None, [MAGIC, ..]) => {
                 return Err(Rejected::new(Rejection::Forged, "its header is invalid"));

@@ -7,7 +7,7 @@ use rgroups_core::protocols::transport::{ClientAuth, TcpConfig};
 use rgroups_core::types::secret::Secret;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{default_provider, sign};
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, ServerConfig};
 use std::path::PathBuf;
@@ -26,11 +26,14 @@ impl TlsContext {
         let truststore = config.tls_truststore_path.as_deref().map(keystore::resolve);
         let paths = truststore.iter().chain([&keystore]).cloned().collect();
         let files = Files { config: config.clone(), keystore, truststore };
-        let configs = Arc::new(RwLock::new(files.load()?));
+        let mut own = files.credentials()?;
+        let configs = Arc::new(RwLock::new(files.configs(&own)?));
         crate::reload::watch(paths, Arc::downgrade(&configs), move |configs| {
-            let loaded = files.load()?;
+            // An unusable keystore must not delay the removal of a trusted certificate.
+            let renewed = files.credentials().map(|loaded| own = loaded);
+            let loaded = files.configs(&own)?;
             *configs.write().unwrap_or_else(PoisonError::into_inner) = loaded;
-            Ok(())
+            renewed
         })
         .map_err(|e| e.to_string())?;
         Ok(Self { configs, keyring: None })
@@ -43,15 +46,27 @@ struct Files {
     truststore: Option<PathBuf>,
 }
 
+/// The content of a keystore.
+struct Credentials {
+    own: Arc<SingleCertAndKey>,
+    /// The certificates that are trusted if there is no truststore.
+    trusted: Vec<CertificateDer<'static>>,
+}
+
 impl Files {
-    fn load(&self) -> Result<Configs, String> {
-        let Self { config, keystore, truststore } = self;
+    fn credentials(&self) -> Result<Credentials, String> {
+        let Self { config, keystore, .. } = self;
         let in_keystore = |e| format!("TCP.tls.keystore_path: {e}");
         let password = config.tls_keystore_password.as_ref().map_or("", Secret::reveal);
         let keys = Keystore::read(keystore, password, Some(password)).map_err(in_keystore)?;
         let identity = keys.identity(config.tls_keystore_alias.as_deref()).map_err(in_keystore)?;
         let own = certified_key(identity).map_err(|e| in_keystore(format!("{keystore:?}: {e}")))?;
-        let own = Arc::new(SingleCertAndKey::from(own));
+        Ok(Credentials { own: Arc::new(SingleCertAndKey::from(own)), trusted: keys.trusted() })
+    }
+
+    /// Reads the truststore, and combines it with the content of the keystore.
+    fn configs(&self, Credentials { own, trusted }: &Credentials) -> Result<Configs, String> {
+        let Self { config, keystore, truststore } = self;
         let trusted = match truststore {
             Some(path) => {
                 let password = config.tls_truststore_password.as_ref().map_or("", Secret::reveal);
@@ -59,7 +74,7 @@ impl Files {
                     .map_err(|e| format!("TCP.tls.truststore_path: {e}"))?
                     .trusted()
             }
-            None => keys.trusted(),
+            None => trusted.clone(),
         };
         let provider = Arc::new(default_provider());
         let trust = Trust::new(trusted, config.tls_client_auth == ClientAuth::Need, &provider);
@@ -80,7 +95,7 @@ impl Files {
             ClientAuth::None => server.with_no_client_auth(),
             ClientAuth::Want | ClientAuth::Need => server.with_client_cert_verifier(trust),
         };
-        Ok(Configs::new(client, server.with_cert_resolver(own)))
+        Ok(Configs::new(client, server.with_cert_resolver(own.clone())))
     }
 }
 

@@ -223,6 +223,7 @@ impl Session {
             Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
                 (Rejection::Handshake, "the peer's certificate has expired".into())
             }
+            Error::InvalidCertificate(CertificateError::Other(cause)) => (Rejection::Handshake, cause.to_string()),
             Error::NoCertificatesPresented => (Rejection::Handshake, "the peer presented no certificate".into()),
             Error::AlertReceived(Alert::CertificateExpired) => {
                 (Rejection::Handshake, "the peer reports that this member's certificate has expired or is not valid yet".into())

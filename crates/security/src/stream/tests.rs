@@ -213,6 +213,22 @@ mod with_certificates {
     }
 
     #[test]
+    fn truststore_is_reloaded_while_the_keystore_is_unusable() {
+        let copy = |name, from| write(name, std::fs::read(from).unwrap());
+        let (keystore, truststore) =
+            (copy("own.p12", "testdata/rsa.p12"), copy("trusted.jks", "testdata/ec.jks"));
+        let (server, client) =
+            (context(&keystore, &truststore), context("testdata/ec.jks", "testdata/rsa.p12"));
+        Pair::connect(&client, &server).assert_works();
+        write("own.p12", "damaged");
+        copy("trusted.jks", "testdata/rsa.p12");
+        assert!((0..300).any(|_| {
+            std::thread::sleep(Duration::from_millis(100));
+            details(&Pair::connect(&client, &server))[1].contains("not trusted")
+        }));
+    }
+
+    #[test]
     fn unusable_files_are_explained() {
         let [one, other] = [(); 2].map(|()| rcgen::generate_simple_self_signed([]).unwrap());
         let mismatched =

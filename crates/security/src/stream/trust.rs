@@ -13,7 +13,7 @@ use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, Uni
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
     SignatureScheme,
 };
 use std::sync::Arc;
@@ -23,6 +23,8 @@ use x509_cert::der::{Decode as _, Encode as _};
 /// rejects X.509 version 1, which Keycloak generates.
 pub(super) struct Leaf {
     pub(super) public_key_info: SubjectPublicKeyInfoDer<'static>,
+    /// Whether it has version 1 and is not self-issued.
+    is_issued_version1: bool,
     not_before: x509_cert::time::Time,
     pub(super) not_after: x509_cert::time::Time,
 }
@@ -35,7 +37,10 @@ impl Leaf {
             certificate.tbs_certificate().subject_public_key_info(),
             certificate.tbs_certificate().validity(),
         );
+        let fields = certificate.tbs_certificate();
         Ok(Self {
+            is_issued_version1: fields.version() == x509_cert::Version::V1
+                && fields.issuer() != fields.subject(),
             public_key_info: info.to_der().map_err(|_| CertificateError::BadEncoding)?.into(),
             not_before: validity.not_before,
             not_after: validity.not_after,
@@ -52,6 +57,13 @@ impl Leaf {
         Ok(())
     }
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the peer's certificate has X.509 version 1, which is trusted only if it is in the truststore \
+     itself; reissue it as version 3"
+)]
+struct IssuedVersion1;
 
 /// Verifies the certificates of servers and of clients.
 #[derive(Debug)]
@@ -93,9 +105,13 @@ impl Trust {
         now: UnixTime,
         check_chain: impl FnOnce() -> Result<(), Error>,
     ) -> Result<(), Error> {
-        Leaf::parse(certificate)?.check_validity(now)?;
+        let leaf = Leaf::parse(certificate)?;
+        leaf.check_validity(now)?;
         if self.pinned.iter().any(|pinned| pinned == certificate) {
             return Ok(());
+        }
+        if leaf.is_issued_version1 {
+            return Err(CertificateError::Other(OtherError(Arc::new(IssuedVersion1))).into());
         }
         check_chain().map_err(|error| match error {
             Error::InvalidCertificate(

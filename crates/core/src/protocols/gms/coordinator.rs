@@ -130,7 +130,9 @@ impl Gms {
             Some(view_start_digest) => Some(view_start_digest.clone()),
             None => self.digest_for(&view, &[], cx),
         };
-        if let (Some(digest), Some(first)) = (&mut digest, self.joiner_digests.get(&joiner)) {
+        let own_first = self.joiner_digests.get(&joiner).map(Arc::as_ref);
+        let first = self.admissions.digest_of(joiner).or(own_first);
+        if let (Some(digest), Some(first)) = (&mut digest, first) {
             // Members missing from the first digest joined later, so the joiner needs all their
             // messages.
             for m in view.members.iter().copied() {

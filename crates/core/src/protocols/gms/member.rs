@@ -12,6 +12,7 @@
 //! suspected only because they delayed a pending view. A `Mutant` is a deliberate bug that tests
 //! enable to check that it is detected.
 
+use super::admissions::Admissions;
 use super::last_merge::may_have_missed_merge;
 use super::payload::{DeltaError, ViewAnnouncement};
 use super::view_recovery::ViewRecovery;
@@ -21,8 +22,8 @@ use crate::stack::mutants::Mutant;
 use crate::types::capabilities;
 use crate::types::message::multicast_seqno;
 use crate::{
-    Cx, Digest, Dir, DropReason, GroupChange, MembershipEvent, Message, StabilityEvent, Time, Uuid,
-    View,
+    Cx, Digest, Dir, DropReason, GroupChange, MembershipEvent, Message, Query, StabilityEvent,
+    Time, Uuid, View,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -256,10 +257,14 @@ impl Gms {
         }
         self.outstanding_acks.retain(|m, _| view.contains(*m));
         match &windows {
-            ReceiveWindowUpdate::MatchView => self.joiner_digests.retain(|m, _| view.contains(*m)),
+            ReceiveWindowUpdate::MatchView => {
+                self.joiner_digests.retain(|m, _| view.contains(*m));
+                self.note_joiners(previous.as_deref(), &view, cx);
+            }
             // The digests sent to joiners no longer match the windows.
             ReceiveWindowUpdate::Set(_) | ReceiveWindowUpdate::Merge(_) => {
-                self.joiner_digests.clear()
+                self.joiner_digests.clear();
+                self.admissions = Admissions::default();
             }
         }
         self.view_retransmitted = false;
@@ -304,6 +309,21 @@ impl Gms {
         self.update_requests(&view, cx);
         self.update_role(&view, cx);
         self.release_held_messages(cx);
+    }
+
+    /// Records the members that another coordinator's `view` adds. With view synchrony, a joiner
+    /// starts at the beginning of its own first view instead.
+    fn note_joiners(&mut self, previous: Option<&View>, view: &View, cx: &Cx<'_>) {
+        self.admissions.retain(|m| view.contains(m));
+        if view.coordinator() == cx.local() || self.view_start_digest.is_some() {
+            return;
+        }
+        let joiners = previous.map(|previous| view.without(previous)).unwrap_or_default();
+        if !joiners.is_empty()
+            && let Some(digest) = cx.ask_below(|reply| Query::Digest(reply))
+        {
+            self.admissions.record(joiners, digest);
+        }
     }
 
     fn note_excluded(&mut self, previous: Option<&View>, view: &View, local: Uuid) {

@@ -9,6 +9,7 @@
 //!
 //! - [`joining`], [`join_history`]: the client side of a join.
 //! - [`coordinator`], [`requests`]: queueing requests, creating views, collecting acknowledgements.
+//! - [`admissions`]: joiners that a crashed coordinator may not have responded to.
 //! - [`compatibility`]: rejecting joins and merges of incompatible stacks.
 //! - [`member`]: receiving and installing views.
 //! - [`view_recovery`], [`last_merge`], [`succession`]: recovery from missed views.
@@ -30,6 +31,7 @@
 //! reunites partitions, which it lists as *subgroups*. A member *contributes* to a merge by
 //! reporting its seqnos for that view's digest.
 
+mod admissions;
 mod batches;
 mod compatibility;
 mod coordinator;
@@ -53,6 +55,7 @@ mod synchrony;
 mod tests;
 mod view_recovery;
 
+use self::admissions::Admissions;
 use self::batches::{drop_multicasts, is_from_remote_site};
 use self::coordinator::AckRound;
 pub(crate) use self::holding::cost as holding_cost;
@@ -194,6 +197,8 @@ pub struct Gms {
     /// As coordinator: the digest (the seqno from which to receive each member's multicasts) sent
     /// to each joiner, kept until the joiner acknowledges a view.
     joiner_digests: BTreeMap<Uuid, Arc<Digest>>,
+    /// The same for the latest joiners of other coordinators.
+    admissions: Admissions,
     /// With view synchrony: the digest at the start of the installed view. A join response that is
     /// sent later carries this digest, so that the joiner still receives every multicast of the
     /// view.
@@ -285,6 +290,7 @@ impl Gms {
             excluded_by_merge: BTreeSet::new(),
             late_joins: BTreeMap::new(),
             joiner_digests: BTreeMap::new(),
+            admissions: Admissions::default(),
             view_start_digest: None,
             unsynchronized: None,
             deferred_joiners: BTreeSet::new(),

@@ -23,11 +23,11 @@ use rgroups_core::wire::{Address as WireAddress, Reader};
 use rgroups_core::{Command, OpId, Uuid};
 use rgroups_security::stream::{Side, Stream, TlsContext};
 use socket2::{Domain, Protocol, Socket, Type};
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io::{Read, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, mpsc};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 use tokio::sync::oneshot;
@@ -36,8 +36,11 @@ use tokio::sync::oneshot;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which an idle connection checks for cancellation and timeouts.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The maximum number of connections that have not sent their address yet.
+/// The maximum number of connections that have not sent their address yet. A new one replaces the
+/// oldest, so idle connections cannot keep a requester out.
 const MAX_UNIDENTIFIED: usize = 16;
+/// The minimum interval between two warnings about that limit.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The length of an encoded address in bytes: a type byte and a UUID.
 const ADDRESS_LEN: usize = 17;
 
@@ -49,8 +52,6 @@ pub(crate) struct Acceptor {
     announced: SocketAddr,
     tls: Option<TlsContext>,
     stopped: AtomicBool,
-    /// The number of connections that have not sent their address yet.
-    unidentified: AtomicUsize,
     /// The requesters that are expected to connect.
     expected: Mutex<HashMap<Uuid, mpsc::Sender<Stream>>>,
 }
@@ -72,7 +73,6 @@ impl Acceptor {
             announced: settings.external.announced(bound),
             tls: settings.tls.clone(),
             stopped: AtomicBool::new(false),
-            unidentified: AtomicUsize::new(0),
             expected: Mutex::default(),
         });
         let accepting = Arc::clone(&acceptor);
@@ -87,24 +87,40 @@ impl Acceptor {
     }
 
     fn accept(self: &Arc<Self>, listener: &TcpListener) {
+        // Oldest first. The thread that identifies a connection owns the second handle to it.
+        let mut unidentified: VecDeque<Weak<TcpStream>> = VecDeque::new();
+        let mut next_warning = Instant::now();
         while !self.stopped.load(Ordering::Acquire) {
-            let Ok((stream, _)) = listener.accept() else {
+            let accepted = listener.accept().and_then(|(s, _)| Ok((Arc::new(s.try_clone()?), s)));
+            let Ok((handle, stream)) = accepted else {
                 // A failed connection must not end the loop.
                 thread::sleep(POLL_INTERVAL);
                 continue;
             };
-            if self.unidentified.fetch_add(1, Ordering::AcqRel) >= MAX_UNIDENTIFIED {
-                self.unidentified.fetch_sub(1, Ordering::AcqRel);
-                continue;
+            unidentified.retain(|handle| handle.strong_count() > 0);
+            if unidentified.len() >= MAX_UNIDENTIFIED
+                && let Some(oldest) = unidentified.pop_front().and_then(|handle| handle.upgrade())
+            {
+                if let Ok(peer) = oldest.peer_addr()
+                    && Instant::now() >= next_warning
+                {
+                    next_warning = Instant::now() + WARNING_INTERVAL;
+                    tracing::warn!(
+                        code = "RG0516",
+                        "STATE_SOCK closed the connection of {peer}: more than {MAX_UNIDENTIFIED} \
+                         connections have not identified themselves"
+                    );
+                }
+                // The peer may have closed it already.
+                let _ = oldest.shutdown(Shutdown::Both);
             }
+            unidentified.push_back(Arc::downgrade(&handle));
             let acceptor = Arc::clone(self);
-            let identifier = thread::Builder::new().spawn(move || {
+            // If no thread can be started, the connection is closed.
+            let _ = thread::Builder::new().spawn(move || {
                 acceptor.identify(stream);
-                acceptor.unidentified.fetch_sub(1, Ordering::AcqRel);
+                drop(handle);
             });
-            if identifier.is_err() {
-                self.unidentified.fetch_sub(1, Ordering::AcqRel);
-            }
         }
     }
 
