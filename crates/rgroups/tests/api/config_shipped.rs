@@ -81,11 +81,14 @@ fn shipped_files_use_only_recognized_attributes() {
     let Some(all) = shipped() else { return };
     for (name, report) in &all {
         let Some(report) = report else { continue };
-        // An unimplemented protocol (RG0105) is the only valid reason to refuse one of these files.
+        // The only valid reasons to refuse one of these files are an unimplemented protocol (RG0105)
+        // and the security settings that docs/guide/security.md lists as unsupported.
+        let unsupported = ["Kerberos", "external key exchange", "shorter RSA keys"];
         let wrong: Vec<&Diagnostic> = report
             .findings()
             .iter()
             .filter(|f| f.severity() == Severity::Error && f.code() != "RG0105")
+            .filter(|f| !unsupported.iter().any(|setting| f.message().contains(setting)))
             .collect();
         assert!(wrong.is_empty(), "{name}:\n{report}");
     }
