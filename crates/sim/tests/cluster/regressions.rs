@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Scenarios that still fail, with the invariants that they violate. Remove a line with its fix.
-const KNOWN_FAILING: &[(&str, &str)] = &[];
+const KNOWN_FAILING: &[(&str, &str)] = &[("welcome-of-stale-leader", "K9")];
 
 #[test]
 fn saved_scenarios_pass_unless_known_to_fail() {

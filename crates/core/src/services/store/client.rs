@@ -390,6 +390,13 @@ impl Client {
             self.fail_requests_of_old_session(io);
         }
         let listed: BTreeMap<RequestId, Option<u64>> = welcome.locks.into_iter().collect();
+        // A stale leader's welcome makes this member forget its locks. If it then returns to its
+        // previous session, that session still holds them, and no other member can release them.
+        for id in listed.keys().filter(|_| is_new_session) {
+            if !self.locks.contains_key(id) {
+                self.enqueue(Operation::Release(*id), None);
+            }
+        }
         for id in self.locks.keys().copied().collect::<Vec<_>>() {
             let is_waiting = self.locks.get(&id).is_some_and(Lock::is_waiting);
             let is_unsent = self.requests.get(&id).is_some_and(|r| r.sent_to.is_none());
