@@ -1,22 +1,15 @@
 //! The confirmation request with which `send` asks members to acknowledge its earlier messages.
 //!
-//! A request is an empty message that is sent synchronously. `send` never sends data synchronously,
-//! so receivers can tell a request from an empty line by its `RSVP` flag.
+//! A request (`Channel::confirm_delivery`) is an empty message that is sent synchronously. `send`
+//! never sends data synchronously, so receivers can tell a request from an empty line by its `RSVP`
+//! flag.
 
 use bytes::Bytes;
 use rgroups::{Address, Flags, Message};
 
-/// Returns a request that covers all earlier messages to `to` (`None` for multicasts).
-pub(crate) fn request(to: Option<Address>) -> Message {
-    match to {
-        Some(member) => Message::unicast(member, Bytes::new()),
-        None => Message::multicast(Bytes::new()),
-    }
-}
-
 /// Returns a request that only asks whether `member` receives messages. It bypasses flow control.
 pub(crate) fn probe(member: Address) -> Message {
-    request(Some(member)).with_flags(Flags::NO_FC)
+    Message::unicast(member, Bytes::new()).with_flags(Flags::NO_FC)
 }
 
 /// Returns whether a received message is a request or a probe rather than data.

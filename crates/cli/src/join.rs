@@ -128,7 +128,8 @@ pub(crate) fn builder_with(a: &JoinArgs, config: Config) -> Result<ChannelBuilde
         )
         .hint("use --transport udp or tcp, or run: rgroups up --transport inproc"));
     }
-    let builder = Channel::builder(config);
+    // With RSVP, `send` learns whether a command has consumed its messages or receives none.
+    let builder = Channel::builder(config.with_rsvp());
     Ok(match &a.name {
         Some(name) => builder.name(name.as_str()),
         None => builder,
@@ -142,7 +143,25 @@ pub(crate) async fn within_timeout<T>(
     joining: impl Future<Output = Result<T, ConnectError>>,
 ) -> Result<T, Failure> {
     let joined = tokio::time::timeout(a.timeout, joining).await;
-    joined.map_err(|_| timed_out(cluster, a))?.map_err(|e| connect_failure(cluster, &e))
+    joined.map_err(|_| timed_out(cluster, a))?.map_err(|e| match e {
+        ConnectError::Join { .. } => with_version_hint(
+            connect_failure(cluster, &e),
+            cluster,
+            config(a.transport, &a.hosts, &a.stack),
+        ),
+        _ => connect_failure(cluster, &e),
+    })
+}
+
+/// Replaces the hint of `failure` if `cluster` has only members of another JGroups version. Such
+/// members ignore this one, so they are searched for in each supported version.
+pub(crate) fn with_version_hint(
+    failure: Failure,
+    cluster: &str,
+    config: Result<Config, Failure>,
+) -> Failure {
+    let hint = config.ok().and_then(|config| crate::doctor::other_version(&config, cluster));
+    hint.into_iter().fold(failure, Failure::hint)
 }
 
 /// Returns the failure of a join that has exceeded `--timeout`.

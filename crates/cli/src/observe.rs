@@ -43,7 +43,14 @@ pub(crate) async fn run(
     let mut signals = Signals::new()?;
     let mut observer = start(cluster, a)?;
     let poll = async {
-        let (mut lines, code) = query(&mut observer, a.timeout).await.map_err(|e| failure(&e))?;
+        let (mut lines, code) = query(&mut observer, a.timeout).await.map_err(|e| match e {
+            ObserveError::NoMembers { .. } => join::with_version_hint(
+                failure(&e),
+                cluster,
+                join::config(a.transport, &a.hosts, &a.stack),
+            ),
+            _ => failure(&e),
+        })?;
         lines.iter().for_each(|line| line.print(json));
         if !a.follow {
             return Ok(code);

@@ -109,7 +109,7 @@ pub use services::coordination::{
     QuorumStatuses, Semaphore, Versioned,
 };
 pub use services::observer::{ObservedView, Observer};
-pub use services::{jgroups, rpc, topic};
+pub use services::{fork, jgroups, rpc, topic};
 pub use types::address::Address;
 pub use types::codes;
 pub use types::config_report::{ConfigReport, Diagnostic, Location, Severity};

@@ -45,7 +45,8 @@ pub fn ephemeral(host: Host, conn: ConnId) -> SocketAddr {
 /// Returns the sockets of a node whose transport is at `transport`. Every port is free.
 #[must_use]
 pub fn bound(transport: SocketAddr, plan: &StackPlan) -> Bound {
-    let at = |offset: u16| SocketAddr::new(transport.ip(), transport.port().wrapping_add(offset));
-    let listeners = plan.listeners().map(|(id, l)| (id, at(l.offset))).collect();
+    // Port 0 asks for an ephemeral port.
+    let at = |port| SocketAddr::new(transport.ip(), if port == 0 { MONITOR_PORT } else { port });
+    let listeners = plan.listeners().map(|(id, l)| (id, at(l.port(transport.port(), 0)))).collect();
     Bound { transport, listeners, socket: rgroups_core::SocketLimits::default() }
 }

@@ -82,6 +82,10 @@ pub fn payload(data: &[u8]) {
     check_round_trip::<StablePayload>(&data);
     check_round_trip::<MethodCall>(&data);
     check_round_trip::<CounterPayload>(&data);
+    check_round_trip::<crate::header::FdSockCache>(&data);
+    if let Some((size, stream)) = data.split_first_chunk() {
+        let _ = crate::zlib::decompress(stream, u16::from_be_bytes(*size).into(), MAX_FRAME);
+    }
     let _ = crate::throwable::read(&data);
     if let Ok(entries) = crate::java_map::read(&data) {
         // The reader accepts some long strings that the writer rejects, so writing may fail.

@@ -47,6 +47,13 @@ impl Headers {
         Some(self.list.remove(at).1)
     }
 
+    /// Moves the header of protocol `a` to `b`, and that of `b` to `a`.
+    pub fn exchange_ids(&mut self, a: ProtId, b: ProtId) {
+        for (id, _) in self.list.iter_mut().filter(|(id, _)| *id == a || *id == b) {
+            *id = if *id == a { b } else { a };
+        }
+    }
+
     /// Returns the headers in insertion order.
     #[inline]
     pub fn iter(&self) -> impl Iterator<Item = (ProtId, &Header)> {

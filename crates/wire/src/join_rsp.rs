@@ -22,6 +22,8 @@ pub struct JoinRsp {
 const VIEW: u8 = 1;
 const DIGEST: u8 = 2;
 const FAILURE: u8 = 4;
+/// Replaces `VIEW` if the view is a MergeView. Sent by JGroups 5.4.13, 5.5.7 and later.
+const MERGE_VIEW: u8 = 8;
 
 impl JoinRsp {
     /// Creates a response that accepts the join.
@@ -88,14 +90,18 @@ impl Encode for JoinRsp {
 /// Reads a `JoinRsp` that extends to the end of `r`.
 ///
 /// A JGroups coordinator whose view is a MergeView writes the subgroups between the view and the
-/// digest without setting a flag. The decoder assumes subgroups if the remaining bytes do not parse
-/// exactly without them.
+/// digest. Recent releases announce them with flag 8 instead of flag 1. Older ones do not, so the
+/// decoder also assumes subgroups if the remaining bytes do not parse exactly without them.
 impl Decode for JoinRsp {
     fn decode(r: &mut Reader) -> Decoded<Self> {
         if !r.bool("join response")? {
             return Err(r.error("join response", DecodeErrorKind::BadValue));
         }
         let flags = r.u8("join response flags")?;
+        if flags & MERGE_VIEW != 0 {
+            let view = Some(View::decode_merge(r)?);
+            return JoinRsp { view, ..JoinRsp::default() }.decode_after_view(flags, r);
+        }
         if flags & VIEW == 0 {
             return JoinRsp::default().decode_after_view(flags, r);
         }
@@ -117,5 +123,30 @@ impl Decode for JoinRsp {
             }
             _ => plain,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::vec::Vec;
+
+    /// Written by the 5.5.7 branch of JGroups: two members, each from its own subgroup.
+    const FLAGGED_MERGE_VIEW: &str = "\
+        010a0200000000000000010000000000000000010500020200000000000000010000000000000000\
+        02000000000000000200000000000000000002000000000000000000010001000000010000000000\
+        000001000100010002110100110200";
+
+    #[test]
+    fn flagged_merge_view_is_decoded() {
+        let byte = |at| u8::from_str_radix(&FLAGGED_MERGE_VIEW[at..at + 2], 16).unwrap();
+        let bytes: Vec<u8> = (0..FLAGGED_MERGE_VIEW.len()).step_by(2).map(byte).collect();
+        let response = JoinRsp::from_bytes(bytes.into()).unwrap();
+        let view = response.view.unwrap();
+        assert_eq!((view.id.id, view.members().len()), (5, 2));
+        let subgroups = view.subgroups.as_deref().unwrap();
+        let members: Vec<_> = subgroups.iter().map(View::members).collect();
+        assert_eq!(members, [&view.members()[..1], &view.members()[1..]]);
+        assert_eq!(response.digest.unwrap().seqnos.len(), 2);
     }
 }

@@ -55,6 +55,7 @@ pub mod view;
 pub mod view_digest;
 pub mod wrapped;
 pub mod writer;
+pub mod zlib;
 
 pub use address::{Address, IpAddress, Uuid};
 pub use changes::Changes;

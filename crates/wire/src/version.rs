@@ -1,14 +1,23 @@
 //! The JGroups version that starts every packet.
 
 use crate::{Decode, Decoded, Encode, Reader, Writer};
+use alloc::format;
+use alloc::string::String;
 
 /// A JGroups version: major 5 bits, minor 5 bits, micro 6 bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version(pub u16);
 
 impl Version {
-    /// The JGroups version that rgroups advertises.
+    /// The JGroups version that rgroups advertises by default.
     pub const CURRENT: Version = Version::new(5, 5, 6);
+
+    /// The oldest version whose wire format is supported.
+    pub const OLDEST: Version = Version::new(5, 3, 8);
+
+    /// The default release of each supported minor version, newest first.
+    pub const SUPPORTED: [Version; 3] =
+        [Self::CURRENT, Version::new(5, 4, 12), Version::new(5, 3, 23)];
 
     /// Creates a version from its components.
     #[must_use]
@@ -29,6 +38,24 @@ impl Version {
     #[must_use]
     pub const fn micro(self) -> u16 {
         self.0 & 63
+    }
+    /// Returns whether a member can be configured to use the wire format of this version.
+    #[must_use]
+    pub const fn is_supported(self) -> bool {
+        self.0 >= Self::OLDEST.0 && self.0 >> 6 <= Self::CURRENT.0 >> 6
+    }
+    /// Describes the setting with which a member interoperates with a peer of this version.
+    #[must_use]
+    pub fn remedy(self) -> String {
+        match self.is_supported() {
+            true => format!("set the transport's wire_version to {self}"),
+            false => format!(
+                "rgroups supports only JGroups {} to {}.{}",
+                Self::OLDEST,
+                Self::CURRENT.major(),
+                Self::CURRENT.minor()
+            ),
+        }
     }
     /// Returns whether the major and minor versions equal those of [`Version::CURRENT`]. The micro
     /// version is ignored.

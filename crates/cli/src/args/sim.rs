@@ -176,6 +176,9 @@ pub(crate) struct ScenarioOptions {
     /// Seal datagrams with a cluster key, and rotate it every two seconds.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) keyed: Option<bool>,
+    /// Use FRAG3 or FRAG4, FD_ALL and FD_SOCK instead of FRAG2, FD_ALL3 and FD_SOCK2.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) variants: Option<bool>,
     /// Make total order uniform (default: in half of the seeds that use total order).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) uniform: Option<bool>,

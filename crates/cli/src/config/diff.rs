@@ -7,21 +7,28 @@ use rgroups::{Config, Setting};
 use serde_json::json;
 
 /// Attributes that must be equal on all members, and the consequence if they differ.
-const MUST_MATCH: [(&str, &str, &str); 6] = [
+const MUST_MATCH: [(&str, &str, &str); 8] = [
     ("UDP", "mcast_addr", "members do not receive each other's multicasts"),
     ("UDP", "mcast_port", "members do not receive each other's multicasts"),
     ("UDP", "ip_mcast", "members of one side do not find those of the other"),
     ("PRIMARY", "policy", "no view with members of both sides can be primary"),
     ("PRIMARY", "quorum", "no view with members of both sides can be primary"),
     ("FD_SOCK2", "offset", "members monitor each other on the wrong ports"),
+    ("FD_SOCK2", "min_port", "members monitor each other on the wrong ports"),
+    ("FD_SOCK2", "max_port", "members monitor each other on the wrong ports"),
 ];
+
+/// Like [`MUST_MATCH`], for the major and minor number of the transport's `wire_version`.
+const OTHER_MINOR_VERSION: (&str, &str, &str) =
+    ("", "wire_version", "members drop each other's packets");
 
 /// Attributes that may differ between members, and the consequence if they do.
 const SHOULD_MATCH: [(&str, &str, &str); 1] =
     [("GMS", "view_synchrony", "views with members of both sides lack view synchrony")];
 
 /// Protocols that some members may lack, and the consequence if they do.
-const OPTIONAL: [(&str, &str); 14] = [
+const OPTIONAL: [(&str, &str); 15] = [
+    ("FORK", "fork channels reach only one side"),
     ("MERGE3", "only one side detects partitions"),
     ("STABLE", "messages of the other side become stable later"),
     ("VERIFY_SUSPECT2", "suspects of one side are excluded without verification"),
@@ -106,6 +113,22 @@ fn protocols(a: &Config, b: &Config) -> Vec<Difference> {
     let mut all: Vec<Difference> =
         only(&in_a, &in_b).into_iter().map(|p| difference(p, "yes", "no")).collect();
     all.extend(only(&in_b, &in_a).into_iter().map(|p| difference(p, "no", "yes")));
+    for protocol in in_a.iter().filter(|p| in_b.contains(p)) {
+        let id = |config: &Config| {
+            let config = config.plan().find(protocol)?;
+            Some(config.id().or(config.build().spec().id)?.0.to_string())
+        };
+        if let Some((a, b)) = id(a).zip(id(b)).filter(|(a, b)| a != b) {
+            let consequence = "members do not recognize each other's headers";
+            all.push(Difference {
+                breaks: true,
+                subject: format!("{protocol}.id"),
+                a,
+                b,
+                consequence,
+            });
+        }
+    }
     all
 }
 
@@ -136,7 +159,12 @@ fn values(a: &Config, b: &Config) -> Vec<Difference> {
         let t = counterpart(&s).filter(|t| effective_value(t) != effective_value(&s))?;
         let is_same_attribute =
             |(p, a, _): &&(&str, &str, &str)| *p == s.protocol && *a == s.attribute;
-        let must_match = MUST_MATCH.iter().find(is_same_attribute);
+        let minor = |s: &Setting| s.value.rsplit_once('.').map(|(minor, _)| minor.to_owned());
+        let other_minor = s.attribute == "wire_version" && minor(&s) != minor(&t);
+        let must_match = MUST_MATCH
+            .iter()
+            .find(is_same_attribute)
+            .or(other_minor.then_some(&OTHER_MINOR_VERSION));
         let should_match = SHOULD_MATCH.iter().find(is_same_attribute);
         Some(Difference {
             breaks: must_match.is_some(),

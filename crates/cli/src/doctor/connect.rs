@@ -1,11 +1,12 @@
 //! Discovery over TCP: finds out whether a member listens at an address, and identifies it.
 
 use super::discovery::{ObservedTraffic, Requester};
+use super::settings::Settings;
 use bytes::Bytes;
 use rgroups_wire::tcp::{
     Handshake, StreamDecoder, StreamItem, encode_frame_length, encode_graceful_close,
 };
-use rgroups_wire::{Encode, IpAddress, ProtId, Version};
+use rgroups_wire::{Context, Encode, IpAddress, ProtId};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -31,8 +32,10 @@ pub(crate) enum Outcome {
     Unresponsive,
 }
 
-/// Probes all addresses concurrently.
+/// Probes all addresses concurrently. A peer that rejects the handshake is probed again in the other
+/// supported versions.
 pub(crate) fn probe(
+    settings: &Settings,
     addresses: &[SocketAddr],
     local_ip: IpAddr,
     cluster: &str,
@@ -41,13 +44,28 @@ pub(crate) fn probe(
     std::thread::scope(|scope| {
         let probes: Vec<_> = addresses
             .iter()
-            .map(|to| (*to, scope.spawn(move || probe_one(*to, local_ip, cluster, time))))
+            .map(|to| {
+                let in_format =
+                    move |wire| probe_one(*to, local_ip, cluster, (wire, settings.wire), time);
+                let formats = std::iter::once(settings.wire).chain(settings.other_wire_formats());
+                let first_accepted = move || {
+                    formats.map(in_format).find(|outcome| !matches!(outcome, Outcome::Closed))
+                };
+                (*to, scope.spawn(move || first_accepted().unwrap_or(Outcome::Closed)))
+            })
             .collect();
         probes.into_iter().map(|(to, t)| (to, t.join().unwrap_or(Outcome::Unresponsive))).collect()
     })
 }
 
-fn probe_one(to: SocketAddr, local_ip: IpAddr, cluster: &str, time: Duration) -> Outcome {
+/// Sends a request in the format `sent`, and reads the responses as a member with the format `own`.
+fn probe_one(
+    to: SocketAddr,
+    local_ip: IpAddr,
+    cluster: &str,
+    (sent, own): (Context, Context),
+    time: Duration,
+) -> Outcome {
     let mut stream = match TcpStream::connect_timeout(&to, CONNECT_TIMEOUT) {
         Ok(s) => s,
         Err(e) if e.kind() == ErrorKind::ConnectionRefused => return Outcome::Refused,
@@ -58,16 +76,19 @@ fn probe_one(to: SocketAddr, local_ip: IpAddr, cluster: &str, time: Duration) ->
     // unique, so the response arrives here.
     let Ok(local) = stream.local_addr() else { return Outcome::Unresponsive };
     let physical = SocketAddr::new(local_ip, local.port());
-    let requester = Requester::new(physical, cluster, ProtId::TCPPING);
+    let requester = Requester::new(physical, cluster, ProtId::TCPPING, sent);
     let request = requester.request(Some(to));
-    let handshake = Handshake { version: Version::CURRENT, peer: IpAddress::from(physical) };
+    let handshake = Handshake { version: sent.version, peer: IpAddress::from(physical) };
     let mut bytes = handshake.to_bytes().to_vec();
     encode_frame_length(request.len(), &mut bytes);
     bytes.extend_from_slice(&request);
     if stream.write_all(&bytes).is_err() {
         return Outcome::Closed;
     }
-    let observed = read_responses(&mut stream, to, &requester, time);
+    let observed = read_responses(&mut stream, to, &Requester { wire: own, ..requester }, time);
+    if !sent.announces_close() {
+        return observed;
+    }
     let mut close = Vec::new();
     encode_graceful_close(&mut close);
     // The peer may already have closed the connection.
@@ -110,14 +131,14 @@ fn read_responses(
             match decoder.next_item() {
                 Ok(Some(StreamItem::Frame(frame))) => {
                     responded = true;
-                    observed.packet(to, frame, requester.identity);
+                    observed.packet(to, frame, requester);
                 }
                 Ok(Some(StreamItem::Handshake(_) | StreamItem::GracefulClose)) => responded = true,
                 Ok(None) => break,
                 Err(_) => return Outcome::Unresponsive,
             }
         }
-        if !observed.peers.is_empty() {
+        if !observed.peers.is_empty() || !observed.incompatible_versions.is_empty() {
             break;
         }
     }

@@ -4,6 +4,7 @@
 //! UUID sorts after all others, so it is never elected coordinator.
 
 use bytes::Bytes;
+use rgroups_wire::Context;
 use rgroups_wire::error::DecodeErrorKind;
 use rgroups_wire::header::{PingHeader, PingKind, Rtt, TpHeader};
 use rgroups_wire::{
@@ -20,16 +21,22 @@ pub(crate) struct Requester {
     pub(crate) physical: SocketAddr,
     pub(crate) cluster: String,
     pub(crate) protocol: ProtId,
+    pub(crate) wire: Context,
 }
 
 impl Requester {
     /// Creates an identity whose UUID has the highest possible upper half and a random lower half.
-    pub(crate) fn new(physical: SocketAddr, cluster: &str, protocol: ProtId) -> Self {
+    pub(crate) fn new(
+        physical: SocketAddr,
+        cluster: &str,
+        protocol: ProtId,
+        wire: Context,
+    ) -> Self {
         use std::hash::{BuildHasher, Hasher, RandomState};
         // The standard library's random hash keys are sufficient to avoid collisions.
         let random = RandomState::new().build_hasher().finish();
         let identity = Uuid::new(i64::MAX as u64, random);
-        Self { identity, physical, cluster: cluster.to_owned(), protocol }
+        Self { identity, physical, cluster: cluster.to_owned(), protocol, wire }
     }
 
     /// Encodes a discovery request: a unicast to `to`, or a multicast if `to` is `None`.
@@ -56,12 +63,12 @@ impl Requester {
             body: Body::bytes(payload),
             ..Message::default()
         };
-        let cluster = Some(Bytes::copy_from_slice(self.cluster.as_bytes()));
+        let cluster = Some(TpHeader::cluster_bytes(&self.cluster));
         let message = message
             .with_header(self.protocol, Header::Ping(header))
             .with_header(ProtId::TP, Header::Tp(TpHeader { cluster, rtt: Rtt::None }));
         let body = FrameBody::Single(message);
-        Frame { version: Version::CURRENT, multicast: to.is_none(), body }.to_bytes()
+        Frame { version: self.wire.version, multicast: to.is_none(), body }.to_bytes()
     }
 }
 
@@ -118,16 +125,18 @@ impl Traffic {
 
 impl ObservedTraffic {
     /// Records a packet. Returns `false` if it is a loopback of the doctor's own request.
-    pub(crate) fn packet(&mut self, from: SocketAddr, bytes: Bytes, local_uuid: Uuid) -> bool {
+    pub(crate) fn packet(&mut self, from: SocketAddr, bytes: Bytes, local: &Requester) -> bool {
         if let Err(rejected) = rgroups_security::datagram::require_plain_text(&bytes) {
             self.encrypted = Some((from, rejected));
             return true;
         }
         let flags = bytes.get(2).copied();
-        let frame = match Frame::decode(bytes) {
+        let frame = match Frame::decode_in(local.wire, bytes) {
             Ok(frame) => frame,
             Err(e) => {
                 match e.kind {
+                    // A request in another version has looped back.
+                    DecodeErrorKind::Version(_) if from == local.physical => return false,
                     DecodeErrorKind::Version(v) if looks_like_jgroups(v, flags) => {
                         self.incompatible_versions.entry(v).or_default().record(from);
                     }
@@ -137,7 +146,7 @@ impl ObservedTraffic {
             }
         };
         for m in frame.messages() {
-            if m.src.as_ref().and_then(Address::uuid) == Some(local_uuid) {
+            if m.src.as_ref().and_then(Address::uuid) == Some(local.identity) {
                 return false;
             }
             let listed = match &frame.body {
@@ -151,7 +160,10 @@ impl ObservedTraffic {
             if let Some(name) = cluster
                 && self.clusters.len() < MAX_SENDERS
             {
-                let name = String::from_utf8_lossy(&name).into_owned();
+                let name = match name == TpHeader::cluster_bytes(&local.cluster) {
+                    true => local.cluster.clone(),
+                    false => name.iter().copied().map(char::from).collect(),
+                };
                 self.clusters.entry(name).or_default().record(from);
             }
             self.record_peers(m, frame.version);

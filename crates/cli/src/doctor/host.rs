@@ -212,8 +212,7 @@ pub(crate) fn ports(
     let mut taken = Vec::new();
     let port: u16 = settings.value(t.name(), "bind_port").unwrap_or(0);
     let range: u16 = settings.value(t.name(), "port_range").unwrap_or(0);
-    let offset: u16 = settings.value("FD_SOCK2", "offset").unwrap_or(100);
-    let monitor = settings.protocols().contains(&"FD_SOCK2");
+
     if port == 0 {
         findings.push(Finding::new(Kind::Ok, "ports", format!("any free {} port", t.name())));
         return (findings, taken);
@@ -244,17 +243,13 @@ pub(crate) fn ports(
             findings.push(Finding::new(Kind::Fail, "ports", text).remedy(remedy));
         }
     }
-    if let (true, Some(p)) = (monitor, first_free) {
-        let m = p.wrapping_add(offset);
-        let fd_range: u16 = settings.value("FD_SOCK2", "port_range").unwrap_or(3);
-        let free = (m..=m.saturating_add(fd_range)).find(|p| TcpListener::bind((ip, *p)).is_ok());
+    if let (Some(monitor), Some(p)) = (settings.monitor_ports, first_free) {
+        let (m, last) = (monitor.port(p, 0), monitor.port(p, monitor.port_range));
+        let free = monitor.ports(p).find(|p| TcpListener::bind((ip, *p)).is_ok());
         findings.push(match free {
             Some(p) => Finding::new(Kind::Ok, "ports", format!("tcp {p} (FD_SOCK2) is free")),
             None => {
-                let text = format!(
-                    "cannot bind FD_SOCK2: tcp ports {m} to {} are all in use",
-                    m.saturating_add(fd_range)
-                );
+                let text = format!("cannot bind FD_SOCK2: tcp ports {m} to {last} are all in use");
                 let remedy = "stop the processes that use them, or set FD_SOCK2.offset";
                 Finding::new(Kind::Fail, "ports", text).remedy(remedy)
             }

@@ -29,13 +29,9 @@ pub(crate) fn firewall(settings: &Settings, t: Transport, choice: &BindChoice) -
     let mut ports = Vec::new();
     let bind_port: u16 = settings.value(t.name(), "bind_port").unwrap_or(0);
     ports.push((t, bind_port));
-    if settings.protocols().contains(&"FD_SOCK2") {
-        let offset: u16 = settings.value("FD_SOCK2", "offset").unwrap_or(100);
+    if let Some(monitor) = settings.monitor_ports {
         // If the transport's port is ephemeral, so is that of FD_SOCK2.
-        ports.push((
-            Transport::Tcp,
-            if bind_port == 0 { 0 } else { bind_port.saturating_add(offset) },
-        ));
+        ports.push((Transport::Tcp, if bind_port == 0 { 0 } else { monitor.port(bind_port, 0) }));
     }
     let (mut open, mut blocked) = (Vec::new(), Vec::new());
     for (kind, port) in ports {

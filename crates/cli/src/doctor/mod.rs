@@ -25,6 +25,8 @@ use std::time::Duration;
 
 /// Exit code when a check failed.
 const CHECK_FAILED: u8 = 6;
+/// How long [`other_version`] waits for responses.
+const VERSION_SEARCH: Duration = Duration::from_millis(1200);
 /// Maximum time to wait for a member's response over TCP.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -61,6 +63,33 @@ pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
         })?;
     }
     Ok(if failed { CHECK_FAILED } else { 0 })
+}
+
+/// Searches for members of `cluster` in all supported JGroups versions. If only an incompatible
+/// version responds, describes it and the setting to use. Blocks for about a second.
+pub(crate) fn other_version(config: &Config, cluster: &str) -> Option<String> {
+    let choice = config.bind_choice().ok().flatten().filter(|_| !security::is_encrypted(config))?;
+    let settings = Settings::of(config);
+    let mut observed = ObservedTraffic::default();
+    if let Some(group) = settings.group(choice.ip) {
+        observed =
+            multicast::listen(&settings, &choice, group, Some(cluster), VERSION_SEARCH).ok()?;
+    } else if settings.transport() == Some(Transport::Tcp) {
+        let hosts = settings.initial_hosts();
+        for (_, outcome) in connect::probe(&settings, &hosts, choice.ip, cluster, VERSION_SEARCH) {
+            if let Outcome::Member(traffic) = outcome {
+                observed.join(traffic);
+            }
+        }
+    }
+    let (version, traffic) =
+        observed.incompatible_versions.first_key_value().filter(|_| observed.peers.is_empty())?;
+    let (version, from) = (Version(*version), traffic.from.first()?);
+    Some(format!(
+        "{from} uses JGroups {version}, and this member {}: {}",
+        settings.wire.version,
+        version.remedy()
+    ))
 }
 
 /// Runs the host, network and discovery checks for transport `t`.
@@ -123,7 +152,7 @@ fn check_multicast_discovery(
     match multicast::listen(settings, choice, group, a.cluster.as_deref(), a.listen) {
         Ok(observed) => {
             let listened = format!("listened to {group} for {:?}", a.listen);
-            report_observed(&observed, &listened, a.cluster.as_deref(), findings);
+            report_observed(settings, &observed, &listened, a.cluster.as_deref(), findings);
             if let Some(cluster) = &a.cluster {
                 findings.extend(path_mtu::check(choice, cluster, observed.peers.values()));
             }
@@ -162,7 +191,8 @@ fn check_tcp_discovery(
     let cluster = a.cluster.as_deref().unwrap_or_default();
     let mut all = ObservedTraffic::default();
     let mut refused = Vec::new();
-    for (to, outcome) in connect::probe(&addresses, choice.ip, cluster, RESPONSE_TIMEOUT) {
+    for (to, outcome) in connect::probe(settings, &addresses, choice.ip, cluster, RESPONSE_TIMEOUT)
+    {
         match outcome {
             Outcome::Refused => refused.push(to.to_string()),
             Outcome::Unreachable => {
@@ -174,8 +204,9 @@ fn check_tcp_discovery(
             Outcome::Closed => {
                 let text = format!("{to}: the peer closed the connection after the handshake");
                 let remedy = format!(
-                    "the peer is a member with a version other than {}, or an unrelated program; \
-                     check its log",
+                    "the peer is a member with a version before {} or after {}, or an unrelated \
+                     program; check its log",
+                    Version::OLDEST,
                     Version::CURRENT
                 );
                 let kind = if taken.contains(&to) { Kind::Warn } else { Kind::Fail };
@@ -191,6 +222,7 @@ fn check_tcp_discovery(
         findings.add(Finding::new(Kind::Note, "discovery", text));
     }
     report_observed(
+        settings,
         &all,
         &format!("queried {} addresses", addresses.len()),
         a.cluster.as_deref(),
@@ -210,6 +242,7 @@ fn unresponsive(to: SocketAddr, a: &DoctorArgs) -> Finding {
 
 /// Reports the members, clusters and foreign traffic that were observed.
 fn report_observed(
+    settings: &Settings,
     observed: &ObservedTraffic,
     how: &str,
     cluster: Option<&str>,
@@ -238,10 +271,13 @@ fn report_observed(
         let text = format!(
             "JGroups wire version {} is incompatible with local version {}: {}",
             Version(*version),
-            Version::CURRENT,
+            settings.wire.version,
             sources_text(traffic)
         );
-        let remedy = "run one minor version on all members, or use separate multicast groups";
+        let remedy = format!(
+            "to join these members, {}; if they are another cluster, use separate addresses",
+            Version(*version).remedy()
+        );
         findings.add(Finding::new(Kind::Fail, "versions", text).remedy(remedy).jgrp("JGRP000010"));
     }
     if let Some((from, rejected)) = &observed.encrypted {
@@ -295,7 +331,7 @@ fn report(settings: &Settings, findings: &Findings) -> String {
     format!(
         "rgroups {} (speaks JGroups {}), {} {} {}\n\n{}\n{}\n\n{}",
         env!("CARGO_PKG_VERSION"),
-        Version::CURRENT,
+        settings.wire.version,
         std::env::consts::OS,
         std::env::consts::ARCH,
         kernel.trim(),

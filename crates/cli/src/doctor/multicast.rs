@@ -96,23 +96,39 @@ pub(crate) fn listen(
     time: Duration,
 ) -> io::Result<ObservedTraffic> {
     let pair = SocketPair::open(choice, group, settings.value("UDP", "ip_ttl").unwrap_or(8))?;
-    let requester =
-        Requester::new(pair.sender.local_addr()?, cluster.unwrap_or_default(), ProtId::PING);
+    let requester = Requester::new(
+        pair.sender.local_addr()?,
+        cluster.unwrap_or_default(),
+        ProtId::PING,
+        settings.wire,
+    );
     let end = Instant::now() + time;
     let mut observed = ObservedTraffic::default();
     let mut next_request = Instant::now();
+    let mut is_first_request = true;
     let mut buffer = vec![0; 70_000];
     while Instant::now() < end {
         if cluster.is_some() && Instant::now() >= next_request {
             // Ignore a send error: no member will respond, and the caller reports that.
             let _ = pair.sender.send_to(&requester.request(None), group);
+            // Members of another version ignore that request. Asking in their version makes all other
+            // members log a warning, so it is done only if none has responded.
+            if !std::mem::take(&mut is_first_request)
+                && observed.peers.is_empty()
+                && observed.incompatible_versions.is_empty()
+            {
+                for wire in settings.other_wire_formats() {
+                    let request = Requester { wire, ..requester.clone() }.request(None);
+                    let _ = pair.sender.send_to(&request, group);
+                }
+            }
             next_request += DISCOVERY_INTERVAL;
         }
         for socket in [&pair.receiver, &pair.sender] {
             let until = (Instant::now() + Duration::from_millis(20)).min(end);
             while let Ok((n, from)) = receive(socket, &mut buffer, until) {
                 let bytes = Bytes::copy_from_slice(&buffer[..n]);
-                observed.packet(from, bytes, requester.identity);
+                observed.packet(from, bytes, &requester);
             }
         }
     }

@@ -8,6 +8,7 @@ use super::finding::{Finding, Kind};
 use crate::output::escaped;
 use bytes::Bytes;
 use rgroups::BindChoice;
+use rgroups_wire::Context;
 use rgroups_wire::header::{Rtt, TpHeader};
 use rgroups_wire::{
     Address, Body, Encode, Flags, Frame, FrameBody, Header, Message, ProtId, Uuid, Version,
@@ -48,7 +49,9 @@ fn check_one(local: IpAddr, mtu: usize, cluster: &str, peer: &Peer, at: SocketAd
     let member = format!("{} ({at})", escaped(&peer.name));
     let finding = |kind, text: String| Finding::new(kind, "path-mtu", format!("{member}: {text}"));
     let max = mtu.min(MAX_PACKET);
-    match Prober::open(local, cluster, peer.uuid, at).map(|mut prober| prober.measure(max)) {
+    match Prober::open(local, cluster, (peer.uuid, peer.version), at)
+        .map(|mut prober| prober.measure(max))
+    {
         Ok(Some(size)) if size >= max => {
             finding(Kind::Ok, format!("packets of {size} bytes arrive"))
         }
@@ -78,11 +81,17 @@ struct Prober {
 }
 
 impl Prober {
-    fn open(local: IpAddr, cluster: &str, member: Uuid, at: SocketAddr) -> io::Result<Self> {
+    fn open(
+        local: IpAddr,
+        cluster: &str,
+        (member, version): (Uuid, Version),
+        at: SocketAddr,
+    ) -> io::Result<Self> {
         let socket = UdpSocket::bind((local, 0))?;
         #[cfg(target_os = "linux")]
         forbid_fragmentation(&socket, local)?;
-        let requester = Requester::new(socket.local_addr()?, cluster, ProtId::TP);
+        let requester =
+            Requester::new(socket.local_addr()?, cluster, ProtId::TP, Context { version });
         Ok(Self { socket, requester, member, at, timeout: INITIAL_TIMEOUT })
     }
 
@@ -131,7 +140,7 @@ impl Prober {
             let left = until.saturating_duration_since(Instant::now());
             self.socket.set_read_timeout(Some(left)).ok()?;
             let n = self.socket.recv(&mut buffer).ok()?;
-            let frame = Frame::decode(Bytes::copy_from_slice(&buffer[..n]));
+            let frame = Frame::decode_in(self.requester.wire, Bytes::copy_from_slice(&buffer[..n]));
             if frame.is_ok_and(|frame| frame.messages().iter().any(is_response)) {
                 return Some(());
             }
@@ -145,7 +154,7 @@ impl Prober {
     }
 
     fn request(&self, index: i32, padding: usize) -> Bytes {
-        let cluster = Some(Bytes::copy_from_slice(self.requester.cluster.as_bytes()));
+        let cluster = Some(TpHeader::cluster_bytes(&self.requester.cluster));
         let message = Message {
             dest: Some(Address::Uuid(self.member)),
             src: Some(Address::Uuid(self.requester.identity)),
@@ -155,7 +164,7 @@ impl Prober {
         };
         let header = Header::Tp(TpHeader { cluster, rtt: Rtt::Request(index) });
         let body = FrameBody::Single(message.with_header(ProtId::TP, header));
-        Frame { version: Version::CURRENT, multicast: false, body }.to_bytes()
+        Frame { version: self.requester.wire.version, multicast: false, body }.to_bytes()
     }
 }
 

@@ -1,6 +1,9 @@
 //! The network settings that `doctor` reads from a configuration.
 
 use rgroups::{Config, Setting};
+use rgroups_core::protocols::failure::FdSock2Config;
+use rgroups_core::stack::net::Listener;
+use rgroups_wire::{Context, Version};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
@@ -8,6 +11,10 @@ use std::str::FromStr;
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     all: Vec<Setting>,
+    /// The wire format of the stack.
+    pub(crate) wire: Context,
+    /// The ports of FD_SOCK2, if the stack has it.
+    pub(crate) monitor_ports: Option<Listener>,
 }
 
 /// A network transport.
@@ -28,7 +35,17 @@ impl Transport {
 
 impl Settings {
     pub(crate) fn of(config: &Config) -> Self {
-        Self { all: config.explain() }
+        Self {
+            all: config.explain(),
+            wire: config.plan().wire(),
+            monitor_ports: config.plan().config().map(FdSock2Config::monitor_ports),
+        }
+    }
+
+    /// Returns the wire formats of the other supported minor versions.
+    pub(crate) fn other_wire_formats(&self) -> impl Iterator<Item = Context> {
+        let others = Version::SUPPORTED.into_iter().filter(|version| !self.wire.accepts(*version));
+        others.map(|version| Context { version })
     }
 
     /// Returns the network transport, or `None` for an in-process stack.

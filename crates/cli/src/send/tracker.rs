@@ -8,9 +8,8 @@ use super::recipients::{Recipients, Response, Status};
 use crate::args::SendArgs;
 use crate::failure::Failure;
 use crate::{confirmation, members, output};
-use rgroups::{
-    AckOptions, Address, Channel, Message, SendError, SyncLevel, SyncOutcome, View, Views,
-};
+use rgroups::{AckOptions, Address, Channel, SendError, SyncLevel, SyncOutcome, View, Views};
+use rgroups_core::types::capabilities;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -182,26 +181,22 @@ impl Task {
     /// Sends a confirmation request, and returns the number of messages that it covers.
     fn request_confirmation(&mut self) -> u64 {
         let sent = self.sent();
-        self.spawn(confirmation::request(self.to), Some(sent));
+        let (ch, to, timeout) = (self.ch.clone(), self.to, Some(self.timeout));
+        self.pending.spawn(async move { (Some(sent), ch.confirm_delivery(to, timeout).await) });
         sent
     }
 
-    /// Asks whether `member` receives messages. This is done as soon as the member is known,
-    /// because it cannot be asked once it has left. JGroups members always receive, so they are not
-    /// asked.
+    /// Asks whether `member` receives messages. This is done as soon as the member is known, because
+    /// it cannot be asked once it has left. Members without RSVP cannot respond, and count as
+    /// receivers.
     fn probe(&mut self, member: Address) {
-        if member.is_rgroups() {
-            self.spawn(confirmation::probe(member), None);
-        } else {
-            self.recipients.record_response(member, Response::Acknowledged(None));
+        if !capabilities::flushes(member.into()) {
+            return self.recipients.record_response(member, Response::Acknowledged(None));
         }
-    }
-
-    fn spawn(&mut self, request: Message, covers: Option<u64>) {
-        let ch = self.ch.clone();
+        let (ch, probe) = (self.ch.clone(), confirmation::probe(member));
         let sync =
             AckOptions { level: SyncLevel::OnDeliver, timeout: Some(self.timeout), to: None };
-        self.pending.spawn(async move { (covers, ch.send_and_wait(request, sync).await) });
+        self.pending.spawn(async move { (None, ch.send_and_wait(probe, sync).await) });
     }
 
     fn apply_latest_view(&mut self, sending: bool) {

@@ -105,6 +105,7 @@ fn generator(scenario_options: &ScenarioOptions) -> Result<Generator, Failure> {
         (Feature::HostNames, scenario_options.names),
         (Feature::Ethernet, scenario_options.ethernet),
         (Feature::ClusterKey, scenario_options.keyed),
+        (Feature::Variants, scenario_options.variants),
         (Feature::Flags, scenario_options.flags),
         (Feature::Payloads, scenario_options.payloads),
         (Feature::CorrelatedFaults, scenario_options.cascades),

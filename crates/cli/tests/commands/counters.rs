@@ -29,13 +29,22 @@ const STACKS: [&str; 2] = [
      <pbcast.GMS/><UFC/><MFC/><SEQUENCER/><FRAG2/><RSVP/><PRIMARY quorum='2'/><COUNTER/><STORE/><pbcast.STATE_TRANSFER/>",
     "<TCP bind_addr='127.0.0.1' bind_port='@PORT'/>\
      <TCPPING initial_hosts='127.0.0.1[@PORT]' port_range='1'/><MERGE3/><FD_SOCK2/><FD_ALL3/>\
-     <VERIFY_SUSPECT2/><NAKACK4/><UNICAST4/><pbcast.GMS/><FRAG2/><RSVP/>\
+     <VERIFY_SUSPECT2/><NAKACK4/><UNICAST4/><pbcast.GMS/><FRAG2/><COMPRESS/><FORK/><RSVP/>\
      <pbcast.STATE/>",
 ];
 
 /// Layers that `STACKS` omits because it contains an alternative layer with the same metrics.
-const LAYERS_WITH_SAME_METRICS: &[&str] =
-    &["SHARED_LOOPBACK", "SHARED_LOOPBACK_PING", "MPING", "VERIFY_SUSPECT", "STATE_SOCK"];
+const LAYERS_WITH_SAME_METRICS: &[&str] = &[
+    "SHARED_LOOPBACK",
+    "SHARED_LOOPBACK_PING",
+    "MPING",
+    "VERIFY_SUSPECT",
+    "STATE_SOCK",
+    "FRAG3",
+    "FRAG4",
+    "FD_ALL",
+    "FD_SOCK",
+];
 
 /// Ids of the requirements (see `catalogue`) that have no metric. They concern a message format, a
 /// setting or the result of an operation.

@@ -1,13 +1,15 @@
 //! Mixed groups of JGroups and rgroups members, over UDP and TCP.
 //!
 //! The tests need a JDK and the class path of a compiled JGroups 5.5 in `RGROUPS_JGROUPS_CP`.
-//! Without that variable, every test prints a notice and passes. The longer tests print a report,
+//! Those with older members need `RGROUPS_JGROUPS_5_3_CP` and `RGROUPS_JGROUPS_5_4_CP` instead.
+//! Without its variable, every test prints a notice and passes. The longer tests print a report,
 //! which `--nocapture` shows. The soak test runs only if `RGROUPS_SOAK` gives its duration.
 #![cfg(unix)]
 
 mod chat;
 mod counters;
 mod credit_limits;
+mod field_stacks;
 mod maps;
 mod matrix;
 mod member;
@@ -23,12 +25,15 @@ mod peer;
 mod report;
 mod rpc;
 mod security;
+mod send;
 mod slow_member;
 mod soak;
 mod states;
 mod stock_configs;
 mod sync;
 mod test_group;
+mod variants;
+mod versions;
 
 /// Entry point of the Rust member processes that the other tests spawn. Tests nothing by itself.
 #[test]

@@ -65,14 +65,16 @@ fn serve_methods(builder: ChannelBuilder) -> ChannelBuilder {
         })
 }
 
-/// Runs `case` over each transport.
+/// Runs `case` over each transport, with each version of JGroups.
 fn on_every_pair(mut case: impl FnMut(&TestGroup, Pair)) {
-    for transport in ["udp", "tcp"] {
-        let Some(world) = TestGroup::new(transport) else { return };
+    for (transport, version) in
+        ["5.5", "5.4", "5.3"].into_iter().flat_map(|v| [("udp", v), ("tcp", v)])
+    {
+        let Some(world) = TestGroup::of_version(transport, version) else { continue };
         let java = world.java_caller("J");
         java.expect_line("^joined");
         let config = Config::from_xml(&world.plan("")).expect("JGroups' file");
-        let builder = serve_methods(Channel::builder(config).name("R"));
+        let builder = serve_methods(Channel::builder(config).wire_version(version).name("R"));
         let channel = block_on(builder.join(&world.cluster)).expect("joins");
         java.expect_line("^view 1 J,R");
         let r = channel.address();

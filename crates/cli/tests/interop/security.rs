@@ -34,7 +34,7 @@ fn x509(value: &str) -> String {
     )
 }
 
-fn start(world: &TestGroup, names: &[&str], xml: &str) -> Vec<Peer> {
+pub(crate) fn start(world: &TestGroup, names: &[&str], xml: &str) -> Vec<Peer> {
     let mut members = Vec::new();
     for (position, name) in names.iter().enumerate() {
         members.push(world.member_with_xml(name, position as u16, xml));
@@ -61,7 +61,7 @@ fn await_streams(members: &[Peer]) {
 }
 
 /// Sends small and fragmented messages, more than the credit of flow control allows at once.
-fn exchange(members: &[Peer]) {
+pub(crate) fn exchange(members: &[Peer]) {
     for sender in members {
         sender.request("mcastn 300 1000");
         sender.request("mcastn 40 150000");

@@ -5,10 +5,11 @@
 //! `Peer.java` (in tests/java) is the Java program behind most of them.
 
 use crate::peer::Peer;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 /// Settings for fast failure detection and merging, equal on both sides.
 const SETTINGS: [(&str, &str, &str); 4] = [
@@ -30,6 +31,8 @@ pub(crate) struct TestGroup {
     pub(crate) port: u16,
     pub(crate) cluster: String,
     class_path: String,
+    /// The minor version of the Java members.
+    pub(crate) version: &'static str,
     /// The state transfer protocol in `plan`.
     state: &'static str,
     /// The XML that `plan` inserts between flow control and FRAG2.
@@ -40,12 +43,21 @@ impl TestGroup {
     /// Reserves the ports of a new group. Prints a notice and returns `None` if JGroups is
     /// unavailable.
     pub(crate) fn new(stack: &'static str) -> Option<TestGroup> {
+        Self::of_version(stack, "5.5")
+    }
+
+    /// Like `new`, with Java members of the minor version `version`.
+    pub(crate) fn of_version(stack: &'static str, version: &'static str) -> Option<TestGroup> {
         static NEXT: AtomicU16 = AtomicU16::new(0);
-        let Ok(jgroups) = std::env::var("RGROUPS_JGROUPS_CP") else {
-            println!("skipped: RGROUPS_JGROUPS_CP is not set");
+        let variable = match version {
+            "5.5" => "RGROUPS_JGROUPS_CP".to_owned(),
+            older => format!("RGROUPS_JGROUPS_{}_CP", older.replace('.', "_")),
+        };
+        let Ok(jgroups) = std::env::var(&variable) else {
+            println!("skipped: {variable} is not set");
             return None;
         };
-        let class_path = format!("{}:{jgroups}", compile_java_members(&jgroups).display());
+        let class_path = format!("{}:{jgroups}", compile_java_members(&jgroups, version).display());
         // FD_SOCK2 listens 100 ports above a member, so every second block of 100 is left free.
         // Concurrent test processes usually get different ranges.
         let n = NEXT.fetch_add(1, Ordering::Relaxed) % 110;
@@ -57,6 +69,7 @@ impl TestGroup {
             stack,
             port,
             cluster: format!("interop{port}"),
+            version,
             class_path,
             state: "STATE_TRANSFER",
             order: "",
@@ -126,7 +139,7 @@ impl TestGroup {
     }
 
     /// Writes a member's configuration file and returns its path.
-    fn write_config(&self, name: &str, plan: &str) -> PathBuf {
+    pub(crate) fn write_config(&self, name: &str, plan: &str) -> PathBuf {
         let file = scratch_dir().join(format!("{}-{}-{name}.xml", self.transport, self.port));
         // JGroups' XML parser accepts only double quotes.
         std::fs::write(&file, plan.replace('\'', "\"")).expect("the scratch folder is writable");
@@ -157,6 +170,7 @@ impl TestGroup {
     /// Returns a `java` command with the class path and the properties that the stock files use.
     pub(crate) fn jvm(&self, properties: &[&str]) -> Command {
         let mut java = Command::new("java");
+        java.env("LC_ALL", "C.UTF-8");
         java.args(["-Djava.net.preferIPv4Stack=true", "-XX:TieredStopAtLevel=1", "-Xmx256m"]);
         java.arg("-Djava.util.logging.SimpleFormatter.format=%4$s %5$s%6$s%n");
         java.arg("-Djgroups.bind_addr=127.0.0.1");
@@ -268,6 +282,7 @@ impl TestGroup {
         });
         words.push(format!("{transport}.bind_port={}", self.port + port_offset));
         words.push(format!("{transport}.diag.enabled=false"));
+        words.push(format!("{transport}.wire_version={}", self.version));
         words.extend(settings.iter().map(|s| (*s).to_owned()));
         let mut rust = Command::new(std::env::current_exe().expect("the path of the test binary"));
         rust.args(["--exact", "member_process", "--nocapture"]);
@@ -280,23 +295,27 @@ fn scratch_dir() -> PathBuf {
     PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
 }
 
-/// Compiles the Java members once and returns the class directory.
-fn compile_java_members(jgroups: &str) -> &'static PathBuf {
-    static CLASSES: OnceLock<PathBuf> = OnceLock::new();
-    CLASSES.get_or_init(|| {
-        let classes = scratch_dir().join("peer");
-        let source = |name: &str| {
-            PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/java/{name}.java"))
-        };
-        let modified_at = |p: PathBuf| p.metadata().and_then(|m| m.modified()).ok();
-        let names = ["Peer", "Caller", "MapMember", "Counting"];
-        let class = |name: &str| classes.join(format!("{name}.class"));
-        if names.iter().all(|n| modified_at(class(n)) > modified_at(source(n))) {
-            return classes;
-        }
-        let mut javac = Command::new("javac");
-        javac.args(["-cp", jgroups, "-d"]).arg(&classes).args(names.map(source));
-        assert!(javac.status().expect("a JDK is installed").success(), "javac failed");
-        classes
-    })
+/// Compiles the Java members once for each version and returns the class directory.
+fn compile_java_members(jgroups: &str, version: &'static str) -> PathBuf {
+    static CLASSES: Mutex<BTreeMap<&str, PathBuf>> = Mutex::new(BTreeMap::new());
+    let mut compiled = CLASSES.lock().unwrap_or_else(PoisonError::into_inner);
+    compiled
+        .entry(version)
+        .or_insert_with(|| {
+            let classes = scratch_dir().join(format!("peer-{version}"));
+            let source = |name: &str| {
+                PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/java/{name}.java"))
+            };
+            let modified_at = |p: PathBuf| p.metadata().and_then(|m| m.modified()).ok();
+            let names = ["Peer", "Caller", "MapMember", "Counting"];
+            let class = |name: &str| classes.join(format!("{name}.class"));
+            if names.iter().all(|n| modified_at(class(n)) > modified_at(source(n))) {
+                return classes;
+            }
+            let mut javac = Command::new("javac");
+            javac.args(["-cp", jgroups, "-d"]).arg(&classes).args(names.map(source));
+            assert!(javac.status().expect("a JDK is installed").success(), "javac failed");
+            classes
+        })
+        .clone()
 }

@@ -20,6 +20,7 @@ import org.jgroups.BytesMessage;
 import org.jgroups.JChannel;
 import org.jgroups.MergeView;
 import org.jgroups.Message;
+import org.jgroups.ObjectMessage;
 import org.jgroups.Receiver;
 import org.jgroups.Version;
 import org.jgroups.View;
@@ -27,13 +28,13 @@ import org.jgroups.fork.ForkChannel;
 import org.jgroups.protocols.DISCARD;
 import org.jgroups.protocols.FlowControl;
 import org.jgroups.protocols.MFC;
-import org.jgroups.protocols.NAKACK4;
 import org.jgroups.protocols.TP;
 import org.jgroups.protocols.UFC;
 import org.jgroups.protocols.pbcast.NAKACK2;
 import org.jgroups.stack.Protocol;
 import org.jgroups.stack.ProtocolStack;
 import org.jgroups.stack.ProtocolStack.Position;
+import org.jgroups.util.ExtendedUUID;
 import org.jgroups.util.NameCache;
 
 /**
@@ -42,11 +43,15 @@ import org.jgroups.util.NameCache;
  * {@code java Peer CONFIG NAME CLUSTER [PROTOCOL.FIELD=NUMBER]...}.
  *
  * <p>System properties: {@code peer.port} sets the port, {@code peer.mute} discards all outgoing
- * messages, and {@code peer.wait} delays the connect until a line is read.
+ * messages, {@code peer.wait} delays the connect until a line is read, and {@code peer.zone} adds a
+ * key to the address and prints that key of every member after each view.
  */
 public class Peer implements Receiver {
     /** Shorter payloads are printed. Longer ones start with a sequence number and are checked. */
     private static final int SHOWN_BELOW = 100;
+    /** The key {@code zone} of this member's address, or null for a plain address. */
+    private static final String ZONE = System.getProperty("peer.zone");
+
     /** Chunk size of the state, in bytes. STATE sends one message per chunk. */
     private static final int PIECE = 10_000;
 
@@ -119,6 +124,10 @@ public class Peer implements Receiver {
         DISCARD discard = new DISCARD();
         discard.setDownDiscardRate(Boolean.getBoolean("peer.mute") ? 1 : 0);
         stack.insertProtocol(discard, Position.ABOVE, TP.class);
+        if (ZONE != null) {
+            channel.addAddressGenerator(
+                    () -> ExtendedUUID.randomUUID(args[1]).put("zone", ZONE.getBytes()));
+        }
         channel.setReceiver(peer);
         BufferedReader commands = new BufferedReader(new InputStreamReader(System.in));
         say("starting");
@@ -149,6 +158,8 @@ public class Peer implements Receiver {
             case "steady" -> steadily(words);
             case "rsvp" -> confirmed(words[1].getBytes());
             case "fork" -> sendForked(member(words[1]), words[2].getBytes());
+            case "object" -> channel.send(new ObjectMessage(null, words[1].repeat(number(words[2]))));
+            case "echo" -> echoOnFork();
             case "discard" -> discard.discardAll(words[1].equals("on"));
             case "ignore" -> {
                 discard.resetIgnoredMembers();
@@ -298,6 +309,24 @@ public class Peer implements Receiver {
         fork.send(new BytesMessage(to, payload));
     }
 
+    /** Returns each message of another member on a fork channel to its sender. */
+    private void echoOnFork() throws Exception {
+        ForkChannel fork = new ForkChannel(channel, "side-stack", "echo");
+        fork.setReceiver(new Receiver() {
+            @Override
+            public void receive(Message m) {
+                byte[] payload = java.util.Arrays.copyOfRange(
+                        m.getArray(), m.getOffset(), m.getOffset() + m.getLength());
+                try {
+                    fork.send(new BytesMessage(m.getSrc(), payload));
+                } catch (Exception e) {
+                    say("failed " + e);
+                }
+            }
+        });
+        fork.connect(channel.getClusterName());
+    }
+
     private synchronized void pause(boolean on) {
         paused = on;
         notifyAll();
@@ -363,7 +392,11 @@ public class Peer implements Receiver {
 
     /** Returns the number of bytes retained for retransmission. */
     private static long kept(ProtocolStack stack) throws Exception {
-        Protocol nakack = stack.findProtocol(NAKACK2.class, NAKACK4.class);
+        // JGroups 5.3 has no class NAKACK4.
+        Protocol nakack = stack.findProtocol(NAKACK2.class);
+        if (nakack == null) {
+            nakack = stack.findProtocol("NAKACK4");
+        }
         return (Long) nakack.getClass().getMethod("getSizeOfAllMessages").invoke(nakack);
     }
 
@@ -412,5 +445,15 @@ public class Peer implements Receiver {
         known.addAll(v.getMembers());
         String kind = v instanceof MergeView ? "merge" : "view";
         say(kind + " " + v.getViewId().getId() + " " + names);
+        if (ZONE != null) {
+            say("zones " + v.getMembers().stream()
+                    .map(m -> awaitName(m) + "=" + zone(m))
+                    .sorted()
+                    .collect(Collectors.joining(",")));
+        }
+    }
+
+    private static String zone(Address member) {
+        return member instanceof ExtendedUUID e ? new String(e.get("zone")) : "-";
     }
 }

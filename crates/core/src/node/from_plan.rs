@@ -4,9 +4,10 @@
 //! performs no I/O. A *plan* (`StackPlan`) lists the protocols of a stack, bottom first, with their
 //! configurations. `LinkConfig` holds the limits and timeouts of its TCP connections.
 
-use super::{LinkConfig, Node, NodeEnv, TransportKind};
+use super::{BareStreams, LinkConfig, Node, NodeEnv, Streams, TransportKind};
 use crate::plan::{PlanProblem, StackPlan};
 use crate::protocols::transport::{TcpConfig, TransportConfig};
+use crate::stack::wire_ids::WireIds;
 use alloc::vec::Vec;
 
 impl Node {
@@ -27,14 +28,19 @@ impl Node {
             }
         };
         let mut node =
-            Node::from_layers(layers, kind, LinkConfig { wire: plan.wire, ..links }, env);
+            Node::from_layers(layers, kind, LinkConfig { wire: plan.wire(), ..links }, env);
         node.stack.inner.group.extension = plan.extension();
         for (owner, listener) in plan.listeners() {
             for streams in node.streams.iter_mut().filter(|s| s.owner == owner) {
-                let last = listener.offset.saturating_add(listener.port_range);
-                streams.port_offsets = listener.offset..=last;
+                streams.listener = Some(listener);
             }
         }
+        let is_bare = |streams: &Streams| streams.listener.is_some_and(|l| l.bare_port.is_some());
+        let bare = node.streams.iter().enumerate().filter(|(_, streams)| is_bare(streams));
+        node.bare = bare.map(|(index, streams)| BareStreams::new(streams.owner, index)).collect();
+        node.streams.retain(|streams| !is_bare(streams));
+        node.stack.wire_ids =
+            WireIds(plan.changed_ids().map(|(_, default, id)| (default, id)).collect());
         Ok(node)
     }
 }

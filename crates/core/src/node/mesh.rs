@@ -49,10 +49,8 @@ impl Mesh {
         }
     }
 
-    /// Processes a socket event, and passes decoded frames to `sink`.
-    ///
-    /// The stack is notified of refused connections, so that discovery need not wait for those
-    /// peers. It sees no other connection changes. An undecodable frame does not affect later ones,
+    /// Processes a socket event, and passes decoded frames to `sink`. The stack is also notified of
+    /// connections that are opened, lost or refused. An undecodable frame does not affect later ones,
     /// because its length is known.
     pub(super) fn receive(
         &mut self,
@@ -82,6 +80,8 @@ fn to_net_event(wire: crate::wire::Context, ev: LinkEvent) -> Option<NetEvent> {
         LinkEvent::Down { peer, why: Down::Refused } => {
             Some(NetEvent::ConnectionRefused(Some(peer)))
         }
-        LinkEvent::Up { .. } | LinkEvent::Down { .. } => None,
+        LinkEvent::Down { peer, why: Down::Lost } => Some(NetEvent::ConnectionLost(peer)),
+        LinkEvent::Up { peer, .. } => Some(NetEvent::ConnectionOpened(peer)),
+        LinkEvent::Down { .. } => None,
     }
 }

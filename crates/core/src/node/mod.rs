@@ -11,6 +11,7 @@
 //! of a layer with its own connections, such as FD_SOCK2. A message is *admitted* once flow control
 //! lets it through, after which it is sent.
 
+mod bare_streams;
 mod datagrams;
 mod frames;
 mod from_plan;
@@ -37,6 +38,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use bare_streams::BareStreams;
 use core::net::SocketAddr;
 use datagrams::{Datagrams, MAX_DATAGRAM};
 use frames::Packet;
@@ -70,6 +72,8 @@ pub struct Node {
     io: TransportIo,
     /// The TCP connections of each layer that has its own listener, such as FD_SOCK2.
     streams: Vec<Streams>,
+    /// The connections of each layer with a bare listener, such as FD_SOCK.
+    bare: Vec<BareStreams>,
     out: Out,
     /// Whether the stack has shut down its network I/O.
     finished: bool,
@@ -109,7 +113,7 @@ impl Node {
         };
         let listeners = env.bound.listeners.iter().enumerate();
         let streams = listeners.map(|(i, (id, at))| Streams::new(*id, i, *at, config)).collect();
-        let out = Out { tracing: env.tracing, ..Out::default() };
+        let out = Out { tracing: env.tracing, wire: config.wire, ..Out::default() };
         let mut stack = Stack::new(
             layers,
             Env {
@@ -122,7 +126,8 @@ impl Node {
         );
         stack.inner.group.wire = config.wire;
         stack.inner.group.socket = env.bound.socket;
-        Node { stack, io, streams, out, finished: false }
+        stack.inner.group.listeners = env.bound.listeners;
+        Node { stack, io, streams, bare: Vec::new(), out, finished: false }
     }
 
     /// Processes a command of the application.
@@ -142,7 +147,7 @@ impl Node {
 
     /// Processes an event from the driver's sockets.
     pub fn receive(&mut self, now: Time, ev: RawEvent) {
-        let Node { stack, io, streams, out, finished } = self;
+        let Node { stack, io, streams, bare, out, finished } = self;
         let (conn, port) = match &ev {
             RawEvent::Datagram { .. } => {
                 if let (TransportIo::Datagrams(io), RawEvent::Datagram { from, bytes }) = (io, ev)
@@ -176,6 +181,14 @@ impl Node {
                 return mesh.receive(now, ev, out, &mut |ev| stack.receive(now, ev));
             }
             TransportIo::Mesh(_) | TransportIo::Datagrams(_) => {}
+        }
+        if let Some(bare) =
+            bare.iter_mut().find(|s| port == Some(Port::Layer(s.owner)) || s.owns_conn(conn))
+        {
+            if let Some(ev) = bare.receive(ev, out) {
+                stack.receive(now, NetEvent::Stream(bare.owner, ev));
+            }
+            return;
         }
         let owns = |s: &&mut Streams| port == Some(Port::Layer(s.owner)) || s.links.owns_conn(conn);
         match streams.iter_mut().find(owns) {
@@ -256,6 +269,9 @@ impl Node {
             (NetOp::Run(r), TransportIo::Datagrams(io), _) => io.send(now, Packet::Run(&r), out),
             (NetOp::Run(r), TransportIo::Mesh(io), _) => io.send(now, Packet::Run(&r), out),
             (NetOp::Stream(owner, op), _, streams) => {
+                if let Some(bare) = self.bare.iter_mut().find(|s| s.owner == owner) {
+                    return bare.perform(op, out);
+                }
                 match (streams.iter_mut().find(|s| s.owner == owner), op) {
                     (Some(streams), op) => streams.perform(now, op, out),
                     // The driver has bound no listener for this layer.
@@ -284,6 +300,7 @@ impl Node {
                 for m in streams {
                     m.links.shutdown(now, out);
                 }
+                self.bare.iter_mut().for_each(|bare| bare.shutdown(out));
                 if !self.finished {
                     self.finished = true;
                     out.raw.push_back(RawOp::Finished);
@@ -348,7 +365,7 @@ impl Node {
         if let TransportIo::Mesh(mesh) = &self.io {
             writeln!(out, "{mesh:?}")?;
         }
-        writeln!(out, "{:?} {:?} {}", self.streams, self.out.raw, self.finished)
+        writeln!(out, "{:?} {:?} {:?} {}", self.streams, self.bare, self.out.raw, self.finished)
     }
 
     /// Reports every counter and gauge as (layer, name, value). Connection and packet counters use
@@ -361,7 +378,8 @@ impl Node {
             TransportIo::Datagrams(_) => 0,
         };
         let streams: usize = self.streams.iter().map(|s| s.links.connected_peers().count()).sum();
-        out("EDGE", "connections_open", (mesh + streams) as u64);
+        let bare: usize = self.bare.iter().map(BareStreams::open_count).sum();
+        out("EDGE", "connections_open", (mesh + streams + bare) as u64);
     }
 }
 

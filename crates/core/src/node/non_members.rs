@@ -121,13 +121,12 @@ impl Node {
         let mut usage =
             mesh.map_or_else(Vec::new, |l| l.non_member_usage(|at| members.contains(&at)));
         for streams in &mut self.streams {
-            let offsets = streams.port_offsets.clone();
+            let listener = streams.listener;
             usage.extend(streams.links.non_member_usage(|at| {
-                let transport = |offset| SocketAddr::new(at.ip(), at.port().saturating_sub(offset));
-                members
-                    .range(transport(*offsets.end())..=transport(*offsets.start()))
-                    .next()
-                    .is_some()
+                let on_host = SocketAddr::new(at.ip(), 0)..=SocketAddr::new(at.ip(), u16::MAX);
+                members.range(on_host).any(|transport| {
+                    listener.is_none_or(|l| l.ports(transport.port()).any(|port| port == at.port()))
+                })
             }));
         }
         usage

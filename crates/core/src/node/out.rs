@@ -19,6 +19,7 @@ pub(super) struct Out {
     pub(super) raw: VecDeque<RawOp>,
     pub(super) traces: VecDeque<(Time, Trace)>,
     pub(super) tracing: bool,
+    pub(super) wire: crate::wire::Context,
     pub(super) counters: Counters,
 }
 
@@ -75,9 +76,11 @@ impl Out {
         self.raw.push_back(RawOp::Close { conn, how: Closing::AfterPeer });
     }
 
-    /// Writes the graceful-close marker, then closes the connection.
+    /// Writes the graceful-close marker if the wire format has one, then closes the connection.
     pub(super) fn close_gracefully(&mut self, conn: ConnId) {
-        self.write(conn, Bytes::from_static(&[0xff, 0xff, 0xff, 0xfb]));
+        if self.wire.announces_close() {
+            self.write(conn, Bytes::from_static(&[0xff, 0xff, 0xff, 0xfb]));
+        }
         self.raw.push_back(RawOp::Close { conn, how: Closing::Orderly });
     }
 

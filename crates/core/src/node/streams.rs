@@ -9,6 +9,7 @@ use super::links::Links;
 use super::out::Out;
 use super::{Port, RawEvent};
 use crate::Time;
+use crate::stack::net::Listener;
 use crate::stack::net::{ConnId, NetEvent, StreamEvent, StreamOp, without_scope};
 use crate::wire::ProtId;
 use crate::wire::tcp::encode_frame_length;
@@ -16,7 +17,6 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use core::net::SocketAddr;
-use core::ops::RangeInclusive;
 
 /// Maps a layer's handles (the [`ConnId`]s that it chooses) to physical connections.
 #[derive(Debug)]
@@ -24,8 +24,8 @@ pub(super) struct Streams {
     /// The protocol id of the layer.
     pub(super) owner: ProtId,
     pub(super) links: Links,
-    /// The distances from a member's transport port at which its listener for this layer may be.
-    pub(super) port_offsets: RangeInclusive<u16>,
+    /// The ports on which a member's listener for this layer may be. `None` allows any port.
+    pub(super) listener: Option<Listener>,
     users: BTreeMap<SocketAddr, Users>,
     /// The peer of each handle.
     handles: BTreeMap<ConnId, SocketAddr>,
@@ -54,7 +54,7 @@ impl Streams {
         Self {
             owner,
             links: Links::new(Port::Layer(owner), local_addr, config).with_id_range(index as u64),
-            port_offsets: 0..=u16::MAX,
+            listener: None,
             users: BTreeMap::new(),
             handles: BTreeMap::new(),
             events: VecDeque::new(),

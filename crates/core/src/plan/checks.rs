@@ -19,6 +19,7 @@ use crate::stack::size::HEADROOM;
 use crate::types::attributes::{AttrValue, ByteSize};
 use crate::types::bind_addr::BindAddr;
 use crate::types::capabilities;
+use crate::wire::Version;
 use crate::{Facility, Spec};
 use alloc::format;
 use alloc::string::String;
@@ -52,11 +53,27 @@ pub(super) fn check(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     check_flow_control_above_membership(&specs, problems);
     check_state_transfer_above(&specs, problems);
     check_total_order(&specs, problems);
+    super::ids::check(plan, problems);
     check_addresses(plan, problems);
     check_sizes(plan, problems);
     check_durations(plan, problems);
     plan.protocols.iter().for_each(|config| config.check(plan, problems));
     check_windows(plan, problems);
+    check_wire_version(plan, problems);
+}
+
+/// Checks that the JGroups version of the wire format has the reliable protocols of the stack.
+fn check_wire_version(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+    let Some(transport) = plan.transport() else { return };
+    let (name, version) = (transport.name(), transport.wire_version());
+    for (protocol, instead) in [("NAKACK4", "NAKACK2"), ("UNICAST4", "UNICAST3")] {
+        if version < Version::new(5, 4, 0) && plan.find(protocol).is_some() {
+            let what = format!(
+                "{name}.wire_version={version}: JGroups 5.3 has no {protocol}; use {instead}"
+            );
+            problems.push(PlanProblem::BadSetting { what });
+        }
+    }
 }
 
 /// Checks that no two layers have the same name, header id or exclusive facility.
@@ -214,7 +231,7 @@ fn check_addresses(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         let ip = host.addr().map(|at| at.ip());
         check_ip_version(name, bind.as_ref(), "TCPPING.initial_hosts", ip, problems);
     }
-    let own = external.or(bind.as_ref().and_then(BindAddr::literal));
+    let own = external.or(bind).as_ref().and_then(BindAddr::literal);
     if let Some(addr) = own.filter(IpAddr::is_unspecified) {
         let what = format!(
             "{name}.bind_addr={addr}: the address is advertised to other members, so it must be \
@@ -278,13 +295,14 @@ fn check_ip_version(
 }
 
 fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-    let frag = value::<ByteSize>(plan, "FRAG2", "frag_size").map(|b| b.0);
+    let fragmentation = plan.fragmentation();
+    let frag = value::<ByteSize>(plan, fragmentation, "frag_size").map(|b| b.0);
     if let Some(frag_size) = frag {
         for fc in ["MFC", "UFC"] {
             let credits = value::<ByteSize>(plan, fc, "max_credits").map(|b| b.0);
             if let Some(max) = credits.filter(|max| frag_size >= *max) {
                 let what = format!(
-                    "FRAG2.frag_size={frag_size} is not below {fc}.max_credits={max}: each \
+                    "{fragmentation}.frag_size={frag_size} is not below {fc}.max_credits={max}: each \
                      fragment must wait for the previous one's credit"
                 );
                 problems.push(PlanProblem::Warning { what });
@@ -312,10 +330,10 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         problems.push(PlanProblem::BadSetting { what });
     }
     let unfragmented =
-        plan.protocols.iter().map(ProtocolConfig::name).take_while(|name| *name != "FRAG2");
+        plan.protocols.iter().map(ProtocolConfig::name).take_while(|name| *name != fragmentation);
     for name in unfragmented.filter(|name| udp && *name == "COUNTER") {
         let what = format!(
-            "no FRAG2 below {name}: it stalls once the names of all counters in use \
+            "no {fragmentation} below {name}: it stalls once the names of all counters in use \
              exceed one datagram"
         );
         problems.push(PlanProblem::Warning { what });
@@ -323,7 +341,7 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     match frag {
         Some(size) if udp && size + HEADROOM > limit => {
             let what = format!(
-                "FRAG2.frag_size={size}: with its headers a fragment must fit in a datagram; use \
+                "{fragmentation}.frag_size={size}: with its headers a fragment must fit in a datagram; use \
                  at most {}",
                 limit - HEADROOM
             );
@@ -331,7 +349,7 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         }
         Some(size) if size + HEADROOM > max_size => {
             let what = format!(
-                "FRAG2.frag_size={size} leaves no space for headers in frames of max_size={max_size}"
+                "{fragmentation}.frag_size={size} leaves no space for headers in frames of max_size={max_size}"
             );
             problems.push(PlanProblem::Warning { what });
         }
@@ -400,9 +418,16 @@ fn check_windows(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
 fn check_durations(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     // With a zero interval, every turn (one event-loop iteration) would send a heartbeat and every
     // heartbeat would cause a turn.
-    if value::<Duration>(plan, "FD_ALL3", "interval") == Some(Duration::ZERO) {
-        let what = "FD_ALL3.interval=0: heartbeats would be sent continuously".into();
-        problems.push(PlanProblem::BadSetting { what });
+    let intervals = [
+        ("FD_ALL3", "interval", "heartbeats would be sent"),
+        ("FD_ALL", "interval", "heartbeats would be sent"),
+        ("FD_ALL", "timeout_check_interval", "the timeout would be checked"),
+    ];
+    for (protocol, attribute, action) in intervals {
+        if value::<Duration>(plan, protocol, attribute) == Some(Duration::ZERO) {
+            let what = format!("{protocol}.{attribute}=0: {action} continuously");
+            problems.push(PlanProblem::BadSetting { what });
+        }
     }
     // A joining member waits for discovery for at most twice `join_timeout`, then considers it
     // finished. With a longer `join_wait`, it would proceed before discovery has reported its
@@ -422,7 +447,9 @@ fn check_durations(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     }
     let pairs = [
         ("FD_ALL3", "timeout", "interval", "live members are suspected between heartbeats"),
+        ("FD_ALL", "timeout", "interval", "live members are suspected between heartbeats"),
         ("MERGE3", "max_interval", "min_interval", "the range of intervals is empty"),
+        ("FD_SOCK", "suspect_msg_interval", "sock_conn_timeout", "connection attempts overlap"),
         ("FD_SOCK2", "suspect_msg_interval", "connect_timeout", "connection attempts overlap"),
     ];
     for (protocol, longer, shorter, consequence) in pairs {
@@ -466,6 +493,35 @@ pub(super) fn synchrony(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         let what = "GMS.view_synchrony=true needs NAKACK2 with discard_delivered_msgs=false: \
                     members must retain messages to retransmit them to each other";
         problems.push(PlanProblem::BadSetting { what: what.into() });
+    }
+}
+
+/// Checks the level and the position of COMPRESS.
+pub(super) fn compression(level: u16, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+    if level > 9 {
+        let what = format!("COMPRESS.compression_level={level}: the level must be from 0 to 9");
+        problems.push(PlanProblem::BadSetting { what });
+    }
+    let nakack = plan.first_of(&["NAKACK2", "NAKACK4"]);
+    if plan.is_below(nakack, "COMPRESS") && plan.is_below("COMPRESS", "SEQUENCER") {
+        let what = format!(
+            "COMPRESS is between {nakack} and SEQUENCER, but {nakack} must read the messages that \
+             SEQUENCER wraps; move COMPRESS above SEQUENCER on all members"
+        );
+        problems.push(PlanProblem::BadSetting { what });
+    }
+}
+
+/// Checks that the FORK of JGroups members does not change the format of states.
+pub(super) fn fork(process_state_events: bool, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+    let state = plan.first_of(&["STATE", "STATE_SOCK"]);
+    if process_state_events && plan.is_below(state, "FORK") {
+        let what = format!(
+            "FORK.process_state_events=true above {state}: Java members add the names of their \
+             channels to a state, and rgroups members do not; set it to false to transfer states \
+             between them"
+        );
+        problems.push(PlanProblem::Warning { what });
     }
 }
 

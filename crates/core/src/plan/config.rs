@@ -66,17 +66,25 @@ pub struct ProtocolConfig {
     factory: Box<dyn ProtocolFactory>,
     /// Clones `factory` as its concrete type.
     clone: fn(&ProtocolConfig) -> Option<ProtocolConfig>,
+    /// The attribute `id`.
+    pub(super) id: Option<ProtId>,
 }
 
 impl<F: ProtocolFactory + Clone> From<F> for ProtocolConfig {
     fn from(factory: F) -> Self {
-        Self { factory: Box::new(factory), clone: |this| this.get::<F>().cloned().map(Self::from) }
+        Self {
+            factory: Box::new(factory),
+            clone: |this| this.get::<F>().cloned().map(Self::from),
+            id: None,
+        }
     }
 }
 
 impl Clone for ProtocolConfig {
     fn clone(&self) -> Self {
-        (self.clone)(self).expect("`factory` should have the type that `clone` expects")
+        let clone =
+            (self.clone)(self).expect("`factory` should have the type that `clone` expects");
+        Self { id: self.id, ..clone }
     }
 }
 

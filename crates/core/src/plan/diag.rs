@@ -2,6 +2,7 @@
 //! They are attributes of the transport, with the prefix `diag.`.
 
 use crate::attributes;
+use crate::types::bind_addr::BindAddr;
 use crate::types::secret::Secret;
 use alloc::string::String;
 use core::net::IpAddr;
@@ -26,8 +27,9 @@ attributes! {
         port: u16 = 7500,
         /// The number of further ports to try for TCP. Default 50.
         port_range: u16 = 50,
-        /// The local address for TCP. Default none: the address that the transport is bound to.
-        bind_addr: Option<IpAddr> = None,
+        /// The local address for TCP, or a rule that selects it. Default none: the address that the
+        /// transport is bound to.
+        bind_addr: Option<BindAddr> = None,
         /// The comma-separated names of the interfaces on which to join the multicast group.
         /// Default none: only the interface that the transport is bound to, whereas JGroups uses
         /// all interfaces.

@@ -4,11 +4,11 @@
 //! [`signature`](crate::types::signature). The *extension* holds the key-value entries that
 //! accompany the member's UUID in views.
 
-use super::StackPlan;
+use super::{ProtocolConfig, StackPlan};
 use crate::Facility;
 use crate::types::extension::Extension;
 use crate::types::metadata::Metadata;
-use crate::types::signature::{BUILT_IN, CUSTOM_PREFIX, SIGNED};
+use crate::types::signature::{BUILT_IN, CUSTOM_PREFIX, SIGNED, WITHOUT_BIT};
 use crate::wire::ProtId;
 use alloc::format;
 use alloc::string::String;
@@ -24,22 +24,28 @@ impl StackPlan {
         present.fold(SIGNED, |all, (_, bit)| all | bit)
     }
 
-    /// Returns the extension of a member with this stack: its metadata, and an entry for each custom
-    /// protocol with a header. Discovery protocols and services have no entry, because their headers
-    /// are only on their own messages.
+    /// Returns the extension of a member with this stack: its metadata, and an entry for each
+    /// protocol of the signature that is custom, is one of `WITHOUT_BIT` or has another id than its
+    /// default. Discovery protocols and services have no entry, because their headers are only on
+    /// their own messages.
     #[must_use]
     pub fn extension(&self) -> Option<Extension> {
         let is_optional = |f: &Facility| matches!(f, Facility::Discovery | Facility::Service(_));
-        let specs = self.protocols.iter().map(|p| p.build().spec());
-        let custom: Vec<(String, &str)> = specs
-            .filter(|spec| !spec.provides.iter().any(is_optional))
-            .filter_map(|spec| {
-                let id = spec.id.filter(|id| id.name().is_none())?;
-                let name = spec.name.get(..Metadata::MAX_FIELD_BYTES).unwrap_or(spec.name);
-                Some((format!("{CUSTOM_PREFIX}{}", id.0), name))
-            })
-            .collect();
-        let custom = custom.iter().map(|(key, name)| (key.as_str(), *name));
+        let entry = |config: &ProtocolConfig| {
+            let spec = config.build().spec();
+            let default = spec.id.filter(|_| !spec.provides.iter().any(is_optional))?;
+            let (id, name) = match config.id().filter(|id| *id != default) {
+                Some(id) => (id, format!("{} with id {}", spec.name, id.0)),
+                None if default.name().is_none() || WITHOUT_BIT.contains(&default) => {
+                    (default, spec.name.into())
+                }
+                None => return None,
+            };
+            let name = name.get(..Metadata::MAX_FIELD_BYTES).unwrap_or(&name);
+            Some((format!("{CUSTOM_PREFIX}{}", id.0), name.into()))
+        };
+        let custom: Vec<(String, String)> = self.protocols.iter().filter_map(entry).collect();
+        let custom = custom.iter().map(|(key, name)| (key.as_str(), name.as_str()));
         Extension::of(custom.chain(self.metadata.iter()))
     }
 }

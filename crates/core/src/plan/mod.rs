@@ -22,6 +22,7 @@ mod checks;
 mod config;
 mod diag;
 mod identity;
+mod ids;
 mod presets;
 mod problem;
 mod registry;
@@ -32,6 +33,7 @@ pub use problem::PlanProblem;
 pub use registry::Registry;
 
 use crate::protocols::admission::{Admission, AdmissionConfig};
+use crate::protocols::failure::{FdAll3Config, FdAllConfig};
 use crate::protocols::flow::MfcConfig;
 use crate::protocols::gms::GmsConfig;
 use crate::protocols::observer::{self, Observer};
@@ -45,7 +47,7 @@ use crate::stack::provider::DiscoveryProvider;
 use crate::types::attributes::{Attributes, ByteSize, nearest};
 use crate::types::capabilities;
 use crate::types::metadata::Metadata;
-use crate::wire::ProtId;
+use crate::wire::{Context, ProtId};
 use crate::{Facility, Protocol};
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -61,8 +63,7 @@ pub struct StackPlan {
     /// The settings of the diagnostics handler. They are attributes of the transport, named
     /// `diag.enabled` and so on.
     pub diag: DiagConfig,
-    /// The wire format. Default: that of JGroups 5.5.
-    pub wire: crate::wire::Context,
+
     /// The key-value pairs that every view shows for a member with this plan. Default: none.
     pub metadata: Metadata,
     /// Modifications that failed. [`StackPlan::validate`] reports them with the other problems.
@@ -93,6 +94,28 @@ impl StackPlan {
         self.protocols.iter().find_map(ProtocolConfig::get)
     }
 
+    /// Returns the name of the fragmentation protocol, or FRAG2 if the plan has none.
+    #[must_use]
+    pub fn fragmentation(&self) -> &'static str {
+        self.first_of(&["FRAG2", "FRAG3", "FRAG4"])
+    }
+
+    /// Returns the name of the protocol that sends heartbeats, or FD_ALL3 if the plan has none.
+    #[must_use]
+    pub fn heartbeats(&self) -> &'static str {
+        self.first_of(&["FD_ALL3", "FD_ALL"])
+    }
+
+    /// Returns the first of `variants` that the plan has, or else the first of them.
+    fn first_of(&self, variants: &[&'static str]) -> &'static str {
+        variants.iter().find(|name| self.find(name).is_some()).unwrap_or(&variants[0])
+    }
+
+    /// Returns whether the plan has both protocols, in this order.
+    fn is_below(&self, lower: &str, upper: &str) -> bool {
+        self.position(lower).zip(self.position(upper)).is_some_and(|(lower, upper)| lower < upper)
+    }
+
     /// Returns how long a connection of this listener may go without an acknowledgement from the
     /// peer's host before the driver closes it (decision 076).
     ///
@@ -100,8 +123,9 @@ impl StackPlan {
     /// connection causes a suspicion, so it is given longer than FD_ALL3's timeout.
     #[must_use]
     pub fn dead_connection_timeout(&self, is_transport: bool) -> crate::Duration {
-        let config = self.config::<crate::protocols::failure::FdAll3Config>().cloned();
-        let timeout = config.unwrap_or_default().timeout;
+        let timeout = self.config::<FdAll3Config>().map(|c| c.timeout);
+        let timeout = timeout.or(self.config::<FdAllConfig>().map(|c| c.timeout));
+        let timeout = timeout.unwrap_or(FdAll3Config::default().timeout);
         let timeout = if is_transport { timeout / 4 * 3 } else { timeout.saturating_mul(2) };
         // Shorter timeouts would expire during ordinary TCP retransmissions.
         timeout.clamp(crate::Duration::from_secs(2), crate::Duration::from_secs(600))
@@ -125,6 +149,12 @@ impl StackPlan {
     #[must_use]
     pub fn transport(&self) -> Option<TransportConfig> {
         self.protocols.iter().find_map(ProtocolConfig::transport)
+    }
+
+    /// Returns the wire format that the transport's `wire_version` selects.
+    #[must_use]
+    pub fn wire(&self) -> Context {
+        self.transport().map(|t| Context { version: t.wire_version() }).unwrap_or_default()
     }
 
     /// Returns the settings of a protocol or of the admission layer. The name is case-insensitive.
@@ -165,6 +195,11 @@ impl StackPlan {
                 PlanProblem::no_such_attribute(self.diag.protocol(), name, Some(&self.diag))
             });
         }
+        if let Some(id) =
+            self.find(protocol).filter(|p| p.is_id(attribute)).and_then(ProtocolConfig::id)
+        {
+            return Ok(alloc::format!("{}", id.0));
+        }
         let settings = self.settings(protocol).ok_or_else(|| self.no_such_protocol(protocol))?;
         settings.show(attribute).ok_or_else(|| {
             PlanProblem::no_such_attribute(settings.protocol(), attribute, Some(settings))
@@ -177,6 +212,12 @@ impl StackPlan {
             let protocol = self.diag.protocol();
             let set = self.diag.set(name, value);
             return set.map_err(|error| PlanProblem::Attribute { protocol, error });
+        }
+        if let Some(config) = self.find_mut(protocol).filter(|p| p.is_id(attribute)) {
+            let protocol = config.name();
+            return config
+                .set_id(value)
+                .map_err(|error| PlanProblem::Attribute { protocol, error });
         }
         let missing = self.no_such_protocol(protocol);
         let settings: &mut dyn Attributes =
@@ -249,7 +290,7 @@ impl StackPlan {
         let lower = self.protocols.iter().take(last.map_or(1, |last| last + 1));
         let kept = lower.filter(|p| spec(p).needs_above.is_empty()).cloned();
         let top = ProtocolConfig::custom(observer::SERVICE.0, Observer::default);
-        let plan = Self { wire: self.wire, ..Self::new(kept.chain([top])) };
+        let plan = Self::new(kept.chain([top]));
         match self.transport() {
             Some(t @ (TransportConfig::Udp(_) | TransportConfig::Tcp(_))) => {
                 plan.with(t.name(), "bind_port", "0").with(t.name(), "external_port", "0")

@@ -10,19 +10,21 @@
 use super::{PlanProblem, ProtocolConfig, ProtocolFactory, StackPlan, checks};
 use crate::Protocol;
 use crate::protocols::barrier::{Barrier, BarrierConfig};
+use crate::protocols::compress::{Compress, CompressConfig};
 use crate::protocols::discovery::{
     Discovery, LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig,
 };
 use crate::protocols::failure::{
-    FdAll3, FdAll3Config, FdSock2, FdSock2Config, VerifySuspect2, VerifySuspect2Config,
-    VerifySuspectConfig,
+    FdAll3, FdAll3Config, FdAllConfig, FdSock2, FdSock2Config, FdSockConfig, VerifySuspect2,
+    VerifySuspect2Config, VerifySuspectConfig,
 };
 use crate::protocols::faults::{
     Delay, DelayConfig, Discard, DiscardConfig, Drop, DropConfig, Dupl, DuplConfig, Shuffle,
     ShuffleConfig,
 };
 use crate::protocols::flow::{FlowControl, MfcConfig, UfcConfig};
-use crate::protocols::frag::{Frag2, Frag2Config};
+use crate::protocols::fork::{Fork, ForkConfig};
+use crate::protocols::frag::{Frag2, Frag2Config, Frag3Config, Frag4Config};
 use crate::protocols::gms::{Gms, GmsConfig};
 use crate::protocols::merge3::{Merge3, Merge3Config};
 use crate::protocols::primary::{Primary, PrimaryConfig};
@@ -69,12 +71,14 @@ impl Registry {
 }
 
 /// Implements [`ProtocolFactory`] for each configuration and registers it. The braces after an entry
-/// hold further methods of the trait.
+/// hold further methods of the trait. The constructor is `new`, unless another follows the type.
 macro_rules! built_in {
-    ($($config:ident => $protocol:ident $({ $($method:tt)* })?,)*) => {
+    (@constructor $protocol:ident) => { $protocol::new };
+    (@constructor $protocol:ident $constructor:ident) => { $protocol::$constructor };
+    ($($config:ident => $protocol:ident $(:: $constructor:ident)? $({ $($method:tt)* })?,)*) => {
         $(impl ProtocolFactory for $config {
             fn build(&self) -> Box<dyn Protocol> {
-                Box::new($protocol::new(self.clone()))
+                Box::new(built_in!(@constructor $protocol $($constructor)?)(self.clone()))
             }
 
             $($($method)*)?
@@ -111,10 +115,16 @@ built_in! {
     },
     FdSock2Config => FdSock2 {
         fn listener(&self) -> Option<Listener> {
-            Some(Listener { offset: self.offset, port_range: self.port_range })
+            Some(self.monitor_ports())
+        }
+    },
+    FdSockConfig => FdSock2::with_announced_ports {
+        fn listener(&self) -> Option<Listener> {
+            Some(Listener::bare(self.start_port, self.port_range))
         }
     },
     FdAll3Config => FdAll3,
+    FdAllConfig => FdAll3,
     VerifySuspect2Config => VerifySuspect2 {
         fn capabilities(&self) -> u32 {
             capabilities::INDIRECT_PROBES
@@ -165,6 +175,18 @@ built_in! {
     },
     SequencerConfig => Sequencer,
     Frag2Config => Frag2,
+    Frag3Config => Frag2,
+    Frag4Config => Frag2,
+    CompressConfig => Compress {
+        fn check(&self, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+            checks::compression(self.compression_level, plan, problems);
+        }
+    },
+    ForkConfig => Fork {
+        fn check(&self, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+            checks::fork(self.process_state_events, plan, problems);
+        }
+    },
     RsvpConfig => Rsvp {
         fn capabilities(&self) -> u32 {
             capabilities::FLUSH

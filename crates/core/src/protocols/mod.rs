@@ -7,10 +7,12 @@
 
 pub mod admission;
 pub mod barrier;
+pub mod compress;
 pub mod discovery;
 pub mod failure;
 pub mod faults;
 pub mod flow;
+pub mod fork;
 pub mod frag;
 pub mod gms;
 pub mod merge3;

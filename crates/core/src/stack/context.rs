@@ -285,6 +285,11 @@ impl Cx<'_> {
         SendToken { owner: Owner::App, key: op.0, op: Some(op) }
     }
 
+    /// Returns the record of foreign traffic for reading.
+    pub(crate) fn foreign_traffic_log(&self) -> &ForeignTrafficLog {
+        &self.inner.foreign_traffic
+    }
+
     /// Reports consumed messages to the layers below this one.
     pub fn mark_consumed(&mut self, consumption: Consumed) {
         self.inner.out.push(Work::Consumed(self.me, consumption));

@@ -254,6 +254,9 @@ pub enum AckEvent {
         /// The id in the RSVP header.
         id: i16,
     },
+    /// Up, from GMS: this member has answered a receipt request; see
+    /// [`receipt_request_header`](crate::types::message::receipt_request_header).
+    ReceiptConfirmed(Uuid),
     /// Down, from RSVP: retransmits a synchronous send to the members whose acknowledgement is
     /// overdue.
     RepeatSync {

@@ -34,6 +34,7 @@ mod stall_clock;
 mod tests;
 pub mod timers;
 pub mod trace;
+pub(crate) mod wire_ids;
 
 pub(crate) use run::{Loopback, Work};
 
@@ -85,6 +86,7 @@ pub struct Stack {
     /// The pending work, last in first out.
     work: Vec<Work>,
     pub(crate) inner: Inner,
+    pub(crate) wire_ids: wire_ids::WireIds,
     started: bool,
 }
 
@@ -197,6 +199,7 @@ impl Stack {
                 #[cfg(feature = "mutants")]
                 mutant: None,
             },
+            wire_ids: wire_ids::WireIds::default(),
             started: false,
         }
     }
@@ -208,7 +211,9 @@ impl Stack {
             Command::Connect { cluster } => {
                 if !self.started {
                     self.started = true;
-                    self.inner.group.cluster = cluster;
+                    let name = alloc::string::String::from_utf8_lossy(&cluster).into_owned();
+                    self.inner.group.cluster = crate::wire::header::TpHeader::cluster_bytes(&name);
+                    self.inner.group.cluster_name = name;
                     self.start_layers(now);
                 }
                 self.push_event(Dir::Down, Event::Membership(MembershipEvent::Connect));
@@ -285,9 +290,12 @@ impl Stack {
     }
 
     /// Processes input from the network.
-    pub fn receive(&mut self, now: Time, ev: NetEvent) {
+    pub fn receive(&mut self, now: Time, mut ev: NetEvent) {
         if !self.started {
             return;
+        }
+        if !self.wire_ids.0.is_empty() {
+            self.wire_ids.apply_to_input(&mut ev);
         }
         self.wake(now);
         self.enter_net(now, ev);
@@ -360,6 +368,9 @@ impl Stack {
 
     /// Returns the next network operation.
     pub fn poll_net(&mut self) -> Option<NetOp> {
+        if !self.wire_ids.0.is_empty() {
+            self.wire_ids.apply_to_output(self.inner.net.front_mut()?);
+        }
         self.inner.net.pop_front()
     }
 

@@ -114,6 +114,10 @@ pub enum NetEvent {
     },
     /// This address refused a connection. `None` means that the in-process hub has no other member.
     ConnectionRefused(Option<SocketAddr>),
+    /// The transport's connection to this peer broke without notice.
+    ConnectionLost(SocketAddr),
+    /// The transport has a new connection to this peer.
+    ConnectionOpened(SocketAddr),
     /// A request arrived on the discovery address of MPING.
     Discovery(wire::Message),
     /// An event on the streams of the layer with this protocol id.
@@ -123,15 +127,56 @@ pub enum NetEvent {
     Lookup(ProtId, Option<Vec<SocketAddr>>),
 }
 
-/// The TCP listener of a layer that owns streams.
-///
-/// Its port is the transport's plus `offset`, or the next free one within `port_range`.
+/// The TCP listener of a layer that owns streams. Its port is the transport's plus `offset`, or the
+/// next free one within `port_range`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Listener {
     /// The distance from the transport's port.
-    pub offset: u16,
+    pub offset: i32,
     /// The number of further ports to try.
     pub port_range: u16,
+    /// Added to a port that is below this value.
+    pub min_port: u16,
+    /// The port at which ports wrap around to 0.
+    pub max_port: u32,
+    /// If set, the listener is *bare*, and this is its first port, or 0 for an ephemeral one. The
+    /// layer must announce the port, which it finds in [`Group::listeners`](crate::Group). Bare
+    /// connections have no handshake and no frames, and each handle has its own.
+    pub bare_port: Option<u16>,
+}
+
+impl Listener {
+    /// Creates a listener whose ports wrap around at 65536 and avoid those below 1024.
+    #[must_use]
+    pub const fn new(offset: i32, port_range: u16) -> Self {
+        Self { offset, port_range, min_port: 1024, max_port: 65_536, bare_port: None }
+    }
+
+    /// Creates a [bare](Listener::bare_port) listener.
+    #[must_use]
+    pub const fn bare(first_port: u16, port_range: u16) -> Self {
+        Self {
+            bare_port: Some(first_port),
+            ..Self::new(0, if first_port == 0 { 0 } else { port_range })
+        }
+    }
+
+    /// Returns candidate port number `index` of a member whose transport has the port `transport`.
+    /// Matches `FD_SOCK2.computeBindPorts`, except that an invalid result is clamped.
+    #[must_use]
+    pub fn port(self, transport: u16, index: u16) -> u16 {
+        if let Some(first) = self.bare_port {
+            return first.saturating_add(index);
+        }
+        let sum = i64::from(transport) + i64::from(self.offset) + i64::from(index);
+        let (port, min) = (sum % i64::from(self.max_port.max(1)), i64::from(self.min_port));
+        (if port < min { port + min } else { port }).clamp(1, u16::MAX.into()) as u16
+    }
+
+    /// Returns all candidate ports of a member whose transport has the port `transport`.
+    pub fn ports(self, transport: u16) -> impl Iterator<Item = u16> {
+        (0..=self.port_range).map(move |index| self.port(transport, index))
+    }
 }
 
 /// An operation on a layer's own TCP connections.
@@ -209,4 +254,20 @@ pub enum TransportKind {
     Tcp,
     /// A hub inside one process, which behaves like datagrams with multicast.
     InProcess,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listener_ports_wrap_as_in_jgroups() {
+        let ports = |listener: Listener, port| listener.ports(port).collect::<Vec<_>>();
+        assert_eq!(ports(Listener::new(100, 1), 7800), [7900, 7901]);
+        assert_eq!(ports(Listener::new(100, 1), 65_435), [65_535, 1024]);
+        assert_eq!(ports(Listener::new(50_000, 0), 40_000), [24_464]);
+        assert_eq!(ports(Listener::new(-100, 0), 7800), [7700]);
+        let narrow = Listener { min_port: 5000, max_port: 7901, ..Listener::new(100, 1) };
+        assert_eq!(ports(narrow, 7800), [7900, 5000]);
+    }
 }

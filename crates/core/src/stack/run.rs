@@ -145,6 +145,8 @@ impl Stack {
             NetEvent::Frame { .. }
             | NetEvent::Run { .. }
             | NetEvent::Undecodable { .. }
+            | NetEvent::ConnectionLost(_)
+            | NetEvent::ConnectionOpened(_)
             | NetEvent::ConnectionRefused(_) => return 0,
             NetEvent::Discovery(_) => ProtId::MPING,
             NetEvent::Stream(owner, _) | NetEvent::Lookup(owner, _) => *owner,

@@ -157,7 +157,7 @@ macro_rules! plain_values {
 
 plain_values! {
     u16 => "a number from 0 to 65535",
-    u32 => "a number",
+    i32 => "a number, which may be negative", u32 => "a number",
     u64 => "a number",
     f64 => "a fraction, such as 0.4",
     SocketAddr => "an address with port, such as 127.0.0.1:7800",

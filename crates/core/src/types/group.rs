@@ -18,6 +18,7 @@ use crate::{Time, Uuid, View};
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
 
@@ -33,6 +34,8 @@ pub struct Group {
     /// The address on which this member's transport receives.
     pub physical: SocketAddr,
     /// The cluster name; empty until the application connects. Written by the stack.
+    pub cluster_name: String,
+    /// The cluster name as the transport encodes it. Written by the stack.
     pub cluster: Bytes,
     /// The installed view. Written by GMS.
     pub view: Option<Arc<View>>,
@@ -49,6 +52,8 @@ pub struct Group {
     pub wire: crate::wire::Context,
     /// The properties of this member's UDP sockets.
     pub socket: SocketLimits,
+    /// The advertised addresses of the listeners of layers, by protocol id.
+    pub listeners: Vec<(crate::wire::ProtId, SocketAddr)>,
     /// The largest payload, including the headers above the reliable layers, that fits in one
     /// packet on the path to every member, in bytes. Written by the transport.
     pub packet_payload: usize,
@@ -179,6 +184,7 @@ impl Group {
             name,
             extension: None,
             physical,
+            cluster_name: String::new(),
             cluster: Bytes::new(),
             view: None,
             addresses,
@@ -187,6 +193,7 @@ impl Group {
             wall_clock_origin: 0,
             wire: crate::wire::Context::default(),
             socket: SocketLimits::default(),
+            listeners: Vec::new(),
             packet_payload: usize::MAX,
             ranks: BTreeMap::new(),
         }

@@ -125,13 +125,39 @@ pub(crate) fn is_rpc_request(m: &Message) -> bool {
     )
 }
 
+/// Returns the header that makes a synchronous message a *receipt request*, which members without
+/// RSVP answer too (decision 083). It is the GMS header of a digest request. A JGroups member
+/// responds to it once the sender's earlier messages have arrived, and does not pass it up.
+#[must_use]
+pub fn receipt_request_header() -> Header {
+    Header::Gms(
+        wire::header::GmsHeader {
+            kind: wire::header::GmsKind::GetDigestReq,
+            member: None,
+            merge_id: None,
+            merge_rejected: false,
+        }
+        .into(),
+    )
+}
+
+/// Returns whether `m` is a [receipt request](receipt_request_header).
+pub(crate) fn is_receipt_request(m: &wire::Message) -> bool {
+    m.headers.get(ProtId::GMS).is_some() && m.headers.get(ProtId::RSVP).is_some()
+}
+
+/// Returns whether `m` is a message of the membership protocol. A receipt request is not: it must
+/// keep its place among the application's messages.
+pub(crate) fn is_membership_message(m: &wire::Message) -> bool {
+    m.headers.get(ProtId::GMS).is_some() && m.headers.get(ProtId::RSVP).is_none()
+}
+
 /// The fork stack of topic messages. Their fork channel is the name of the topic.
 pub const TOPIC_STACK: &str = "rgroups.topic";
 
-/// Returns the name of the topic if `m` is a topic message.
-pub fn topic_of(m: &wire::Message) -> Option<&str> {
-    match m.headers.get(ProtId::FORK)? {
-        Header::Fork(fork) if fork.stack.as_deref() == Some(TOPIC_STACK) => fork.channel.as_deref(),
-        _ => None,
-    }
+/// Returns the fork stack and the fork channel if `m` belongs to a topic or a fork channel.
+#[must_use]
+pub fn fork_of(m: &wire::Message) -> Option<(&str, &str)> {
+    let Header::Fork(fork) = m.headers.get(ProtId::FORK)? else { return None };
+    Some((fork.stack.as_deref().unwrap_or_default(), fork.channel.as_deref().unwrap_or_default()))
 }

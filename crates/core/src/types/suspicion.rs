@@ -27,6 +27,8 @@ pub enum Evidence {
     Silence(Duration),
     /// The connection on which FD_SOCK2 monitors the member broke.
     ConnectionClosed,
+    /// The transport's connection to the member broke (`TCP.enable_suspect_events`).
+    TransportClosed,
     /// No process, or a different one, listens on the member's FD_SOCK2 port.
     NotListening,
     /// Messages are waiting for the member, and it grants no credit.
@@ -47,6 +49,7 @@ impl fmt::Display for Evidence {
         match self {
             Evidence::Silence(time) => write!(f, "no heartbeat for {:.1} s", time.as_secs_f64()),
             Evidence::ConnectionClosed => f.write_str("its monitor connection broke"),
+            Evidence::TransportClosed => f.write_str("its connection broke"),
             Evidence::NotListening => f.write_str("it is not listening on its monitor port"),
             Evidence::NoCredit => f.write_str("it grants no credit"),
             Evidence::ReportedByPeer => f.write_str("reported by another member"),

@@ -459,7 +459,10 @@ impl ChannelBuilder {
             transfer_mode,
             acceptor: Mutex::default(),
             services: crate::driver::Services::default(),
-            subscriptions: Subscriptions::new(self.inbound_limit),
+            subscriptions: Subscriptions::new(
+                self.inbound_limit,
+                self.config.plan().find("FORK").is_some(),
+            ),
             tasks,
             work: Arc::default(),
         });

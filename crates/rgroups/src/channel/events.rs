@@ -505,7 +505,7 @@ mod tests {
             transfer_mode: crate::driver::state::TransferMode::Whole,
             acceptor: std::sync::Mutex::default(),
             services: crate::driver::Services::default(),
-            subscriptions: Subscriptions::new(1000),
+            subscriptions: Subscriptions::new(1000, false),
             tasks: Spawner::Fallback,
             work: Arc::default(),
         };

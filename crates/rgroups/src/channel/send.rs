@@ -60,11 +60,20 @@ impl Channel {
         {
             return Ok(());
         }
+        let (message, charge) = self.prepare(message)?;
+        self.send_wire(message, charge).await
+    }
+
+    /// Validates a message, and returns the arguments of [`Channel::send_wire`] for it.
+    pub(crate) fn prepare(
+        &self,
+        message: Message,
+    ) -> Result<(rgroups_core::wire::Message, (QueueId, u64)), SendError> {
         let (queue, cost) = queue_of(&message);
         if let Some(non_member) = self.non_member(queue, &message) {
             return Err(SendError::NotMember(non_member));
         }
-        self.send_wire(message.into_sent()?, (queue, cost)).await
+        Ok((message.into_sent()?, (queue, cost)))
     }
 
     /// Sends a wire message, which is charged `cost` bytes in `queue`.

@@ -49,7 +49,8 @@ impl ChannelBuilder {
     fn set_store(mut self, attribute: &str, value: &str) -> Self {
         let plan = self.config.plan_mut();
         if plan.config::<StoreConfig>().is_none() {
-            *plan = std::mem::take(plan).insert_above("FRAG2", StoreConfig::default());
+            let fragmentation = plan.fragmentation();
+            *plan = std::mem::take(plan).insert_above(fragmentation, StoreConfig::default());
         }
         self.set("STORE", attribute, value)
     }
@@ -91,7 +92,8 @@ impl ChannelBuilder {
     /// Host names are resolved again periodically.
     ///
     /// A stack without TCPPING switches to the transport and discovery of
-    /// [`Config::tcp`](crate::Config::tcp), so call this before setting the address or port.
+    /// [`Config::tcp`](crate::Config::tcp), so call this before setting the address, port or
+    /// wire version.
     pub fn seeds(mut self, seeds: impl IntoIterator<Item: AsRef<str>>) -> Self {
         if self.config.plan().find("TCPPING").is_none() {
             use_network_of(self.config.plan_mut(), &StackPlan::tcp([] as [crate::Endpoint; 0]));
@@ -112,6 +114,12 @@ impl ChannelBuilder {
         self.set_transport("bind_port", &port.to_string())
     }
 
+    /// Sets the JGroups version whose wire format this member uses: `5.3`, `5.4`, `5.5`, or a release
+    /// from 5.3.8 on, such as `5.5.2`. All members need the same minor version. Default: 5.5.6.
+    pub fn wire_version(self, version: &str) -> Self {
+        self.set_transport("wire_version", version)
+    }
+
     /// Sets how long a member may be silent before it is suspected (`FD_ALL3.timeout`), and sends
     /// heartbeats six times as often. Default in the presets: 6.5 s. Verification adds 1.5 s.
     ///
@@ -119,6 +127,7 @@ impl ChannelBuilder {
     pub fn failure_timeout(self, timeout: Duration) -> Self {
         let interval = (timeout / 6).max(Duration::from_millis(1));
         let interval = Duration::from_millis(interval.as_millis() as u64);
-        self.set("FD_ALL3", "timeout", &timeout.show()).set("FD_ALL3", "interval", &interval.show())
+        let protocol = self.config.plan().heartbeats();
+        self.set(protocol, "timeout", &timeout.show()).set(protocol, "interval", &interval.show())
     }
 }

@@ -2,11 +2,15 @@
 
 use super::Channel;
 use super::send::queue_of;
+use crate::Flags;
 use crate::types::error::{SendError, refusal};
 use crate::{Address, Message};
+use bytes::Bytes;
 use rgroups_core::stack::app;
 use rgroups_core::stack::app::SyncEnd as CoreEnd;
+use rgroups_core::types::message::receipt_request_header;
 use rgroups_core::types::send;
+use rgroups_core::wire::{Header, ProtId};
 use rgroups_core::{Command, OpResult, SendRefusal};
 use std::time::Duration;
 
@@ -45,8 +49,8 @@ pub struct SyncOutcome {
     /// that this member sent to them in the same stream (multicast or unicast).
     pub acknowledged: Vec<Address>,
     /// The members in `acknowledged` that sent no RSVP acknowledgement, but count as acknowledged
-    /// because STABLE or the reliable layer confirmed that they received the message. These are
-    /// JGroups members whose stack has no RSVP.
+    /// because a lower protocol confirmed that they received the message. These are JGroups members
+    /// and, for [`Channel::confirm_delivery`], rgroups members without RSVP.
     pub by_stability: Vec<Address>,
     /// Members that left the view before they acknowledged. They may or may not have the message.
     pub left: Vec<Address>,
@@ -123,10 +127,83 @@ impl Channel {
         message: Message,
         sync: AckOptions,
     ) -> Result<SyncOutcome, SendError> {
+        self.send_synchronously(message, None, sync).await
+    }
+
+    /// Waits until `to`, or every member if it is `None`, has the messages that this member has sent
+    /// to it in that way. A `timeout` of `None` waits indefinitely.
+    ///
+    /// Unlike [`Channel::send_and_wait`], this works with JGroups members and needs RSVP only in this
+    /// member's stack; see [`Config::with_rsvp`](crate::Config::with_rsvp). JGroups members, and
+    /// rgroups members with RSVP, acknowledge once their application has consumed the messages. Other
+    /// rgroups members acknowledge their arrival. rgroups applications receive the request as an empty
+    /// message with the flag `RSVP`, possibly twice; JGroups applications do not see it.
+    ///
+    /// With total order, a JGroups member other than the sequencer cannot confirm multicasts. They have
+    /// been ordered when it acknowledges, and the sequencer retransmits them.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`Channel::send_and_wait`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future cancels the wait.
+    pub async fn confirm_delivery(
+        &self,
+        to: Option<Address>,
+        timeout: Option<Duration>,
+    ) -> Result<SyncOutcome, SendError> {
+        let clock = &self.shared().clock;
+        let deadline = timeout.map(|timeout| clock.now() + timeout);
+        let request = || {
+            let message = match to {
+                Some(member) => Message::unicast(member, Bytes::new()),
+                None => Message::multicast(Bytes::new()).with_flags(Flags::NO_TOTAL_ORDER),
+            };
+            let timeout = deadline.map(|at| at.since(clock.now()));
+            let sync = AckOptions { timeout, ..AckOptions::default() };
+            self.send_synchronously(message, Some(receipt_request_header()), sync)
+        };
+        let mut outcome = request().await?;
+        let unconsumed: Vec<Address> =
+            outcome.by_stability.iter().copied().filter(|m| !m.is_rgroups()).collect();
+        if unconsumed.is_empty() {
+            return Ok(outcome);
+        }
+        // A JGroups member responds before its application sees the messages that arrived together with
+        // the request. It processes a later request only after they have been consumed.
+        let second = request().await?;
+        for member in unconsumed.into_iter().filter(|m| !second.acknowledged.contains(m)) {
+            outcome.acknowledged.retain(|m| *m != member);
+            outcome.by_stability.retain(|m| *m != member);
+            if second.end == SyncEnd::Complete || second.left.contains(&member) {
+                outcome.left.push(member);
+            } else {
+                outcome.missing.push(member);
+                outcome.end =
+                    if second.end == SyncEnd::Closed { SyncEnd::Closed } else { SyncEnd::TimedOut };
+            }
+        }
+        outcome.failed.extend(second.failed.iter().filter(|m| outcome.acknowledged.contains(m)));
+        outcome.acknowledged.retain(|m| !second.failed.contains(m));
+        Ok(outcome)
+    }
+
+    /// Sends `message`, with a GMS header if one is given, and waits for its acknowledgements.
+    async fn send_synchronously(
+        &self,
+        message: Message,
+        gms_header: Option<Header>,
+        sync: AckOptions,
+    ) -> Result<SyncOutcome, SendError> {
         let commands = &self.shared().commands;
         let (queue, cost) = queue_of(&message);
         let deadline = sync.timeout.map(|t| self.shared().clock.now() + t);
-        let message = message.into_sent()?;
+        let mut message = message.into_sent()?;
+        if let Some(header) = gms_header {
+            message.headers.put(ProtId::GMS, header);
+        }
         let op = commands.next_op();
         let send = send::SendRequest {
             op: Some(op),

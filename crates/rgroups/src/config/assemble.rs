@@ -6,8 +6,10 @@ use super::names::Resolution;
 use super::property::{Properties, Unclosed};
 use super::source::{Attribute, Element, Session, SourceFormat, Span, Text};
 use super::{bind_rule, ignored_attributes, names, nested, property, units};
+use super::{cross, files, initial_hosts, order};
 use rgroups_core::Endpoint;
 use rgroups_core::plan::{DIAG_PREFIX, ProtocolConfig, Registry, StackPlan};
+use rgroups_core::protocols::discovery::TcpPingConfig;
 use rgroups_core::types::attributes::{AttrInfo, AttrValue, Attributes, nearest};
 use rgroups_core::types::bind_addr::BindAddr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +28,9 @@ const JGROUPS_DEFAULTS: [(&str, &str, &str); 5] = [
 
 /// Properties that set an attribute even if the file contains no `${...}` reference to them, as
 /// (property, protocol, attribute).
-const SYSTEM_PROPERTIES: [(&str, &str, &str); 16] = [
+const SYSTEM_PROPERTIES: &[(&str, &str, &str)] = &[
+    ("rgroups.wire_version", "UDP", "wire_version"),
+    ("rgroups.wire_version", "TCP", "wire_version"),
     ("jgroups.bind_addr", "UDP", "bind_addr"),
     ("jgroups.bind_addr", "TCP", "bind_addr"),
     ("jgroups.bind_port", "UDP", "bind_port"),
@@ -58,6 +62,8 @@ pub(super) struct Assembly {
     /// Whether a protocol that the file requires is missing from the plan because of an earlier
     /// error.
     pub(super) incomplete: bool,
+    /// The location of `TCP.use_acks`, if it is true.
+    pub(super) use_acks: Option<Span>,
 }
 
 /// The builder of an [`Assembly`].
@@ -158,10 +164,15 @@ impl<'a> Assembler<'a> {
     fn add(&mut self, config: ProtocolConfig, e: &Element) {
         let name = config.name();
         let mut config = with_jgroups_defaults(config);
-        for attribute in &e.attributes {
+        // The hosts file replaces `initial_hosts` wherever it is written.
+        let (file, others): (Vec<_>, Vec<_>) =
+            e.attributes.iter().partition(|a| a.name.text == initial_hosts::FILE_ATTRIBUTE);
+        for attribute in others.into_iter().chain(file) {
             self.attribute(&mut config, e.name.text.as_str(), attribute);
         }
-        if let Some(child) = e.children.first() {
+        if name == "FORK" {
+            nested::check(self.session, e);
+        } else if let Some(child) = e.children.first() {
             let message = format!(
                 "configuration element <{}> is ignored: protocol <{}> takes no nested elements",
                 child.name.text, e.name.text
@@ -208,9 +219,22 @@ impl<'a> Assembler<'a> {
     fn attribute(&mut self, config: &mut ProtocolConfig, written: &str, attribute: &Attribute) {
         let protocol = config.name();
         let is_transport = config.transport().is_some();
-        let settings = &mut **config;
         let name = ignored_attributes::renamed(&attribute.name.text);
         let Some(value) = self.value(written, attribute) else { return };
+        if (protocol, name) == ("TCPPING", initial_hosts::FILE_ATTRIBUTE) {
+            return self.hosts_file(config, &attribute.value, &value.text);
+        }
+        if (protocol, name) == ("TCP", "use_acks") {
+            self.out.use_acks =
+                value.text.eq_ignore_ascii_case("true").then_some(attribute.value.at);
+        }
+        if config.is_id(name) {
+            if let Err(e) = config.set_id(&value.text) {
+                return self.bad_value(protocol, &attribute.value, name, &value, &expected(&e, ""));
+            }
+            return self.record_origin(protocol, name, attribute);
+        }
+        let settings = &mut **config;
         // The `diag.*` attributes are written on the transport but stored separately.
         let diag = name.strip_prefix(DIAG_PREFIX).filter(|_| is_transport);
         let diag = diag.and_then(|n| self.out.plan.diag.list().iter().find(|a| a.name == n));
@@ -222,7 +246,6 @@ impl<'a> Assembler<'a> {
             return self.report_unimplemented(protocol, written, attribute, &value, &known);
         };
         let Some(text) = self.normalized(protocol, info, &attribute.value, &value) else { return };
-        let key = (protocol.to_owned(), name.to_owned());
         let set = match diag {
             Some(info) => self.out.plan.diag.set(info.name, &text),
             None => settings.set(name, &text),
@@ -232,8 +255,41 @@ impl<'a> Assembler<'a> {
             self.bad_value(protocol, &attribute.value, name, &value, &expected);
             return;
         }
+        self.record_origin(protocol, name, attribute);
+    }
+
+    fn record_origin(&mut self, protocol: &'static str, name: &str, attribute: &Attribute) {
+        let key = (protocol.to_owned(), name.to_owned());
         self.out.origins.insert(key, self.session.origin(attribute.name.at));
         self.out.value_spans.insert((protocol, name.to_owned()), attribute.value.at);
+    }
+
+    /// Sets `TCPPING.initial_hosts` from the file `name`, which is looked up like an include.
+    fn hosts_file(&mut self, config: &mut ProtocolConfig, written: &Text, name: &str) {
+        let folder = self.session.sources[written.at.source].folder.as_deref();
+        let hosts = files::find(name, folder).and_then(|file| initial_hosts::parse(&file.text));
+        match (hosts, config.get_mut::<TcpPingConfig>()) {
+            (Ok(hosts), Some(config)) => {
+                config.initial_hosts = hosts;
+                self.out
+                    .origins
+                    .insert(("TCPPING".into(), "initial_hosts".into()), name.to_owned());
+                self.out.value_spans.insert(("TCPPING", "initial_hosts".into()), written.at);
+            }
+            (Ok(_), None) => {}
+            (Err(why), _) => {
+                let message = format!("cannot read TCPPING.initial_hosts_file {name:?}: {why}");
+                self.session.error("RG0108", written.at, message);
+            }
+        }
+    }
+
+    /// Completes the plan once all attributes are set.
+    pub(super) fn complete(&mut self) {
+        order::lift_flow_control(self.session, &mut self.out);
+        if let Err(message) = initial_hosts::apply_default_port(&mut self.out.plan) {
+            cross::report_setting(self.session, &self.out, &message, true);
+        }
     }
 
     /// Substitutes the properties in a value. Returns `None` on an error, or if the substitution
@@ -289,10 +345,10 @@ impl<'a> Assembler<'a> {
             };
         }
         if info.kind == <Vec<Endpoint> as AttrValue>::KIND {
-            return match Endpoint::parse_list(text) {
+            return match initial_hosts::parse(text) {
                 Ok(hosts) => Some(hosts.show()),
                 Err(why) => {
-                    let expected = format!("hosts with ports, such as 10.0.0.1[7800]; {why}");
+                    let expected = format!("hosts such as 10.0.0.1[7800]; {why}");
                     self.bad_value(protocol, written, info.name, value, &expected);
                     None
                 }
@@ -395,7 +451,7 @@ impl<'a> Assembler<'a> {
 
     /// Applies [`SYSTEM_PROPERTIES`].
     pub(super) fn system_properties(&mut self) {
-        for (property, protocol, attribute) in SYSTEM_PROPERTIES {
+        for &(property, protocol, attribute) in SYSTEM_PROPERTIES {
             let has = self.out.plan.get(protocol, attribute).is_ok();
             let is_explicit = self.out.value_spans.contains_key(&(protocol, attribute.to_owned()));
             // As in JGroups, the file takes precedence. The exception is the bind address: the

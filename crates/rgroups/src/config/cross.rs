@@ -2,15 +2,18 @@
 //! locations.
 
 use super::assemble::Assembly;
+use super::order;
 use super::source::{Session, Span};
 use crate::types::config_report::{Diagnostic, Severity};
 use rgroups_core::Facility;
 use rgroups_core::plan::{PlanProblem, ProtocolConfig};
+use rgroups_core::wire::Version;
 use std::collections::BTreeMap;
 
 /// Validates the whole stack.
 pub(super) fn check(session: &mut Session, assembly: &Assembly) {
     super::security::check(session, assembly);
+    check_handshake_acks(session, assembly);
     let problems = assembly.plan.validate();
     let mut missing: BTreeMap<Facility, Vec<(&'static str, bool)>> = BTreeMap::new();
     for problem in &problems {
@@ -27,6 +30,21 @@ pub(super) fn check(session: &mut Session, assembly: &Assembly) {
         if !already_reported && !assembly.incomplete {
             report_missing(session, assembly, service, &dependents);
         }
+    }
+}
+
+/// Rejects `TCP.use_acks="true"` for the versions of JGroups in which it changes the handshake.
+fn check_handshake_acks(session: &mut Session, assembly: &Assembly) {
+    let version = assembly.plan.wire().version;
+    if let Some(at) = assembly.use_acks.filter(|_| version < Version::new(5, 4, 4)) {
+        let message = format!(
+            "TCP.use_acks=\"true\" is not supported with wire_version {version}: it adds a \
+             response to the handshake"
+        );
+        session
+            .error("RG0114", at, message)
+            .help
+            .push("remove the attribute on all members".into());
     }
 }
 
@@ -60,6 +78,9 @@ fn report_missing(
     let finding = error_at(session, location(assembly, protocol), "RG0104", message, None);
     if !others.is_empty() {
         finding.label = format!("also required by {}", others.join(", "));
+    }
+    if service == Facility::ReliableUnicast {
+        finding.help.push(order::UNICAST_REASON.into());
     }
     let provides = providers(service).join(" or ");
     finding.help.push(format!("add {provides} {} <{protocol}>", file_order_word(*below)));
@@ -102,15 +123,16 @@ fn report(session: &mut Session, assembly: &Assembly, problem: &PlanProblem) {
         PlanProblem::WrongOrder { protocol, other, below } => {
             let side = if *below { "below" } else { "above" };
             let message = format!("wrong protocol order: {other} must be {side} {protocol}");
-            error_at(
+            let (lower, upper) = if *below { (other, protocol) } else { (protocol, other) };
+            let finding = error_at(
                 session,
                 location(assembly, other),
                 "RG0104",
                 message,
                 related_location(assembly, protocol),
-            )
-            .help
-            .push(format!(
+            );
+            finding.help.extend(order::reason(&assembly.plan, lower, upper).map(String::from));
+            finding.help.push(format!(
                 "protocols are listed from the bottom up: move <{other}> {} <{protocol}>",
                 file_order_word(*below)
             ));
@@ -185,7 +207,12 @@ fn related_location<'a>(assembly: &Assembly, protocol: &'a str) -> Option<(&'a s
 
 /// Reports a problem with attribute values. The location is found by scanning the message for
 /// `PROTOCOL.attribute` names.
-fn report_setting(session: &mut Session, assembly: &Assembly, message: &str, is_error: bool) {
+pub(super) fn report_setting(
+    session: &mut Session,
+    assembly: &Assembly,
+    message: &str,
+    is_error: bool,
+) {
     let mut named: Vec<(String, Span)> = Vec::new();
     for word in message.split(|c: char| !(c.is_ascii_alphanumeric() || matches!(c, '_' | '.'))) {
         let Some((protocol, attribute)) = word.trim_matches('.').split_once('.') else { continue };

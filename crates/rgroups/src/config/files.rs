@@ -180,7 +180,7 @@ fn apply_include_attribute(elements: &mut [Element], attribute: &Attribute) {
 }
 
 /// Looks for `name` next to the including file, then as given, then among the presets.
-fn find(name: &str, folder: Option<&Path>) -> Result<Source, String> {
+pub(super) fn find(name: &str, folder: Option<&Path>) -> Result<Source, String> {
     let path = Path::new(name);
     let sibling_path = folder.map(|f| f.join(path));
     let candidates = sibling_path.into_iter().chain([path.to_path_buf()]);

@@ -46,6 +46,7 @@ const UDP: &[&str] = &["UDP"];
 const SOCKETS: &[&str] = &["UDP", "TCP", "FD_SOCK2"];
 const PINGS: &[&str] = &["PING", "MPING", "TCPPING", "SHARED_LOOPBACK_PING"];
 const LOCAL: &[&str] = &["SHARED_LOOPBACK_PING"];
+const FD_SOCK: &[&str] = &["FD_SOCK"];
 const MPING: &[&str] = &["MPING"];
 const RELIABLE: &[&str] = &["NAKACK2", "NAKACK4", "UNICAST3", "UNICAST4"];
 const NAKACKS: &[&str] = &["NAKACK2", "NAKACK4"];
@@ -60,10 +61,16 @@ const STATES: &[&str] = &["STATE", "STATE_SOCK"];
 const ONE_THREAD: &str = "rgroups runs each member on one thread, without thread pools";
 const NO_PROVIDERS: &str = "rgroups has no Java security providers";
 const KEY_FROM_KEYSTORE: &str = "the only key is that of the keystore";
+const REMOVED_IN_5_4: &str = "JGroups 5.4 removed it";
+const NO_FLUSH: &str = "it applies only to FLUSH, which JGroups 5.4 removed";
 const NO_KERBEROS: &str = "Kerberos is not supported";
 const NO_BUNDLER: &str = "rgroups bundles messages without a bundler queue or thread";
 const LOGS: &str = "logging is controlled by RGROUPS_LOG or --log";
 const WINDOWS: &str = "retransmission windows are resized automatically";
+const NO_CACHE_WAIT: &str = "monitoring does not wait for the coordinator's cache";
+const CACHE_FOLLOWS_VIEW: &str = "the cache holds the members of the view";
+pub(super) const NO_FORK_PROTOCOLS: &str =
+    "fork channels work without a declaration, but rgroups runs no protocols in fork stacks";
 const BATCHES: &str = "a batch holds all messages that were received together";
 
 /// All ignored attributes. The first matching entry applies.
@@ -72,7 +79,6 @@ pub(super) const TABLE: &[IgnoredAttribute] = &[
     ignored(ALL, "ergonomics", NotApplicable, "rgroups does not tune attributes automatically"),
     ignored(ALL, "level", NotApplicable, LOGS),
     ignored(ALL, "preview_warning", NotApplicable, "rgroups has no preview protocols"),
-    ignored(ALL, "id", Rejected(""), "protocols always use their default JGroups ids"),
     ignored(ALL, "after_creation_hook", Rejected(""), "rgroups cannot load Java classes"),
     ignored(ALL, "policies", Rejected(""), "rgroups cannot load Java classes"),
     ignored(ALL, "up_thread", Obsolete, "JGroups 2.6 removed per-protocol threads"),
@@ -138,6 +144,9 @@ pub(super) const TABLE: &[IgnoredAttribute] = &[
         Unimplemented(""),
         "multicasts are received only on the bound interface",
     ),
+    ignored(TP, "loopback_copy", Obsolete, REMOVED_IN_5_4),
+    ignored(TP, "loopback_separate_thread", Obsolete, REMOVED_IN_5_4),
+    ignored(TP, "msg_factory_class", Rejected(""), "rgroups cannot load Java classes"),
     ignored(TP, "local_transport_class", Rejected(""), "rgroups cannot load Java classes"),
     ignored(TP, "local_transport.*", Rejected(""), "rgroups cannot load Java classes"),
     ignored(UDP, "tos", Unimplemented("0"), "the type-of-service field is not set"),
@@ -178,13 +187,7 @@ pub(super) const TABLE: &[IgnoredAttribute] = &[
     ignored(TCP, "use_direct_memory", NotApplicable, "direct memory is specific to the JVM"),
     ignored(TCP, "log_accept_error", NotApplicable, LOGS),
     ignored(TCP, "log_details", NotApplicable, LOGS),
-    ignored(TCP, "use_acks", NotApplicable, "JGroups no longer uses it"),
-    ignored(
-        TCP,
-        "enable_suspect_events",
-        Unimplemented("false"),
-        "FD_SOCK2 monitors connections instead",
-    ),
+    ignored(TCP, "use_acks", NotApplicable, "JGroups 5.4.4 and later do not use it"),
     ignored(
         TCP,
         "defer_client_bind_addr",
@@ -266,12 +269,6 @@ pub(super) const TABLE: &[IgnoredAttribute] = &[
         Unimplemented("true"),
         "a joining member receives only the addresses it requests",
     ),
-    ignored(
-        &["TCPPING"],
-        "initial_hosts_file",
-        Rejected(""),
-        "hosts are read from initial_hosts only",
-    ),
     ignored(MPING, "bind_interface", Unimplemented(""), "the interface of bind_addr is used"),
     ignored(
         MPING,
@@ -288,19 +285,25 @@ pub(super) const TABLE: &[IgnoredAttribute] = &[
     ),
     ignored(MPING, "send_interfaces", Unimplemented(""), "MPING uses a single interface"),
     // Failure detection.
+    ignored(FD_SOCK, "bind_addr", NotApplicable, "FD_SOCK binds to the transport's address"),
+    ignored(
+        FD_SOCK,
+        "client_bind_port",
+        Unimplemented("0"),
+        "outgoing connections use an ephemeral port",
+    ),
+    ignored(FD_SOCK, "keep_alive", Unimplemented("true"), "keepalive is always enabled"),
+    ignored(FD_SOCK, "get_cache_timeout", NotApplicable, NO_CACHE_WAIT),
+    ignored(FD_SOCK, "num_tries", NotApplicable, NO_CACHE_WAIT),
+    ignored(FD_SOCK, "cache_max_elements", NotApplicable, CACHE_FOLLOWS_VIEW),
+    ignored(FD_SOCK, "cache_max_age", NotApplicable, CACHE_FOLLOWS_VIEW),
+    ignored(
+        &["FD_ALL"],
+        "use_time_service",
+        NotApplicable,
+        "the clock is read once per batch of input",
+    ),
     ignored(&["FD_SOCK2"], "bind_addr", NotApplicable, "FD_SOCK2 binds to the transport's address"),
-    ignored(
-        &["FD_SOCK2"],
-        "min_port",
-        Unimplemented("1024"),
-        "the listening port is not restricted",
-    ),
-    ignored(
-        &["FD_SOCK2"],
-        "max_port",
-        Unimplemented("65536"),
-        "the listening port is not restricted",
-    ),
     ignored(
         &["FD_SOCK2"],
         "external_addr",
@@ -349,6 +352,7 @@ pub(super) const TABLE: &[IgnoredAttribute] = &[
         Unimplemented("false"),
         "retransmission is requested from other members only after the sender has left",
     ),
+    ignored(NAKACKS, "max_rebroadcast_timeout", Obsolete, NO_FLUSH),
     ignored(NAKACKS, "suppress_time_non_member_warnings", NotApplicable, LOGS),
     ignored(
         NAKACKS,
@@ -371,6 +375,7 @@ pub(super) const TABLE: &[IgnoredAttribute] = &[
         NotApplicable,
         "joining members are logged as part of the view",
     ),
+    ignored(GMS, "use_flush_if_present", Obsolete, NO_FLUSH),
     ignored(GMS, "print_view_details", NotApplicable, LOGS),
     ignored(GMS, "log_collect_msgs", NotApplicable, LOGS),
     ignored(GMS, "log_view_warnings", NotApplicable, LOGS),
@@ -384,6 +389,8 @@ pub(super) const TABLE: &[IgnoredAttribute] = &[
     ),
     ignored(GMS, "membership_change_policy", Rejected(""), "rgroups cannot load Java classes"),
     // Other protocols.
+    ignored(&["COMPRESS"], "pool_size", NotApplicable, ONE_THREAD),
+    ignored(&["FORK"], "config", Unimplemented(""), NO_FORK_PROTOCOLS),
     ignored(
         &["RSVP"],
         "throw_exception_on_timeout",

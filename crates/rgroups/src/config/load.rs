@@ -133,6 +133,7 @@ impl ConfigLoader {
             Assembler::new(&mut session, &self.properties, &self.registry).onto(assembly);
         assembler.system_properties();
         self.apply_overrides(&mut assembler);
+        assembler.complete();
         let (assembly, referenced) = (assembler.out, assembler.referenced);
         for name in self.properties.defined().filter(|n| !referenced.contains(*n)) {
             warn_unused(&mut session, name);
@@ -173,6 +174,7 @@ impl ConfigLoader {
         elements.iter().for_each(|e| assembler.protocol(e));
         assembler.system_properties();
         self.apply_overrides(&mut assembler);
+        assembler.complete();
         assembler.derive();
         referenced.append(&mut assembler.referenced);
         let assembly = assembler.out;

@@ -15,9 +15,11 @@ mod bind_rule;
 mod cross;
 mod files;
 mod ignored_attributes;
+mod initial_hosts;
 mod load;
 mod names;
 mod nested;
+mod order;
 mod presets;
 mod property;
 mod security;
@@ -40,9 +42,11 @@ use crate::net::{External, NetPlan, TransportPlan, bind};
 use crate::types::error::{ConfigError, ConnectError};
 use crate::{ConfigReport, Severity};
 use rgroups_core::Endpoint;
+use rgroups_core::Facility;
 use rgroups_core::plan::{DIAG_PREFIX, PlanProblem, ProtocolConfig, StackPlan};
 use rgroups_core::protocols::discovery::{LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
 use rgroups_core::protocols::reliable::Nakack2Config;
+use rgroups_core::protocols::rsvp::RsvpConfig;
 use rgroups_core::protocols::transport::{TransportConfig, UdpConfig};
 use rgroups_core::types::attributes::{AttrError, Attributes, nearest};
 use rgroups_core::types::bind_addr::BindAddr;
@@ -263,20 +267,20 @@ impl Config {
     ///
     /// # Errors
     ///
-    /// Fails if the stack has no FRAG2.
+    /// Fails if the stack has none of FRAG2, FRAG3 and FRAG4.
     pub fn with_total_order(mut self) -> Result<Self, ConfigError> {
-        const ABOVE: &str = "FRAG2";
+        let above = self.plan.fragmentation();
         if self.plan.find("SEQUENCER").is_some() {
             return Ok(self);
         }
         let sequencer =
-            crate::config::registry().get("SEQUENCER").filter(|_| self.plan.find(ABOVE).is_some());
+            crate::config::registry().get("SEQUENCER").filter(|_| self.plan.find(above).is_some());
         let Some(sequencer) = sequencer else {
             return Err(ConfigError::Stack(vec![format!(
-                "cannot add SEQUENCER below {ABOVE}: the stack has no {ABOVE}"
+                "cannot add SEQUENCER below {above}: the stack has no {above}"
             )]));
         };
-        self.plan = self.plan.insert_below(ABOVE, sequencer);
+        self.plan = self.plan.insert_below(above, sequencer);
         if let Some(c) = self.plan.find_mut("NAKACK2").and_then(|p| p.get_mut::<Nakack2Config>()) {
             c.retain_limit.0 = c.retain_limit.0.saturating_mul(2);
         }
@@ -289,6 +293,31 @@ impl Config {
     /// This adds two message delays. The other members only need SEQUENCER.
     pub fn with_uniform_order(self) -> Result<Self, ConfigError> {
         self.with_total_order()?.set("SEQUENCER", "uniform", "true")
+    }
+
+    /// Adds RSVP, which synchronous sends and flushes need, unless the stack has it. The other members
+    /// do not need it, and it causes no traffic unless it is used.
+    #[must_use]
+    pub fn with_rsvp(mut self) -> Self {
+        if self.plan.config::<RsvpConfig>().is_none() {
+            let lower = [
+                Facility::Membership,
+                Facility::MulticastCredits,
+                Facility::UnicastCredits,
+                Facility::TotalOrder,
+                Facility::Fragmentation,
+            ];
+            let is_lower =
+                |p: &ProtocolConfig| p.build().spec().provides.iter().any(|f| lower.contains(f));
+            let at = self
+                .plan
+                .protocols
+                .iter()
+                .rposition(is_lower)
+                .map_or(self.plan.protocols.len(), |i| i + 1);
+            self.plan.protocols.insert(at, RsvpConfig::default().into());
+        }
+        self
     }
 
     /// Replaces the state transfer protocol, or adds one if the stack has none.
@@ -419,6 +448,17 @@ impl Config {
         Ok(choice.map(|c| bind::LocalIp::from(&c).ip))
     }
 
+    /// Resolves an optional attribute that takes the rules of `bind_addr`, such as `external_addr`,
+    /// to an address with the IP version of `bound`.
+    pub(crate) fn resolve_address(
+        requested: Option<&BindAddr>,
+        bound: IpAddr,
+    ) -> Result<Option<IpAddr>, ConnectError> {
+        let version = Some(IpVersion::of(bound));
+        let choice = requested.map(|rule| bind::choose_bind_addr(Some(rule.as_str()), version));
+        Ok(choice.transpose().map_err(no_address)?.map(|choice| choice.ip))
+    }
+
     /// Evaluates the `requested` bind rules, or the default ones, to select a local address.
     fn choose(&self, requested: Option<&BindAddr>) -> Result<BindChoice, ConnectError> {
         let version = self.other_addresses().first().map(|(_, ip)| IpVersion::of(*ip));
@@ -429,9 +469,7 @@ impl Config {
                 || p.provider().is_some()
         });
         let peers = Peers { hosts, is_exhaustive: !has_other_discovery };
-        choose_for_peers(requested.map(BindAddr::as_str), version, peers).map_err(|e| {
-            ConnectError::NoAddress { asked: e.asked, reasons: e.reasons, found: e.found }
-        })
+        choose_for_peers(requested.map(BindAddr::as_str), version, peers).map_err(no_address)
     }
 
     /// Returns the literal multicast and peer addresses. The bind address must have the same IP
@@ -463,7 +501,10 @@ impl Config {
                 ucast_recv_buf: size(c.ucast_recv_buf_size),
                 ucast_send_buf: size(c.ucast_send_buf_size),
                 mcast_recv_buf: size(c.mcast_recv_buf_size),
-                external: External { addr: c.external_addr, port: c.external_port },
+                external: External {
+                    addr: Self::resolve_address(c.external_addr.as_ref(), local_ip.ip)?,
+                    port: c.external_port,
+                },
             }),
             (Some(TransportConfig::Tcp(c)), Some(local_ip)) => TransportPlan::Tcp(ListenPlan {
                 local_ip,
@@ -472,7 +513,10 @@ impl Config {
                 recv_buf: size(c.recv_buf_size),
                 send_buf: size(c.send_buf_size),
                 nodelay: c.tcp_nodelay,
-                external: External { addr: c.external_addr, port: c.external_port },
+                external: External {
+                    addr: Self::resolve_address(c.external_addr.as_ref(), local_ip.ip)?,
+                    port: c.external_port,
+                },
             }),
             (Some(TransportConfig::InProcess(c)), _) => TransportPlan::Hub(c.hub),
             (Some(TransportConfig::Udp(_) | TransportConfig::Tcp(_)), None) | (None, _) => {
@@ -523,6 +567,10 @@ impl Config {
         }
         if targets.is_empty() { "none".into() } else { targets.join(", ") }
     }
+}
+
+fn no_address(e: bind::NoBindAddress) -> ConnectError {
+    ConnectError::NoAddress { asked: e.asked, reasons: e.reasons, found: e.found }
 }
 
 fn config_error(protocol: &str, p: PlanProblem) -> ConfigError {

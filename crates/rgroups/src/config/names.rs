@@ -47,20 +47,26 @@ const ALIASES: [(&str, &str, &str); 2] = [
 ];
 
 /// Protocols that can be omitted, with their function in JGroups.
-const PASSIVE: [(&str, &str); 3] = [
+const PASSIVE: [(&str, &str); 4] = [
+    (
+        "NON_BLOCKING_SENDS",
+        "keeps receiver threads from blocking in sends; sends of rgroups block no thread",
+    ),
     ("RED", "randomly drops unicasts before the send queue fills; rgroups bounds its queues"),
     ("STATS", "counts messages; rgroups always collects statistics"),
     ("TIME", "only measures the time that messages spend in the stack"),
 ];
 
 /// Unimplemented JGroups protocols, each with an optional alternative.
-const UNIMPLEMENTED: [(&str, Option<&str>); 62] = [
+const UNIMPLEMENTED: &[(&str, Option<&str>)] = &[
     ("AZURE_PING", None),
+    ("BATCH", None),
     ("BATCH2", None),
     ("BPING", Some("PING")),
+    ("CENTRAL_LOCK", None),
+    ("CENTRAL_LOCK2", None),
     ("CLEAR_FLAGS", None),
     ("CLIENT", None),
-    ("COMPRESS", None),
     ("COUNTER", None),
     ("DAISYCHAIN", None),
     ("DISCARD_PAYLOAD", Some("DISCARD")),
@@ -69,16 +75,12 @@ const UNIMPLEMENTED: [(&str, Option<&str>); 62] = [
     ("ENCRYPT", None),
     ("EXAMPLE", None),
     ("FD", Some("FD_ALL3")),
-    ("FD_ALL", Some("FD_ALL3")),
     ("FD_ALL2", Some("FD_ALL3")),
     ("FD_HOST", None),
-    ("FD_SOCK", Some("FD_SOCK2")),
     ("FILE_PING", None),
     ("FLUSH", None),
-    ("FORK", None),
     ("FRAG", Some("FRAG2")),
-    ("FRAG3", Some("FRAG2")),
-    ("FRAG4", Some("FRAG2")),
+    ("GOOGLE_PING2", None),
     ("HDRS", None),
     ("INJECT_VIEW", None),
     ("JDBC_PING", None),
@@ -86,10 +88,11 @@ const UNIMPLEMENTED: [(&str, Option<&str>); 62] = [
     ("KUBE_PING", None),
     ("MAKE_BATCH", None),
     ("MERGE2", Some("MERGE3")),
+    ("MFC_NB", Some("MFC")),
     ("MONGO_PING", None),
     ("NAKACK", Some("NAKACK2")),
     ("NAKACK3", Some("NAKACK2")),
-    ("NON_BLOCKING_SENDS", None),
+    ("NO_DUPES", None),
     ("OPEN_TELEMETRY", None),
     ("PDC", None),
     ("PERF", None),
@@ -117,10 +120,12 @@ const UNIMPLEMENTED: [(&str, Option<&str>); 62] = [
     ("THREAD_COUNT", None),
     ("TRACE", None),
     ("TUNNEL", None),
+    ("UFC_NB", Some("UFC")),
 ];
 
 /// JGroups package prefixes that may precede a protocol name.
-const PACKAGES: [&str; 6] = ["pbcast.", "relay.", "dns.", "raft.", "azure.", "mongo."];
+const PACKAGES: &[&str] =
+    &["aws.", "google.", "kubernetes.", "pbcast.", "relay.", "dns.", "raft.", "azure.", "mongo."];
 
 /// Strips the Java package from a protocol name.
 pub(super) fn strip_package(name: &str) -> &str {
@@ -197,8 +202,8 @@ mod tests {
     #[test]
     fn unimplemented_protocol_differs_from_typo() {
         assert!(matches!(
-            resolve(&crate::config::registry(), "FD_SOCK"),
-            Resolution::Unimplemented { instead: Some("FD_SOCK2") }
+            resolve(&crate::config::registry(), "FD_ALL2"),
+            Resolution::Unimplemented { instead: Some("FD_ALL3") }
         ));
         let typos = [("PNIG", "PING"), ("ping", "PING"), ("FD_SOK2", "FD_SOCK2")];
         for (typo, intended) in typos {

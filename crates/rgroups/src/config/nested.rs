@@ -1,8 +1,9 @@
 //! Validation of the nested blocks of FORK (fork channel stacks) and RELAY (sites and bridges).
 //!
-//! Neither protocol is implemented yet. The structure of the blocks is still checked, so that
-//! mistakes in a file are reported.
+//! The blocks have no effect: fork channels need no declaration, and RELAY is not implemented.
+//! Their structure is still checked, so that mistakes in a file are reported.
 
+use super::ignored_attributes::NO_FORK_PROTOCOLS;
 use super::names;
 use super::source::{Element, Session};
 
@@ -62,7 +63,10 @@ fn forks(session: &mut Session, e: &Element) {
     }
     for stack in children(session, e, "fork-stack") {
         require_attribute(session, stack, "id");
-        children(session, stack, "config");
+        for protocol in children(session, stack, "config").iter().flat_map(|c| &c.children) {
+            let message = format!("<{}> is ignored: {NO_FORK_PROTOCOLS}", protocol.name.text);
+            session.warn("RG0114", protocol.name.at, message);
+        }
     }
 }
 
@@ -101,23 +105,23 @@ mod tests {
     use crate::{ConfigError, ConfigLoader};
 
     fn messages(block: &str) -> Vec<String> {
-        let text = format!("<config><UDP/>{block}</config>");
-        match ConfigLoader::new().load_xml(&text) {
-            Err(ConfigError::File(r)) => {
-                r.findings().iter().map(|f| f.message().to_owned()).collect()
-            }
-            other => panic!("{other:?}"),
-        }
+        let text = format!("<config><SHARED_LOOPBACK/>{block}</config>");
+        let report = match ConfigLoader::new().load_xml(&text) {
+            Ok(config) => config.report().clone(),
+            Err(ConfigError::File(report)) => *report,
+            Err(other) => panic!("{other:?}"),
+        };
+        report.findings().iter().map(|f| f.message().to_owned()).collect()
     }
 
     #[test]
     fn fork_blocks_are_validated() {
         let good = "<FORK><fork-stacks><fork-stack id='a'><config><X/></config></fork-stack>\
                     </fork-stacks></FORK>";
-        assert_eq!(messages(good), ["FORK is not implemented in rgroups"]);
+        assert_eq!(messages(good), [format!("<X> is ignored: {}", super::NO_FORK_PROTOCOLS)]);
         let wrong = "<FORK><fork-stacks><fork-stack><stack/></fork-stack></fork-stacks></FORK>";
         assert_eq!(
-            messages(wrong)[1..],
+            messages(wrong),
             [
                 "<fork-stack> is missing the attribute \"id\"",
                 "unexpected <stack> inside <fork-stack>",

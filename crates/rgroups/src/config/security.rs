@@ -88,7 +88,7 @@ pub(super) fn check(session: &mut Session, assembly: &Assembly) {
         if cfg!(not(feature = "tls")) {
             report(Severity::Error, "RG0114", "TCP", NO_TLS.to_owned());
         }
-        let plain = ["FD_SOCK2", "MPING"].into_iter().filter(|name| has(name));
+        let plain = ["FD_SOCK2", "FD_SOCK", "MPING"].into_iter().filter(|name| has(name));
         let plain: Vec<&str> =
             plain.chain(assembly.plan.diag.enabled.then_some("diagnostics")).collect();
         if !plain.is_empty() {

@@ -221,6 +221,9 @@ impl Config {
             let written = ignored_attributes::jgroups_name(info.name).to_owned();
             attributes.push(Written { name: written, xml, toml: shown });
         }
+        if let Some(id) = config.id().map(|id| id.0.to_string()) {
+            attributes.push(Written { name: "id".to_owned(), xml: id.clone(), toml: id });
+        }
         if config.transport().is_some() {
             attributes.extend(self.diagnostics());
         }
@@ -247,7 +250,9 @@ impl Config {
 fn bracketed(hosts: &str) -> String {
     let one = |h: &str| match h.parse::<SocketAddr>() {
         Ok(a) => format!("{}[{}]", a.ip(), a.port()),
-        Err(_) => h.to_owned(),
+        Err(_) => h
+            .rsplit_once(':')
+            .map_or_else(|| h.to_owned(), |(host, port)| format!("{host}[{port}]")),
     };
     hosts.split(',').map(one).collect::<Vec<_>>().join(",")
 }

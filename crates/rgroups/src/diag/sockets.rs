@@ -259,7 +259,8 @@ fn selected_interfaces(plan: &DiagConfig, local_ip: IpAddr) -> io::Result<Vec<In
 }
 
 fn listen(plan: &DiagConfig, local_ip: IpAddr) -> io::Result<TcpListener> {
-    let ip = plan.bind_addr.unwrap_or(local_ip);
+    let ip = crate::Config::resolve_address(plan.bind_addr.as_ref(), local_ip);
+    let ip = ip.map_err(io::Error::other)?.unwrap_or(local_ip);
     let mut last_error = io::Error::from(ErrorKind::AddrInUse);
     for port in plan.port..=plan.port.saturating_add(plan.port_range) {
         match std::net::TcpListener::bind((ip, port)) {

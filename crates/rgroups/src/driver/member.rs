@@ -143,6 +143,7 @@ impl Member {
         join: oneshot::Sender<Result<(), ConnectError>>,
     ) -> Self {
         Self {
+            warnings: Warnings::new(node.stack().group().wire),
             node,
             net,
             shared,
@@ -162,7 +163,6 @@ impl Member {
             waiting_since: None,
             names_missing: false,
             timer_deferral: TimerDeferral::default(),
-            warnings: Warnings::default(),
             blocked_warnings: BlockedWarnings::default(),
             socket_errors: SocketErrors::default(),
             backlog: Backlog::default(),
@@ -537,7 +537,7 @@ impl Member {
 
     fn deliver(&mut self, mut batch: MessageBatch) {
         if let MessageBatch::List(list) = &mut batch
-            && list.messages.iter().any(|m| rgroups_core::types::message::topic_of(m).is_some())
+            && list.messages.iter().any(|m| rgroups_core::types::message::fork_of(m).is_some())
         {
             Subscriptions::route(&self.shared, list, &mut self.released);
             if batch.is_empty() {

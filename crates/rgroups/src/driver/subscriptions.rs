@@ -1,21 +1,22 @@
-//! Routes topic messages to this member's subscriptions.
+//! Routes the messages of topics and fork channels to this member's subscriptions.
 //!
-//! A message's flow control credit returns to its sender once every subscription has consumed it,
-//! and immediately if the topic has none.
+//! Both carry the header of FORK, which names a *fork stack* and a *fork channel*. A topic is a
+//! channel of a reserved stack. A message's flow control credit returns to its sender once every
+//! subscription has consumed it, and immediately if there is none.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll};
 
-use bytes::Bytes;
-use rgroups_core::types::message::topic_of;
+use rgroups_core::types::message::{TOPIC_STACK, fork_of};
 use rgroups_core::{Command, Consumed, MessageList, Pool, Time};
 
 use super::command_queue::Request;
 use super::event_queue::{record_consumed, weight};
 use super::shared::Shared;
 use super::stalled_reader::StalledReader;
-use crate::Address;
-use crate::watch::Watch;
+use crate::watch::{Listener, Watch};
+use crate::{Address, Message};
 
 /// The first byte of a topic message that is also delivered to its publisher.
 pub(crate) const ECHO: u8 = 0;
@@ -27,7 +28,7 @@ pub(crate) const NO_ECHO: u8 = 1;
 #[derive(Debug)]
 pub(crate) struct Published {
     pub(crate) source: Address,
-    pub(crate) payload: Bytes,
+    pub(crate) message: Message,
     weight: u64,
     receipt: Consumed,
     shared: Weak<Shared>,
@@ -43,18 +44,18 @@ impl Drop for Published {
 
 /// The unread messages of one subscription.
 #[derive(Debug, Default)]
-pub(crate) struct Inbox {
+struct Inbox {
     messages: VecDeque<Arc<Published>>,
     unread_bytes: u64,
     read_bytes: u64,
     /// The number of dropped messages that the reader has not been told of.
-    pub(crate) dropped: u64,
-    pub(crate) closed: bool,
+    dropped: u64,
+    closed: bool,
     stall: StalledReader,
 }
 
 impl Inbox {
-    pub(crate) fn pop(&mut self) -> Option<Arc<Published>> {
+    fn pop(&mut self) -> Option<Arc<Published>> {
         let message = self.messages.pop_front()?;
         self.unread_bytes -= message.weight;
         self.read_bytes += message.weight;
@@ -62,47 +63,84 @@ impl Inbox {
     }
 }
 
-type Inboxes = BTreeMap<String, Vec<Arc<Watch<Inbox>>>>;
+/// The reading end of a subscription. Dropping it unsubscribes.
+#[derive(Debug)]
+pub(crate) struct Subscriber {
+    shared: Arc<Shared>,
+    pub(crate) stack: Arc<str>,
+    pub(crate) channel: Arc<str>,
+    inbox: Arc<Watch<Inbox>>,
+    listener: Listener,
+}
 
-/// The subscriptions of one member, by topic. `None` after the member has ended.
+impl Subscriber {
+    pub(crate) fn new(shared: &Arc<Shared>, stack: Arc<str>, channel: Arc<str>) -> Self {
+        let inbox = Arc::<Watch<Inbox>>::default();
+        match &mut *shared.subscriptions.lock() {
+            Some(all) => {
+                let channels = all.entry(Arc::clone(&stack)).or_default();
+                channels.entry(Arc::clone(&channel)).or_default().push(Arc::clone(&inbox));
+            }
+            None => inbox.borrow().closed = true,
+        }
+        Self { shared: Arc::clone(shared), stack, channel, inbox, listener: Listener::default() }
+    }
+
+    /// Returns the next message or the number of dropped messages, and `None` after the member has
+    /// ended.
+    pub(crate) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Arc<Published>, u64>>> {
+        self.listener.poll(&self.inbox, cx, |inbox| match inbox.pop() {
+            Some(message) => Some(Some(Ok(message))),
+            None if inbox.dropped > 0 => Some(Some(Err(std::mem::take(&mut inbox.dropped)))),
+            None => inbox.closed.then_some(None),
+        })
+    }
+}
+
+impl Drop for Subscriber {
+    fn drop(&mut self) {
+        if let Some(all) = &mut *self.shared.subscriptions.lock()
+            && let Some(channels) = all.get_mut(&self.stack)
+            && let Some(inboxes) = channels.get_mut(&self.channel)
+        {
+            inboxes.retain(|other| !Arc::ptr_eq(other, &self.inbox));
+            if inboxes.is_empty() {
+                channels.remove(&self.channel);
+            }
+            if channels.is_empty() {
+                all.remove(&self.stack);
+            }
+        }
+    }
+}
+
+/// The inboxes by fork stack and fork channel.
+type Inboxes = BTreeMap<Arc<str>, BTreeMap<Arc<str>, Vec<Arc<Watch<Inbox>>>>>;
+
+/// The subscriptions of one member. `None` after the member has ended.
 #[derive(Debug)]
 pub(crate) struct Subscriptions {
     inboxes: Mutex<Option<Inboxes>>,
     /// The unread bytes of a subscription beyond which messages without flow control are dropped.
     exempt_limit: u64,
+    /// Whether the stack has FORK, without which only the messages of topics arrive.
+    pub(crate) has_fork: bool,
 }
 
 impl Subscriptions {
-    pub(crate) fn new(exempt_limit: u64) -> Self {
-        Self { inboxes: Mutex::new(Some(Inboxes::new())), exempt_limit }
+    pub(crate) fn new(exempt_limit: u64, has_fork: bool) -> Self {
+        Self { inboxes: Mutex::new(Some(Inboxes::new())), exempt_limit, has_fork }
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Inboxes>> {
         self.inboxes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn subscribe(&self, topic: &str) -> Arc<Watch<Inbox>> {
-        let inbox = Arc::<Watch<Inbox>>::default();
-        match &mut *self.lock() {
-            Some(all) => all.entry(topic.to_owned()).or_default().push(Arc::clone(&inbox)),
-            None => inbox.borrow().closed = true,
-        }
-        inbox
-    }
-
-    pub(crate) fn unsubscribe(&self, topic: &str, inbox: &Arc<Watch<Inbox>>) {
-        if let Some(all) = &mut *self.lock()
-            && let Some(inboxes) = all.get_mut(topic)
-        {
-            inboxes.retain(|other| !Arc::ptr_eq(other, inbox));
-            if inboxes.is_empty() {
-                all.remove(topic);
-            }
-        }
-    }
-
-    /// Removes the topic messages from `list` and queues them. Those without a subscription are
-    /// added to `released`.
+    /// Removes the messages with a FORK header from `list` and queues them. Those without a
+    /// subscription are added to `released`.
     pub(super) fn route(
         shared: &Arc<Shared>,
         list: &mut MessageList,
@@ -110,22 +148,22 @@ impl Subscriptions {
     ) {
         let Self { exempt_limit, .. } = shared.subscriptions;
         let (all, from) = (shared.subscriptions.lock(), list.from);
-        list.messages.retain(|message| {
-            let Some(topic) = topic_of(message) else { return true };
-            let is_wanted = |body: &&Bytes| match body.first() {
-                Some(&NO_ECHO) => from != shared.local.0,
-                first => first.is_some(),
-            };
-            let body = message.body.as_bytes().filter(is_wanted);
-            let Some((inboxes, body)) = all.as_ref().and_then(|all| all.get(topic)).zip(body)
-            else {
+        list.messages.retain_mut(|message| {
+            let Some((stack, channel)) = fork_of(message) else { return true };
+            let is_wanted = stack != TOPIC_STACK
+                || match message.body.as_bytes().and_then(|body| body.first()) {
+                    Some(&NO_ECHO) => from != shared.local.0,
+                    first => first.is_some(),
+                };
+            let inboxes = all.as_ref().and_then(|all| all.get(stack)?.get(channel));
+            let Some(inboxes) = inboxes.filter(|_| is_wanted) else {
                 record_consumed(released, from, message.receipt);
                 return false;
             };
             let published = Arc::new(Published {
                 source: Address(from),
-                payload: body.slice(1..),
                 weight: weight(message),
+                message: Message::from_wire(Address(from), std::mem::take(&mut message.wire)),
                 receipt: Consumed::one(from, message.receipt),
                 shared: Arc::downgrade(shared),
             });
@@ -145,10 +183,15 @@ impl Subscriptions {
 
     /// Warns about subscriptions that the application has stopped reading.
     pub(super) fn check_readers(shared: &Shared, now: Time) {
-        for (topic, inboxes) in shared.subscriptions.lock().iter().flatten() {
-            for inbox in inboxes {
+        for (stack, channels) in shared.subscriptions.lock().iter().flatten() {
+            let inboxes =
+                channels.iter().flat_map(|(name, all)| all.iter().map(move |i| (name, i)));
+            for (name, inbox) in inboxes {
                 let Inbox { unread_bytes, read_bytes, stall, .. } = &mut *inbox.borrow();
-                let reader = || format!("a subscription to topic {topic:?}");
+                let reader = || match &**stack {
+                    TOPIC_STACK => format!("a subscription to topic {name:?}"),
+                    _ => format!("a subscription to fork channel {name:?} of stack {stack:?}"),
+                };
                 stall.check(shared, now, (*read_bytes, *unread_bytes), reader);
             }
         }
@@ -157,6 +200,7 @@ impl Subscriptions {
     /// Ends all subscriptions after their unread messages.
     pub(super) fn close(&self) {
         let all = self.lock().take().unwrap_or_default();
-        all.values().flatten().for_each(|inbox| inbox.modify(|inbox| inbox.closed = true));
+        let inboxes = all.values().flat_map(BTreeMap::values).flatten();
+        inboxes.for_each(|inbox| inbox.modify(|inbox| inbox.closed = true));
     }
 }

@@ -14,7 +14,7 @@ use crate::types::codes;
 use bytes::Bytes;
 use rgroups_core::Rejection;
 use rgroups_core::types::foreign_traffic::{ForeignTraffic, ForeignTrafficLog};
-use rgroups_core::wire::{ProtId, Version};
+use rgroups_core::wire::{Context, ProtId, Version};
 use rgroups_core::{Time, Uuid};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,6 +30,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(super) struct Warnings {
     trackers: BTreeMap<Cause, Tracker>,
+    /// The wire format of this member.
+    wire: Context,
 }
 
 /// The cause of a warning.
@@ -72,6 +74,10 @@ pub(super) struct Warning {
 }
 
 impl Warnings {
+    pub(super) fn new(wire: Context) -> Self {
+        Self { wire, ..Self::default() }
+    }
+
     /// Returns the warnings that are due. `name` returns a member's name, escaped for display.
     pub(super) fn lines(
         &mut self,
@@ -81,7 +87,8 @@ impl Warnings {
     ) -> Vec<Warning> {
         let mut lines = Vec::new();
         // Packets of compatible versions are processed normally and need no warning.
-        for (v, traffic) in log.versions.iter().filter(|(v, _)| !v.compatible()) {
+        let wire = self.wire;
+        for (v, traffic) in log.versions.iter().filter(|(v, _)| !wire.accepts(**v)) {
             lines.extend(self.update(now, Cause::Version(*v), traffic, &name));
         }
         for (cluster, traffic) in &log.clusters {
@@ -142,7 +149,7 @@ impl Warnings {
         tracker.suppressed += new;
         let text = match tracker.state {
             State::Pending { since } if new > 0 && now.since(since) >= grace_period(&cause) => {
-                message(&cause, traffic, name)
+                message(&cause, traffic, self.wire, name)
             }
             // The condition was transient, so forget it.
             State::Pending { since } if now.since(since) >= PERIOD && new == 0 => {
@@ -153,7 +160,10 @@ impl Warnings {
                 let (n, minutes) = (tracker.suppressed, now.since(at).as_secs() / 60);
                 let within =
                     if minutes < 2 { "minute".into() } else { format!("{minutes} minutes") };
-                format!("{} ({n} similar in the last {within})", message(&cause, traffic, name))
+                format!(
+                    "{} ({n} similar in the last {within})",
+                    message(&cause, traffic, self.wire, name)
+                )
             }
             State::Pending { .. } | State::Logged { .. } => return None,
         };
@@ -190,13 +200,19 @@ fn code(cause: &Cause) -> &'static str {
 }
 
 /// Formats the warning for a cause.
-fn message(cause: &Cause, traffic: &ForeignTraffic, name: impl Fn(Uuid) -> String) -> String {
+fn message(
+    cause: &Cause,
+    traffic: &ForeignTraffic,
+    wire: Context,
+    name: impl Fn(Uuid) -> String,
+) -> String {
     let from = traffic.from.map_or_else(|| "an unknown peer".to_owned(), |at| at.to_string());
     match cause {
         Cause::Version(v) => {
             format!(
-                "dropped a packet from {from}: incompatible version {v} (local: {})",
-                Version::CURRENT
+                "dropped a packet from {from}: incompatible version {v} (local: {}); {}",
+                wire.version,
+                v.remedy()
             )
         }
         Cause::Cluster(c) => {
@@ -285,8 +301,8 @@ mod tests {
         let mut c = Warnings::default();
         let first = logged(&mut c, 1, &version(1));
         assert_eq!((first[0].code, first[0].jgrp), ("RG0440", Some("JGRP000010")));
-        let text =
-            "dropped a packet from 10.0.0.9:45588: incompatible version 5.4.0 (local: 5.5.6)";
+        let text = "dropped a packet from 10.0.0.9:45588: incompatible version 5.4.0 (local: 5.5.6); \
+             set the transport's wire_version to 5.4.0";
         assert_eq!(first[0].text, text);
         assert_eq!(logged(&mut c, 2, &version(301)), []);
         assert_eq!(logged(&mut c, 60, &version(318)), []);

@@ -275,8 +275,9 @@ impl Net {
         let transport = external.announced(local);
         let advertise = |(owner, at): (ProtId, SocketAddr)| {
             let mut advertised = transport;
-            advertised
-                .set_port(transport.port().wrapping_add(at.port().wrapping_sub(local.port())));
+            let is_bare = listeners.iter().any(|(id, l)| *id == owner && l.bare_port.is_some());
+            let shift = if is_bare { 0 } else { transport.port().wrapping_sub(local.port()) };
+            advertised.set_port(at.port().wrapping_add(shift));
             (owner, advertised)
         };
         let listeners = streams.layer_addresses().into_iter().map(advertise).collect();

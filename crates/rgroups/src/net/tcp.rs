@@ -203,9 +203,8 @@ impl Streams {
     ) -> Result<(), BindFailure> {
         let (listeners, next_token) = (self.listeners.len(), self.next_token);
         for (owner, plan) in layers {
-            let first = port.saturating_add(plan.offset);
-            let candidates =
-                (first..=first.saturating_add(plan.port_range)).map(|p| local_ip.at(p));
+            let first = plan.port(port, 0);
+            let candidates = plan.ports(port).map(|p| local_ip.at(p));
             if let Err(e) = self.listen(Port::Layer(*owner), candidates) {
                 self.listeners.truncate(listeners);
                 self.next_token = next_token;

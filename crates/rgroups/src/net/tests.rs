@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 const LOOPBACK: LocalIp = LocalIp { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), scope: 0 };
 /// The listener of FD_SOCK2, which monitors peers over TCP connections.
-const MONITOR: Listener = Listener { offset: 100, port_range: 3 };
+const MONITOR: Listener = Listener::new(100, 3);
 
 fn udp(group: Option<SocketAddr>) -> Net {
     let plan = UdpPlan {

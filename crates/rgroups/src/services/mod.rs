@@ -5,6 +5,7 @@
 //! `driver::Service`.
 
 pub(crate) mod coordination;
+pub mod fork;
 pub mod jgroups;
 pub(crate) mod observer;
 pub mod rpc;

@@ -37,10 +37,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::codec::{self, Cbor, Codec};
-use crate::driver::shared::Shared;
-use crate::driver::subscriptions::{ECHO, Inbox, NO_ECHO};
+use crate::driver::subscriptions::{ECHO, NO_ECHO, Subscriber};
 use crate::types::names::Named;
-use crate::watch::{Listener, Watch, stream};
+use crate::watch::stream;
 use crate::{Address, Channel, Diagnose, SendError};
 
 /// Maximum length of a topic name, in bytes.
@@ -168,10 +167,9 @@ impl<T, C> Topic<T, C> {
 
     /// Subscribes to the messages that are delivered from now on.
     pub fn subscribe(&self) -> Subscription<T, C> {
-        let shared = Arc::clone(self.channel.shared());
-        let inbox = shared.subscriptions.subscribe(&self.name);
-        let (name, listener) = (Arc::clone(&self.name), Listener::default());
-        Subscription { shared, name, inbox, listener, types: PhantomData }
+        let subscriber =
+            Subscriber::new(self.channel.shared(), TOPIC_STACK.into(), Arc::clone(&self.name));
+        Subscription { subscriber, types: PhantomData }
     }
 
     fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TopicError>> {
@@ -260,10 +258,7 @@ impl<T, C> fmt::Debug for Topic<T, C> {
 /// dropped. The stream ends when the channel is closed and all messages have been read. It does not
 /// keep the member in the group.
 pub struct Subscription<T, C = Cbor> {
-    shared: Arc<Shared>,
-    name: Arc<str>,
-    inbox: Arc<Watch<Inbox>>,
-    listener: Listener,
+    subscriber: Subscriber,
     types: PhantomData<fn() -> (T, C)>,
 }
 
@@ -272,16 +267,14 @@ impl<T: DeserializeOwned, C: Codec> Subscription<T, C> {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<TopicMessage<T>, TopicError>>> {
-        let next = ready!(self.listener.poll(&self.inbox, cx, |inbox| match inbox.pop() {
-            Some(message) => Some(Some(Ok(message))),
-            None if inbox.dropped > 0 => Some(Some(Err(std::mem::take(&mut inbox.dropped)))),
-            None => inbox.closed.then_some(None),
-        }));
-        let topic = || self.name.to_string();
+        let next = ready!(self.subscriber.poll(cx));
+        let topic = || self.subscriber.channel.to_string();
         Poll::Ready(next.map(|next| {
             let message = next.map_err(|count| TopicError::Dropped { topic: topic(), count })?;
             let source = message.source;
-            match codec::decode::<C, T>(&message.payload) {
+            // The first byte is `ECHO` or `NO_ECHO`.
+            let payload = message.message.bytes().and_then(|bytes| bytes.get(1..));
+            match codec::decode::<C, T>(payload.unwrap_or_default()) {
                 Ok(value) => Ok(TopicMessage { source, value }),
                 Err(why) => Err(TopicError::Decode { topic: topic(), from: source, why }),
             }
@@ -291,14 +284,10 @@ impl<T: DeserializeOwned, C: Codec> Subscription<T, C> {
 
 stream!([T: DeserializeOwned, C: Codec] Subscription<T, C> => Result<TopicMessage<T>, TopicError>);
 
-impl<T, C> Drop for Subscription<T, C> {
-    fn drop(&mut self) {
-        self.shared.subscriptions.unsubscribe(&self.name, &self.inbox);
-    }
-}
-
 impl<T, C> fmt::Debug for Subscription<T, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Subscription").field("topic", &self.name).finish_non_exhaustive()
+        f.debug_struct("Subscription")
+            .field("topic", &self.subscriber.channel)
+            .finish_non_exhaustive()
     }
 }

@@ -444,7 +444,8 @@ pub const ALL: &[Code] = &[
         Some("JGRP000010"),
         "dropped a packet because its sender uses an incompatible version of the JGroups wire \
          format",
-        "run the same minor version on all members",
+        "run the same minor version on all members; the transport's wire_version selects that of \
+         an rgroups member",
     ),
     code(
         "RG0441",

@@ -283,3 +283,20 @@ fn a_flush_covers_messages_that_the_driver_has_not_submitted_yet() {
     assert!(outcome.is_success());
     assert_eq!(received, u64::from(COUNT));
 }
+
+#[test]
+fn delivery_is_confirmed_by_members_without_rsvp() {
+    let with_rsvp = config(Kind::InProcess);
+    let without = Config::from_plan(with_rsvp.plan().clone().without("RSVP"));
+    let mut receiver = join(&without, "B");
+    let sender = join(&without.with_rsvp(), "A");
+    let b = receiver.ch.address();
+    for (to, data) in [(None, Message::multicast("data")), (Some(b), Message::unicast(b, "data"))] {
+        block_on(sender.ch.send(data)).expect("sent");
+        let outcome = block_on(sender.ch.confirm_delivery(to, Some(TIMEOUT))).expect("sent");
+        assert!(outcome.is_success(), "{outcome:?}");
+        assert_eq!(outcome.by_stability, [b]);
+        assert_eq!(message(&mut receiver).text(), Some("data"));
+        assert_eq!(message(&mut receiver).text(), Some(""));
+    }
+}

@@ -186,3 +186,16 @@ fn mping_discovers_tcp_members_over_ipv6() {
         exchange_messages(&mut cluster(&mping(&ip.to_string()), 2));
     }
 }
+
+#[test]
+fn external_address_may_be_a_rule() {
+    let config = config(Kind::Tcp);
+    let with_rule = |rule| config.clone().set("TCP", "external_addr", rule).expect("a rule");
+    let member = common::join(&with_rule(r"match-address:127\.0\.0\.1"), "A");
+    let physical = block_on(member.ch.inspect()).expect("the channel is open").physical;
+    assert!(physical.iter().any(|(m, at)| *m == member.ch.address() && at.ip().is_loopback()));
+
+    let builder = Channel::builder(with_rule("match-interface:absent"));
+    let error = block_on(builder.join("test")).expect_err("no interface matches");
+    assert!(error.to_string().contains("match-interface:absent"), "{error}");
+}

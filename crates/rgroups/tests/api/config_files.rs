@@ -301,3 +301,101 @@ fn documented_stack_is_valid() {
     assert!(config.report().findings().is_empty(), "{}", config.report());
     assert_eq!(value(&config, "UDP", "mcast_port"), "45600");
 }
+
+/// Returns a complete XML stack over TCP with these attributes of TCP and TCPPING.
+fn tcp_stack(tcp: &str, tcpping: &str) -> String {
+    stack("<MFC/><UFC/>").replace("<UDP/><PING/>", &format!("<TCP {tcp}/><TCPPING {tcpping}/>"))
+}
+
+fn refusal(loader: &ConfigLoader, text: &str) -> String {
+    match loader.load_xml(text) {
+        Err(ConfigError::File(report)) => report.to_string(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn host_without_a_port_has_the_bind_port() {
+    let text = tcp_stack("bind_port=\"7000\"", "initial_hosts=\"10.0.0.1, node2 node3[7900]\"");
+    let config = loader().set("TCP", "bind_port", "7100").load_xml(&text).expect("loads");
+    assert_eq!(value(&config, "TCPPING", "initial_hosts"), "10.0.0.1:7100,node2:7100,node3:7900");
+    let report = refusal(&loader().set("TCP", "bind_port", "0"), &text);
+    assert!(report.contains("a host without a port"), "{report}");
+}
+
+#[test]
+fn hosts_file_replaces_initial_hosts() {
+    let hosts = "initial_hosts_file=\"tests/config/good/hosts.txt\" initial_hosts=\"other[1]\"";
+    let config = loader().load_xml(&tcp_stack("", hosts)).expect("loads");
+    assert_eq!(value(&config, "TCPPING", "initial_hosts"), "10.0.0.1:7900,node2:7800,node3:7801");
+    let report = refusal(&loader(), &tcp_stack("", "initial_hosts_file=\"absent.txt\""));
+    assert!(report.contains("RG0108") && report.contains("absent.txt"), "{report}");
+}
+
+#[test]
+fn wire_version_accepts_the_supported_releases() {
+    let text = tcp_stack("", "");
+    let with = |version| loader().define("rgroups.wire_version", version);
+    for (written, version) in [("5.3", "5.3.23"), ("5.3.8", "5.3.8"), ("5.5.2.Final", "5.5.2")] {
+        let config = with(written).load_xml(&text).expect("loads");
+        assert_eq!(config.plan().wire().version.to_string(), version);
+    }
+    for version in ["5.2", "5.3.7", "5.6.0", "5.4.64", "5"] {
+        assert!(refusal(&with(version), &text).contains("RG0102"), "{version}");
+    }
+    let acks = tcp_stack("use_acks=\"true\"", "");
+    assert!(refusal(&with("5.4.3"), &acks).contains("use_acks"));
+    with("5.4.4").load_xml(&acks).expect("the attribute has no effect");
+    assert!(
+        refusal(&with("5.3"), &text.replace("UNICAST3", "UNICAST4"))
+            .contains("5.3 has no UNICAST4")
+    );
+}
+
+#[test]
+fn attributes_of_older_versions_are_obsolete() {
+    let text = tcp_stack("loopback_copy=\"false\" loopback_separate_thread=\"true\"", "");
+    let config = loader()
+        .set("GMS", "use_flush_if_present", "false")
+        .set("NAKACK2", "max_rebroadcast_timeout", "1")
+        .load_xml(&text)
+        .expect("loads");
+    assert_eq!(config.report().findings().iter().filter(|f| f.code() == "RG0113").count(), 4);
+}
+
+#[test]
+fn flow_control_below_membership_is_moved_above_it() {
+    let text = stack("").replace("<pbcast.STABLE/>", "<UFC/><pbcast.STABLE/><MFC/>");
+    let config = loader().load_xml(&text).expect("loads");
+    assert!(protocols(&config).ends_with(&["STABLE", "GMS", "UFC", "MFC", "FRAG2"]));
+    assert_eq!(messages(&config, Severity::Note).len(), 2);
+}
+
+#[test]
+fn rejected_order_is_reported_with_its_reason() {
+    for (text, reason, fix) in [
+        (
+            stack("").replace("<FRAG2/>", "<FRAG2/><SEQUENCER/>"),
+            "each fragment",
+            "move <FRAG2> after <SEQUENCER>",
+        ),
+        (stack("<SEQUENCER/><MFC/>"), "without credit", "move <MFC> before <SEQUENCER>"),
+        (
+            stack("").replace("<FRAG2/>", "<FRAG2/><pbcast.STATE_TRANSFER/><MFC/>"),
+            "their credit would be lost",
+            "move <MFC> before <STATE_TRANSFER>",
+        ),
+        (stack("").replace("<UNICAST3/>", ""), "never retransmitted", "add UNICAST3"),
+    ] {
+        let report = refusal(&loader(), &text);
+        assert!(report.contains(reason) && report.contains(fix), "{report}");
+    }
+}
+
+#[test]
+fn protocols_of_add_ons_and_older_versions_are_known() {
+    for name in ["google.GOOGLE_PING2", "raft.NO_DUPES", "CENTRAL_LOCK"] {
+        let report = refusal(&loader(), &stack(&format!("<{name}/>")));
+        assert!(report.contains("RG0105") && !report.contains("RG0100"), "{report}");
+    }
+}

@@ -189,7 +189,7 @@ impl ProtocolFactory for EchoConfig {
     }
 
     fn listener(&self) -> Option<Listener> {
-        Some(Listener { offset: self.offset, port_range: 0 })
+        Some(Listener::new(self.offset.into(), 0))
     }
 }
 

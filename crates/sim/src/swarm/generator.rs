@@ -82,7 +82,7 @@ fn feature_probability(feature: Feature) -> f64 {
         | Feature::HostNames
         | Feature::ClusterKey
         | Feature::Ethernet => 0.25,
-        Feature::Primary | Feature::Counters | Feature::Maps => 0.15,
+        Feature::Primary | Feature::Counters | Feature::Maps | Feature::Variants => 0.15,
         Feature::SplitBrain => 0.08,
     }
 }
@@ -138,8 +138,14 @@ impl Generator {
         run_spec.stack =
             self.stack.unwrap_or(if windows { Stack::WindowBased } else { Stack::CreditBased });
         for feature in Feature::ALL.into_iter().filter(|f| {
-            ![Feature::HostNames, Feature::Ethernet, Feature::SplitBrain, Feature::ClusterKey]
-                .contains(f)
+            ![
+                Feature::HostNames,
+                Feature::Ethernet,
+                Feature::SplitBrain,
+                Feature::ClusterKey,
+                Feature::Variants,
+            ]
+            .contains(f)
         }) {
             *run_spec.feature_flag_mut(feature) =
                 rng.chance(feature_probability(feature)) && self.allows(feature, run_spec.stack);
@@ -154,6 +160,7 @@ impl Generator {
         run_spec.split_brain = rng.chance(feature_probability(Feature::SplitBrain))
             && self.allows(Feature::SplitBrain, run_spec.stack);
         run_spec.keyed = rng.chance(feature_probability(Feature::ClusterKey));
+        run_spec.variants = rng.chance(feature_probability(Feature::Variants));
         run_spec
     }
 }

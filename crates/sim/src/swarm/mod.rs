@@ -206,6 +206,8 @@ pub struct RunSpec {
     pub ethernet: bool,
     /// Datagrams are sealed with a cluster key.
     pub keyed: bool,
+    /// FRAG3 or FRAG4, FD_ALL and FD_SOCK replace FRAG2, FD_ALL3 and FD_SOCK2.
+    pub variants: bool,
     /// The name of a deliberate protocol bug to enable (cargo feature `mutants`).
     pub mutant: Option<String>,
 }
@@ -235,6 +237,7 @@ impl RunSpec {
             names: false,
             ethernet: false,
             keyed: false,
+            variants: false,
             transport: None,
             uniform: None,
             policy: PrimaryPolicy::default(),

@@ -18,6 +18,8 @@ use crate::discovery::named_endpoint;
 use crate::network::Host;
 use crate::oracle::WindowCapacity;
 use rgroups_core::plan::StackPlan;
+use rgroups_core::protocols::failure::{FdAllConfig, FdSockConfig};
+use rgroups_core::protocols::frag::{Frag3Config, Frag4Config};
 use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::protocols::state::StateConfig;
@@ -279,6 +281,26 @@ impl Configuration {
         }
         if run_spec.vsync {
             plan = plan.with("GMS", "view_synchrony", "true");
+        }
+        if run_spec.variants { self.with_variants(plan) } else { plan }
+    }
+
+    /// Replaces FRAG2, FD_ALL3 and FD_SOCK2. The seed selects FRAG3 or FRAG4.
+    fn with_variants(&self, mut plan: StackPlan) -> StackPlan {
+        let frag_size = ByteSize(self.stack_params.frag_size);
+        for config in &mut plan.protocols {
+            *config = match config.name() {
+                "FRAG2" if self.seed.is_multiple_of(2) => Frag4Config { frag_size }.into(),
+                "FRAG2" => Frag3Config { frag_size }.into(),
+                "FD_ALL3" => FdAllConfig {
+                    timeout: FAILURE_TIMEOUT,
+                    interval: HEARTBEAT,
+                    timeout_check_interval: HEARTBEAT / 2,
+                }
+                .into(),
+                "FD_SOCK2" => FdSockConfig::default().into(),
+                _ => continue,
+            };
         }
         plan
     }

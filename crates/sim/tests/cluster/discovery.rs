@@ -8,7 +8,7 @@
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
-use rgroups_core::wire::{Context, Version};
+
 use rgroups_sim::addresses;
 use rgroups_sim::cluster::{Cluster, Outgoing, Settings};
 use rgroups_sim::discovery::{Store, named_endpoint};
@@ -79,8 +79,7 @@ fn name_that_is_unknown_at_start_is_resolved_again() {
 #[test]
 fn only_members_of_one_wire_version_form_a_group() {
     for current in [StackPlan::udp(), StackPlan::tcp([addresses::transport(Host(0))])] {
-        let mut older = current.clone();
-        older.wire = Context { version: Version::new(5, 4, 0) };
+        let older = current.clone().with(current.protocols[0].name(), "wire_version", "5.4");
         let mut c = Cluster::new(Settings { bursts: true, ..Settings::new(1, older) });
         c.form(&["A", "B"]);
         c.start_with("C", &current);

@@ -234,3 +234,21 @@ fn suspicions_of_different_detectors_add_up() {
         assert!(out, "{:?}", c.view("C"));
     }
 }
+
+#[test]
+fn broken_connection_excludes_only_a_crashed_member() {
+    let plan = StackPlan::tcp(transport_addresses(5))
+        .without("FD_SOCK2")
+        .with("TCP", "enable_suspect_events", "true")
+        .with("FD_ALL3", "timeout", "1h");
+    for crashed in [&["A"][..], &["C"], &["A", "B"]] {
+        let mut c = formed(1, plan.clone());
+        c.reset_connections("B");
+        c.run_for(SECOND * 10);
+        assert_eq!(suspected(&c), []);
+        crashed.iter().for_each(|name| c.crash(name));
+        c.run_for(SECOND * 3);
+        assert_eq!(c.view("D").map(|view| view.members.len()), Some(NAMES.len() - crashed.len()));
+        assert!(suspected(&c).iter().all(|(.., why)| *why == Evidence::TransportClosed));
+    }
+}

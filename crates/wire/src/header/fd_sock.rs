@@ -10,8 +10,8 @@ use crate::{Address, Decode, Decoded, Encode, IpAddress, Reader, Writer};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// The header of the older FD_SOCK protocol, which rgroups decodes but never sends.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The header of the older FD_SOCK protocol.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FdSockHeader {
     /// The message kind, from 10 (SUSPECT) to 15 (GET_CACHE_RSP).
     pub kind: u8,
@@ -21,6 +21,47 @@ pub struct FdSockHeader {
     pub socket: Option<IpAddress>,
     /// Suspected members.
     pub members: Vec<Address>,
+}
+
+impl FdSockHeader {
+    /// Reports suspected members.
+    pub const SUSPECT: u8 = 10;
+    /// Withdraws a suspicion.
+    pub const UNSUSPECT: u8 = 11;
+    /// Requests the socket address of a member.
+    pub const WHO_HAS_SOCK: u8 = 12;
+    /// Announces the socket address of a member.
+    pub const I_HAVE_SOCK: u8 = 13;
+    /// Requests all known socket addresses.
+    pub const GET_CACHE: u8 = 14;
+    /// The response to `GET_CACHE`. Its payload is an [`FdSockCache`].
+    pub const GET_CACHE_RSP: u8 = 15;
+}
+
+/// The socket addresses of members, as FD_SOCK sends them to a joiner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FdSockCache(pub Vec<(Option<Address>, Option<IpAddress>)>);
+
+/// i32 count; each addr member, opt IpAddress body. Matches `FD_SOCK.marshal`.
+impl Encode for FdSockCache {
+    fn encode(&self, w: &mut impl Writer) {
+        w.i32(self.0.len() as i32);
+        for (member, socket) in &self.0 {
+            encode_addr(member.as_ref(), w);
+            w.opt(socket.as_ref());
+        }
+    }
+}
+
+impl Decode for FdSockCache {
+    fn decode(r: &mut Reader) -> Decoded<Self> {
+        // A UUID takes 17 bytes, and an IPv4 address 8.
+        const MIN_ENTRY_LEN: usize = 25;
+        let n = r.i32("socket cache")?;
+        let n = r.count(i64::from(n), MIN_ENTRY_LEN, "socket cache")?;
+        let entries = (0..n).map(|_| Ok((decode_addr(r)?, r.opt("socket address")?)));
+        Ok(Self(entries.collect::<Decoded<_>>()?))
+    }
 }
 
 /// FD_SOCK2 header.

@@ -3,7 +3,7 @@
 //! Layout notation: `cint` is a compressed i32, `clong` is a compressed i64.
 
 use crate::primitive::WriteExt;
-use crate::{Decode, Decoded, Encode, Reader, Writer};
+use crate::{Decode, Decoded, Encode, Header, Headers, Reader, Writer};
 
 /// The header of a message fragment in FRAG2 and FRAG4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +35,35 @@ pub struct Frag3Header {
     pub offset: i32,
     /// Whether the reassembled bytes are an encoded message rather than a payload.
     pub needs_deserialization: bool,
+}
+
+impl Header {
+    /// Returns the fields that the headers of all fragmentation protocols have in common, or `None`
+    /// for a header of another protocol.
+    #[must_use]
+    #[inline]
+    pub fn fragment(&self) -> Option<FragHeader> {
+        match self {
+            Header::Frag(header) => Some(*header),
+            Header::Frag3(header) => Some(FragHeader {
+                id: header.id.into(),
+                frag: header.frag,
+                total: header.total,
+                needs_deserialization: header.needs_deserialization,
+                original_type: 0,
+            }),
+            _ => None,
+        }
+    }
+}
+
+impl Headers {
+    /// Returns the header of the fragmentation protocol, if the message is a fragment.
+    #[must_use]
+    #[inline]
+    pub fn fragment(&self) -> Option<FragHeader> {
+        self.iter().find_map(|(_, header)| header.fragment())
+    }
 }
 
 /// Matches `FragHeader.writeTo`.

@@ -39,7 +39,7 @@ pub use correlator::{CorrelatorHeader, CorrelatorKind};
 pub use custom::CustomHeader;
 pub use encrypt::{DhHeader, EncryptHeader, EncryptKind};
 pub use fc::FcHeader;
-pub use fd_sock::{FdSock2Header, FdSock2Kind, FdSockHeader};
+pub use fd_sock::{FdSock2Header, FdSock2Kind, FdSockCache, FdSockHeader};
 pub use frag::{Frag3Header, FragHeader};
 pub use gms::{GmsHeader, GmsKind};
 pub use label::Label;

@@ -10,10 +10,20 @@ use bytes::Bytes;
 /// Transport header: the cluster of a message and an optional round-trip probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TpHeader {
-    /// The cluster name in ASCII, or `None` for null. All messages of a channel share the buffer.
+    /// The [encoded](TpHeader::cluster_bytes) cluster name, or `None` for null. All messages of a
+    /// channel share the buffer.
     pub cluster: Option<Bytes>,
     /// The round-trip probe, if any.
     pub rtt: Rtt,
+}
+
+impl TpHeader {
+    /// Returns the form of a cluster name in this header and in message lists: the low byte of each
+    /// UTF-16 code unit (JGroups `AsciiString`).
+    #[must_use]
+    pub fn cluster_bytes(name: &str) -> Bytes {
+        name.encode_utf16().map(|unit| unit as u8).collect()
+    }
 }
 
 /// The round-trip probe in a [`TpHeader`].

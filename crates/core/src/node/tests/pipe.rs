@@ -101,6 +101,8 @@ impl Protocol for StubTransport {
             // These tests send no message runs.
             NetEvent::Run { .. }
             | NetEvent::ConnectionRefused(_)
+            | NetEvent::ConnectionLost(_)
+            | NetEvent::ConnectionOpened(_)
             | NetEvent::Discovery(_)
             | NetEvent::Stream(..)
             | NetEvent::Lookup(..) => {}

@@ -11,7 +11,7 @@ use crate::stack::provider::{DiscoveryProvider, MemberRecord, ProviderError, Pro
 use crate::wire::ProtId;
 use crate::{Cx, Endpoint};
 use alloc::collections::BTreeSet;
-use alloc::string::String;
+
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -70,7 +70,7 @@ impl ProviderState {
 fn record(cx: &Cx<'_>) -> MemberRecord {
     let group = cx.group();
     MemberRecord {
-        cluster: String::from_utf8_lossy(&group.cluster).into_owned(),
+        cluster: group.cluster_name.clone(),
         member: group.local,
         name: group.name.clone(),
         address: group.physical,

@@ -52,7 +52,7 @@ impl Discovery {
         };
         let header = PingHeader {
             kind: PingKind::Request,
-            cluster: String::from_utf8(group.cluster.to_vec()).ok(),
+            cluster: Some(group.cluster_name.clone()),
             initial,
         };
         let list = core::slice::from_ref(&data);

@@ -394,8 +394,7 @@ impl Discovery {
 
     /// Handles a discovery request.
     fn on_request(&mut self, src: Uuid, h: &PingHeader, list: &[PingData], cx: &mut Cx<'_>) {
-        let ours = core::str::from_utf8(&cx.group().cluster).ok();
-        if h.cluster.as_deref() != ours {
+        if h.cluster.as_ref() != Some(&cx.group().cluster_name) {
             let from = list.first().and_then(|d| d.physical.as_ref()?.socket_addr());
             let (name, now) = (h.cluster.as_deref().unwrap_or_default().as_bytes(), cx.now);
             cx.foreign_traffic().cluster(name, now, from);

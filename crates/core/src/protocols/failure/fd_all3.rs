@@ -1,4 +1,4 @@
-//! FD_ALL3: suspects members that have been silent for `timeout`.
+//! FD_ALL3 and FD_ALL: suspect members that have been silent for `timeout`.
 //!
 //! Every member multicasts one heartbeat per `interval`, unless it has multicast another message
 //! since the last one. Any message counts as a sign of life. Silence is measured in
@@ -41,7 +41,47 @@ attributes! {
     }
 }
 
+attributes! {
+    /// Failure detection by heartbeats, in the wire format of JGroups `FD_ALL`.
+    pub struct FdAllConfig for "FD_ALL" {
+        /// How long a member may be silent before it is suspected. Default 40 s. Must be several
+        /// times `interval`, so that one lost heartbeat causes no suspicion.
+        timeout: Duration = Duration::from_secs(40),
+        /// Interval between heartbeats. Default 8 s.
+        interval: Duration = Duration::from_secs(8),
+        /// Interval at which `timeout` is checked between heartbeats. Default 2 s.
+        timeout_check_interval: Duration = Duration::from_secs(2),
+    }
+}
+
+/// The configuration of either protocol.
+#[derive(Clone, Copy, Debug)]
+pub struct HeartbeatSettings {
+    name: &'static str,
+    id: ProtId,
+    timeout: Duration,
+    interval: Duration,
+    /// The interval of additional checks of the timeout.
+    check_interval: Option<Duration>,
+}
+
+impl From<FdAll3Config> for HeartbeatSettings {
+    fn from(FdAll3Config { timeout, interval }: FdAll3Config) -> Self {
+        Self { name: "FD_ALL3", id: ProtId::FD_ALL3, timeout, interval, check_interval: None }
+    }
+}
+
+impl From<FdAllConfig> for HeartbeatSettings {
+    fn from(FdAllConfig { timeout, interval, timeout_check_interval }: FdAllConfig) -> Self {
+        let check_interval = Some(timeout_check_interval).filter(|check| *check < interval);
+        Self { name: "FD_ALL", id: ProtId::FD_ALL, timeout, interval, check_interval }
+    }
+}
+
+/// Sends a heartbeat and checks the timeout.
 const TICK: TimerKey = TimerKey(0);
+/// Only checks the timeout.
+const CHECK: TimerKey = TimerKey(1);
 
 /// When the last message of a member arrived, and the last multicast.
 #[derive(Clone, Copy, Debug)]
@@ -50,10 +90,10 @@ struct LastSeen {
     multicast: Time,
 }
 
-/// The FD_ALL3 protocol. See the module documentation.
+/// The FD_ALL3 or FD_ALL protocol. See the module documentation.
 #[derive(Debug)]
 pub struct FdAll3 {
-    config: FdAll3Config,
+    config: HeartbeatSettings,
     /// When a message was last received from each other member, in running time.
     last_seen: BTreeMap<Uuid, LastSeen>,
     suspects: BTreeMap<Uuid, Suspicion>,
@@ -66,9 +106,9 @@ pub struct FdAll3 {
 impl FdAll3 {
     /// Creates the protocol with the given configuration.
     #[must_use]
-    pub fn new(config: FdAll3Config) -> Self {
+    pub fn new(config: impl Into<HeartbeatSettings>) -> Self {
         Self {
-            config,
+            config: config.into(),
             last_seen: BTreeMap::new(),
             suspects: BTreeMap::new(),
             multicast_since_tick: false,
@@ -94,7 +134,7 @@ impl FdAll3 {
         if !core::mem::take(&mut self.multicast_since_tick) {
             self.heartbeats_sent += 1;
             let heartbeat =
-                WireMessage::multicast(Body::Empty).with_header(ProtId::FD_ALL3, Header::Heartbeat);
+                WireMessage::multicast(Body::Empty).with_header(self.config.id, Header::Heartbeat);
             cx.send_down(heartbeat);
         }
         self.check(cx);
@@ -130,9 +170,30 @@ impl FdAll3 {
     fn schedule(&mut self, cx: &mut Cx<'_>) {
         if self.last_seen.is_empty() {
             cx.disarm(TICK);
+            cx.disarm(CHECK);
         } else {
             cx.arm(TICK, cx.now + self.config.interval);
+            self.schedule_check(cx);
         }
+    }
+
+    fn schedule_check(&self, cx: &mut Cx<'_>) {
+        if let Some(interval) = self.config.check_interval {
+            cx.arm(CHECK, cx.now + interval);
+        }
+    }
+
+    /// Reports the members that have timed out since the last check. Probes and repeated reports
+    /// are left to the next heartbeat.
+    fn check_between_heartbeats(&mut self, cx: &mut Cx<'_>) {
+        let is_new_suspect = |(m, seen): (&Uuid, &LastSeen)| {
+            cx.running_time().since(seen.any) > self.config.timeout
+                && !self.suspects.contains_key(m)
+        };
+        if self.last_seen.iter().any(is_new_suspect) {
+            self.check(cx);
+        }
+        self.schedule_check(cx);
     }
 
     /// Keeps the records of surviving members and treats new members as just seen.
@@ -161,8 +222,8 @@ fn is_retransmission(m: &Message) -> bool {
 impl Protocol for FdAll3 {
     fn spec(&self) -> Spec {
         Spec {
-            name: "FD_ALL3",
-            id: Some(ProtId::FD_ALL3),
+            name: self.config.name,
+            id: Some(self.config.id),
             interests: Interests {
                 down: Traffic::Multicast,
                 up: Traffic::Both,
@@ -177,7 +238,7 @@ impl Protocol for FdAll3 {
     }
 
     fn stop(&mut self, _cx: &mut Cx<'_>) {
-        *self = Self::new(self.config.clone());
+        *self = Self::new(self.config);
     }
 
     fn down(&mut self, msg: &mut Message, _cx: &mut Cx<'_>) -> Flow {
@@ -199,9 +260,9 @@ impl Protocol for FdAll3 {
         if !batch.messages().iter().all(is_retransmission) {
             self.alive(batch.src, batch.multicast, cx);
         }
-        if batch.header_ids().intersects(crate::types::batch::ProtIdSet::of(ProtId::FD_ALL3)) {
+        if batch.header_ids().intersects(crate::types::batch::ProtIdSet::of(self.config.id)) {
             let before = batch.len();
-            batch.retain(|m| m.headers.get(ProtId::FD_ALL3).is_none());
+            batch.retain(|m| m.headers.get(self.config.id).is_none());
             self.heartbeats_received += (before - batch.len()) as u64;
         }
     }
@@ -222,8 +283,11 @@ impl Protocol for FdAll3 {
         Flow::Pass
     }
 
-    fn on_timer(&mut self, _key: TimerKey, cx: &mut Cx<'_>) {
-        self.tick(cx);
+    fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
+        match key {
+            CHECK => self.check_between_heartbeats(cx),
+            _ => self.tick(cx),
+        }
     }
 
     fn answer(&self, query: &Query<'_>, _group: &crate::Group) -> Option<Replied> {
@@ -293,6 +357,21 @@ mod tests {
         assert_eq!(suspected(&s), []);
         s.run(Duration::from_millis(1100));
         assert_eq!(suspected(&s), [id(3)]);
+    }
+
+    #[test]
+    fn fd_all_checks_the_timeout_between_heartbeats() {
+        let [timeout, interval, timeout_check_interval] = [12, 5, 1].map(Duration::from_secs);
+        let layer = FdAll3::new(FdAllConfig { timeout, interval, timeout_check_interval });
+        let mut s = TestStack::new(1, [Box::new(layer) as Box<dyn Protocol>].into());
+        s.install(view(1, &[1, 2]));
+        s.run(Duration::from_millis(12_900));
+        assert_eq!(suspected(&s), []);
+        s.run(Duration::from_millis(200));
+        assert_eq!(suspected(&s), [id(2)]);
+        let sent = s.sent();
+        assert_eq!(sent.len(), 2);
+        assert!(sent.iter().all(|m| m.headers.get(ProtId::FD_ALL) == Some(&Header::Heartbeat)));
     }
 
     #[test]

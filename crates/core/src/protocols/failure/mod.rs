@@ -4,8 +4,8 @@ pub mod fd_all3;
 pub mod fd_sock2;
 pub mod verify_suspect2;
 
-pub use fd_all3::{FdAll3, FdAll3Config};
-pub use fd_sock2::{FdSock2, FdSock2Config};
+pub use fd_all3::{FdAll3, FdAll3Config, FdAllConfig, HeartbeatSettings};
+pub use fd_sock2::{FdSock2, FdSock2Config, FdSockConfig};
 pub use verify_suspect2::{
     Verification, VerifySuspect2, VerifySuspect2Config, VerifySuspectConfig,
 };

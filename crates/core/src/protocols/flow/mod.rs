@@ -18,7 +18,6 @@ mod tests;
 pub use control::FlowControl;
 
 use crate::types::attributes::{AttrValue, ByteSize};
-use crate::wire::{Header, ProtId};
 use crate::{Cx, Message, Pool, SendRefusal, wire};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -257,11 +256,5 @@ impl FragmentRefusal {
 
 /// Returns the message id and the fragment index, if `msg` is a fragment.
 pub(crate) fn fragment_of(msg: &wire::Message) -> Option<(i64, i32)> {
-    [ProtId::FRAG2, ProtId::FRAG3, ProtId::FRAG4].into_iter().find_map(|id| {
-        match msg.headers.get(id)? {
-            Header::Frag(f) => Some((f.id, f.frag)),
-            Header::Frag3(f) => Some((i64::from(f.id), f.frag)),
-            _ => None,
-        }
-    })
+    msg.headers.fragment().map(|f| (f.id, f.frag))
 }

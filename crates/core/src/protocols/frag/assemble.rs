@@ -21,7 +21,7 @@ use crate::protocols::reliable::{connection_id, copy_seqno_headers, sequence_num
 use crate::stack::query::StreamPosition;
 use crate::types::capabilities;
 use crate::wire::header::FragHeader;
-use crate::wire::{Body, Decode, Flags, Reader};
+use crate::wire::{Body, Flags, Reader};
 use crate::{Consumed, DropReason, Message, Pool, Uuid, wire};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -168,7 +168,10 @@ impl Assembler {
         credit_to_return: &mut Vec<Consumed>,
     ) -> Outcome {
         let receipt = Consumed::one(src, m.receipt);
-        let part = m.body.as_bytes().cloned();
+        let part = match &m.body {
+            Body::Fragment(part) => Some(part.clone()),
+            body => body.as_bytes().cloned(),
+        };
         let (Some(part), true) = (part, 0 <= f.frag && f.frag < f.total) else {
             add(credit_to_return, receipt);
             return Outcome::Refused(DropReason::Malformed);
@@ -223,6 +226,7 @@ impl Assembler {
             let mut first = core::mem::take(&mut m.wire);
             first.body = match first.body {
                 Body::Nio { direct, .. } => Body::Nio { direct, bytes: None },
+                Body::Fragment(_) => Body::Fragment(Bytes::new()),
                 _ => Body::Bytes(None),
             };
             assembly.first = Some(first);
@@ -241,7 +245,7 @@ impl Assembler {
             unreachable!("the entry was accessed above")
         };
         let (serial, last) = (assembly.serial, assembly.last.take());
-        match assembly.finish(f.needs_deserialization, original) {
+        match assembly.finish(f, original) {
             Some(mut wire) => {
                 copy_seqno_headers(&mut wire, last.as_deref().unwrap_or(&m.wire));
                 let no_fc = last.map_or(no_fc, |last| last.flags & Flags::NO_FC);
@@ -510,16 +514,21 @@ impl Assembly {
         self.next += 1;
     }
 
-    /// Returns the reassembled message, or `None` if it cannot be decoded.
-    fn finish(self, encoded: bool, original: Option<&wire::Message>) -> Option<wire::Message> {
+    /// Returns the reassembled message, or `None` if it cannot be decoded. `f` is the header of any
+    /// of its fragments.
+    fn finish(self, f: FragHeader, original: Option<&wire::Message>) -> Option<wire::Message> {
         let mut first = self.first?;
         if let Some(original) = original {
             first.body = original.body.clone();
             return Some(first);
         }
         let payload = Bytes::from(self.assembled);
-        if encoded {
-            let mut assembled = wire::Message::decode(&mut Reader::new(payload)).ok()?;
+        let is_untyped = matches!(first.body, Body::Fragment(_));
+        if is_untyped || f.needs_deserialization {
+            let mut reader = Reader::new(payload);
+            let type_id =
+                if is_untyped { f.original_type } else { reader.i16("message type").ok()? };
+            let mut assembled = wire::Message::decode_untyped(type_id, &mut reader).ok()?;
             (assembled.dest, assembled.src) = (first.dest, first.src);
             return Some(assembled);
         }

@@ -1,5 +1,4 @@
-//! FRAG2: splits messages that are too large for a packet, and reassembles them
-//! (`org.jgroups.protocols.FRAG2`).
+//! FRAG2, FRAG3 and FRAG4: split messages that are too large for a packet, and reassemble them.
 //!
 //! A large message is split into slices of its own buffer, without copying. All fragments are sent
 //! down consecutively, so no other message comes between them. The send completes when the first
@@ -19,14 +18,16 @@
 //! coordinator in its role of totally ordering multicasts, which it *wraps* in messages of its own.
 
 mod assemble;
+mod config;
 mod split;
 #[cfg(test)]
 mod tests;
 
+pub use config::{Frag2Config, Frag3Config, Frag4Config, FragSettings};
+
 use crate::stack::size;
-use crate::types::attributes::ByteSize;
 use crate::types::batch::ProtIdSet;
-use crate::wire::{Header, Hints, ProtId};
+use crate::wire::Hints;
 use crate::{
     Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, Group, Interests, MembershipEvent,
     Message, MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal, SendToken, Spec, Traffic,
@@ -35,24 +36,16 @@ use crate::{
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use assemble::{Assembler, LastFragment, Outcome, Route};
-
-crate::attributes! {
-    /// Fragmentation (`FRAG2`).
-    pub struct Frag2Config for "FRAG2" {
-        /// Maximum payload bytes per fragment; larger messages are split. Over UDP, fragments are
-        /// smaller if the path MTU requires it. Must leave space for headers in a transport packet,
-        /// and be below `max_credits` of flow control. Default 60,000.
-        frag_size: ByteSize = ByteSize(60_000),
-    }
-}
+use config::Variant;
 
 /// The path MTU never reduces fragments below this many bytes. Headers that leave less space than
 /// this rely on IP fragmentation.
 const MIN_PATH_FRAGMENT: usize = 512;
 
-/// The FRAG2 layer: fragments large outgoing messages and reassembles incoming ones.
+/// The fragmentation layer: fragments large outgoing messages and reassembles incoming ones.
 #[derive(Debug)]
 pub struct Frag2 {
+    variant: Variant,
     frag_size: usize,
     /// The bytes that the layers below add by wrapping a message.
     wrapping_overhead: usize,
@@ -69,10 +62,12 @@ pub struct Frag2 {
 }
 
 impl Frag2 {
-    /// Creates the layer.
+    /// Creates the layer from the configuration of one of the three protocols.
     #[must_use]
-    pub fn new(config: Frag2Config) -> Self {
+    pub fn new(config: impl Into<FragSettings>) -> Self {
+        let config = config.into();
         Self {
+            variant: config.variant,
             frag_size: usize::try_from(config.frag_size.0).unwrap_or(usize::MAX).max(1),
             wrapping_overhead: 0,
             next_id: 1,
@@ -105,11 +100,11 @@ impl Frag2 {
         // The flow control credit to return for this batch.
         let mut credit_to_return: Vec<Consumed> = Vec::new();
         for mut m in batch.take_all() {
-            let Some(header) = m.headers.remove(ProtId::FRAG2) else {
+            let Some(header) = m.headers.remove(self.variant.id()) else {
                 out.push(m);
                 continue;
             };
-            let Header::Frag(f) = header else {
+            let Some(f) = header.fragment() else {
                 cx.drop_from_peer(DropReason::Malformed, Some(src));
                 add(&mut credit_to_return, Consumed::one(src, m.receipt));
                 continue;
@@ -145,8 +140,8 @@ impl Frag2 {
 impl Protocol for Frag2 {
     fn spec(&self) -> Spec {
         Spec {
-            name: "FRAG2",
-            id: Some(ProtId::FRAG2),
+            name: self.variant.name(),
+            id: Some(self.variant.id()),
             interests: Interests {
                 down: Traffic::Both,
                 events: true,
@@ -186,7 +181,7 @@ impl Protocol for Frag2 {
         }
         let mut whole = core::mem::take(msg);
         let id = self.next_id;
-        self.next_id += 1;
+        self.next_id = self.variant.id_after(id);
         whole.src.get_or_insert(cx.local().into());
         let to_self = whole.dest.as_ref().and_then(wire::Address::uuid) == Some(cx.local());
         let to_all = whole.is_multicast() && !whole.hints.contains(Hints::DONT_LOOPBACK);
@@ -198,7 +193,7 @@ impl Protocol for Frag2 {
         }
         let mut first_token = Some(first_token);
         let serial = whole.serial;
-        for fragment in split::fragments(whole.wire, id, frag_size) {
+        for fragment in split::fragments(self.variant, whole.wire, id, frag_size) {
             self.fragments_sent += 1;
             let mut fragment = Message { serial, ..fragment.into() };
             fragment.token = first_token.take();
@@ -226,7 +221,7 @@ impl Protocol for Frag2 {
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        if batch.header_ids().intersects(ProtIdSet::of(ProtId::FRAG2)) {
+        if batch.header_ids().intersects(ProtIdSet::of(self.variant.id())) {
             self.reassemble(batch, cx);
         }
     }

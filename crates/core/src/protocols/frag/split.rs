@@ -4,56 +4,60 @@
 //! A fragment is *admitted* when flow control lets it pass. `Hints` are local send options that are
 //! not transmitted; `DONT_BLOCK` refuses a message instead of queueing it.
 
-use crate::wire::header::FragHeader;
-use crate::wire::{Body, Encode, Header, Headers, Hints, Message, ProtId};
+use super::config::Variant;
+use crate::wire::header::{Frag3Header, FragHeader};
+use crate::wire::{Body, Encode, Header, Headers, Hints, Message};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
-use bytes::Bytes;
+use bytes::BytesMut;
 
 /// Splits `msg` into fragments of at most `size` bytes with the message id `id`. Only the first
 /// carries the headers of the layers above, and the receiver restores them from it.
-pub(super) fn fragments(msg: Message, id: i64, size: usize) -> Vec<Message> {
-    let (body, needs_deserialization) = match &msg.body {
-        Body::Bytes(_) | Body::Nio { .. } => (msg.body.as_bytes().cloned(), false),
-        Body::Empty
-        | Body::Object(_)
-        | Body::Long(_)
-        | Body::Composite(_)
-        | Body::Fragment(_)
-        | Body::Batch { .. }
-        | Body::User(..) => (Some(encode(&msg)), true),
+pub(super) fn fragments(variant: Variant, msg: Message, id: i64, size: usize) -> Vec<Message> {
+    let is_encoded = !matches!(msg.body, Body::Bytes(_) | Body::Nio { .. });
+    // FRAG4 moves the type id from the start of the encoding to the header.
+    let is_untyped = is_encoded && variant == Variant::Frag4;
+    let payload = if is_untyped {
+        let mut buffer = BytesMut::new();
+        msg.encode_untyped(&mut buffer);
+        buffer.freeze()
+    } else if is_encoded {
+        msg.to_bytes()
+    } else {
+        msg.body.as_bytes().cloned().unwrap_or_default()
     };
-    let payload = body.unwrap_or_default();
-    let total = payload.len().div_ceil(size);
-    let mut out = Vec::with_capacity(total);
+    let needs_deserialization = is_encoded && !is_untyped;
+    let original_type = if is_untyped { msg.body.type_id() } else { 0 };
+    let total = payload.len().div_ceil(size) as i32;
+    let mut out = Vec::with_capacity(total as usize);
     for frag in 0..total {
-        let slice = payload.slice(frag * size..payload.len().min((frag + 1) * size));
-        let body = match (&msg.body, needs_deserialization) {
-            (Body::Nio { direct, .. }, false) => Body::Nio { direct: *direct, bytes: Some(slice) },
+        let offset = frag as usize * size;
+        let slice = payload.slice(offset..payload.len().min(offset + size));
+        let body = match msg.body {
+            Body::Nio { direct, .. } => Body::Nio { direct, bytes: Some(slice) },
+            _ if is_untyped => Body::Fragment(slice),
             _ => Body::Bytes(Some(slice)),
+        };
+        let header = match variant {
+            Variant::Frag2 | Variant::Frag4 => {
+                Header::Frag(FragHeader { id, frag, total, needs_deserialization, original_type })
+            }
+            Variant::Frag3 => Header::Frag3(Box::new(Frag3Header {
+                id: id as i32,
+                frag,
+                total,
+                original_length: payload.len() as i32,
+                offset: offset as i32,
+                needs_deserialization,
+            })),
         };
         let first = frag == 0;
         let mut headers = if first { msg.headers.clone() } else { Headers::default() };
-        headers.put(
-            ProtId::FRAG2,
-            Header::Frag(FragHeader {
-                id,
-                frag: frag as i32,
-                total: total as i32,
-                needs_deserialization,
-                original_type: 0,
-            }),
-        );
+        headers.put(variant.id(), header);
         // Once the first fragment is admitted, the others must follow even if they block.
         let hints = if first { msg.hints } else { msg.hints - Hints::DONT_BLOCK };
         let (dest, src, flags) = (msg.dest.clone(), msg.src.clone(), msg.flags);
         out.push(Message { dest, src, flags, hints, headers, body });
     }
     out
-}
-
-/// Encodes `i16 type id + message`, like `Util.messageToBuffer` in JGroups.
-fn encode(msg: &Message) -> Bytes {
-    let mut buffer = bytes::BytesMut::new();
-    msg.encode(&mut buffer);
-    buffer.freeze()
 }

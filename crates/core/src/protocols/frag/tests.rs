@@ -14,7 +14,7 @@ use crate::testing::cluster::{Cluster, rgroups_uuid};
 use crate::testing::test_stack::{TestStack, id, view};
 use crate::types::attributes::ByteSize;
 use crate::wire::header::{FragHeader, UnicastHeader};
-use crate::wire::{Body, Flags};
+use crate::wire::{Body, Flags, Header, ProtId};
 use crate::{OpId, Pool, Rng, Time, Uuid};
 use alloc::boxed::Box;
 use bytes::Bytes;
@@ -42,7 +42,76 @@ fn pattern(n: usize) -> Bytes {
 }
 
 fn fragments(m: wire::Message, size: usize) -> Vec<wire::Message> {
-    split::fragments(m, 7, size)
+    split::fragments(Variant::Frag2, m, 7, size)
+}
+
+#[test]
+fn every_variant_restores_bytes_and_objects_in_any_order() {
+    let frag_size = ByteSize(100);
+    let variants: [FragSettings; 3] = [
+        Frag2Config { frag_size }.into(),
+        Frag3Config { frag_size }.into(),
+        Frag4Config { frag_size }.into(),
+    ];
+    let object = Body::object(wire::Object::Primitive(wire::Value::Bytes(pattern(250))));
+    for (settings, body) in
+        variants.iter().flat_map(|v| [(*v, Body::bytes(pattern(250))), (*v, object.clone())])
+    {
+        let [mut sender, mut receiver] = [1, 2].map(|me| {
+            let mut s = TestStack::new(me, [Box::new(Frag2::new(settings)) as _].into());
+            s.install(view(1, &[1, 2]));
+            s
+        });
+        sender.send(wire::Message::unicast(id(2), body.clone()).with_flags(Flags::OOB), None);
+        let sent = sender.sent();
+        assert!(
+            sent.len() >= 3 && sent.iter().all(|m| m.headers.get(settings.variant.id()).is_some())
+        );
+        receiver.arrive_all(1, sent.into_iter().rev());
+        let Some(crate::AppEvent::Deliver(crate::MessageBatch::List(list))) =
+            receiver.app_events().pop()
+        else {
+            panic!("{settings:?} delivered nothing")
+        };
+        assert_eq!(list.messages.iter().map(|m| &m.body).collect::<Vec<_>>(), [&body]);
+    }
+}
+
+#[test]
+fn fragments_equal_those_of_jgroups() {
+    use wire::{Decode, Encode};
+    let vectors = include_str!("../../../../wire/testdata/vectors.json");
+    let vector = |name: &str| {
+        let line = vectors.lines().find(|line| line.contains(&std::format!("\"{name}\"")))?;
+        let hex = line.split_once("\"hex\":\"")?.1.split_once('"')?.0;
+        let byte = |i: usize| u8::from_str_radix(&hex[2 * i..2 * i + 2], 16).ok();
+        wire::Message::from_bytes((0..hex.len() / 2).map(byte).collect::<Option<Bytes>>()?).ok()
+    };
+    let frag_size = ByteSize(20);
+    let (frag3, frag4) = (Frag3Config { frag_size }.into(), Frag4Config { frag_size }.into());
+    let cases: [(FragSettings, &str); 4] = [
+        (frag3, "frag3_bytes50"),
+        (frag3, "frag3_object"),
+        (frag4, "frag4_bytes50"),
+        (frag4, "frag4_object"),
+    ];
+    for (settings, name) in cases {
+        let theirs: Vec<_> = (0..).map_while(|i| vector(&std::format!("{name}_frag{i}"))).collect();
+        let mut s = TestStack::new(2, [Box::new(Frag2::new(settings)) as _].into());
+        let sender = Uuid::new(0xa000_0000_0000_0001, 0xb000_0000_0000_0011).into();
+        s.arrive_all(
+            1,
+            theirs.iter().map(|m| wire::Message { src: Some(Clone::clone(&sender)), ..m.clone() }),
+        );
+        let Some(crate::AppEvent::Deliver(crate::MessageBatch::List(list))) = s.app_events().pop()
+        else {
+            panic!("{name} was not reassembled")
+        };
+        let id = theirs[0].headers.fragment().expect("a fragment").id;
+        let ours = split::fragments(settings.variant, list.messages[0].wire.clone(), id, 20);
+        let content = |m: &wire::Message| (m.headers.to_bytes(), m.body.clone());
+        assert!(ours.iter().map(content).eq(theirs.iter().map(content)), "{name}: {ours:?}");
+    }
 }
 
 #[test]
@@ -403,7 +472,7 @@ fn incomplete_unreliable_messages_do_not_block_others() {
     let large = wire::Message::multicast(Body::bytes(pattern(150)));
     for n in 10..2_000 {
         let unreliable = large.clone().with_flags(Flags::NO_RELIABILITY);
-        s.arrive(2, split::fragments(unreliable, n, 100).remove(0));
+        s.arrive(2, split::fragments(Variant::Frag2, unreliable, n, 100).remove(0));
     }
     s.arrive_all(2, fragments(large, 100));
     assert_eq!(s.delivered().len(), 1);

@@ -9,6 +9,8 @@
 //! are *held* until a view contains their sender.
 
 use super::Gms;
+use crate::types::capabilities;
+use crate::types::message::is_receipt_request;
 use crate::wire::{Address, Header, ProtId};
 use crate::{Batch, Cx, DropReason, Message};
 
@@ -39,6 +41,13 @@ impl Gms {
         let mut pass = batch.like();
         let mut rest = batch.take_all().into_iter();
         while let Some(mut m) = rest.next() {
+            if is_receipt_request(&m) {
+                m.headers.remove(ProtId::GMS);
+                // RSVP acknowledges the request if this member has it.
+                if !capabilities::flushes(cx.local()) && src != cx.local() {
+                    self.receive_digest_request(src, false, cx);
+                }
+            }
             let Some(header) = m.headers.remove(ProtId::GMS) else {
                 match self.defers_batch(&pass) {
                     true => self.defer_until_view(src, m),

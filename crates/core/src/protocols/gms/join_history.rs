@@ -165,7 +165,16 @@ impl JoinHistory {
         };
         let requests = format!("asked {method} {times} in {:.1?}", self.elapsed(cx.now));
         if self.reports.is_empty() {
-            return format!("{requests}, no response");
+            let versions = cx.foreign_traffic_log().versions.iter();
+            let mut incompatible = versions.filter(|(v, _)| !cx.group().wire.accepts(**v));
+            return match incompatible.next() {
+                Some((version, traffic)) => format!(
+                    "{requests}, no response; {} uses JGroups {version} ({})",
+                    traffic.from.map_or_else(|| String::from("a peer"), |at| format!("{at}")),
+                    version.remedy()
+                ),
+                None => format!("{requests}, no response"),
+            };
         }
         let mut named: Vec<String> = self
             .reports

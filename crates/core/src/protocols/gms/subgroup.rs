@@ -15,6 +15,7 @@ use super::member::ReceiveWindowUpdate;
 use super::merging::{MergeLeader, MergeState};
 use super::synchrony::mark_unreliable;
 use super::{Gms, Role, payload};
+use crate::stack::event::AckEvent;
 use crate::types::suspensions::Suspension;
 use crate::wire::{MergeId, SeqnoPair};
 use crate::{
@@ -106,10 +107,13 @@ impl Gms {
         cx.send_down(payload::digest_response(src, local, own));
     }
 
-    /// Handles GET_DIGEST_RSP.
+    /// Handles GET_DIGEST_RSP. Unless a merge waits for it, it answers a receipt request of RSVP.
     pub(super) fn receive_digest(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
+        let is_awaited = matches!(self.merging.as_ref().map(|m| &m.contribution),
+            Some(Contribution::Collecting { missing, .. }) if missing.contains(&src));
         match payload::read_digest_of(&msg.body, src) {
-            Some(pair) => self.record_digest(src, pair, cx),
+            Some(pair) if is_awaited => self.record_digest(src, pair, cx),
+            Some(_) => cx.raise(Dir::Up, AckEvent::ReceiptConfirmed(src)),
             None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
         }
     }

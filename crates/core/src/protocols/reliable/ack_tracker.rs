@@ -17,6 +17,7 @@
 //! `low` is the highest sequence number purged and `received` the highest sent.
 
 use super::window::Window;
+use crate::types::message::is_membership_message;
 use crate::wire::{Flags, Hints, ProtId};
 use crate::{Batch, Consumed, Message, Pool, Receipt};
 
@@ -212,7 +213,8 @@ impl AckTracker {
 /// on GMS, MFC and UFC messages, so this function also checks for their headers.
 pub(super) fn is_control(m: &Message) -> bool {
     m.hints.contains(Hints::CONTROL)
-        || [ProtId::GMS, ProtId::MFC, ProtId::UFC].into_iter().any(|id| m.headers.get(id).is_some())
+        || is_membership_message(m)
+        || [ProtId::MFC, ProtId::UFC].into_iter().any(|id| m.headers.get(id).is_some())
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@
 
 use crate::protocols::sequencer::ordered_fragment;
 use crate::wire::header::FragHeader;
-use crate::wire::{Flags, Header, ProtId};
+use crate::wire::{Flags, ProtId};
 use crate::{Cx, Message, Uuid, View, wire};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -38,10 +38,9 @@ impl PartlySentMessages {
     /// Records a message that is about to get a sequence number.
     pub(super) fn note(&mut self, m: &wire::Message, local: Uuid) {
         let ordered = m.is_multicast() && m.headers.get(ProtId::SEQUENCER).is_some();
-        let fragment = match m.headers.get(ProtId::FRAG2) {
-            _ if ordered => ordered_fragment(local, m),
-            Some(Header::Frag(f)) => Some((local, *f)),
-            _ => None,
+        let fragment = match ordered {
+            true => ordered_fragment(local, m),
+            false => m.headers.fragment().map(|f| (local, f)),
         };
         let Some((author, FragHeader { id, frag, total, .. })) = fragment else { return };
         if frag >= total.saturating_sub(1) {

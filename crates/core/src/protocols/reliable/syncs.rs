@@ -34,10 +34,7 @@ pub(super) fn sync_headers(m: &wire::Message) -> Option<SyncHeaders> {
         Some(Header::Rsvp(h)) if h.kind == RsvpKind::Request => Some(h.id),
         _ => None,
     };
-    let fragment = match m.headers.get(ProtId::FRAG2) {
-        Some(Header::Frag(f)) => Some(*f),
-        _ => None,
-    };
+    let fragment = m.headers.fragment();
     (id.is_some() || fragment.is_some()).then_some(SyncHeaders { id, fragment })
 }
 

@@ -26,6 +26,7 @@ mod coverage;
 mod flush;
 mod flush_payload;
 mod probes;
+mod receipts;
 mod reports;
 #[cfg(test)]
 mod tests;
@@ -95,6 +96,7 @@ pub struct Rsvp {
     /// caller yet, for example because the send had timed out. The next send at level `OnDeliver`
     /// that such a member acknowledges lists it as failed.
     unreported_failures: BTreeSet<Uuid>,
+    receipts: receipts::Receipts,
     reports: reports::FailureReports,
     /// The view and sequencer, which determine the earlier messages that an acknowledgement covers.
     streams: StreamState,
@@ -118,6 +120,7 @@ impl Rsvp {
             late_acks: BTreeMap::new(),
             warned: false,
             unreported_failures: BTreeSet::new(),
+            receipts: receipts::Receipts::default(),
             reports: reports::FailureReports::default(),
             streams: StreamState::default(),
             acks: PendingAcks::default(),
@@ -172,6 +175,7 @@ impl Protocol for Rsvp {
         if let Err(why) = result {
             return self.refused(id, copy_for, why, cx);
         }
+        self.expect_receipts(id, cx);
         let Some(sync) = self.syncs.get_mut(&id) else { return };
         sync.admitted(cx.now + self.config.resend_interval);
         sync.unadmitted = sync.unadmitted.saturating_sub(1);
@@ -230,6 +234,7 @@ impl Protocol for Rsvp {
             (Dir::Up, Event::Ack(AckEvent::SyncArrived { from, id })) => {
                 self.arrived(*from, *id, cx)
             }
+            (Dir::Up, Event::Ack(AckEvent::ReceiptConfirmed(by))) => self.handle_receipt(*by, cx),
             (Dir::Up, Event::Ack(AckEvent::SyncCovered { id, by })) => {
                 self.handle_reliable_receipt(*id, *by, cx)
             }

@@ -66,6 +66,8 @@ pub(super) struct PendingSync {
     /// If so, this member acknowledges its own message at the requested level. Otherwise it
     /// acknowledges as soon as the message loops back.
     has_explicit_addressees: bool,
+    /// Whether the message is a receipt request, which members without RSVP answer too.
+    is_receipt_request: bool,
     pub(super) multicast: Option<SyncMulticast>,
     /// For a multicast, the view from which `awaited` was taken. The event for that view may reach
     /// this layer after the send, and must then not remove any awaited member.
@@ -200,6 +202,7 @@ impl Rsvp {
                 level: request.level,
                 until: request.until,
                 repeat_at: cx.now + self.config.resend_interval,
+                is_receipt_request: msg.headers.get(ProtId::GMS).is_some(),
                 has_explicit_addressees: subset.is_some() || dest == Some(local),
                 multicast,
                 view: multicast.and(cx.group().view.as_ref()).map(|view| view.id),
@@ -375,9 +378,35 @@ impl Rsvp {
         self.finish_if_complete(id, cx);
     }
 
+    /// Expects a response through GMS from each addressee without RSVP, if the admitted message `id`
+    /// is a receipt request.
+    pub(super) fn expect_receipts(&mut self, id: u16, cx: &Cx<'_>) {
+        let Some(sync) = self.syncs.get(&id).filter(|s| s.is_receipt_request) else { return };
+        // A member that joined while a multicast was queued responds too, although it is not awaited.
+        let addressees =
+            if sync.multicast.is_some() { cx.group().members() } else { &sync.awaited };
+        for member in addressees.iter().filter(|m| !capabilities::flushes(**m)) {
+            self.receipts.record_request(*member, id);
+        }
+    }
+
+    /// Handles the response of `by` to a receipt request.
+    pub(super) fn handle_receipt(&mut self, by: Uuid, cx: &mut Cx<'_>) {
+        for id in self.receipts.record_response(by) {
+            let Some(sync) = self.syncs.get_mut(&id) else { continue };
+            let Some(at) = sync.awaited.iter().position(|m| *m == by) else { continue };
+            sync.acknowledged.push(sync.awaited.remove(at));
+            sync.by_stability.push(by);
+            self.finish_if_complete(id, cx);
+        }
+    }
+
     /// Emits `MayHaveNoRsvp` once, before the first wait for a member that may never respond.
     fn warn_if_rsvp_unknown(&mut self, id: u16, cx: &mut Cx<'_>) {
-        let Some(sync) = self.syncs.get(&id).filter(|_| !self.warned) else { return };
+        let Some(sync) = self.syncs.get(&id).filter(|s| !self.warned && !s.is_receipt_request)
+        else {
+            return;
+        };
         let silent =
             |m: &&Uuid| !capabilities::is_rgroups(**m) && !self.known_responders.contains(*m);
         if let Some(member) = sync.awaited.iter().find(silent).copied() {
@@ -390,6 +419,7 @@ impl Rsvp {
     pub(super) fn level_of_own(&self, wire_id: i16) -> SyncLevel {
         match self.syncs.get(&(wire_id as u16 & ID_MASK)) {
             Some(s) if s.has_explicit_addressees => s.level,
+
             // The sender of a multicast does not wait for its own application to consume it. It is
             // enough that the loopback message is in the event queue.
             Some(_) | None => SyncLevel::OnReceive,
@@ -474,7 +504,7 @@ impl Rsvp {
         // arrive.
         let is_silent =
             |m: &mut Uuid| !capabilities::is_rgroups(*m) && !self.known_responders.contains(m);
-        for member in sync.awaited.extract_if(.., is_silent) {
+        for member in sync.awaited.extract_if(.., is_silent).filter(|_| !sync.is_receipt_request) {
             *self.late_acks.entry((member, sync.wire_id)).or_default() += 1;
         }
         if sync.awaited.is_empty() || end == SyncEnd::Closed {
@@ -488,6 +518,7 @@ impl Rsvp {
     fn remove(&mut self, id: u16, cx: &mut Cx<'_>) -> Option<PendingSync> {
         let was_full = self.syncs.len() >= MAX_OUTSTANDING;
         let sync = self.syncs.remove(&id)?;
+        self.receipts.forget_send(id);
         cx.disarm(TimerKey(u64::from(id)));
         if self.syncs.is_empty() {
             cx.disarm(REMIND);
@@ -529,6 +560,7 @@ impl Rsvp {
         let stays = |m: &Uuid| view.contains(*m) && !view.merges_from_different_views(local, *m);
         self.unreported_failures.retain(|m| view.contains(*m));
         self.late_acks.retain(|(m, _), _| stays(m));
+        self.receipts.retain_members(stays);
         let ids: Vec<u16> = self.syncs.keys().copied().collect();
         for id in ids {
             let Some(sync) = self.syncs.get_mut(&id).filter(|s| s.view != Some(view.id)) else {

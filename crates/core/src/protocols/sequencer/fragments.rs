@@ -15,28 +15,21 @@ use crate::wire::header::{FragHeader, SequencerKind};
 use crate::wire::{Header, ProtId};
 use crate::{Uuid, wire};
 
-fn header(m: &wire::Message) -> Option<FragHeader> {
-    match m.headers.get(ProtId::FRAG2)? {
-        Header::Frag(f) => Some(*f),
-        _ => None,
-    }
-}
-
 /// Returns whether `m` is a fragment other than the last.
 pub(super) fn is_non_final_fragment(m: &wire::Message) -> bool {
-    header(m).is_some_and(|f| f.frag < f.total.saturating_sub(1))
+    m.headers.fragment().is_some_and(|f| f.frag < f.total.saturating_sub(1))
 }
 
 /// Returns the author and the fragment header of a multicast that `sequencer` has ordered, if it
 /// carries a fragment.
 pub(crate) fn ordered_fragment(sequencer: Uuid, m: &wire::Message) -> Option<(Uuid, FragHeader)> {
     let Header::Sequencer(h) = m.headers.get(ProtId::SEQUENCER)? else { return None };
-    match header(m) {
+    match m.headers.fragment() {
         _ if is_void(m) => None,
         Some(f) => Some((sequencer, f)),
         None if h.kind == SequencerKind::WrappedBcast => {
             let (author, inner) = unwrap(m)?;
-            Some((author, header(&inner)?))
+            Some((author, inner.headers.fragment()?))
         }
         None => None,
     }

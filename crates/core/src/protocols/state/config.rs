@@ -7,7 +7,7 @@
 use super::variant::ProtocolVariant;
 use crate::types::attributes::ByteSize;
 use crate::types::bind_addr::BindAddr;
-use core::net::IpAddr;
+
 use core::time::Duration;
 
 crate::attributes! {
@@ -55,9 +55,9 @@ crate::attributes! {
         bind_addr: Option<BindAddr> = None,
         /// The port to listen on. Default 0: any free port.
         bind_port: u16 = 0,
-        /// The address to advertise instead of the bound one, for use behind NAT. Default: the
-        /// transport's external address, if it has one.
-        external_addr: Option<IpAddr> = None,
+        /// The address to advertise instead of the bound one, for use behind NAT, or a rule that
+        /// selects it. Default: the transport's external address, if it has one.
+        external_addr: Option<BindAddr> = None,
         /// The port to advertise instead of the bound one. Default 0: the bound port.
         external_port: u16 = 0,
         /// Size of the socket's receive buffer, in bytes. Default 0: the OS default.

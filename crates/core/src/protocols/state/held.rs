@@ -220,8 +220,8 @@ impl FetchedStateFilter {
         }
         batch.retain(|m| {
             let (hint, disposition) = match self.receive(src, oob, m) {
-                // A state covers raw messages and RPCs, but no topic.
-                _ if crate::types::message::topic_of(m).is_some() => return true,
+                // A state covers raw messages and RPCs, but no topic or fork channel.
+                _ if crate::types::message::fork_of(m).is_some() => return true,
                 Inclusion::Later => return true,
                 Inclusion::Included => (Hints::IN_STATE, Disposition::Handled),
                 Inclusion::Missing => {

@@ -12,7 +12,9 @@ use crate::types::attributes::AttrValue;
 use crate::types::attributes::ByteSize;
 use crate::types::bind_addr::BindAddr;
 use crate::types::secret::Secret;
-use alloc::string::String;
+use crate::wire::Version;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use core::time::Duration;
 
@@ -45,6 +47,26 @@ impl TransportConfig {
             TransportConfig::Udp(_) => "UDP",
             TransportConfig::Tcp(_) => "TCP",
             TransportConfig::InProcess(_) => "SHARED_LOOPBACK",
+        }
+    }
+
+    /// Returns the JGroups version whose wire format the transport uses.
+    #[must_use]
+    pub fn wire_version(&self) -> Version {
+        match self {
+            TransportConfig::Udp(c) => c.wire_version,
+            TransportConfig::Tcp(c) => c.wire_version,
+            TransportConfig::InProcess(_) => Version::CURRENT,
+        }
+    }
+
+    /// Returns the address to advertise instead of the bound one, or the rule that selects it.
+    #[must_use]
+    pub fn external_addr(&self) -> Option<&BindAddr> {
+        match self {
+            TransportConfig::Udp(c) => c.external_addr.as_ref(),
+            TransportConfig::Tcp(c) => c.external_addr.as_ref(),
+            TransportConfig::InProcess(_) => None,
         }
     }
 
@@ -123,10 +145,14 @@ attributes! {
         /// The number of ports above `bind_port` to try if it is in use. Ignored if `bind_port`
         /// is 0. Default 10.
         port_range: u16 = 10,
-        /// The address to advertise instead of the bound one, for use behind NAT. Default none.
-        external_addr: Option<IpAddr> = None,
+        /// The address to advertise instead of the bound one, for use behind NAT, or a rule that
+        /// selects it. Default none.
+        external_addr: Option<BindAddr> = None,
         /// The port to advertise instead of the bound one. Default 0: the bound port.
         external_port: u16 = 0,
+        /// The JGroups version whose wire format this member uses: 5.3, 5.4, 5.5, or a release from
+        /// 5.3.8 on. All members need the same minor version. Default 5.5.6. Not in JGroups.
+        wire_version: Version = Version::CURRENT,
         /// The group's multicast address. Default 239.8.8.8, as in JGroups' udp.xml, or ff0e::8:8:8
         /// if the member binds to an IPv6 address.
         mcast_addr: Option<IpAddr> = None,
@@ -179,10 +205,14 @@ attributes! {
         bind_port: u16 = 7800,
         /// The number of ports above `bind_port` to try if it is in use. Default 10.
         port_range: u16 = 10,
-        /// The address to advertise instead of the bound one, for use behind NAT. Default none.
-        external_addr: Option<IpAddr> = None,
+        /// The address to advertise instead of the bound one, for use behind NAT, or a rule that
+        /// selects it. Default none.
+        external_addr: Option<BindAddr> = None,
         /// The port to advertise instead of the bound one. Default 0: the bound port.
         external_port: u16 = 0,
+        /// The JGroups version whose wire format this member uses: 5.3, 5.4, 5.5, or a release from
+        /// 5.3.8 on. All members need the same minor version. Default 5.5.6. Not in JGroups.
+        wire_version: Version = Version::CURRENT,
         /// The timeout for establishing a connection, in milliseconds. Default 300 ms, as in
         /// JGroups' tcp.xml.
         sock_conn_timeout: Duration = Duration::from_millis(300),
@@ -194,6 +224,9 @@ attributes! {
         tcp_nodelay: bool = true,
         /// The idle time after which a connection is closed, in milliseconds. Default 0: never.
         conn_expire_time: Duration = Duration::ZERO,
+        /// Whether a member is suspected when its connection breaks, which detects crashes without
+        /// FD_SOCK2. Default false.
+        enable_suspect_events: bool = false,
         /// Requested receive buffer of a connection, in bytes. Default 0: the OS default.
         recv_buf_size: ByteSize = ByteSize(0),
         /// Requested send buffer of a connection, in bytes. Default 0: the OS default.
@@ -247,6 +280,27 @@ attributes! {
         /// Maximum size of a packet that bundles several messages, in bytes (JGroups
         /// `bundler.max_size`). Default 64000.
         max_size: ByteSize = ByteSize(64_000),
+    }
+}
+
+impl AttrValue for Version {
+    const KIND: &'static str = "5.3, 5.4, 5.5, or a JGroups release from 5.3.8 on, such as 5.4.12";
+
+    fn parse(text: &str) -> Option<Self> {
+        let numbers = text.trim().trim_end_matches(".Final").split('.').map(|n| n.parse().ok());
+        match numbers.collect::<Option<Vec<u16>>>()?[..] {
+            [major, minor] => {
+                Version::SUPPORTED.into_iter().find(|v| (v.major(), v.minor()) == (major, minor))
+            }
+            [major @ ..32, minor @ ..32, micro @ ..64] => {
+                Some(Version::new(major, minor, micro)).filter(|v| v.is_supported())
+            }
+            _ => None,
+        }
+    }
+
+    fn show(&self) -> String {
+        self.to_string()
     }
 }
 

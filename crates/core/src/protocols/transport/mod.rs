@@ -23,6 +23,7 @@
 
 mod bundler;
 mod config;
+mod lost_connections;
 mod packet;
 mod paths;
 mod receive;
@@ -47,6 +48,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bundler::{Bundler, ClosedFrame, Target};
 use core::time::Duration;
+use lost_connections::LostConnections;
 use packet::Packet;
 use paths::{PROBE_TIMER, Paths};
 use unresolved::UnresolvedQueues;
@@ -72,6 +74,8 @@ pub struct Transport {
     bundler: Bundler,
     /// Congestion control and path MTU discovery; only for UDP.
     paths: Option<Paths>,
+    /// Failure detection by broken connections; only for TCP with `enable_suspect_events`.
+    lost_connections: Option<LostConnections>,
     /// Unicasts that wait for the physical address of their destination.
     unresolved: UnresolvedQueues,
     /// The last view that was passed down to this layer. It changes only when the view event
@@ -112,7 +116,9 @@ impl Transport {
     #[must_use]
     pub fn new(config: impl Into<TransportConfig>) -> Self {
         let config = config.into();
+        let suspects = matches!(&config, TransportConfig::Tcp(c) if c.enable_suspect_events);
         Self {
+            lost_connections: suspects.then(LostConnections::default),
             bundler: Bundler::new(config.max_size()),
             config,
             started: false,
@@ -349,6 +355,9 @@ impl Protocol for Transport {
             }
             _ => {}
         }
+        if let (Dir::Down, Some(lost)) = (dir, &mut self.lost_connections) {
+            lost.on_event(ev, cx);
+        }
         self.update_paths(ev, cx);
         Flow::Pass
     }
@@ -356,6 +365,7 @@ impl Protocol for Transport {
     fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
         match query {
             Query::PacketSize(reply) => reply.send(self.bundler.max_size() as u64),
+            Query::Suspects(reply) => reply.send(self.lost_connections.as_ref()?.suspicions()),
             Query::Unsent(reply) => reply.send(self.paths.as_ref()?.unsent()?),
             Query::RoundTripTime(member, reply) => {
                 reply.send(self.paths.as_ref()?.round_trip_time(*member)?)
@@ -391,6 +401,16 @@ impl Protocol for Transport {
             NetEvent::Undecodable { error, from } => cx.drop_undecodable(error, from),
             NetEvent::ConnectionRefused(at) => {
                 cx.raise(Dir::Up, DiscoveryEvent::ConnectionRefused(at))
+            }
+            NetEvent::ConnectionLost(at) => {
+                if let Some(lost) = &mut self.lost_connections {
+                    lost.on_lost(at, cx);
+                }
+            }
+            NetEvent::ConnectionOpened(at) => {
+                if let Some(lost) = &mut self.lost_connections {
+                    lost.on_opened(at, cx);
+                }
             }
             // Other protocols handle these events. They reach the transport only if the stack has
             // no such protocol, and are then ignored.

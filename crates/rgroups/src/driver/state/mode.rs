@@ -59,17 +59,20 @@ impl TransferMode {
         let Some(c) = config.plan().config::<StateSockConfig>() else {
             return Ok(TransferMode::Whole);
         };
-        let external = match config.plan().transport() {
-            Some(TransportConfig::Udp(t)) => t.external_addr,
-            Some(TransportConfig::Tcp(t)) => t.external_addr,
-            Some(TransportConfig::InProcess(_)) | None => None,
-        };
+        let transport = config.plan().transport();
+        let external = c
+            .external_addr
+            .as_ref()
+            .or(transport.as_ref().and_then(TransportConfig::external_addr));
         let idle_timeout =
             if c.takeover_after.is_zero() { DEFAULT_IDLE_TIMEOUT } else { c.takeover_after };
         Ok(TransferMode::Socket(SocketSettings {
             ip: config.resolve_bind_addr(c.bind_addr.as_ref())?.unwrap_or(bound),
             port: c.bind_port,
-            external: External { addr: c.external_addr.or(external), port: c.external_port },
+            external: External {
+                addr: Config::resolve_address(external, bound)?,
+                port: c.external_port,
+            },
             buffer: bytes(c.buffer_size.0),
             recv_buf: usize::try_from(c.recv_buf_size.0).unwrap_or(usize::MAX),
             idle_timeout,

@@ -2,7 +2,7 @@
     <UDP bind_addr="loopback" mcast_port="45599"/>
     <PING/>
     <MERGE3 min_interval="10s" max_interval="30s"/>
-    <FD_SOCK/>
+    <FD_ALL2/>
     <FD_ALL3 timeout="40s" interval="8s"/>
     <VERIFY_SUSPECT2 timeout="1.5s"/>
     <pbcast.NAKACK2 xmit_interval="500ms"/>

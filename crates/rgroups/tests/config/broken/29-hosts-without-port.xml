@@ -1,6 +1,6 @@
 <config xmlns="urn:org:jgroups">
     <TCP bind_addr="loopback" bind_port="7800"/>
-    <TCPPING initial_hosts="10.0.0.1,10.0.0.2"/>
+    <TCPPING initial_hosts="10.0.0.1[],10.0.0.2"/>
     <MERGE3 min_interval="10s" max_interval="30s"/>
     <FD_SOCK2/>
     <FD_ALL3 timeout="40s" interval="8s"/>

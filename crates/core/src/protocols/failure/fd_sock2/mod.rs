@@ -20,20 +20,24 @@
 //! of a live member, so this applies only if the port has accepted a connection before, from this
 //! member or from the accuser (decision 076).
 //!
+//! The same layer implements FD_SOCK, whose members announce their ports; see `announced`.
+//!
 //! A member's *monitor ports* are the TCP ports on which it may listen for that connection. They
 //! start at `offset` above its transport's port. The *ring* is the view, with the last member
 //! followed by the first. To *accuse* a member is to multicast a suspicion of it. *Verification* is
 //! VERIFY_SUSPECT2's check of a suspect before it is excluded.
 
+mod announced;
 mod search;
 #[cfg(test)]
 mod tests;
 
-pub use search::monitor_port;
+pub use announced::FdSockConfig;
 
 use super::report_suspects;
 use crate::AppEvent;
 use crate::stack::app::NetworkNotice;
+use crate::stack::net::Listener;
 use crate::stack::net::{ConnId, NetEvent, NetOp, StreamEvent, StreamOp};
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec};
 use crate::wire::header::{FdSock2Header, FdSock2Kind};
@@ -48,8 +52,8 @@ use crate::{
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::String;
 use alloc::vec::Vec;
+use announced::AnnouncedPorts;
 use bytes::Bytes;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -60,15 +64,30 @@ attributes! {
     pub struct FdSock2Config for "FD_SOCK2" {
         /// Offset of the monitor port from the transport's port. Default 100; must be the same on
         /// all members.
-        offset: u16 = 100,
+        offset: i32 = 100,
         /// Number of additional ports tried when listening and when connecting. Default 3; must be
         /// the same on all members.
         port_range: u16 = 3,
+        /// Added to a monitor port that is below this value. Default 1024; must be the same on all
+        /// members.
+        min_port: u16 = 1024,
+        /// The port at which monitor ports wrap around to 0. Default 65536; must be the same on all
+        /// members.
+        max_port: u32 = 65_536,
         /// Interval at which suspicions are repeated until the view changes, and at which an
         /// unresponsive neighbour is retried. Default 5 s.
         suspect_msg_interval: Duration = Duration::from_secs(5),
         /// How long each port may take to respond. Default 1 s.
         connect_timeout: Duration = Duration::from_secs(1),
+    }
+}
+
+impl FdSock2Config {
+    /// Returns the rule that derives a member's monitor ports from the port of its transport.
+    #[must_use]
+    pub fn monitor_ports(&self) -> Listener {
+        let Self { offset, port_range, min_port, max_port, .. } = *self;
+        Listener { min_port, max_port, ..Listener::new(offset, port_range) }
     }
 }
 
@@ -88,10 +107,12 @@ const ADDRESS_WAIT: Duration = Duration::from_millis(500);
 const SUSPICION_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_SUSPICION_BACKOFF: Duration = Duration::from_secs(30);
 
-/// The FD_SOCK2 protocol. See the module documentation.
+/// The FD_SOCK2 or FD_SOCK protocol. See the module documentation.
 #[derive(Debug)]
 pub struct FdSock2 {
     config: FdSock2Config,
+    /// Set if the protocol is FD_SOCK.
+    announced: Option<AnnouncedPorts>,
     watch: Watch,
     /// Searches in progress. A search tries each monitor port of a member in turn, either to watch
     /// the member or to check that it still listens.
@@ -160,6 +181,7 @@ impl FdSock2 {
     pub fn new(config: FdSock2Config) -> Self {
         Self {
             config,
+            announced: None,
             watch: Watch::None,
             searches: Vec::new(),
             suspects: BTreeMap::new(),
@@ -212,7 +234,7 @@ impl FdSock2 {
             Watch::Searching { neighbour } => {
                 self.give_up_search(neighbour, ScanPurpose::Watch, cx)
             }
-            Watch::Connected { conn, .. } => stream(StreamOp::Close { conn }, cx),
+            Watch::Connected { conn, .. } => self.stream(StreamOp::Close { conn }, cx),
             Watch::Waiting { .. } => cx.disarm(RETRY),
         }
         self.watch = Watch::None;
@@ -222,8 +244,11 @@ impl FdSock2 {
         if self.search(neighbour, ScanPurpose::Watch, cx) {
             self.watch = Watch::Searching { neighbour };
         } else {
-            // An unknown address is no evidence of failure. Request it through discovery.
+            // An unknown address is no evidence of failure. Request it.
             self.wait(neighbour, ADDRESS_WAIT, cx);
+            if let Some(announced) = &self.announced {
+                return announced.request(neighbour, cx);
+            }
             let wanted = Some([neighbour].into());
             cx.raise(
                 Dir::Down,
@@ -239,7 +264,11 @@ impl FdSock2 {
 
     /// Starts a search for `member`. Returns `false` if its address is unknown.
     fn search(&mut self, member: Uuid, purpose: ScanPurpose, cx: &mut Cx<'_>) -> bool {
-        let Some(at) = cx.group().addresses.physical(member) else { return false };
+        let at = match &self.announced {
+            Some(announced) => announced.of(member, cx),
+            None => cx.group().addresses.physical(member),
+        };
+        let Some(at) = at else { return false };
         let search = PortScan::new(member, at, purpose);
         self.dial(search, cx);
         true
@@ -249,8 +278,8 @@ impl FdSock2 {
     fn dial(&mut self, mut search: PortScan, cx: &mut Cx<'_>) {
         let conn = ConnId(self.next_conn);
         self.next_conn += 1;
-        let to = search.dial(conn, self.config.offset);
-        stream(StreamOp::Connect { conn, to }, cx);
+        let to = search.dial(conn, self.announced.is_none().then(|| self.config.monitor_ports()));
+        self.stream(StreamOp::Connect { conn, to }, cx);
         cx.arm(TimerKey(SEARCH + conn.0), cx.now + self.config.connect_timeout);
         self.searches.push(search);
     }
@@ -265,7 +294,7 @@ impl FdSock2 {
         let of = |s: &&PortScan| s.member == member && s.purpose == purpose;
         if let Some(conn) = self.searches.iter().find(of).map(|s| s.conn) {
             self.take_search(conn, cx);
-            stream(StreamOp::Close { conn }, cx);
+            self.stream(StreamOp::Close { conn }, cx);
         }
     }
 
@@ -276,7 +305,7 @@ impl FdSock2 {
             ProbeOutcome::Refused | ProbeOutcome::Closed => {}
             ProbeOutcome::Silent | ProbeOutcome::OtherMember | ProbeOutcome::Member => {
                 if outcome != ProbeOutcome::Member || search.purpose != ScanPurpose::Watch {
-                    stream(StreamOp::Close { conn }, cx);
+                    self.stream(StreamOp::Close { conn }, cx);
                 }
             }
         }
@@ -351,7 +380,7 @@ impl FdSock2 {
             self.accused.iter().partition(|m| was_connected(m));
         for (list, witness) in [(connected, Some(cx.local())), (others, None)] {
             if !list.is_empty() {
-                multicast(FdSock2Kind::Suspect, list.into_iter(), witness, cx);
+                self.multicast(FdSock2Kind::Suspect, list.into_iter(), witness, cx);
             }
         }
         cx.arm(REPEAT, cx.now + self.config.suspect_msg_interval);
@@ -449,6 +478,9 @@ impl FdSock2 {
     /// Drops the state of departed members. A suspect that remains in the view is announced again
     /// only if this member accuses it.
     fn on_view(&mut self, cx: &mut Cx<'_>) {
+        if let Some(announced) = &mut self.announced {
+            announced.on_view(cx);
+        }
         let group = cx.group();
         self.suspects.retain(|m, _| group.is_member(*m));
         self.accused.retain(|m| group.is_member(*m));
@@ -473,19 +505,18 @@ impl FdSock2 {
         };
         match header.kind {
             FdSock2Kind::Connect => {
-                let cluster = String::from_utf8_lossy(&cx.group().cluster).into_owned();
+                let cluster = cx.group().cluster_name.clone();
                 let header = FdSock2Header {
                     kind: FdSock2Kind::ConnectResponse,
                     members: Vec::new(),
                     cluster: Some(cluster),
                     server: Some(cx.local().into()),
                 };
-                stream(StreamOp::Reply { peer, frame: encode_frame(header, cx) }, cx);
+                self.stream(StreamOp::Reply { peer, frame: encode_frame(header, cx) }, cx);
             }
             FdSock2Kind::ConnectResponse => {
                 let listener = header.server.as_ref().and_then(Address::uuid);
-                let same_cluster =
-                    header.cluster.as_ref().map(String::as_bytes) == Some(&cx.group().cluster[..]);
+                let same_cluster = header.cluster.as_ref() == Some(&cx.group().cluster_name);
                 // The response names the member that listens at `peer`, so it is the outcome for
                 // every search that is waiting for a response from that address.
                 let waiting = self.searches.iter().filter(|s| s.awaiting && s.dialled == peer);
@@ -510,6 +541,9 @@ impl FdSock2 {
                 if graceful {
                     // Most likely a leave, whose view is in flight.
                     self.wait(neighbour, GRACE, cx);
+                } else if self.announced.is_none() && !cx.group().wire.announces_close() {
+                    // The close may be deliberate, so only a refused connection is evidence.
+                    self.connect_to(neighbour, cx);
                 } else {
                     self.on_failure_evidence(neighbour, Evidence::ConnectionClosed, cx);
                 }
@@ -517,26 +551,35 @@ impl FdSock2 {
             _ => self.on_probe_outcome(conn, ProbeOutcome::Closed, cx),
         }
     }
-}
 
-/// Multicasts a message about `members`. A `witness` states that their monitor ports have accepted
-/// a connection; JGroups ignores that field.
-fn multicast(
-    kind: FdSock2Kind,
-    members: impl Iterator<Item = Uuid>,
-    witness: Option<Uuid>,
-    cx: &mut Cx<'_>,
-) {
-    let members = members.map(Address::from).collect();
-    let header = FdSock2Header { kind, members, cluster: None, server: witness.map(Address::from) };
-    cx.send_down(
-        WireMessage::multicast(Body::Empty)
-            .with_header(ProtId::FD_SOCK2, Header::FdSock2(Box::new(header))),
-    );
-}
+    /// Multicasts a message about `members`. A `witness` states that their monitor ports have accepted
+    /// a connection; JGroups ignores that field.
+    fn multicast(
+        &self,
+        kind: FdSock2Kind,
+        members: impl Iterator<Item = Uuid>,
+        witness: Option<Uuid>,
+        cx: &mut Cx<'_>,
+    ) {
+        let members = members.map(Address::from).collect();
+        let header =
+            FdSock2Header { kind, members, cluster: None, server: witness.map(Address::from) };
+        if self.announced.is_some() {
+            return announced::multicast(header, cx);
+        }
+        cx.send_down(
+            WireMessage::multicast(Body::Empty)
+                .with_header(ProtId::FD_SOCK2, Header::FdSock2(Box::new(header))),
+        );
+    }
 
-fn stream(op: StreamOp, cx: &mut Cx<'_>) {
-    cx.net(NetOp::Stream(ProtId::FD_SOCK2, op));
+    fn stream(&self, op: StreamOp, cx: &mut Cx<'_>) {
+        cx.net(NetOp::Stream(self.id(), op));
+    }
+
+    fn id(&self) -> ProtId {
+        if self.announced.is_some() { ProtId::FD_SOCK } else { ProtId::FD_SOCK2 }
+    }
 }
 
 fn encode_frame(header: FdSock2Header, cx: &Cx<'_>) -> Bytes {
@@ -553,8 +596,8 @@ fn decode_frame(frame: Bytes) -> Result<(Uuid, FdSock2Header), DecodeError> {
 impl Protocol for FdSock2 {
     fn spec(&self) -> Spec {
         Spec {
-            name: "FD_SOCK2",
-            id: Some(ProtId::FD_SOCK2),
+            name: if self.announced.is_some() { "FD_SOCK" } else { "FD_SOCK2" },
+            id: Some(self.id()),
             interests: Interests { events: true, deferrable_timers: true, ..Interests::default() },
             provides: &[Facility::FailureDetection],
             needs_below: &[Facility::Transport],
@@ -566,7 +609,7 @@ impl Protocol for FdSock2 {
         self.leaving = true;
         self.update_neighbour(cx);
         for search in core::mem::take(&mut self.searches) {
-            stream(StreamOp::Close { conn: search.conn }, cx);
+            self.stream(StreamOp::Close { conn: search.conn }, cx);
         }
         self.suspects.clear();
         self.accused.clear();
@@ -576,20 +619,28 @@ impl Protocol for FdSock2 {
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
+        let is_unlocated =
+            |m: &Uuid| self.announced.as_ref().is_some_and(|a| a.of(*m, cx).is_none());
+        let unlocated = self.watch.neighbour().filter(is_unlocated);
         let mut mine = Vec::new();
-        batch.retain(|m| match m.headers.get(ProtId::FD_SOCK2) {
-            Some(Header::FdSock2(h)) => {
-                mine.push(h.clone());
-                false
-            }
-            Some(_) => false,
-            None => true,
+        batch.retain(|m| {
+            let Some(header) = m.headers.remove(self.id()) else { return true };
+            mine.push((header, core::mem::take(&mut m.body)));
+            false
         });
-        for h in mine {
+        for (header, body) in mine {
             if src == cx.local() {
                 // A loopback message, already processed when it was sent.
                 continue;
             }
+            let header = match (header, &mut self.announced) {
+                (Header::FdSock2(header), None) => Some(*header),
+                (Header::FdSock(header), Some(announced)) => {
+                    announced.receive(src, *header, &body, cx)
+                }
+                _ => None,
+            };
+            let Some(h) = header else { continue };
             if !cx.is_member(src) {
                 cx.drop_from_peer(DropReason::NotAMember, Some(src));
                 continue;
@@ -607,6 +658,14 @@ impl Protocol for FdSock2 {
                     cx.drop_from_peer(DropReason::Malformed, Some(src));
                 }
             }
+        }
+        // Connect at once to a neighbour whose address has just been announced.
+        if let (Watch::Waiting { neighbour }, Some(announced)) = (self.watch, &self.announced)
+            && unlocated == Some(neighbour)
+            && announced.of(neighbour, cx).is_some()
+        {
+            cx.disarm(RETRY);
+            self.connect_to(neighbour, cx);
         }
     }
 
@@ -639,12 +698,12 @@ impl Protocol for FdSock2 {
             // not accept a leave request on behalf of another member. Report the members as
             // suspects instead.
             (Dir::Down, Event::Membership(MembershipEvent::Exclude(list))) => {
-                multicast(FdSock2Kind::Suspect, list.iter().copied(), None, cx);
+                self.multicast(FdSock2Kind::Suspect, list.iter().copied(), None, cx);
             }
             (Dir::Down, Event::Failure(FailureEvent::Unsuspect(list))) => {
                 let cleared = self.clear(list.iter().copied(), cx);
                 if !cleared.is_empty() {
-                    multicast(FdSock2Kind::Unsuspect, cleared.into_iter(), None, cx);
+                    self.multicast(FdSock2Kind::Unsuspect, cleared.into_iter(), None, cx);
                 }
             }
             _ => {}
@@ -672,6 +731,9 @@ impl Protocol for FdSock2 {
     fn on_net(&mut self, ev: NetEvent, cx: &mut Cx<'_>) {
         let NetEvent::Stream(_, ev) = ev else { return };
         match ev {
+            StreamEvent::Connected { conn } if self.announced.is_some() => {
+                self.on_probe_outcome(conn, ProbeOutcome::Member, cx);
+            }
             StreamEvent::Connected { conn } => {
                 if let Some(search) = self.searches.iter_mut().find(|s| s.conn == conn) {
                     let header = FdSock2Header {
@@ -681,7 +743,7 @@ impl Protocol for FdSock2 {
                         server: Some(search.member.into()),
                     };
                     search.awaiting = true;
-                    stream(StreamOp::Send { conn, frame: encode_frame(header, cx) }, cx);
+                    self.stream(StreamOp::Send { conn, frame: encode_frame(header, cx) }, cx);
                 }
             }
             StreamEvent::Failed { conn, refused } => {

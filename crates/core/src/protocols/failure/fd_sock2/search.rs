@@ -6,18 +6,8 @@
 
 use crate::Uuid;
 use crate::stack::net::ConnId;
+use crate::stack::net::Listener;
 use core::net::SocketAddr;
-
-/// Returns the monitor port `port + offset + index` for a transport that listens on `port`. Values
-/// above 65535 wrap around to 1024, as in JGroups.
-#[must_use]
-pub fn monitor_port(port: u16, offset: u16, index: u16) -> u16 {
-    const FIRST: u32 = 1024;
-    let sum = u32::from(port) + u32::from(offset) + u32::from(index);
-    let span = u32::from(u16::MAX) + 1 - FIRST;
-    let wrapped = if sum > u32::from(u16::MAX) { FIRST + (sum - FIRST) % span } else { sum };
-    wrapped as u16
-}
 
 /// The purpose of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,10 +76,12 @@ impl PortScan {
         }
     }
 
-    /// Starts an attempt on connection `conn` and returns the address to connect to.
-    pub(super) fn dial(&mut self, conn: ConnId, offset: u16) -> SocketAddr {
+    /// Starts an attempt on connection `conn` and returns the address to connect to. Without
+    /// `ports`, the search began with the announced address of the monitor port itself.
+    pub(super) fn dial(&mut self, conn: ConnId, ports: Option<Listener>) -> SocketAddr {
         self.conn = conn;
-        let port = monitor_port(self.transport.port(), offset, self.index);
+        let port =
+            ports.map_or(self.transport.port(), |p| p.port(self.transport.port(), self.index));
         (self.dialled, self.awaiting) = (SocketAddr::new(self.transport.ip(), port), false);
         self.dialled
     }
@@ -106,18 +98,5 @@ impl PortScan {
         }
         self.index += 1;
         self.index <= port_range
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ports_wrap_above_the_privileged_ones() {
-        assert_eq!(monitor_port(7800, 100, 3), 7903);
-        assert_eq!(monitor_port(65_435, 100, 0), 65_535);
-        assert_eq!(monitor_port(65_435, 100, 1), 1024);
-        assert_eq!(monitor_port(65_535, u16::MAX, u16::MAX), 3069);
     }
 }

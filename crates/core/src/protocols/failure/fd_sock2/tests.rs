@@ -277,7 +277,9 @@ fn connect(s: &mut TestStack, m: u64) -> ConnId {
     let header = FdSock2Header {
         kind: FdSock2Kind::ConnectResponse,
         members: Vec::new(),
-        cluster: Some(String::from_utf8_lossy(&s.stack.group().cluster).into_owned()),
+        cluster: Some(
+            alloc::string::String::from_utf8_lossy(&s.stack.group().cluster).into_owned(),
+        ),
         server: Some(id(m).into()),
     };
     s.stack.receive(

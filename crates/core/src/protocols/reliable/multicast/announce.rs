@@ -16,8 +16,9 @@ use super::super::window::{MIN_MESSAGE_COST, Window};
 use super::ReliableMulticast;
 use super::config::{MulticastSettings, Purging};
 use crate::types::capabilities;
+use crate::types::message::is_membership_message;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{Body, Flags, Header, ProtId};
+use crate::wire::{Body, Flags, Header};
 use crate::{
     Batch, Cx, Dir, Duration, FlowEvent, Group, Message, Time, TimerKey, Trace, Uuid, wire,
 };
@@ -86,7 +87,7 @@ impl SendState {
     /// Records a sent multicast. `m` is `None` for a message run (consecutive multicasts processed
     /// as a unit).
     pub(super) fn sent(&mut self, m: Option<&Message>, s: &MulticastSettings, cx: &mut Cx<'_>) {
-        if m.is_none_or(|m| m.headers.get(ProtId::GMS).is_none()) {
+        if m.is_none_or(|m| !is_membership_message(m)) {
             self.to_confirm = self.window.received();
         }
         let pause = cx.now.since(self.last_sent);

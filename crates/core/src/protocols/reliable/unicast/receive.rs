@@ -18,8 +18,9 @@ use super::probe::Probe;
 use super::{ConnectionState, ReliableUnicast, header};
 use crate::protocols::gms::holding_cost;
 use crate::stack::query::WindowKind;
+use crate::types::message::is_membership_message;
 use crate::wire::header::UnicastHeader;
-use crate::wire::{Flags, Header, ProtId};
+use crate::wire::{Flags, Header};
 use crate::{AckEvent, Batch, Cx, Dir, DropReason, Duration, Message, Query, Time, Uuid};
 use alloc::vec::Vec;
 
@@ -99,7 +100,7 @@ impl HoldBudget {
     /// always fit.
     fn admits(&mut self, m: &Message) -> bool {
         let HoldBudget::Bytes(left) = self else { return true };
-        if m.headers.get(ProtId::GMS).is_some() {
+        if is_membership_message(m) {
             return true;
         }
         let rest = left.checked_sub(holding_cost(m));

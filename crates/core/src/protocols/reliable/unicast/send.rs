@@ -21,8 +21,9 @@ use super::probe::Probe;
 use super::{ConnectionState, PROBE, ReliableUnicast};
 use crate::stack::query::Outstanding;
 use crate::types::capabilities;
+use crate::types::message::is_membership_message;
 use crate::wire::header::UnicastHeader;
-use crate::wire::{Flags, Header, ProtId, SeqnoList};
+use crate::wire::{Flags, Header, SeqnoList};
 use crate::{AckEvent, Cx, Dir, DropReason, Duration, Group, Message, Time, Trace, Uuid, View};
 use alloc::vec::Vec;
 
@@ -166,7 +167,7 @@ impl ReliableUnicast {
         });
         if !capabilities::is_rgroups(peer) {
             conn.syncs.note(&msg.wire, seqno);
-        } else if msg.headers.get(ProtId::GMS).is_none() {
+        } else if !is_membership_message(msg) {
             // GMS messages are not probed: GMS has its own retries, and sends one message to each
             // member of a large group.
             conn.probes = &PROBES;

@@ -32,7 +32,8 @@ use super::payload::{Commit, DeliverySet, Report, SenderState};
 use super::ranges::{Ranges, is_after};
 use super::{ActiveRepair, PEER_TIMEOUT, RepairPhase, decision, deliver_set};
 use crate::protocols::sequencer::void_if_sequencer_replaced;
-use crate::wire::{Flags, ProtId};
+use crate::types::message::is_membership_message;
+use crate::wire::Flags;
 use crate::{Batch, Cx, Dir, Duration, FlushEvent, Message, Time, Uuid, View, ViewId};
 use alloc::vec::Vec;
 
@@ -97,7 +98,7 @@ impl super::Repair {
     /// pass, because the view change depends on them.
     pub(in super::super) fn holds_back(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> bool {
         let MulticastGate::Closed(waiting) = &mut self.gate else { return false };
-        let passes = msg.headers.get(ProtId::GMS).is_some();
+        let passes = is_membership_message(msg);
         if !passes {
             if let Some(token) = msg.token.take() {
                 cx.resolve(token, Ok(()));

@@ -1,0 +1,51 @@
+//! `rgroups send` to a Java member, on stacks without RSVP.
+//!
+//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
+//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
+//! one per line. Commands: `pause` stops the application from consuming messages, and `tally` prints
+//! the number of messages and bytes that it has consumed.
+
+use crate::peer::Peer;
+use crate::test_group::TestGroup;
+use std::process::{Command, Output};
+
+fn send(world: &TestGroup, xml: &str, options: &[&str]) -> Output {
+    let mut send = Command::new(env!("CARGO_BIN_EXE_rgroups"));
+    send.args(["send", &world.cluster, "-n", "S", "--members", "2", "-c"]);
+    send.arg(world.write_config("S", xml)).args(options).output().expect("rgroups starts")
+}
+
+fn start_receiver(world: &TestGroup, xml: &str) -> Peer {
+    let java = world.member_with_xml("J", 0, xml);
+    java.expect_line("^joined");
+    java
+}
+
+#[test]
+fn java_receiver_has_every_message_when_send_succeeds() {
+    let cases: [(_, _, &[&str]); 4] = [
+        ("udp", "", &[]),
+        ("tcp", "", &[]),
+        ("udp", "", &["--to", "J"]),
+        ("tcp", "<SEQUENCER/>", &[]),
+    ];
+    for (transport, order, to) in cases {
+        let Some(world) = TestGroup::new(transport) else { return };
+        let xml = world.plan("").replace("<FRAG2", &format!("{order}<FRAG2"));
+        let java = start_receiver(&world, &xml);
+        let output = send(&world, &xml, &[&["--count", "100", "--size", "200000"], to].concat());
+        assert!(output.status.success(), "{output:?}");
+        let tally = java.request("tally");
+        assert!(tally.iter().any(|line| line.contains(" S 100 20000000 ")), "{tally:?}");
+    }
+}
+
+#[test]
+fn send_fails_if_the_java_application_consumes_nothing() {
+    let Some(world) = TestGroup::new("tcp") else { return };
+    let xml = world.plan("");
+    let java = start_receiver(&world, &xml);
+    java.request("pause");
+    let output = send(&world, &xml, &["--count", "3", "--size", "1000", "--confirm", "2s"]);
+    assert_eq!(output.status.code(), Some(5), "{output:?}");
+}

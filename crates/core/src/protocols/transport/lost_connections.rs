@@ -1,0 +1,74 @@
+//! Suspects members whose TCP connection breaks (JGroups `BasicTCP.enable_suspect_events`).
+//!
+//! Heartbeats keep a connection open between every pair of members, so each member notices a crash
+//! itself and no suspicion is multicast. As with the other failure detectors, only the member that
+//! would be coordinator without the suspects passes them up for verification.
+
+use crate::protocols::failure::report_suspects;
+use crate::stack::event::{FailureEvent, MembershipEvent};
+use crate::stack::net::without_scope;
+use crate::types::suspicion::Evidence;
+use crate::{Cx, Event, Suspicion, Uuid};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+/// The members whose connection has broken and has not been replaced.
+#[derive(Debug, Default)]
+pub(super) struct LostConnections {
+    suspects: BTreeMap<Uuid, Suspicion>,
+    /// Whether this member is leaving, so that others may close their connections to it.
+    is_leaving: bool,
+}
+
+impl LostConnections {
+    /// Suspects the member at `peer`.
+    pub(super) fn on_lost(&mut self, peer: SocketAddr, cx: &mut Cx<'_>) {
+        if let Some(member) = member_at(peer, cx).filter(|_| !self.is_leaving) {
+            let (by, why) = (cx.local(), Evidence::TransportClosed);
+            self.suspects.insert(member, Suspicion { member, by, why });
+            cx.trace(|| crate::Trace::UnverifiedSuspicion { member, by, why });
+            report_suspects(&self.suspects, cx);
+        }
+    }
+
+    /// Clears the suspicion of the member at `peer`. A verification in progress continues, because
+    /// the connection may belong to a new process at that address.
+    pub(super) fn on_opened(&mut self, peer: SocketAddr, cx: &Cx<'_>) {
+        if let Some(member) = member_at(peer, cx) {
+            self.suspects.remove(&member);
+        }
+    }
+
+    /// Handles an event that travels down.
+    pub(super) fn on_event(&mut self, ev: &Event, cx: &mut Cx<'_>) {
+        match ev {
+            Event::Membership(MembershipEvent::Connect) => *self = Self::default(),
+            Event::Membership(MembershipEvent::Disconnect) => {
+                *self = Self { is_leaving: true, ..Self::default() };
+            }
+            // This member may now be the one that acts on the remaining suspicions.
+            Event::Membership(MembershipEvent::View(_) | MembershipEvent::Leaves(_)) => {
+                self.suspects.retain(|member, _| cx.is_member(*member));
+                if !self.suspects.is_empty() {
+                    report_suspects(&self.suspects, cx);
+                }
+            }
+            Event::Failure(FailureEvent::Unsuspect(alive)) => {
+                self.suspects.retain(|member, _| !alive.contains(member));
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn suspicions(&self) -> Vec<Suspicion> {
+        self.suspects.values().copied().collect()
+    }
+}
+
+/// Returns the member of the view whose transport listens at `peer`.
+fn member_at(peer: SocketAddr, cx: &Cx<'_>) -> Option<Uuid> {
+    let group = cx.group();
+    let is_at = |m: &Uuid| group.addresses.physical(*m).map(without_scope) == Some(peer);
+    group.members().iter().copied().find(is_at)
+}

@@ -1,0 +1,83 @@
+//! Stacks with the variants of the default protocols, with COMPRESS, and with other protocol ids.
+
+use crate::simulated::{join, simulate, size, until};
+use rgroups::{Config, ConfigLoader, Event, Message, Partitions};
+
+/// Returns a stack that has `low` directly above the transport, and `top` above flow control.
+fn config(low: &str, top: &str) -> Config {
+    let xml = format!(
+        "<config><UDP/>{low}<PING/><MERGE3/><FD_ALL/><pbcast.NAKACK2/><UNICAST3/><pbcast.STABLE/>\
+         <pbcast.GMS/><UFC max_credits='200K'/><MFC max_credits='200K'/>{top}<RSVP/></config>"
+    );
+    ConfigLoader::new().without_environment().load_xml(&xml).expect("a valid stack")
+}
+
+#[test]
+fn compressed_messages_beyond_the_credit_arrive_in_every_position() {
+    for (low, top) in [
+        ("<COMPRESS/>", "<FRAG4/>"),
+        ("", "<COMPRESS/><FRAG4/>"),
+        ("", "<FRAG3/><COMPRESS/>"),
+        ("", "<SEQUENCER/><COMPRESS/><FRAG3/>"),
+    ] {
+        simulate(async |net| {
+            let builder = |name| {
+                net.host(name).builder_with(config(low, top)).partitions(Partitions::Quorum(1))
+            };
+            let (_b, mut events) = builder("B").connect("test").await.unwrap();
+            let a = join(builder("A")).await;
+            until(|| size(&a) == 2).await;
+            // Decimal numbers shrink to about half.
+            let text =
+                |n: usize| (0..n * n * 20).map(|i| (i * 7919).to_string()).collect::<String>();
+            let sending = async {
+                for n in 1..40 {
+                    a.send(Message::multicast(text(n))).await.unwrap();
+                    a.send(Message::multicast(rgroups::ObjectValue::Str(text(n)))).await.unwrap();
+                }
+            };
+            let receiving = async {
+                let mut received = 0;
+                while received < 78 {
+                    if let Event::Message(m) = events.next().await.unwrap() {
+                        assert!(
+                            m.text() == Some(&text(1 + received / 2)),
+                            "message {received} differs"
+                        );
+                        received += 1;
+                    }
+                }
+            };
+            tokio::join!(sending, receiving);
+            let counters = a.inspect().await.unwrap().counters;
+            assert!(counters.iter().any(|c| c.1 == "num_compressions" && c.2 > 70), "{low}{top}");
+        });
+    }
+}
+
+#[test]
+fn joiner_with_another_variant_or_id_is_rejected() {
+    for (top, difference) in [
+        ("<FRAG3/>", "the group runs FRAG4, but this member runs FRAG3 instead"),
+        ("<FRAG4/><COMPRESS/>", "this member runs COMPRESS, but the group does not"),
+        ("<FRAG4 id='600'/>", "this member runs FRAG4 with id 600 instead"),
+    ] {
+        simulate(async |net| {
+            let _a = join(net.host("A").builder_with(config("", "<FRAG4/>"))).await;
+            let error = net.host("B").builder_with(config("", top)).join("test").await.unwrap_err();
+            assert!(error.to_string().contains(difference), "{error}");
+        });
+    }
+}
+
+#[test]
+fn discovery_finds_only_members_with_the_same_id() {
+    simulate(async |net| {
+        let changed = Config::udp().set("PING", "id", "1025").unwrap();
+        let changed = Config::from_xml(&changed.stack().to_xml()).unwrap();
+        let a = join(net.host("A").builder_with(changed.clone())).await;
+        let other = join(net.host("B").builder_with(Config::udp())).await;
+        assert_eq!((size(&a), size(&other)), (1, 1));
+        assert!(join(net.host("C").builder_with(changed)).await.view().contains(a.address()));
+    });
+}
