@@ -26,6 +26,13 @@ fn stack_config(
     hosts: &[Endpoint],
     stack: &StackArgs,
 ) -> Result<Config, Failure> {
+    if let Some(url) = &stack.discovery {
+        if transport == Transport::Inproc || !hosts.is_empty() {
+            let message = "--discovery cannot be combined with --hosts or the inproc transport";
+            return Err(Failure::usage(message));
+        }
+        return discovery_config(url, stack)?.map_err(|e| Failure::config_error(&e));
+    }
     let loader = loader(stack)?;
     let Some(file) = &stack.config else {
         if transport == Transport::Udp && !hosts.is_empty() {
@@ -49,6 +56,32 @@ fn stack_config(
     let list: Vec<String> = hosts.iter().map(ToString::to_string).collect();
     let loader = loader.set("TCPPING", "initial_hosts", &list.join(","));
     loader.load(file).map_err(|e| Failure::config_error(&e))
+}
+
+/// Returns the stack of `--discovery` with the user's overrides. The outer error is a usage error.
+pub(crate) fn discovery_config(
+    url: &str,
+    stack: &StackArgs,
+) -> Result<Result<Config, rgroups::ConfigError>, Failure> {
+    if stack.config.is_some() {
+        return Err(Failure::usage("--discovery cannot be combined with a stack file")
+            .hint("name the discovery protocol in the file, or omit --config"));
+    }
+    let loader = loader(stack)?;
+    Ok(Config::discovery(url).and_then(|config| loader.apply(config)))
+}
+
+/// Like [`config`], for a `command` that starts its own members and so chooses their addresses.
+pub(crate) fn local_config(
+    command: &str,
+    transport: Transport,
+    stack: &StackArgs,
+) -> Result<Config, Failure> {
+    if stack.discovery.is_some() {
+        return Err(Failure::usage(format!("--discovery does not apply to `{command}`"))
+            .hint("omit --discovery, and unset RGROUPS_DISCOVERY"));
+    }
+    config(transport, &[], stack)
 }
 
 /// Returns a loader with the `-D` options applied. A name with an upper-case `PROTOCOL.` prefix

@@ -135,6 +135,8 @@ mod guide {
     struct Configuration;
     #[doc = include_str!("../../../docs/guide/coordination.md")]
     struct Coordination;
+    #[doc = include_str!("../../../docs/guide/discovery.md")]
+    struct Discovery;
     #[doc = include_str!("../../../docs/guide/drivers.md")]
     struct Drivers;
     #[doc = include_str!("../../../docs/guide/flow-control.md")]

@@ -3,10 +3,11 @@
 use crate::addresses;
 use crate::network::Host;
 use rgroups_core::plan::ProtocolConfig;
-use rgroups_core::stack::provider::{DiscoveryProvider, MemberRecord, ProviderError};
+use rgroups_core::stack::provider::ProviderError;
 use rgroups_core::wire::ProtId;
 use rgroups_core::{Endpoint, Uuid};
-use std::collections::BTreeMap;
+use rgroups_discovery::store::{self, Cleanup, Item, Layout, StoreProvider};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -23,22 +24,35 @@ pub(crate) fn resolve(name: &str, hosts: usize) -> Result<Vec<IpAddr>, ProviderE
     Ok(vec![addresses::ip(Host(index.ok_or("unknown host")?))])
 }
 
-/// An in-memory discovery store that can be made to fail. Clones share their content.
-#[derive(Clone, Debug, Default)]
-pub struct Store(Arc<Mutex<Content>>);
+/// An in-memory discovery store that can be made to fail. Clones share their content. Members
+/// maintain it with the code of FILE_PING and JDBC_PING2, with cleanup enabled.
+#[derive(Clone, Debug)]
+pub struct Store {
+    layout: Layout,
+    content: Arc<Mutex<Content>>,
+}
 
 #[derive(Debug, Default)]
 struct Content {
-    records: BTreeMap<Uuid, MemberRecord>,
+    /// The items, by cluster and key.
+    items: BTreeMap<(String, String), Item>,
     is_down: bool,
 }
 
 impl Store {
+    /// Creates an empty store. Even seeds give the layout of a directory, odd seeds that of a table.
+    #[must_use]
+    pub fn for_seed(seed: u64) -> Self {
+        let layout = if seed.is_multiple_of(2) { Layout::Lists } else { Layout::Rows };
+        Self { layout, content: Arc::default() }
+    }
+
     /// Returns a discovery protocol, named `STORE_PING`, that uses this store.
     #[must_use]
     pub fn protocol(&self) -> ProtocolConfig {
         let store = self.clone();
-        ProtocolConfig::discovery("STORE_PING", ProtId(1000), move || store.clone())
+        let open = move || StoreProvider::new(store.clone(), Cleanup::All);
+        ProtocolConfig::discovery("STORE_PING", ProtId(1000), open)
     }
 
     /// Sets whether every operation fails.
@@ -46,14 +60,14 @@ impl Store {
         self.lock().is_down = is_down;
     }
 
-    /// Returns the published records.
+    /// Returns the listed members.
     #[must_use]
-    pub fn records(&self) -> Vec<MemberRecord> {
-        self.lock().records.values().cloned().collect()
+    pub fn members(&self) -> BTreeSet<Uuid> {
+        self.lock().items.values().flat_map(|item| &item.entries).map(|e| e.member).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, Content> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn connect(&self) -> Result<MutexGuard<'_, Content>, ProviderError> {
@@ -63,20 +77,28 @@ impl Store {
     }
 }
 
-impl DiscoveryProvider for Store {
-    fn lookup(&mut self, cluster: &str) -> Result<Vec<Endpoint>, ProviderError> {
-        let content = self.connect()?;
-        let records = content.records.values().filter(|record| record.cluster == cluster);
-        Ok(records.map(|record| record.address.into()).collect())
+impl store::Store for Store {
+    fn layout(&self) -> Layout {
+        self.layout
     }
 
-    fn publish(&mut self, member: &MemberRecord) -> Result<(), ProviderError> {
-        self.connect()?.records.insert(member.member, member.clone());
+    fn location(&self) -> String {
+        "the simulated store".into()
+    }
+
+    fn read(&mut self, cluster: &str, _: &mut Vec<String>) -> Result<Vec<Item>, ProviderError> {
+        let content = self.connect()?;
+        let items = content.items.iter().filter(|((of, _), _)| of == cluster);
+        Ok(items.map(|(_, item)| item.clone()).collect())
+    }
+
+    fn write(&mut self, cluster: &str, item: &Item) -> Result<(), ProviderError> {
+        self.connect()?.items.insert((cluster.into(), item.key.clone()), item.clone());
         Ok(())
     }
 
-    fn remove(&mut self, member: &MemberRecord) -> Result<(), ProviderError> {
-        self.connect()?.records.remove(&member.member);
+    fn delete(&mut self, cluster: &str, key: &str) -> Result<(), ProviderError> {
+        self.connect()?.items.remove(&(cluster.into(), key.into()));
         Ok(())
     }
 }

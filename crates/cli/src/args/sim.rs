@@ -170,6 +170,9 @@ pub(crate) struct ScenarioOptions {
     /// Configure TCPPING with host names, which it resolves at each discovery.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) names: Option<bool>,
+    /// Replace TCPPING by a shared discovery store, which is down during partitions.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) ping_store: Option<bool>,
     /// Use links with an MTU of 1,500 bytes, a limited rate and a finite queue.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) ethernet: Option<bool>,

@@ -24,6 +24,11 @@ pub(crate) struct StackArgs {
     /// (`-D MFC.max_credits=2M`); may be repeated.
     #[arg(short = 'D', global = true, value_name = "NAME=VALUE")]
     pub(crate) define: Vec<String>,
+    /// Discover members through dns://NAME, file://DIR, postgres://…, mysql://…, sqlite://FILE,
+    /// k8s://NAMESPACE/LABELS or s3://BUCKET/PREFIX. Selects the tcp preset.
+    #[arg(long, global = true, env = "RGROUPS_DISCOVERY", hide_env_values = true)]
+    #[arg(value_name = "URL")]
+    pub(crate) discovery: Option<String>,
     /// Authenticate and encrypt all traffic with the cluster key in this file; see `keygen`.
     #[arg(long, global = true, env = "RGROUPS_KEY_FILE", value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,

@@ -48,7 +48,7 @@ pub(super) fn check(a: &WorkerArgs) -> Result<(), Failure> {
         )
         .hint("use --transport udp or tcp"));
     }
-    let config = join::config(a.transport, &[], &a.stack)?;
+    let config = join::local_config("bench", a.transport, &a.stack)?;
     with_order(config, a.order).map(|_| ()).map_err(|e| Failure::config_error(&e))
 }
 

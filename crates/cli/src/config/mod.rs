@@ -11,9 +11,13 @@ use serde_json::json;
 /// The stack used without `--config`.
 const DEFAULT: &str = "udp.xml";
 
+/// The name under which the stack of `--discovery` is reported.
+const DISCOVERY: &str = "--discovery";
+
 /// Runs the command.
 pub(crate) fn run(a: &ConfigArgs, stack: &StackArgs, json: bool) -> Result<u8, Failure> {
-    let named = stack.config.as_deref().unwrap_or(DEFAULT);
+    let default = if stack.discovery.is_some() { DISCOVERY } else { DEFAULT };
+    let named = stack.config.as_deref().unwrap_or(default);
     match &a.action {
         ConfigAction::Check { file } => check(file.as_deref().unwrap_or(named), stack, json),
         ConfigAction::Explain { what } => explain(what.as_deref(), &load(named, stack)?, json),
@@ -41,7 +45,17 @@ pub(crate) fn run(a: &ConfigArgs, stack: &StackArgs, json: bool) -> Result<u8, F
 }
 
 fn load(file: &str, stack: &StackArgs) -> Result<Config, Failure> {
-    join::loader(stack)?.load(file).map_err(|e| Failure::config_error(&e))
+    try_load(file, stack)?.map_err(|e| Failure::config_error(&e))
+}
+
+/// Loads a file, a preset or the stack of `--discovery`. The outer error is a usage error.
+fn try_load(file: &str, stack: &StackArgs) -> Result<Result<Config, ConfigError>, Failure> {
+    match &stack.discovery {
+        Some(url) if file == DISCOVERY || stack.config.is_some() => {
+            join::discovery_config(url, stack)
+        }
+        Some(_) | None => Ok(join::loader(stack)?.load(file)),
+    }
 }
 
 fn write(file: &rgroups::StackFile, to: StackFormat, json: bool) {
@@ -57,7 +71,7 @@ fn write(file: &rgroups::StackFile, to: StackFormat, json: bool) {
 }
 
 fn check(file: &str, stack: &StackArgs, json: bool) -> Result<u8, Failure> {
-    let (report, protocols) = match join::loader(stack)?.load(file) {
+    let (report, protocols) = match try_load(file, stack)? {
         Ok(config) => (config.report().clone(), config.protocols()),
         Err(ConfigError::File(report)) => (*report, Vec::new()),
         Err(other) => return Err(Failure::config_error(&other)),

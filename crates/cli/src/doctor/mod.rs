@@ -8,6 +8,7 @@ mod host;
 mod machine;
 mod multicast;
 mod path_mtu;
+mod provider;
 mod security;
 mod settings;
 
@@ -80,6 +81,7 @@ fn check_network(
     findings.extend(ports);
     findings.add(machine::firewall(settings, t, &choice));
     findings.extend(machine::clock_and_cpu());
+    let has_provider = provider::check(config, a.cluster.as_deref(), findings);
     match (t, settings.group(choice.ip)) {
         (_, group) if security::is_encrypted(config) => {
             let group = group.or(settings.mping_group(choice.ip));
@@ -90,6 +92,7 @@ fn check_network(
                 a.listen.max(RESPONSE_TIMEOUT),
             ));
         }
+        _ if has_provider => {}
         (Transport::Udp, Some(group)) => {
             check_multicast_discovery(settings, &choice, group, a, findings)
         }

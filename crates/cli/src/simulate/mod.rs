@@ -103,6 +103,7 @@ fn generator(scenario_options: &ScenarioOptions) -> Result<Generator, Failure> {
         (Feature::Maps, scenario_options.maps),
         (Feature::Bursts, scenario_options.bursts),
         (Feature::HostNames, scenario_options.names),
+        (Feature::DiscoveryStore, scenario_options.ping_store),
         (Feature::Ethernet, scenario_options.ethernet),
         (Feature::ClusterKey, scenario_options.keyed),
         (Feature::Flags, scenario_options.flags),

@@ -75,12 +75,22 @@ pub(crate) const DISCOVERY: &[Behaviour] = &[
     row(
         "D02",
         "members that discover each other through a store form one group",
-        Missing("store-based discovery (FILE_PING, JDBC_PING and others) is not supported"),
+        Full(&[
+            "members_started_at_once_find_each_other_in_the_store",
+            "store_is_never_empty_while_members_leave",
+            "groups_formed_during_an_outage_merge_afterwards",
+            "swarm_passes_with_a_discovery_store",
+        ]),
     ),
     row(
         "D03",
         "a failing store does not disturb a running group",
-        Missing("store-based discovery is not supported"),
+        Full(&[
+            "hanging_or_failing_store_changes_no_view",
+            "partitions_merge_and_clean_the_store_after_an_outage",
+            "stuck_or_panicking_provider_does_not_stop_its_member",
+            "failing_api_server_is_reported_once_and_survived",
+        ]),
     ),
     row(
         "D04",
@@ -103,8 +113,9 @@ pub(crate) const DISCOVERY: &[Behaviour] = &[
                 "r07_a_node_comes_and_goes_and_sends_each_time",
                 "killed_left_and_added_members_show_in_the_views",
                 "dynamic_hosts_are_probed_and_bounded",
+                "members_converge_through_kubernetes",
             ],
-            "DNS and KUBE_PING discovery are not supported, so stale member lists are not tested",
+            "a rolling update with a pod list that lags behind is not tested",
         ),
     ),
     row(

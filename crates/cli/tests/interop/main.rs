@@ -8,6 +8,8 @@
 mod chat;
 mod counters;
 mod credit_limits;
+#[cfg(all(feature = "discovery", target_os = "linux"))]
+mod discovery;
 mod maps;
 mod matrix;
 mod member;

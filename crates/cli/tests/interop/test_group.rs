@@ -68,6 +68,12 @@ impl TestGroup {
         TestGroup { state, ..self }
     }
 
+    /// Adds a library to the class path of the Java members.
+    #[cfg(all(feature = "discovery", target_os = "linux"))]
+    pub(crate) fn with_jar(self, jar: &str) -> TestGroup {
+        TestGroup { class_path: format!("{}:{jar}", self.class_path), ..self }
+    }
+
     /// Adds SEQUENCER to the stack.
     pub(crate) fn with_total_order(self) -> TestGroup {
         TestGroup { order: "<SEQUENCER/>", ..self }

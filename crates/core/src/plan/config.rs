@@ -38,6 +38,10 @@ pub trait ProtocolFactory: Attributes + Any + fmt::Debug + Send + Sync {
         Ok(self.build())
     }
 
+    /// Fills in the unset attributes whose defaults depend on other protocols of `plan`. Called on
+    /// a copy before [`ProtocolFactory::open`] and [`ProtocolFactory::provider`].
+    fn derive(&mut self, _plan: &StackPlan) {}
+
     /// Reports attribute values that are invalid, alone or in this plan.
     fn check(&self, _plan: &StackPlan, _problems: &mut Vec<PlanProblem>) {}
 

@@ -118,6 +118,7 @@ impl StackPlan {
     pub fn providers(&self) -> impl Iterator<Item = (ProtId, Box<dyn DiscoveryProvider>)> {
         self.protocols
             .iter()
+            .map(|p| self.with_derived_defaults(p))
             .filter_map(|p| p.provider().and_then(|d| Some((p.build().spec().id?, d))))
     }
 
@@ -198,6 +199,11 @@ impl StackPlan {
         self
     }
 
+    /// Records a failed modification, which [`StackPlan::validate`] reports.
+    pub fn reject(&mut self, problem: PlanProblem) {
+        self.failed_edits.push(problem);
+    }
+
     /// Replaces the configuration of the protocol with the same name.
     #[must_use]
     pub fn replace(mut self, config: impl Into<ProtocolConfig>) -> Self {
@@ -247,7 +253,8 @@ impl StackPlan {
         let last =
             self.protocols.iter().rposition(|p| spec(p).provides.contains(&Facility::Discovery));
         let lower = self.protocols.iter().take(last.map_or(1, |last| last + 1));
-        let kept = lower.filter(|p| spec(p).needs_above.is_empty()).cloned();
+        let kept = lower.filter(|p| spec(p).needs_above.is_empty());
+        let kept = kept.map(|p| self.with_derived_defaults(p));
         let top = ProtocolConfig::custom(observer::SERVICE.0, Observer::default);
         let plan = Self { wire: self.wire, ..Self::new(kept.chain([top])) };
         match self.transport() {
@@ -299,7 +306,11 @@ impl StackPlan {
                 let own_limit = ByteSize(self.own_limit());
                 Nakack2Config { own_limit, ..c.clone() }.into()
             }
-            _ => config.clone(),
+            _ => {
+                let mut config = config.clone();
+                config.derive(self);
+                config
+            }
         }
     }
 

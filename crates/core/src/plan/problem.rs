@@ -84,6 +84,13 @@ pub enum PlanProblem {
         /// One sentence that describes the problem and its fix.
         what: String,
     },
+    /// This build cannot run a protocol with its settings.
+    Unavailable {
+        /// The protocol.
+        protocol: &'static str,
+        /// The reason, such as a missing cargo feature.
+        why: String,
+    },
     /// A warning: the configuration works, but probably not as intended.
     Warning {
         /// One sentence that describes the problem.
@@ -148,6 +155,9 @@ impl fmt::Display for PlanProblem {
             }
             PlanProblem::NameDiffers { plan, spec } => {
                 write!(f, "protocol {plan} has a different name in its spec: {spec}")
+            }
+            PlanProblem::Unavailable { protocol, why } => {
+                write!(f, "{protocol} is not available: {why}")
             }
             PlanProblem::BadSetting { what } | PlanProblem::Warning { what } => f.write_str(what),
         }

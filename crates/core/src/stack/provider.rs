@@ -31,6 +31,12 @@ pub trait DiscoveryProvider: Send + 'static {
     fn remove(&mut self, _member: &MemberRecord) -> Result<(), ProviderError> {
         Ok(())
     }
+
+    /// Returns the problems that did not fail the last lookup, such as a malformed entry. They are
+    /// logged like errors.
+    fn take_warnings(&mut self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// A member's entry in a discovery store.
@@ -47,6 +53,30 @@ pub struct MemberRecord {
     pub address: SocketAddr,
     /// Whether it is the coordinator of its view.
     pub coordinator: bool,
+    /// Whether it is second in its view, and so the next coordinator.
+    pub successor: bool,
+    /// The other members of its view. Empty unless it is the coordinator.
+    pub peers: Vec<PeerRecord>,
+}
+
+impl MemberRecord {
+    /// Creates the record of a member that has not joined yet.
+    #[must_use]
+    pub fn new(cluster: &str, member: Uuid, name: Arc<str>, address: SocketAddr) -> Self {
+        let (cluster, peers) = (cluster.into(), Vec::new());
+        Self { cluster, member, name, address, coordinator: false, successor: false, peers }
+    }
+}
+
+/// Another member of a coordinator's view.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerRecord {
+    /// The member.
+    pub member: Uuid,
+    /// Its logical name, if known.
+    pub name: Option<Arc<str>>,
+    /// The address of its transport, if known.
+    pub address: Option<SocketAddr>,
 }
 
 /// A request from a layer to its discovery provider.
@@ -106,6 +136,7 @@ impl ProviderRequest {
             }
             addresses
         });
+        errors.append(&mut provider.take_warnings());
         ProviderOutcome { addresses, errors }
     }
 }

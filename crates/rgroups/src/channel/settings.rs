@@ -7,7 +7,7 @@ use crate::security::Keyring;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rgroups_core::plan::{ProtocolConfig, StackPlan};
+use rgroups_core::plan::{PlanProblem, ProtocolConfig, StackPlan};
 use rgroups_core::services::store::{Partitions, StoreConfig};
 use rgroups_core::types::attributes::AttrValue;
 
@@ -16,11 +16,13 @@ use super::ChannelBuilder;
 /// The built-in discovery protocols.
 const NETWORK_PROTOCOLS: [&str; 4] = ["PING", "MPING", "TCPPING", "SHARED_LOOPBACK_PING"];
 
+fn is_discovery(p: &ProtocolConfig) -> bool {
+    p.provider().is_some() || NETWORK_PROTOCOLS.contains(&p.name())
+}
+
 /// Replaces the transport and discovery of `plan` by those of `preset`.
 pub(super) fn use_network_of(plan: &mut StackPlan, preset: &StackPlan) {
-    let is_network = |p: &ProtocolConfig| {
-        p.transport().is_some() || p.provider().is_some() || NETWORK_PROTOCOLS.contains(&p.name())
-    };
+    let is_network = |p: &ProtocolConfig| p.transport().is_some() || is_discovery(p);
     plan.protocols.retain(|p| !is_network(p));
     plan.protocols.splice(..0, preset.protocols.iter().filter(|p| is_network(p)).cloned());
     let dependent =
@@ -98,6 +100,28 @@ impl ChannelBuilder {
         }
         let seeds: Vec<String> = seeds.into_iter().map(|seed| seed.as_ref().to_owned()).collect();
         self.set("TCPPING", "initial_hosts", &seeds.join(","))
+    }
+
+    /// Discovers members through the source at `url`, such as `dns://orders.shop.svc` or
+    /// `postgres://user:password@host/database`. [`Config::discovery`](crate::Config::discovery)
+    /// lists the schemes. The source replaces the stack's discovery protocol.
+    ///
+    /// A stack without TCP switches to the transport of [`Config::tcp`](crate::Config::tcp), so call
+    /// this before setting the address or port.
+    pub fn discovery(mut self, url: &str) -> Self {
+        let plan = self.config.plan_mut();
+        match rgroups_discovery::from_url(url) {
+            Ok(protocol) => {
+                if plan.find("TCP").is_none() {
+                    use_network_of(plan, &StackPlan::tcp([] as [crate::Endpoint; 0]));
+                }
+                let position = plan.protocols.iter().position(is_discovery).unwrap_or(1);
+                plan.protocols.retain(|p| !is_discovery(p));
+                plan.protocols.insert(position, protocol);
+            }
+            Err(what) => plan.reject(PlanProblem::BadSetting { what }),
+        }
+        self
     }
 
     /// Sets the local address, which other members must be able to reach. Default:

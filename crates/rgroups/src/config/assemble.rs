@@ -395,9 +395,13 @@ impl<'a> Assembler<'a> {
 
     /// Applies [`SYSTEM_PROPERTIES`].
     pub(super) fn system_properties(&mut self) {
-        for (property, protocol, attribute) in SYSTEM_PROPERTIES {
+        for (property, protocol, attribute) in
+            SYSTEM_PROPERTIES.into_iter().chain(super::discovery::PROPERTIES)
+        {
             let has = self.out.plan.get(protocol, attribute).is_ok();
-            let is_explicit = self.out.value_spans.contains_key(&(protocol, attribute.to_owned()));
+            let origin = self.out.origins.get(&(protocol.to_owned(), attribute.to_owned()));
+            let is_explicit = self.out.value_spans.contains_key(&(protocol, attribute.to_owned()))
+                || origin.is_some_and(|origin| origin == super::discovery::ORIGIN);
             // As in JGroups, the file takes precedence. The exception is the bind address: the
             // files shipped with JGroups set one, and users routinely override it with
             // `-Djgroups.bind_addr`.

@@ -115,6 +115,9 @@ fn report(session: &mut Session, assembly: &Assembly, problem: &PlanProblem) {
                 file_order_word(*below)
             ));
         }
+        PlanProblem::Unavailable { protocol, .. } => {
+            error_at(session, location(assembly, protocol), "RG0105", problem.to_string(), None);
+        }
         PlanProblem::BadSetting { what } => report_setting(session, assembly, what, true),
         // Valid, but probably unintended, so only a warning.
         PlanProblem::Warning { what } => report_setting(session, assembly, what, false),

@@ -44,7 +44,21 @@ const TP: &[&str] = &["UDP", "TCP", "SHARED_LOOPBACK"];
 const TCP: &[&str] = &["TCP"];
 const UDP: &[&str] = &["UDP"];
 const SOCKETS: &[&str] = &["UDP", "TCP", "FD_SOCK2"];
-const PINGS: &[&str] = &["PING", "MPING", "TCPPING", "SHARED_LOOPBACK_PING"];
+const PINGS: &[&str] = &[
+    "PING",
+    "MPING",
+    "TCPPING",
+    "SHARED_LOOPBACK_PING",
+    "FILE_PING",
+    "DNS_PING",
+    "JDBC_PING2",
+    "KUBE_PING",
+    "S3_PING",
+];
+/// The discovery protocols that write to a shared store.
+const STORES: &[&str] = &["FILE_PING", "JDBC_PING2", "S3_PING"];
+const JDBC: &[&str] = &["JDBC_PING2"];
+const KUBE: &[&str] = &["KUBE_PING"];
 const LOCAL: &[&str] = &["SHARED_LOOPBACK_PING"];
 const MPING: &[&str] = &["MPING"];
 const RELIABLE: &[&str] = &["NAKACK2", "NAKACK4", "UNICAST3", "UNICAST4"];
@@ -62,6 +76,9 @@ const NO_PROVIDERS: &str = "rgroups has no Java security providers";
 const KEY_FROM_KEYSTORE: &str = "the only key is that of the keystore";
 const NO_KERBEROS: &str = "Kerberos is not supported";
 const NO_BUNDLER: &str = "rgroups bundles messages without a bundler queue or thread";
+const REWRITES: &str = "a member restores its missing or outdated entries at every discovery";
+const READS_ONCE: &str = "a member writes its entry before it reads the store, and reads it once";
+const NO_DATA_SOURCES: &str = "rgroups has no Java data sources; set connection_url";
 const LOGS: &str = "logging is controlled by RGROUPS_LOG or --log";
 const WINDOWS: &str = "retransmission windows are resized automatically";
 const BATCHES: &str = "a batch holds all messages that were received together";
@@ -287,6 +304,43 @@ pub(super) const TABLE: &[IgnoredAttribute] = &[
         "MPING uses a single interface",
     ),
     ignored(MPING, "send_interfaces", Unimplemented(""), "MPING uses a single interface"),
+    ignored(STORES, "info_writer_max_writes_after_view", NotApplicable, REWRITES),
+    ignored(STORES, "info_writer_sleep_time", NotApplicable, REWRITES),
+    ignored(STORES, "write_data_on_find", NotApplicable, REWRITES),
+    ignored(
+        STORES,
+        "update_store_on_view_change",
+        Unimplemented("true"),
+        "the coordinator updates the store at every view change",
+    ),
+    ignored(
+        STORES,
+        "register_shutdown_hook",
+        NotApplicable,
+        "a member removes its entry when it leaves",
+    ),
+    ignored(STORES, "num_read_loops", NotApplicable, READS_ONCE),
+    ignored(STORES, "read_sleep", NotApplicable, READS_ONCE),
+    ignored(
+        &["JDBC_PING2", "S3_PING"],
+        "location",
+        NotApplicable,
+        "only FILE_PING uses a directory",
+    ),
+    ignored(JDBC, "connection_driver", NotApplicable, "connection_url selects the driver"),
+    ignored(JDBC, "clear_sql", NotApplicable, "rows are deleted one by one, as in JGroups"),
+    ignored(JDBC, "datasource_jndi_name", Rejected(""), NO_DATA_SOURCES),
+    ignored(JDBC, "datasource_injecter_class", Rejected(""), NO_DATA_SOURCES),
+    ignored(&["DNS_PING"], "dns_context_factory", NotApplicable, "rgroups has its own DNS client"),
+    ignored(KUBE, "clientKeyAlgo", NotApplicable, "the key file states its algorithm"),
+    ignored(KUBE, "clientKeyPassword", Rejected(""), "the key must be an unencrypted PEM file"),
+    ignored(KUBE, "dump_requests", Unimplemented("false"), LOGS),
+    ignored(
+        &["S3_PING"],
+        "check_if_bucket_exists",
+        Unimplemented("false"),
+        "rgroups does not create the bucket",
+    ),
     // Failure detection.
     ignored(&["FD_SOCK2"], "bind_addr", NotApplicable, "FD_SOCK2 binds to the transport's address"),
     ignored(

@@ -13,6 +13,7 @@
 mod assemble;
 mod bind_rule;
 mod cross;
+mod discovery;
 mod files;
 mod ignored_attributes;
 mod load;

@@ -54,7 +54,7 @@ const PASSIVE: [(&str, &str); 3] = [
 ];
 
 /// Unimplemented JGroups protocols, each with an optional alternative.
-const UNIMPLEMENTED: [(&str, Option<&str>); 62] = [
+const UNIMPLEMENTED: [(&str, Option<&str>); 57] = [
     ("AZURE_PING", None),
     ("BATCH2", None),
     ("BPING", Some("PING")),
@@ -64,7 +64,6 @@ const UNIMPLEMENTED: [(&str, Option<&str>); 62] = [
     ("COUNTER", None),
     ("DAISYCHAIN", None),
     ("DISCARD_PAYLOAD", Some("DISCARD")),
-    ("DNS_PING", None),
     ("ELECTION", None),
     ("ENCRYPT", None),
     ("EXAMPLE", None),
@@ -73,7 +72,6 @@ const UNIMPLEMENTED: [(&str, Option<&str>); 62] = [
     ("FD_ALL2", Some("FD_ALL3")),
     ("FD_HOST", None),
     ("FD_SOCK", Some("FD_SOCK2")),
-    ("FILE_PING", None),
     ("FLUSH", None),
     ("FORK", None),
     ("FRAG", Some("FRAG2")),
@@ -81,9 +79,7 @@ const UNIMPLEMENTED: [(&str, Option<&str>); 62] = [
     ("FRAG4", Some("FRAG2")),
     ("HDRS", None),
     ("INJECT_VIEW", None),
-    ("JDBC_PING", None),
-    ("JDBC_PING2", None),
-    ("KUBE_PING", None),
+    ("JDBC_PING", Some("JDBC_PING2")),
     ("MAKE_BATCH", None),
     ("MERGE2", Some("MERGE3")),
     ("MONGO_PING", None),
@@ -103,7 +99,6 @@ const UNIMPLEMENTED: [(&str, Option<&str>); 62] = [
     ("RELAY3", None),
     ("REVERSE", None),
     ("REVERSE2", None),
-    ("S3_PING", None),
     ("SASL", None),
     ("SEQUENCER2", None),
     ("SERIALIZE", None),
@@ -120,7 +115,8 @@ const UNIMPLEMENTED: [(&str, Option<&str>); 62] = [
 ];
 
 /// JGroups package prefixes that may precede a protocol name.
-const PACKAGES: [&str; 6] = ["pbcast.", "relay.", "dns.", "raft.", "azure.", "mongo."];
+const PACKAGES: [&str; 8] =
+    ["pbcast.", "relay.", "dns.", "raft.", "azure.", "mongo.", "aws.", "kubernetes."];
 
 /// Strips the Java package from a protocol name.
 pub(super) fn strip_package(name: &str) -> &str {
@@ -134,6 +130,9 @@ pub(super) fn jgroups_name(name: &str) -> String {
         "NAKACK2" | "GMS" | "STABLE" | "STATE_TRANSFER" | "STATE" | "STATE_SOCK" => {
             format!("pbcast.{name}")
         }
+        "DNS_PING" => format!("dns.{name}"),
+        "KUBE_PING" => format!("kubernetes.{name}"),
+        "S3_PING" => format!("aws.{name}"),
         _ => name.to_owned(),
     }
 }

@@ -16,8 +16,8 @@ pub(super) const PROTOCOLS: [&str; 3] = ["SYM_ENCRYPT", "ASYM_ENCRYPT", "AUTH"];
 
 /// Returns the protocols that this build of rgroups has, with their default attributes.
 pub fn registry() -> Registry {
-    #[cfg_attr(not(feature = "encrypt"), expect(unused_mut))]
     let mut registry = Registry::default();
+    rgroups_discovery::register(&mut registry);
     #[cfg(feature = "encrypt")]
     {
         use rgroups_security::jgroups::{AsymEncryptConfig, AuthConfig, SymEncryptConfig};

@@ -1,6 +1,9 @@
-//! Custom sources of member addresses.
+//! Sources of member addresses.
 //!
-//! A backend implements [`DiscoveryProvider`]. Its configuration implements
+//! [`Config::discovery`](crate::Config::discovery) selects a built-in one by URL, and this module has
+//! their configurations.
+//!
+//! A custom backend implements [`DiscoveryProvider`]. Its configuration implements
 //! [`ProtocolFactory`](crate::protocol::ProtocolFactory), builds the layer with
 //! [`Discovery::with_provider`], and is registered with
 //! [`ConfigLoader::register`](crate::ConfigLoader::register). The example `custom_discovery` is a
@@ -12,5 +15,11 @@
 mod worker;
 
 pub use rgroups_core::protocols::discovery::Discovery;
-pub use rgroups_core::stack::provider::{DiscoveryProvider, MemberRecord, ProviderError};
+pub use rgroups_core::stack::provider::{
+    DiscoveryProvider, MemberRecord, PeerRecord, ProviderError,
+};
+pub use rgroups_discovery::{
+    DatabaseUrl, DnsPingConfig, FilePingConfig, JdbcPing2Config, KubePingConfig, RecordType,
+    S3PingConfig,
+};
 pub(crate) use worker::{Worker, resolve};

@@ -28,6 +28,10 @@ impl DiscoveryProvider for CatchPanics {
     fn remove(&mut self, member: &MemberRecord) -> Result<(), ProviderError> {
         catch(|| self.0.remove(member))
     }
+
+    fn take_warnings(&mut self) -> Vec<String> {
+        catch(|| Ok(self.0.take_warnings())).unwrap_or_else(|e| vec![e.to_string()])
+    }
 }
 
 /// The handle to a provider's thread. The thread ends after the handle is dropped.

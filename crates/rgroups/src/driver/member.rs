@@ -48,6 +48,8 @@ const BYTES_PER_TURN: u64 = 1_000_000;
 const REQUESTS_PER_TURN: usize = 1024;
 /// Maximum time to flush the sockets after the member has left.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
+/// Like [`FLUSH_TIMEOUT`], for a member whose discovery provider may have to remove its entry.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time to wait for the coordinator to confirm a leave.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Names of former members are evicted once the name cache exceeds the view size by this many
@@ -647,7 +649,9 @@ impl Member {
     fn flush_and_end(&mut self, now: Time, how: ChannelStatus) {
         match self.phase {
             Phase::Running | Phase::Leaving { .. } => {
-                self.phase = Phase::Flushing { deadline: now + FLUSH_TIMEOUT, how };
+                let timeout =
+                    if self.providers.is_empty() { FLUSH_TIMEOUT } else { REMOVAL_TIMEOUT };
+                self.phase = Phase::Flushing { deadline: now + timeout, how };
                 // Let the protocols close their connections gracefully. To the members that monitor
                 // this one, an abrupt close looks like a crash.
                 self.node.stack_mut().stop(now);

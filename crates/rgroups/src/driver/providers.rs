@@ -60,6 +60,10 @@ impl Providers {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.workers.is_empty()
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.workers.values().all(Worker::is_idle)
     }

@@ -26,6 +26,11 @@ impl fmt::Debug for Providers {
 }
 
 impl Cluster {
+    /// Sets `Settings::lookup_delay` for the lookups that start from now on.
+    pub fn set_lookup_delay(&mut self, delay: rgroups_core::Duration) {
+        self.settings.lookup_delay = delay;
+    }
+
     /// Runs a request immediately. Its result reaches the node after `Settings::lookup_delay`.
     pub(super) fn run_provider(
         &mut self,

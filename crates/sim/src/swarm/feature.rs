@@ -47,11 +47,13 @@ pub enum Feature {
     SplitBrain,
     /// Datagrams are sealed with a cluster key, which is rotated during the run.
     ClusterKey,
+    /// A shared discovery store replaces TCPPING. It is down during partitions.
+    DiscoveryStore,
 }
 
 impl Feature {
     /// All features.
-    pub const ALL: [Feature; 17] = [
+    pub const ALL: [Feature; 18] = [
         Feature::SyncSends,
         Feature::Primary,
         Feature::ViewSynchrony,
@@ -69,6 +71,7 @@ impl Feature {
         Feature::Ethernet,
         Feature::SplitBrain,
         Feature::ClusterKey,
+        Feature::DiscoveryStore,
     ];
 
     /// Returns the name used on the command line and in saved scenarios.
@@ -92,6 +95,7 @@ impl Feature {
             Feature::Ethernet => "ethernet",
             Feature::SplitBrain => "split-brain",
             Feature::ClusterKey => "keyed",
+            Feature::DiscoveryStore => "ping-store",
         }
     }
 }
@@ -132,6 +136,7 @@ impl RunSpec {
             Feature::Ethernet => &mut self.ethernet,
             Feature::SplitBrain => &mut self.split_brain,
             Feature::ClusterKey => &mut self.keyed,
+            Feature::DiscoveryStore => &mut self.ping_store,
         }
     }
 }

@@ -80,6 +80,7 @@ fn feature_probability(feature: Feature) -> f64 {
         | Feature::Bursts
         | Feature::CorrelatedFaults
         | Feature::HostNames
+        | Feature::DiscoveryStore
         | Feature::ClusterKey
         | Feature::Ethernet => 0.25,
         Feature::Primary | Feature::Counters | Feature::Maps => 0.15,
@@ -138,8 +139,14 @@ impl Generator {
         run_spec.stack =
             self.stack.unwrap_or(if windows { Stack::WindowBased } else { Stack::CreditBased });
         for feature in Feature::ALL.into_iter().filter(|f| {
-            ![Feature::HostNames, Feature::Ethernet, Feature::SplitBrain, Feature::ClusterKey]
-                .contains(f)
+            ![
+                Feature::HostNames,
+                Feature::Ethernet,
+                Feature::SplitBrain,
+                Feature::ClusterKey,
+                Feature::DiscoveryStore,
+            ]
+            .contains(f)
         }) {
             *run_spec.feature_flag_mut(feature) =
                 rng.chance(feature_probability(feature)) && self.allows(feature, run_spec.stack);
@@ -154,6 +161,7 @@ impl Generator {
         run_spec.split_brain = rng.chance(feature_probability(Feature::SplitBrain))
             && self.allows(Feature::SplitBrain, run_spec.stack);
         run_spec.keyed = rng.chance(feature_probability(Feature::ClusterKey));
+        run_spec.ping_store = rng.chance(feature_probability(Feature::DiscoveryStore));
         run_spec
     }
 }

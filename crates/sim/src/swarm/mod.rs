@@ -206,6 +206,8 @@ pub struct RunSpec {
     pub ethernet: bool,
     /// Datagrams are sealed with a cluster key.
     pub keyed: bool,
+    /// A shared discovery store replaces TCPPING.
+    pub ping_store: bool,
     /// The name of a deliberate protocol bug to enable (cargo feature `mutants`).
     pub mutant: Option<String>,
 }
@@ -235,6 +237,7 @@ impl RunSpec {
             names: false,
             ethernet: false,
             keyed: false,
+            ping_store: false,
             transport: None,
             uniform: None,
             policy: PrimaryPolicy::default(),

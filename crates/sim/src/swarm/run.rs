@@ -20,6 +20,7 @@ use super::plan::{FAILURE_TIMEOUT, HEARTBEAT, MERGE_INTERVAL, STABLE_INTERVAL, V
 use super::{Profile, RunSpec};
 use crate::cluster::{Cluster, Outgoing, OutgoingRpc, RpcBehaviour, Settings};
 use crate::coverage::Coverage;
+use crate::discovery::Store;
 use crate::history::{EventKind, MessageId, Phase};
 use crate::network::Link;
 use crate::oracle;
@@ -110,7 +111,7 @@ fn run_and_compare(seed: u64, run_spec: &RunSpec, keep_lines: bool) -> (Outcome,
 pub fn check_packet_size_independence(c: &Configuration) -> Vec<Violation> {
     let run_with_sizes = |small| {
         let stack_params = c.stack_params.with_packet_sizes(small);
-        execute(&Configuration { stack_params, ..c.clone() }, false)
+        execute(&Configuration { stack_params, ..c.clone() }, false).cluster
     };
     determinism::check_same_deliveries(
         run_with_sizes(true).history(),
@@ -126,9 +127,10 @@ pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<S
         return (Outcome { seed: c.seed, violations, ..Outcome::default() }, Vec::new());
     }
     crate::panics::silence();
-    let cluster = execute(c, keep_lines);
+    let Run { cluster, ping_store_violation, .. } = execute(c, keep_lines);
     let (violations, tally) = tally::collect(|| {
         let mut violations = oracle::check_all(cluster.history(), &conditions(c, &cluster));
+        violations.extend(ping_store_violation);
         if c.stack_params.uniform {
             violations.extend(oracle::uniform::check(cluster.history()));
         }
@@ -142,15 +144,16 @@ pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<S
 }
 
 /// Runs all phases. Those after convergence are skipped if the members do not converge.
-fn execute(c: &Configuration, keep_lines: bool) -> Cluster {
+fn execute(c: &Configuration, keep_lines: bool) -> Run {
     let mut run = Run::new(c, keep_lines);
     run.load_and_faults(c);
     if run.converge() {
         run.final_round(c);
         run.idle();
+        run.check_ping_store();
         run.leave_all();
     }
-    run.cluster
+    run
 }
 
 /// Returns the size in bytes of the final round's multicasts, which exhaust each sender's credit
@@ -239,10 +242,21 @@ struct Run {
     cluster: Cluster,
     /// The link to use after the fault phase: no loss, duplication or reordering.
     healthy: Link,
+    /// The discovery store, if the stack has one.
+    ping_store: Option<Store>,
+    /// Set if the discovery store did not end with exactly the live members.
+    ping_store_violation: Option<Violation>,
 }
 
 impl Run {
     fn new(c: &Configuration, keep_lines: bool) -> Self {
+        let mut plan = c.plan();
+        let ping = plan.find_mut("TCPPING").filter(|_| c.run_spec.ping_store);
+        let ping_store = ping.map(|ping| {
+            let store = Store::for_seed(c.seed);
+            *ping = store.protocol();
+            store
+        });
         let settings = Settings {
             link: c.link,
             map: c.run_spec.maps,
@@ -252,7 +266,7 @@ impl Run {
             cluster_key: c.run_spec.keyed,
             keep_lines,
             coverage: true,
-            ..Settings::new(c.seed, c.plan())
+            ..Settings::new(c.seed, plan)
         };
         #[cfg(feature = "mutants")]
         let settings = Settings {
@@ -269,7 +283,23 @@ impl Run {
             cluster.drift(&super::node_name(i), *ppm);
         }
         let healthy = Link { loss: 0.0, duplication: 0.0, reordering: 0.0, ..c.link };
-        Run { cluster, healthy }
+        Run { cluster, healthy, ping_store, ping_store_violation: None }
+    }
+
+    fn set_ping_store_down(&self, is_down: bool) {
+        self.ping_store.iter().for_each(|store| store.set_down(is_down));
+    }
+
+    /// Checks that the discovery store lists exactly the running members.
+    fn check_ping_store(&mut self) {
+        let Some(listed) = self.ping_store.as_ref().map(Store::members) else { return };
+        let c = &self.cluster;
+        let live = c.names().filter_map(|n| c.incarnation(n)).map(|i| c.history().id(i));
+        let live: BTreeSet<Uuid> = live.collect();
+        if listed != live {
+            let what = format!("the discovery store lists {listed:?} instead of {live:?}");
+            self.ping_store_violation = Some(Violation::new("DISCOVERY", what));
+        }
     }
 
     /// Applies each scheduled event at its time.
@@ -277,6 +307,13 @@ impl Run {
         for (when, action) in &c.schedule {
             let now = self.cluster.now().since(rgroups_core::Time::ZERO);
             self.cluster.run_for(when.saturating_sub(now));
+            // This profile checks that each side converges during the partition (B3). A restarted member
+            // knows no address, so it needs the store for that.
+            let is_outage = matches!(action, Action::Partition(_))
+                && c.run_spec.profile != Profile::LongPartition;
+            if is_outage || matches!(action, Action::Heal) {
+                self.set_ping_store_down(is_outage);
+            }
             self.apply_action(action);
         }
     }
@@ -333,6 +370,7 @@ impl Run {
     fn converge(&mut self) -> bool {
         self.cluster.note(EventKind::Phase(Phase::Healed));
         self.cluster.end_all_faults(self.healthy);
+        self.set_ping_store_down(false);
         // The time limit allows for one round of failure detection, three merge intervals and the
         // merge itself.
         let bound = MERGE_INTERVAL * 3 + FAILURE_TIMEOUT + Duration::from_secs(2 + 5 + 4);

@@ -57,6 +57,15 @@ fn fragment_and_packet_sizes_do_not_affect_delivery() {
 }
 
 #[test]
+fn swarm_passes_with_a_discovery_store() {
+    let transport = Some(Transport::Tcp);
+    for profile in [Profile::Churn, Profile::Partition, Profile::Mixed] {
+        let run_spec = RunSpec { ping_store: true, transport, ..RunSpec::new(profile, 5) };
+        assert_seeds_pass(&run_spec, 0..4);
+    }
+}
+
+#[test]
 fn swarm_passes_with_one_way_cuts() {
     assert_profile_passes(Profile::OneWay, 5, 0..3);
 }

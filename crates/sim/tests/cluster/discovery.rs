@@ -6,14 +6,15 @@
 //! order. A `StackPlan` is the configuration of a protocol stack. The *wire version* is the JGroups
 //! version that packets carry.
 
-use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::wire::{Context, Version};
+use rgroups_core::{Duration, Rng, View};
 use rgroups_sim::addresses;
 use rgroups_sim::cluster::{Cluster, Outgoing, Settings};
 use rgroups_sim::discovery::{Store, named_endpoint};
 use rgroups_sim::history::EventKind;
 use rgroups_sim::network::Host;
+use std::collections::BTreeSet;
 
 const SECOND: Duration = Duration::from_secs(1);
 const NAMES: [&str; 5] = ["A", "B", "C", "D", "E"];
@@ -33,22 +34,118 @@ fn start_all(c: &mut Cluster) {
     NAMES.iter().for_each(|name| c.start(name));
 }
 
+/// Asserts that the running members end in one view, and that the store lists exactly them.
+#[track_caller]
+fn assert_converges(c: &mut Cluster, store: &Store, limit: Duration, seed: u64) {
+    let is_done = |c: &Cluster| {
+        let live = c.names().filter_map(|n| c.incarnation(n)).map(|i| c.history().id(i));
+        let live: BTreeSet<_> = live.collect();
+        let has_all = |view: &View| view.members.iter().copied().collect::<BTreeSet<_>>() == live;
+        let mut running = c.names().filter(|n| c.incarnation(n).is_some());
+        running.all(|n| c.view(n).is_some_and(|v| has_all(&v))) && store.members() == live
+    };
+    assert!(c.run_until(limit, is_done), "seed {seed}: {:?}, {:?}", sizes(c), store.members());
+}
+
+/// Returns the views that were installed so far.
+fn installed(c: &Cluster) -> impl Iterator<Item = &View> {
+    c.history().entries.iter().filter_map(|entry| match &entry.event {
+        EventKind::View(view) => Some(&**view),
+        _ => None,
+    })
+}
+
 #[test]
 fn members_started_at_once_find_each_other_in_the_store() {
+    for seed in 0..200 {
+        let (store, mut rng) = (Store::for_seed(seed), Rng::new(seed));
+        let lookup_delay = rng.duration(Duration::ZERO, SECOND / 2);
+        let mut c = Cluster::new(Settings { lookup_delay, ..settings(seed, &store) });
+        // The second generation runs on new hosts, and finds the entries of the killed first one.
+        for names in [NAMES, ["F", "G", "H", "I", "J"]] {
+            let names = &names[..2 + seed as usize / 2 % 4];
+            for name in names {
+                c.start(name);
+                c.run_for(rng.duration(Duration::ZERO, SECOND / 40));
+            }
+            assert_converges(&mut c, &store, 10 * SECOND, seed);
+            let kill = if rng.chance(0.5) { Cluster::crash } else { Cluster::power_off };
+            names.iter().for_each(|name| kill(&mut c, name));
+        }
+        let founded: BTreeSet<_> = installed(&c).filter(|v| v.id.id == 0).map(|v| v.id).collect();
+        assert_eq!(founded.len(), 2, "seed {seed}: each generation must form only one group");
+    }
+}
+
+#[test]
+fn store_is_never_empty_while_members_leave() {
+    for seed in 0..2 {
+        let store = Store::for_seed(seed);
+        let mut c = Cluster::new(Settings { lookup_delay: SECOND / 4, ..settings(seed, &store) });
+        c.form(&NAMES);
+        c.run_for(60 * SECOND);
+        for name in ["A", "D", "B", "C"] {
+            c.leave(name);
+            assert!(!c.run_until(5 * SECOND, |_| store.members().is_empty()), "{name} has left");
+            assert_converges(&mut c, &store, SECOND, seed);
+        }
+        c.leave("E");
+        assert!(c.run_until(5 * SECOND, |_| store.members().is_empty()));
+    }
+}
+
+#[test]
+fn partitions_merge_and_clean_the_store_after_an_outage() {
     for seed in 0..10 {
-        let store = Store::default();
+        let store = Store::for_seed(seed);
         let mut c = Cluster::new(settings(seed, &store));
-        start_all(&mut c);
-        assert!(c.run_until(120 * SECOND, |c| sizes(c) == [5; 5]), "seed {seed}: {:?}", sizes(&c));
-        c.leave("B");
+        c.form(&NAMES);
+        store.set_down(true);
+        c.partition(&[&["A", "B"], &["C", "D", "E"]]);
+        c.run_for(20 * SECOND);
+        c.crash("E");
+        c.start("F");
+        c.run_for(20 * SECOND);
+        c.heal();
+        store.set_down(false);
+        assert_converges(&mut c, &store, 90 * SECOND, seed);
+    }
+}
+
+#[test]
+fn hanging_or_failing_store_changes_no_view() {
+    for seed in 0..4 {
+        let store = Store::for_seed(seed);
+        let mut c = Cluster::new(settings(seed, &store));
+        c.form(&["A", "B", "C"]);
+        c.run_for(SECOND);
+        let before = installed(&c).count();
+        store.set_down(true);
+        for delay in [60 * SECOND, SECOND / 100] {
+            c.set_lookup_delay(delay);
+            for _ in 0..90 {
+                let from = c.history().entries.len();
+                c.send("A", &Outgoing::new(None, 100));
+                c.run_for(SECOND / 50);
+                let is_delivery = |event: &&EventKind| matches!(event, EventKind::Delivered { .. });
+                let events = c.history().entries[from..].iter().map(|entry| &entry.event);
+                assert_eq!(events.filter(is_delivery).count(), 3, "seed {seed}");
+                c.run_for(SECOND);
+            }
+        }
+        assert_eq!(installed(&c).count(), before, "seed {seed}");
+        c.start("D");
         c.run_for(5 * SECOND);
-        assert_eq!(store.records().len(), 4, "a leaving member removes its record");
+        assert_eq!(sizes(&c), [3, 3, 3, 1]);
+        store.set_down(false);
+        // The retries of D find the group before a periodic announcement would.
+        assert_converges(&mut c, &store, 10 * SECOND, seed);
     }
 }
 
 #[test]
 fn groups_formed_during_an_outage_merge_afterwards() {
-    let store = Store::default();
+    let store = Store::for_seed(1);
     store.set_down(true);
     let mut c = Cluster::new(settings(1, &store));
     start_all(&mut c);
@@ -61,7 +158,7 @@ fn groups_formed_during_an_outage_merge_afterwards() {
 #[test]
 fn store_slower_than_join_timeout_still_converges() {
     let mut c =
-        Cluster::new(Settings { lookup_delay: 7 * SECOND, ..settings(1, &Store::default()) });
+        Cluster::new(Settings { lookup_delay: 7 * SECOND, ..settings(1, &Store::for_seed(1)) });
     start_all(&mut c);
     assert!(c.run_until(300 * SECOND, |c| sizes(c) == [5; 5]), "{:?}", sizes(&c));
 }

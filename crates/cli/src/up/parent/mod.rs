@@ -95,7 +95,7 @@ pub(crate) async fn run(a: &UpArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let (socket, listener) = listen(&a.control).await?;
     let (reports, mut report_rx) = mpsc::channel(1024);
-    let config = join::config(a.transport, &[], &a.stack)?;
+    let config = join::local_config("up", a.transport, &a.stack)?;
     let transport = match config.transport() {
         Some("UDP") => Transport::Udp,
         Some("TCP") => Transport::Tcp,

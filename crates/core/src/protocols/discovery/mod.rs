@@ -42,6 +42,10 @@ const JOIN_RETRY: TimerKey = TimerKey(2);
 const ADDRESS_LOOKUP: TimerKey = TimerKey(3);
 /// Sends the delayed responses to other joiners.
 const RESPOND: TimerKey = TimerKey(4);
+/// Repeats the lookup of a provider.
+const REFRESH: TimerKey = TimerKey(5);
+/// Publishes this member's record again, once a newly learned address is visible.
+const REPUBLISH: TimerKey = TimerKey(6);
 
 /// How long a joiner delays its response to another joiner. On a local network, a coordinator has
 /// responded to both by then, so concurrent joiners need not respond to each other.
@@ -162,7 +166,38 @@ impl Discovery {
     #[must_use]
     pub fn with_provider(name: &'static str, id: ProtId) -> Self {
         let config = TcpPingConfig { port_range: 0, ..TcpPingConfig::default() };
-        Self { name, id, lookups: Some(ProviderState::default()), ..Self::new(config) }
+        Self::with_provider_and_settings(name, id, config)
+    }
+
+    /// Like [`Discovery::with_provider`], with these settings of TCPPING.
+    #[must_use]
+    pub fn with_provider_and_settings(
+        name: &'static str,
+        id: ProtId,
+        settings: TcpPingConfig,
+    ) -> Self {
+        Self { name, id, lookups: Some(ProviderState::source()), ..Self::new(settings) }
+    }
+
+    /// Returns the provider's state, unless the provider only resolves the names of TCPPING.
+    fn source(&mut self) -> Option<&mut ProviderState> {
+        self.lookups.as_mut().filter(|lookups| lookups.is_source())
+    }
+
+    /// Starts a lookup if a provider is the source of members.
+    fn refresh_source(&mut self, cx: &mut Cx<'_>) {
+        let (id, is_leaving) = (self.id, self.role == Role::Leaving);
+        if let Some(source) = self.source().filter(|_| !is_leaving) {
+            source.refresh(id, cx);
+        }
+    }
+
+    /// Publishes this member's record if it has changed.
+    fn update_source(&mut self, cx: &mut Cx<'_>) {
+        let id = self.id;
+        if let Some(source) = self.source() {
+            source.update(id, cx);
+        }
     }
 
     fn is_looking_up(&self) -> bool {
@@ -178,6 +213,15 @@ impl Discovery {
         let added: BTreeSet<SocketAddr> = &self.hosts(cx) - &known;
         if self.role == Role::Leaving {
             return;
+        }
+        if let Some(delay) = self.source().map(|source| source.next_lookup()) {
+            cx.arm(REFRESH, cx.now + delay);
+            // The view may have changed during the lookup.
+            self.update_source(cx);
+            if self.role == Role::Server && !added.is_empty() {
+                // A new address may belong to another group, however long the lookup took.
+                self.report_until.insert(Purpose::Merge, cx.now + self.common.join_wait);
+            }
         }
         if let Some(search) = &mut self.search {
             let Recipients::Hosts(recipients) = &mut search.recipients else { return };
@@ -285,6 +329,9 @@ impl Discovery {
         }
         let name = data.name.as_deref().filter(|n| n.len() <= MAX_NAME).map(Into::into);
         cx.learn(member, name, found.physical);
+        if cx.group().is_coordinator() && cx.is_member(member) && self.source().is_some() {
+            cx.arm(REPUBLISH, cx.now);
+        }
         if is_observer(member) {
             // An observer's address is only for responses: it is not a candidate for any search.
             return;
@@ -580,9 +627,13 @@ impl Protocol for Discovery {
                 }
             }
             RESPOND => self.send_delayed_responses(cx),
+            REFRESH => self.refresh_source(cx),
+            REPUBLISH => self.update_source(cx),
             ADDRESS_LOOKUP => {
                 let wanted = self.address_lookup.take_due(cx.now, self.common.max_listed());
                 if !wanted.is_empty() && self.role != Role::Leaving {
+                    // A JGroups member may have announced its address only in the store.
+                    self.refresh_source(cx);
                     self.request(Some(&wanted), false, cx);
                 }
                 self.arm_address_lookup(cx);
