@@ -9,6 +9,8 @@
 mod chat;
 mod counters;
 mod credit_limits;
+#[cfg(all(feature = "discovery", target_os = "linux"))]
+mod discovery;
 mod field_stacks;
 mod maps;
 mod matrix;

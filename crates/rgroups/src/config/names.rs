@@ -70,22 +70,18 @@ const UNIMPLEMENTED: &[(&str, Option<&str>)] = &[
     ("COUNTER", None),
     ("DAISYCHAIN", None),
     ("DISCARD_PAYLOAD", Some("DISCARD")),
-    ("DNS_PING", None),
     ("ELECTION", None),
     ("ENCRYPT", None),
     ("EXAMPLE", None),
     ("FD", Some("FD_ALL3")),
     ("FD_ALL2", Some("FD_ALL3")),
     ("FD_HOST", None),
-    ("FILE_PING", None),
     ("FLUSH", None),
     ("FRAG", Some("FRAG2")),
     ("GOOGLE_PING2", None),
     ("HDRS", None),
     ("INJECT_VIEW", None),
-    ("JDBC_PING", None),
-    ("JDBC_PING2", None),
-    ("KUBE_PING", None),
+    ("JDBC_PING", Some("JDBC_PING2")),
     ("MAKE_BATCH", None),
     ("MERGE2", Some("MERGE3")),
     ("MFC_NB", Some("MFC")),
@@ -106,7 +102,6 @@ const UNIMPLEMENTED: &[(&str, Option<&str>)] = &[
     ("RELAY3", None),
     ("REVERSE", None),
     ("REVERSE2", None),
-    ("S3_PING", None),
     ("SASL", None),
     ("SEQUENCER2", None),
     ("SERIALIZE", None),
@@ -139,6 +134,9 @@ pub(super) fn jgroups_name(name: &str) -> String {
         "NAKACK2" | "GMS" | "STABLE" | "STATE_TRANSFER" | "STATE" | "STATE_SOCK" => {
             format!("pbcast.{name}")
         }
+        "DNS_PING" => format!("dns.{name}"),
+        "KUBE_PING" => format!("kubernetes.{name}"),
+        "S3_PING" => format!("aws.{name}"),
         _ => name.to_owned(),
     }
 }

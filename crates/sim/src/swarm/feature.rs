@@ -49,11 +49,13 @@ pub enum Feature {
     ClusterKey,
     /// FRAG3 or FRAG4, FD_ALL and FD_SOCK replace FRAG2, FD_ALL3 and FD_SOCK2.
     Variants,
+    /// A shared discovery store replaces TCPPING. It is down during partitions.
+    DiscoveryStore,
 }
 
 impl Feature {
     /// All features.
-    pub const ALL: [Feature; 18] = [
+    pub const ALL: [Feature; 19] = [
         Feature::SyncSends,
         Feature::Primary,
         Feature::ViewSynchrony,
@@ -72,6 +74,7 @@ impl Feature {
         Feature::SplitBrain,
         Feature::ClusterKey,
         Feature::Variants,
+        Feature::DiscoveryStore,
     ];
 
     /// Returns the name used on the command line and in saved scenarios.
@@ -96,6 +99,7 @@ impl Feature {
             Feature::SplitBrain => "split-brain",
             Feature::ClusterKey => "keyed",
             Feature::Variants => "variants",
+            Feature::DiscoveryStore => "ping-store",
         }
     }
 }
@@ -137,6 +141,7 @@ impl RunSpec {
             Feature::SplitBrain => &mut self.split_brain,
             Feature::ClusterKey => &mut self.keyed,
             Feature::Variants => &mut self.variants,
+            Feature::DiscoveryStore => &mut self.ping_store,
         }
     }
 }

@@ -80,6 +80,7 @@ fn feature_probability(feature: Feature) -> f64 {
         | Feature::Bursts
         | Feature::CorrelatedFaults
         | Feature::HostNames
+        | Feature::DiscoveryStore
         | Feature::ClusterKey
         | Feature::Ethernet => 0.25,
         Feature::Primary | Feature::Counters | Feature::Maps | Feature::Variants => 0.15,
@@ -144,6 +145,7 @@ impl Generator {
                 Feature::SplitBrain,
                 Feature::ClusterKey,
                 Feature::Variants,
+                Feature::DiscoveryStore,
             ]
             .contains(f)
         }) {
@@ -161,6 +163,7 @@ impl Generator {
             && self.allows(Feature::SplitBrain, run_spec.stack);
         run_spec.keyed = rng.chance(feature_probability(Feature::ClusterKey));
         run_spec.variants = rng.chance(feature_probability(Feature::Variants));
+        run_spec.ping_store = rng.chance(feature_probability(Feature::DiscoveryStore));
         run_spec
     }
 }

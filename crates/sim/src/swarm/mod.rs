@@ -208,6 +208,8 @@ pub struct RunSpec {
     pub keyed: bool,
     /// FRAG3 or FRAG4, FD_ALL and FD_SOCK replace FRAG2, FD_ALL3 and FD_SOCK2.
     pub variants: bool,
+    /// A shared discovery store replaces TCPPING.
+    pub ping_store: bool,
     /// The name of a deliberate protocol bug to enable (cargo feature `mutants`).
     pub mutant: Option<String>,
 }
@@ -238,6 +240,7 @@ impl RunSpec {
             ethernet: false,
             keyed: false,
             variants: false,
+            ping_store: false,
             transport: None,
             uniform: None,
             policy: PrimaryPolicy::default(),
