@@ -108,3 +108,33 @@ fn cluster_name_may_have_letters_outside_ascii() {
         survivor_excludes_killed_member(&members);
     }
 }
+
+#[test]
+fn sequencer_above_fragmentation_orders_large_and_small_messages() {
+    let edit = |xml: String| {
+        xml.replace("<FRAG2 frag_size='60K'/>", "<FRAG2 frag_size='60K'/><SEQUENCER/>")
+    };
+    in_both_orders("udp", edit, exchange_messages);
+    in_both_orders("tcp", edit, |members| {
+        const ROUNDS: usize = 30;
+        // Each large message completes one expectation, and so prints a line.
+        for (member, from) in members.iter().flat_map(|m| members.iter().map(move |f| (m, f))) {
+            for count in 1..=ROUNDS {
+                member.request(&format!("expect multicast {} {count}", from.name));
+            }
+        }
+        for (round, member) in (1..=ROUNDS).flat_map(|r| members.iter().map(move |m| (r, m))) {
+            member.send_line("mcastn 1 300000");
+            member.send_line(&format!("mcast round{round}"));
+        }
+        let [first, second] = members.each_ref().map(|member| {
+            for from in members {
+                member.expect_any(&format!("^multicast {} round{ROUNDS}$", from.name), TIMEOUT);
+            }
+            let is_delivery = |l: &String| l.starts_with("got ") || l.starts_with("multicast ");
+            member.lines().into_iter().filter(is_delivery).collect::<Vec<_>>()
+        });
+        assert_eq!(first.len(), 4 * ROUNDS);
+        assert_eq!(first, second);
+    });
+}

@@ -193,7 +193,7 @@ fn check_state_transfer_above(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
 
 /// Checks the position of total order. Flow control must be below it, because a message must wait
 /// for credit both when its sender forwards it to the sequencer and when the sequencer multicasts
-/// it. RSVP, fragmentation and state transfer must be above it, to see the ordered messages.
+/// it. RSVP and state transfer must be above it, to see the ordered messages.
 fn check_total_order(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     let Some(at) = specs.iter().position(|s| s.provides.contains(&Facility::TotalOrder)) else {
         return;
@@ -205,7 +205,7 @@ fn check_total_order(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
         }
     };
     misplaced(&specs[at..], &[Facility::MulticastCredits, Facility::UnicastCredits], true);
-    let upper = [Facility::Fragmentation, Facility::SyncSends, Facility::StateTransfer];
+    let upper = [Facility::SyncSends, Facility::StateTransfer];
     misplaced(&specs[..at], &upper, false);
 }
 

@@ -44,7 +44,12 @@ impl StackPlan {
             let name = name.get(..Metadata::MAX_FIELD_BYTES).unwrap_or(&name);
             Some((format!("{CUSTOM_PREFIX}{}", id.0), name.into()))
         };
-        let custom: Vec<(String, String)> = self.protocols.iter().filter_map(entry).collect();
+        let mut custom: Vec<(String, String)> = self.protocols.iter().filter_map(entry).collect();
+        // The two orders of SEQUENCER and fragmentation differ on the wire.
+        if self.is_below(self.fragmentation(), "SEQUENCER") {
+            let key = format!("{CUSTOM_PREFIX}{}", ProtId::SEQUENCER2.0);
+            custom.push((key, "SEQUENCER above fragmentation".into()));
+        }
         let custom = custom.iter().map(|(key, name)| (key.as_str(), name.as_str()));
         Extension::of(custom.chain(self.metadata.iter()))
     }

@@ -100,6 +100,24 @@ impl StackPlan {
         self.first_of(&["FRAG2", "FRAG3", "FRAG4"])
     }
 
+    /// Inserts `config` at the lowest position at which messages are complete and in their final
+    /// order: above membership, flow control, total order and fragmentation.
+    #[must_use]
+    pub fn insert_above_delivery(mut self, config: impl Into<ProtocolConfig>) -> Self {
+        let lower = [
+            Facility::Membership,
+            Facility::MulticastCredits,
+            Facility::UnicastCredits,
+            Facility::TotalOrder,
+            Facility::Fragmentation,
+        ];
+        let is_lower =
+            |p: &ProtocolConfig| p.build().spec().provides.iter().any(|f| lower.contains(f));
+        let at = self.protocols.iter().rposition(is_lower).map_or(self.protocols.len(), |i| i + 1);
+        self.protocols.insert(at, config.into());
+        self
+    }
+
     /// Returns the name of the protocol that sends heartbeats, or FD_ALL3 if the plan has none.
     #[must_use]
     pub fn heartbeats(&self) -> &'static str {

@@ -51,8 +51,7 @@ impl ChannelBuilder {
     fn set_store(mut self, attribute: &str, value: &str) -> Self {
         let plan = self.config.plan_mut();
         if plan.config::<StoreConfig>().is_none() {
-            let fragmentation = plan.fragmentation();
-            *plan = std::mem::take(plan).insert_above(fragmentation, StoreConfig::default());
+            *plan = std::mem::take(plan).insert_above_delivery(StoreConfig::default());
         }
         self.set("STORE", attribute, value)
     }

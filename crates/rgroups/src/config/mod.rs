@@ -43,7 +43,7 @@ use crate::net::{External, NetPlan, TransportPlan, bind};
 use crate::types::error::{ConfigError, ConnectError};
 use crate::{ConfigReport, Severity};
 use rgroups_core::Endpoint;
-use rgroups_core::Facility;
+
 use rgroups_core::plan::{DIAG_PREFIX, PlanProblem, ProtocolConfig, StackPlan};
 use rgroups_core::protocols::discovery::{LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
 use rgroups_core::protocols::reliable::Nakack2Config;
@@ -301,22 +301,7 @@ impl Config {
     #[must_use]
     pub fn with_rsvp(mut self) -> Self {
         if self.plan.config::<RsvpConfig>().is_none() {
-            let lower = [
-                Facility::Membership,
-                Facility::MulticastCredits,
-                Facility::UnicastCredits,
-                Facility::TotalOrder,
-                Facility::Fragmentation,
-            ];
-            let is_lower =
-                |p: &ProtocolConfig| p.build().spec().provides.iter().any(|f| lower.contains(f));
-            let at = self
-                .plan
-                .protocols
-                .iter()
-                .rposition(is_lower)
-                .map_or(self.plan.protocols.len(), |i| i + 1);
-            self.plan.protocols.insert(at, RsvpConfig::default().into());
+            self.plan = self.plan.insert_above_delivery(RsvpConfig::default());
         }
         self
     }

@@ -39,7 +39,7 @@ pub(super) fn lift_flow_control(session: &mut Session, assembly: &mut Assembly) 
 /// Explains why the protocol `lower` must be below `upper`, if that is not obvious.
 pub(super) fn reason(plan: &StackPlan, lower: &str, upper: &str) -> Option<&'static str> {
     use Facility::{Fragmentation, Membership, StateTransfer, SyncSends, TotalOrder};
-    let reasons: [(&[Facility], &[Facility], &str); 8] = [
+    let reasons: [(&[Facility], &[Facility], &str); 7] = [
         (
             &[Membership],
             &CREDITS,
@@ -69,11 +69,6 @@ pub(super) fn reason(plan: &StackPlan, lower: &str, upper: &str) -> Option<&'sta
             &[Fragmentation],
             &[StateTransfer],
             "a state would not be fragmented, and could contain a part of a fragmented multicast",
-        ),
-        (
-            &[TotalOrder],
-            &[Fragmentation],
-            "rgroups orders each fragment separately, and cannot order fragmented envelopes; the two orders differ on the wire, so change all members",
         ),
         (&[Facility::ReliableUnicast], &[Membership], UNICAST_REASON),
     ];

@@ -374,11 +374,6 @@ fn flow_control_below_membership_is_moved_above_it() {
 #[test]
 fn rejected_order_is_reported_with_its_reason() {
     for (text, reason, fix) in [
-        (
-            stack("").replace("<FRAG2/>", "<FRAG2/><SEQUENCER/>"),
-            "each fragment",
-            "move <FRAG2> after <SEQUENCER>",
-        ),
         (stack("<SEQUENCER/><MFC/>"), "without credit", "move <MFC> before <SEQUENCER>"),
         (
             stack("").replace("<FRAG2/>", "<FRAG2/><pbcast.STATE_TRANSFER/><MFC/>"),

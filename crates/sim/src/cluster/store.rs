@@ -79,7 +79,7 @@ impl Cluster {
         };
         let (lease, recovery_timeout) = (setup.lease, setup.recovery_timeout);
         let config = StoreConfig { quorum, lease, recovery_timeout, ..StoreConfig::default() };
-        plan.clone().insert_above(plan.fragmentation(), config)
+        plan.clone().insert_above_delivery(config)
     }
 
     fn role(&self, host: Host) -> Role {

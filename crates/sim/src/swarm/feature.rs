@@ -47,7 +47,8 @@ pub enum Feature {
     SplitBrain,
     /// Datagrams are sealed with a cluster key, which is rotated during the run.
     ClusterKey,
-    /// FRAG3 or FRAG4, FD_ALL and FD_SOCK replace FRAG2, FD_ALL3 and FD_SOCK2.
+    /// FRAG3 or FRAG4, FD_ALL and FD_SOCK replace FRAG2, FD_ALL3 and FD_SOCK2. For two in three
+    /// seeds, SEQUENCER is above fragmentation.
     Variants,
     /// A shared discovery store replaces TCPPING. It is down during partitions.
     DiscoveryStore,

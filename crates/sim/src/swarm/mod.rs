@@ -206,7 +206,8 @@ pub struct RunSpec {
     pub ethernet: bool,
     /// Datagrams are sealed with a cluster key.
     pub keyed: bool,
-    /// FRAG3 or FRAG4, FD_ALL and FD_SOCK replace FRAG2, FD_ALL3 and FD_SOCK2.
+    /// FRAG3 or FRAG4, FD_ALL and FD_SOCK replace FRAG2, FD_ALL3 and FD_SOCK2. For two in three
+    /// seeds, SEQUENCER is above fragmentation.
     pub variants: bool,
     /// A shared discovery store replaces TCPPING.
     pub ping_store: bool,

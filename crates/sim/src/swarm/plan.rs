@@ -273,8 +273,11 @@ impl Configuration {
         }
         if run_spec.is_ordered() {
             let uniform = self.stack_params.uniform;
-            plan = plan
-                .insert_below("FRAG2", SequencerConfig { uniform, ..SequencerConfig::default() });
+            let sequencer = SequencerConfig { uniform, ..SequencerConfig::default() };
+            plan = match run_spec.variants && !self.seed.is_multiple_of(3) {
+                true => plan.insert_above("FRAG2", sequencer),
+                false => plan.insert_below("FRAG2", sequencer),
+            };
         }
         if run_spec.counters {
             plan.protocols.push(CounterConfig::default().into());

@@ -47,6 +47,11 @@ fn incompatible_joiner_is_rejected_with_the_difference() {
         let extra = format!("this member runs {name}, but the group does not");
         assert_eq!(join_failure(less, &full), Some(extra));
     }
+    let above = StackPlan::udp().insert_above("FRAG2", SequencerConfig::default());
+    assert_eq!(
+        join_failure(ordered(), &above).as_deref(),
+        Some("this member runs SEQUENCER above fragmentation, but the group does not")
+    );
     let unicast4 = StackPlan::udp().insert_above("UNICAST3", Unicast4Config::default());
     assert_eq!(
         join_failure(StackPlan::udp(), &unicast4.without("UNICAST3")).as_deref(),

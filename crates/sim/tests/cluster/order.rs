@@ -157,3 +157,39 @@ fn sequencer_tail_is_unknown_with_only_jgroups_peers() {
         entries.any(|(_, f)| matches!(f.event, EventKind::Trace(Trace::FlushIncomplete { .. })))
     );
 }
+
+#[test]
+fn sequencer_above_fragmentation_orders_large_messages_across_view_changes() {
+    const BURST: usize = 6;
+    let plan = StackPlan::udp()
+        .insert_above("FRAG2", SequencerConfig::default())
+        .with("FRAG2", "frag_size", "4000")
+        .with("MFC", "max_credits", "20000")
+        .with("UFC", "max_credits", "20000");
+    for (change, step) in ["crash", "leave", "join", "leave of another"]
+        .into_iter()
+        .flat_map(|change| (0..12).map(move |step| (change, step)))
+    {
+        let mut c = Cluster::new(Settings::new(step.into(), plan.clone()));
+        c.form(&["A", "B", "C", "D"]);
+        let mut sent = Vec::new();
+        for n in 0..BURST {
+            for from in ["C", "D"] {
+                // The large messages exceed the credit, so their last fragments wait for it.
+                sent.extend(c.send(from, &Outgoing::new(None, [50_000, 100, 9_000][n % 3])));
+            }
+        }
+        c.run_for(Duration::from_micros(400) * step);
+        match change {
+            "crash" => c.crash("A"),
+            "leave" => c.leave("A"),
+            "join" => c.start("E"),
+            _ => c.leave("B"),
+        }
+        c.run_for(30 * SECOND);
+        let order = deliveries(&c, "C");
+        assert_eq!(order, deliveries(&c, "D"), "{change} at step {step}");
+        assert_eq!((order.len(), sent.len()), (2 * BURST, 2 * BURST), "{change} at step {step}");
+        assert!(sent.iter().all(|id| order.contains(&Some(*id))), "{change} at step {step}");
+    }
+}

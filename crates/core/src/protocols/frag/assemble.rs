@@ -18,6 +18,7 @@
 
 use super::add;
 use crate::protocols::reliable::{connection_id, copy_seqno_headers, sequence_number};
+use crate::protocols::sequencer::copy_void_mark;
 use crate::stack::query::StreamPosition;
 use crate::types::capabilities;
 use crate::wire::header::FragHeader;
@@ -44,7 +45,7 @@ pub(super) type StreamKind = (bool, bool);
 /// The result of adding a fragment.
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// The fragment was stored.
+    /// The fragment was stored, or has cancelled its message.
     Stored,
     /// The fragment was dropped.
     Refused(DropReason),
@@ -177,6 +178,11 @@ impl Assembler {
             return Outcome::Refused(DropReason::Malformed);
         };
         let sender = self.senders.entry(src).or_default();
+        if super::is_cancellation(f, &m) && capabilities::is_rgroups(src) {
+            add(credit_to_return, receipt);
+            sender.discard(f.id, credit_to_return);
+            return Outcome::Stored;
+        }
         let (in_order, is_last) = (arrives_in_order(src, &m), f.frag + 1 == f.total);
         if !sender.incomplete.contains_key(&f.id) {
             if in_order && f.frag > 0 || self.last_fragments.contains_key(&(src, f.id)) {
@@ -248,6 +254,7 @@ impl Assembler {
         match assembly.finish(f, original) {
             Some(mut wire) => {
                 copy_seqno_headers(&mut wire, last.as_deref().unwrap_or(&m.wire));
+                copy_void_mark(&mut wire, &m.wire);
                 let no_fc = last.map_or(no_fc, |last| last.flags & Flags::NO_FC);
                 wire.flags = (wire.flags - Flags::NO_FC) | no_fc;
                 // The message inherits the receipt of the fragment that completed it.

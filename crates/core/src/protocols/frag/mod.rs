@@ -10,6 +10,10 @@
 //! fragments behind it is withheld. A receiver therefore holds at most one large message plus
 //! `max_credits` per sender and class (multicast or unicast, regular or out-of-band).
 //!
+//! If SEQUENCER is above this layer, its messages (*envelopes*) are fragmented. An envelope counts
+//! as sent only with its last fragment, so a view change can still withdraw it before that. A
+//! *cancellation* then makes the receivers discard its first fragments (decision 083).
+//!
 //! A *run* is a sequence of consecutive multicasts that is processed as a unit.
 //!
 //! A fragment is *admitted* when flow control lets it pass. A *token* (`SendToken`) reports the
@@ -24,6 +28,7 @@ mod split;
 mod tests;
 
 pub use config::{Frag2Config, Frag3Config, Frag4Config, FragSettings};
+pub(crate) use split::is_cancellation;
 
 use crate::stack::size;
 use crate::types::batch::ProtIdSet;
@@ -50,8 +55,8 @@ pub struct Frag2 {
     /// The bytes that the layers below add by wrapping a message.
     wrapping_overhead: usize,
     next_id: i64,
-    /// The tokens of large messages whose first fragment is not admitted yet, by message id.
-    sending: BTreeMap<i64, Option<SendToken>>,
+    /// The large messages whose send has not completed, by message id.
+    sending: BTreeMap<i64, PendingSend>,
     /// The originals of large messages that loop back to this member, by message id. When their
     /// fragments come back, reassembly only tracks their arrival and takes the payload from the
     /// original, which avoids a copy.
@@ -59,6 +64,24 @@ pub struct Frag2 {
     assembler: Assembler,
     fragments_sent: u64,
     fragments_received: u64,
+}
+
+/// A large message whose send has not completed.
+#[derive(Debug)]
+struct PendingSend {
+    token: Option<SendToken>,
+    progress: Progress,
+}
+
+/// The admission that completes a send.
+#[derive(Debug)]
+enum Progress {
+    /// That of the first fragment.
+    AwaitsFirst,
+    /// Those of the first and the last fragment of an envelope. The message cancels the envelope.
+    AwaitsBoth(wire::Message),
+    /// That of the last fragment of an envelope. The message cancels the envelope.
+    AwaitsLast(wire::Message),
 }
 
 impl Frag2 {
@@ -161,7 +184,7 @@ impl Protocol for Frag2 {
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
-        for token in core::mem::take(&mut self.sending).into_values().flatten() {
+        for token in core::mem::take(&mut self.sending).into_values().filter_map(|s| s.token) {
             cx.resolve(token, Err(SendRefusal::Closed));
         }
         self.loopback_originals.clear();
@@ -186,19 +209,27 @@ impl Protocol for Frag2 {
         let to_self = whole.dest.as_ref().and_then(wire::Address::uuid) == Some(cx.local());
         let to_all = whole.is_multicast() && !whole.hints.contains(Hints::DONT_LOOPBACK);
         let token = whole.token.take();
-        let first_token = cx.own_token_for(id as u64, token.as_ref().and_then(SendToken::op));
-        self.sending.insert(id, token);
+        let op = token.as_ref().and_then(SendToken::op);
         if to_self || to_all {
             self.loopback_originals.insert(id, whole.wire.clone());
         }
-        let mut first_token = Some(first_token);
-        let serial = whole.serial;
-        for fragment in split::fragments(self.variant, whole.wire, id, frag_size) {
+        let (serial, is_envelope) =
+            (whole.serial, whole.headers.get(wire::ProtId::SEQUENCER).is_some());
+        let fragments = split::fragments(self.variant, whole.wire, id, frag_size);
+        let last = fragments.len().saturating_sub(1);
+        let progress = match fragments.first().filter(|_| is_envelope && last > 0) {
+            Some(first) => Progress::AwaitsBoth(split::cancellation(first)),
+            None => Progress::AwaitsFirst,
+        };
+        for (i, fragment) in fragments.into_iter().enumerate() {
             self.fragments_sent += 1;
             let mut fragment = Message { serial, ..fragment.into() };
-            fragment.token = first_token.take();
+            if i == 0 || is_envelope && i == last {
+                fragment.token = Some(cx.own_token_for(id as u64, op));
+            }
             cx.send_down(fragment);
         }
+        self.sending.insert(id, PendingSend { token, progress });
         Flow::Stop
     }
 
@@ -215,7 +246,18 @@ impl Protocol for Frag2 {
         if result.is_err() {
             self.loopback_originals.remove(&id);
         }
-        if let Some(token) = self.sending.remove(&id).flatten() {
+        let Some(PendingSend { token, progress }) = self.sending.remove(&id) else { return };
+        match (progress, &result) {
+            (Progress::AwaitsBoth(cancellation), Ok(())) => {
+                let progress = Progress::AwaitsLast(cancellation);
+                self.sending.insert(id, PendingSend { token, progress });
+                return;
+            }
+            (_, Err(SendRefusal::NotMember(_) | SendRefusal::Closed)) => {}
+            (Progress::AwaitsLast(cancellation), Err(_)) => cx.send_down(cancellation),
+            _ => {}
+        }
+        if let Some(token) = token {
             cx.resolve(token, result);
         }
     }
@@ -228,6 +270,13 @@ impl Protocol for Frag2 {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         if let (Dir::Up, Event::Membership(MembershipEvent::View(view))) = (dir, ev) {
+            // Flow control has refused its part of the envelopes by now. The others wait in the
+            // reliable layers and belong to the previous view, because joiners lack their beginning.
+            let is_begun =
+                |_: &i64, s: &mut PendingSend| matches!(s.progress, Progress::AwaitsLast(_));
+            for token in self.sending.extract_if(.., is_begun).filter_map(|(_, s)| s.token) {
+                cx.resolve(token, Ok(()));
+            }
             let local = cx.local();
             let mut credit_to_return = self.assembler.retain(|m| view.contains(m));
             credit_to_return

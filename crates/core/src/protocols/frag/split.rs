@@ -7,6 +7,7 @@
 use super::config::Variant;
 use crate::wire::header::{Frag3Header, FragHeader};
 use crate::wire::{Body, Encode, Header, Headers, Hints, Message};
+use crate::wire::{Flags, ProtId};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::BytesMut;
@@ -54,10 +55,28 @@ pub(super) fn fragments(variant: Variant, msg: Message, id: i64, size: usize) ->
         let first = frag == 0;
         let mut headers = if first { msg.headers.clone() } else { Headers::default() };
         headers.put(variant.id(), header);
+        // The reliable layers must recognize every fragment of an ordered message.
+        if let Some(order) = msg.headers.get(ProtId::SEQUENCER) {
+            headers.put(ProtId::SEQUENCER, order.clone());
+        }
         // Once the first fragment is admitted, the others must follow even if they block.
         let hints = if first { msg.hints } else { msg.hints - Hints::DONT_BLOCK };
         let (dest, src, flags) = (msg.dest.clone(), msg.src.clone(), msg.flags);
         out.push(Message { dest, src, flags, hints, headers, body });
     }
     out
+}
+
+/// Returns the message that cancels a partly sent message: its `first` fragment without payload.
+/// JGroups ignores it as a duplicate.
+pub(super) fn cancellation(first: &Message) -> Message {
+    let mut m = first.clone().with_flags(Flags::NO_FC);
+    m.headers.remove(ProtId::SEQUENCER);
+    (m.body, m.hints) = (Body::bytes(bytes::Bytes::new()), Hints::CONTROL);
+    m
+}
+
+/// Returns whether the fragment `m` with the header `f` is a [`cancellation`].
+pub(crate) fn is_cancellation(f: FragHeader, m: &Message) -> bool {
+    f.frag == 0 && f.total > 1 && m.body.as_bytes().is_some_and(|b| b.is_empty())
 }

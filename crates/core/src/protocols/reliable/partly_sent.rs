@@ -10,6 +10,7 @@
 //! header of such a message. `from_same_view` is false for two members that a merge has just
 //! reunited. A *mutant* is a deliberate bug that tests enable to check that it is detected.
 
+use crate::protocols::frag::is_cancellation;
 use crate::protocols::sequencer::ordered_fragment;
 use crate::wire::header::FragHeader;
 use crate::wire::{Flags, ProtId};
@@ -28,7 +29,7 @@ pub(super) struct PartlySentMessages {
 /// The sent fragments of one message. They share the buffer of the unsent ones.
 #[derive(Debug, Default)]
 struct SentFragments {
-    /// Whether this member sent the fragments as the sequencer.
+    /// Whether the fragments carry a header of SEQUENCER.
     ordered: bool,
     /// The fragments by index.
     fragments: BTreeMap<i32, wire::Message>,
@@ -37,13 +38,13 @@ struct SentFragments {
 impl PartlySentMessages {
     /// Records a message that is about to get a sequence number.
     pub(super) fn note(&mut self, m: &wire::Message, local: Uuid) {
-        let ordered = m.is_multicast() && m.headers.get(ProtId::SEQUENCER).is_some();
-        let fragment = match ordered {
+        let ordered = m.headers.get(ProtId::SEQUENCER).is_some();
+        let fragment = match ordered && m.is_multicast() {
             true => ordered_fragment(local, m),
             false => m.headers.fragment().map(|f| (local, f)),
         };
-        let Some((author, FragHeader { id, frag, total, .. })) = fragment else { return };
-        if frag >= total.saturating_sub(1) {
+        let Some((author, f @ FragHeader { id, frag, total, .. })) = fragment else { return };
+        if frag >= total.saturating_sub(1) || !ordered && is_cancellation(f, m) {
             self.messages.remove(&(author, id));
             return;
         }

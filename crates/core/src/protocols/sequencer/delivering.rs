@@ -186,9 +186,9 @@ impl DeliveryState {
             return None;
         }
         let (from, epoch) = self.accounts.account(consumed.epoch)?;
-        let Consumed { bytes, messages, .. } = *consumed;
+        let Consumed { bytes, messages, reassembled, .. } = *consumed;
         let none = Receipt { pool: Pool::Multicast, epoch, ..Receipt::default() };
-        Some(Consumed { bytes, messages, ..Consumed::one(from, none) })
+        Some(Consumed { bytes, messages, reassembled, ..Consumed::one(from, none) })
     }
 
     /// Updates the state for a new view. `former` is the sequencer of the previous one.

@@ -40,7 +40,7 @@ mod tests;
 mod uniform;
 
 pub(crate) use fragments::ordered_fragment;
-pub(crate) use stale_order::void_if_sequencer_replaced;
+pub(crate) use stale_order::{copy_void_mark, void_if_sequencer_replaced};
 
 use crate::protocols::flow::FragmentRefusal;
 use crate::stack::query::{Outstanding, SendCapacity};
@@ -267,7 +267,10 @@ impl Sequencer {
         let before = self.view.replace(Arc::clone(view));
         let next = view.coordinator();
         if let Some(accounts) = cx.ask_below(|reply| Query::Credits(Pool::Multicast, reply)) {
-            self.max_cost = accounts.iter().map(|a| a.max).max().unwrap_or(u64::MAX);
+            let max = accounts.iter().map(|a| a.max).max().unwrap_or(u64::MAX);
+            // With fragmentation below this layer, only each fragment must fit the credit.
+            let fragment = cx.ask_below(|reply| Query::FragmentSize(reply));
+            self.max_cost = if fragment.is_some_and(|size| size <= max) { u64::MAX } else { max };
         }
         self.uniform.leave_view(view, cx);
         // A former sequencer that becomes the sequencer again may still receive forwards meant for

@@ -32,12 +32,22 @@ pub(crate) fn void_if_sequencer_replaced(m: &mut wire::Message, cx: &Cx<'_>) {
     let reunited = |author| {
         cx.group().view.as_ref().is_some_and(|v| v.merges_from_different_views(cx.local(), author))
     };
-    if let Some((author, _)) = origin(cx.local(), m)
-        && (members.first() != Some(&cx.local()) || reunited(author))
+    // A fragment of a wrapped message does not show its author.
+    let is_ordered = m.headers.get(ProtId::SEQUENCER).is_some();
+    let author = origin(cx.local(), m).map(|(author, _)| author);
+    if is_ordered
+        && (members.first() != Some(&cx.local()) || author.is_some_and(reunited))
         && members.iter().all(|m| capabilities::is_rgroups(*m))
     {
         let header = Sequencer2Header { kind: VOID, seqno: 0, count: 0 };
         m.headers.put(ProtId::SEQUENCER2, Header::Sequencer2(header));
+    }
+}
+
+/// Marks a reassembled message as void if its `last` fragment is.
+pub(crate) fn copy_void_mark(whole: &mut wire::Message, last: &wire::Message) {
+    if let Some(mark) = last.headers.get(ProtId::SEQUENCER2).filter(|_| is_void(last)) {
+        whole.headers.put(ProtId::SEQUENCER2, mark.clone());
     }
 }
 
