@@ -190,11 +190,15 @@ fn civil_date(days: i64) -> (i64, i64, i64) {
     (yoe + era * 400 + i64::from(month <= 2), month, doy - (153 * mp + 2) / 5 + 1)
 }
 
-/// Returns the peak resident memory of this process in bytes, if the OS reports it.
+/// Returns the peak resident memory of this process in bytes, if the OS reports it. Mapped files,
+/// such as the program's code, are excluded.
 pub(crate) fn peak_memory() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find(|l| l.starts_with("VmHWM:"))?;
-    line.split_whitespace().nth(1)?.parse::<u64>().ok().map(|kb| kb * 1024)
+    let kilobytes = |field: &str| {
+        let value = status.lines().find_map(|l| l.strip_prefix(field))?;
+        value.split_whitespace().next()?.parse::<u64>().ok()
+    };
+    Some(kilobytes("VmHWM:")?.saturating_sub(kilobytes("RssFile:")?) * 1024)
 }
 
 /// Runs the `version` command.

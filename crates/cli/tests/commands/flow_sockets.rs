@@ -22,8 +22,8 @@ const MB: u64 = 1_000_000;
 /// Consumption rate of the slow member, in bytes per second.
 const RATE: u64 = MB;
 const MESSAGE: u64 = 10_000;
-/// Memory of the program itself, its threads and its buffers, in bytes.
-const BASE_MEMORY: u64 = 24 * MB;
+/// Memory of an idle member, without the program's code, in bytes.
+const BASE_MEMORY: u64 = 5 * MB;
 /// STABLE.max_bytes in both presets.
 const STABLE_BYTES: u64 = 4 * MB;
 

@@ -22,7 +22,7 @@ fn compressed_messages_beyond_the_credit_arrive_in_every_position() {
     ] {
         simulate(async |net| {
             let builder = |name| {
-                net.host(name).builder_with(config(low, top)).partitions(Partitions::Quorum(1))
+                net.host(name).builder_with(config(low, top)).partitions(Partitions::Quorum(2))
             };
             let (_b, mut events) = builder("B").connect("test").await.unwrap();
             let a = join(builder("A")).await;
@@ -70,14 +70,14 @@ fn joiner_with_another_variant_or_id_is_rejected() {
     }
 }
 
+/// A simulated host replaces the discovery protocol, so this test uses sockets.
 #[test]
 fn discovery_finds_only_members_with_the_same_id() {
-    simulate(async |net| {
-        let changed = Config::udp().set("PING", "id", "1025").unwrap();
-        let changed = Config::from_xml(&changed.stack().to_xml()).unwrap();
-        let a = join(net.host("A").builder_with(changed.clone())).await;
-        let other = join(net.host("B").builder_with(Config::udp())).await;
-        assert_eq!((size(&a), size(&other)), (1, 1));
-        assert!(join(net.host("C").builder_with(changed)).await.view().contains(a.address()));
-    });
+    let default = crate::common::config(crate::common::Kind::Udp);
+    let changed = default.clone().set("PING", "id", "1025").unwrap();
+    let changed = Config::from_xml(&changed.stack().to_xml()).unwrap();
+    let join = |config| rgroups::block_on(rgroups::Channel::builder(config).join("ids")).unwrap();
+    let (a, other) = (join(changed.clone()), join(default));
+    assert_eq!((size(&a), size(&other)), (1, 1));
+    assert!(join(changed).view().contains(a.address()));
 }
