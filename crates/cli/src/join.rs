@@ -27,9 +27,16 @@ fn stack_config(
     stack: &StackArgs,
 ) -> Result<Config, Failure> {
     if let Some(url) = &stack.discovery {
-        if transport == Transport::Inproc || !hosts.is_empty() {
-            let message = "--discovery cannot be combined with --hosts or the inproc transport";
-            return Err(Failure::usage(message));
+        if !hosts.is_empty() {
+            return Err(Failure::usage("--discovery cannot be combined with --hosts"));
+        }
+        if stack.has_explicit_transport && transport != Transport::Tcp {
+            let message =
+                format!("--discovery selects the tcp transport, not {}", transport.name());
+            return Err(Failure::usage(message).hint(
+                "omit --transport and unset RGROUPS_TRANSPORT, or name the discovery protocol in a \
+                 stack file",
+            ));
         }
         return discovery_config(url, stack)?.map_err(|e| Failure::config_error(&e));
     }

@@ -46,12 +46,11 @@ mod values;
 mod view;
 
 use args::{Cli, Command};
-use clap::Parser;
 use failure::Failure;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse().propagate_globals();
+    let cli = Cli::from_command_line();
     cli.global.color.apply();
     start_log(cli.global.log.as_deref().unwrap_or(default_log(&cli.command)));
     let outcome = run(&cli);

@@ -50,6 +50,15 @@ pub(crate) fn escaped(text: &str) -> String {
     text.escape_debug().to_string()
 }
 
+/// Like [`escaped`], for a message that contains quoted text: keeps quotes and backslashes.
+pub(crate) fn printable(message: &str) -> String {
+    let escape = |c: char| match c.is_ascii_graphic() {
+        true => c.to_string(),
+        false => c.escape_debug().to_string(),
+    };
+    message.chars().map(escape).collect()
+}
+
 /// Formats a value for display: a string as escaped text, anything else as JSON in which the
 /// non-printable characters are escaped.
 pub(crate) fn value(value: &Value) -> String {

@@ -33,7 +33,8 @@ impl ProtocolFactory for FilePingConfig {
     }
 
     fn provider(&self) -> Option<Box<dyn DiscoveryProvider>> {
-        Some(Box::new(StoreProvider::new(Directory(self.location.clone().into()), self.cleanup())))
+        let directory = Directory(self.location.clone().into());
+        Some(Box::new(StoreProvider::new(directory, self.cleanup()).sparing_listeners()))
     }
 }
 

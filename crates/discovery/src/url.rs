@@ -1,6 +1,7 @@
 //! Selects and configures a discovery protocol with one URL.
 
 use crate::kubernetes::SERVICE_ACCOUNT;
+use crate::s3::S3_CREDENTIALS;
 use crate::{
     DatabaseUrl, DnsPingConfig, FilePingConfig, JdbcPing2Config, KubePingConfig, S3PingConfig,
 };
@@ -26,6 +27,13 @@ fn parse(url: &str) -> Result<ProtocolConfig, String> {
     let (scheme, target) = base.split_once("://").ok_or_else(|| format!("expected {SCHEMES}"))?;
     let mut parameters: Vec<&str> = query.split('&').filter(|pair| !pair.is_empty()).collect();
     let (first, rest) = target.split_once('/').unwrap_or((target, ""));
+    // A secret key may contain a slash, which separates it from the `@`.
+    if scheme == "s3" && first.contains([':', '@']) {
+        return Err(format!("the URL must not contain credentials; {S3_CREDENTIALS}"));
+    }
+    if matches!(scheme, "dns" | "k8s") && first.contains('@') {
+        return Err("the URL must not contain credentials".into());
+    }
     let remove_all_data_on_view_change = true;
     let mut config: ProtocolConfig = match scheme {
         "file" => {
@@ -63,11 +71,14 @@ fn parse(url: &str) -> Result<ProtocolConfig, String> {
     Ok(config)
 }
 
-/// Parses `NAMES` or `NAMES:PORT`.
+/// Parses `NAMES` or `NAMES:PORT`. An IPv6 address is in brackets.
 fn dns(target: &str) -> Result<DnsPingConfig, String> {
-    let (names, port) = target.split_once(':').map_or((target, None), |(n, p)| (n, Some(p)));
+    let (names, port) = match target.rsplit_once(':') {
+        Some((names, port)) if !port.contains(']') => (names, Some(port)),
+        Some(_) | None => (target, None),
+    };
     let port = port.map(|p| p.parse().map_err(|_| format!("invalid port {p:?}"))).transpose()?;
-    Ok(DnsPingConfig { dns_query: names.to_owned(), port, ..Default::default() })
+    Ok(DnsPingConfig { dns_query: names.replace(['[', ']'], ""), port, ..Default::default() })
 }
 
 fn split(pair: &str) -> (&str, &str) {
@@ -90,6 +101,8 @@ mod tests {
             ("file:///a%20b", "FILE_PING", "location=/a b;remove_all_data_on_view_change=true"),
             ("file://members", "FILE_PING", "location=members"),
             ("dns://a,b:7900", "DNS_PING", "dns_query=a,b;port=7900"),
+            ("dns://[::1]:7800", "DNS_PING", "dns_query=::1;port=7800"),
+            ("dns://[::1]", "DNS_PING", "dns_query=::1;port="),
             ("dns://_m._tcp.a?dns_record_type=srv", "DNS_PING", "dns_record_type=SRV;port="),
             ("k8s://shop/a.io/b=c,d", "KUBE_PING", "namespace=shop;labels=a.io/b=c,d"),
             ("s3://b/x/y?endpoint=http://h:1", "S3_PING", "bucket_prefix=x/y;endpoint=http://h:1"),
@@ -112,6 +125,9 @@ mod tests {
         for (url, expected) in [
             ("orders", "expected file://"),
             ("zk://u:secret@h", "unknown scheme \"zk\""),
+            ("s3://key:secret@bucket/p", "AWS_ACCESS_KEY_ID"),
+            ("s3://key:secret/x@bucket/p", "AWS_ACCESS_KEY_ID"),
+            ("dns://u:secret@h", "credentials"),
             ("dns://a:b", "invalid port \"b\""),
             ("dns://a?dns_adress=b", "did you mean \"dns_address\"?"),
         ] {

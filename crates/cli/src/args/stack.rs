@@ -1,9 +1,11 @@
 //! The global options that select a protocol stack, and the arguments of `config`.
 
 use super::{Cli, Command, LockAction, StateAction};
-use clap::{Args, Subcommand, ValueEnum};
+use clap::parser::ValueSource;
+use clap::{Args, CommandFactory, FromArgMatches, Subcommand, ValueEnum};
 use rgroups::Endpoint;
 use std::ffi::OsStr;
+use std::iter::successors;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
@@ -32,6 +34,9 @@ pub(crate) struct StackArgs {
     /// Authenticate and encrypt all traffic with the cluster key in this file; see `keygen`.
     #[arg(long, global = true, env = "RGROUPS_KEY_FILE", value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
+    /// Whether `--transport` or its environment variable is set.
+    #[arg(skip)]
+    pub(crate) has_explicit_transport: bool,
 }
 
 impl StackArgs {
@@ -59,6 +64,21 @@ pub(super) fn ip(text: &str) -> Result<IpAddr, String> {
 }
 
 impl Cli {
+    /// Parses the command line. Exits on a usage error.
+    pub(crate) fn from_command_line() -> Self {
+        let matches = Self::command().get_matches();
+        let mut cli = Self::from_arg_matches(&matches)
+            .unwrap_or_else(|e| e.format(&mut Self::command()).exit());
+        let stack = &mut cli.global.stack;
+        stack.discovery.take_if(|url| url.trim().is_empty());
+        let mut commands = successors(Some(&matches), |m| m.subcommand().map(|(_, inner)| inner));
+        stack.has_explicit_transport = commands.any(|m| {
+            m.ids().any(|id| id == "transport")
+                && m.value_source("transport") != Some(ValueSource::DefaultValue)
+        });
+        cli.propagate_globals()
+    }
+
     /// Copies the global stack options into the arguments of the subcommand.
     pub(crate) fn propagate_globals(mut self) -> Self {
         let stack = self.global.stack.clone();

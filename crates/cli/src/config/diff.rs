@@ -52,12 +52,13 @@ struct Difference {
     subject: String,
     a: String,
     b: String,
-    consequence: &'static str,
+    consequence: String,
 }
 
 /// Runs the command.
 pub(super) fn run(a: (&str, &Config), b: (&str, &Config), json: bool) -> Result<u8, Failure> {
     let mut all = protocols(a.1, b.1);
+    all.extend(signature(a, b));
     all.extend(order(a.1, b.1));
     all.extend(values(a.1, b.1));
     // List incompatibilities first.
@@ -107,7 +108,8 @@ fn protocols(a: &Config, b: &Config) -> Vec<Difference> {
             a: a.to_owned(),
             b: b.to_owned(),
             consequence: optional
-                .map_or("required on all members or on none", |(_, consequence)| consequence),
+                .map_or("required on all members or on none", |(_, consequence)| consequence)
+                .to_owned(),
         }
     };
     let mut all: Vec<Difference> =
@@ -119,7 +121,7 @@ fn protocols(a: &Config, b: &Config) -> Vec<Difference> {
             Some(config.id().or(config.build().spec().id)?.0.to_string())
         };
         if let Some((a, b)) = id(a).zip(id(b)).filter(|(a, b)| a != b) {
-            let consequence = "members do not recognize each other's headers";
+            let consequence = "members do not recognize each other's headers".to_owned();
             all.push(Difference {
                 breaks: true,
                 subject: format!("{protocol}.id"),
@@ -132,8 +134,20 @@ fn protocols(a: &Config, b: &Config) -> Vec<Difference> {
     all
 }
 
-/// Compares the order of the protocols, which affects the messages each one sees but not the wire
-/// format.
+/// Compares the stacks as a coordinator does at a join.
+fn signature(a: (&str, &Config), b: (&str, &Config)) -> Option<Difference> {
+    let difference = a.1.plan().signature_difference("the first", ("the second", b.1.plan()))?;
+    Some(Difference {
+        breaks: true,
+        subject: "signature".to_owned(),
+        a: a.0.to_owned(),
+        b: b.0.to_owned(),
+        consequence: format!("joins are rejected: {difference}"),
+    })
+}
+
+/// Compares the order of the protocols, which affects the messages each one sees. An order that
+/// changes the wire format is part of the signature.
 fn order(a: &Config, b: &Config) -> Option<Difference> {
     let common = |x: &Config, y: &Config| -> Vec<&'static str> {
         let other = y.protocols();
@@ -146,7 +160,7 @@ fn order(a: &Config, b: &Config) -> Option<Difference> {
         subject: "order".to_owned(),
         a: a[at..].join(" "),
         b: b[at..].join(" "),
-        consequence: "from the bottom up",
+        consequence: "from the bottom up".to_owned(),
     })
 }
 
@@ -171,7 +185,10 @@ fn values(a: &Config, b: &Config) -> Vec<Difference> {
             subject: format!("{}.{}", s.protocol, s.attribute),
             a: s.value,
             b: t.value,
-            consequence: must_match.or(should_match).map_or("", |(.., consequence)| consequence),
+            consequence: must_match
+                .or(should_match)
+                .map_or("", |(.., consequence)| consequence)
+                .to_owned(),
         })
     };
     a.explain().into_iter().filter_map(differing).collect()

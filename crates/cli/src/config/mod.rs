@@ -114,10 +114,11 @@ fn summary(file: &str, report: &ConfigReport, protocols: usize) -> String {
 /// Explains the stack, one protocol or one attribute. A protocol that is not in the stack is shown
 /// with its defaults.
 fn explain(what: Option<&str>, config: &Config, json: bool) -> Result<u8, Failure> {
-    let (protocol, attribute) = match what.map(|w| w.split_once('.').unwrap_or((w, ""))) {
-        None => (None, ""),
-        Some((p, a)) => (Some(p), a),
-    };
+    let (protocol, attribute) =
+        match what.map(without_package).map(|w| w.split_once('.').unwrap_or((w, ""))) {
+            None => (None, ""),
+            Some((p, a)) => (Some(p), a),
+        };
     let mut all = config.explain();
     if let Some(p) = protocol {
         if !config.protocols().iter().any(|n| n.eq_ignore_ascii_case(p)) {
@@ -160,6 +161,22 @@ fn explain(what: Option<&str>, config: &Config, json: bool) -> Result<u8, Failur
         all.iter().for_each(|s| output::line(&format_setting(s, long)));
     }
     Ok(0)
+}
+
+/// Removes the Java package from a name such as `pbcast.GMS.join_timeout`.
+fn without_package(what: &str) -> &str {
+    let registry = rgroups::registry();
+    let mut rest = what;
+    loop {
+        let (first, tail) = rest.split_once('.').unwrap_or((rest, ""));
+        if registry.get(first).is_some() {
+            return rest;
+        }
+        if tail.is_empty() || !first.bytes().all(|b| b.is_ascii_lowercase()) {
+            return what;
+        }
+        rest = tail;
+    }
 }
 
 fn setting(s: &Setting) -> serde_json::Value {

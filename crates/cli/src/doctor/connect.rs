@@ -45,8 +45,7 @@ pub(crate) fn probe(
         let probes: Vec<_> = addresses
             .iter()
             .map(|to| {
-                let in_format =
-                    move |wire| probe_one(*to, local_ip, cluster, (wire, settings.wire), time);
+                let in_format = move |wire| probe_one(*to, local_ip, cluster, settings, wire, time);
                 let formats = std::iter::once(settings.wire).chain(settings.other_wire_formats());
                 let first_accepted = move || {
                     formats.map(in_format).find(|outcome| !matches!(outcome, Outcome::Closed))
@@ -58,12 +57,13 @@ pub(crate) fn probe(
     })
 }
 
-/// Sends a request in the format `sent`, and reads the responses as a member with the format `own`.
+/// Sends a request in the format `sent`, and reads the responses as a member with `settings`.
 fn probe_one(
     to: SocketAddr,
     local_ip: IpAddr,
     cluster: &str,
-    (sent, own): (Context, Context),
+    settings: &Settings,
+    sent: Context,
     time: Duration,
 ) -> Outcome {
     let mut stream = match TcpStream::connect_timeout(&to, CONNECT_TIMEOUT) {
@@ -76,7 +76,8 @@ fn probe_one(
     // unique, so the response arrives here.
     let Ok(local) = stream.local_addr() else { return Outcome::Unresponsive };
     let physical = SocketAddr::new(local_ip, local.port());
-    let requester = Requester::new(physical, cluster, ProtId::TCPPING, sent);
+    let (protocol, own) = (settings.provider_id.unwrap_or(ProtId::TCPPING), settings.wire);
+    let requester = Requester::new(physical, cluster, protocol, sent);
     let request = requester.request(Some(to));
     let handshake = Handshake { version: sent.version, peer: IpAddress::from(physical) };
     let mut bytes = handshake.to_bytes().to_vec();

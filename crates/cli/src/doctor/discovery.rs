@@ -4,6 +4,7 @@
 //! UUID sorts after all others, so it is never elected coordinator.
 
 use bytes::Bytes;
+use rgroups_core::types::foreign_traffic::{PROBE_UUID_MSB, is_version_probe};
 use rgroups_wire::Context;
 use rgroups_wire::error::DecodeErrorKind;
 use rgroups_wire::header::{PingHeader, PingKind, Rtt, TpHeader};
@@ -35,7 +36,7 @@ impl Requester {
         use std::hash::{BuildHasher, Hasher, RandomState};
         // The standard library's random hash keys are sufficient to avoid collisions.
         let random = RandomState::new().build_hasher().finish();
-        let identity = Uuid::new(i64::MAX as u64, random);
+        let identity = Uuid::new(PROBE_UUID_MSB, random);
         Self { identity, physical, cluster: cluster.to_owned(), protocol, wire }
     }
 
@@ -124,19 +125,20 @@ impl Traffic {
 }
 
 impl ObservedTraffic {
-    /// Records a packet. Returns `false` if it is a loopback of the doctor's own request.
+    /// Records a packet. Returns `false` if it is the doctor's own request or a version probe.
     pub(crate) fn packet(&mut self, from: SocketAddr, bytes: Bytes, local: &Requester) -> bool {
         if let Err(rejected) = rgroups_security::datagram::require_plain_text(&bytes) {
             self.encrypted = Some((from, rejected));
             return true;
+        }
+        if is_version_probe(local.wire, &bytes) {
+            return false;
         }
         let flags = bytes.get(2).copied();
         let frame = match Frame::decode_in(local.wire, bytes) {
             Ok(frame) => frame,
             Err(e) => {
                 match e.kind {
-                    // A request in another version has looped back.
-                    DecodeErrorKind::Version(_) if from == local.physical => return false,
                     DecodeErrorKind::Version(v) if looks_like_jgroups(v, flags) => {
                         self.incompatible_versions.entry(v).or_default().record(from);
                     }

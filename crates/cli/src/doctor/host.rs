@@ -2,7 +2,7 @@
 
 use super::finding::{Finding, Kind};
 use super::settings::{Settings, Transport};
-use crate::output::escaped;
+use crate::output::{escaped, printable};
 use rgroups::{BindChoice, BindOrigin, Config, Diagnose, NetInterface, interfaces};
 use socket2::{Domain, Socket, Type};
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
@@ -20,7 +20,7 @@ pub(crate) fn bind(
             let remedy = e.hint().unwrap_or_else(|| {
                 format!("set {}.bind_addr to an address of this host", t.name())
             });
-            let text = escaped(&e.to_string());
+            let text = printable(&e.to_string());
             return (vec![Finding::new(Kind::Fail, "bind", text).remedy(remedy)], None);
         }
     };

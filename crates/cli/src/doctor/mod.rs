@@ -14,7 +14,7 @@ mod settings;
 
 use crate::args::DoctorArgs;
 use crate::failure::Failure;
-use crate::output::escaped;
+use crate::output::{escaped, printable};
 use connect::Outcome;
 use discovery::{ObservedTraffic, Peer, Traffic};
 use finding::{Finding, Findings, Kind};
@@ -44,7 +44,7 @@ pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
                 format!("{}the stack has {n} protocols in a valid order", file.unwrap_or_default());
             findings.add(Finding::new(Kind::Ok, "config", text));
         }
-        Err(e) => findings.add(Finding::new(Kind::Fail, "config", escaped(&e.to_string()))),
+        Err(e) => findings.add(Finding::new(Kind::Fail, "config", printable(&e.to_string()))),
     }
     match settings.transport() {
         Some(t) => check_network(&config, &settings, t, a, &mut findings),
@@ -67,7 +67,8 @@ pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
 }
 
 /// Searches for members of `cluster` in all supported JGroups versions. If only an incompatible
-/// version responds, describes it and the setting to use. Blocks for about a second.
+/// version responds, describes it and the setting to use. Blocks for about a second, plus one
+/// lookup of the discovery provider.
 pub(crate) fn other_version(config: &Config, cluster: &str) -> Option<String> {
     let choice = config.bind_choice().ok().flatten().filter(|_| !security::is_encrypted(config))?;
     let settings = Settings::of(config);
@@ -76,7 +77,7 @@ pub(crate) fn other_version(config: &Config, cluster: &str) -> Option<String> {
         observed =
             multicast::listen(&settings, &choice, group, Some(cluster), VERSION_SEARCH).ok()?;
     } else if settings.transport() == Some(Transport::Tcp) {
-        let hosts = settings.initial_hosts();
+        let hosts = [settings.initial_hosts(), provider::addresses(config, cluster)].concat();
         for (_, outcome) in connect::probe(&settings, &hosts, choice.ip, cluster, VERSION_SEARCH) {
             if let Outcome::Member(traffic) = outcome {
                 observed.join(traffic);
@@ -237,7 +238,7 @@ fn check_tcp_discovery(
 fn unresponsive(to: SocketAddr, a: &DoctorArgs) -> Finding {
     let text = format!("{to}: accepts TCP connections but did not respond to discovery");
     let remedy = match &a.cluster {
-        Some(c) => format!("not a member of cluster {:?}, or an unrelated program", escaped(c)),
+        Some(c) => format!("not a member of cluster {c:?}, or an unrelated program"),
         None => "members respond only if you pass their --cluster NAME".to_owned(),
     };
     Finding::new(Kind::Note, "ports", text).remedy(remedy)

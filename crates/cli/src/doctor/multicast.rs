@@ -99,7 +99,7 @@ pub(crate) fn listen(
     let requester = Requester::new(
         pair.sender.local_addr()?,
         cluster.unwrap_or_default(),
-        ProtId::PING,
+        settings.provider_id.unwrap_or(ProtId::PING),
         settings.wire,
     );
     let end = Instant::now() + time;

@@ -1,7 +1,7 @@
 //! Checks the keys and certificates, locally and against the running members.
 
 use super::finding::{Finding, Kind};
-use crate::output::escaped;
+use crate::output::{escaped, printable};
 use rgroups::security::Rejection;
 use rgroups::{Channel, Config};
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(super) fn settings(config: &Config) -> Vec<Finding> {
     if config.plan().validate().iter().all(|problem| problem.is_warning()) {
         let problems = config.plan().build().err().unwrap_or_default();
         findings.extend(
-            problems.iter().map(|p| Finding::new(Kind::Fail, "crypto", escaped(&p.to_string()))),
+            problems.iter().map(|p| Finding::new(Kind::Fail, "crypto", printable(&p.to_string()))),
         );
     }
     findings
@@ -48,7 +48,7 @@ pub(super) fn discover(config: &Config, cluster: Option<&str>, timeout: Duration
         .observe(cluster.unwrap_or("rgroups doctor"));
     let mut observer = match observer {
         Ok(observer) => observer,
-        Err(e) => return vec![Finding::new(Kind::Fail, "crypto", escaped(&e.to_string()))],
+        Err(e) => return vec![Finding::new(Kind::Fail, "crypto", printable(&e.to_string()))],
     };
     let views = rgroups::block_on(observer.views(timeout)).unwrap_or_default();
     let mut findings: Vec<_> = views

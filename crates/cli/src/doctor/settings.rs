@@ -3,7 +3,7 @@
 use rgroups::{Config, Setting};
 use rgroups_core::protocols::failure::FdSock2Config;
 use rgroups_core::stack::net::Listener;
-use rgroups_wire::{Context, Version};
+use rgroups_wire::{Context, ProtId, Version};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
@@ -13,6 +13,8 @@ pub(crate) struct Settings {
     all: Vec<Setting>,
     /// The wire format of the stack.
     pub(crate) wire: Context,
+    /// The protocol id of the discovery layer, if that has a provider.
+    pub(crate) provider_id: Option<ProtId>,
     /// The ports of FD_SOCK2, if the stack has it.
     pub(crate) monitor_ports: Option<Listener>,
 }
@@ -38,6 +40,8 @@ impl Settings {
         Self {
             all: config.explain(),
             wire: config.plan().wire(),
+            provider_id: (config.plan().protocols.iter().find(|p| p.provider().is_some()))
+                .and_then(|p| p.id().or(p.build().spec().id)),
             monitor_ports: config.plan().config().map(FdSock2Config::monitor_ports),
         }
     }

@@ -11,6 +11,7 @@ use super::frames::{FrameBuffer, Packet};
 use super::out::Out;
 use super::{DatagramDest, RawOp};
 use crate::stack::net::{NetEvent, Route, without_scope};
+use crate::types::foreign_traffic::is_version_probe;
 use crate::wire::{Context, Frame, Message, RunStart, mping};
 use crate::{DropReason, Time};
 use alloc::vec::Vec;
@@ -63,10 +64,12 @@ impl Datagrams {
         }
     }
 
-    /// Decodes a datagram. Returns `None` if this member sent it and the network looped it back.
+    /// Decodes a datagram. Returns `None` if this member sent it and the network looped it back, or
+    /// if it only probes for members of another version.
     pub(super) fn receive(&self, from: SocketAddr, bytes: Bytes) -> Option<NetEvent> {
-        (without_scope(from) != without_scope(self.local_addr))
-            .then(|| decode(self.buffer.wire, bytes, Some(from)))
+        let wire = self.buffer.wire;
+        (without_scope(from) != without_scope(self.local_addr) && !is_version_probe(wire, &bytes))
+            .then(|| decode(wire, bytes, Some(from)))
     }
 }
 

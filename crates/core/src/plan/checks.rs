@@ -231,10 +231,11 @@ fn check_addresses(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         let ip = host.addr().map(|at| at.ip());
         check_ip_version(name, bind.as_ref(), "TCPPING.initial_hosts", ip, problems);
     }
+    let attribute = if external.is_some() { "external_addr" } else { "bind_addr" };
     let own = external.or(bind).as_ref().and_then(BindAddr::literal);
     if let Some(addr) = own.filter(IpAddr::is_unspecified) {
         let what = format!(
-            "{name}.bind_addr={addr}: the address is advertised to other members, so it must be \
+            "{name}.{attribute}={addr}: the address is advertised to other members, so it must be \
              that of a specific interface"
         );
         problems.push(PlanProblem::BadSetting { what });

@@ -6,15 +6,26 @@
 
 use super::{ProtocolConfig, StackPlan};
 use crate::Facility;
+use crate::types::capabilities;
 use crate::types::extension::Extension;
 use crate::types::metadata::Metadata;
-use crate::types::signature::{BUILT_IN, CUSTOM_PREFIX, SIGNED, WITHOUT_BIT};
+use crate::types::signature::{self, BUILT_IN, CUSTOM_PREFIX, SIGNED, WITHOUT_BIT};
 use crate::wire::ProtId;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 impl StackPlan {
+    /// Describes why a member with this stack is rejected by a group with the stack `group`, or
+    /// returns `None` if the signatures match. Each stack comes with its name in the description.
+    #[must_use]
+    pub fn signature_difference(&self, name: &str, group: (&str, &StackPlan)) -> Option<String> {
+        let uuid = |plan: &StackPlan| capabilities::tagged(0, 0, plan.capabilities());
+        let (ours, theirs) = (self.extension(), group.1.extension());
+        let members = [(uuid(group.1), theirs.as_ref())].into_iter();
+        signature::difference((name, (uuid(self), ours.as_ref())), (group.0, members))
+    }
+
     /// Returns the capability bits that hold the built-in protocols of the signature.
     pub(super) fn signature_bits(&self) -> u32 {
         let runs = |id: ProtId| id.name().is_some_and(|name| self.find(name).is_some());

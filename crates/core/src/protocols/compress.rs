@@ -11,7 +11,11 @@ use crate::wire::header::CompressHeader;
 use crate::wire::{
     self, Body, Decode, DecodeError, DecodeErrorKind, Decoded, Encode, Header, ProtId, zlib,
 };
-use crate::{Batch, Cx, Flow, Interests, Message, MessageRun, Protocol, RunFlow, Spec, Traffic};
+use crate::{
+    Batch, Cx, DropReason, Flow, Interests, Message, MessageRun, Protocol, Rejection, RunFlow,
+    Spec, Traffic,
+};
+use alloc::format;
 use bytes::Bytes;
 
 crate::attributes! {
@@ -138,12 +142,26 @@ impl Protocol for Compress {
         let shares_limit = !cx.is_member(src);
         cx.retain(batch, |m, cx| {
             let Some(header) = m.headers.remove(ProtId::COMPRESS) else { return true };
+            let announced = match &header {
+                Header::Compress(header) => usize::try_from(header.original_size).unwrap_or(0),
+                _ => 0,
+            };
+            let total = announced.saturating_add(self.max_size - limit);
             let result = decompress(m, &header, limit);
             if shares_limit {
                 limit -= result.unwrap_or(limit);
             }
             match result {
                 Ok(_) => self.decompressions += 1,
+                Err(_) if total > self.max_size => {
+                    let detail = format!(
+                        "its decompressed size of {total} bytes exceeds \
+                         COMPRESS.max_decompressed_size ({} bytes)",
+                        self.max_size
+                    );
+                    cx.reject_peer(Rejection::SizeLimit, src, detail);
+                    cx.drop_from_peer(DropReason::OverLimit, Some(src));
+                }
                 Err(error) => cx.drop_undecodable(error, cx.group().addresses.physical(src)),
             }
             result.is_ok()

@@ -18,9 +18,9 @@ use crate::stack::{Inner, Loopback, Work};
 use crate::types::foreign_traffic::ForeignTrafficLog;
 use crate::types::token::Owner;
 use crate::{
-    AnyValue, AppEvent, Batch, Consumed, Dir, Disposition, DropReason, Event, Group, GroupChange,
-    Message, MessageRun, OpResult, Operation, Protocol, Query, Receipt, Reply, Rng, SendRefusal,
-    SendToken, ServiceRequest, Time, TimerKey, Trace, Uuid, wire,
+    AckEvent, AnyValue, AppEvent, Batch, Consumed, Dir, Disposition, DropReason, Event, Group,
+    GroupChange, Message, MessageRun, OpResult, Operation, Protocol, Query, Receipt, Reply, Rng,
+    SendRefusal, SendToken, ServiceRequest, Time, TimerKey, Trace, Uuid, wire,
 };
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -318,10 +318,26 @@ impl Cx<'_> {
         batch.retain(|message| {
             let kept = keep(message, self);
             if !kept {
-                self.mark_dropped(src, message.receipt);
+                self.drop_received(src, message);
             }
             kept
         });
+    }
+
+    /// Returns the credit of a received message that this layer drops, and makes the synchronous
+    /// sends that cover it fail.
+    pub(crate) fn drop_received(&mut self, from: Uuid, m: &Message) {
+        self.mark_dropped(from, m.receipt);
+        // The receipt informs RSVP only if the message has passed it.
+        if m.receipt.segment_id != 0 || m.has(wire::Flags::NO_RELIABILITY) {
+            return;
+        }
+        // A message that is dropped below the reliable layers is retransmitted.
+        let multicast = m.is_multicast();
+        if self.ask_below(|reply| Query::DeliveredUpTo { of: from, multicast, reply }).is_some() {
+            let message = Box::new(wire::Message { body: wire::Body::Empty, ..m.wire.clone() });
+            self.raise(Dir::Up, AckEvent::Dropped { from, message, ordered: m.ordered.clone() });
+        }
     }
 
     /// Returns the credit of a received message that the application will not see.

@@ -14,9 +14,11 @@
 //! *in-process hub* is an in-memory network between members of one process.
 
 use crate::stack::app::{AnswerState, FetchState, TakeState};
+use crate::types::message::Ordered;
 use crate::types::suspensions::Suspension;
-use crate::wire::PingData;
+use crate::wire::{self, PingData};
 use crate::{AnyValue, Digest, OpId, Suspicion, Uuid, View, ViewId, Withdrawal};
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -253,6 +255,16 @@ pub enum AckEvent {
         from: Uuid,
         /// The id in the RSVP header.
         id: i16,
+    },
+    /// Up, from a layer above the reliable layers: it has dropped a reliable message, which will
+    /// not be retransmitted.
+    Dropped {
+        /// Its sender.
+        from: Uuid,
+        /// The message without its payload.
+        message: Box<wire::Message>,
+        /// Its position in total order.
+        ordered: Option<Box<Ordered>>,
     },
     /// Up, from GMS: this member has answered a receipt request; see
     /// [`receipt_request_header`](crate::types::message::receipt_request_header).

@@ -47,7 +47,7 @@ use crate::stack::protocol::Interests;
 use crate::stack::timers::Timers;
 use crate::types::batch::ProtIdSet;
 use crate::types::foreign_traffic::ForeignTrafficLog;
-use crate::types::message_run;
+use crate::types::{message_run, signature};
 use crate::{
     AppEvent, Command, Dir, DropReason, Event, Group, GroupChange, MessageRun, Protocol, Query,
     Reply, Rng, Time, Trace, Uuid,
@@ -213,6 +213,8 @@ impl Stack {
                     self.started = true;
                     let name = alloc::string::String::from_utf8_lossy(&cluster).into_owned();
                     self.inner.group.cluster = crate::wire::header::TpHeader::cluster_bytes(&name);
+                    let extension = self.inner.group.extension.take();
+                    self.inner.group.extension = signature::with_cluster(extension, &name);
                     self.inner.group.cluster_name = name;
                     self.start_layers(now);
                 }

@@ -87,7 +87,10 @@ fn split(dir: Dir, run: &mut MessageRun, changes: Vec<Changed>, cx: &mut Cx<'_>)
         if let Some(change) = changes.next_if(|c| c.index == index) {
             m.receipt = run.account.receipt_for(change.original_len);
             if change.flow == Flow::Stop {
-                cx.mark_dropped(run.src, m.receipt);
+                match dir {
+                    Dir::Down => cx.mark_dropped(run.src, m.receipt),
+                    Dir::Up => cx.drop_received(run.src, &m),
+                }
                 continue;
             }
         }

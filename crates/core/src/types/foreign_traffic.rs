@@ -4,12 +4,35 @@
 //! The record is only for operators; no protocol acts on it. Its size is bounded for any input.
 
 use super::rejection::Rejection;
-use crate::wire::{DecodeError, ProtId, Version};
+use crate::wire::{Address, Context, DecodeError, Frame, ProtId, Version};
 use crate::{Time, Uuid};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use bytes::Bytes;
 use core::net::SocketAddr;
+
+/// The upper half of the UUID with which diagnostic commands send discovery requests. It sorts after
+/// that of every member.
+pub const PROBE_UUID_MSB: u64 = i64::MAX as u64;
+
+/// Returns whether `packet` is a request of a diagnostic command in a version that `wire` does not
+/// accept. Such a command tries every supported version, so the packet shows no member of that one.
+#[must_use]
+#[inline]
+pub fn is_version_probe(wire: Context, packet: &Bytes) -> bool {
+    let Some(version) = packet.first_chunk().map(|v| Version(u16::from_be_bytes(*v))) else {
+        return false;
+    };
+    !wire.accepts(version) && version.is_supported() && is_probe(version, packet)
+}
+
+#[cold]
+fn is_probe(version: Version, packet: &Bytes) -> bool {
+    Frame::decode_in(Context { version }, packet.clone()).is_ok_and(|frame| {
+        let sender = frame.messages().first().and_then(|m| m.src.as_ref()).and_then(Address::uuid);
+        sender.is_some_and(|uuid| uuid.msb == PROBE_UUID_MSB)
+    })
+}
 
 /// Statistics for one source of foreign traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -22,11 +22,13 @@ pub enum Rejection {
     GroupKeyMissing,
     /// A connection of a non-member exceeded a deadline or the budget of all non-members.
     NonMemberLimit,
+    /// A message exceeded a configured size limit.
+    SizeLimit,
 }
 
 impl Rejection {
     /// All reasons.
-    pub const ALL: [Rejection; 9] = [
+    pub const ALL: [Rejection; 10] = [
         Rejection::PlainText,
         Rejection::Encrypted,
         Rejection::WrongKey,
@@ -36,6 +38,7 @@ impl Rejection {
         Rejection::Unauthorized,
         Rejection::GroupKeyMissing,
         Rejection::NonMemberLimit,
+        Rejection::SizeLimit,
     ];
 
     /// Returns the name of the metric that counts this reason.
@@ -50,6 +53,7 @@ impl Rejection {
             Rejection::Unauthorized => "unauthorized",
             Rejection::GroupKeyMissing => "group_key_missing",
             Rejection::NonMemberLimit => "non_member_limit",
+            Rejection::SizeLimit => "size_limit",
         }
     }
 }

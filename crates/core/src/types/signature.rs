@@ -4,6 +4,9 @@
 //! each custom protocol is an entry of its [extension](super::extension). A member without the bit
 //! [`SIGNED`], such as a JGroups member, has no signature and is compatible with every stack.
 //!
+//! Packet headers cannot distinguish all cluster names, so the extension also has an entry for a
+//! name that they do not represent exactly.
+//!
 //! A *voter* takes part in the decisions of a replicated store. It either requires a quorum or
 //! accepts split brain, and the two kinds cannot share a group.
 
@@ -39,6 +42,28 @@ pub(crate) const WITHOUT_BIT: [ProtId; 4] =
 /// The key of a custom protocol's entry is this prefix and the protocol id. The value is its name.
 pub(crate) const CUSTOM_PREFIX: &str = "rgroups.protocol.";
 
+/// The key of the entry that identifies the cluster name.
+const CLUSTER_KEY: &str = "rgroups.cluster";
+
+/// The maximum number of bytes of a cluster name that its entry contains.
+const MAX_CLUSTER_BYTES: usize = 64;
+
+/// Returns `extension` with an entry for `cluster`, unless packet headers represent that name
+/// exactly. They have only the low byte of each UTF-16 code unit.
+pub(crate) fn with_cluster(extension: Option<Extension>, cluster: &str) -> Option<Extension> {
+    if cluster.chars().all(|c| u8::try_from(c).is_ok()) {
+        return extension;
+    }
+    let fits = |(at, c): &(usize, char)| at + c.len_utf8() <= MAX_CLUSTER_BYTES;
+    let mut value: String = cluster.char_indices().take_while(fits).map(|(_, c)| c).collect();
+    if value.len() < cluster.len() {
+        let fnv1a = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+        value += &format!("...{:016x}", cluster.bytes().fold(0xcbf2_9ce4_8422_2325, fnv1a));
+    }
+    let entries = extension.iter().flat_map(Extension::text_entries);
+    Extension::of(entries.chain([(CLUSTER_KEY, value.as_str())]))
+}
+
 /// A member and the extension of its address.
 pub(crate) type Member<'a> = (Uuid, Option<&'a Extension>);
 
@@ -53,6 +78,18 @@ pub(crate) fn difference<'a>(
 ) -> Option<String> {
     let has = |m: &Member<'_>, bit: u32| capabilities(m.0) & bit != 0;
     let reference = group.clone().find(|m| has(m, SIGNED)).filter(|_| has(&member, SIGNED));
+    if let Some(theirs) = reference.map(cluster).filter(|theirs| *theirs != cluster(member)) {
+        let describe = |name: Option<&str>| match name {
+            Some(name) => format!("cluster {}", name.escape_debug()),
+            None => "another cluster".into(),
+        };
+        return Some(format!(
+            "{other} belongs to {}, but {subject} to {}; packet headers cannot distinguish the two \
+             names, so rename one",
+            describe(theirs),
+            describe(cluster(member))
+        ));
+    }
     let (ours, theirs) = reference.map(|r| (protocols(member), protocols(r))).unwrap_or_default();
     let only_in = |a: &BTreeMap<i16, &str>, b: &BTreeMap<i16, &str>| {
         let names = a.iter().filter(|(id, _)| !b.contains_key(id)).map(|(_, name)| name);
@@ -73,6 +110,11 @@ pub(crate) fn difference<'a>(
         .then(|| format!("{other} accepts split brain, but {subject} requires a quorum"))
 }
 
+/// Returns the entry for the cluster name of a member, if it has one.
+fn cluster((_, extension): Member<'_>) -> Option<&str> {
+    extension?.text_entries().find(|(key, _)| *key == CLUSTER_KEY).map(|(_, name)| name)
+}
+
 /// Returns the names of the protocols in the signature of a member, by protocol id.
 fn protocols((uuid, extension): Member<'_>) -> BTreeMap<i16, &str> {
     let built_in = BUILT_IN.iter().filter_map(|(id, bit)| match *id {
@@ -85,4 +127,27 @@ fn protocols((uuid, extension): Member<'_>) -> BTreeMap<i16, &str> {
     let custom = entries
         .filter_map(|(key, name)| Some((key.strip_prefix(CUSTOM_PREFIX)?.parse().ok()?, name)));
     built_in.filter_map(|id| Some((id.0, id.name()?))).chain(custom).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::capabilities::tagged;
+
+    fn compare(ours: &str, theirs: &str, their_capabilities: u32) -> Option<String> {
+        let (ours, theirs) = (with_cluster(None, ours), with_cluster(None, theirs));
+        let group = [(tagged(2, 2, their_capabilities), theirs.as_ref())];
+        difference(("A", (tagged(1, 1, SIGNED), ours.as_ref())), ("B", group.into_iter()))
+    }
+
+    #[test]
+    fn cluster_names_with_the_same_header_are_distinguished() {
+        let long = |last| format!("{}{last}", "言".repeat(100));
+        for (a, b) in [("shop-\u{430}", "shop-0"), ("一", "言"), (&long('一'), &long('言'))] {
+            assert!(compare(a, b, SIGNED).is_some() && compare(b, a, SIGNED).is_some(), "{a}");
+            assert_eq!(compare(a, a, SIGNED), None);
+            assert_eq!(compare(a, "", 0), None, "a JGroups member has no entry");
+        }
+        assert_eq!(with_cluster(None, "café"), None);
+    }
 }

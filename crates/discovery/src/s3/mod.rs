@@ -8,6 +8,9 @@ use rgroups_core::Protocol;
 use rgroups_core::plan::{PlanProblem, ProtocolFactory, StackPlan};
 use std::time::Duration;
 
+/// The remedy for credentials in a URL, which the client would ignore.
+pub(crate) const S3_CREDENTIALS: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead";
+
 store_attributes! {
     /// Discovery through objects in an S3 bucket (JGroups `aws.S3_PING`).
     pub struct S3PingConfig for "S3_PING" as S3_PING {
@@ -59,6 +62,14 @@ impl ProtocolFactory for S3PingConfig {
                         address; remove it on all members";
             problems.push(bad_setting(what));
         }
+        let endpoint = non_blank(&self.endpoint).unwrap_or_default();
+        for (attribute, value) in [("bucket_name", &*self.bucket_name), ("endpoint", endpoint)] {
+            if value.contains('@') {
+                problems.push(bad_setting(format!(
+                    "S3_PING.{attribute} must not contain credentials; {S3_CREDENTIALS}"
+                )));
+            }
+        }
         let is_url = |text: &str| text.starts_with("https://") || text.starts_with("http://");
         if non_blank(&self.endpoint).is_some_and(|endpoint| !is_url(endpoint)) {
             problems.push(bad_setting("S3_PING.endpoint must start with https:// or http://"));
@@ -68,6 +79,6 @@ impl ProtocolFactory for S3PingConfig {
     #[cfg(feature = "s3")]
     fn provider(&self) -> Option<Box<dyn rgroups_core::stack::provider::DiscoveryProvider>> {
         let bucket = bucket::Bucket::new(self.clone());
-        Some(Box::new(crate::store::StoreProvider::new(bucket, self.cleanup())))
+        Some(Box::new(crate::store::StoreProvider::new(bucket, self.cleanup()).sparing_listeners()))
     }
 }

@@ -53,7 +53,9 @@ fn statement(dialect: Dialect, sql: &str) -> AssertSqlSafe<String> {
 }
 
 impl Connection {
-    pub(super) async fn open(driver: &DriverUrl) -> Result<Self, ProviderError> {
+    /// Connects. A missing SQLite file is created only if `create` is set.
+    #[cfg_attr(not(feature = "sqlite"), allow(unused_variables, reason = "only for SQLite"))]
+    pub(super) async fn open(driver: &DriverUrl, create: bool) -> Result<Self, ProviderError> {
         #[cfg(any(feature = "postgres", feature = "mysql"))]
         macro_rules! connect {
             ($options:ty) => {{
@@ -81,7 +83,7 @@ impl Connection {
             #[cfg(feature = "sqlite")]
             Dialect::Sqlite => {
                 let options = driver.url.parse::<sqlx::sqlite::SqliteConnectOptions>()?;
-                let options = options.create_if_missing(true).disable_statement_logging();
+                let options = options.create_if_missing(create).disable_statement_logging();
                 Ok(Self::Sqlite(options.connect().await?))
             }
             #[allow(unreachable_patterns, reason = "depends on the features")]

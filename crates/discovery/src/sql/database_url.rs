@@ -61,7 +61,14 @@ impl DatabaseUrl {
         let dialect = Dialect::of(scheme).ok_or_else(|| format!("unknown database {scheme:?}"))?;
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
         let url = match (dialect, path.strip_prefix("//")) {
+            (Dialect::Sqlite, file) if is_private_database(file.unwrap_or(path)) => {
+                return Err("SQLite needs the path of a file that all members share".into());
+            }
             (Dialect::Sqlite, _) => format!("sqlite:{path}"),
+            // The errors and warnings about the other parts would quote this password.
+            (_, Some(server)) if ends_in_password(server, query) => {
+                return Err("the password contains a `?`; write it as %3F".into());
+            }
             (_, Some(server)) if server.rsplit('@').next().is_some_and(|s| s.contains(',')) => {
                 return Err("a list of hosts is not supported; use one name or address".into());
             }
@@ -130,6 +137,23 @@ impl DatabaseUrl {
     }
 }
 
+/// Returns whether SQLite opens a database that only one connection can see.
+fn is_private_database(file: &str) -> bool {
+    matches!(file.trim_start_matches("file:"), "" | ":memory:")
+}
+
+/// Returns whether the `?` between `server` and `query` is part of a password.
+fn ends_in_password(server: &str, query: &str) -> bool {
+    let is_credential = |pair: &str| pair.starts_with("user=") || pair.starts_with("password=");
+    let has_port_and_path = server.split_once('/').is_some_and(|(host, _)| {
+        host.ends_with(']') || host.rsplit(':').next().is_some_and(|p| p.parse::<u16>().is_ok())
+    });
+    server.contains(':')
+        && !server.contains('@')
+        && !has_port_and_path
+        && query.split('&').any(|pair| pair.contains('@') && !is_credential(pair))
+}
+
 /// Maps the TLS modes of the MariaDB driver to those of the MySQL driver.
 fn mysql_tls_mode(mode: &str) -> &str {
     match mode {
@@ -143,24 +167,34 @@ fn mysql_tls_mode(mode: &str) -> &str {
 
 impl fmt::Display for DatabaseUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A password may contain any separator, so everything up to the last `@` is examined.
-        let credentials = self.0.split_once("://").and_then(|(scheme, rest)| {
-            let (credentials, server) = rest.rsplit_once('@')?;
-            let (user, _) = credentials.split_once(':')?;
-            let is_in_query = credentials.split_once('?').is_some_and(|(_, q)| q.contains('='));
-            (!is_in_query).then(|| format!("{scheme}://{user}@{server}"))
+        let text = without_password_parameters(&self.0);
+        // A password may contain any separator, so it extends to the last `@` that is not part of
+        // the `user` parameter.
+        let redacted = text.split_once("://").and_then(|(scheme, rest)| {
+            let is_in_user = |at: &usize| {
+                let before = rest[..*at].rsplit_once(['?', '&', ';']);
+                before.is_some_and(|(_, pair)| pair.starts_with("user="))
+            };
+            let end = rest.rmatch_indices('@').map(|(at, _)| at).find(|at| !is_in_user(at))?;
+            let (user, _) = rest[..end].split_once(':')?;
+            Some(format!("{scheme}://{user}{}", &rest[end..]))
         });
-        let text = credentials.as_ref().unwrap_or(&self.0);
-        let (path, query) = text.split_at(text.find(['?', ';']).unwrap_or(text.len()));
-        f.write_str(path)?;
-        let (mut separator, next) = if query.starts_with('?') { ('?', '&') } else { (';', ';') };
-        for pair in query.get(1..).unwrap_or_default().split(next) {
-            if !pair.is_empty() && !pair.to_lowercase().contains("password=") {
-                write!(f, "{}{pair}", std::mem::replace(&mut separator, next))?;
-            }
-        }
-        Ok(())
+        f.write_str(redacted.as_ref().unwrap_or(&text))
     }
+}
+
+/// Removes the parameters that hold a password.
+fn without_password_parameters(url: &str) -> String {
+    let mut text = url.to_owned();
+    while let Some(name) = text.to_ascii_lowercase().find("password=") {
+        let start = text[..name].rfind(['?', '&', ';']).unwrap_or(name);
+        let separator = if text[start..].starts_with(';') { ';' } else { '&' };
+        match text[name..].find(separator) {
+            Some(length) => text.replace_range((start + 1).min(name)..=name + length, ""),
+            None => text.truncate(start),
+        }
+    }
+    text
 }
 
 impl fmt::Debug for DatabaseUrl {
@@ -223,11 +257,24 @@ mod tests {
     }
 
     #[test]
+    fn private_sqlite_databases_and_unescaped_passwords_are_rejected() {
+        for url in ["sqlite://", "sqlite://:memory:", "jdbc:sqlite::memory:", "jdbc:sqlite:"] {
+            assert!(translate(url).unwrap_err().contains("all members share"), "{url}");
+        }
+        assert!(translate("postgres://u:S3C?R=ET@h/db").unwrap_err().contains("%3F"));
+        assert!(translate("postgres://h:1/db?ApplicationName=a@b&user=u@x").is_ok());
+    }
+
+    #[test]
     fn password_is_never_shown() {
         for (url, shown) in [
             ("postgres://u:p@ss@h:1/db", "postgres://u@h:1/db"),
             ("postgres://u:p?ss@h/db?password=x", "postgres://u@h/db"),
             ("jdbc:mysql://h:1/db?password=p@ss&user=u", "jdbc:mysql://h:1/db?user=u"),
+            ("postgres://u:S3C?R=ET@h/db", "postgres://u@h/db"),
+            ("postgres://u:1/a;b?c=d&e@h/db?x=y", "postgres://u@h/db?x=y"),
+            ("postgres://u:p@h/db?password=a@b", "postgres://u@h/db"),
+            ("jdbc:mysql://h:1/db?user=u@x&password=a;b&x=y", "jdbc:mysql://h:1/db?user=u@x&x=y"),
             ("jdbc:sqlserver://h;user=u;password=p", "jdbc:sqlserver://h;user=u"),
         ] {
             assert_eq!(DatabaseUrl::new(url).show(), shown);

@@ -57,6 +57,17 @@ impl JdbcPing2Config {
         Some(call.strip_prefix('{').and_then(|call| call.strip_suffix('}')).unwrap_or(call))
     }
 
+    /// Returns `initialize_sql`. In MySQL, the default table has a character set that can hold any
+    /// name, whatever that of the database is.
+    #[cfg(feature = "sql")]
+    fn table_definition(&self) -> String {
+        let is_mysql = self.connection_url.scheme().map(Dialect::of) == Ok(Some(Dialect::MySql));
+        match is_mysql && self.initialize_sql == Self::default().initialize_sql {
+            true => format!("{} CHARACTER SET utf8mb4", self.initialize_sql),
+            false => self.initialize_sql.clone(),
+        }
+    }
+
     fn check_url(&self) -> Result<Vec<String>, PlanProblem> {
         let invalid = |why| bad_setting(format!("JDBC_PING2.connection_url is invalid: {why}"));
         let scheme = self.connection_url.scheme().map_err(invalid)?;
@@ -118,6 +129,31 @@ impl ProtocolFactory for JdbcPing2Config {
     #[cfg(feature = "sql")]
     fn provider(&self) -> Option<Box<dyn rgroups_core::stack::provider::DiscoveryProvider>> {
         let table = table::Table::new(self.clone());
-        Some(Box::new(crate::store::StoreProvider::new(table, self.cleanup())))
+        Some(Box::new(crate::store::StoreProvider::new(table, self.cleanup()).sparing_listeners()))
+    }
+}
+
+#[cfg(all(test, feature = "sql"))]
+mod tests {
+    use super::*;
+
+    fn config(url: &str) -> JdbcPing2Config {
+        JdbcPing2Config { connection_url: DatabaseUrl::new(url), ..Default::default() }
+    }
+
+    #[test]
+    fn only_the_default_mysql_table_names_a_character_set() {
+        assert!(config("mariadb://h/db").table_definition().ends_with("utf8mb4"));
+        assert!(!config("postgres://h/db").table_definition().contains("utf8mb4"));
+        let custom = JdbcPing2Config { initialize_sql: String::new(), ..config("mysql://h/db") };
+        assert_eq!(custom.table_definition(), "");
+    }
+
+    #[test]
+    #[cfg(feature = "sqlite")]
+    fn lookup_does_not_create_a_database() {
+        let file = std::env::temp_dir().join(format!("rgroups-missing-{}.db", std::process::id()));
+        let mut provider = config(&format!("sqlite://{}", file.display())).provider().unwrap();
+        assert!(provider.lookup("c").is_err() && !file.exists());
     }
 }

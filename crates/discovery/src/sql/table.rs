@@ -15,12 +15,20 @@ pub(super) struct Table {
     connection: Option<Connection>,
     /// Whether the last write succeeded, which shows that the table exists.
     is_initialized: bool,
+    /// Whether a write was attempted. An observer never writes, and must not create the database.
+    is_writer: bool,
     runtime: Blocking,
 }
 
 impl Table {
     pub(super) fn new(config: JdbcPing2Config) -> Self {
-        Self { config, connection: None, is_initialized: false, runtime: Blocking::default() }
+        Self {
+            config,
+            connection: None,
+            is_initialized: false,
+            is_writer: false,
+            runtime: Blocking::default(),
+        }
     }
 
     /// Runs an idempotent operation, and repeats it once on a new connection if it fails. The server
@@ -29,7 +37,7 @@ impl Table {
         &mut self,
         operation: impl AsyncFn(&mut Connection, &JdbcPing2Config) -> Result<T, ProviderError>,
     ) -> Result<T, ProviderError> {
-        let Self { config, connection: idle, runtime, .. } = self;
+        let Self { config, connection: idle, runtime, is_writer, .. } = self;
         let mut driver = config.connection_url.for_driver(&mut Vec::new())?;
         let user = non_blank(&config.connection_username).map(str::to_owned);
         let password = config.connection_password.as_ref().map(Secret::reveal);
@@ -39,7 +47,7 @@ impl Table {
             // A failure or a timeout drops the connection, which rolls its transaction back.
             let mut connection = match idle.take() {
                 Some(connection) => connection,
-                None => Connection::open(&driver).await?,
+                None => Connection::open(&driver, *is_writer).await?,
             };
             let value = operation(&mut connection, config).await?;
             *idle = Some(connection);
@@ -94,9 +102,11 @@ impl Store for Table {
 
     fn write(&mut self, cluster: &str, item: &Item) -> Result<(), ProviderError> {
         let [entry] = &item.entries[..] else { return Err("a row has exactly one entry".into()) };
+        self.is_writer = true;
         let is_initialized = std::mem::take(&mut self.is_initialized);
         self.run(async |connection, config| {
-            let definitions = [Some(config.initialize_sql.as_str()), config.insert_sp.as_deref()];
+            let table = config.table_definition();
+            let definitions = [Some(table.as_str()), config.insert_sp.as_deref()];
             let mut failures = String::new();
             for sql in definitions.into_iter().flatten().filter(|_| !is_initialized) {
                 // The table or procedure may exist already, so an error matters only if the write

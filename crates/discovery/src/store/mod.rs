@@ -6,6 +6,7 @@
 
 mod item;
 pub(crate) mod list;
+mod listeners;
 mod provider;
 
 pub use item::{Entry, Item, Layout};

@@ -5,6 +5,7 @@
 //! deletes stale ones. Only items that were read are deleted, and only after the writes, so a
 //! deleted member has been found and the store is never empty.
 
+use super::listeners::{GRACE_PERIOD, ListenerProbe};
 use super::{Entry, Item, Layout, Store};
 use rgroups_core::Endpoint;
 use rgroups_core::stack::provider::{DiscoveryProvider, MemberRecord, ProviderError};
@@ -25,6 +26,8 @@ pub enum Cleanup {
 pub struct StoreProvider<S> {
     store: S,
     cleanup: Cleanup,
+    /// Present if cleanup spares the items of running processes.
+    pub(super) probe: Option<ListenerProbe>,
     /// This member's latest record. An observer has none, and so never modifies the store.
     record: Option<MemberRecord>,
     /// The item that `publish` last wrote.
@@ -35,7 +38,14 @@ pub struct StoreProvider<S> {
 impl<S: Store> StoreProvider<S> {
     /// Creates the provider without accessing the store.
     pub fn new(store: S, cleanup: Cleanup) -> Self {
-        Self { store, cleanup, record: None, published: None, warnings: Vec::new() }
+        Self { store, cleanup, probe: None, record: None, published: None, warnings: Vec::new() }
+    }
+
+    /// Makes cleanup spare the items whose address accepts TCP connections. This uses the real
+    /// network and clock.
+    #[must_use]
+    pub fn sparing_listeners(self) -> Self {
+        Self { probe: Some(ListenerProbe::new(GRACE_PERIOD)), ..self }
     }
 
     /// Returns the item that the member owns.
@@ -77,15 +87,14 @@ impl<S: Store> StoreProvider<S> {
         for item in wanted.iter().filter(|wanted| !items.iter().any(|item| item.matches(wanted))) {
             self.store.write(&record.cluster, item)?;
         }
-        for item in items {
-            if self.is_stale(record, item) {
-                self.store.delete(&record.cluster, &item.key)?;
-            }
+        let mut stale: Vec<_> = items.iter().filter(|item| self.is_stale(record, item)).collect();
+        if let Some(probe) = &mut self.probe {
+            stale = probe.abandoned(record, stale);
         }
-        Ok(())
+        stale.iter().try_for_each(|item| self.store.delete(&record.cluster, &item.key))
     }
 
-    /// Returns whether the member must delete `item`.
+    /// Returns whether the cleanup of this member applies to `item`.
     fn is_stale(&self, record: &MemberRecord, item: &Item) -> bool {
         let layout = self.store.layout();
         let owner = layout.owner(&item.key);

@@ -3,8 +3,9 @@ use crate::file::Directory;
 use rgroups_core::Uuid;
 use rgroups_core::stack::provider::{DiscoveryProvider, MemberRecord, PeerRecord};
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// A temporary store of cluster `c`.
 struct Scratch(PathBuf);
@@ -145,4 +146,29 @@ fn deleted_file_is_restored_at_the_next_discovery() {
         assert_eq!(store.owners(), [1]);
         fs::remove_dir_all(&store.0).unwrap();
     }
+}
+
+#[test]
+fn cleanup_spares_a_running_member_outside_the_view() {
+    let store = Scratch::new("running");
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut running = coordinator(2, &[]);
+    running.address = listener.local_addr().unwrap();
+    // This member has crashed, and the coordinator now has its address.
+    let mut replaced = member(3);
+    replaced.address = member(1).address;
+    for record in [&running, &replaced] {
+        store.refresh(record, Cleanup::None);
+    }
+    let mut provider = StoreProvider::new(Directory(store.0.clone()), Cleanup::All);
+    provider.publish(&coordinator(1, &[])).unwrap();
+    let mut owners_after_lookup = |grace_period| {
+        provider.probe = Some(listeners::ListenerProbe::new(grace_period));
+        provider.lookup("c").unwrap();
+        store.owners()
+    };
+    assert_eq!(owners_after_lookup(Duration::ZERO), [1, 2]);
+    drop(listener);
+    assert_eq!(owners_after_lookup(Duration::MAX), [1, 2]);
+    assert_eq!(owners_after_lookup(Duration::ZERO), [1]);
 }

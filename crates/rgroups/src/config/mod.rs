@@ -434,15 +434,31 @@ impl Config {
         Ok(choice.map(|c| bind::LocalIp::from(&c).ip))
     }
 
-    /// Resolves an optional attribute that takes the rules of `bind_addr`, such as `external_addr`,
-    /// to an address with the IP version of `bound`.
+    /// Resolves an optional `external_addr` attribute of a member that is bound to `bound`.
+    pub(crate) fn resolve_external_addr(
+        requested: Option<&BindAddr>,
+        bound: IpAddr,
+    ) -> Result<Option<IpAddr>, ConnectError> {
+        match Self::resolve_address("external_addr", requested, bound)? {
+            Some(ip) if ip.is_ipv4() != bound.is_ipv4() => Err(ConfigError::Stack(vec![format!(
+                "external_addr={ip} and the bind address {bound} have different IP versions: use \
+                 either IPv4 or IPv6 for the whole group"
+            )])
+            .into()),
+            resolved => Ok(resolved),
+        }
+    }
+
+    /// Resolves an optional `attribute` that takes the rules of `bind_addr`. Rules other than a
+    /// literal address match only the IP version of `bound`.
     pub(crate) fn resolve_address(
+        attribute: &'static str,
         requested: Option<&BindAddr>,
         bound: IpAddr,
     ) -> Result<Option<IpAddr>, ConnectError> {
         let version = Some(IpVersion::of(bound));
         let choice = requested.map(|rule| bind::choose_bind_addr(Some(rule.as_str()), version));
-        Ok(choice.transpose().map_err(no_address)?.map(|choice| choice.ip))
+        Ok(choice.transpose().map_err(|e| no_address(attribute, e))?.map(|choice| choice.ip))
     }
 
     /// Evaluates the `requested` bind rules, or the default ones, to select a local address.
@@ -455,7 +471,8 @@ impl Config {
                 || p.provider().is_some()
         });
         let peers = Peers { hosts, is_exhaustive: !has_other_discovery };
-        choose_for_peers(requested.map(BindAddr::as_str), version, peers).map_err(no_address)
+        choose_for_peers(requested.map(BindAddr::as_str), version, peers)
+            .map_err(|e| no_address("bind_addr", e))
     }
 
     /// Returns the literal multicast and peer addresses. The bind address must have the same IP
@@ -488,7 +505,7 @@ impl Config {
                 ucast_send_buf: size(c.ucast_send_buf_size),
                 mcast_recv_buf: size(c.mcast_recv_buf_size),
                 external: External {
-                    addr: Self::resolve_address(c.external_addr.as_ref(), local_ip.ip)?,
+                    addr: Self::resolve_external_addr(c.external_addr.as_ref(), local_ip.ip)?,
                     port: c.external_port,
                 },
             }),
@@ -500,7 +517,7 @@ impl Config {
                 send_buf: size(c.send_buf_size),
                 nodelay: c.tcp_nodelay,
                 external: External {
-                    addr: Self::resolve_address(c.external_addr.as_ref(), local_ip.ip)?,
+                    addr: Self::resolve_external_addr(c.external_addr.as_ref(), local_ip.ip)?,
                     port: c.external_port,
                 },
             }),
@@ -555,8 +572,8 @@ impl Config {
     }
 }
 
-fn no_address(e: bind::NoBindAddress) -> ConnectError {
-    ConnectError::NoAddress { asked: e.asked, reasons: e.reasons, found: e.found }
+fn no_address(attribute: &'static str, e: bind::NoBindAddress) -> ConnectError {
+    ConnectError::NoAddress { attribute, asked: e.asked, reasons: e.reasons, found: e.found }
 }
 
 fn config_error(protocol: &str, p: PlanProblem) -> ConfigError {

@@ -259,7 +259,7 @@ fn selected_interfaces(plan: &DiagConfig, local_ip: IpAddr) -> io::Result<Vec<In
 }
 
 fn listen(plan: &DiagConfig, local_ip: IpAddr) -> io::Result<TcpListener> {
-    let ip = crate::Config::resolve_address(plan.bind_addr.as_ref(), local_ip);
+    let ip = crate::Config::resolve_address("diag.bind_addr", plan.bind_addr.as_ref(), local_ip);
     let ip = ip.map_err(io::Error::other)?.unwrap_or(local_ip);
     let mut last_error = io::Error::from(ErrorKind::AddrInUse);
     for port in plan.port..=plan.port.saturating_add(plan.port_range) {

@@ -33,6 +33,7 @@ pub(crate) fn of_rejection(why: Rejection) -> &'static str {
         Rejection::Handshake => "RG0514",
         Rejection::Unauthorized => "RG0515",
         Rejection::NonMemberLimit => "RG0516",
+        Rejection::SizeLimit => "RG0445",
         _ => "RG0513",
     }
 }
@@ -472,6 +473,12 @@ pub const ALL: &[Code] = &[
         None,
         "dropped a message of a protocol that is not in this member's stack",
         "add the named protocol to this member, or remove it from the sender",
+    ),
+    code(
+        "RG0445",
+        None,
+        "dropped a message that exceeds a size limit of this member",
+        "set the named attribute to the same value on all members",
     ),
     code(
         "RG0500",

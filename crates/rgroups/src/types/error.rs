@@ -98,14 +98,17 @@ pub enum ConnectError {
     /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// No network interface has an address that matches `bind_addr`.
+    /// No network interface has an address that matches `bind_addr`, or another attribute that
+    /// takes its rules.
     #[error(
-        "no address matches bind_addr={asked:?}{}; this host has: {}",
+        "no address matches {attribute}={asked:?}{}; this host has: {}",
         .reasons.iter().map(|r| format!("; {r}")).collect::<String>(),
         .found.join(", ")
     )]
     NoAddress {
-        /// The value of `bind_addr`.
+        /// The name of the attribute.
+        attribute: &'static str,
+        /// The value of the attribute.
         asked: String,
         /// The reasons why a rule failed, other than that no address matched it.
         reasons: Vec<String>,
@@ -189,8 +192,11 @@ impl Diagnose for ConnectError {
             ConnectError::VoterRefused { .. } => {
                 crate::codes::find(self.code()).map(|c| c.remedy.to_owned())
             }
-            ConnectError::NoAddress { .. } => {
+            ConnectError::NoAddress { attribute: "bind_addr", .. } => {
                 Some("set RGROUPS_BIND_ADDR or the transport's bind_addr attribute".into())
+            }
+            ConnectError::NoAddress { attribute, .. } => {
+                Some(format!("set {attribute} to an IP address, or to a rule that matches one"))
             }
             ConnectError::Bind { what, .. } if what.starts_with("multicast") => Some(
                 "IP multicast is not available on this host: use Config::tcp, or set \

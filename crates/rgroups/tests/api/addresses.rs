@@ -195,7 +195,12 @@ fn external_address_may_be_a_rule() {
     let physical = block_on(member.ch.inspect()).expect("the channel is open").physical;
     assert!(physical.iter().any(|(m, at)| *m == member.ch.address() && at.ip().is_loopback()));
 
-    let builder = Channel::builder(with_rule("match-interface:absent"));
-    let error = block_on(builder.join("test")).expect_err("no interface matches");
-    assert!(error.to_string().contains("match-interface:absent"), "{error}");
+    for (rule, expected) in [
+        ("match-interface:absent", "external_addr=\"match-interface:absent\""),
+        ("0.0.0.0", "TCP.external_addr=0.0.0.0"),
+        ("::1", "external_addr=::1 and the bind address 127.0.0.1"),
+    ] {
+        let error = block_on(Channel::builder(with_rule(rule)).join("test")).expect_err(rule);
+        assert!(error.to_string().contains(expected), "{error}");
+    }
 }

@@ -1,7 +1,7 @@
 //! Stacks with the variants of the default protocols, with COMPRESS, and with other protocol ids.
 
-use crate::simulated::{join, simulate, size, until};
-use rgroups::{Config, ConfigLoader, Event, Message, Partitions};
+use crate::simulated::{join, secs, simulate, size, until};
+use rgroups::{AckOptions, Config, ConfigLoader, Event, Message, Partitions};
 
 /// Returns a stack that has `low` directly above the transport, and `top` above flow control.
 fn config(low: &str, top: &str) -> Config {
@@ -51,6 +51,58 @@ fn compressed_messages_beyond_the_credit_arrive_in_every_position() {
             tokio::join!(sending, receiving);
             let counters = a.inspect().await.unwrap().counters;
             assert!(counters.iter().any(|c| c.1 == "num_compressions" && c.2 > 70), "{low}{top}");
+        });
+    }
+}
+
+#[test]
+fn message_above_the_decompression_limit_fails_the_covering_send() {
+    for top in ["<COMPRESS/><FRAG3/>", "<FRAG3/><COMPRESS/>", "<SEQUENCER/><COMPRESS/><FRAG3/>"] {
+        simulate(async |net| {
+            let a = join(net.host("A").builder_with(config("", top))).await;
+            let limited =
+                config("", top).set("COMPRESS", "max_decompressed_size", "10000").unwrap();
+            let (b, mut events) =
+                net.host("B").builder_with(limited).connect("test").await.unwrap();
+            until(|| size(&a) == 2).await;
+            let failed = async |message| {
+                let options = AckOptions { timeout: Some(secs(5)), ..AckOptions::default() };
+                a.send_and_wait(message, options).await.unwrap().failed
+            };
+            let large = "x".repeat(20_000);
+            let sending = async {
+                for unicast in [false, true] {
+                    let message = |text: &str| match unicast {
+                        true => Message::unicast(b.address(), text.to_owned()),
+                        false => Message::multicast(text.to_owned()),
+                    };
+                    a.send(message(&large)).await.unwrap();
+                    assert_eq!(failed(message("covering")).await, [b.address()], "{top}");
+                    assert_eq!(failed(message("later")).await, [], "{top}");
+                    assert_eq!(failed(message(&large)).await, [b.address()], "{top}");
+                    assert_eq!(failed(message("later")).await, [], "{top}");
+                }
+            };
+            tokio::select! {
+                () = sending => {}
+                () = async { while events.next().await.is_some() {} } => panic!("B has closed"),
+            }
+        });
+    }
+}
+
+#[test]
+fn clusters_whose_names_share_a_packet_header_do_not_merge() {
+    for names in [["shop-\u{430}", "shop-0"], ["一", "言"]] {
+        simulate(async |net| {
+            let mut members = Vec::new();
+            for (host, cluster) in ["A", "B", "C", "D"].into_iter().zip(names.iter().cycle()) {
+                let builder = net.host(host).builder_with(config("", "<FRAG4/>"));
+                members.push(builder.join(cluster).await.unwrap());
+            }
+            tokio::time::sleep(secs(120)).await;
+            assert_eq!(members.iter().map(size).collect::<Vec<_>>(), [2; 4], "{names:?}");
+            assert!(members[0].view().contains(members[2].address()));
         });
     }
 }

@@ -70,18 +70,18 @@ pub struct Frag2 {
 #[derive(Debug)]
 struct PendingSend {
     token: Option<SendToken>,
-    progress: Progress,
+    awaited: Awaited,
 }
 
 /// The admission that completes a send.
 #[derive(Debug)]
-enum Progress {
+enum Awaited {
     /// That of the first fragment.
-    AwaitsFirst,
+    First,
     /// Those of the first and the last fragment of an envelope. The message cancels the envelope.
-    AwaitsBoth(wire::Message),
+    Both(wire::Message),
     /// That of the last fragment of an envelope. The message cancels the envelope.
-    AwaitsLast(wire::Message),
+    Last(wire::Message),
 }
 
 impl Frag2 {
@@ -217,9 +217,9 @@ impl Protocol for Frag2 {
             (whole.serial, whole.headers.get(wire::ProtId::SEQUENCER).is_some());
         let fragments = split::fragments(self.variant, whole.wire, id, frag_size);
         let last = fragments.len().saturating_sub(1);
-        let progress = match fragments.first().filter(|_| is_envelope && last > 0) {
-            Some(first) => Progress::AwaitsBoth(split::cancellation(first)),
-            None => Progress::AwaitsFirst,
+        let awaited = match fragments.first().filter(|_| is_envelope && last > 0) {
+            Some(first) => Awaited::Both(split::cancellation(first)),
+            None => Awaited::First,
         };
         for (i, fragment) in fragments.into_iter().enumerate() {
             self.fragments_sent += 1;
@@ -229,7 +229,7 @@ impl Protocol for Frag2 {
             }
             cx.send_down(fragment);
         }
-        self.sending.insert(id, PendingSend { token, progress });
+        self.sending.insert(id, PendingSend { token, awaited });
         Flow::Stop
     }
 
@@ -246,15 +246,15 @@ impl Protocol for Frag2 {
         if result.is_err() {
             self.loopback_originals.remove(&id);
         }
-        let Some(PendingSend { token, progress }) = self.sending.remove(&id) else { return };
-        match (progress, &result) {
-            (Progress::AwaitsBoth(cancellation), Ok(())) => {
-                let progress = Progress::AwaitsLast(cancellation);
-                self.sending.insert(id, PendingSend { token, progress });
+        let Some(PendingSend { token, awaited }) = self.sending.remove(&id) else { return };
+        match (awaited, &result) {
+            (Awaited::Both(cancellation), Ok(())) => {
+                let awaited = Awaited::Last(cancellation);
+                self.sending.insert(id, PendingSend { token, awaited });
                 return;
             }
             (_, Err(SendRefusal::NotMember(_) | SendRefusal::Closed)) => {}
-            (Progress::AwaitsLast(cancellation), Err(_)) => cx.send_down(cancellation),
+            (Awaited::Last(cancellation), Err(_)) => cx.send_down(cancellation),
             _ => {}
         }
         if let Some(token) = token {
@@ -272,11 +272,13 @@ impl Protocol for Frag2 {
         if let (Dir::Up, Event::Membership(MembershipEvent::View(view))) = (dir, ev) {
             // Flow control has refused its part of the envelopes by now. The others wait in the
             // reliable layers and belong to the previous view, because joiners lack their beginning.
-            let is_begun =
-                |_: &i64, s: &mut PendingSend| matches!(s.progress, Progress::AwaitsLast(_));
-            for token in self.sending.extract_if(.., is_begun).filter_map(|(_, s)| s.token) {
-                cx.resolve(token, Ok(()));
-            }
+            self.sending.retain(|_, send| {
+                let is_begun = matches!(send.awaited, Awaited::Last(_));
+                if let Some(token) = send.token.take_if(|_| is_begun) {
+                    cx.resolve(token, Ok(()));
+                }
+                !is_begun
+            });
             let local = cx.local();
             let mut credit_to_return = self.assembler.retain(|m| view.contains(m));
             credit_to_return

@@ -46,6 +46,8 @@ pub(super) struct PendingAcks {
     pub(super) tracker: ConsumptionTracker,
     /// Messages that were acknowledged while still in a window.
     acked_in_window: BTreeSet<(Uuid, i16)>,
+    /// The messages that lower layers have dropped in this turn, with their senders.
+    pub(super) dropped: Vec<(Uuid, Message)>,
     /// Out-of-band messages that wait for earlier messages.
     behind_gap: Vec<AckBehindGap>,
     /// Sources whose next acknowledgement no longer waits for the application. It is sent at the
@@ -127,6 +129,25 @@ impl Rsvp {
             }
             keep
         });
+    }
+
+    /// Counts the messages that lower layers have dropped as failed. Runs at the end of a turn,
+    /// because the report of a drop overtakes the earlier messages of its batch.
+    pub(super) fn fail_dropped(&mut self, cx: &mut Cx<'_>) {
+        for (src, mut m) in core::mem::take(&mut self.acks.dropped) {
+            if !cx.is_member(src) {
+                continue;
+            }
+            let source = (src, m.is_multicast());
+            self.acks.tracker.track_message(source, &mut m, &self.streams);
+            if let Some(&Header::Rsvp(RsvpHeader { kind: RsvpKind::Request, id })) =
+                m.headers.get(ProtId::RSVP)
+            {
+                self.handle_request(source, m.has(Flags::OOB), id, &mut m, cx);
+            }
+            let consumed = Consumed::one(src, m.receipt);
+            self.consumed(&Consumed { disposition: Disposition::Failed, ..consumed }, cx);
+        }
     }
 
     /// Returns the level that `src` requested with this id.

@@ -234,6 +234,11 @@ impl Protocol for Rsvp {
             (Dir::Up, Event::Ack(AckEvent::SyncArrived { from, id })) => {
                 self.arrived(*from, *id, cx)
             }
+            (Dir::Up, Event::Ack(AckEvent::Dropped { from, message, ordered })) => {
+                let message = Message::from((**message).clone());
+                self.acks.dropped.push((*from, Message { ordered: ordered.clone(), ..message }));
+                return Flow::Stop;
+            }
             (Dir::Up, Event::Ack(AckEvent::ReceiptConfirmed(by))) => self.handle_receipt(*by, cx),
             (Dir::Up, Event::Ack(AckEvent::SyncCovered { id, by })) => {
                 self.handle_reliable_receipt(*id, *by, cx)
@@ -278,6 +283,7 @@ impl Protocol for Rsvp {
     }
 
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
+        self.fail_dropped(cx);
         // After this member has left it has no view, and the steps below would wrongly treat every
         // sender as departed, so they are skipped.
         if cx.group().view.is_none() {

@@ -70,7 +70,7 @@ impl TransferMode {
             ip: config.resolve_bind_addr(c.bind_addr.as_ref())?.unwrap_or(bound),
             port: c.bind_port,
             external: External {
-                addr: Config::resolve_address(external, bound)?,
+                addr: Config::resolve_external_addr(external, bound)?,
                 port: c.external_port,
             },
             buffer: bytes(c.buffer_size.0),
