@@ -1,6 +1,6 @@
 //! Arguments of `bench`.
 
-use super::{Link, StackArgs, Transport, duration};
+use super::{Host, Link, StackArgs, Transport, duration};
 use clap::{Args, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -37,7 +37,7 @@ pub(crate) enum BenchAction {
     /// allows.
     ///
     /// A round ends when every member has received all messages from all senders. Order and
-    /// completeness are verified.
+    /// completeness are verified. With `--load`, further rounds measure the latency at fixed rates.
     ///
     /// Example: rgroups bench mcast --nodes 4 --size 1k --time 5s --floor
     Mcast(McastArgs),
@@ -139,12 +139,30 @@ pub(crate) struct WorkerArgs {
     /// members use the loopback interface.
     #[arg(long, value_name = "RATE,loss=N%")]
     pub(crate) link: Option<Link>,
+    /// Run a member on another host, such as `10.0.0.2=ssh node2 rgroups`; give it once per member.
+    ///
+    /// The member binds to ADDR. COMMAND must run this version of `rgroups` on that host, with the
+    /// arguments that are appended to it, and forward standard input and output. It is split at
+    /// whitespace. Without COMMAND, the member runs on this machine. Latencies between hosts are
+    /// corrected for the offsets of their clocks, and the result states the remaining error.
+    #[arg(long = "host", value_name = "ADDR[=COMMAND]", conflicts_with_all = ["nodes", "link"])]
+    pub(crate) hosts: Vec<Host>,
     /// Delivery order of multicasts, for the benchmarks that offer a choice.
     #[arg(skip)]
     pub(crate) order: MulticastOrder,
     /// Filled in from the global options.
     #[arg(skip)]
     pub(crate) stack: StackArgs,
+}
+
+impl WorkerArgs {
+    /// Fills in the values that follow from other options.
+    pub(super) fn complete(&mut self, stack: StackArgs) {
+        self.stack = stack;
+        if !self.hosts.is_empty() {
+            self.nodes = u8::try_from(self.hosts.len()).unwrap_or(u8::MAX);
+        }
+    }
 }
 
 /// The delivery order of multicasts.
@@ -290,6 +308,19 @@ pub(crate) struct McastArgs {
     /// Delivery order; `total` inserts SEQUENCER into the stack, above MFC.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) order: MulticastOrder,
+    /// Publish a serde struct to a typed topic with the default codec, instead of sending bytes.
+    ///
+    /// `--size` counts the struct's data, without the overhead of the encoding.
+    #[arg(long, conflicts_with = "peer")]
+    pub(crate) topic: bool,
+    /// Also measure the latency at these percentages of the measured capacity (10,50,80 if no value
+    /// is given).
+    ///
+    /// The senders send at a fixed rate, and latency counts from the time at which each message was
+    /// due, so it is corrected for coordinated omission. The baselines do not run these rounds.
+    #[arg(long, value_name = "PERCENT,...", value_delimiter = ',', num_args = 0..=1)]
+    #[arg(default_missing_value = "10,50,80", value_parser = clap::value_parser!(u8).range(1..=100))]
+    pub(crate) load: Vec<u8>,
     /// Time for which each sender sends in a round.
     #[arg(long, value_parser = duration, default_value = "5s", value_name = "TIME")]
     pub(crate) time: Duration,
@@ -331,6 +362,8 @@ pub(crate) struct TableArgs {
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=100))]
     pub(crate) rounds: u8,
     /// Compare with another implementation in the same runs, where the workload supports it.
+    ///
+    /// If the other implementation fails, its cell gives the reason and the exit code is 5.
     #[arg(long, value_enum, value_name = "PEER")]
     pub(crate) peer: Option<Implementation>,
     /// Run only the workloads whose name contains this text.
@@ -351,6 +384,8 @@ fn fraction(text: &str) -> Result<f64, String> {
 pub(crate) enum WorkerRole {
     /// A member that sends and receives multicasts.
     Member,
+    /// Like `member`, but through a typed topic.
+    Publisher,
     /// A member that makes sequential calls or replies to them.
     Caller,
     /// Like `caller`, but driven from the application's thread.

@@ -2,6 +2,7 @@
 
 mod bench;
 mod calls;
+mod host;
 mod key;
 mod link;
 mod objects;
@@ -15,6 +16,7 @@ pub(crate) use bench::{
     McastArgs, MulticastOrder, RpcArgs, TableArgs, WorkerArgs, WorkerRole,
 };
 pub(crate) use calls::{RequestArgs, ServeArgs, WaitMode};
+pub(crate) use host::Host;
 pub(crate) use key::KeyAction;
 pub(crate) use link::Link;
 pub(crate) use objects::{

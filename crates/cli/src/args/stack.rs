@@ -68,7 +68,7 @@ impl Cli {
             Command::BenchMember(a) => a.stack = stack,
             Command::Bench(a) => {
                 if let Some(workers) = a.action.workers() {
-                    workers.stack = stack;
+                    workers.complete(stack);
                 }
             }
             Command::Chat(a) => a.join.stack = stack,

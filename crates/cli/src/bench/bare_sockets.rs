@@ -12,8 +12,7 @@
 //! the received messages, and is complete once each sender's final message has arrived.
 
 use super::load::{
-    HEADER_LEN, Instruction, Measurements, Report, Round, RoundVerifier, write_final_message,
-    write_message,
+    HEADER_LEN, Header, Instruction, Measurements, Report, Round, RoundVerifier, write_message,
 };
 use super::machine;
 use super::process::send_report;
@@ -68,12 +67,12 @@ pub(super) fn serve<B: BareSockets>(
                         .map_err(|e| format!("cannot connect to the other workers: {e}"))?,
                 );
             }
-            Instruction::LatencyRound(_) | Instruction::RpcRound(_) => {}
             Instruction::MulticastRound(round) => {
                 let bare =
                     bare.as_mut().ok_or("cannot start the round: no peer addresses received")?;
                 send_report(&Report::Done(run_round(index, round, bare)?));
             }
+            _ => {}
         }
     }
     Ok(())
@@ -157,16 +156,18 @@ impl Batches {
             {
                 return true;
             }
-            write_message(&mut self.body, self.round.number, self.next_seqno);
+            self.append(false);
             self.next_seqno += 1;
-            self.append();
         }
-        write_final_message(&mut self.body, self.round.number, self.next_seqno);
-        self.append();
+        self.append(true);
         false
     }
 
-    fn append(&mut self) {
+    /// Appends the next message, which is the final one if `last` is set.
+    fn append(&mut self, last: bool) {
+        let (round, seqno) = (self.round.number, self.next_seqno);
+        let header = Header { round, seqno, last, sent_ns: self.round.timestamp(seqno) };
+        write_message(&mut self.body, header);
         let mut frame = [0; FRAME_HEADER_LEN];
         frame[..4].copy_from_slice(&(self.body.len() as u32).to_be_bytes());
         self.bytes.extend_from_slice(&frame);
@@ -219,7 +220,7 @@ mod tests {
     #[test]
     fn batches_round_trip() {
         let round =
-            Round { number: 1, senders: 1, size: 1000, for_ms: 0, count: Some(100), slow_us: 0 };
+            Round { number: 1, senders: 1, size: 1000, count: Some(100), ..Round::default() };
         let (mut batches, mut verifier) =
             (Batches::new(round), RoundVerifier::new(round).expect("fits"));
         let mut more = true;

@@ -10,10 +10,11 @@
 //! The output calls the bare-socket baseline `floor`.
 
 use super::baseline::NamedMetric;
+use super::comparison::Comparison;
 use super::load::{Instruction, LatencyRound, Measurements, Report};
 use super::result::{median, percentiles};
 use super::workers::WorkerPool;
-use super::{baseline, java, workers};
+use super::{baseline, hosts, java, workers};
 use crate::args::{CallArgs, Level, WorkerRole};
 use crate::failure::Failure;
 use crate::output;
@@ -32,38 +33,44 @@ struct RoundMetrics {
 }
 
 /// Runs `rsvp` at `level`, or `rtt` if there is no level.
-pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Result<(), Failure> {
+pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Result<u8, Failure> {
     workers::check(&a.workers)?;
-    workers::print_link(&a.workers, json);
+    hosts::print(&a.workers, json);
     let timeout_ms = a.workers.timeout.as_millis() as u64;
-    let mut java = WorkerPool::start_comparison(&a.workers, a.peer, WorkerRole::Caller).await?;
-    let mut workers = WorkerPool::start(
-        &a.workers,
-        if a.pumped { WorkerRole::Pumped } else { WorkerRole::Caller },
-    )
-    .await?;
+    let mut java = Comparison::start(&a.workers, a.peer, WorkerRole::Caller).await?;
     let mut bare_sockets = match a.floor {
         true => Some(WorkerPool::start(&a.workers, WorkerRole::Echo).await?),
         false => None,
     };
+    let role = if a.pumped { WorkerRole::Pumped } else { WorkerRole::Caller };
+    let mut workers = WorkerPool::start(&a.workers, role).await?;
     let calls = |count| LatencyRound { level, count, size: a.size, timeout_ms };
     if a.warm_up > 0 {
-        let began = Instant::now();
-        while let Some(java) = java.as_mut().filter(|_| began.elapsed() < java::WARM_UP) {
-            round(java, calls(a.warm_up), a).await?;
-        }
+        java.run(async |java| {
+            let began = Instant::now();
+            while began.elapsed() < java::WARM_UP {
+                round(java, calls(a.warm_up), a).await?;
+            }
+            Ok(())
+        })
+        .await;
         round(&mut workers, calls(a.warm_up), a).await?;
     }
     let (mut rows, mut socket_rounds, mut java_rounds) = (Vec::new(), Vec::new(), Vec::new());
     for number in 1..=a.rounds {
+        let ours = Some(round(&mut workers, calls(a.count), a).await?);
+        let bare = match &mut bare_sockets {
+            Some(workers) => Some(round(workers, calls(a.count), a).await?),
+            None => None,
+        };
+        let theirs = java.run(async |java| round(java, calls(a.count), a).await).await;
         let all = [
-            ("", Some(&mut workers), &mut rows),
-            (", floor", bare_sockets.as_mut(), &mut socket_rounds),
-            (", java", java.as_mut(), &mut java_rounds),
+            ("", ours, &mut rows),
+            (", floor", bare, &mut socket_rounds),
+            (", java", theirs, &mut java_rounds),
         ];
-        for (label, workers, rows) in all {
-            let Some(workers) = workers else { continue };
-            let row = round(workers, calls(a.count), a).await?;
+        for (label, row, rows) in all {
+            let Some(row) = row else { continue };
             if !json {
                 output::line(&format!("round {number}{label}: {}", row.text()));
             }
@@ -77,7 +84,7 @@ pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Resul
         "version": env!("CARGO_PKG_VERSION"), "transport": a.workers.transport.name(),
         "nodes": a.workers.nodes, "size": a.size, "count": a.count,
         "level": level, "order": a.workers.order.name(), "pumped": a.pumped,
-        "link": super::network::json(a.workers.link),
+        "link": super::network::json(a.workers.link), "hosts": hosts::json(&a.workers),
         "config": a.workers.stack.config, "define": a.workers.stack.define,
         "rounds": rows.iter().map(RoundMetrics::json).collect::<Vec<_>>(),
         "median": {
@@ -92,8 +99,7 @@ pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Resul
         format!("median:  p50 {:.1} µs, p99 {:.1} µs", p50.unwrap_or(0.0), p99.unwrap_or(0.0));
     text += &baseline::compare(&mut result, "floor", &rows, &socket_rounds, &compared);
     text += &baseline::compare(&mut result, "java", &rows, &java_rounds, &compared);
-    output::line(&if json { result.to_string() } else { text });
-    Ok(())
+    Ok(java.print(result, text, json))
 }
 
 async fn round(

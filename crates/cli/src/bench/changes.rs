@@ -5,10 +5,11 @@
 //! process. A *round* kills one member and starts a replacement. `--peer` repeats the rounds with
 //! JGroups members for comparison.
 
-use super::load::{Report, clock};
+use super::comparison::Comparison;
+use super::load::Report;
 use super::result::median;
 use super::workers::{READY_TIMEOUT, WorkerPool};
-use super::{baseline, workers};
+use super::{baseline, clock, hosts, workers};
 use crate::args::{ChangeArgs, WorkerRole};
 use crate::failure::Failure;
 use crate::output;
@@ -40,7 +41,12 @@ struct RoundMetrics {
     join_ms: f64,
     /// The time from the start of `connect` until the last member installed the new view.
     view_installed: f64,
+    /// The maximum error of these times in microseconds, if the members have separate clocks.
+    clock_error_us: Option<f64>,
 }
+
+/// Two intervals in milliseconds, and their maximum error due to separate clocks in microseconds.
+type Timings = ((f64, f64), Option<f64>);
 
 /// A function that extracts one metric from a round.
 type MetricFn = fn(&RoundMetrics) -> f64;
@@ -48,14 +54,14 @@ type MetricFn = fn(&RoundMetrics) -> f64;
 /// Starts the members in `workers`, which must be empty, and runs all rounds. Also returns the join
 /// time of the first member, in milliseconds.
 async fn rounds(
-    mut workers: WorkerPool,
+    workers: &mut WorkerPool,
     a: &ChangeArgs,
     change: Change,
     json: bool,
 ) -> Result<(f64, Vec<RoundMetrics>), Failure> {
-    let first_join_ms = add_member(&mut workers, READY_TIMEOUT).await?.0;
+    let ((first_join_ms, _), _) = add_member(workers, READY_TIMEOUT).await?;
     for _ in 1..a.workers.nodes {
-        add_member(&mut workers, READY_TIMEOUT).await?;
+        add_member(workers, READY_TIMEOUT).await?;
     }
     if !json && change == Change::Join {
         output::line(&format!(
@@ -65,9 +71,11 @@ async fn rounds(
     }
     let mut rows = Vec::new();
     for number in 1..=a.rounds {
-        let removal_ms = kill_member(&mut workers, a).await?;
-        let (join_ms, view_installed) = add_member(&mut workers, a.workers.timeout).await?;
-        let row = RoundMetrics { removal_ms, join_ms, view_installed };
+        let (removal_ms, removal_error) = kill_member(workers, a).await?;
+        let ((join_ms, view_installed), join_error) =
+            add_member(workers, a.workers.timeout).await?;
+        let clock_error_us = removal_error.zip(join_error).map(|(a, b)| a.max(b));
+        let row = RoundMetrics { removal_ms, join_ms, view_installed, clock_error_us };
         if !json {
             output::line(&format!("round {number} ({}): {}", workers.label, row.text(change)));
         }
@@ -77,17 +85,15 @@ async fn rounds(
 }
 
 /// Runs the command.
-pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<(), Failure> {
+pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<u8, Failure> {
     workers::check(&a.workers)?;
-    workers::print_link(&a.workers, json);
-    let java = match a.peer {
-        Some(_) => Some(
-            rounds(WorkerPool::of_java(&a.workers, WorkerRole::Watcher)?, a, change, json).await?,
-        ),
-        None => None,
-    };
-    let (first_join_ms, rows) =
-        rounds(WorkerPool::new(&a.workers, WorkerRole::Watcher)?, a, change, json).await?;
+    hosts::print(&a.workers, json);
+    let mut java = Comparison::new(&a.workers, a.peer, WorkerRole::Watcher)?;
+    let java_rounds = java.run(async |java| rounds(java, a, change, json).await).await;
+    java.stop();
+    let mut workers = WorkerPool::new(&a.workers, WorkerRole::Watcher)?;
+    let (first_join_ms, rows) = rounds(&mut workers, a, change, json).await?;
+    let clock_error_us = rows.iter().filter_map(|r| r.clock_error_us).reduce(f64::max);
     let median_of = |of: MetricFn| median(rows.iter().map(of).collect()).unwrap_or(0.0);
     let max_of = |of: MetricFn| rows.iter().map(of).fold(0.0, f64::max);
     let (first, last) = match change {
@@ -101,8 +107,8 @@ pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<()
     let mut result = json!({
         "schema": 1, "bench": change.name(), "version": env!("CARGO_PKG_VERSION"),
         "transport": a.workers.transport.name(), "nodes": a.workers.nodes, "count": a.rounds,
-        "oldest": a.oldest, "first_member_ms": first_join_ms,
-        "link": super::network::json(a.workers.link),
+        "oldest": a.oldest, "first_member_ms": first_join_ms, "clock_error_us": clock_error_us,
+        "link": super::network::json(a.workers.link), "hosts": hosts::json(&a.workers),
         "config": a.workers.stack.config, "define": a.workers.stack.define,
         "rounds": rows.iter().map(RoundMetrics::json).collect::<Vec<_>>(),
         "median": {"first_ms": median_of(first), "last_ms": median_of(last),
@@ -110,7 +116,7 @@ pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<()
         "max": {"first_ms": max_of(first), "last_ms": max_of(last)},
     });
     let mut java_text = String::new();
-    if let Some((java_first_join_ms, theirs)) = java {
+    if let Some((java_first_join_ms, theirs)) = java_rounds {
         java_text = baseline::compare(&mut result, "java", &rows, &theirs, &[("last_ms", last)]);
         baseline::compare(
             &mut result,
@@ -120,27 +126,24 @@ pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<()
             &[("alone_ms", |ms| *ms)],
         );
     }
-    if json {
-        output::line(&result.to_string());
-    } else {
-        let (at, all) = match change {
-            Change::Join => ("joined", "in all views"),
-            Change::Crash => ("first view change", "last"),
-        };
-        output::line(&format!(
-            "median:  {at} {:.1} ms, {all} {:.1} ms; at most {:.1} and {:.1} ms{java_text}",
-            median_of(first),
-            median_of(last),
-            max_of(first),
-            max_of(last)
-        ));
-    }
-    Ok(())
+    let (at, all) = match change {
+        Change::Join => ("joined", "in all views"),
+        Change::Crash => ("first view change", "last"),
+    };
+    let text = format!(
+        "median:  {at} {:.1} ms, {all} {:.1} ms; at most {:.1} and {:.1} ms{}{java_text}",
+        median_of(first),
+        median_of(last),
+        max_of(first),
+        max_of(last),
+        clock::error_text(clock_error_us)
+    );
+    Ok(java.print(result, text, json))
 }
 
 /// Starts a member. Returns its join time and the time until all members had the new view, in
 /// milliseconds.
-async fn add_member(workers: &mut WorkerPool, timeout: Duration) -> Result<(f64, f64), Failure> {
+async fn add_member(workers: &mut WorkerPool, timeout: Duration) -> Result<Timings, Failure> {
     let number = workers.add()?;
     let size = workers.processes.len();
     let end = Instant::now() + timeout;
@@ -155,22 +158,23 @@ async fn add_member(workers: &mut WorkerPool, timeout: Duration) -> Result<(f64,
             _ => {}
         }
     }
+    let error_us = correct_times(workers, &mut view_installed, timeout).await?;
     // The new member does not report when it called `connect`. It installs its first view when
     // `connect` returns, so the start time is the time of that view minus the join time.
     let took = took.unwrap_or(0);
     let began = view_installed.get(&number).map_or(0, |at| at.saturating_sub(took));
     let last = view_installed.into_values().max().unwrap_or(0);
-    Ok((millis(took), millis(last.saturating_sub(began))))
+    Ok(((millis(took), millis(last.saturating_sub(began))), error_us))
 }
 
 /// Kills a member. Returns the times until the first and the last survivor had the new view, in
 /// milliseconds.
-async fn kill_member(workers: &mut WorkerPool, a: &ChangeArgs) -> Result<(f64, f64), Failure> {
+async fn kill_member(workers: &mut WorkerPool, a: &ChangeArgs) -> Result<Timings, Failure> {
     let index = if a.oldest { 0 } else { workers.processes.len() - 1 };
     let mut victim = workers.processes.remove(index);
     let size = workers.processes.len();
-    let began = clock();
-    victim.kill()?;
+    let began = clock::now();
+    workers.kill(&mut victim).await?;
     let end = Instant::now() + a.workers.timeout;
     let mut view_installed: BTreeMap<usize, u64> = BTreeMap::new();
     while view_installed.len() < size {
@@ -180,8 +184,23 @@ async fn kill_member(workers: &mut WorkerPool, a: &ChangeArgs) -> Result<(f64, f
             view_installed.insert(n, at);
         }
     }
+    let error_us = correct_times(workers, &mut view_installed, a.workers.timeout).await?;
     let after = |at: Option<&u64>| millis(at.map_or(0, |at| at.saturating_sub(began)));
-    Ok((after(view_installed.values().min()), after(view_installed.values().max())))
+    Ok(((after(view_installed.values().min()), after(view_installed.values().max())), error_us))
+}
+
+/// Converts the time of each worker to this process's clock. Returns the maximum error of an
+/// interval in microseconds, if the workers have separate clocks.
+async fn correct_times(
+    workers: &mut WorkerPool,
+    times: &mut BTreeMap<usize, u64>,
+    timeout: Duration,
+) -> Result<Option<f64>, Failure> {
+    let clocks = workers.measure_clocks(timeout).await?;
+    for (worker, time) in times {
+        *time = time.wrapping_add_signed(clocks.offset_ns(*worker));
+    }
+    Ok(clocks.error_us())
 }
 
 fn millis(ns: u64) -> f64 {

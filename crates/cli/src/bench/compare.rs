@@ -22,7 +22,7 @@ const COMPARED: [(&str, bool); 13] = [
     ("last_ms", false),
 ];
 /// The fields that must be equal for two results to be comparable.
-const WORKLOAD_FIELDS: [&str; 18] = [
+const WORKLOAD_FIELDS: [&str; 20] = [
     "bench",
     "transport",
     "nodes",
@@ -40,6 +40,8 @@ const WORKLOAD_FIELDS: [&str; 18] = [
     "order",
     "loss",
     "link",
+    "hosts",
+    "topic",
     "slow_s",
 ];
 
@@ -53,7 +55,8 @@ pub(super) fn run(before: &Path, after: &Path, tolerance: f64, json: bool) -> Re
         );
         return Err(Failure::usage(text));
     }
-    let rows = rows(&old["median"], &new["median"], tolerance);
+    let mut rows = rows(&old["median"], &new["median"], tolerance);
+    rows.extend(load_rows(&old, &new, tolerance));
     let worse = rows.iter().any(|r| r.worse);
     if json {
         let rows: Vec<Value> = rows.iter().map(Compared::json).collect();
@@ -76,7 +79,7 @@ fn read(path: &Path) -> Result<Value, Failure> {
 
 /// One metric in both results.
 struct Compared {
-    name: &'static str,
+    name: String,
     before: f64,
     after: f64,
     /// Whether the metric regressed by more than the tolerance.
@@ -91,9 +94,26 @@ fn rows(old: &Value, new: &Value, tolerance: f64) -> Vec<Compared> {
             true => after < before - allowed,
             false => after > before + allowed,
         };
-        Some(Compared { name, before, after, worse })
+        Some(Compared { name: (*name).to_owned(), before, after, worse })
     };
     COMPARED.iter().filter_map(row).collect()
+}
+
+/// Compares the latencies at each percentage of `--load` that both results contain.
+fn load_rows(old: &Value, new: &Value, tolerance: f64) -> Vec<Compared> {
+    let mut all = Vec::new();
+    for old in old["loads"].as_array().into_iter().flatten() {
+        let percent = &old["percent"];
+        let mut loads = new["loads"].as_array().into_iter().flatten();
+        let Some(new) = loads.find(|load| load["percent"] == *percent) else { continue };
+        let latencies = rows(&old["median"], &new["median"], tolerance)
+            .into_iter()
+            .filter(|row| row.name.starts_with("latency"));
+        all.extend(
+            latencies.map(|row| Compared { name: format!("{} at {percent} %", row.name), ..row }),
+        );
+    }
+    all
 }
 
 impl Compared {
@@ -101,7 +121,7 @@ impl Compared {
         let change = (self.after / self.before - 1.0) * 100.0;
         let mark = if self.worse { "  worse" } else { "" };
         format!(
-            "{:<20} {:>12.3} {:>12.3} {change:>+7.1} %{mark}",
+            "{:<24} {:>12.3} {:>12.3} {change:>+7.1} %{mark}",
             self.name, self.before, self.after
         )
     }
@@ -114,6 +134,16 @@ impl Compared {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn latencies_are_compared_at_equal_loads() {
+        let load =
+            |percent: u8, us: f64| json!({"percent": percent, "median": {"latency_p50_us": us}});
+        let old = json!({"loads": [load(10, 100.0), load(50, 200.0)]});
+        let rows = load_rows(&old, &json!({"loads": [load(50, 300.0), load(80, 400.0)]}), 5.0);
+        let rows: Vec<_> = rows.iter().map(|row| (row.name.as_str(), row.worse)).collect();
+        assert_eq!(rows, [("latency_p50_us at 50 %", true)]);
+    }
 
     #[test]
     fn regression_beyond_tolerance_is_worse() {

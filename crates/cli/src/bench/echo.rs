@@ -37,7 +37,7 @@ pub(super) fn run(a: &BenchMemberArgs) -> io::Result<()> {
             Instruction::LatencyRound(calls) => {
                 send_report(&Report::Done(run_round(a.index, calls, &links)?))
             }
-            Instruction::MulticastRound(_) | Instruction::RpcRound(_) => {}
+            _ => {}
         }
     }
     Ok(())

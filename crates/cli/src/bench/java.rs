@@ -21,7 +21,7 @@ const HEAP: &str = "-Xmx1g";
 pub(super) const WARM_UP: std::time::Duration = std::time::Duration::from_secs(25);
 
 /// Returns the JGroups class path.
-fn class_path() -> Result<String, Failure> {
+pub(super) fn class_path() -> Result<String, Failure> {
     std::env::var(CLASS_PATH).map_err(|_| {
         Failure::usage(format!("--peer java: {CLASS_PATH} is not set"))
             .hint("set it to the class path of JGroups 5.5")

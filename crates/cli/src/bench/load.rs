@@ -1,33 +1,36 @@
 //! The benchmark payloads, and the instructions and reports exchanged with the worker processes.
 //!
-//! A message starts with 16 bytes: a last-message flag, the round, the sequence number and, in one
-//! of every [`TIMESTAMP_INTERVAL`] messages, the send time. After its data, each sender sends a
-//! final message with the number of messages it sent. A sender's messages must arrive in order and
-//! without gaps. Receivers verify the length of every message and the full contents of timestamped
-//! ones.
+//! A message starts with a [`Header`] of 16 bytes. After its data, each sender sends a final
+//! message with the number of messages it sent. A sender's messages must arrive in order and
+//! without gaps. Receivers verify the length of every message, and the full contents of one in
+//! [`SAMPLE_INTERVAL`].
 //!
 //! A *worker* is a child process of `rgroups bench` (the *parent*), and a *round* is one measured
 //! repetition of the workload. A worker is a group member or uses *bare sockets*, a baseline
 //! without any protocol.
 
+use super::clock;
 use crate::args::Level;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Length of the header of every message, in bytes.
 pub(super) const HEADER_LEN: usize = 16;
-/// Sampling interval for timestamps; reading the clock for every message would distort the result.
-const TIMESTAMP_INTERVAL: u64 = 64;
+/// Sampling interval for timestamps and contents, in messages. Processing those of every message
+/// would distort the throughput.
+pub(super) const SAMPLE_INTERVAL: u64 = 64;
+/// The number of distinct round numbers in a header.
+pub(super) const ROUND_NUMBERS: u16 = 1 << 15;
 /// Marks a sender's final message, whose sequence number is the count of preceding messages.
 const LAST_FLAG: u64 = 1 << 63;
 const ROUND_SHIFT: u32 = 48;
 const SEQNO_MASK: u64 = (1 << ROUND_SHIFT) - 1;
 
 /// The parameters of one multicast round.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Round {
-    /// The round number; must fit in 15 bits.
+    /// The round number, below [`ROUND_NUMBERS`].
     pub(super) number: u16,
     /// The number of senders, which are the processes with the lowest indices.
     pub(super) senders: usize,
@@ -40,6 +43,42 @@ pub(super) struct Round {
     /// The time for which the last process sleeps after each received batch, in microseconds.
     #[serde(default)]
     pub(super) slow_us: u64,
+    /// The positive number of messages per second and sender, or `None` to send as fast as flow
+    /// control allows. Only rgroups members support it.
+    pub(super) rate: Option<f64>,
+    /// The nanoseconds that the instructed process adds to its time to get the parent's.
+    pub(super) clock_offset_ns: i64,
+}
+
+impl Round {
+    /// Returns the current time on the parent's clock, in nanoseconds.
+    pub(super) fn now(&self) -> u64 {
+        clock::now().wrapping_add_signed(self.clock_offset_ns)
+    }
+
+    /// Returns the current time if the latency of message `seqno` is sampled.
+    pub(super) fn timestamp(&self, seqno: u64) -> Option<u64> {
+        seqno.is_multiple_of(SAMPLE_INTERVAL).then(|| self.now())
+    }
+}
+
+/// The start of every multicast.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Header {
+    pub(super) round: u16,
+    /// The number of messages that the sender sent before this one in the round.
+    pub(super) seqno: u64,
+    /// Whether this is the sender's final message, which does not count as data.
+    pub(super) last: bool,
+    /// The time from which the latency counts, as returned by [`Round::now`], if it is sampled.
+    pub(super) sent_ns: Option<u64>,
+}
+
+/// A multicast as the value of a typed topic.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Update {
+    pub(super) header: Header,
+    pub(super) body: Bytes,
 }
 
 /// An instruction from the parent to a worker process.
@@ -57,6 +96,10 @@ pub(super) enum Instruction {
     /// Start an RPC round.
     #[serde(rename = "mix")]
     RpcRound(RpcRound),
+    /// Report the time immediately (rgroups members only).
+    ReadClock,
+    /// Terminate with SIGKILL (rgroups members only).
+    Crash,
 }
 
 /// The parameters of one RPC round.
@@ -102,8 +145,10 @@ pub(super) enum Report {
     Ready { at: Option<SocketAddr> },
     /// The process joined the group, which took `took_us` microseconds.
     Joined { took_us: u64 },
-    /// The process installed a view of this size at time `at`, as returned by [`clock`].
+    /// The process installed a view of this size at time `at`, as returned by [`clock::now`].
     View { members: usize, at: u64 },
+    /// The response to [`Instruction::ReadClock`].
+    Clock { at: u64 },
     /// The number of messages received so far in this round.
     Progress { delivered: u64 },
     /// The process completed the round.
@@ -148,6 +193,9 @@ pub(super) struct Measurements {
     pub(super) system_calls: u64,
     /// The number of datagrams lost (bare sockets only).
     pub(super) lost: u64,
+    /// The number of datagrams that full receive buffers dropped on the process's host.
+    #[serde(default)]
+    pub(super) dropped_by_host: u64,
 }
 
 /// Creates a histogram for 1 ns to 1 h, with three significant digits.
@@ -161,40 +209,40 @@ pub(super) fn recorded(all: &hdrhistogram::Histogram<u64>) -> Vec<(u64, u64)> {
     values.map(|v| (v.value_iterated_to(), v.count_since_last_iteration())).collect()
 }
 
-/// Returns the system time in nanoseconds, which is comparable across processes on this machine.
-pub(super) fn clock() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_nanos() as u64)
-}
-
-/// Writes the data message with sequence number `number` in `round` into `message`.
-pub(super) fn write_message(message: &mut [u8], round: u16, number: u64) {
-    let mut sent = 0;
-    if number.is_multiple_of(TIMESTAMP_INTERVAL) {
-        message.iter_mut().enumerate().for_each(|(at, b)| *b = content(number, at));
-        sent = clock();
+/// Writes `header` as two big-endian words, followed by the contents if the message is sampled.
+pub(super) fn write_message(message: &mut [u8], header: Header) {
+    let Header { round, seqno, last, sent_ns } = header;
+    let (head, body) = message.split_at_mut(HEADER_LEN);
+    let flag = if last { LAST_FLAG } else { 0 };
+    head[..8].copy_from_slice(&(flag | u64::from(round) << ROUND_SHIFT | seqno).to_be_bytes());
+    head[8..].copy_from_slice(&sent_ns.unwrap_or(0).to_be_bytes());
+    if seqno.is_multiple_of(SAMPLE_INTERVAL) {
+        body.iter_mut().enumerate().for_each(|(at, b)| *b = content(seqno, at));
     }
-    write(message, u64::from(round) << ROUND_SHIFT | number, sent);
 }
 
-/// Returns the expected byte at offset `at` of a timestamped message.
-fn content(number: u64, at: usize) -> u8 {
-    ((number / TIMESTAMP_INTERVAL) as u8).wrapping_add(at as u8)
+/// Splits a message into its header and body.
+fn read_message(message: &[u8]) -> Option<(Header, &[u8])> {
+    let (first, rest) = message.split_first_chunk::<8>()?;
+    let (second, body) = rest.split_first_chunk::<8>()?;
+    let first = u64::from_be_bytes(*first);
+    let header = Header {
+        round: ((first & !LAST_FLAG) >> ROUND_SHIFT) as u16,
+        seqno: first & SEQNO_MASK,
+        last: first & LAST_FLAG != 0,
+        sent_ns: Some(u64::from_be_bytes(*second)).filter(|ns| *ns != 0),
+    };
+    Some((header, body))
 }
 
-fn is_intact(message: &[u8], number: u64) -> bool {
-    let bytes = message[HEADER_LEN..].iter().enumerate();
-    bytes.fold(0, |wrong, (i, b)| wrong | b ^ content(number, HEADER_LEN + i)) == 0
+/// Returns the expected byte at offset `at` in the body of a sampled message.
+fn content(seqno: u64, at: usize) -> u8 {
+    ((seqno / SAMPLE_INTERVAL) as u8).wrapping_add(at as u8)
 }
 
-/// Writes the final message, which follows `count` data messages.
-pub(super) fn write_final_message(head: &mut [u8], round: u16, count: u64) {
-    write(head, LAST_FLAG | u64::from(round) << ROUND_SHIFT | count, 0);
-}
-
-/// Writes the two big-endian words of the message header.
-fn write(head: &mut [u8], first: u64, second: u64) {
-    head[..8].copy_from_slice(&first.to_be_bytes());
-    head[8..HEADER_LEN].copy_from_slice(&second.to_be_bytes());
+fn is_intact(body: &[u8], seqno: u64) -> bool {
+    !seqno.is_multiple_of(SAMPLE_INTERVAL)
+        || body.iter().enumerate().fold(0, |wrong, (at, b)| wrong | b ^ content(seqno, at)) == 0
 }
 
 /// The receive state for one sender.
@@ -230,11 +278,20 @@ impl RoundVerifier {
 
     /// Verifies and records a message from the sender with index `from`.
     pub(super) fn verify(&mut self, from: usize, message: &[u8]) -> Result<(), String> {
-        let Some((first, rest)) = message.split_first_chunk::<8>() else {
+        let Some((header, body)) = read_message(message) else {
             return Err(format!("received {} bytes, too few for a message header", message.len()));
         };
-        let first = u64::from_be_bytes(*first);
-        let round = ((first & !LAST_FLAG) >> ROUND_SHIFT) as u16;
+        self.verify_parts(from, header, body)
+    }
+
+    /// Like [`RoundVerifier::verify`], for a message that is already decoded.
+    pub(super) fn verify_parts(
+        &mut self,
+        from: usize,
+        header: Header,
+        body: &[u8],
+    ) -> Result<(), String> {
+        let Header { round, seqno: number, last, sent_ns } = header;
         if round != self.round.number {
             return Err(format!(
                 "verification failed: received a message of round {round} in round {}",
@@ -244,14 +301,13 @@ impl RoundVerifier {
         let Some(stream) = self.streams.get_mut(from) else {
             return Err(format!("verification failed: process {from} sent but is not a sender"));
         };
-        let number = first & SEQNO_MASK;
         if number != stream.next || stream.finished {
             return Err(format!(
                 "FIFO order violated: received seqno {number} from process {from}, expected {}",
                 stream.next
             ));
         }
-        if first & LAST_FLAG != 0 {
+        if last {
             stream.finished = true;
             self.finished_senders += 1;
             return Ok(());
@@ -261,13 +317,13 @@ impl RoundVerifier {
         // is enough to identify the overall delivery order.
         self.order = (self.order ^ (from as u64 + 1)).wrapping_mul(0x0000_0100_0000_01b3);
         self.delivered += 1;
-        self.bytes += message.len() as u64;
-        let sent = rest.first_chunk::<8>().map_or(0, |b| u64::from_be_bytes(*b));
-        if message.len() != self.round.size || sent != 0 && !is_intact(message, number) {
+        let size = HEADER_LEN + body.len();
+        self.bytes += size as u64;
+        if size != self.round.size || !is_intact(body, number) {
             return Err(format!("received corrupt message {number} from process {from}"));
         }
-        if sent != 0 {
-            self.latency.saturating_record(clock().saturating_sub(sent).max(1));
+        if let Some(sent) = sent_ns {
+            self.latency.saturating_record(self.round.now().saturating_sub(sent).max(1));
         }
         Ok(())
     }
@@ -286,18 +342,30 @@ impl RoundVerifier {
 mod tests {
     use super::*;
 
-    const ROUND: Round =
-        Round { number: 3, senders: 2, size: 16, for_ms: 0, count: Some(2), slow_us: 0 };
+    const ROUND: Round = Round {
+        number: 3,
+        senders: 2,
+        size: 16,
+        for_ms: 0,
+        count: Some(2),
+        slow_us: 0,
+        rate: None,
+        clock_offset_ns: 0,
+    };
+
+    fn header(round: u16, seqno: u64) -> Header {
+        Header { round, seqno, last: false, sent_ns: ROUND.timestamp(seqno) }
+    }
 
     fn message(round: u16, number: u64) -> [u8; HEADER_LEN] {
         let mut m = [0; HEADER_LEN];
-        write_message(&mut m, round, number);
+        write_message(&mut m, header(round, number));
         m
     }
 
     fn last(count: u64) -> [u8; HEADER_LEN] {
         let mut m = [0; HEADER_LEN];
-        write_final_message(&mut m, ROUND.number, count);
+        write_message(&mut m, Header { last: true, ..header(ROUND.number, count) });
         m
     }
 
@@ -314,6 +382,17 @@ mod tests {
         assert!(verifier.is_complete());
         assert_eq!((verifier.delivered, verifier.bytes), (4, 64));
         assert_eq!(verifier.latency().iter().map(|(_, n)| n).sum::<u64>(), 2, "the first of each");
+    }
+
+    #[test]
+    fn latency_includes_the_clock_offsets_of_sender_and_receiver() {
+        const MINUTE_NS: i64 = 60_000_000_000;
+        let sender = Round { clock_offset_ns: -10 * MINUTE_NS, ..ROUND };
+        let receiver = Round { clock_offset_ns: 20 * MINUTE_NS, ..ROUND };
+        let mut verifier = RoundVerifier::new(receiver).expect("the histogram is allocated");
+        let header = Header { sent_ns: sender.timestamp(0), ..header(3, 0) };
+        verifier.verify_parts(0, header, &[]).expect("in order");
+        assert_eq!(verifier.latency()[0].0 as i64 / MINUTE_NS, 30);
     }
 
     #[test]
@@ -334,7 +413,7 @@ mod tests {
     #[test]
     fn corruption_and_wrong_length_are_detected() {
         let mut m = [0; 40];
-        write_message(&mut m, 3, 0);
+        write_message(&mut m, header(3, 0));
         let verify = |m: &[u8]| {
             RoundVerifier::new(Round { size: 40, ..ROUND })
                 .expect("the histogram is allocated")

@@ -1,10 +1,18 @@
 //! OS statistics: CPU time, memory and dropped datagrams.
 
+use crate::failure::Failure;
 use std::fs;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// `/proc` counts CPU time in hundredths of a second.
 const TICK_US: u64 = 10_000;
+
+/// Returns the path of this program.
+pub(super) fn executable() -> Result<PathBuf, Failure> {
+    std::env::current_exe()
+        .map_err(|e| Failure::run(format!("cannot locate the rgroups executable: {e}")))
+}
 
 /// Returns the cumulative busy CPU time of the whole machine, in microseconds.
 pub(super) fn busy_us() -> Option<u64> {
@@ -46,9 +54,9 @@ pub(super) fn peak_kb() -> u64 {
 }
 
 /// Returns the cumulative count of datagrams dropped because a receive buffer was full, in the
-/// network namespace of process `pid`.
-pub(super) fn dropped_by_sockets(pid: u32) -> u64 {
-    let text = fs::read_to_string(format!("/proc/{pid}/net/snmp")).unwrap_or_default();
+/// network namespace of this process.
+pub(super) fn dropped_by_sockets() -> u64 {
+    let text = fs::read_to_string("/proc/self/net/snmp").unwrap_or_default();
     let mut udp = text.lines().filter_map(|l| l.strip_prefix("Udp:"));
     let (Some(names), Some(values)) = (udp.next(), udp.next()) else { return 0 };
     let place = names.split_whitespace().position(|n| n == "RcvbufErrors");

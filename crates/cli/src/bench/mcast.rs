@@ -2,31 +2,39 @@
 //!
 //! Each round runs on a pool of worker processes that are rgroups members, and optionally on two
 //! baselines: bare sockets (`--floor`) and JGroups members.
+//!
+//! These rounds are limited only by flow control, so their median rate is the *capacity*. With
+//! `--load`, the members then run rounds at fixed percentages of it.
 
-use super::load::{Instruction, Measurements, Report, Round};
+use super::comparison::Comparison;
+use super::load::{Instruction, Measurements, ROUND_NUMBERS, Report, Round};
 use super::result::{BenchResult, RoundMeasurements};
 use super::workers::WorkerPool;
-use super::{java, machine, workers};
+use super::{hosts, java, machine, workers};
 use crate::args::{McastArgs, MulticastOrder, Transport, WorkerArgs, WorkerRole};
 use crate::failure::Failure;
 use crate::output;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 /// Runs `mcast`.
-pub(super) async fn run(a: &McastArgs, json: bool) -> Result<(), Failure> {
+pub(super) async fn run(a: &McastArgs, json: bool) -> Result<u8, Failure> {
     let workers = WorkerArgs { order: a.order, ..a.workers.clone() };
     workers::check(&workers)?;
-    workers::print_link(&workers, json);
-    measure(&McastArgs { workers, ..a.clone() }, "mcast", WorkerRole::Member, json).await
+    hosts::print(&workers, json);
+    let role = if a.topic { WorkerRole::Publisher } else { WorkerRole::Member };
+    measure(&McastArgs { workers, ..a.clone() }, "mcast", role, json).await
 }
 
 /// Runs `udp` or `tcp`, which measure only bare sockets.
-pub(super) async fn bare(a: &McastArgs, transport: Transport, json: bool) -> Result<(), Failure> {
-    let ordered = a.order != MulticastOrder::default();
-    if a.floor || a.peer.is_some() || a.workers.loss > 0.0 || !a.slow.is_zero() || ordered {
-        let message = "bare sockets do not support --floor, --peer, --loss, --slow or --order";
+pub(super) async fn bare(a: &McastArgs, transport: Transport, json: bool) -> Result<u8, Failure> {
+    let baselines = a.floor || a.peer.is_some();
+    let faults = a.workers.loss > 0.0 || !a.slow.is_zero();
+    if baselines || faults || a.order != MulticastOrder::default() || a.topic || !a.load.is_empty()
+    {
+        let message = "bare sockets do not support --floor, --peer, --loss, --slow, --order, --topic or --load";
         return Err(Failure::usage(message));
     }
     let workers = WorkerArgs { transport, ..a.workers.clone() };
@@ -34,39 +42,37 @@ pub(super) async fn bare(a: &McastArgs, transport: Transport, json: bool) -> Res
     measure(&a, transport.name(), WorkerRole::BareSockets, json).await
 }
 
-async fn measure(a: &McastArgs, bench: &str, peer: WorkerRole, json: bool) -> Result<(), Failure> {
+async fn measure(a: &McastArgs, bench: &str, peer: WorkerRole, json: bool) -> Result<u8, Failure> {
     if a.senders.is_some_and(|s| s > a.workers.nodes) {
         return Err(Failure::usage(format!("--senders exceeds --nodes ({})", a.workers.nodes)));
     }
-    let mut java = WorkerPool::start_comparison(&a.workers, a.peer, WorkerRole::Member).await?;
-    let mut members = WorkerPool::start(&a.workers, peer).await?;
+    let mut java = Comparison::start(&a.workers, a.peer, WorkerRole::Member).await?;
     let mut bare_sockets = match a.floor {
         true => Some(WorkerPool::start(&a.workers, WorkerRole::BareSockets).await?),
         false => None,
     };
+    let mut members = WorkerPool::start(&a.workers, peer).await?;
     let mut outcome = BenchResult::new(a, bench);
-    for number in 0..=u16::from(a.rounds) {
+    let timeout = a.workers.timeout;
+    let mut round = Round {
+        senders: usize::from(a.senders.unwrap_or(a.workers.nodes)),
+        size: a.size,
+        slow_us: a.slow.as_micros() as u64,
+        ..Round::default()
+    };
+    for number in u16::from(a.warm_up.is_zero())..=u16::from(a.rounds) {
         let warm_up = number == 0;
-        let round = Round {
-            number,
-            senders: usize::from(a.senders.unwrap_or(a.workers.nodes)),
-            size: a.size,
-            for_ms: if warm_up { a.warm_up } else { a.time }.as_millis() as u64,
-            count: if warm_up { None } else { a.count },
-            slow_us: a.slow.as_micros() as u64,
+        round.number = number;
+        round.for_ms = if warm_up { a.warm_up } else { a.time }.as_millis() as u64;
+        round.count = if warm_up { None } else { a.count };
+        let ours = run_members(&mut members, round, a).await?;
+        let bare = match &mut bare_sockets {
+            Some(workers) => Some(run_round(workers, round, timeout).await?),
+            None => None,
         };
-        let warm_java = Round { for_ms: java::WARM_UP.as_millis() as u64, ..round };
-        let timeout = a.workers.timeout;
-        if warm_up && a.warm_up.is_zero() {
-            continue;
-        }
-        let ours = run_round(&mut members, round, timeout).await?;
-        if a.order != MulticastOrder::Fifo {
-            check_total_order(&ours)?;
-        }
-        let bare = run_baseline(&mut bare_sockets, round, timeout).await?;
+        let for_ms = if warm_up { java::WARM_UP.as_millis() as u64 } else { round.for_ms };
         let theirs =
-            run_baseline(&mut java, if warm_up { warm_java } else { round }, timeout).await?;
+            java.run(async |java| run_round(java, Round { for_ms, ..round }, timeout).await).await;
         if !warm_up {
             outcome.add(&ours, bare.as_ref(), theirs.as_ref());
             if !json {
@@ -74,23 +80,70 @@ async fn measure(a: &McastArgs, bench: &str, peer: WorkerRole, json: bool) -> Re
             }
         }
     }
-    match json {
-        true => output::line(&outcome.json().to_string()),
-        false => output::line(&outcome.summary()),
+    java.stop();
+    let (mut result, mut text) = (outcome.json(), outcome.summary());
+    if !a.load.is_empty() {
+        let (loads, lines) = offer_loads(&mut members, round, outcome.rate(), a, json).await?;
+        result["loads"] = loads;
+        text += &lines;
     }
-    Ok(())
+    Ok(java.print(result, text, json))
 }
 
-/// Runs the round on the workers of a baseline, if that baseline was requested.
-async fn run_baseline(
-    workers: &mut Option<WorkerPool>,
-    round: Round,
-    timeout: Duration,
-) -> Result<Option<RoundMeasurements>, Failure> {
-    match workers {
-        Some(workers) => Ok(Some(run_round(workers, round, timeout).await?)),
-        None => Ok(None),
+/// Repeats `round` at each percentage in `--load` of `capacity`, which is in messages per second
+/// from all senders. Returns the results as a JSON array and as lines of text.
+async fn offer_loads(
+    members: &mut WorkerPool,
+    mut round: Round,
+    capacity: f64,
+    a: &McastArgs,
+    json: bool,
+) -> Result<(Value, String), Failure> {
+    if capacity <= 0.0 {
+        return Err(Failure::usage("cannot apply --load: the measured rounds sent no message")
+            .hint("increase --time or --count"));
     }
+    let (mut loads, mut text) = (Vec::new(), String::new());
+    for percent in &a.load {
+        let offered = capacity * f64::from(*percent) / 100.0;
+        let rate = offered / round.senders as f64;
+        round.rate = Some(rate);
+        // A count, unlike a deadline, makes a sender that falls behind send every message.
+        round.count = a.count.or(Some((rate * a.time.as_secs_f64()).ceil() as u64));
+        let mut outcome = BenchResult::new(a, "mcast");
+        for _ in 0..a.rounds {
+            round.number = (round.number + 1) % ROUND_NUMBERS;
+            outcome.add(&run_members(members, round, a).await?, None, None);
+            if !json {
+                output::line(&format!("{percent} % load, {}", outcome.last_round()));
+            }
+        }
+        let result = outcome.json();
+        loads.push(json!({
+            "percent": percent, "offered_msgs_per_s": offered,
+            "rounds": result["rounds"], "median": result["median"],
+            "clock_error_us": result["clock_error_us"],
+        }));
+        text += &format!(
+            "\nat {percent} %: {offered:.0} msg/s offered, {:.0} msg/s received, {}",
+            outcome.rate(),
+            outcome.latency_text()
+        );
+    }
+    Ok((loads.into(), text))
+}
+
+/// Runs one round on the measured workers, and verifies the order that `--order` promises.
+async fn run_members(
+    members: &mut WorkerPool,
+    round: Round,
+    a: &McastArgs,
+) -> Result<RoundMeasurements, Failure> {
+    let measured = run_round(members, round, a.workers.timeout).await?;
+    if a.order != MulticastOrder::Fifo {
+        check_total_order(&measured)?;
+    }
+    Ok(measured)
 }
 
 /// Fails unless every member received all messages in the same order.
@@ -109,9 +162,12 @@ async fn run_round(
     round: Round,
     timeout: Duration,
 ) -> Result<RoundMeasurements, Failure> {
-    let dropped = workers.dropped_by_sockets();
-    let busy = machine::busy_us();
-    workers.instruct(&Instruction::MulticastRound(round)).await;
+    let mut clocks = workers.measure_clocks(timeout).await?;
+    let (dropped, busy) = (machine::dropped_by_sockets(), workers.hosts.busy_us());
+    for process in &mut workers.processes {
+        let round = Round { clock_offset_ns: clocks.offset_ns(process.number), ..round };
+        process.instruct(&Instruction::MulticastRound(round)).await;
+    }
     let mut done: BTreeMap<usize, Measurements> = BTreeMap::new();
     let mut delivered = BTreeMap::new();
     let mut end = Instant::now() + timeout;
@@ -135,10 +191,12 @@ async fn run_round(
             _ => {}
         }
     }
-    let busy = machine::busy_us().zip(busy).map(|(now, then)| now - then);
-    let dropped = workers.dropped_by_sockets() - dropped;
+    let busy_us = workers.hosts.busy_us().zip(busy).map(|(now, then)| now - then);
+    let measurements: Vec<_> = done.into_values().collect();
+    let dropped = workers.hosts.dropped(machine::dropped_by_sockets() - dropped, &measurements);
+    clocks.include_drift(&workers.measure_clocks(timeout).await?);
     workers.wait_for_idle_jvms().await;
-    Ok(RoundMeasurements { measurements: done.into_values().collect(), busy_us: busy, dropped })
+    Ok(RoundMeasurements { measurements, busy_us, dropped, clock_error_us: clocks.error_us() })
 }
 
 /// Updates the progress line, if standard error is a terminal.

@@ -5,26 +5,23 @@
 //! `Instruction` on standard input for each *round* (one measured repetition of the workload), and
 //! it responds with `Report`s on standard output.
 
-use super::load::{
-    Instruction, Measurements, Report, Round, RoundVerifier, write_final_message, write_message,
-};
+use super::load::{Instruction, Measurements, Report, Round, Update};
 use super::machine;
 use super::process::{instructions, send_report};
+use super::receiver::Receiver;
+use super::sender::Sender;
 use super::workers::with_order;
-use crate::args::{BenchMemberArgs, Transport};
+use crate::args::{BenchMemberArgs, Transport, WorkerRole};
 use crate::{join, members};
-use bytes::{Bytes, BytesMut};
-use rgroups::{Address, Channel, ChannelBuilder, Config, ConfigError, Event, Events, Message};
+use rgroups::topic::Topic;
+use rgroups::{Address, Channel, ChannelBuilder, Config, ConfigError, Events};
 use std::time::{Duration, Instant};
 
-/// Maximum number of events consumed at a time.
-const BATCH: usize = 512;
-/// Size in bytes of the buffers from which payloads are split, to avoid an allocation per message.
-const SLAB: usize = 256 * 1024;
-/// Interval between progress reports.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
-/// Number of messages that a sender sends between checks of the deadline.
-const DEADLINE_CHECK_EVERY: u64 = 64;
+/// The name of the topic that `--topic` uses.
+pub(super) const TOPIC: &str = "bench";
+/// The time from the instruction to the first message of a fixed-rate round. A receiver that is
+/// instructed later than a sender would otherwise add its delay to the tail latency.
+const FIXED_RATE_DELAY: Duration = Duration::from_millis(50);
 
 /// The stack counters that count retransmissions.
 const RETRANSMIT_COUNTERS: [&str; 2] = ["retransmissions", "num_xmits"];
@@ -37,16 +34,14 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
         .map_err(|e| format!("cannot join the benchmark cluster: {e}"))?;
     let mut instructions = instructions();
     let members = await_members(a.nodes, &ch, &mut events).await?;
+    let topic = (a.peer == WorkerRole::Publisher).then(|| ch.topic::<Update>(TOPIC));
+    let subscription = topic.as_ref().map(Topic::subscribe);
+    let sender = topic.map_or_else(|| Sender::Channel(ch.clone()), Sender::Topic);
+    let mut receiver = Receiver { ch: ch.clone(), members, events, subscription };
     send_report(&Report::Ready { at: None });
     while let Some(instruction) = instructions.recv().await {
-        match instruction {
-            Instruction::MulticastRound(round) => {
-                let measurements = run_round(a.index, round, &members, &ch, &mut events).await?;
-                send_report(&Report::Done(measurements));
-            }
-            Instruction::Peers { .. } | Instruction::LatencyRound(_) | Instruction::RpcRound(_) => {
-            }
-        }
+        let Instruction::MulticastRound(round) = instruction else { continue };
+        send_report(&Report::Done(run_round(a, round, &ch, &sender, &mut receiver).await?));
     }
     let _ = ch.close().await;
     Ok(())
@@ -95,20 +90,27 @@ pub(super) async fn await_members(
 
 /// Sends and receives the multicasts of one round, and returns this worker's measurements.
 async fn run_round(
-    index: usize,
+    a: &BenchMemberArgs,
     round: Round,
-    members: &[Address],
     ch: &Channel,
-    events: &mut Events,
+    sender: &Sender,
+    receiver: &mut Receiver,
 ) -> Result<Measurements, String> {
-    let before = retransmissions(ch).await;
+    let (before, dropped) = (retransmissions(ch).await, machine::dropped_by_sockets());
     let (cpu, stats) = (machine::process_cpu_micros(), ch.stats());
-    let began = Instant::now();
-    let sending = tokio::spawn(send(index < round.senders, round, ch.clone()));
-    let slow = if index + 1 == members.len() { round.slow_us } else { 0 };
-    let verifier = receive(round, slow, members, ch, events).await?;
-    let wall = began.elapsed();
-    sending.await.map_err(|e| format!("the sender task failed: {e}"))??;
+    let delay = round.rate.map_or(Duration::ZERO, |_| FIXED_RATE_DELAY);
+    let began = Instant::now() + delay;
+    let sending = (a.index < round.senders).then(|| sender.spawn(round, delay));
+    let slow_us = if a.index + 1 == a.nodes { round.slow_us } else { 0 };
+    let receiving = async {
+        let verifier = receiver.receive(round, Duration::from_micros(slow_us)).await?;
+        Ok((verifier, began.elapsed()))
+    };
+    let sending = async {
+        let Some(sending) = sending else { return Ok(()) };
+        sending.await.map_err(|e| format!("the sender task failed: {e}"))?
+    };
+    let ((verifier, wall), ()) = tokio::try_join!(receiving, sending)?;
     let cpu = machine::process_cpu_micros() - cpu;
     let now = ch.stats();
     Ok(Measurements {
@@ -124,6 +126,7 @@ async fn run_round(
         blocked_ms: (now.blocked_on_credits - stats.blocked_on_credits).as_millis() as u64,
         turns: now.turns - stats.turns,
         system_calls: now.system_calls - stats.system_calls,
+        dropped_by_host: machine::dropped_by_sockets().saturating_sub(dropped),
         ..Measurements::default()
     })
 }
@@ -132,96 +135,4 @@ async fn retransmissions(ch: &Channel) -> u64 {
     let Some(inspection) = ch.inspect().await else { return 0 };
     let is_retransmit = |name: &String| RETRANSMIT_COUNTERS.contains(&name.as_str());
     inspection.counters.iter().filter(|(_, name, _)| is_retransmit(name)).map(|(_, _, n)| n).sum()
-}
-
-/// Multicasts this worker's messages for the round, if `sends` is set.
-async fn send(sends: bool, round: Round, ch: Channel) -> Result<(), String> {
-    if !sends {
-        return Ok(());
-    }
-    let end = Instant::now() + Duration::from_millis(round.for_ms);
-    let mut slab = Slab { rest: BytesMut::new(), size: round.size };
-    let mut number = 0;
-    loop {
-        let more = match round.count {
-            Some(count) => number < count,
-            None => !number.is_multiple_of(DEADLINE_CHECK_EVERY) || Instant::now() < end,
-        };
-        if !more {
-            break;
-        }
-        let message = slab.message(|head| write_message(head, round.number, number));
-        ch.send(Message::multicast(message))
-            .await
-            .map_err(|e| format!("cannot send a multicast: {e}"))?;
-        number += 1;
-    }
-    let last = slab.message(|head| write_final_message(head, round.number, number));
-    ch.send(Message::multicast(last))
-        .await
-        .map_err(|e| format!("cannot send the last multicast: {e}"))
-}
-
-/// A buffer from which payloads are split.
-struct Slab {
-    rest: BytesMut,
-    size: usize,
-}
-
-impl Slab {
-    fn message(&mut self, write_message: impl FnOnce(&mut [u8])) -> Bytes {
-        if self.rest.len() < self.size {
-            self.rest = BytesMut::zeroed(SLAB.max(self.size));
-        }
-        let mut message = self.rest.split_to(self.size);
-        write_message(&mut message);
-        message.freeze()
-    }
-}
-
-/// Receives and verifies messages until every sender's final message has arrived.
-async fn receive(
-    round: Round,
-    slow_us: u64,
-    members: &[Address],
-    ch: &Channel,
-    events: &mut Events,
-) -> Result<RoundVerifier, String> {
-    let mut verifier = RoundVerifier::new(round)?;
-    let mut last_report = Instant::now();
-    let mut batch = Vec::with_capacity(BATCH);
-    while !verifier.is_complete() {
-        if events.next_batch(&mut batch, BATCH).await == 0 {
-            return Err("cannot finish the round: the channel closed".to_owned());
-        }
-        for event in batch.drain(..) {
-            match event {
-                Event::Message(m) => {
-                    let from = m.source();
-                    let from = members.iter().position(|a| Some(*a) == from);
-                    let from = from.ok_or("received a message from outside the benchmark group")?;
-                    verifier.verify(from, m.bytes().map_or(&[], |b| b))?;
-                }
-                // Views from the startup phase are still queued, so check the current view instead
-                // of the event's.
-                Event::View(_) => {
-                    let view = ch.view();
-                    if members.iter().any(|m| !view.contains(*m)) {
-                        return Err(format!(
-                            "round aborted: a member left; the view is now {view}"
-                        ));
-                    }
-                }
-                _ => {}
-            }
-        }
-        if slow_us > 0 {
-            tokio::time::sleep(Duration::from_micros(slow_us)).await;
-        }
-        if last_report.elapsed() >= PROGRESS_INTERVAL {
-            last_report = Instant::now();
-            send_report(&Report::Progress { delivered: verifier.delivered });
-        }
-    }
-    Ok(verifier)
 }

@@ -5,7 +5,8 @@
 //! and aggregates their reports: throughput ([`mcast`], [`result`]), round-trip latency
 //! ([`calls`]), RPCs ([`rpc`]) and membership changes ([`changes`]). A worker is either a group
 //! member ([`member`], [`caller`], [`invoker`], [`watcher`]) or uses bare sockets. [`load`] defines
-//! the payloads and reports, and [`network`] emulates the links of `--link`.
+//! the payloads and reports. [`hosts`] places the workers: on this machine, behind the emulated
+//! links of [`network`], or on other machines, whose time offsets [`clock`] estimates.
 
 mod bare_sockets;
 mod bare_tcp;
@@ -14,8 +15,11 @@ mod baseline;
 mod caller;
 mod calls;
 mod changes;
+mod clock;
 mod compare;
+mod comparison;
 mod echo;
+mod hosts;
 mod idle;
 mod invoker;
 mod java;
@@ -25,8 +29,11 @@ mod mcast;
 mod member;
 mod network;
 mod process;
+mod receiver;
 mod result;
 mod rpc;
+mod schedule;
+mod sender;
 mod table;
 mod watcher;
 mod workers;
@@ -48,7 +55,7 @@ pub(crate) async fn run(a: &BenchArgs, json: bool) -> Result<u8, Failure> {
 }
 
 async fn measure(action: &BenchAction, json: bool) -> Result<u8, Failure> {
-    let done = match action {
+    match action {
         BenchAction::Mcast(a) => mcast::run(a, json).await,
         BenchAction::Udp(a) => mcast::bare(a, Transport::Udp, json).await,
         BenchAction::Tcp(a) => mcast::bare(a, Transport::Tcp, json).await,
@@ -60,21 +67,20 @@ async fn measure(action: &BenchAction, json: bool) -> Result<u8, Failure> {
             calls.workers.order = *order;
             calls::run(&calls, Some(*level), json).await
         }
-        BenchAction::Idle(a) => idle::run(a, json).await,
+        BenchAction::Idle(a) => idle::run(a, json).await.map(|()| 0),
         BenchAction::Rpc(a) => rpc::run(a, json).await,
         BenchAction::Join(a) => changes::run(a, Change::Join, json).await,
         BenchAction::Crash(a) => changes::run(a, Change::Crash, json).await,
         BenchAction::Compare { before, after, tolerance } => {
-            return compare::run(before, after, *tolerance, json);
+            compare::run(before, after, *tolerance, json)
         }
-    };
-    done.map(|()| 0)
+    }
 }
 
 /// Runs the hidden `bench-member` command: one worker process, until its parent exits.
 pub(crate) async fn process(a: &BenchMemberArgs) -> Result<u8, Failure> {
     let done = match (a.peer, a.transport) {
-        (WorkerRole::Member, _) => member::run(a).await,
+        (WorkerRole::Member | WorkerRole::Publisher, _) => member::run(a).await,
         (WorkerRole::Caller, _) => caller::run(a).await,
         (WorkerRole::Pumped, _) => caller::run_pumped(a).await,
         (WorkerRole::Echo, _) => {

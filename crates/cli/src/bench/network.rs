@@ -4,12 +4,13 @@
 //! The namespaces have no names. Each is held by a process that exits when its standard input
 //! closes, so the kernel removes the whole network even if this process is killed.
 
-use crate::args::Link;
+use crate::args::{Host, Link};
 use crate::failure::Failure;
 use serde_json::{Value, json};
-use std::ffi::OsStr;
+use std::ffi::OsString;
 use std::io::{ErrorKind, Read};
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 /// The MTU of every link, in bytes.
@@ -20,7 +21,7 @@ const QUEUE_BYTES: u32 = 256 * 1024;
 const BURST_BYTES: u32 = 64 * 1024;
 
 /// Returns the address of a host.
-pub(super) fn address(host: usize) -> Ipv4Addr {
+fn address(host: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 78, 0, host as u8 + 1)
 }
 
@@ -96,14 +97,14 @@ impl Network {
         Ok(())
     }
 
-    /// Returns a command that runs `program` on a host. The program keeps the command's process id.
-    pub(super) fn command(&self, host: usize, program: impl AsRef<OsStr>) -> Command {
-        self.hosts[host].command(program)
-    }
-
-    /// Returns the id of one process on each host.
-    pub(super) fn process_ids(&self) -> impl Iterator<Item = u32> {
-        self.hosts.iter().map(|host| host.holder.id())
+    /// Returns the hosts, with commands that run `program` on them under the command's process id.
+    pub(super) fn hosts(&self, program: &Path) -> Vec<Host> {
+        let host = |(index, namespace): (usize, &Namespace)| {
+            let arguments = namespace.nsenter_arguments().map(OsString::from);
+            let command = [&["nsenter".into()], &arguments[..], &[program.into()]].concat();
+            Host { address: address(index).into(), command }
+        };
+        self.hosts.iter().enumerate().map(host).collect()
     }
 }
 
@@ -147,16 +148,15 @@ impl Namespace {
             .hint("run as root; --link requires CAP_SYS_ADMIN and CAP_NET_ADMIN"))
     }
 
-    fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        let mut command = Command::new("nsenter");
-        command.args(["--net", "--target", &self.holder.id().to_string(), "--"]).arg(program);
-        command
+    /// Returns the arguments with which `nsenter` runs a program in this namespace.
+    fn nsenter_arguments(&self) -> [String; 4] {
+        ["--net", "--target", &self.holder.id().to_string(), "--"].map(str::to_owned)
     }
 
     /// Runs a command, given as words separated by spaces, in this namespace.
     fn run(&self, line: &str) -> Result<(), Failure> {
-        let (program, arguments) = line.split_once(' ').unwrap_or((line, ""));
-        let output = self.command(program).args(arguments.split_whitespace()).output();
+        let mut command = Command::new("nsenter");
+        let output = command.args(self.nsenter_arguments()).args(line.split_whitespace()).output();
         let output = output.map_err(|e| failure(&format!("cannot run `nsenter`: {e}")))?;
         if output.status.success() {
             return Ok(());

@@ -1,17 +1,15 @@
 //! Worker processes and their pipes. Instructions go to standard input and reports come from
 //! standard output, as one JSON object per line.
 //!
-//! `WorkerRole` selects the program of a worker: a group member for the multicast (`Member`),
-//! latency (`Caller`, or `Pumped` if the application's thread runs the event loop), RPC (`Invoker`)
-//! or view change (`Watcher`) benchmark; a baseline of plain sockets for throughput (`BareSockets`)
-//! or latency (`Echo`); or a JGroups member (`Java`).
+//! `WorkerRole` selects the program of a worker. A worker on another host is the child of a
+//! launcher such as `ssh`, which forwards the pipes.
 
-use super::java;
 use super::load::{Instruction, Report};
-use super::network::{self, Network};
-use crate::args::{Link, MulticastOrder, StackArgs, Transport, WorkerRole};
+use super::{clock, java, machine};
+use crate::args::{Host, MulticastOrder, StackArgs, Transport, WorkerRole};
 use crate::failure::Failure;
 use crate::output;
+use rustix::process::{Signal, getpid, kill_process};
 use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::Duration;
@@ -31,18 +29,32 @@ pub(super) fn send_report(report: &Report) {
 
 /// Returns the instructions from the parent. The channel closes when the parent exits, and the
 /// process exits [`EXIT_GRACE`] later even if it is in the middle of a round.
+///
+/// `ReadClock` and `Crash` are executed by the reading thread, so that they never wait for the
+/// runtime.
 pub(super) fn instructions() -> mpsc::Receiver<Instruction> {
     let (instructions, out) = mpsc::channel(16);
-    tokio::spawn(async move {
-        let mut lines = BufReader::new(tokio::io::stdin()).lines();
-        while let Ok(Some(line)) = lines.next_line().await {
-            let Ok(instruction) = serde_json::from_str(&line) else { continue };
-            if instructions.send(instruction).await.is_err() {
-                return;
+    std::thread::spawn(move || {
+        for line in std::io::stdin().lines().map_while(Result::ok) {
+            match serde_json::from_str(&line) {
+                Ok(Instruction::ReadClock) => send_report(&Report::Clock { at: clock::now() }),
+                Ok(Instruction::Crash) => {
+                    if let Err(e) = kill_process(getpid(), Signal::KILL) {
+                        send_report(&Report::Failed { reason: format!("cannot crash: {e}") });
+                    }
+                }
+                Ok(instruction) => {
+                    if instructions.blocking_send(instruction).is_err() {
+                        return;
+                    }
+                }
+                Err(e) => send_report(&Report::Failed {
+                    reason: format!("cannot parse an instruction; the versions may differ: {e}"),
+                }),
             }
         }
         drop(instructions);
-        tokio::time::sleep(EXIT_GRACE).await;
+        std::thread::sleep(EXIT_GRACE);
         std::process::exit(0);
     });
     out
@@ -64,8 +76,6 @@ pub(super) struct WorkerSpec {
     pub(super) stack: StackArgs,
     /// The fraction of messages that members drop.
     pub(super) loss: f64,
-    /// The emulated link of each worker, or `None` for the loopback interface.
-    pub(super) link: Option<Link>,
 }
 
 /// A running worker process, which is killed on drop.
@@ -73,7 +83,7 @@ pub(super) struct WorkerSpec {
 pub(super) struct Process {
     /// The number that tags this worker's reports.
     pub(super) number: usize,
-    /// The host of the emulated network on which this worker runs, if there is such a network.
+    /// The index of the host on which this worker runs.
     pub(super) host: usize,
     stdin: ChildStdin,
     child: Child,
@@ -81,17 +91,17 @@ pub(super) struct Process {
 
 impl Process {
     /// Starts a worker. Its reports are sent to `reports`, tagged with `number`, which must be
-    /// unique. If there is a `network`, the worker runs on its host `host`.
+    /// unique. The worker runs on `place`, the host with index `host`.
     pub(super) fn start(
         number: usize,
         spec: &WorkerSpec,
-        network: Option<&Network>,
         host: usize,
+        place: &Host,
         reports: mpsc::Sender<(usize, Report)>,
     ) -> Result<Process, Failure> {
-        let failed = |e: std::io::Error| Failure::run(format!("cannot start worker {number}: {e}"));
         let peer = match spec.peer {
             WorkerRole::Member => "member",
+            WorkerRole::Publisher => "publisher",
             WorkerRole::Caller => "caller",
             WorkerRole::Pumped => "pumped",
             WorkerRole::Echo => "echo",
@@ -102,12 +112,12 @@ impl Process {
                 return Self::spawn_command(number, host, java::command(number, spec)?, reports);
             }
         };
-        let program = std::env::current_exe().map_err(failed)?;
-        let mut command = match network {
-            Some(network) => Command::from(network.command(host, program)),
-            None => Command::new(program),
+        let mut command = match place.command.first() {
+            Some(program) => Command::new(program),
+            None => Command::new(machine::executable()?),
         };
         command
+            .args(place.command.iter().skip(1))
             .args(["bench-member", "--peer", peer, "--cluster", &spec.cluster])
             .args(["--index", &number.to_string(), "--nodes", &spec.nodes.to_string()])
             .args(["--transport", spec.transport.name()])
@@ -118,10 +128,8 @@ impl Process {
             command.args(["--hosts", &list.join(",")]);
         }
         command.args(spec.stack.file_options());
-        if network.is_some() {
-            let protocol = spec.transport.name().to_uppercase();
-            command.args(["-D", &format!("{protocol}.bind_addr={}", network::address(host))]);
-        }
+        let protocol = spec.transport.name().to_uppercase();
+        command.args(["-D", &format!("{protocol}.bind_addr={}", place.address)]);
         for d in &spec.stack.define {
             command.args(["-D", d]);
         }
@@ -135,9 +143,11 @@ impl Process {
         mut command: Command,
         reports: mpsc::Sender<(usize, Report)>,
     ) -> Result<Process, Failure> {
-        let failed = |e: std::io::Error| Failure::run(format!("cannot start worker {number}: {e}"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-        let mut child = command.spawn().map_err(failed)?;
+        let mut child = command.spawn().map_err(|e| {
+            let program = command.as_std().get_program().display();
+            Failure::run(format!("cannot start worker {number}: cannot run `{program}`: {e}"))
+        })?;
         let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
             return Err(Failure::run(format!(
                 "cannot start worker {number}: failed to capture its stdin or stdout"
@@ -156,7 +166,7 @@ impl Process {
         Ok(Process { number, host, stdin, child })
     }
 
-    /// Kills the worker with SIGKILL; anything sent to it afterwards is lost.
+    /// Kills the child process with SIGKILL; anything sent to it afterwards is lost.
     pub(super) fn kill(&mut self) -> Result<(), Failure> {
         let failed = |e| Failure::run(format!("cannot kill worker {}: {e}", self.number));
         self.child.start_kill().map_err(failed)

@@ -4,9 +4,9 @@
 //! workload. The output calls the baseline of plain sockets `floor`, and the JGroups baseline
 //! `java`.
 
-use super::baseline;
 use super::baseline::NamedMetric;
 use super::load::{Measurements, histogram};
+use super::{baseline, clock, hosts, member};
 use crate::args::McastArgs;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -16,10 +16,12 @@ use std::time::Duration;
 pub(super) struct RoundMeasurements {
     /// The measurements of each worker.
     pub(super) measurements: Vec<Measurements>,
-    /// The CPU time of the whole machine, in microseconds.
+    /// The CPU time of the whole machine, in microseconds, if the workers ran on this machine.
     pub(super) busy_us: Option<u64>,
     /// The number of datagrams dropped because a receive buffer was full.
     pub(super) dropped: u64,
+    /// The maximum error of a latency in microseconds, if the workers have separate clocks.
+    pub(super) clock_error_us: Option<f64>,
 }
 
 /// The metrics of one round.
@@ -36,6 +38,7 @@ struct RoundMetrics {
     delivered: u64,
     /// The latency at each of [`PERCENTILES`], in microseconds.
     latency_us: [f64; 4],
+    clock_error_us: Option<f64>,
     peak_mb: f64,
     retransmitted: u64,
     datagrams_sent: u64,
@@ -65,6 +68,7 @@ impl RoundMetrics {
             cpu_members: each(sum(|f| f.cpu_us)),
             delivered,
             latency_us: percentiles(m.measurements.iter().flat_map(|f| &f.latency)),
+            clock_error_us: m.clock_error_us,
             peak_mb: max_of(|f| f.peak_kb) as f64 / 1e3,
             retransmitted: sum(|f| f.retransmitted),
             datagrams_sent: sum(|f| f.datagrams_sent),
@@ -82,6 +86,7 @@ impl RoundMetrics {
             "wall_s": self.wall_s, "cpu_us_per_delivery": self.cpu,
             "cpu_us_per_delivery_members": self.cpu_members, "delivered": self.delivered,
             "latency_us": {"p50": p50, "p99": p99, "p99.9": p999, "max": max},
+            "clock_error_us": self.clock_error_us,
             "peak_mb": self.peak_mb, "retransmitted": self.retransmitted,
             "datagrams_sent": self.datagrams_sent, "datagrams_dropped": self.dropped,
             "blocked_ms": self.blocked_ms, "turns": self.turns,
@@ -90,9 +95,9 @@ impl RoundMetrics {
     }
 
     fn text(&self, size: usize) -> String {
-        let cpu = self.cpu.map_or("?".to_owned(), |c| format!("{c:.3}"));
+        let cpu = cpu_text(self.cpu, self.cpu_members);
         let mut text = format!(
-            "{:>9.0} msg/s {:>7.1} MB/s per member, {cpu} µs of CPU per delivery, {:.0} MB",
+            "{:>9.0} msg/s {:>7.1} MB/s per member, {cpu}, {:.0} MB",
             self.rate,
             self.rate * size as f64 / 1e6,
             self.peak_mb,
@@ -101,6 +106,14 @@ impl RoundMetrics {
             text += &format!(", {} retransmitted, {} dropped", self.retransmitted, self.dropped);
         }
         text
+    }
+}
+
+/// Formats the machine's CPU time per delivery, or the workers' if that is unknown.
+fn cpu_text(machine_us: Option<f64>, members_us: f64) -> String {
+    match machine_us {
+        Some(us) => format!("{us:.3} µs of CPU per delivery"),
+        None => format!("{members_us:.3} µs of process CPU per delivery"),
     }
 }
 
@@ -165,7 +178,8 @@ impl BenchResult {
             "senders": a.senders.unwrap_or(a.workers.nodes), "size": a.size, "order": a.order.name(), "count": a.count,
             "time_s": a.count.is_none().then_some(Duration::as_secs_f64(&a.time)),
             "loss": a.workers.loss, "slow_s": a.slow.as_secs_f64(),
-            "link": super::network::json(a.workers.link),
+            "link": super::network::json(a.workers.link), "hosts": hosts::json(&a.workers),
+            "topic": a.topic.then_some(member::TOPIC),
             "config": a.workers.stack.config, "define": a.workers.stack.define,
         });
         Self { parameters, size: a.size, rounds: Vec::new() }
@@ -207,17 +221,30 @@ impl BenchResult {
         median(self.rounds.iter().filter_map(each).collect())
     }
 
+    /// Returns the median number of messages received per second and member.
+    pub(super) fn rate(&self) -> f64 {
+        self.median(|r| Some(r.rate)).unwrap_or(0.0)
+    }
+
+    /// Returns the largest clock error of any round, in microseconds.
+    fn clock_error_us(&self) -> Option<f64> {
+        self.rounds.iter().filter_map(|r| r.ours.clock_error_us).reduce(f64::max)
+    }
+
+    /// Formats the medians of the latency percentiles as text.
+    pub(super) fn latency_text(&self) -> String {
+        let [p50, p99, p999] =
+            [0, 1, 2].map(|i| self.median(|r| Some(r.latency_us[i])).unwrap_or(0.0));
+        let error = clock::error_text(self.clock_error_us());
+        format!("latency p50 {p50:.0} µs, p99 {p99:.0} µs, p99.9 {p999:.0} µs{error}")
+    }
+
     /// Formats the medians as text.
     pub(super) fn summary(&self) -> String {
-        let rate = self.median(|r| Some(r.rate)).unwrap_or(0.0);
-        let cpu = self.median(|r| r.cpu);
-        let us = |of: usize| self.median(|r| Some(r.latency_us[of])).unwrap_or(0.0);
-        let mut text = format!(
-            "median:  {rate:.0} msg/s per member, {} µs of CPU per delivery, latency p50 {:.0} µs, p99 {:.0} µs",
-            cpu.map_or("?".to_owned(), |c| format!("{c:.3}")),
-            us(0),
-            us(1),
-        );
+        let cpu_members = self.median(|r| Some(r.cpu_members)).unwrap_or(0.0);
+        let cpu = cpu_text(self.median(|r| r.cpu), cpu_members);
+        let (rate, latency) = (self.rate(), self.latency_text());
+        let mut text = format!("median:  {rate:.0} msg/s per member, {cpu}, {latency}");
         for (baseline, name) in
             [(Baseline::BareSockets, "bare sockets"), (Baseline::Java, "JGroups")]
         {
@@ -244,12 +271,14 @@ impl BenchResult {
             row
         });
         all["rounds"] = rounds.collect();
+        all["clock_error_us"] = json!(self.clock_error_us());
         all["median"] = json!({
             "msgs_per_s": self.median(|r| Some(r.rate)),
             "cpu_us_per_delivery": self.median(|r| r.cpu),
             "cpu_us_per_delivery_members": self.median(|r| Some(r.cpu_members)),
             "latency_p50_us": self.median(|r| Some(r.latency_us[0])),
             "latency_p99_us": self.median(|r| Some(r.latency_us[1])),
+            "latency_p99.9_us": self.median(|r| Some(r.latency_us[2])),
             "retransmitted": self.median(|r| Some(r.retransmitted as f64)),
             "datagrams_dropped": self.median(|r| Some(r.dropped as f64)),
             "peak_mb": self.median(|r| Some(r.peak_mb)),
@@ -284,6 +313,7 @@ mod tests {
             measurements: vec![measurements(delivered, 1_000_000); 2],
             busy_us: Some(busy),
             dropped: 0,
+            clock_error_us: None,
         };
         let mut outcome = BenchResult { parameters: json!({}), size: 100, rounds: Vec::new() };
         for (ours, bare_sockets) in [(100, 50), (300, 100), (100, 10)] {

@@ -7,10 +7,11 @@
 //! comparison.
 
 use super::baseline::NamedMetric;
+use super::comparison::Comparison;
 use super::load::{Instruction, Measurements, Report, RpcRound};
 use super::result::{median, percentiles};
 use super::workers::WorkerPool;
-use super::{baseline, java, machine, workers};
+use super::{baseline, hosts, java, workers};
 use crate::args::{RpcArgs, WorkerRole};
 use crate::failure::Failure;
 use crate::output;
@@ -35,9 +36,9 @@ struct RoundMetrics {
 }
 
 /// Runs the command.
-pub(super) async fn run(a: &RpcArgs, json: bool) -> Result<(), Failure> {
+pub(super) async fn run(a: &RpcArgs, json: bool) -> Result<u8, Failure> {
     workers::check(&a.workers)?;
-    workers::print_link(&a.workers, json);
+    hosts::print(&a.workers, json);
     let nodes = a.workers.nodes;
     if a.clients.is_some_and(|c| c > nodes) {
         return Err(Failure::usage(format!("--clients exceeds --nodes ({nodes})")));
@@ -46,21 +47,18 @@ pub(super) async fn run(a: &RpcArgs, json: bool) -> Result<(), Failure> {
         let others = nodes - 1;
         return Err(Failure::usage(format!("--copies exceeds the {others} other members")));
     }
-    let mut java = WorkerPool::start_comparison(&a.workers, a.peer, WorkerRole::Invoker).await?;
+    let mut java = Comparison::start(&a.workers, a.peer, WorkerRole::Invoker).await?;
     let mut workers = WorkerPool::start(&a.workers, WorkerRole::Invoker).await?;
     if !a.warm_up.is_zero() {
-        if let Some(java) = &mut java {
-            round(java, a, java::WARM_UP).await?;
-        }
+        java.run(async |java| round(java, a, java::WARM_UP).await).await;
         round(&mut workers, a, a.warm_up).await?;
     }
     let (mut rows, mut java_rounds) = (Vec::new(), Vec::new());
     for number in 1..=a.rounds {
-        for (label, workers, rows) in
-            [("", Some(&mut workers), &mut rows), (", java", java.as_mut(), &mut java_rounds)]
-        {
-            let Some(workers) = workers else { continue };
-            let row = round(workers, a, a.time).await?;
+        let ours = Some(round(&mut workers, a, a.time).await?);
+        let theirs = java.run(async |java| round(java, a, a.time).await).await;
+        for (label, row, rows) in [("", ours, &mut rows), (", java", theirs, &mut java_rounds)] {
+            let Some(row) = row else { continue };
             if !json {
                 output::line(&format!("round {number}{label}: {}", row.text()));
             }
@@ -75,8 +73,7 @@ pub(super) async fn run(a: &RpcArgs, json: bool) -> Result<(), Failure> {
     let mut result = result(a, &rows);
     let text =
         summary(&rows) + &baseline::compare(&mut result, "java", &rows, &java_rounds, &compared);
-    output::line(&if json { result.to_string() } else { text });
-    Ok(())
+    Ok(java.print(result, text, json))
 }
 
 async fn round(
@@ -94,7 +91,7 @@ async fn round(
         for_ms: time.as_millis() as u64,
         timeout_ms: a.workers.timeout.as_millis() as u64,
     };
-    let busy = machine::busy_us();
+    let busy = workers.hosts.busy_us();
     workers.instruct(&Instruction::RpcRound(params)).await;
     let mut done: BTreeMap<usize, Measurements> = BTreeMap::new();
     // A call that times out fails in its own process; this deadline covers a process that hangs.
@@ -105,7 +102,7 @@ async fn round(
             done.insert(number, measurements);
         }
     }
-    let busy = machine::busy_us().zip(busy).map(|(now, then)| now - then);
+    let busy = workers.hosts.busy_us().zip(busy).map(|(now, then)| now - then);
     workers.wait_for_idle_jvms().await;
     Ok(RoundMetrics::new(&done.into_values().collect::<Vec<_>>(), params.clients, busy))
 }
@@ -172,7 +169,7 @@ fn result(a: &RpcArgs, rows: &[RoundMetrics]) -> Value {
         "transport": a.workers.transport.name(), "nodes": a.workers.nodes,
         "clients": a.clients.unwrap_or(a.workers.nodes), "callers": a.callers, "reads": a.reads,
         "copies": a.copies, "size": a.size, "oob": a.oob, "time_s": a.time.as_secs_f64(),
-        "link": super::network::json(a.workers.link),
+        "link": super::network::json(a.workers.link), "hosts": hosts::json(&a.workers),
         "config": a.workers.stack.config, "define": a.workers.stack.define,
         "rounds": rows.iter().map(RoundMetrics::json).collect::<Vec<_>>(),
         "median": {

@@ -1,6 +1,8 @@
 //! Runs several workloads in sequence and prints one table. Each row includes its command, so that
 //! it can be repeated on its own.
 
+use super::comparison::PARTIAL_SUCCESS;
+use super::{java, machine};
 use crate::args::{Implementation, TableArgs};
 use crate::failure::Failure;
 use crate::output;
@@ -8,7 +10,7 @@ use serde_json::{Value, json};
 use std::process::Stdio;
 use tokio::process::Command;
 
-/// A workload, which is one row of the table.
+/// A workload, which is one row of the table, or one row per percentage if it has `--load`.
 pub(super) struct Workload {
     name: String,
     /// The performance target, as text for the table.
@@ -30,6 +32,12 @@ const OVERLOAD: Metrics = &[
     ("datagrams_dropped", "# datagrams dropped"),
 ];
 const LATENCY: Metrics = &[("latency_p50_us", "p50 # us"), ("latency_p99_us", "p99 # us")];
+const FIXED_RATE: Metrics = &[
+    ("msgs_per_s", "#/s"),
+    ("latency_p50_us", "p50 # us"),
+    ("latency_p99_us", "p99 # us"),
+    ("latency_p99.9_us", "p99.9 # us"),
+];
 const CRASH: Metrics = &[("last_ms", "# ms")];
 const JOIN: Metrics = &[("last_ms", "# ms"), ("alone_ms", "alone # ms")];
 const CALLS: Metrics = &[("calls_per_s", "#/s")];
@@ -56,22 +64,25 @@ pub(super) fn targets(a: &TableArgs) -> Vec<Workload> {
         ("4 members, all send 10 KB", ">= 80 k/s (800 MB/s)", RATES, format!("mcast --size 10k {flood}")),
         ("4 members, all send 60 KB", ">= 13.3 k/s (800 MB/s)", RATES, format!("mcast --size 60k {flood}")),
         ("4 members, one sends 1 KB", ">= 2 x JGroups", RATES, format!("mcast --senders 1 {flood}")),
+        ("typed topic, all publish 1 KB", "-", RATES, format!("mcast --topic {timed} --floor")),
+        ("fixed rate, 1 KB", "-", FIXED_RATE, format!("mcast --load 10,50,80 {timed}")),
         ("round trip 64 B", "p50 <= 2.5 x floor, p99 <= 120 us", LATENCY, format!("rtt --nodes 2 {calls} --floor{java}")),
         ("round trip 64 B, pumped", "p50 <= 1.5 x floor, p99 <= 70 us", LATENCY, format!("rtt --nodes 2 --pumped {calls} --floor")),
         ("synchronous multicast to 4", "p50 <= 80, p99 <= 250 us", LATENCY, format!("rsvp {calls} --floor{java}")),
         ("synchronous multicast to 4, pumped", "p50 <= 80, p99 <= 250 us", LATENCY, format!("rsvp --pumped {calls} --floor")),
+        ("RPC to 3 members", "p50 <= 80, p99 <= 250 us", WRITES,
+            format!("rpc --clients 1 --callers 1 --reads 0 --copies 3 --size 64 {timed}{java}")),
         ("kill -9 to view", "<= 100 ms", CRASH, format!("crash {rounds}{java}")),
         ("join of the 4th member", "<= 20 ms, alone <= 300 ms", JOIN, format!("join {rounds}{java}")),
     ];
     #[rustfmt::skip]
     let default_transport = [
         ("total order, all send 1 KB", ">= 400 k/s", RATES, format!("mcast --order total {timed}{java}")),
+        ("total order, fixed rate, 1 KB", "-", FIXED_RATE, format!("mcast --order total --load 10,50,80 {timed}")),
         ("uniform order, all send 1 KB", "-", RATES, format!("mcast --order uniform {timed}")),
         ("total order, synchronous multicast", "-", LATENCY, format!("rsvp --order total {calls}")),
         ("uniform order, synchronous multicast", "-", LATENCY, format!("rsvp --order uniform {calls}")),
         ("RPC, UPerf mix", ">= 8 x JGroups", CALLS, format!("rpc --oob {timed}{java}")),
-        ("RPC to 3 members", "p50 <= 80, p99 <= 250 us", WRITES,
-            format!("rpc --oob --clients 1 --callers 1 --reads 0 --copies 3 --size 64 {timed}{java}")),
     ];
     let mut all = Vec::new();
     for (name, target, shown, args) in per_transport {
@@ -119,11 +130,15 @@ pub(super) fn overload(a: &TableArgs) -> Vec<Workload> {
 }
 
 /// Runs all workloads. A failed workload gets a row too, and makes the command fail at the end.
-pub(super) async fn run(loads: &[Workload], a: &TableArgs, json: bool) -> Result<(), Failure> {
+/// If only JGroups members failed, the exit code is [`PARTIAL_SUCCESS`].
+pub(super) async fn run(loads: &[Workload], a: &TableArgs, json: bool) -> Result<u8, Failure> {
     let only = |l: &&Workload| a.only.as_ref().is_none_or(|text| l.name.contains(text.as_str()));
     let loads: Vec<&Workload> = loads.iter().filter(only).collect();
     if loads.is_empty() {
         return Err(Failure::usage("cannot select workloads: no workload name matches --only"));
+    }
+    if a.peer.is_some() {
+        java::class_path()?;
     }
     if !json {
         output::line(
@@ -132,51 +147,63 @@ pub(super) async fn run(loads: &[Workload], a: &TableArgs, json: bool) -> Result
         );
         output::line("|---|---|---|---|---|---|");
     }
-    let mut failed = Vec::new();
-    for load in loads {
-        let result = measure(load).await;
+    let (mut failed, mut java_failed) = (Vec::new(), Vec::new());
+    for (index, load) in loads.iter().enumerate() {
+        anstream::eprintln!("[{}/{}] {}", index + 1, loads.len(), load.name);
+        let result = measure(load).await.unwrap_or_else(|why| json!({ "failed": why }));
         if json {
-            let result = result.clone().unwrap_or_else(|why| json!({ "failed": why }));
             let line = json!({"load": load.name, "target": load.target, "result": result});
             output::line(&line.to_string());
         } else {
-            let [reached, floor, java] = match &result {
-                Ok(r) => cells(load.shown, r),
-                Err(why) => {
-                    [format!("failed: {}", output::escaped(why)), empty_cell(), empty_cell()]
-                }
-            };
-            let (name, target, command) = (&load.name, load.target, load.args.join(" "));
-            let cells = format!("{reached} | {floor} | {java}");
-            output::line(&format!("| {name} | {target} | {cells} | `{command}` |"));
+            rows(load, &result).iter().for_each(|row| output::line(row));
         }
-        if result.is_err() {
+        if result["failed"].is_string() {
             failed.push(load.name.as_str());
         }
+        if result["java_error"].is_string() {
+            java_failed.push(load.name.as_str());
+        }
     }
-    match failed.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::run(format!("workloads failed: {}", failed.join("; ")))),
+    if !java_failed.is_empty() {
+        output::note(&format!("JGroups failed in: {}", java_failed.join("; ")));
+    }
+    match (failed.is_empty(), java_failed.is_empty()) {
+        (true, true) => Ok(0),
+        (true, false) => Ok(PARTIAL_SUCCESS),
+        (false, _) => Err(Failure::run(format!("workloads failed: {}", failed.join("; ")))),
     }
 }
 
 /// Runs a workload in a child process, which is killed if the future is dropped.
 async fn measure(load: &Workload) -> Result<Value, String> {
-    let me = std::env::current_exe()
-        .map_err(|e| format!("cannot locate the rgroups executable: {e}"))?;
-    let mut command = Command::new(me);
+    let mut command = Command::new(machine::executable().map_err(|f| f.message().to_owned())?);
     command.args(["--json", "bench"]).args(&load.args).stdin(Stdio::null()).kill_on_drop(true);
     let done = command.output().await.map_err(|e| format!("cannot run the workload: {e}"))?;
-    let (stdout, stderr) =
-        (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
-    let last = stdout.lines().last().and_then(|l| serde_json::from_str::<Value>(l).ok());
-    match last.filter(|_| done.status.success()) {
-        Some(result) => Ok(result),
+    let stdout = String::from_utf8_lossy(&done.stdout);
+    match stdout.lines().last().and_then(|l| serde_json::from_str::<Value>(l).ok()) {
+        Some(result) => match result["error"]["message"].as_str() {
+            Some(error) => Err(error.to_owned()),
+            None => Ok(result),
+        },
         None => {
-            // The members' log lines precede the error.
-            let error = stderr.lines().find(|l| l.starts_with("error"));
-            Err(error.or(stderr.lines().last()).unwrap_or("exited without a result").to_owned())
+            let stderr = String::from_utf8_lossy(&done.stderr);
+            Err(format!("no result ({}): {}", done.status, stderr.lines().last().unwrap_or("")))
         }
+    }
+}
+
+/// Formats the result of a workload as rows of the table.
+fn rows(load: &Workload, result: &Value) -> Vec<String> {
+    let row = |name: &str, result: &Value| {
+        let (cells, command) = (cells(load.shown, result).join(" | "), load.args.join(" "));
+        format!("| {name} | {} | {cells} | `{command}` |", load.target)
+    };
+    match result["loads"].as_array() {
+        Some(loads) => {
+            let name = |at: &Value| format!("{}, {} % of capacity", load.name, at["percent"]);
+            loads.iter().map(|at| row(&name(at), at)).collect()
+        }
+        None => vec![row(&load.name, result)],
     }
 }
 
@@ -186,9 +213,16 @@ fn empty_cell() -> String {
 
 /// Returns the cells for rgroups, bare sockets and JGroups.
 fn cells(shown: Metrics, r: &Value) -> [String; 3] {
-    ["median", "floor", "java"].map(|column| {
+    let columns =
+        [("median", r["failed"].as_str()), ("floor", None), ("java", r["java_error"].as_str())];
+    columns.map(|(column, error)| {
+        if let Some(error) = error {
+            // A view, such as `[A|2]`, would otherwise end the cell.
+            return format!("failed: {}", output::escaped(error).replace('|', "\\|"));
+        }
         let measurements = shown.iter().filter_map(|(name, form)| {
             let text = form.replace('#', &format_number(r[column][name].as_f64()?));
+            let text = text.replace(" k us", " ms").replace(" M us", " s");
             let ratio = r[format!("ratio_to_{column}")][name].as_f64();
             Some(text + &ratio.map(|n| format!(" ({n:.2})")).unwrap_or_default())
         });
@@ -218,5 +252,22 @@ mod tests {
             "floor": {"msgs_per_s": 1_250_000.0}, "ratio_to_floor": {"msgs_per_s": 0.2},
         });
         assert_eq!(cells(RATES, &r), ["250 k/s, 0.80 us", "1.25 M/s (0.20)", "-"]);
+    }
+
+    #[test]
+    fn failure_is_shown_in_the_cell_of_its_implementation() {
+        let r = json!({"median": {"calls_per_s": 5.0}, "java_error": "left [A|2]"});
+        assert_eq!(cells(CALLS, &r), ["5/s", "-", "failed: left [A\\|2]"]);
+        assert_eq!(cells(CALLS, &json!({"failed": "timed out"})), ["failed: timed out", "-", "-"]);
+    }
+
+    #[test]
+    fn each_offered_load_has_a_row() {
+        let at = |percent: u8| json!({"percent": percent, "median": {"latency_p99.9_us": 70e3}});
+        let workload = load("fixed", "-", FIXED_RATE, "mcast --load");
+        let expected = [10, 80].map(|percent| {
+            format!("| fixed, {percent} % of capacity | - | p99.9 70 ms | - | - | `mcast --load` |")
+        });
+        assert_eq!(rows(&workload, &json!({"loads": [at(10), at(80)]})), expected);
     }
 }

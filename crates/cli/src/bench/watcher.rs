@@ -1,9 +1,10 @@
 //! The worker process of `join` and `crash`: a member that reports its join time and each view.
 //!
 //! A *worker* is a child process of `rgroups bench` (the *parent*), which reads its `Report`s from
-//! standard output. `clock` is the system time, which is comparable across processes.
+//! standard output.
 
-use super::load::{Report, clock};
+use super::clock;
+use super::load::Report;
 use super::member::builder;
 use super::process::{instructions, send_report};
 use crate::args::BenchMemberArgs;
@@ -24,7 +25,7 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
         tokio::select! {
             event = events.next() => match event {
                 Some(Event::View(v)) => {
-                    send_report(&Report::View { members: v.members().len(), at: clock() });
+                    send_report(&Report::View { members: v.members().len(), at: clock::now() });
                 }
                 Some(_) => {}
                 None => return Err("cannot watch views: the channel closed".to_owned()),

@@ -1,28 +1,29 @@
 //! Starts and coordinates the worker processes that run a benchmark together.
 //!
-//! `WorkerRole` selects the program of a worker: a group member for the multicast (`Member`),
-//! latency (`Caller`, or `Pumped` if the application's thread runs the event loop), RPC (`Invoker`)
-//! or view change (`Watcher`) benchmark; a baseline of plain sockets for throughput (`BareSockets`)
-//! or latency (`Echo`); or a JGroups member (`Java`).
+//! `WorkerRole` selects the program of a worker: a group member for the multicast (`Member`, or
+//! `Publisher` for a typed topic), latency (`Caller`, or `Pumped` if the application's thread runs
+//! the event loop), RPC (`Invoker`) or view change (`Watcher`) benchmark; a baseline of plain
+//! sockets for throughput (`BareSockets`) or latency (`Echo`); or a JGroups member (`Java`).
 
+use super::clock::{self, ClockOffsets};
+use super::hosts::{self, Hosts};
 use super::load::{Instruction, Report};
 use super::machine;
-use super::network::{self, Network};
 use super::process::{Process, WorkerSpec};
-use crate::args::{Implementation, MulticastOrder, StackArgs, Transport, WorkerArgs, WorkerRole};
+use crate::args::{MulticastOrder, StackArgs, Transport, WorkerArgs, WorkerRole};
 use crate::failure::Failure;
 use crate::{join, output};
 use rgroups::{Config, ConfigError};
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
 /// Maximum time for the workers to find each other.
 pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The TCP transport port on each host of an emulated network.
-const LINK_TCP_PORT: u16 = 7800;
+/// Number of round trips from which a worker's clock offset is estimated.
+const CLOCK_SAMPLES: usize = 10;
 
 /// A set of worker processes with the same role.
 pub(super) struct WorkerPool {
@@ -30,8 +31,7 @@ pub(super) struct WorkerPool {
     pub(super) label: &'static str,
     pub(super) processes: Vec<Process>,
     spec: WorkerSpec,
-    /// The emulated network, if `--link` is given.
-    network: Option<Network>,
+    pub(super) hosts: Hosts,
     /// The number of workers started so far, including killed ones.
     started: usize,
     /// The sending side of `reports`, which is cloned for each worker.
@@ -48,15 +48,9 @@ pub(super) fn check(a: &WorkerArgs) -> Result<(), Failure> {
         )
         .hint("use --transport udp or tcp"));
     }
+    hosts::check(a)?;
     let config = join::local_config("bench", a.transport, &a.stack)?;
     with_order(config, a.order).map(|_| ()).map_err(|e| Failure::config_error(&e))
-}
-
-/// Prints the emulated link, if any, as the first line of a text result.
-pub(super) fn print_link(a: &WorkerArgs, json: bool) {
-    if let Some(link) = a.link.filter(|_| !json) {
-        output::line(&format!("link:    {link}"));
-    }
 }
 
 /// Adds the protocols required for `order` to the stack.
@@ -74,6 +68,7 @@ impl WorkerPool {
         let (sender, reports) = mpsc::channel(1024);
         let label = match peer {
             WorkerRole::Member
+            | WorkerRole::Publisher
             | WorkerRole::Caller
             | WorkerRole::Pumped
             | WorkerRole::Invoker
@@ -81,14 +76,26 @@ impl WorkerPool {
             WorkerRole::BareSockets | WorkerRole::Echo => "bare-socket worker",
             WorkerRole::Java => "Java member",
         };
-        let spec = spec(a, peer)?;
-        let network = spec.link.map(|link| Network::create(link, spec.nodes)).transpose()?;
-        Ok(WorkerPool { label, processes: Vec::new(), spec, network, started: 0, sender, reports })
+        let is_baseline =
+            matches!(peer, WorkerRole::BareSockets | WorkerRole::Echo | WorkerRole::Java);
+        if is_baseline && (a.link.is_some() || !a.hosts.is_empty()) {
+            return Err(Failure::usage(
+                "--link and --host support only rgroups members, not bare sockets or JGroups",
+            )
+            .hint(
+                "use `bench mcast`, `rtt` or another member benchmark without --floor and --peer",
+            ));
+        }
+        let hosts = Hosts::create(a)?;
+        let spec = spec(a, peer, &hosts)?;
+        Ok(WorkerPool { label, processes: Vec::new(), spec, hosts, started: 0, sender, reports })
     }
 
-    /// Starts all workers and waits until they have found each other.
+    /// Creates a pool, starts all workers and waits until they have found each other.
     pub(super) async fn start(a: &WorkerArgs, peer: WorkerRole) -> Result<WorkerPool, Failure> {
-        WorkerPool::start_and_await_ready(WorkerPool::new(a, peer)?).await
+        let mut workers = WorkerPool::new(a, peer)?;
+        workers.start_all().await?;
+        Ok(workers)
     }
 
     /// Creates a pool of JGroups members that play `role`, without starting any process.
@@ -98,35 +105,25 @@ impl WorkerPool {
         Ok(workers)
     }
 
-    /// Like [`WorkerPool::start`], but for the implementation selected by `--peer`, if any.
-    pub(super) async fn start_comparison(
-        a: &WorkerArgs,
-        other: Option<Implementation>,
-        role: WorkerRole,
-    ) -> Result<Option<WorkerPool>, Failure> {
-        let Some(Implementation::Java) = other else { return Ok(None) };
-        WorkerPool::start_and_await_ready(WorkerPool::of_java(a, role)?).await.map(Some)
-    }
-
     /// Starts the workers, waits until all are ready, and sends bare-socket workers the addresses
     /// of their peers.
-    async fn start_and_await_ready(mut workers: WorkerPool) -> Result<WorkerPool, Failure> {
+    pub(super) async fn start_all(&mut self) -> Result<(), Failure> {
         let mut ready = BTreeMap::new();
         let end = Instant::now() + READY_TIMEOUT;
-        for _ in 0..workers.spec.nodes {
-            workers.add()?;
+        for _ in 0..self.spec.nodes {
+            self.add()?;
         }
-        while ready.len() < workers.processes.len() {
-            let (number, report) = workers.next(end, &ready).await?;
+        while ready.len() < self.processes.len() {
+            let (number, report) = self.next(end, &ready).await?;
             if let Report::Ready { at } = report {
                 ready.insert(number, at);
             }
         }
         let at: Vec<SocketAddr> = ready.into_values().flatten().collect();
         if !at.is_empty() {
-            workers.instruct(&Instruction::Peers { at }).await;
+            self.instruct(&Instruction::Peers { at }).await;
         }
-        Ok(workers)
+        Ok(())
     }
 
     /// Starts another worker and returns its number.
@@ -139,17 +136,54 @@ impl WorkerPool {
             Failure::run(format!("cannot start worker {number}: all hosts are in use"))
         })?;
         let process =
-            Process::start(number, &self.spec, self.network.as_ref(), host, self.sender.clone())?;
+            Process::start(number, &self.spec, host, &self.hosts[host], self.sender.clone())?;
         self.processes.push(process);
         Ok(number)
     }
 
-    /// Returns the cumulative count of datagrams dropped because a receive buffer was full, on all
-    /// hosts of the workers.
-    pub(super) fn dropped_by_sockets(&self) -> u64 {
-        match &self.network {
-            Some(network) => network.process_ids().map(machine::dropped_by_sockets).sum(),
-            None => machine::dropped_by_sockets(std::process::id()),
+    /// Kills a worker that was removed from `processes`, with SIGKILL.
+    pub(super) async fn kill(&self, victim: &mut Process) -> Result<(), Failure> {
+        if !self.hosts.are_remote() {
+            return victim.kill();
+        }
+        // Killing the launcher would only close the worker's input, and it would leave gracefully.
+        victim.instruct(&Instruction::Crash).await;
+        Ok(())
+    }
+
+    /// Measures the clock offsets of remote workers. Discards other reports, so it must be called
+    /// between rounds.
+    pub(super) async fn measure_clocks(
+        &mut self,
+        timeout: Duration,
+    ) -> Result<ClockOffsets, Failure> {
+        let mut offsets = ClockOffsets::default();
+        if !self.hosts.are_remote() {
+            return Ok(offsets);
+        }
+        for index in 0..self.processes.len() {
+            let number = self.processes[index].number;
+            let others = self.processes.iter().filter(|p| p.number != number);
+            let others = others.map(|p| (p.number, ())).collect();
+            for _ in 0..CLOCK_SAMPLES {
+                let (end, asked) = (Instant::now() + timeout, clock::now());
+                self.processes[index].instruct(&Instruction::ReadClock).await;
+                loop {
+                    if let (_, Report::Clock { at }) = self.next(end, &others).await? {
+                        offsets.record(number, asked, at, clock::now());
+                        break;
+                    }
+                }
+            }
+        }
+        Ok(offsets)
+    }
+
+    /// Returns a worker's number for an error message, with its address if it is remote.
+    fn describe(&self, number: usize) -> String {
+        match self.processes.iter().find(|p| p.number == number && self.hosts.are_remote()) {
+            Some(process) => format!("{number} on {}", self.hosts[process.host].address),
+            None => number.to_string(),
         }
     }
 
@@ -183,10 +217,11 @@ impl WorkerPool {
                 // A late report from a worker that was killed.
                 Ok(Some((n, _))) if !known(n) => continue,
                 Ok(Some((n, Report::Failed { reason }))) => {
-                    let reason = output::escaped(&reason);
+                    let (n, reason) = (self.describe(n), output::escaped(&reason));
                     Err(Failure::run(format!("benchmark failed in {label} {n}: {reason}")))
                 }
                 Ok(Some((n, Report::Ended))) => {
+                    let n = self.describe(n);
                     Err(Failure::run(format!("benchmark failed: {label} {n} exited unexpectedly")))
                 }
                 Ok(Some(report)) => Ok(report),
@@ -196,7 +231,7 @@ impl WorkerPool {
                 Err(_) => {
                     let late = self.processes.iter().map(|p| p.number);
                     let late = late.filter(|n| !finished.contains_key(n));
-                    let late: Vec<String> = late.map(|n| n.to_string()).collect();
+                    let late: Vec<String> = late.map(|n| self.describe(n)).collect();
                     Err(Failure::run(format!(
                         "benchmark failed: timed out waiting for a report from {label} {}",
                         late.join(", ")
@@ -208,75 +243,32 @@ impl WorkerPool {
 }
 
 /// Builds the workers' settings, with addresses and ports specific to this run.
-fn spec(a: &WorkerArgs, peer: WorkerRole) -> Result<WorkerSpec, Failure> {
-    if a.link.is_some()
-        && matches!(peer, WorkerRole::BareSockets | WorkerRole::Echo | WorkerRole::Java)
-    {
-        return Err(Failure::usage(
-            "--link supports only rgroups members, not bare sockets or JGroups",
-        )
-        .hint("use `bench mcast`, `rtt` or another member benchmark without --floor and --peer"));
-    }
+fn spec(a: &WorkerArgs, peer: WorkerRole, hosts: &Hosts) -> Result<WorkerSpec, Failure> {
     let tcp = a.transport == Transport::Tcp
         && !matches!(peer, WorkerRole::BareSockets | WorkerRole::Echo);
-    let nodes = usize::from(a.nodes);
-    let hosts = match (tcp, a.link) {
-        (false, _) => Vec::new(),
-        (true, None) => free_ports(nodes)?,
-        (true, Some(_)) => {
-            (0..nodes).map(|i| (network::address(i), LINK_TCP_PORT).into()).collect()
-        }
-    };
+    let hosts = if tcp { hosts.tcp_addresses(&a.stack.define)? } else { Vec::new() };
+    // The bind address depends on the host, so `Process::start` sets it.
     let mut define = Vec::new();
-    match (a.transport, hosts.first()) {
-        // The bind address depends on the host, so `Process::start` sets it.
-        (Transport::Tcp, _) if a.link.is_some() => {
-            define.push(format!("TCP.bind_port={LINK_TCP_PORT}"))
-        }
-        _ if a.link.is_some() => {}
-        (Transport::Tcp, Some(first)) => {
-            define.push("TCP.bind_addr=127.0.0.1".to_owned());
-            define.push(format!("TCP.bind_port={}", first.port()));
-            define.push(format!("TCP.port_range={}", a.nodes));
-        }
-        (Transport::Udp, _) => {
-            // Use a multicast port derived from the process id, so that the workers do not receive
-            // the traffic of other programs on this machine that use the preset's multicast group.
-            let port = 20_000 + std::process::id() % 10_000;
-            define.push("UDP.bind_addr=127.0.0.1".to_owned());
-            define.push(format!("UDP.mcast_port={port}"));
-        }
-        _ => {}
+    if let Some(first) = hosts.first() {
+        define.push(format!("TCP.bind_port={}", first.port()));
+        define.push(format!("TCP.port_range={}", a.nodes));
+    }
+    if a.transport == Transport::Udp {
+        // Use a multicast port derived from the process id, so that the workers do not receive the
+        // traffic of other programs that use the preset's multicast group.
+        define.push(format!("UDP.mcast_port={}", 20_000 + std::process::id() % 10_000));
     }
     define.extend(a.stack.define.iter().cloned());
     let stack = StackArgs { define, ..a.stack.clone() };
     Ok(WorkerSpec {
         peer,
         role: peer,
-        nodes,
+        nodes: usize::from(a.nodes),
         cluster: format!("bench-{}", std::process::id()),
         transport: a.transport,
         hosts,
         order: a.order,
         stack,
         loss: a.loss,
-        link: a.link,
     })
-}
-
-/// Finds `n` consecutive local ports that are currently free.
-fn free_ports(n: usize) -> Result<Vec<SocketAddr>, Failure> {
-    let here = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    let bind = |port| TcpListener::bind(here(port));
-    for _ in 0..100 {
-        let any = bind(0).and_then(|l| l.local_addr());
-        let first = any.map_err(|e| Failure::run(format!("cannot find a free port: {e}")))?.port();
-        let Some(last) = first.checked_add(n as u16) else { continue };
-        // Hold all ports together to verify that they are free at the same time.
-        let listeners: Result<Vec<_>, _> = (first..last).map(bind).collect();
-        if listeners.is_ok() {
-            return Ok((first..last).map(here).collect());
-        }
-    }
-    Err(Failure::run(format!("cannot find {n} consecutive free ports")))
 }

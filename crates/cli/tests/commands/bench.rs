@@ -13,6 +13,14 @@ fn bench(args: &[&str]) -> CommandOutput {
     Proc::start(&[&["--json", "bench"], args].concat()).wait(TIMEOUT * 2)
 }
 
+/// Runs one round without warm-up, with the arguments in `words` and `more`, and returns the result.
+fn result_of(words: &str, more: &[&str]) -> Value {
+    let words: Vec<&str> = words.split(' ').collect();
+    let ended = bench(&[&words, more, &["--rounds=1", "--warm-up=0"]].concat());
+    assert_eq!(ended.code, Some(0), "{}", ended.stderr);
+    ended.objects().pop().expect("a result")
+}
+
 /// Runs three members with two senders, and bare sockets as the baseline.
 fn mcast_delivers_all_messages(transport: &str) {
     let load = ["mcast", "--transport", transport, "--nodes", "3", "--senders", "2"];
@@ -52,6 +60,66 @@ fn mcast_supports_total_and_uniform_order() {
         assert_eq!(result["order"], json!(order), "{result}");
         assert_eq!(result["rounds"][0]["delivered"], json!(3 * 3 * 500), "{result}");
     }
+}
+
+/// The body exceeds the codec's scratch buffer of 4 kB.
+#[test]
+fn mcast_publishes_to_a_typed_topic() {
+    let result = result_of("mcast --topic --transport=tcp --nodes=3 --size=5k --count=200", &[]);
+    assert_eq!(result["topic"], "bench", "{result}");
+    assert_eq!(result["rounds"][0]["delivered"], json!(3 * 3 * 200), "{result}");
+}
+
+#[test]
+fn latency_is_measured_at_percentages_of_the_capacity() {
+    let result = result_of("mcast --load --order=total --transport=tcp --nodes=2 --count=100", &[]);
+    let capacity = result["median"]["msgs_per_s"].as_f64().expect("a rate");
+    let loads = result["loads"].as_array().expect("loads");
+    assert_eq!(loads.len(), 3, "{result}");
+    for (load, percent) in loads.iter().zip([10, 50, 80]) {
+        assert_eq!(load["percent"], percent, "{load}");
+        let offered = load["offered_msgs_per_s"].as_f64().expect("a rate");
+        assert!((offered / capacity * 100.0 - f64::from(percent)).abs() < 1e-6, "{load}");
+        assert_eq!(load["rounds"][0]["delivered"], json!(2 * 2 * 100), "{load}");
+        let of = |name: &str| load["median"][name].as_f64().expect("a number");
+        assert!(of("msgs_per_s") <= offered * 1.01, "the senders exceeded the rate: {load}");
+        let latencies = ["latency_p50_us", "latency_p99_us", "latency_p99.9_us"].map(of);
+        assert!(latencies[0] > 0.0 && latencies.is_sorted(), "{load}");
+    }
+}
+
+#[test]
+fn members_are_started_by_their_host_commands() {
+    let launched = format!("--host=127.0.0.1=env {}", env!("CARGO_BIN_EXE_rgroups"));
+    let result = result_of("mcast --count=100 --host=127.0.0.1", &[&launched]);
+    assert_eq!(result["hosts"], json!(["127.0.0.1", "127.0.0.1"]), "{result}");
+    assert_eq!(result["rounds"][0]["delivered"], json!(2 * 2 * 100), "{result}");
+    assert!(result["clock_error_us"].as_f64() > Some(0.0), "{result}");
+    assert!(result["median"]["cpu_us_per_delivery"].is_null(), "{result}");
+    assert!(result["median"]["cpu_us_per_delivery_members"].is_number(), "{result}");
+
+    for (command, error) in
+        [("false", "member 1 on 127.0.0.2 exited"), ("/nil", "cannot run `/nil`")]
+    {
+        let ended = bench(&["rtt", &launched, &format!("--host=127.0.0.2={command}")]);
+        assert_eq!(ended.code, Some(1), "{ended:?}");
+        assert!(ended.stderr.contains(error), "{ended:?}");
+    }
+}
+
+/// The JVMs cannot start, because `java` is not in `PATH`.
+#[test]
+fn table_continues_after_jgroups_fails() {
+    let args = ["bench", "table", "--peer=java", "--only=join of", "--rounds=1"];
+    let env = [("RGROUPS_JGROUPS_CP", "/nonexistent"), ("PATH", "/nonexistent")];
+    let ended = Proc::start_with_env(&args, &env).wait(TIMEOUT * 2);
+    assert_eq!((ended.code, ended.stdout.len()), (Some(5), 4), "{ended:?}");
+    for row in &ended.stdout[2..] {
+        let cells: Vec<&str> = row.split(" | ").collect();
+        assert!(cells[2].contains(" ms, alone "), "{row}");
+        assert!(cells[4].starts_with("failed: ") && cells[4].contains("`java`"), "{row}");
+    }
+    assert!(ended.stderr.contains("[2/2] join of the 4th member, tcp"), "{ended:?}");
 }
 
 #[test]
@@ -196,6 +264,13 @@ fn invalid_benchmark_options_are_rejected() {
         &["mcast", "--transport", "inproc"],
         &["mcast", "--size", "15"],
         &["mcast", "--loss", "0.6"],
+        &["mcast", "--load", "0"],
+        &["mcast", "--topic", "--peer", "java"],
+        &["mcast", "--host=127.0.0.1"],
+        &["mcast", "--host=127.0.0.1", "--host=127.0.0.1", "--nodes=2"],
+        &["mcast", "--host=127.0.0.1", "--host=127.0.0.1", "--floor"],
+        &["mcast", "--host=127.0.0.1", "--host=127.0.0.1", "-Dname=two words"],
+        &["udp", "--load"],
         &["udp", "--floor"],
         &["tcp", "--order", "total"],
         &["rtt", "--nodes", "1"],

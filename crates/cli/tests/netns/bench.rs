@@ -1,7 +1,8 @@
-//! `bench --link`, which creates its own namespaces.
+//! `bench --link`, which creates its own namespaces, and `bench --host` with namespaces as hosts.
 
 use crate::common::{Proc, TIMEOUT, run};
 use crate::members::eventually;
+use crate::topology::Topology;
 use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
@@ -13,6 +14,7 @@ crate::tests![
     bench_link_reuses_the_host_of_a_killed_member,
     killed_bench_leaves_no_process_behind,
     bench_link_reports_missing_prerequisites,
+    bench_runs_members_on_separate_hosts,
 ];
 
 /// Runs a benchmark with three members and returns its result.
@@ -42,8 +44,10 @@ fn bench_link_limits_the_rate() {
     }
 }
 
+/// The sender reads its counters when its own round ends. It must therefore send more than its
+/// credit, or it would finish before the first retransmission request.
 fn bench_link_drops_packets() {
-    let result = mcast("--link=loss=2%");
+    let result = bench("mcast --senders=1 --count=10000 --rounds=1 --warm-up=0 --link=loss=2%");
     assert_eq!(result["link"]["loss"], 0.02, "{result}");
     assert!(result["median"]["retransmitted"].as_f64() > Some(0.0), "{result}");
 }
@@ -106,4 +110,29 @@ fn bench_link_reports_missing_prerequisites() {
     let ended = Proc::start_command(unprivileged).wait(TIMEOUT);
     assert_eq!(ended.code, Some(1), "{ended:?}");
     assert!(ended.stderr.contains("run as root"), "{ended:?}");
+}
+
+/// The benchmark's own namespace has no route to the hosts. Host 3 runs two members.
+fn bench_runs_members_on_separate_hosts() {
+    let world = Topology::new("udp");
+    let hosts = [1, 2, 3, 3].map(|host| world.bench_host(host));
+    let bench = |words: &str| {
+        let mut args = vec!["--json", "bench"];
+        args.extend(words.split(' ').chain(hosts.iter().map(String::as_str)));
+        let ended = run(&args);
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+        let result = ended.objects().pop().expect("a result");
+        assert!(result["clock_error_us"].is_number(), "{result}");
+        result
+    };
+    for transport in ["udp", "tcp"] {
+        let before = world.bytes_sent(2);
+        let result = bench(&format!(
+            "mcast --count=200 --rounds=1 --warm-up=0 --load=50 --transport={transport}"
+        ));
+        assert_eq!(result["loads"][0]["rounds"][0]["delivered"], 4 * 4 * 200, "{result}");
+        assert!(world.bytes_sent(2) - before > 2 * 200 * 1_000, "{transport} bypassed the link");
+    }
+    let result = bench("crash --oldest --rounds=2 --transport=tcp");
+    assert!(result["median"]["first_ms"].as_f64() > Some(0.0), "{result}");
 }

@@ -225,6 +225,14 @@ impl Topology {
         self.switch.ip(&format!("link set port{host} mtu {mtu}"));
     }
 
+    /// Returns the option that makes `bench` run a member on a host. As with `ssh`, the member is
+    /// not the process that `bench` starts.
+    #[cfg(feature = "bench")]
+    pub(crate) fn bench_host(&self, host: usize) -> String {
+        let (namespace, program) = (&self.hosts[host - 1].0, env!("CARGO_BIN_EXE_rgroups"));
+        format!("--host=10.77.0.{host}=ip netns exec {namespace} unshare --fork {program}")
+    }
+
     /// Starts an `rgroups` command on a host.
     pub(crate) fn start(&self, host: usize, command: &[&str]) -> Proc {
         let mut ip = Command::new("ip");
