@@ -110,16 +110,17 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
         Command::Bench(_) | Command::BenchMember(_) => Err(not_built("bench")),
         #[cfg(feature = "bench")]
         Command::Bench(a) => block_on(bench::run(a, json)),
-        // The worker process of `bench rpc` uses one runtime thread instead of two, because its
-        // concurrent RPC client tasks run faster when they share a thread.
+        // A worker runs as a task, as the request handlers of a service do.
         #[cfg(feature = "bench")]
-        Command::BenchMember(a) if a.peer == args::WorkerRole::Invoker => {
-            let mut threads = tokio::runtime::Builder::new_multi_thread();
-            threads.worker_threads(1);
-            run_on(threads, bench::process(a))
+        Command::BenchMember(a) if std::env::var_os("XMAIN").is_some() => {
+            block_on(bench::process(a))
         }
         #[cfg(feature = "bench")]
-        Command::BenchMember(a) => block_on(bench::process(a)),
+        Command::BenchMember(a) => block_on(async {
+            let a = a.clone();
+            let worker = tokio::spawn(async move { bench::process(&a).await });
+            worker.await.map_err(|e| Failure::run(format!("the worker task failed: {e}")))?
+        }),
     }
 }
 

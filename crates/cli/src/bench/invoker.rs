@@ -31,7 +31,6 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     let (ch, mut events) = builder(a)?
         .serve_bytes("get", move |_, _key| std::future::ready(Ok(stored.borrow().clone())))
         .serve_bytes("put", |_, _value| async { Ok(Bytes::new()) })
-        .serve_on_driver_thread()
         .connect(&a.cluster)
         .await
         .map_err(|e| format!("cannot join the benchmark cluster: {e}"))?;

@@ -49,25 +49,29 @@ const MEMORY_BUDGET: u64 = 1_000_000_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Driver {
-    /// On a dedicated thread. A stalled application never delays heartbeats.
-    #[default]
-    Thread,
-    /// As a task on the current tokio runtime, which must have I/O and time enabled (tokio panics
-    /// otherwise). Outside a runtime, connecting fails with [`ConnectError::System`].
+    /// On the channel's tokio [runtime](ChannelBuilder::runtime) while the application exchanges
+    /// light traffic, which saves two thread wakeups per message. A dedicated thread takes over
+    /// for bulk traffic, while the member is idle, and if the runtime stalls or shuts down, so a
+    /// stalled application never delays heartbeats.
     ///
-    /// If the application blocks the runtime, the member sends no heartbeats and may be excluded.
-    /// Shutting the runtime down ends the member like a crash.
-    #[cfg(unix)]
+    /// Outside a runtime, and on other systems than Unix, this is [`Driver::Thread`]. That is also
+    /// so if the runtime's I/O driver is disabled, but tokio then reports a panic during the join.
+    #[default]
     Tokio,
+    /// Always on a dedicated thread.
+    Thread,
 }
 
 impl Driver {
-    fn spawn(self, member: Member) -> std::io::Result<()> {
-        match self {
-            Driver::Thread => thread::spawn(member),
+    fn spawn(self, member: Member, tasks: &Spawner) -> std::io::Result<()> {
+        let lender = match (self, tasks) {
             #[cfg(unix)]
-            Driver::Tokio => crate::driver::task::spawn(member),
-        }
+            (Driver::Tokio, Spawner::Runtime(runtime)) => {
+                crate::driver::task::spawn(&member, runtime)
+            }
+            _ => None,
+        };
+        thread::spawn(member, lender)
     }
 }
 
@@ -100,7 +104,7 @@ impl Prepared {
         match simulation {
             Some((host, port)) => host.drive(member, port),
             None => driver
-                .spawn(member)
+                .spawn(member, &owner.shared.tasks)
                 .map_err(|e| ConnectError::system("start the I/O driver", &e))?,
         }
         Ok((Channel::new(owner), joined))
@@ -173,7 +177,7 @@ impl ChannelBuilder {
         self
     }
 
-    /// Selects where the member's protocols run. Default: [`Driver::Thread`].
+    /// Selects where the member's protocols run. Default: [`Driver::Tokio`].
     pub fn driver(mut self, driver: Driver) -> Self {
         self.driver = driver;
         self
@@ -210,7 +214,7 @@ impl ChannelBuilder {
         self
     }
 
-    /// Sets the tokio runtime on which RPC handlers and `while_leader` jobs run. Default: the runtime
+    /// Sets the tokio runtime on which RPC handlers, `while_leader` jobs and [`Driver::Tokio`] run. Default: the runtime
     /// in which the join is awaited, or a shared one with 4 threads outside a runtime.
     pub fn runtime(mut self, runtime: Handle) -> Self {
         self.runtime = Some(runtime);

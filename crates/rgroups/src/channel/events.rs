@@ -5,7 +5,7 @@
 //! them to the driver (the member's event loop).
 
 use crate::channel::Owner;
-use crate::driver::command_queue::Request;
+use crate::driver::command_queue::{Caller, Request};
 use crate::driver::event_queue::{Item, Refill, record_consumed, weight};
 use crate::driver::state::StateDigest;
 use crate::{Address, Event, Message};
@@ -75,6 +75,8 @@ pub struct Events {
     /// The generation (a count of the states fetched so far) of the last state digest that this
     /// reader loaded. If the shared generation differs, a newer state has been fetched.
     digest_generation: u64,
+    /// Whether a report may run a turn of the member, which it does only from an `async` method.
+    caller: Caller,
 }
 
 /// A message run (consecutive multicasts delivered as a unit) that is being read.
@@ -133,6 +135,7 @@ impl Events {
             unreported_weight: 0,
             state_digest: None,
             digest_generation: 0,
+            caller: Caller::OnlyQueues,
         }
     }
 
@@ -254,7 +257,9 @@ impl Events {
     }
 
     fn poll_delivery(&mut self, cx: &mut Context<'_>) -> Poll<Option<Delivery>> {
+        self.caller = Caller::MayRunTurn;
         self.mark_consumed();
+        self.caller = Caller::OnlyQueues;
         loop {
             if let Some(h) = self.take_delivery() {
                 return Poll::Ready(Some(h));
@@ -321,7 +326,12 @@ impl Events {
     fn report(&mut self) {
         if !self.unreported.is_empty() {
             let unreported = std::mem::take(&mut self.unreported);
-            self.owner.shared.commands.push(Request::Command(Command::Consumed(unreported)));
+            let shared = &self.owner.shared;
+            shared.commands.push_consumed(
+                unreported,
+                shared.consumed_report_threshold,
+                self.caller,
+            );
         }
         self.owner.shared.events.consumed(std::mem::take(&mut self.unreported_weight));
     }
@@ -331,13 +341,9 @@ impl Events {
     fn refill(&mut self, cx: Option<&Context<'_>>) -> Poll<()> {
         // Report before sleeping: senders may be waiting for this credit.
         self.report();
-        match self.owner.shared.events.refill(cx.map(|cx| cx.waker())) {
-            Refill::Items(items) => {
-                self.ready = items;
-                Poll::Ready(())
-            }
+        match self.owner.shared.events.refill(cx.map(|cx| cx.waker()), &mut self.ready) {
+            Refill::Items | Refill::End => Poll::Ready(()),
             Refill::Nothing => Poll::Pending,
-            Refill::End => Poll::Ready(()),
         }
     }
 

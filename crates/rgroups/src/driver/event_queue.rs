@@ -75,10 +75,13 @@ struct State {
     abandoned: Option<Disposition>,
 }
 
+/// The capacity that an emptied buffer keeps.
+const MAX_SPARE_ITEMS: usize = 1024;
+
 /// The result of [`EventQueue::refill`].
 #[derive(Debug)]
 pub(crate) enum Refill {
-    Items(VecDeque<Item>),
+    Items,
     /// No item is queued yet.
     Nothing,
     /// The member has ended and all items were taken.
@@ -122,7 +125,7 @@ impl EventQueue {
     /// bypass flow control and exceed the limit. Returns consumption records for the discarded
     /// messages, which the caller must pass to the stack so that their senders get credit back and
     /// learn the outcome.
-    pub(crate) fn push(&self, items: Vec<Item>) -> Vec<Consumed> {
+    pub(crate) fn push(&self, items: impl IntoIterator<Item = Item>) -> Vec<Consumed> {
         let mut released = Vec::new();
         let mut state = self.lock();
         for item in items {
@@ -216,8 +219,8 @@ impl EventQueue {
         }
     }
 
-    /// Takes all queued items. If there are none, registers `waker` for the next one.
-    pub(crate) fn refill(&self, waker: Option<&Waker>) -> Refill {
+    /// Moves all queued items to `empty`. If there are none, registers `waker` for the next one.
+    pub(crate) fn refill(&self, waker: Option<&Waker>, empty: &mut VecDeque<Item>) -> Refill {
         let mut state = self.lock();
         if state.items.is_empty() {
             if state.ended {
@@ -235,7 +238,10 @@ impl EventQueue {
                 .items
                 .push_back(Item::Event(Event::MessagesDropped { from: Address(from), count }));
         }
-        Refill::Items(std::mem::take(&mut state.items))
+        // Swapping reuses both buffers, unless a backlog has made one large.
+        empty.shrink_to(MAX_SPARE_ITEMS);
+        std::mem::swap(&mut state.items, empty);
+        Refill::Items
     }
 
     /// Records that `bytes` bytes were consumed.
@@ -346,7 +352,8 @@ mod tests {
         let q = EventQueue::new(1000, 16_000_000);
         let released = q.push(batch((0..4).map(|_| message(Pool::Exempt, 500)).collect()));
         assert_eq!((released[0].messages, released[0].disposition), (2, Disposition::Failed));
-        let Refill::Items(items) = q.refill(None) else { panic!("messages are queued") };
+        let mut items = VecDeque::new();
+        q.refill(None, &mut items);
         assert!(matches!(items.back(), Some(Item::Event(Event::MessagesDropped { count: 2, .. }))));
     }
 }

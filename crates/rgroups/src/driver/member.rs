@@ -31,13 +31,14 @@ use crate::net::faults::Faults;
 use crate::types::stats::Stats;
 use crate::{Address, Event, View};
 use rgroups_core::node::{Node, QueueId, RawEvent, RawOp};
+use rgroups_core::node::{WindowUpdate, send_cost};
 use rgroups_core::protocols::admission::LONGEST_LINGER;
 use rgroups_core::stack::app::Backlog;
 use rgroups_core::types::send;
 use rgroups_core::{
     AppEvent, Command, Consumed, MessageBatch, OpId, OpResult, Operation, PrimaryClaim, Time, Uuid,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -68,6 +69,24 @@ pub enum Step {
     Wait(Option<Instant>),
     /// The member has ended.
     Ended,
+}
+
+/// Whether a turn asks the OS which sockets are ready.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sockets {
+    Poll,
+    /// The caller watches the sockets, and no event has arrived.
+    Skip,
+}
+
+/// The work of one turn.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct TurnSummary {
+    pub(super) at: Time,
+    pub(super) had_input: bool,
+    pub(super) took_requests: bool,
+    /// The bytes sent and received, plus a fixed cost for each message.
+    pub(super) volume: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -110,7 +129,7 @@ pub(crate) struct Member {
     /// The send queues whose window (the bytes that can be sent without waiting) may have changed,
     /// and is therefore published to the channel's handles after this turn. `max` caches the
     /// maximum credit of each queue.
-    dirty_queues: BTreeSet<QueueId>,
+    dirty_queues: Vec<QueueId>,
     max: BTreeMap<QueueId, u64>,
     stats: Stats,
     /// Start of the wait for credit that is not yet added to `stats.blocked_on_credits`.
@@ -132,6 +151,10 @@ pub(crate) struct Member {
     /// When the periodic checks are due next.
     next_check: Time,
     stalled_reader: StalledReader,
+    last_turn: TurnSummary,
+    /// The requests and the window updates of this turn.
+    requests: Vec<Request>,
+    updates: Vec<WindowUpdate>,
 }
 
 impl Member {
@@ -159,7 +182,7 @@ impl Member {
             sends: Vec::new(),
             items: Vec::new(),
             released: Vec::new(),
-            dirty_queues: BTreeSet::new(),
+            dirty_queues: Vec::new(),
             max: BTreeMap::new(),
             stats: Stats::default(),
             waiting_since: None,
@@ -173,6 +196,9 @@ impl Member {
             claim: None,
             next_check: Time::ZERO,
             stalled_reader: StalledReader::default(),
+            last_turn: TurnSummary::default(),
+            requests: Vec::new(),
+            updates: Vec::new(),
         }
     }
 
@@ -180,34 +206,60 @@ impl Member {
         &self.shared.name
     }
 
+    pub(super) fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    pub(super) fn now(&self) -> Time {
+        self.shared.clock.now()
+    }
+
+    pub(super) fn last_turn(&self) -> TurnSummary {
+        self.last_turn
+    }
+
+    pub(super) fn is_leaving(&self) -> bool {
+        !matches!(self.phase, Phase::Running)
+    }
+
+    /// Returns the poller's handle, whose descriptor is readable whenever the member has input.
+    #[cfg(unix)]
+    pub(super) fn registry(&self) -> Arc<mio::Registry> {
+        self.net.registry()
+    }
+
     /// Blocks until there is work or `at_most` has passed, then runs one turn. Returns false once
     /// the member has ended.
     pub(crate) fn wait_and_turn(&mut self, at_most: Option<Duration>) -> bool {
         let Some(deadline) = self.prepare_to_wait() else { return false };
-        let timers = deadline.map(|at| at.since(self.shared.clock.now()));
-        let sockets = self.net.deadline().map(|at| at.saturating_duration_since(Instant::now()));
-        self.net.wait([timers, sockets, at_most].into_iter().flatten().min());
+        let timers = deadline.map(|at| at.since(self.now()));
+        self.net.wait(timers.into_iter().chain(at_most).min());
         self.turn();
         !matches!(self.phase, Phase::Stopped)
     }
 
     /// Runs one turn without blocking.
     pub(crate) fn step(&mut self) -> Step {
-        if !matches!(self.phase, Phase::Stopped) {
-            self.net.wait(Some(Duration::ZERO));
-            self.turn();
-        }
-        let Some(deadline) = self.prepare_to_wait() else { return Step::Ended };
-        let timers = deadline.map(|at| self.shared.clock.instant(at));
-        Step::Wait(timers.into_iter().chain(self.net.deadline()).min())
+        let deadline = self.turn_now(Sockets::Poll);
+        deadline.map_or(Step::Ended, |at| Step::Wait(at.map(|at| self.shared.clock.instant(at))))
     }
 
-    /// Runs one turn on a simulated network. Returns the deadline of the next one, or `None` once the
-    /// member has ended.
+    /// Like [`Member::step`]. Returns the deadline of the next turn, or `None` once the member has
+    /// ended.
+    pub(super) fn turn_now(&mut self, sockets: Sockets) -> Option<Option<Time>> {
+        if !matches!(self.phase, Phase::Stopped) {
+            if sockets == Sockets::Poll {
+                self.net.wait(Some(Duration::ZERO));
+            }
+            self.turn();
+        }
+        self.prepare_to_wait()
+    }
+
+    /// Runs one turn on a simulated network; see [`Member::turn_now`].
     #[cfg(feature = "testing")]
     pub(crate) fn simulated_turn(&mut self) -> Option<Option<Time>> {
-        self.turn();
-        self.prepare_to_wait()
+        self.turn_now(Sockets::Skip)
     }
 
     /// Returns the time by which the next turn must run, if any, or `None` once the member has ended.
@@ -221,8 +273,10 @@ impl Member {
         if self.work_remaining || self.net.has_input() || !self.shared.commands.may_sleep() {
             return Some(Some(Time::ZERO));
         }
+        let sockets =
+            self.net.deadline().map(|at| self.now() + at.saturating_duration_since(Instant::now()));
         Some(
-            [self.node.poll_deadline(), self.net.challenge_deadline(), phase_ends]
+            [self.node.poll_deadline(), self.net.challenge_deadline(), sockets, phase_ends]
                 .into_iter()
                 .flatten()
                 .min(),
@@ -254,6 +308,7 @@ impl Member {
             self.node.reject(now, rejected.why, from, rejected.detail);
         }
         self.providers.receive(&self.shared, now, &mut self.received);
+        let (had_input, volume) = (self.received.iter().any(is_from_peer), self.volume());
         for ev in self.received.drain(..) {
             self.node.receive(now, ev);
         }
@@ -262,11 +317,14 @@ impl Member {
         while let Some(ev) = self.node.stack_mut().poll_app_if(is_for_service) {
             self.handle_event(now, ev);
         }
-        let taken = self.shared.commands.take(BYTES_PER_TURN, REQUESTS_PER_TURN);
-        self.report_backlog(now, taken.requests.len(), taken.left);
-        for request in taken.requests {
+        let mut requests = std::mem::take(&mut self.requests);
+        let left = self.shared.commands.take(BYTES_PER_TURN, REQUESTS_PER_TURN, &mut requests);
+        let took_requests = !requests.is_empty();
+        self.report_backlog(now, requests.len(), left);
+        for request in requests.drain(..) {
             self.perform(now, request);
         }
+        self.requests = requests;
         self.submit_sends(now);
         if !self.released.is_empty() {
             let released = std::mem::take(&mut self.released);
@@ -288,16 +346,23 @@ impl Member {
             self.socket_errors.record(error, now, self.net.local_addr(), &self.shared);
         }
         self.pending.reply(&self.shared.commands.replies);
-        let items = std::mem::take(&mut self.items);
-        if !items.is_empty() {
-            self.released.extend(self.shared.events.push(items));
+        if !self.items.is_empty() {
+            self.released.extend(self.shared.events.push(self.items.drain(..)));
         }
         // Complete state fetches after queueing the events, so that the caller's event stream
         // already skips the multicasts that the state includes.
         self.transfers.reply();
         self.update_stats(now);
-        self.work_remaining = taken.left > 0 || !self.released.is_empty();
+        self.work_remaining = left > 0 || !self.released.is_empty();
+        let volume = self.volume() - volume;
+        self.last_turn = TurnSummary { at: now, had_input, took_requests, volume };
         self.advance_phase(now);
+    }
+
+    /// Returns the total of [`TurnSummary::volume`] over all completed turns.
+    fn volume(&self) -> u64 {
+        let Stats { bytes_sent, bytes_received, msgs_sent, msgs_received, .. } = self.stats;
+        bytes_sent + bytes_received + send_cost(0) * (msgs_sent + msgs_received)
     }
 
     fn apply_raw_ops(&mut self, now: Time) {
@@ -518,7 +583,7 @@ impl Member {
         self.budget.check(&self.shared, &self.node);
         self.shared.commands.install(v);
         self.max.clear();
-        self.dirty_queues.insert(QueueId::Multicast);
+
         self.shared.view.modify(|w| w.view = Some(view.clone()));
         self.emit(Event::View(view));
     }
@@ -589,31 +654,32 @@ impl Member {
 
     /// Publishes the send windows and the primary status to the channel's handles.
     fn publish(&mut self) {
-        let mut completed = self.pending.take_completed();
         let mut queues = std::mem::take(&mut self.dirty_queues);
-        queues.extend(completed.keys());
+        queues.extend(self.pending.completed_queues());
         // Multicast credit may arrive in any turn.
-        queues.insert(QueueId::Multicast);
-        let mut published = Vec::with_capacity(queues.len());
-        for queue in queues {
+        queues.push(QueueId::Multicast);
+        queues.sort_unstable();
+        queues.dedup();
+        queues.retain(|&queue| {
+            let completed = self.pending.take_completed(queue);
             let dest = match queue {
                 QueueId::Multicast => None,
                 QueueId::Unicast(to) => Some(to),
-                QueueId::Free => continue,
+                QueueId::Free => return false,
             };
             let max = match dest.is_none_or(|to| self.node.stack().group().is_member(to)) {
                 true => *self.max.entry(queue).or_insert_with(|| self.node.max_send_credit(dest)),
                 false => 0,
             };
-            let update = self.node.window_update(dest, max, completed.remove(&queue).unwrap_or(0));
+            let update = self.node.window_update(dest, max, completed);
             // While a unicast queue has less than half of its credit, publish it again in the next
             // turn, so that senders see new credit as soon as it arrives.
-            if dest.is_some() && update.capacity.as_ref().is_some_and(|c| c.credit < max / 2) {
-                self.dirty_queues.insert(queue);
-            }
-            published.push(update);
-        }
-        self.shared.commands.publish(published);
+            let is_low = update.capacity.as_ref().is_some_and(|c| c.credit < max / 2);
+            self.updates.push(update);
+            dest.is_some() && is_low
+        });
+        self.dirty_queues = queues;
+        self.shared.commands.publish(self.updates.drain(..));
         let claim = self.node.stack().group().primary;
         if self.claim != claim {
             self.claim = claim;
@@ -699,6 +765,10 @@ impl Member {
         crate::log::flush();
         self.shared.ended.modify(|ended| *ended = how);
     }
+}
+
+fn is_from_peer(ev: &RawEvent) -> bool {
+    matches!(ev, RawEvent::Datagram { .. } | RawEvent::Received { .. })
 }
 
 /// Returns whether the event is addressed to a service (such as RPC), which may respond to it

@@ -1,8 +1,8 @@
 //! Runs a member: its node, its sockets, and the queues to and from the application.
 //!
 //! A [`Member`] works in turns (event-loop iterations) and never blocks inside one. Waiting between
-//! turns is left to a driver: [`thread`] blocks on a thread of its own, [`task`] awaits on a tokio
-//! runtime, and [`Pump`](crate::Pump) lets the caller wait.
+//! turns is left to a driver: [`thread`] blocks on a thread of its own, which can
+//! [lend](lender) the member to a tokio runtime, and [`Pump`](crate::Pump) lets the caller wait.
 //!
 //! A *node* is one member's protocol stack together with its codecs and connection handling; it
 //! performs no I/O.
@@ -12,6 +12,7 @@ mod budget;
 pub(crate) mod command_queue;
 mod event;
 pub(crate) mod event_queue;
+mod lender;
 mod member;
 mod pending;
 mod providers;

@@ -53,9 +53,14 @@ impl Pending {
         self.sends > 0
     }
 
-    /// Returns how many sends of each queue have completed since the last call.
-    pub(super) fn take_completed(&mut self) -> BTreeMap<QueueId, u32> {
-        std::mem::take(&mut self.completed)
+    /// Returns the queues for which [`Pending::take_completed`] is not 0.
+    pub(super) fn completed_queues(&self) -> impl Iterator<Item = QueueId> {
+        self.completed.keys().copied()
+    }
+
+    /// Returns how many sends of `queue` have completed since the last call.
+    pub(super) fn take_completed(&mut self, queue: QueueId) -> u32 {
+        self.completed.remove(&queue).unwrap_or(0)
     }
 
     /// Wakes the callers. Call it after publishing the send windows, so that they see the new

@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
 
 use rgroups_core::types::message::{TOPIC_STACK, fork_of};
-use rgroups_core::{Command, Consumed, MessageList, Pool, Time};
+use rgroups_core::{Consumed, MessageList, Pool, Time};
 
-use super::command_queue::Request;
+use super::command_queue::Caller;
 use super::event_queue::{record_consumed, weight};
 use super::shared::Shared;
 use super::stalled_reader::StalledReader;
@@ -37,7 +37,11 @@ pub(crate) struct Published {
 impl Drop for Published {
     fn drop(&mut self) {
         if let Some(shared) = self.shared.upgrade() {
-            shared.commands.push(Request::Command(Command::Consumed(vec![self.receipt])));
+            shared.commands.push_consumed(
+                vec![self.receipt],
+                shared.consumed_report_threshold,
+                Caller::OnlyQueues,
+            );
         }
     }
 }

@@ -1,42 +1,89 @@
-//! Runs a member as a task on the current tokio runtime.
-//!
-//! `Member::step` runs one iteration of the member's event loop without blocking. It returns the
-//! deadline for the next one, which is also due when the member's poll descriptor becomes readable.
+//! The tokio task that runs a member while its thread has [lent](super::lender) it out.
 
-use super::{Member, Step};
+use super::lender::{Lender, State};
+use super::member::{Member, Sockets};
+use mio::Registry;
 use std::io;
-use std::time::Instant;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::Handle;
 
-/// Spawns the member. It ends without leaving if the runtime shuts down.
-#[expect(unsafe_code, reason = "tokio has no safe way to register a descriptor")]
-pub(crate) fn spawn(member: Member) -> io::Result<()> {
-    let runtime = Handle::try_current().map_err(io::Error::other)?;
-    // SAFETY: the descriptor is the member's `mio::Poll`, which is never replaced and is closed
-    // only when the member is dropped.
-    let member = unsafe { AsyncFd::register_with_interest(member, Interest::READABLE) }?;
-    runtime.spawn(run(member));
-    Ok(())
+/// The number of turns (event-loop iterations) after which the task yields to others.
+const TURNS_PER_POLL: usize = 4;
+
+/// Spawns the task of `member`. Returns `None` if the runtime cannot watch sockets.
+pub(crate) fn spawn(member: &Member, runtime: &Handle) -> Option<Arc<Lender>> {
+    let _context = runtime.enter();
+    // Tokio panics if its I/O driver is disabled, and offers no other way to find out.
+    catch_unwind(AssertUnwindSafe(|| watch(member).map(drop))).ok()?.ok()?;
+    let lender = Arc::new(Lender::default());
+    runtime.spawn(Task { lender: Arc::clone(&lender), sockets: None });
+    Some(lender)
 }
 
-async fn run(mut member: AsyncFd<Member>) {
-    while let Step::Wait(deadline) = member.get_mut().step() {
-        let ready = match deadline {
-            Some(at) if at <= Instant::now() => {
-                tokio::task::yield_now().await;
-                continue;
+/// Registers the descriptor that is readable whenever the member has input.
+#[expect(unsafe_code, reason = "tokio has no safe way to register a descriptor")]
+fn watch(member: &Member) -> io::Result<AsyncFd<Arc<Registry>>> {
+    // SAFETY: a `Registry` never replaces its descriptor, and the `Arc` keeps it open.
+    Ok(unsafe { AsyncFd::register_with_interest(member.registry(), Interest::READABLE) }?)
+}
+
+struct Task {
+    lender: Arc<Lender>,
+    /// Registered only during a loan, so that input does not also wake the runtime otherwise.
+    sockets: Option<AsyncFd<Arc<Registry>>>,
+}
+
+impl Future for Task {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let Task { lender, sockets } = self.get_mut();
+        let mut slot = lender.lock();
+        slot.task.get_or_insert_with(|| cx.waker().clone());
+        let loan = match &mut slot.state {
+            State::Ended => return Poll::Ready(()),
+            State::Lent(loan) => loan,
+            state => {
+                if let State::Offered = state {
+                    *state = State::Accepted;
+                }
+                *sockets = None;
+                return Poll::Pending;
             }
-            Some(at) => tokio::time::timeout_at(at.into(), member.readable_mut()).await.ok(),
-            None => Some(member.readable_mut().await),
         };
-        match ready {
-            // Clear the readiness flag before the next step polls the sockets. An event that
-            // arrives after that poll then sets the flag again and is not missed.
-            Some(Ok(mut guard)) => guard.clear_ready(),
-            Some(Err(_runtime_shut_down)) => return,
-            None => {}
+        if sockets.is_none() {
+            *sockets = watch(&loan.member).ok();
         }
+        let Some(sockets) = sockets else { return Poll::Ready(()) };
+        let mut is_due = true;
+        for turn in 0..TURNS_PER_POLL {
+            // Clearing the readiness before the turn polls the sockets means that no event is missed.
+            let is_readable = match sockets.poll_read_ready(cx) {
+                Poll::Ready(Ok(mut guard)) => {
+                    guard.clear_ready();
+                    true
+                }
+                Poll::Ready(Err(_runtime_shut_down)) => return Poll::Ready(()),
+                Poll::Pending => false,
+            };
+            if !loan.is_active() || !is_readable && !is_due {
+                return Poll::Pending;
+            }
+            let poll = if is_readable || turn > 0 { Sockets::Poll } else { Sockets::Skip };
+            is_due = lender.task_turn(loan, poll);
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.lender.task_ended();
     }
 }

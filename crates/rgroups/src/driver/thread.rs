@@ -1,16 +1,22 @@
 //! Runs a member on a dedicated thread.
 //!
-//! `Member::wait_and_turn` waits for work and runs one iteration of the member's event loop. It
-//! returns false once the member has ended.
+//! With a [`Lender`], the thread lends the member to a tokio runtime while the application exchanges
+//! light traffic, and otherwise runs it itself.
 
 use super::Member;
+use super::lender::Lender;
+use std::sync::Arc;
 use std::{io, thread};
 
 /// Spawns a thread that runs the member until it ends.
-pub(crate) fn spawn(mut member: Member) -> io::Result<()> {
+pub(crate) fn spawn(member: Member, lender: Option<Arc<Lender>>) -> io::Result<()> {
     let name = format!("rgroups {}", member.name().chars().take(24).collect::<String>());
     // A logical name may contain NUL, but a thread name may not.
     let name = name.replace('\0', "");
-    thread::Builder::new().name(name).spawn(move || while member.wait_and_turn(None) {})?;
+    let mut member = Box::new(member);
+    thread::Builder::new().name(name).spawn(move || match lender {
+        Some(lender) => lender.run(member),
+        None => while member.wait_and_turn(None) {},
+    })?;
     Ok(())
 }

@@ -342,6 +342,12 @@ impl Net {
         Ok(Arc::new(PollWaker(waker)).into())
     }
 
+    /// Returns a handle whose descriptor is readable whenever [`Net::wait`] would not block.
+    #[cfg(unix)]
+    pub(crate) fn registry(&self) -> Arc<mio::Registry> {
+        Arc::clone(&self.streams.registry)
+    }
+
     /// Returns the time at which a connection times out next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.streams.next_deadline()

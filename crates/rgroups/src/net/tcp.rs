@@ -91,7 +91,7 @@ struct Listener {
 /// All stream sockets of a member.
 #[derive(Debug)]
 pub(crate) struct Streams {
-    registry: Registry,
+    pub(super) registry: Arc<Registry>,
     listeners: Vec<Listener>,
     conns: BTreeMap<ConnId, Conn>,
     by_token: HashMap<usize, ConnId>,
@@ -102,6 +102,8 @@ pub(crate) struct Streams {
     readable: BTreeSet<ConnId>,
     /// The connections that the next `flush` writes to.
     dirty: BTreeSet<ConnId>,
+    /// The buffer for iterating over `readable` or `dirty`.
+    scratch: Vec<ConnId>,
     events: VecDeque<RawEvent>,
     /// Whether `events` contains an event that requires an immediate turn.
     urgent: bool,
@@ -128,7 +130,7 @@ impl Streams {
         dead_timeouts: (Duration, Duration),
     ) -> io::Result<Self> {
         Ok(Self {
-            registry: registry.try_clone()?,
+            registry: Arc::new(registry.try_clone()?),
             listeners: Vec::new(),
             conns: BTreeMap::new(),
             by_token: HashMap::new(),
@@ -136,6 +138,7 @@ impl Streams {
             next_accepted: RawOp::ACCEPTED,
             readable: BTreeSet::new(),
             dirty: BTreeSet::new(),
+            scratch: Vec::new(),
             events: VecDeque::new(),
             urgent: false,
             accept_paused_until: None,
@@ -277,9 +280,14 @@ impl Streams {
         }
         let Some(&id) = self.by_token.get(&token.0) else { return };
         let Some(conn) = self.conns.get_mut(&id) else { return };
+        if ev.is_read_closed() || ev.is_error() {
+            conn.set_closed_by_peer();
+        }
         if ev.is_writable() || ev.is_error() {
             conn.set_writable();
-            self.dirty.insert(id);
+            if conn.may_write() || !matches!(conn.phase, Phase::Open) {
+                self.dirty.insert(id);
+            }
             if matches!(conn.phase, Phase::Connecting { .. }) {
                 self.finish_connect(id);
             }
@@ -335,7 +343,9 @@ impl Streams {
         self.expire();
         out.extend(self.events.drain(..));
         self.urgent = false;
-        for id in std::mem::take(&mut self.readable) {
+        let mut ids = std::mem::take(&mut self.scratch);
+        ids.extend(std::iter::from_fn(|| self.readable.pop_first()));
+        for id in ids.drain(..) {
             let Some(conn) = self.conns.get_mut(&id) else { continue };
             let muted = matches!(conn.phase, Phase::Muted { .. } | Phase::Draining { .. })
                 || conn.peer.is_some_and(|p| faults.blocks_stream(p));
@@ -347,7 +357,9 @@ impl Streams {
                         out.push(RawEvent::Received { conn: id, bytes });
                     }
                     // Readiness is edge-triggered, so keep reading until the socket is drained.
-                    self.readable.insert(id);
+                    if conn.may_have_input() {
+                        self.readable.insert(id);
+                    }
                     // A TLS handshake may have produced output, or may have released the queue.
                     if conn.may_write() {
                         self.dirty.insert(id);
@@ -372,6 +384,7 @@ impl Streams {
                 }
             }
         }
+        self.scratch = ids;
         // This follows the reads, which may have brought proofs of the new keys.
         if self.key_waker.is_some() {
             self.check_keys(out, rejected);
@@ -379,8 +392,7 @@ impl Streams {
     }
 
     fn accept(&mut self, counters: &mut NetCounters) {
-        let now = Instant::now();
-        if self.accept_paused_until.is_some_and(|t| now < t) {
+        if self.accept_paused_until.is_some_and(|t| Instant::now() < t) {
             return;
         }
         self.accept_paused_until = None;
@@ -400,7 +412,7 @@ impl Streams {
                     Err(e) if e.kind() == ErrorKind::ConnectionAborted => counters.errors += 1,
                     Err(e) => {
                         counters.record("accept a connection", None, &e);
-                        self.accept_paused_until = Some(now + ACCEPT_PAUSE);
+                        self.accept_paused_until = Some(Instant::now() + ACCEPT_PAUSE);
                         break;
                     }
                 }
@@ -446,11 +458,10 @@ impl Streams {
 
     /// Removes the connections whose deadline has passed.
     fn expire(&mut self) {
-        let now = Instant::now();
         let due: Vec<ConnId> = self
             .conns
             .iter()
-            .filter(|(_, c)| c.deadline().is_some_and(|d| d <= now))
+            .filter(|(_, c)| c.deadline().is_some_and(|d| d <= Instant::now()))
             .map(|(id, _)| *id)
             .collect();
         for id in due {
@@ -568,7 +579,9 @@ impl Streams {
     }
 
     pub(crate) fn flush(&mut self, counters: &mut NetCounters) {
-        for id in std::mem::take(&mut self.dirty) {
+        let mut ids = std::mem::take(&mut self.scratch);
+        ids.extend(std::iter::from_fn(|| self.dirty.pop_first()));
+        for id in ids.drain(..) {
             let Some(conn) = self.conns.get_mut(&id) else { continue };
             match conn.flush(&mut counters.system_calls) {
                 Ok(n) => {
@@ -595,6 +608,7 @@ impl Streams {
                 }
             }
         }
+        self.scratch = ids;
     }
 
     /// Returns whether every connection has been flushed and closed by both ends.

@@ -70,6 +70,17 @@ pub(crate) struct Conn {
     /// The total size of `queue`, in bytes.
     queued: usize,
     writable: bool,
+    input: Input,
+}
+
+/// The knowledge about a socket's unread input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Input {
+    Unknown,
+    /// The last read was short, so further input will raise an event.
+    Drained,
+    /// The peer has closed or reset the connection, which raises no further event.
+    Closed,
 }
 
 /// The result of a read: data, no data available, EOF (`End`) or an I/O error (`Broken`).
@@ -92,7 +103,19 @@ impl Conn {
         layer: Layer,
     ) -> Self {
         let (queue, peer) = (VecDeque::new(), (side == Side::Client).then_some(remote));
-        Self { stream, token, phase, port, peer, remote, layer, queue, queued: 0, writable: true }
+        Self {
+            stream,
+            token,
+            phase,
+            port,
+            peer,
+            remote,
+            layer,
+            queue,
+            queued: 0,
+            writable: true,
+            input: Input::Unknown,
+        }
     }
 
     /// Returns whether TLS has output to write, such as a handshake message.
@@ -145,6 +168,17 @@ impl Conn {
         self.writable = true;
     }
 
+    /// Records that the input ends with EOF or an error.
+    pub(crate) fn set_closed_by_peer(&mut self) {
+        self.input = Input::Closed;
+    }
+
+    /// Returns whether the connection must be read again without waiting for an event.
+    pub(crate) fn may_have_input(&self) -> bool {
+        self.input != Input::Drained
+            || matches!(&self.layer, Layer::Tls(session) if session.is_peer_closed())
+    }
+
     /// Returns whether output is queued although the socket is writable. No writable event will
     /// follow, so the caller must retry the flush.
     pub(crate) fn may_write(&self) -> bool {
@@ -168,7 +202,7 @@ impl Conn {
             }
         }
         let mut written = 0;
-        while self.writable {
+        while self.writable && (!self.queue.is_empty() || matches!(self.layer, Layer::Tls(_))) {
             let mut slices = [IoSlice::new(&[]); SLICES];
             let n = self.queue.len().min(SLICES);
             for (slice, bytes) in slices.iter_mut().zip(&self.queue) {
@@ -263,7 +297,14 @@ impl Conn {
         if chunk.capacity() - chunk.len() < READ_CHUNK / 4 {
             *chunk = BytesMut::with_capacity(READ_CHUNK);
         }
-        match mmsg::read_stream(stream, chunk) {
+        let space = chunk.capacity() - chunk.len();
+        let result = mmsg::read_stream(stream, chunk);
+        if self.input != Input::Closed {
+            // Only epoll and kqueue guarantee an event for input that follows a short read.
+            let is_drained = cfg!(unix) && result.as_ref().is_ok_and(|n| *n < space);
+            self.input = if is_drained { Input::Drained } else { Input::Unknown };
+        }
+        match result {
             Ok(0) => Read::End,
             Ok(_) => take(chunk),
             Err(e) => match e.kind() {

@@ -165,7 +165,7 @@ fn pump_in_an_event_loop() {
 }
 
 #[test]
-fn tokio_driver_fails_outside_a_runtime() {
+fn tokio_driver_uses_its_thread_outside_a_runtime() {
     let builder = Channel::builder(config(Kind::InProcess)).driver(Driver::Tokio);
-    assert!(matches!(rgroups::block_on(builder.connect("drivers")), Err(ConnectError::System(_))));
+    rgroups::block_on(builder.connect("drivers")).expect("joins");
 }

@@ -14,8 +14,10 @@ mod request;
 pub(crate) use self::replies::{Replies, Reply};
 pub(crate) use self::request::{Charge, Request};
 
+use super::lender::Lender;
 use crate::Address;
 use bytes::Bytes;
+use rgroups_core::Consumed;
 use rgroups_core::node::{QueueId, SendWindows, WindowUpdate, send_cost};
 use rgroups_core::types::message_batch::plain_payload;
 use rgroups_core::{
@@ -23,7 +25,7 @@ use rgroups_core::{
 };
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use tokio::sync::oneshot;
 
@@ -50,6 +52,10 @@ struct State {
     bytes: u64,
     phase: Phase,
     windows: SendWindows,
+    /// While the member is lent to a runtime: its lender, and the waker of its task.
+    borrower: Option<(Arc<Lender>, Waker)>,
+    /// The consumed bytes that are queued without the driver having been woken.
+    unannounced_bytes: u64,
 }
 
 /// The requests that the driver has not taken yet.
@@ -78,12 +84,12 @@ pub(crate) enum Attempt {
     Closed,
 }
 
-/// The requests that the driver takes in one turn (event-loop iteration).
-#[derive(Debug, Default)]
-pub(crate) struct Taken {
-    pub(crate) requests: Vec<Request>,
-    /// The number of requests left in the queue.
-    pub(crate) left: usize,
+/// Whether the caller may run the turn (event-loop iteration) for its own request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Caller {
+    /// An `async` method, which holds no lock that a turn could need.
+    MayRunTurn,
+    OnlyQueues,
 }
 
 /// Cancels an operation unless it has completed.
@@ -101,7 +107,14 @@ impl CommandQueue {
     /// `waker` interrupts the driver's wait.
     pub(crate) fn new(local: Uuid, waker: Waker) -> Self {
         let windows = SendWindows::default();
-        let state = State { requests: VecDeque::new(), bytes: 0, phase: Phase::Open, windows };
+        let state = State {
+            requests: VecDeque::new(),
+            bytes: 0,
+            phase: Phase::Open,
+            windows,
+            borrower: None,
+            unannounced_bytes: 0,
+        };
         Self {
             local,
             state: Mutex::new(state),
@@ -117,16 +130,47 @@ impl CommandQueue {
     }
 
     /// Releases the lock, and wakes the driver if it sleeps.
-    fn notify(&self, state: MutexGuard<'_, State>) {
-        drop(state);
+    fn notify(&self, state: MutexGuard<'_, State>, caller: Caller) {
         // Check with a plain load first, which avoids the more expensive atomic swap in the common
         // case that the driver is already awake.
-        if self.asleep.load(Ordering::Acquire) && self.asleep.swap(false, Ordering::AcqRel) {
-            self.waker.wake_by_ref();
+        if !self.is_asleep() || !self.asleep.swap(false, Ordering::AcqRel) {
+            return;
+        }
+        let borrower = state.borrower.clone();
+        drop(state);
+        match borrower {
+            Some((lender, _)) if caller == Caller::MayRunTurn && lender.sender_turn() => {}
+            Some((_, task)) => task.wake(),
+            None => self.waker.wake_by_ref(),
         }
     }
 
-    /// Queues a message if it fits its send window. With `oversize`, a message that is larger than
+    /// Directs the wakeups to the task that has borrowed the member, or back to its thread.
+    pub(super) fn set_borrower(&self, borrower: Option<(Arc<Lender>, Waker)>) {
+        self.lock().borrower = borrower;
+    }
+
+    /// Returns whether the driver sleeps and has not been woken.
+    pub(super) fn is_asleep(&self) -> bool {
+        self.asleep.load(Ordering::Acquire)
+    }
+
+    /// Reports consumed messages. A lent member has a turn every few milliseconds anyway, so it is
+    /// woken only if a sender waits for the report or `threshold` bytes have accumulated.
+    pub(crate) fn push_consumed(&self, consumed: Vec<Consumed>, threshold: u64, caller: Caller) {
+        let mut state = self.lock();
+        if state.phase == Phase::Closed {
+            return;
+        }
+        let is_awaited = consumed.iter().any(|c| c.rsvp.is_some() || c.reassembled.is_some());
+        state.unannounced_bytes += consumed.iter().map(|c| c.bytes).sum::<u64>();
+        state.requests.push_back(Request::Command(Command::Consumed(consumed)));
+        if is_awaited || state.borrower.is_none() || state.unannounced_bytes >= threshold {
+            self.notify(state, caller);
+        }
+    }
+
+    /// Queues a message if it fits its send window. With `oversize`, which only the synchronous `try_send` uses, a message that is larger than
     /// the window can ever be is admitted too (see [`SendWindows::admit`]). `QueueId::Free` is the
     /// queue of messages without flow control.
     pub(crate) fn attempt(
@@ -154,7 +198,7 @@ impl CommandQueue {
                 state.requests.push_back(Request::Messages(batch, (queue, cost)));
             }
         }
-        self.notify(state);
+        self.notify(state, if oversize { Caller::OnlyQueues } else { Caller::MayRunTurn });
         Attempt::Admitted
     }
 
@@ -169,7 +213,7 @@ impl CommandQueue {
         }
         state.bytes += cost;
         state.push_plain(self.local, std::mem::take(payload), cost);
-        self.notify(state);
+        self.notify(state, Caller::MayRunTurn);
         true
     }
 
@@ -188,7 +232,11 @@ impl CommandQueue {
         charge: Option<Charge>,
     ) -> OpResult {
         let (reply, result) = oneshot::channel();
-        self.submit(Request::Operation { op, command, deadline, charge, reply });
+        // A task is about to yield its thread to the member's task. Running the turn here could
+        // wake the caller's own task, which makes tokio wake another worker.
+        let is_task = tokio::task::try_id().is_some();
+        let caller = if is_task { Caller::OnlyQueues } else { Caller::MayRunTurn };
+        self.submit(Request::Operation { op, command, deadline, charge, reply }, caller);
         let mut cancel = CancelOnDrop(self, Some(op));
         let result = result.await;
         cancel.1 = None;
@@ -197,7 +245,7 @@ impl CommandQueue {
     }
 
     /// Queues a request that starts an operation. Returns false if the channel is closing.
-    pub(crate) fn submit(&self, request: Request) -> bool {
+    pub(crate) fn submit(&self, request: Request, caller: Caller) -> bool {
         let mut state = self.lock();
         if state.phase != Phase::Open {
             return false;
@@ -207,7 +255,7 @@ impl CommandQueue {
             state.bytes += cost;
         }
         state.requests.push_back(request);
-        self.notify(state);
+        self.notify(state, caller);
         true
     }
 
@@ -218,7 +266,7 @@ impl CommandQueue {
             return false;
         }
         state.requests.push_back(request);
-        self.notify(state);
+        self.notify(state, Caller::OnlyQueues);
         true
     }
 
@@ -228,7 +276,7 @@ impl CommandQueue {
         if state.phase == Phase::Open {
             state.phase = Phase::Closing;
             state.requests.push_back(Request::Command(Command::Disconnect));
-            self.notify(state);
+            self.notify(state, Caller::OnlyQueues);
         }
     }
 
@@ -264,13 +312,13 @@ impl CommandQueue {
         self.asleep.store(false, Ordering::Release);
     }
 
-    /// Takes up to `limit` requests, and stops once they cost `limit_bytes`.
-    pub(crate) fn take(&self, limit_bytes: u64, limit: usize) -> Taken {
-        let mut taken = Taken::default();
+    /// Moves up to `limit` requests to `taken`, and stops once they cost `limit_bytes`. Returns the
+    /// number of requests left.
+    pub(crate) fn take(&self, limit_bytes: u64, limit: usize, taken: &mut Vec<Request>) -> usize {
         let mut bytes = 0;
         let mut state = self.lock();
-        taken.requests.reserve(limit.min(state.requests.len()));
-        while taken.requests.len() < limit && bytes < limit_bytes {
+        state.unannounced_bytes = 0;
+        while taken.len() < limit && bytes < limit_bytes {
             let Some(request) = state.requests.pop_front() else { break };
             if let Request::Messages(_, (queue, cost))
             | Request::Operation { charge: Some((queue, cost)), .. } = request
@@ -278,16 +326,15 @@ impl CommandQueue {
                 bytes += cost;
                 state.windows.submitted(queue, cost);
             }
-            taken.requests.push(request);
+            taken.push(request);
         }
         state.bytes = state.bytes.saturating_sub(bytes);
-        taken.left = state.requests.len();
-        taken
+        state.requests.len()
     }
 
     /// Stores the stack's current send capacity in the send windows, where senders see it. The
     /// driver calls this at the end of each turn.
-    pub(super) fn publish(&self, updates: Vec<WindowUpdate>) {
+    pub(super) fn publish(&self, updates: impl IntoIterator<Item = WindowUpdate>) {
         let mut state = self.lock();
         updates.into_iter().for_each(|update| state.windows.update(update));
     }

@@ -7,7 +7,7 @@
 //! that they are not delivered again.
 
 use super::State;
-use crate::driver::command_queue::Request;
+use crate::driver::command_queue::{Caller, Request};
 use crate::driver::event_queue::Item;
 use crate::driver::shared::Shared;
 use crate::{Address, StateError};
@@ -214,11 +214,8 @@ impl StateReader {
         let deadline = shared.clock.now() + timeout;
         let op = shared.commands.next_op();
         let call = FetchState { op, from, timeout };
-        if !shared.commands.submit(Request::FetchState {
-            call,
-            deadline,
-            chunk_queue: Arc::clone(&chunk_queue),
-        }) {
+        let request = Request::FetchState { call, deadline, chunk_queue: Arc::clone(&chunk_queue) };
+        if !shared.commands.submit(request, Caller::OnlyQueues) {
             return Err(StateError::Closed);
         }
         Ok(Self {

@@ -10,7 +10,7 @@
 
 use super::events::{EventQueue, LostEntry, MapEvent};
 use crate::driver::Service;
-use crate::driver::command_queue::Request;
+use crate::driver::command_queue::{Caller, Request};
 use crate::driver::shared::Shared;
 use crate::driver::state::{StateReader, StateResponder};
 use crate::log::log;
@@ -146,9 +146,10 @@ impl MapReplica {
                 shared.commands.push(Request::Command(Respond { request, answer }.detached()));
             }
             ReplicatorAction::Call(call) => {
-                shared
-                    .commands
-                    .submit(Request::Command(call.command(shared.commands.next_op(), None)));
+                shared.commands.submit(
+                    Request::Command(call.command(shared.commands.next_op(), None)),
+                    Caller::OnlyQueues,
+                );
             }
             ReplicatorAction::Fetch(from) => drop(self.jobs.send(Job::Fetch(Address(from)))),
             ReplicatorAction::Changed(Difference { key, before, now }) => {
