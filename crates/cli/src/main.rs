@@ -112,10 +112,6 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
         Command::Bench(a) => block_on(bench::run(a, json)),
         // A worker runs as a task, as the request handlers of a service do.
         #[cfg(feature = "bench")]
-        Command::BenchMember(a) if std::env::var_os("XMAIN").is_some() => {
-            block_on(bench::process(a))
-        }
-        #[cfg(feature = "bench")]
         Command::BenchMember(a) => block_on(async {
             let a = a.clone();
             let worker = tokio::spawn(async move { bench::process(&a).await });

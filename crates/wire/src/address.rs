@@ -30,6 +30,7 @@ impl Uuid {
 }
 
 impl Ord for Uuid {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         (self.msb as i64, self.lsb as i64).cmp(&(other.msb as i64, other.lsb as i64))
     }

@@ -73,6 +73,9 @@ impl Node {
     /// those whose frame is overdue.
     pub(super) fn limit_non_members(&mut self, now: Time, check_deadlines: bool) {
         let mut usage = self.non_member_usage();
+        if usage.is_empty() {
+            return;
+        }
         let is_overdue =
             |u: &mut Usage| check_deadlines && u.state.deadline().is_some_and(|at| at <= now);
         for overdue in usage.extract_if(.., is_overdue).collect::<Vec<_>>() {

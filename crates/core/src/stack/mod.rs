@@ -273,11 +273,10 @@ impl Stack {
     /// Sends plain multicasts as a message run (consecutive multicasts processed as a unit).
     fn send_run(&mut self, now: Time, payloads: Vec<Bytes>) {
         let run = MessageRun::sent(self.inner.group.local, payloads);
-        match run.len() {
-            0 => return,
-            1 => self.send_individually(run),
-            _ => self.work.push(Work::Sends(run)),
+        if run.is_empty() {
+            return;
         }
+        self.work.push(Work::Sends(run));
         self.drain_work(now, &mut 0);
     }
 
@@ -362,7 +361,9 @@ impl Stack {
         while let Some(&routes::Hop { layer, .. }) = self.routes.end_turn.below(from).first() {
             from = layer;
             self.enter_end_turn(now, layer);
-            self.run(now);
+            if !self.work.is_empty() || !self.inner.loopback.is_empty() {
+                self.run(now);
+            }
         }
     }
 

@@ -17,6 +17,8 @@ pub struct Timers {
     armed: BTreeMap<(usize, TimerKey), (Time, u64)>,
     /// The arming order of the next timer.
     next: u64,
+    /// The first deadline in `due`, which is read several times per turn.
+    earliest: Option<Time>,
 }
 
 impl Timers {
@@ -31,13 +33,20 @@ impl Timers {
         self.next += 1;
         self.due.insert(slot, (layer, key));
         self.armed.insert((layer, key), slot);
+        self.earliest = Some(self.earliest.map_or(at, |earliest| earliest.min(at)));
     }
 
     /// Disarms `(layer, key)`, if armed.
     pub fn disarm(&mut self, layer: usize, key: TimerKey) {
         if let Some(slot) = self.armed.remove(&(layer, key)) {
-            self.due.remove(&slot);
+            self.remove(slot);
         }
+    }
+
+    fn remove(&mut self, slot: (Time, u64)) -> Option<(usize, TimerKey)> {
+        let id = self.due.remove(&slot);
+        self.earliest = self.due.first_key_value().map(|((at, _), _)| *at);
+        id
     }
 
     /// Returns the deadline of `(layer, key)`, if it is armed.
@@ -54,13 +63,14 @@ impl Timers {
         horizon: u64,
         may_fire: impl Fn(usize) -> bool,
     ) -> Option<(usize, TimerKey)> {
+        self.next_deadline().filter(|at| *at <= now)?;
         let slot = self
             .due
             .iter()
             .take_while(|((at, _), _)| *at <= now)
             .find(|((_, seq), (layer, _))| *seq < horizon && may_fire(*layer))
             .map(|(slot, _)| *slot)?;
-        let id = self.due.remove(&slot)?;
+        let id = self.remove(slot)?;
         self.armed.remove(&id);
         Some(id)
     }
@@ -75,7 +85,7 @@ impl Timers {
     /// Returns the earliest deadline.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        self.due.keys().next().map(|(t, _)| *t)
+        self.earliest
     }
 
     /// Returns the armed timers with their deadlines, in firing order.
@@ -99,6 +109,7 @@ impl Timers {
     pub fn clear(&mut self) {
         self.due.clear();
         self.armed.clear();
+        self.earliest = None;
     }
 }
 

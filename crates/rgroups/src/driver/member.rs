@@ -321,6 +321,9 @@ impl Member {
         let left = self.shared.commands.take(BYTES_PER_TURN, REQUESTS_PER_TURN, &mut requests);
         let took_requests = !requests.is_empty();
         self.report_backlog(now, requests.len(), left);
+        if requests.iter().any(may_multicast) {
+            self.dirty_queues.push(QueueId::Multicast);
+        }
         for request in requests.drain(..) {
             self.perform(now, request);
         }
@@ -438,8 +441,6 @@ impl Member {
     }
 
     fn send(&mut self, send: send::SendRequest) {
-        // Only unicast queues are marked as changed, because the multicast window is published in
-        // every turn anyway.
         self.dirty_queues
             .extend(send.message.dest.as_ref().and_then(|to| to.uuid()).map(QueueId::Unicast));
         self.stats.payload_sent += send.message.body.as_bytes().map_or(0, |b| b.len() as u64);
@@ -583,6 +584,7 @@ impl Member {
         self.budget.check(&self.shared, &self.node);
         self.shared.commands.install(v);
         self.max.clear();
+        self.dirty_queues.push(QueueId::Multicast);
 
         self.shared.view.modify(|w| w.view = Some(view.clone()));
         self.emit(Event::View(view));
@@ -656,8 +658,7 @@ impl Member {
     fn publish(&mut self) {
         let mut queues = std::mem::take(&mut self.dirty_queues);
         queues.extend(self.pending.completed_queues());
-        // Multicast credit may arrive in any turn.
-        queues.push(QueueId::Multicast);
+
         queues.sort_unstable();
         queues.dedup();
         queues.retain(|&queue| {
@@ -672,14 +673,18 @@ impl Member {
                 false => 0,
             };
             let update = self.node.window_update(dest, max, completed);
-            // While a unicast queue has less than half of its credit, publish it again in the next
-            // turn, so that senders see new credit as soon as it arrives.
-            let is_low = update.capacity.as_ref().is_some_and(|c| c.credit < max / 2);
+            // While credit is missing, publish the queue again in the next turn, so that senders see
+            // new credit as soon as it arrives.
+            let enough = if dest.is_some() { max / 2 } else { max };
+            let is_low =
+                update.capacity.as_ref().is_some_and(|c| c.credit < enough || !c.queue_open);
             self.updates.push(update);
-            dest.is_some() && is_low
+            is_low
         });
         self.dirty_queues = queues;
-        self.shared.commands.publish(self.updates.drain(..));
+        if !self.updates.is_empty() {
+            self.shared.commands.publish(self.updates.drain(..));
+        }
         let claim = self.node.stack().group().primary;
         if self.claim != claim {
             self.claim = claim;
@@ -764,6 +769,15 @@ impl Member {
         // the member has ended.
         crate::log::flush();
         self.shared.ended.modify(|ended| *ended = how);
+    }
+}
+
+/// Returns whether a request may use multicast credit.
+fn may_multicast(request: &Request) -> bool {
+    match request {
+        Request::Messages(_, (queue, _)) => !matches!(queue, QueueId::Unicast(_)),
+        Request::Command(Command::Consumed(_)) => false,
+        _ => true,
     }
 }
 

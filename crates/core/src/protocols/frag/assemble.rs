@@ -346,6 +346,11 @@ impl Assembler {
         credit_to_return
     }
 
+    /// Returns whether no message is in reassembly.
+    pub(super) fn is_idle(&self) -> bool {
+        self.last_fragments.is_empty() && self.senders.values().all(|s| s.incomplete.is_empty())
+    }
+
     /// Forgets all messages, and returns the withheld credit.
     pub(super) fn clear(&mut self) -> Vec<Consumed> {
         self.retain(|_| false)

@@ -295,6 +295,9 @@ impl Protocol for Frag2 {
     /// turn (one event-loop iteration), because only then has every fragment that the reliable
     /// layers report as delivered reached this layer.
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
+        if self.assembler.is_idle() {
+            return;
+        }
         let arrived = |of, LastFragment { multicast, seqno }| match cx
             .ask_below(|reply| Query::DeliveredUpTo { of, multicast, reply })
         {

@@ -41,6 +41,10 @@ pub(super) struct NextView {
 }
 
 impl Requests {
+    pub(super) fn is_empty(&self) -> bool {
+        self.since.is_none()
+    }
+
     /// Queues a join. Returns `false` if the queue is full.
     pub(super) fn join(&mut self, member: Uuid, extension: Option<Extension>, now: Time) -> bool {
         if let Some((_, requested_at, _)) = self.joiners.iter_mut().find(|(m, ..)| *m == member) {

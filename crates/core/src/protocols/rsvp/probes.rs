@@ -108,6 +108,9 @@ impl Rsvp {
     /// Replies to the probes whose message can no longer arrive and has no pending acknowledgement.
     /// The other probes are dropped; their senders repeat them. Runs at the end of a turn.
     pub(super) fn reply_to_probes(&mut self, cx: &mut Cx<'_>) {
+        if self.probes.is_empty() {
+            return;
+        }
         for Probe { from, number, position } in core::mem::take(&mut self.probes) {
             let source = (from, true);
             if !self.streams.has_delivered(source, &position, cx)

@@ -202,23 +202,28 @@ impl Bundler {
         self.open.remove(&target).map(|o| o.close(target))
     }
 
-    /// Closes and returns the open frames at the end of a turn. Frames with only control traffic
+    /// Closes and returns the next open frame at the end of a turn. Frames with only control traffic
     /// come first, so that heartbeats and acknowledgements do not wait behind bulk data.
     ///
     /// `is_backlogged` returns whether congestion control is still holding earlier packets for a
     /// target. A frame for such a target stays open if all its messages have `Priority::Data`: it
     /// could not be sent yet anyway, and later messages can still fill it.
-    pub(super) fn close_all(&mut self, is_backlogged: impl Fn(Target) -> bool) -> Vec<ClosedFrame> {
-        let mut all = Vec::with_capacity(self.open.len());
-        for (target, open) in core::mem::take(&mut self.open) {
+    pub(super) fn close_next(
+        &mut self,
+        is_backlogged: impl Fn(Target) -> bool,
+    ) -> Option<ClosedFrame> {
+        let mut next = None;
+        for (&target, open) in &self.open {
             if is_backlogged(target) && open.content.only_has(Priority::Data) {
-                self.open.insert(target, open);
-            } else {
-                all.push((target, open));
+                continue;
             }
+            if !open.has_bulk_data {
+                next = Some(target);
+                break;
+            }
+            next.get_or_insert(target);
         }
-        all.sort_by_key(|(_, open)| open.has_bulk_data);
-        all.into_iter().map(|(target, open)| open.close(target)).collect()
+        self.close(next?)
     }
 }
 
@@ -259,11 +264,7 @@ impl OpenFrame {
     }
 
     fn close(self, target: Target) -> ClosedFrame {
-        let content = match self.content {
-            one @ Content::Run(..) if one.len() < 2 => Content::Messages(one.messages()),
-            content => content,
-        };
-        ClosedFrame { target, dest: self.dest, content, size: self.size }
+        ClosedFrame { target, dest: self.dest, content: self.content, size: self.size }
     }
 }
 
@@ -321,7 +322,8 @@ mod tests {
         let _ = b.add(Target::Group, payload(10), &src, b"test");
         let ack = wire::Message::unicast(id(2), Body::Empty);
         let _ = b.add(Target::Member(id(2), at), ack.into(), &src, b"test");
-        let targets: Vec<Target> = b.close_all(|_| false).iter().map(|c| c.target).collect();
+        let targets: Vec<Target> =
+            core::iter::from_fn(|| b.close_next(|_| false)).map(|c| c.target).collect();
         assert_eq!(targets, [Target::Member(id(2), at), Target::Group]);
     }
 }

@@ -422,8 +422,8 @@ impl Protocol for Transport {
         if let Some(paths) = &mut self.paths {
             paths.send_queued(cx);
         }
-        let paths = self.paths.as_ref();
-        for frame in self.bundler.close_all(|target| paths.is_some_and(|p| p.is_backlogged(target)))
+        while let Some(frame) =
+            self.bundler.close_next(|to| self.paths.as_ref().is_some_and(|p| p.is_backlogged(to)))
         {
             self.transmit(frame, cx);
         }

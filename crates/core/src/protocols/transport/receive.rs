@@ -100,8 +100,10 @@ impl Transport {
         match frame.body {
             FrameBody::Single(mut m) => {
                 if let Some(src) = self.validate(&mut m, None, from, is_datagram, cx) {
-                    batches.add(src, m);
+                    self.counters.received += 1;
+                    cx.deliver_up(Batch::with_first(src, m.into(), 1));
                 }
+                return;
             }
             FrameBody::List { cluster, messages, .. } => {
                 let cluster = cluster.unwrap_or_default();
