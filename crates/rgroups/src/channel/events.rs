@@ -533,12 +533,13 @@ mod tests {
     }
 
     fn reported(events: &Events) -> Vec<Consumed> {
-        let taken = events.owner.shared.commands.take(u64::MAX, usize::MAX);
+        let mut taken = Vec::new();
+        events.owner.shared.commands.take(u64::MAX, usize::MAX, &mut taken);
         let consumed = |r| match r {
             Request::Command(Command::Consumed(list)) => list,
             _ => Vec::new(),
         };
-        taken.requests.into_iter().flat_map(consumed).collect()
+        taken.into_iter().flat_map(consumed).collect()
     }
 
     #[test]

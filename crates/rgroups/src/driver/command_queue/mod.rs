@@ -397,7 +397,8 @@ mod tests {
     fn dropping_a_waiting_operation_cancels_it() {
         let queue = CommandQueue::new(Uuid::new(1, 1), Waker::noop().clone());
         assert!(pin!(flush(&queue)).poll(&mut Context::from_waker(Waker::noop())).is_pending());
-        let requests = queue.take(u64::MAX, usize::MAX).requests;
+        let mut requests = Vec::new();
+        queue.take(u64::MAX, usize::MAX, &mut requests);
         assert!(matches!(requests[..], [_, Request::Command(Command::Cancel(OpId(1)))]));
     }
 }
