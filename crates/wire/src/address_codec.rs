@@ -23,7 +23,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-const NULL: u8 = 0x01;
+pub(crate) const NULL: u8 = 0x01;
 pub(crate) const UUID: u8 = 0x02;
 const SITE_UUID: u8 = 0x04;
 const SITE_MASTER: u8 = 0x08;

@@ -39,8 +39,8 @@ pub enum FrameBody {
     },
 }
 
-const LIST: u8 = 1;
-const MULTICAST: u8 = 2;
+pub(crate) const LIST: u8 = 1;
+pub(crate) const MULTICAST: u8 = 2;
 
 impl Frame {
     /// Decodes a packet that occupies all of `bytes`.

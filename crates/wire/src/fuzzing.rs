@@ -17,17 +17,25 @@ use core::fmt::Debug;
 /// Maximum frame size that [`tcp_stream`] accepts, in bytes.
 const MAX_FRAME: usize = 1 << 16;
 
-/// Decodes a packet, and checks that the fast-path decoder for message runs (multicasts with
+/// Decodes a packet, and checks that the fast-path decoder for message runs (messages with
 /// consecutive seqnos) agrees with the general decoder.
 pub fn frame(data: &[u8]) {
     let packet = Bytes::copy_from_slice(data);
     if let Some((start, payloads)) = crate::RunStart::decode(Context::default(), &packet) {
         let frame = Frame::decode(packet.clone());
         let matches_run = |m: &Message| {
-            m.src == Some(start.src.into()) && m.headers.len() == 2 + usize::from(start.wrapped)
+            m.src == Some(start.src.into())
+                && m.dest == start.dest.map(|dest| dest.member.into())
+                && m.flags.is_empty()
+                && m.headers.len() == 2 + usize::from(start.wrapped)
         };
         let all = frame.as_ref().is_ok_and(|f| f.messages().iter().all(matches_run));
         assert!(all, "run and frame decoders disagree on source or headers");
+        let headers = frame.iter().flat_map(|f| f.messages()).map(|m| m.headers.get(start.prot));
+        for (header, i) in headers.zip(0..) {
+            let expected = crate::seqno_header(start.dest, start.first.wrapping_add(i));
+            assert_eq!(header, Some(&expected), "run and frame seqnos differ");
+        }
         let bodies = frame.iter().flat_map(|f| f.messages()).map(|m| m.body.as_bytes());
         assert!(bodies.eq(payloads.iter().map(Some)), "run and frame payloads differ");
         for m in frame.iter().flat_map(|f| f.messages()).filter(|_| start.wrapped) {

@@ -26,8 +26,8 @@ use crate::{
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-const DEST: u8 = 1;
-const SRC: u8 = 2;
+pub(crate) const DEST: u8 = 1;
+pub(crate) const SRC: u8 = 2;
 
 /// Maximum number of headers per message. No stack has this many protocols, and the limit bounds
 /// the decoding time for hostile input.

@@ -1,21 +1,23 @@
-//! Fast-path codec for message runs: packets of multicasts that have consecutive seqnos and
-//! otherwise differ only in payload.
+//! Fast-path codec for message runs: packets of messages that have consecutive seqnos and otherwise
+//! differ only in payload.
 //!
 //! A busy sender fills its packets with such messages, and building and parsing each one separately
-//! dominates the per-message cost. The encoding is identical to that of an ordinary message list
-//! ([`crate::Frame`]). A packet is a run only if it has exactly this form.
-//!
-//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
+//! dominates the per-message cost. The encoding is identical to that of an ordinary
+//! [`Frame`](crate::Frame): a list, or a single message for a run of one. A packet is a run only if
+//! it has exactly this form.
 
-use crate::address_codec::{decode_addr, encode_addr};
-use crate::header::{NakAckHeader, class};
+use crate::address_codec::{NULL, UUID};
+use crate::frame::{LIST, MULTICAST};
+use crate::header::{NakAckHeader, UnicastHeader, class};
+use crate::message_codec::{DEST, SRC};
 use crate::primitive::WriteExt;
 use crate::wrapped::Wrapped;
 use crate::{
-    Address, Context, Counter, Header, MAX_MESSAGES, ProtId, Reader, Uuid, Writer, wrapped,
+    Address, Context, Counter, Encode, Header, MAX_MESSAGES, ProtId, Uuid, Writer, wrapped,
 };
 use alloc::vec::Vec;
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 /// The fields shared by all messages of a run, and the first seqno.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,40 +33,54 @@ pub struct RunStart {
     /// Whether every payload is a [`Wrapped`] multicast. If so, each message repeats the wrapped
     /// SEQUENCER header before its other headers.
     pub wrapped: bool,
+    /// The destination of a run of unicasts; `None` for multicasts.
+    pub dest: Option<RunDest>,
 }
 
-/// The packet flags of a multicast list.
-const MULTICAST_LIST: u8 = 3;
-/// Size in bytes of the type id, leading byte, flags, header count, and the protocol id, magic id
-/// and kind of the first header.
+/// The destination of a run of unicasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RunDest {
+    /// The receiver.
+    pub member: Uuid,
+    /// The id of the connection that the seqnos belong to. A run never contains the first message
+    /// of a connection.
+    pub conn_id: i16,
+}
+
+/// The bytes of a listed message before its seqno: type, leading byte, flags, number of headers,
+/// and the start of the seqno header.
 const PREFIX_LEN: usize = 12;
-/// Typical per-message overhead in bytes with a short cluster name. Used for preallocation.
+/// The typical size of a listed message without its payload.
 const TYPICAL_OVERHEAD: usize = 40;
+/// The start of a listed message: its type (bytes), no addresses, no flags.
+const LISTED: [u8; 5] = [0; 5];
+/// The start of a transport header, which the cluster name follows.
+const TP_PREFIX: [u8; 4] = {
+    let ([p0, p1], [m0, m1]) = (ProtId::TP.0.to_be_bytes(), class::TP.to_be_bytes());
+    [p0, p1, m0, m1]
+};
 
-/// Returns the bytes that precede the headers of every message.
-fn message_prefix(wrapped: bool) -> [u8; 7] {
-    [0, 0, 0, 0, 0, 0, 2 + u8::from(wrapped)]
+/// Returns the header that carries `seqno` in a run to `dest`.
+#[must_use]
+#[inline]
+pub fn seqno_header(dest: Option<RunDest>, seqno: i64) -> Header {
+    match dest {
+        None => Header::NakAck(NakAckHeader::Msg(seqno)),
+        Some(RunDest { conn_id, .. }) => {
+            Header::Unicast(UnicastHeader::Data { seqno, conn_id, first: false })
+        }
+    }
 }
 
-/// Returns the bytes that precede the seqno in the reliable multicast header.
-fn nakack_prefix(prot: ProtId) -> [u8; 5] {
-    let magic = Header::NakAck(NakAckHeader::Msg(0)).magic(prot);
+/// Returns the bytes that precede the seqno in its header: protocol id, class and type.
+fn seqno_prefix(prot: ProtId, dest: Option<RunDest>) -> [u8; 5] {
+    let magic = seqno_header(dest, 0).magic(prot);
     let ([p0, p1], [m0, m1]) = (prot.0.to_be_bytes(), magic.to_be_bytes());
-    [p0, p1, m0, m1, 1]
-}
-
-/// Returns the transport header, which lies between the seqno and the payload.
-fn tp_header(cluster: &[u8]) -> Vec<u8> {
-    let mut w = Vec::with_capacity(8 + cluster.len());
-    w.i16(ProtId::TP.0);
-    w.i16(class::TP);
-    w.astr(Some(cluster));
-    w.u8(0);
-    w
+    [p0, p1, m0, m1, u8::from(dest.is_none())]
 }
 
 impl RunStart {
-    /// Returns the number of bytes that precede the first message in the packet.
+    /// Returns the number of bytes that precede the first message in a list.
     #[must_use]
     pub fn list_start_len(&self) -> usize {
         let mut n = Counter::default();
@@ -72,11 +88,12 @@ impl RunStart {
         n.0
     }
 
-    /// Returns the encoded size in bytes of the message with this seqno and payload.
+    /// Returns the size in bytes of the message with this seqno and payload in a list.
     #[must_use]
     #[inline]
     pub fn listed_len(&self, seqno: i64, payload: &[u8]) -> usize {
-        let mut len = Counter(PREFIX_LEN + 7 + self.cluster.len() + 4 + payload.len());
+        let connection = if self.dest.is_some() { 3 } else { 0 };
+        let mut len = Counter(PREFIX_LEN + connection + 7 + self.cluster.len() + 4 + payload.len());
         len.clong(seqno);
         self.encode_sequencer_header(payload, &mut len);
         len.0
@@ -90,95 +107,164 @@ impl RunStart {
 
     fn encode_list_start(&self, context: Context, count: usize, w: &mut impl Writer) {
         w.u16(context.version.0);
-        w.u8(MULTICAST_LIST);
-        encode_addr(None, w);
-        encode_addr(Some(&Address::Uuid(self.src)), w);
+        match self.dest {
+            Some(dest) => {
+                w.u8(LIST);
+                Address::Uuid(dest.member).encode(w);
+            }
+            None => w.put(&[LIST | MULTICAST, NULL]),
+        }
+        Address::Uuid(self.src).encode(w);
         w.astr(Some(&self.cluster));
         w.i32(count as i32);
     }
 
+    /// Writes the start of a packet with one message, up to its number of headers.
+    fn encode_single_start(&self, context: Context, w: &mut impl Writer) {
+        w.u16(context.version.0);
+        match self.dest {
+            Some(dest) => {
+                w.put(&[0, 0, 0, DEST | SRC, 0, 0]);
+                Address::Uuid(dest.member).encode(w);
+            }
+            None => w.put(&[MULTICAST, 0, 0, SRC, 0, 0]),
+        }
+        Address::Uuid(self.src).encode(w);
+    }
+
     /// Appends a packet with one message per payload.
     pub fn encode(&self, context: Context, payloads: &[Bytes], w: &mut impl Writer) {
-        self.encode_list_start(context, payloads.len(), w);
-        let (nakack_prefix, tp_header) = (nakack_prefix(self.prot), tp_header(&self.cluster));
+        let is_single = payloads.len() == 1;
+        match is_single {
+            true => self.encode_single_start(context, w),
+            false => self.encode_list_start(context, payloads.len(), w),
+        }
+        let seqno_prefix = seqno_prefix(self.prot, self.dest);
+        let start = [0, 0, 0, 0, 0, 0, 2 + u8::from(self.wrapped)];
+        let trailer = Trailer::new(self.dest, &self.cluster);
         let mut seqno = self.first;
         for payload in payloads {
-            w.put(&message_prefix(self.wrapped));
+            if is_single {
+                w.put(&start[LISTED.len()..]);
+            } else {
+                w.put(&start);
+            }
             self.encode_sequencer_header(payload, w);
-            w.put(&nakack_prefix);
+            w.put(&seqno_prefix);
             w.clong(seqno);
-            w.put(&tp_header);
+            w.put(&trailer.0);
             w.i32(payload.len() as i32);
             w.put_shared(payload);
             seqno = seqno.wrapping_add(1);
         }
     }
 
-    /// Decodes a packet that consists of exactly one run with non-empty payloads. The payloads are
-    /// slices of `packet`.
-    ///
-    /// Returns `None` for any other packet, valid or not; use [`crate::Frame::decode`] in that
-    /// case.
+    /// Decodes a packet that is a run. Returns `None` for any other packet, valid or not; decode
+    /// that as a [`Frame`](crate::Frame).
     #[must_use]
     pub fn decode(context: Context, packet: &Bytes) -> Option<(RunStart, Vec<Bytes>)> {
-        if packet.first_chunk()? != &packet_prefix(context) {
-            return None;
-        }
-        let mut r = Reader::new(packet.slice(3..));
-        let (None, Address::Uuid(src)) = (decode_addr(&mut r).ok()?, decode_addr(&mut r).ok()??)
-        else {
-            return None;
+        let (&flags, m) = packet.strip_prefix(&context.version.0.to_be_bytes())?.split_first()?;
+        let (is_list, is_multicast) = (flags & LIST != 0, flags & MULTICAST != 0);
+        (flags & !(LIST | MULTICAST) == 0).then_some(())?;
+        let m = match (is_list, is_multicast) {
+            (true, true) => m.strip_prefix(&[NULL])?,
+            (true, false) => m,
+            (false, true) => m.strip_prefix(&[0, 0, SRC, 0, 0])?,
+            (false, false) => m.strip_prefix(&[0, 0, DEST | SRC, 0, 0])?,
         };
-        let cluster = r.astr("cluster name").ok()??;
-        let count = usize::try_from(r.i32("message list").ok()?).ok()?;
-        let mut at = 3 + r.position();
-        let rest = packet.len() - at;
-        if count == 0 || count > MAX_MESSAGES || count > rest / (PREFIX_LEN + 12) {
-            return None;
-        }
-        let wrapped = packet[at..].starts_with(&message_prefix(true));
-        let prot = ProtId(i16::from_be_bytes(
-            *strip_message_prefix(&packet[at..], wrapped)?.1.first_chunk()?,
-        ));
-        // A message keeps only the first header of each protocol, so `prot` must differ from
-        // SEQUENCER and the transport, whose headers the message also carries.
-        (prot != ProtId::SEQUENCER && prot != ProtId::TP).then_some(())?;
-        let (nakack_prefix, tp_header) = (nakack_prefix(prot), tp_header(&cluster));
-        let mut payloads = Vec::with_capacity(count.min(8 + rest / TYPICAL_OVERHEAD));
-        let mut first = None;
-        for _ in 0..count {
-            let (ordered, m) = strip_message_prefix(&packet[at..], wrapped)?;
-            let (seqno, m) = read_clong(m.strip_prefix(&nakack_prefix)?)?;
-            let expected = first.get_or_insert(seqno);
-            if seqno != expected.wrapping_add(payloads.len() as i64) {
+        let (member, m) =
+            if is_multicast { (None, m) } else { read_uuid(m).map(|(u, m)| (Some(u), m))? };
+        let (src, m) = read_uuid(m)?;
+        let (list_cluster, count, mut m) = match is_list {
+            true => {
+                let (cluster, m) = read_name(m)?;
+                let (count, m) = m.split_first_chunk()?;
+                let count = usize::try_from(i32::from_be_bytes(*count)).ok()?;
+                (count <= MAX_MESSAGES && count <= m.len() / (PREFIX_LEN + 12)).then_some(())?;
+                (Some(cluster), count, m.strip_prefix(&LISTED)?)
+            }
+            false => (None, 1, m),
+        };
+
+        // The headers of the first message determine those of all others.
+        let wrapped = is_multicast && m.starts_with(&[0, 3]);
+        let (_, headers) = strip_sequencer_header(m, wrapped)?;
+        let prot = ProtId(i16::from_be_bytes(*headers.first_chunk()?));
+        let (first, after) = read_clong(headers.get(5..)?)?;
+        let (dest, after) = match member {
+            Some(member) => {
+                let ([c0, c1, _], after) = after.split_first_chunk()?;
+                (Some(RunDest { member, conn_id: i16::from_be_bytes([*c0, *c1]) }), after)
+            }
+            None => (None, after),
+        };
+        let (cluster, _) = read_name(after.strip_prefix(&TP_PREFIX)?)?;
+        let is_valid = prot != ProtId::SEQUENCER && prot != ProtId::TP;
+        (is_valid && count > 0 && list_cluster.is_none_or(|name| name == cluster)).then_some(())?;
+
+        let (seqno_prefix, trailer) = (seqno_prefix(prot, dest), Trailer::new(dest, cluster));
+        let mut payloads = Vec::with_capacity(count.min(8 + m.len() / TYPICAL_OVERHEAD));
+        loop {
+            let (ordered, rest) = strip_sequencer_header(m, wrapped)?;
+            let (seqno, rest) = read_clong(rest.strip_prefix(&seqno_prefix)?)?;
+            if seqno != first.wrapping_add(payloads.len() as i64) {
                 return None;
             }
-            let m = m.strip_prefix(tp_header.as_slice())?;
-            let (len, m) = m.split_first_chunk()?;
+            let (len, rest) = rest.strip_prefix(&*trailer.0)?.split_first_chunk()?;
             let len = usize::try_from(i32::from_be_bytes(*len)).ok()?;
-            if len == 0 || len > m.len() || (wrapped && Wrapped::read(&m[..len])?.seqno != ordered)
-            {
+            let payload = rest.get(..len).filter(|payload| !payload.is_empty())?;
+            if wrapped && Wrapped::read(payload)?.seqno != ordered {
                 return None;
             }
-            let start = packet.len() - m.len();
-            at = start + len;
-            payloads.push(packet.slice(start..at));
+            let start = packet.len() - rest.len();
+            payloads.push(packet.slice(start..start + len));
+            m = &rest[len..];
+            if payloads.len() == count {
+                break;
+            }
+            m = m.strip_prefix(&LISTED)?;
         }
-        (at == packet.len()).then_some(())?;
-        Some((RunStart { src, cluster, prot, first: first?, wrapped }, payloads))
+        m.is_empty().then_some(())?;
+        let cluster = packet.slice_ref(cluster);
+        Some((RunStart { src, cluster, prot, first, wrapped, dest }, payloads))
     }
 }
 
-fn packet_prefix(context: Context) -> [u8; 3] {
-    let [v0, v1] = context.version.0.to_be_bytes();
-    [v0, v1, MULTICAST_LIST]
+/// The bytes between the seqno of a message and its payload length: the rest of a unicast header,
+/// and the transport header.
+struct Trailer(SmallVec<[u8; 64]>);
+
+impl Trailer {
+    fn new(dest: Option<RunDest>, cluster: &[u8]) -> Self {
+        let mut bytes = SmallVec::new();
+        if let Some(dest) = dest {
+            let [c0, c1] = dest.conn_id.to_be_bytes();
+            bytes.extend_from_slice(&[c0, c1, 0]);
+        }
+        let cluster = &cluster[..cluster.len().min(i16::MAX as usize)];
+        let ([p0, p1, m0, m1], [n0, n1]) = (TP_PREFIX, (cluster.len() as i16).to_be_bytes());
+        bytes.extend_from_slice(&[p0, p1, m0, m1, n0, n1]);
+        bytes.extend_from_slice(cluster);
+        bytes.push(0);
+        Self(bytes)
+    }
 }
 
-/// Strips the message prefix and, if `wrapped`, the SEQUENCER header. Returns the seqno of that
-/// header (0 without one) and the remaining bytes.
+fn read_uuid(m: &[u8]) -> Option<(Uuid, &[u8])> {
+    let (lsb, m) = m.strip_prefix(&[UUID])?.split_first_chunk()?;
+    let (msb, m) = m.split_first_chunk()?;
+    Some((Uuid::new(u64::from_be_bytes(*msb), u64::from_be_bytes(*lsb)), m))
+}
+
+fn read_name(m: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (len, m) = m.split_first_chunk()?;
+    m.split_at_checked(usize::try_from(i16::from_be_bytes(*len)).ok()?)
+}
+
+/// Strips the number of headers and, if `wrapped`, the SEQUENCER header, whose seqno it returns.
 #[inline(always)]
-fn strip_message_prefix(m: &[u8], wrapped: bool) -> Option<(i64, &[u8])> {
-    let m = m.strip_prefix(&message_prefix(wrapped))?;
+fn strip_sequencer_header(m: &[u8], wrapped: bool) -> Option<(i64, &[u8])> {
+    let m = m.strip_prefix(&[0, 2 + u8::from(wrapped)])?;
     if wrapped { wrapped::read_header(m) } else { Some((0, m)) }
 }
 

@@ -8,7 +8,7 @@ use crate::common::{Net, Proc, TIMEOUT, run};
 #[test]
 fn another_transport_is_a_usage_error() {
     let before = ["--discovery=file://d", "view", "c", "--transport=udp"];
-    let after = ["lock", "status", "c", "--transport=udp", "--discovery=file://d"];
+    let after = ["lock", "status", "c", "l", "--transport=udp", "--discovery=file://d"];
     for args in [&before[..], &after] {
         let ended = run(args);
         assert_eq!(ended.code, Some(2), "{ended:?}");
@@ -26,13 +26,16 @@ fn empty_variable_counts_as_unset() {
 #[test]
 fn credentials_are_not_printed() {
     for url in [
-        "postgres://member:SECRET?SECRET=SECRET@host/db",
-        "s3://key:SECRET@bucket/p",
-        "s3://bucket?endpoint=http://user:SECRET@host",
+        "postgres://member:hunter2?hunter2=hunter2@host/db",
+        "s3://key:hunter2@bucket/p",
+        "s3://bucket?endpoint=http://user:hunter2@host",
     ] {
         for command in [&["config", "show"][..], &["config", "check"], &["view", "c"]] {
             let ended = run(&[command, &["--discovery", url]].concat());
-            assert!(ended.code != Some(0) && !format!("{ended:?}").contains("SECRET"), "{ended:?}");
+            assert!(
+                ended.code != Some(0) && !format!("{ended:?}").contains("hunter2"),
+                "{ended:?}"
+            );
         }
     }
 }

@@ -31,7 +31,7 @@ fn pair(world: &TestGroup, xml: &str, is_java_first: bool) -> (Peer, Channel, Ev
 
 /// Returns the output of `future`, which must complete within the timeout.
 fn within_timeout<T>(future: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let limited = async { tokio::time::timeout(TIMEOUT, future).await };
     runtime.expect("a runtime").block_on(limited).expect("completes in time")
 }

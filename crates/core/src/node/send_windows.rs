@@ -211,7 +211,7 @@ impl Node {
         let stack = self.stack();
         let mut capacity =
             stack.ask(|reply| Query::SendCapacity { dest, oob: false, bytes: 0, reply });
-        if stack.ask(|reply| Query::HeldByAdmission(dest, reply)).is_some() {
+        if stack.ask_admission(|reply| Query::HeldByAdmission(dest, reply)).is_some() {
             return Some(SendCapacity {
                 credit: 0,
                 queue_open: false,
@@ -219,7 +219,7 @@ impl Node {
             });
         }
         if let (None, Some(capacity)) = (dest, &mut capacity)
-            && self.ordered_first_hop().is_some()
+            && stack.has_total_order()
         {
             // SEQUENCER reports the free space of its own queue, which can exceed the maximum
             // credit of the flow control below it. Report no more than that maximum.

@@ -242,19 +242,25 @@ impl Stack {
     /// Sends these messages in order. Equivalent to calling [`Stack::submit`] for each, except that
     /// loopback is deferred until all are sent, and is batched.
     pub fn submit_sends(&mut self, now: Time, sends: impl IntoIterator<Item = send::SendRequest>) {
-        let mut payloads: Vec<Bytes> = Vec::new();
+        let (mut dest, mut payloads) = (None, Vec::new());
         self.wake(now);
         for mut send in sends {
-            match message_run::take_plain(&mut send) {
-                Some(payload) => payloads.push(payload),
+            let plain = message_run::take_plain(&mut send);
+            if plain.as_ref().is_none_or(|(to, _)| *to != dest) {
+                self.send_run(now, dest, core::mem::take(&mut payloads));
+            }
+            match plain {
+                Some((to, payload)) => {
+                    dest = to;
+                    payloads.push(payload);
+                }
                 None => {
-                    self.send_run(now, core::mem::take(&mut payloads));
                     self.enter_command(now, Command::Send(send));
                     self.drain_work(now, &mut 0);
                 }
             }
         }
-        self.send_run(now, payloads);
+        self.send_run(now, dest, payloads);
         self.run(now);
     }
 
@@ -266,19 +272,18 @@ impl Stack {
             }
             MessageBatch::Run(run) => {
                 self.wake(now);
-                self.send_run(now, run.payloads);
+                self.send_run(now, run.to(), run.payloads);
                 self.run(now);
             }
         }
     }
 
-    /// Sends plain multicasts as a message run (consecutive multicasts processed as a unit).
-    fn send_run(&mut self, now: Time, payloads: Vec<Bytes>) {
-        let run = MessageRun::sent(self.inner.group.local, payloads);
-        if run.is_empty() {
+    /// Sends plain messages as a run.
+    fn send_run(&mut self, now: Time, dest: Option<Uuid>, payloads: Vec<Bytes>) {
+        if payloads.is_empty() {
             return;
         }
-        self.work.push(Work::Sends(run));
+        self.enter_run(now, MessageRun::sent_to(self.inner.group.local, dest, payloads));
         self.drain_work(now, &mut 0);
     }
 
@@ -416,6 +421,15 @@ impl Stack {
         Reply::collect(query, |q| {
             self.layers.iter().rev().find_map(|p| p.answer(q, &self.inner.group))
         })
+    }
+
+    pub(crate) fn has_total_order(&self) -> bool {
+        self.info.iter().any(|layer| layer.id == Some(crate::wire::ProtId::SEQUENCER))
+    }
+
+    /// Returns the reply of the admission layer.
+    pub(crate) fn ask_admission<T>(&self, query: impl FnOnce(&Reply<T>) -> Query<'_>) -> Option<T> {
+        Reply::collect(query, |q| self.layers[self.inner.admission].answer(q, &self.inner.group))
     }
 
     /// Returns the replies of all layers, top first.

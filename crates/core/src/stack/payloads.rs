@@ -82,7 +82,7 @@ pub(super) fn run(
 fn split(dir: Dir, run: &mut MessageRun, changes: Vec<Changed>, cx: &mut Cx<'_>) {
     let whole = MessageRun { payloads: core::mem::take(&mut run.payloads), ..*run };
     let mut changes = changes.into_iter().peekable();
-    let mut batch = Batch::new(run.src, true, false);
+    let mut batch = Batch::new(run.src, run.is_multicast(), false);
     for (index, mut m) in whole.into_messages().enumerate() {
         if let Some(change) = changes.next_if(|c| c.index == index) {
             m.receipt = run.account.receipt_for(change.original_len);

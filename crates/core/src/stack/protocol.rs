@@ -160,13 +160,13 @@ pub trait Protocol: core::fmt::Debug + Send + 'static {
     /// here.
     fn up(&mut self, _batch: &mut Batch, _cx: &mut Cx<'_>) {}
 
-    /// Handles a run (consecutive multicasts processed as a unit) going down. Implement it to avoid
+    /// Handles a run (consecutive messages processed as a unit) going down. Implement it to avoid
     /// splitting the run. The effect must equal that of [`Protocol::down`] on each message.
     fn run_down(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
         RunFlow::Split
     }
 
-    /// Handles a run of multicasts going up. The effect must equal that of [`Protocol::up`] on a
+    /// Handles a run going up. The effect must equal that of [`Protocol::up`] on a
     /// batch of its messages.
     fn run_up(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
         RunFlow::Split

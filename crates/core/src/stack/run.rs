@@ -40,9 +40,6 @@ pub(crate) enum Loopback {
 pub(crate) enum Work {
     Down(usize, Box<Message>),
     Up(usize, Batch),
-    /// A message run (consecutive multicasts processed as a unit) from the application, for the
-    /// admission layer.
-    Sends(MessageRun),
     RunDown(usize, MessageRun),
     RunUp(usize, MessageRun),
     Event(usize, Dir, Event),
@@ -52,7 +49,7 @@ pub(crate) enum Work {
     Sent(usize, u64, Result<(), SendRefusal>),
     Timer(usize, TimerKey),
     /// One payload of a run that the admission layer has split.
-    Send(bytes::Bytes),
+    Send(Option<crate::Uuid>, bytes::Bytes),
     Start(usize),
     Stop(usize),
 }
@@ -109,7 +106,7 @@ impl Stack {
         match work {
             Work::Down(from, msg) => self.walk_down(now, from, msg),
             Work::Up(from, batch) => self.walk_up(now, from, batch),
-            Work::Sends(run) => self.enter_run(now, run),
+
             Work::RunDown(from, run) => self.walk_run_down(now, from, run),
             Work::RunUp(from, run) => self.walk_run_up(now, from, run),
             Work::Event(from, dir, ev) => self.walk_event(now, from, dir, ev),
@@ -119,8 +116,8 @@ impl Stack {
                 self.enter(now, layer, |p, cx| p.on_sent(key, result, cx))
             }
             Work::Timer(layer, key) => self.enter(now, layer, |p, cx| p.on_timer(key, cx)),
-            Work::Send(payload) => {
-                self.enter_command(now, Command::Send(message_run::send_of(payload)))
+            Work::Send(dest, payload) => {
+                self.enter_command(now, Command::Send(message_run::send_of(dest, payload)))
             }
             Work::Start(layer) => self.enter(now, layer, |p, cx| p.start(cx)),
             Work::Stop(layer) => self.enter(now, layer, |p, cx| p.stop(cx)),
@@ -242,9 +239,10 @@ impl Stack {
 
     /// Offers a run to the admission layer, which either passes it down or receives its messages as
     /// individual commands.
-    fn enter_run(&mut self, now: Time, mut run: MessageRun) {
+    pub(super) fn enter_run(&mut self, now: Time, mut run: MessageRun) {
         let top = self.inner.admission;
         match self.inner.call(&mut self.layers, now, top, |p, cx| p.run_down(&mut run, cx)) {
+            RunFlow::Pass if self.inner.out.is_empty() => self.walk_run_down(now, top, run),
             RunFlow::Pass => {
                 self.work.push(Work::RunDown(top, run));
                 self.queue_emissions();
@@ -253,13 +251,14 @@ impl Stack {
         }
     }
 
-    pub(super) fn send_individually(&mut self, run: MessageRun) {
-        self.work.extend(run.payloads.into_iter().rev().map(Work::Send));
+    fn send_individually(&mut self, run: MessageRun) {
+        let dest = run.to();
+        self.work.extend(run.payloads.into_iter().rev().map(|payload| Work::Send(dest, payload)));
     }
 
     /// Passes a run down, starting at the layer below `from`.
     fn walk_run_down(&mut self, now: Time, from: usize, mut run: MessageRun) {
-        for &Hop { layer, payload_only } in self.routes.multicast.below(from) {
+        for &Hop { layer, payload_only } in self.routes.down(run.is_multicast()).below(from) {
             let flow = if payload_only {
                 self.inner.call(&mut self.layers, now, layer, |p, cx| {
                     payloads::run(p, Dir::Down, &mut run, cx)
@@ -289,12 +288,13 @@ impl Stack {
 
     /// Passes a run up, starting at layer `first`.
     fn walk_run_up(&mut self, now: Time, first: usize, mut run: MessageRun) {
+        let (multicast, header_ids) = (run.is_multicast(), run.header_ids());
         for layer in first..self.layers.len() {
             let info = &self.info[layer];
             let flow =
-                if info.interests.up.wants(true) || run.header_ids().intersects(info.header_ids) {
+                if info.interests.up.wants(multicast) || header_ids.intersects(info.header_ids) {
                     self.inner.call(&mut self.layers, now, layer, |p, cx| p.run_up(&mut run, cx))
-                } else if info.interests.payloads.wants(true) {
+                } else if info.interests.payloads.wants(multicast) {
                     self.inner.call(&mut self.layers, now, layer, |p, cx| {
                         payloads::run(p, Dir::Up, &mut run, cx)
                     })

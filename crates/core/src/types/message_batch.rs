@@ -1,6 +1,6 @@
 //! The unit in which messages pass between the application and a stack, in both directions.
 //!
-//! A *run* is a sequence of consecutive multicasts of one sender that is processed as a unit. A
+//! A *run* is a sequence of consecutive messages of one sender that is processed as a unit. A
 //! *receipt* records the flow-control credit and the acknowledgement that are due to the sender
 //! once a received message is consumed, that is, once the application has finished with it. A
 //! `Consumed` report sums receipts for the stack. *Hints* are local flags of a message that are not
@@ -14,12 +14,12 @@ use bytes::Bytes;
 /// Consecutive messages of one sender.
 ///
 /// The variants are equivalent representations. A [`MessageRun`] is the compact form of plain
-/// multicasts (see [`plain_payload`]), and [`MessageBatch::into_list`] expands it.
+/// messages (see [`plain_payload`]), and [`MessageBatch::into_list`] expands it.
 #[derive(Debug)]
 pub enum MessageBatch {
     /// Individual messages.
     List(MessageList),
-    /// Multicasts that differ only in their payloads.
+    /// Messages that differ only in their payloads.
     Run(MessageRun),
 }
 
@@ -51,11 +51,12 @@ impl MessageList {
 }
 
 impl MessageBatch {
-    /// Creates an outgoing batch of one message, as a run if the message is a plain multicast.
+    /// Creates an outgoing batch of one message, as a run if the message is plain.
     #[must_use]
     pub fn outgoing(from: Uuid, mut message: wire::Message) -> Self {
-        if let Some(payload) = plain_payload(&mut message) {
-            return Self::Run(MessageRun::sent(from, Vec::from([core::mem::take(payload)])));
+        if let Some((dest, payload)) = plain_payload(&mut message) {
+            let payloads = Vec::from([core::mem::take(payload)]);
+            return Self::Run(MessageRun::sent_to(from, dest, payloads));
         }
         let multicast = message.is_multicast();
         Self::List(MessageList { from, multicast, messages: Vec::from([message.into()]) })
@@ -73,7 +74,10 @@ impl MessageBatch {
     /// Returns whether the messages are multicasts.
     #[must_use]
     pub fn is_multicast(&self) -> bool {
-        !matches!(self, Self::List(MessageList { multicast: false, .. }))
+        match self {
+            Self::List(list) => list.multicast,
+            Self::Run(run) => run.is_multicast(),
+        }
     }
 
     /// Returns the number of messages.
@@ -118,23 +122,24 @@ impl MessageBatch {
             Self::List(list) => list,
             Self::Run(run) => MessageList {
                 from: run.src,
-                multicast: true,
+                multicast: run.is_multicast(),
                 messages: run.into_batch().take_all(),
             },
         }
     }
 }
 
-/// Returns the payload of a message that can be part of a run: a multicast of at least one byte,
-/// without source, flags, hints or headers.
-pub fn plain_payload(m: &mut wire::Message) -> Option<&mut Bytes> {
-    let plain = m.dest.is_none()
-        && m.src.is_none()
-        && m.flags.is_empty()
-        && m.hints.is_empty()
-        && m.headers.is_empty();
+/// Returns the destination and the payload of a message that can be part of a run: at least one
+/// byte to one or all members, without source, flags, hints or headers.
+pub fn plain_payload(m: &mut wire::Message) -> Option<(Option<Uuid>, &mut Bytes)> {
+    let dest = match m.dest {
+        None => None,
+        Some(wire::Address::Uuid(member)) => Some(member),
+        Some(_) => return None,
+    };
+    let plain = m.src.is_none() && m.flags.is_empty() && m.hints.is_empty() && m.headers.is_empty();
     match &mut m.body {
-        Body::Bytes(Some(payload)) if plain && !payload.is_empty() => Some(payload),
+        Body::Bytes(Some(payload)) if plain && !payload.is_empty() => Some((dest, payload)),
         _ => None,
     }
 }

@@ -1,5 +1,5 @@
-//! Message runs: regular multicasts of one sender that have byte payloads and consecutive sequence
-//! numbers, and differ in nothing else.
+//! Message runs: regular messages of one sender that have one destination, byte payloads and
+//! consecutive sequence numbers, and differ in nothing else.
 //!
 //! Most traffic of a busy sender has this form, so a run passes through the layers as a unit,
 //! without a [`Message`] per payload. A layer that cannot process a run returns [`RunFlow::Split`]
@@ -12,23 +12,25 @@
 //! credit *account* per peer and pool. `Pool::Exempt` marks messages that bypass flow control, for
 //! which no credit is owed. SEQUENCER *wraps* a multicast by serializing it into the payload of its
 //! own. A *synchronous send* completes only when its receivers have acknowledged it (RSVP). A
-//! multicast is *plain* if it has a non-empty byte payload and no flags or headers.
+//! message is *plain* if it has a non-empty byte payload and no flags or headers.
 
 use super::message_batch::plain_payload;
 use crate::types::batch::ProtIdSet;
 use crate::types::send;
-use crate::wire::header::NakAckHeader;
-use crate::wire::{Body, Header, ProtId};
+use crate::wire::{Body, ProtId, RunDest, seqno_header};
 use crate::{Batch, Consumed, Message, Ordered, Pool, Receipt, Uuid, wire};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Consecutive multicasts that are processed as a unit. No payload is empty.
+/// Consecutive messages that are processed as a unit. No payload is empty.
 #[derive(Clone, Debug)]
 pub struct MessageRun {
     /// The sender.
     pub src: Uuid,
+    /// The destination of unicasts; `None` for multicasts. Its connection id is valid only together
+    /// with [`MessageRun::numbers`].
+    pub dest: Option<RunDest>,
     /// The protocol whose header carries the sequence numbers, and the sequence number of the first
     /// message. Going down, it is `None` above the layer that assigns them.
     pub numbers: Option<(ProtId, i64)>,
@@ -111,11 +113,12 @@ impl Account {
 }
 
 impl MessageRun {
-    /// Creates an outgoing run.
+    /// Creates an outgoing run of multicasts.
     #[must_use]
     pub fn sent(src: Uuid, payloads: Vec<Bytes>) -> Self {
         Self {
             src,
+            dest: None,
             numbers: None,
             payloads,
             account: Account::default(),
@@ -124,10 +127,36 @@ impl MessageRun {
         }
     }
 
+    /// Creates an outgoing run to `dest`, or to all members.
+    #[must_use]
+    pub fn sent_to(src: Uuid, dest: Option<Uuid>, payloads: Vec<Bytes>) -> Self {
+        let dest = dest.map(|member| RunDest { member, conn_id: 0 });
+        Self { dest, ..Self::sent(src, payloads) }
+    }
+
+    /// Returns the receiver of a run of unicasts.
+    #[must_use]
+    #[inline]
+    pub fn to(&self) -> Option<Uuid> {
+        self.dest.map(|dest| dest.member)
+    }
+
+    /// Returns whether the messages are multicasts.
+    #[must_use]
+    #[inline]
+    pub fn is_multicast(&self) -> bool {
+        self.dest.is_none()
+    }
+
     /// Creates a run from a received packet.
     pub(crate) fn of_packet(start: &wire::RunStart, payloads: Vec<Bytes>) -> Self {
         let order = if start.wrapped { Order::Wrapped } else { Order::None };
-        Self { numbers: Some((start.prot, start.first)), order, ..Self::sent(start.src, payloads) }
+        Self {
+            dest: start.dest,
+            numbers: Some((start.prot, start.first)),
+            order,
+            ..Self::sent(start.src, payloads)
+        }
     }
 
     /// Returns the member that assigned the sequence numbers.
@@ -200,11 +229,12 @@ impl MessageRun {
 
     /// Expands the run into outgoing messages, which have no source.
     pub fn into_messages(self) -> impl DoubleEndedIterator<Item = Message> + ExactSizeIterator {
-        let MessageRun { numbers, payloads, account, order, serial, .. } = self;
+        let MessageRun { dest, numbers, payloads, account, order, serial, .. } = self;
         payloads.into_iter().enumerate().map(move |(i, payload)| {
             let receipt = account.receipt(&payload);
             let mut m =
                 Message { receipt, serial, ..message_of(payload, order == Order::Wrapped).into() };
+            m.dest = dest.map(|dest| dest.member.into());
             if let Some((id, first)) = numbers {
                 let number = first.wrapping_add(i as i64);
                 match order {
@@ -213,9 +243,7 @@ impl MessageRun {
                         m.ordered =
                             Some(Box::new(Ordered { by, sequencer_seqno: number, sender_seqno }));
                     }
-                    Order::None | Order::Wrapped => {
-                        m.headers.put(id, Header::NakAck(NakAckHeader::Msg(number)))
-                    }
+                    Order::None | Order::Wrapped => m.headers.put(id, seqno_header(dest, number)),
                 }
             }
             m
@@ -225,7 +253,7 @@ impl MessageRun {
     /// Expands the run into a batch of received messages.
     #[must_use]
     pub fn into_batch(self) -> Batch {
-        let mut batch = Batch::new(self.src, true, false);
+        let mut batch = Batch::new(self.src, self.is_multicast(), false);
         let src = wire::Address::Uuid(self.src);
         let messages = self.into_messages().map(|mut m| {
             m.src = Some(src.clone());
@@ -236,12 +264,13 @@ impl MessageRun {
     }
 }
 
-/// Takes the payload of a send that can be part of a run: a plain multicast without an operation, a
-/// deadline or other options.
-pub(crate) fn take_plain(send: &mut send::SendRequest) -> Option<Bytes> {
+/// Takes the destination and the payload of a send that can be part of a run: a plain message
+/// without an operation, a deadline or other options.
+pub(crate) fn take_plain(send: &mut send::SendRequest) -> Option<(Option<Uuid>, Bytes)> {
     let awaited = send.op.is_some() || send.sync.is_some() || send.deadline.is_some();
-    let payload = plain_payload(&mut send.message).filter(|_| !awaited && !send.try_only)?;
-    Some(core::mem::take(payload))
+    let (dest, payload) =
+        plain_payload(&mut send.message).filter(|_| !awaited && !send.try_only)?;
+    Some((dest, core::mem::take(payload)))
 }
 
 /// Builds the message for a payload of a run, without source and sequence number.
@@ -254,7 +283,7 @@ pub(crate) fn message_of(payload: Bytes, wrapped: bool) -> wire::Message {
 }
 
 /// Builds the send request for a payload of a run.
-pub(crate) fn send_of(payload: Bytes) -> send::SendRequest {
-    let message = wire::Message::multicast(Body::bytes(payload));
+pub(crate) fn send_of(dest: Option<Uuid>, payload: Bytes) -> send::SendRequest {
+    let message = wire::Message { dest: dest.map(Into::into), ..message_of(payload, false) };
     send::SendRequest { op: None, message, try_only: false, deadline: None, sync: None }
 }

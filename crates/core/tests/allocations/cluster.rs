@@ -24,6 +24,8 @@ pub(crate) struct Cluster {
     now: Time,
     /// Whether each message is submitted as a separate command.
     pub(crate) separate_commands: bool,
+    /// Whether each member sends to the next one instead of the group.
+    pub(crate) unicast: bool,
 }
 
 struct Member {
@@ -58,7 +60,12 @@ impl Cluster {
             let node = Node::new(plan, env).expect("a valid plan");
             Member { node, at, mailbox: VecDeque::new(), delivered: 0, view: 0 }
         });
-        let mut c = Cluster { members: members.collect(), now: Time(0), separate_commands: false };
+        let mut c = Cluster {
+            members: members.collect(),
+            now: Time(0),
+            separate_commands: false,
+            unicast: false,
+        };
         for i in 0..n {
             let cluster = Bytes::from_static(b"steady");
             c.members[i].node.submit(c.now, Command::Connect { cluster });
@@ -78,9 +85,13 @@ impl Cluster {
     /// consumed all messages.
     pub(crate) fn burst(&mut self, messages: usize, payload: &Bytes) {
         self.now += Duration::from_millis(1);
-        for m in &mut self.members {
+        for i in 0..self.members.len() {
+            let next = &self.members[(i + 1) % self.members.len()];
+            let dest = self.unicast.then(|| next.node.stack().local());
+            let m = &mut self.members[i];
             let send = |_| {
                 let message = Message::multicast(Body::bytes(payload.clone()));
+                let message = Message { dest: dest.map(Into::into), ..message };
                 send::SendRequest { op: None, message, try_only: false, deadline: None, sync: None }
             };
             match self.separate_commands {

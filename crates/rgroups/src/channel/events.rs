@@ -86,6 +86,8 @@ struct RunReader {
     /// The member whose multicast stream the seqnos belong to. This is normally the sender, but in
     /// total order it is the sequencer.
     numbered_by: Uuid,
+    /// The destination of unicasts.
+    dest: Option<Address>,
     /// The fields that all receipts of the run share.
     account: core::types::message_run::Account,
     /// The seqno of the last returned message.
@@ -98,9 +100,17 @@ struct RunReader {
 impl RunReader {
     fn of(run: MessageRun) -> Self {
         let seqno = run.numbers.map_or(0, |(_, first)| first.wrapping_sub(1));
-        let numbered_by = run.numbered_by();
+        let (numbered_by, dest) = (run.numbered_by(), run.to().map(Address));
         let MessageRun { src: from, account, payloads, .. } = run;
-        Self { from, numbered_by, account, seqno, taken: None, payloads: payloads.into_iter() }
+        Self {
+            from,
+            numbered_by,
+            dest,
+            account,
+            seqno,
+            taken: None,
+            payloads: payloads.into_iter(),
+        }
     }
 
     /// Returns the next payload and advances `seqno` to it.
@@ -183,9 +193,9 @@ impl Events {
             self.held_weight += rgroups_core::node::send_cost(payload.len());
         }
         run.seqno = run.seqno.wrapping_add(n as i64);
-        let from = Address(run.from);
+        let (from, dest) = (Address(run.from), run.dest);
         buf.extend(
-            run.payloads.by_ref().take(n).map(|p| Event::Message(Message::received(from, p))),
+            run.payloads.by_ref().take(n).map(|p| Event::Message(Message::received(from, dest, p))),
         );
     }
 
@@ -436,11 +446,12 @@ impl Events {
         loop {
             let run = self.run.as_mut()?;
             let Some(payload) = run.next() else { break };
-            let (from, seqno) = (run.from, (run.numbered_by, run.seqno));
+            let (from, seqno) =
+                (run.from, run.dest.is_none().then_some((run.numbered_by, run.seqno)));
             self.held_weight += rgroups_core::node::send_cost(payload.len());
             self.last = Some((from, run.account.segment_id));
-            let message = Message::received(Address(from), payload);
-            if let Some(event) = self.unless_in_state(from, Some(seqno), message) {
+            let message = Message::received(Address(from), run.dest, payload);
+            if let Some(event) = self.unless_in_state(from, seqno, message) {
                 return Some(event);
             }
         }

@@ -387,12 +387,13 @@ impl Member {
     /// submitted as one batch, before the next request of any other kind.
     fn perform(&mut self, now: Time, request: Request) {
         let command = match request {
-            Request::Messages(batch, _) => {
+            Request::Messages(batch, (queue, _)) => {
                 self.stats.msgs_sent += batch.len() as u64;
                 if let MessageBatch::List(list) = batch {
                     return list.messages.into_iter().for_each(|m| self.send(m.wire.into()));
                 }
                 self.stats.payload_sent += batch.payload_bytes();
+                self.dirty_queues.push(queue);
                 self.submit_sends(now);
                 return self.node.submit_batch(now, batch);
             }

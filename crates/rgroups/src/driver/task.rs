@@ -2,6 +2,7 @@
 
 use super::lender::{Lender, State};
 use super::member::{Member, Sockets};
+use crate::log::log;
 use mio::Registry;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,7 +20,11 @@ const TURNS_PER_POLL: usize = 4;
 pub(crate) fn spawn(member: &Member, runtime: &Handle) -> Option<Arc<Lender>> {
     let _context = runtime.enter();
     // Tokio panics if its I/O driver is disabled, and offers no other way to find out.
-    catch_unwind(AssertUnwindSafe(|| watch(member).map(drop))).ok()?.ok()?;
+    let Ok(Ok(())) = catch_unwind(AssertUnwindSafe(|| watch(member).map(drop))) else {
+        log!(warn, member.shared(); "the tokio runtime cannot watch sockets, so this member runs on \
+            its own thread; enable the runtime's I/O driver, or select `Driver::Thread`");
+        return None;
+    };
     let lender = Arc::new(Lender::default());
     runtime.spawn(Task { lender: Arc::clone(&lender), sockets: None });
     Some(lender)

@@ -184,6 +184,9 @@ mod imp {
         list: &[(SocketAddr, Bytes)],
         max_segment: usize,
     ) -> io::Result<usize> {
+        if let [(to, bytes)] = list {
+            return socket.send_to(bytes, *to).map(|_| 1);
+        }
         let mut runs: Vec<(SockAddr, usize, Control)> = Vec::with_capacity(list.len().min(BATCH));
         let mut taken = 0;
         while let Some((to, first)) = list.get(taken).filter(|_| runs.len() < BATCH) {

@@ -99,9 +99,9 @@ pub(crate) struct Streams {
     /// The id of the next accepted connection.
     next_accepted: u64,
     /// The connections that may have unread input.
-    readable: BTreeSet<ConnId>,
+    readable: ConnSet,
     /// The connections that the next `flush` writes to.
-    dirty: BTreeSet<ConnId>,
+    dirty: ConnSet,
     /// The buffer for iterating over `readable` or `dirty`.
     scratch: Vec<ConnId>,
     events: VecDeque<RawEvent>,
@@ -123,6 +123,22 @@ pub(crate) struct Streams {
     pub(crate) local_ip: Option<LocalIp>,
 }
 
+/// A sorted set that is filled and drained in every turn, and keeps its allocation.
+#[derive(Debug, Default)]
+struct ConnSet(Vec<ConnId>);
+
+impl ConnSet {
+    fn insert(&mut self, id: ConnId) {
+        if let Err(index) = self.0.binary_search(&id) {
+            self.0.insert(index, id);
+        }
+    }
+
+    fn remove(&mut self, id: ConnId) {
+        self.0.retain(|other| *other != id);
+    }
+}
+
 impl Streams {
     pub(crate) fn new(
         registry: &Registry,
@@ -136,8 +152,8 @@ impl Streams {
             by_token: HashMap::new(),
             next_token: FIRST_STREAM,
             next_accepted: RawOp::ACCEPTED,
-            readable: BTreeSet::new(),
-            dirty: BTreeSet::new(),
+            readable: ConnSet::default(),
+            dirty: ConnSet::default(),
             scratch: Vec::new(),
             events: VecDeque::new(),
             urgent: false,
@@ -171,7 +187,8 @@ impl Streams {
         let mut excluded = Vec::new();
         for (id, conn) in &mut self.conns {
             match conn.check_keys() {
-                Ok(()) => self.dirty.extend(conn.has_tls_output().then_some(*id)),
+                Ok(()) if conn.has_tls_output() => self.dirty.insert(*id),
+                Ok(()) => {}
                 Err(why) => excluded.push((*id, conn.remote, why)),
             }
         }
@@ -328,7 +345,7 @@ impl Streams {
     pub(crate) fn has_input(&self) -> bool {
         let paused = self.accept_paused_until.is_some();
         self.urgent
-            || !self.readable.is_empty()
+            || !self.readable.0.is_empty()
             || (!paused && self.listeners.iter().any(|l| l.readable))
     }
 
@@ -344,7 +361,7 @@ impl Streams {
         out.extend(self.events.drain(..));
         self.urgent = false;
         let mut ids = std::mem::take(&mut self.scratch);
-        ids.extend(std::iter::from_fn(|| self.readable.pop_first()));
+        ids.extend(self.readable.0.drain(..));
         for id in ids.drain(..) {
             let Some(conn) = self.conns.get_mut(&id) else { continue };
             let muted = matches!(conn.phase, Phase::Muted { .. } | Phase::Draining { .. })
@@ -580,7 +597,7 @@ impl Streams {
 
     pub(crate) fn flush(&mut self, counters: &mut NetCounters) {
         let mut ids = std::mem::take(&mut self.scratch);
-        ids.extend(std::iter::from_fn(|| self.dirty.pop_first()));
+        ids.extend(self.dirty.0.drain(..));
         for id in ids.drain(..) {
             let Some(conn) = self.conns.get_mut(&id) else { continue };
             match conn.flush(&mut counters.system_calls) {
@@ -598,7 +615,7 @@ impl Streams {
                     }
                 }
                 // The peer may have sent an alert with its reason before it closed the connection.
-                Err(_) if conn.stop_writing_tls() => self.readable.extend([id]),
+                Err(_) if conn.stop_writing_tls() => self.readable.insert(id),
                 Err(_) => {
                     let notify = !matches!(conn.phase, Phase::Draining { .. });
                     self.remove(id);
@@ -621,8 +638,8 @@ impl Streams {
         self.listeners.clear();
         self.conns.clear();
         self.by_token.clear();
-        self.readable.clear();
-        self.dirty.clear();
+        self.readable.0.clear();
+        self.dirty.0.clear();
         self.events.clear();
         self.urgent = false;
     }
@@ -660,8 +677,8 @@ impl Streams {
     fn remove(&mut self, id: ConnId) -> Option<Conn> {
         let mut conn = self.conns.remove(&id)?;
         self.by_token.remove(&conn.token);
-        self.readable.remove(&id);
-        self.dirty.remove(&id);
+        self.readable.remove(id);
+        self.dirty.remove(id);
         if let Some(stream) = conn.stream.as_mut() {
             let _ = self.registry.deregister(stream);
         }

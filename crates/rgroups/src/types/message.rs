@@ -208,9 +208,9 @@ impl Message {
     }
 
     /// Creates a received multicast with a byte payload and no flags.
-    pub(crate) fn received(src: Address, payload: Bytes) -> Self {
+    pub(crate) fn received(src: Address, dest: Option<Address>, payload: Bytes) -> Self {
         let payload = Payload::Bytes(payload);
-        Self { dest: None, src: Some(src), flags: Flags::empty(), payload }
+        Self { dest, src: Some(src), flags: Flags::empty(), payload }
     }
 
     pub(crate) fn from_wire(src: Address, m: wire::Message) -> Self {

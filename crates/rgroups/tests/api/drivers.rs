@@ -8,8 +8,7 @@
 use crate::common::{Kind, TIMEOUT, config, number, numbered};
 use rgroups::rpc::{CallOptions, Targets};
 use rgroups::{
-    AckOptions, Channel, CloseError, Config, ConnectError, Driver, Event, Events, Message, Pump,
-    Step,
+    AckOptions, Channel, CloseError, Config, Driver, Event, Events, Message, Pump, Step,
 };
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
@@ -168,4 +167,80 @@ fn pump_in_an_event_loop() {
 fn tokio_driver_uses_its_thread_outside_a_runtime() {
     let builder = Channel::builder(config(Kind::InProcess)).driver(Driver::Tokio);
     rgroups::block_on(builder.connect("drivers")).expect("joins");
+}
+
+/// Calls `a` until one of its turns has run on the calling thread, which shows
+/// that the member is lent to the runtime. `threads` receives the threads that run its turns.
+async fn until_lent(a: &Channel, threads: &std::sync::mpsc::Receiver<std::thread::ThreadId>) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !threads.try_iter().any(|id| id == std::thread::current().id()) {
+        assert!(Instant::now() < deadline, "no turn has run on the runtime");
+        let responses = a.call_bytes(a.address(), "thread", "", CallOptions::default()).await;
+        responses.expect("sent").all_ok().expect("answered");
+    }
+}
+
+/// Returns a member that is lent to `runtime`, and a second one on its own thread.
+fn lent_pair(runtime: &tokio::runtime::Runtime, config: &Config) -> [(Channel, Events); 2] {
+    let (report, threads) = std::sync::mpsc::channel();
+    let lent = Channel::builder(config.clone()).serve_on_driver_thread().serve_bytes(
+        "thread",
+        move |_, args| {
+            let _ = report.send(std::thread::current().id());
+            std::future::ready(Ok(args))
+        },
+    );
+    runtime.block_on(async {
+        let a = lent.connect("drivers").await.expect("joins");
+        let b = join(Mode::Driver(Driver::Thread), config).await;
+        await_size(&a.0, 2).await;
+        until_lent(&a.0, &threads).await;
+        [a, b]
+    })
+}
+
+fn one_thread() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime")
+}
+
+/// Asserts that `a` still acknowledges the messages of `b`, in the view that both had before.
+fn assert_responsive(a: &Channel, b: &Channel, view: rgroups::ViewId) {
+    let options = AckOptions { level: rgroups::SyncLevel::Receive, ..AckOptions::default() };
+    let outcome = rgroups::block_on(b.send_and_wait(Message::unicast(a.address(), "x"), options));
+    assert_eq!(outcome.expect("sent").missing, []);
+    assert_eq!((a.view().id(), b.view().id()), (view, view));
+}
+
+#[test]
+fn member_stays_in_the_view_while_its_runtime_is_blocked() {
+    std::thread::scope(|scope| {
+        for kind in [Kind::Udp, Kind::Tcp] {
+            scope.spawn(move || {
+                let runtime = one_thread();
+                let [(a, _a_events), (b, _b_events)] = lent_pair(&runtime, &config(kind));
+                let view = a.view().id();
+                runtime.block_on(async { std::thread::sleep(Duration::from_secs(30)) });
+                assert_responsive(&a, &b, view);
+            });
+        }
+    });
+}
+
+#[test]
+fn member_survives_the_shutdown_of_its_runtime() {
+    for kind in [Kind::Udp, Kind::Tcp, Kind::InProcess] {
+        let runtime = one_thread();
+        let [(a, _a_events), (b, _b_events)] = lent_pair(&runtime, &config(kind));
+        let view = a.view().id();
+        drop(runtime);
+        assert_responsive(&a, &b, view);
+        assert_eq!(rgroups::block_on(a.close()), Ok(()));
+    }
+}
+
+#[test]
+fn tokio_driver_uses_its_thread_if_the_runtime_has_no_io_driver() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+    let mode = Mode::Driver(Driver::Tokio);
+    runtime.expect("a runtime").block_on(serves_rpcs_on_the_ambient_runtime(mode, Kind::Tcp));
 }

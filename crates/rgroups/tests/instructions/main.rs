@@ -38,9 +38,9 @@ const CLUSTER: Bytes = Bytes::from_static(b"steady");
 /// returns the number of operations performed.
 type Workload = (&'static str, fn() -> u64);
 
-/// The workloads. A message run is a series of consecutive multicasts processed as a unit, and a
+/// The workloads. A message run is a series of consecutive messages processed as a unit, and a
 /// turn is one event-loop iteration.
-const WORKLOADS: [Workload; 16] = [
+const WORKLOADS: [Workload; 19] = [
     ("encode 64 B: in a message run", write_run),
     ("decode 64 B: in a message run", read_run),
     ("encode 64 B: individually", write_list),
@@ -57,6 +57,13 @@ const WORKLOADS: [Workload; 16] = [
     ("deliver 1000 B: four members, total order", || {
         measure_bursts(Cluster::formed(4, true), 1000, 200)
     }),
+    ("deliver 64 B: four members, NAKACK4, in message runs", || {
+        let mut plan = StackPlan::udp_new().without("FD_SOCK2");
+        plan.protocols[..2].clone_from_slice(&StackPlan::in_process().protocols[..2]);
+        measure_bursts(Cluster::with_plan(4, &plan), 64, 500)
+    }),
+    ("deliver 64 B: unicasts, in message runs", || measure_unicasts(500)),
+    ("deliver 64 B: unicasts, one message per turn", || measure_unicasts(1)),
     (WINDOWS, || measure_steady_state(64, 500, true)),
     (CREDITS, || measure_steady_state(64, 500, true)),
     ("pass 64 B to the application, in batches", deliver_to_application),
@@ -94,13 +101,26 @@ fn begin() {
     black_box("the count begins");
 }
 
+fn measure_unicasts(per_turn: usize) -> u64 {
+    let mut cluster = Cluster::formed(4, false);
+    cluster.unicast = true;
+    measure_bursts(cluster, 64, per_turn)
+}
+
 fn payloads() -> Vec<Bytes> {
     let all = Bytes::from(vec![7; 64 * 600]);
     (0..600).map(|i| all.slice(i * 64..(i + 1) * 64)).collect()
 }
 
 fn start() -> RunStart {
-    RunStart { src: SRC, cluster: CLUSTER, prot: ProtId::NAKACK2, first: 1_000_000, wrapped: false }
+    RunStart {
+        src: SRC,
+        cluster: CLUSTER,
+        prot: ProtId::NAKACK2,
+        first: 1_000_000,
+        wrapped: false,
+        dest: None,
+    }
 }
 
 fn write_run() -> u64 {

@@ -7,15 +7,15 @@
 use bytes::{Bytes, BytesMut};
 use rgroups_wire::header::{NakAckHeader, Rtt, TpHeader};
 use rgroups_wire::{
-    Address, Body, Context, Encode, Flags, Frame, FrameBody, Header, Message, ProtId, RunStart,
-    Uuid, Version, Wrapped, fuzzing,
+    Address, Body, Context, Encode, Flags, Frame, FrameBody, Header, Message, ProtId, RunDest,
+    RunStart, Uuid, Version, Wrapped, fuzzing, seqno_header,
 };
 
 const FROM: Uuid = Uuid::new(7 << 32, 7);
 const DEMO: Bytes = Bytes::from_static(b"demo");
 
 fn start(prot: ProtId, first: i64) -> RunStart {
-    RunStart { src: FROM, cluster: DEMO, prot, first, wrapped: false }
+    RunStart { src: FROM, cluster: DEMO, prot, first, wrapped: false, dest: None }
 }
 
 fn payloads(n: usize) -> Vec<Bytes> {
@@ -56,6 +56,43 @@ fn run_encoding_matches_message_list() {
             assert_eq!(run.list_start_len() + length, bytes.len());
             assert_eq!(RunStart::decode(Context::default(), &bytes), Some((run, payloads(20))));
             fuzzing::frame(&bytes);
+        }
+    }
+}
+
+#[test]
+fn unicast_runs_and_runs_of_one_match_the_general_codec() {
+    let unicast = Some(RunDest { member: Uuid::new(7, 8), conn_id: 0x1234 });
+    for (prot, dest) in
+        [(ProtId::NAKACK2, None), (ProtId::UNICAST3, unicast), (ProtId::UNICAST4, unicast)]
+    {
+        for n in [1, 2, 20] {
+            let to = dest.map(|dest| Address::Uuid(dest.member));
+            let mut messages = list(prot, 250, n);
+            for (m, seqno) in messages.iter_mut().zip(250..) {
+                m.dest.clone_from(&to);
+                m.headers.put(prot, seqno_header(dest, seqno));
+            }
+            let (src, cluster) = (Some(FROM.into()), Some(DEMO));
+            let body = match n {
+                1 => FrameBody::Single(messages.remove(0)),
+                _ => FrameBody::List { dest: to, src, cluster, messages },
+            };
+            let frame = Frame { version: Version::CURRENT, multicast: dest.is_none(), body };
+            let (bytes, run) = (frame.to_bytes(), RunStart { dest, ..start(prot, 250) });
+            let mut written = BytesMut::new();
+            run.encode(Context::default(), &payloads(n), &mut written);
+            assert_eq!(written, bytes);
+            let each = payloads(n).into_iter().zip(250..).map(|(p, n)| run.listed_len(n, &p));
+            assert!(n == 1 || run.list_start_len() + each.sum::<usize>() == bytes.len());
+            assert_eq!(RunStart::decode(Context::default(), &bytes), Some((run, payloads(n))));
+            // Whatever one changed byte makes of the packet, both decoders agree on it.
+            for (at, bit) in (0..bytes.len().min(200)).flat_map(|at| [(at, 1), (at, 2), (at, 0x80)])
+            {
+                let mut changed = bytes.to_vec();
+                changed[at] ^= bit;
+                fuzzing::frame(&changed);
+            }
         }
     }
 }

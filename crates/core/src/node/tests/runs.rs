@@ -13,7 +13,7 @@ use crate::node::{Bound, DatagramDest, Node, NodeEnv, RawEvent, RawOp};
 use crate::plan::StackPlan;
 use crate::protocols::sequencer::SequencerConfig;
 use crate::testing::test_stack::id;
-use crate::types::message_run::{send_of, take_plain};
+use crate::types::message_run::{self, take_plain};
 use crate::types::{capabilities, send};
 use crate::wire::{Body, Flags, Message};
 use crate::{AppEvent, Command, MessageBatch, MessageRun, Pool, Query, Rng, Time, Uuid};
@@ -48,6 +48,10 @@ struct Cluster {
     delivered: Vec<Vec<(Uuid, Bytes)>>,
     /// The number of deliveries that were runs.
     runs: usize,
+}
+
+fn send_of(payload: Bytes) -> send::SendRequest {
+    message_run::send_of(None, payload)
 }
 
 fn at(i: usize) -> SocketAddr {
@@ -148,9 +152,7 @@ impl Cluster {
             }
             while let Some(op) = self.nodes[i].poll_raw() {
                 let RawOp::Datagram { to, bytes, .. } = op else { continue };
-                if to == DatagramDest::Group {
-                    self.packets[i].push(bytes.clone());
-                }
+                self.packets[i].push(bytes.clone());
                 for j in (0..MEMBERS).filter(|j| *j != i) {
                     let is_recipient = to == DatagramDest::Group || to == DatagramDest::To(at(j));
                     if is_recipient && self.rng.below(100) >= self.loss {
@@ -195,12 +197,23 @@ fn sends(rng: &mut Rng, count: &mut u32) -> Vec<send::SendRequest> {
 }
 
 /// Runs a cluster in which all members send for a while.
-fn run_workload(mode: Submit, loss: u64) -> Cluster {
-    let mut c = Cluster::formed(mode, loss);
+/// Returns a stack with credits and one with windows (NAKACK4 and UNICAST4).
+fn plans() -> [StackPlan; 2] {
+    let in_process = StackPlan::in_process();
+    let mut windows = StackPlan::udp_new().without("FD_SOCK2");
+    windows.protocols[..2].clone_from_slice(&in_process.protocols[..2]);
+    [in_process, windows]
+}
+
+/// With `unicast`, each member sends to the next one instead of the group.
+fn run_workload(plan: &StackPlan, unicast: bool, mode: Submit, loss: u64) -> Cluster {
+    let mut c = Cluster::with(plan, mode, loss);
     let (mut rng, mut count) = (Rng::new(42), 0);
     for _ in 0..60 {
         for i in 0..MEMBERS {
-            let sends = sends(&mut rng, &mut count);
+            let mut sends = sends(&mut rng, &mut count);
+            let dest = unicast.then(|| c.nodes[(i + 1) % MEMBERS].stack().local().into());
+            sends.iter_mut().for_each(|send| send.message.dest.clone_from(&dest));
             c.send(i, sends);
         }
         c.pass(Duration::from_millis(5));
@@ -212,29 +225,39 @@ fn run_workload(mode: Submit, loss: u64) -> Cluster {
 
 #[test]
 fn runs_match_single_messages_on_wire_and_delivery() {
-    let (runs, single) = (run_workload(Submit::InRuns, 0), run_workload(Submit::OneByOne, 0));
-    assert!(runs.runs > 100, "{} runs were delivered", runs.runs);
-    for i in 0..MEMBERS {
-        assert!(runs.delivered[i].len() > 1000);
-        for of in 0..MEMBERS {
-            assert!(runs.of(i, of) == single.of(i, of), "deliveries from {of} at {i}");
+    for (plan, unicast) in plans().iter().flat_map(|plan| [(plan, false), (plan, true)]) {
+        let (runs, single) = (
+            run_workload(plan, unicast, Submit::InRuns, 0),
+            run_workload(plan, unicast, Submit::OneByOne, 0),
+        );
+        assert!(runs.runs > 100, "{} runs were delivered", runs.runs);
+        for i in 0..MEMBERS {
+            assert!(runs.delivered[i].len() > 1000);
+            for of in 0..MEMBERS {
+                assert!(runs.of(i, of) == single.of(i, of), "deliveries from {of} at {i}");
+            }
+            assert!(runs.packets[i] == single.packets[i], "the packets of {i}");
         }
-        assert!(runs.packets[i] == single.packets[i], "the packets of {i} to the group");
     }
 }
 
 #[test]
 fn runs_deliver_all_messages_under_loss() {
-    let (runs, single) = (run_workload(Submit::InRuns, 5), run_workload(Submit::OneByOne, 0));
-    assert!(runs.runs > 50, "{} runs were delivered", runs.runs);
-    for i in 0..MEMBERS {
-        for of in 0..MEMBERS {
-            let mut got = runs.of(i, of);
-            let mut sent = single.of(i, of);
-            assert_eq!(got.len(), sent.len(), "deliveries from {of} at {i}");
-            got.sort();
-            sent.sort();
-            assert!(got == sent, "deliveries from {of} at {i}");
+    for (plan, unicast) in plans().iter().flat_map(|plan| [(plan, false), (plan, true)]) {
+        let (runs, single) = (
+            run_workload(plan, unicast, Submit::InRuns, 5),
+            run_workload(plan, unicast, Submit::OneByOne, 0),
+        );
+        assert!(runs.runs > 50, "{} runs were delivered", runs.runs);
+        for i in 0..MEMBERS {
+            for of in 0..MEMBERS {
+                let mut got = runs.of(i, of);
+                let mut sent = single.of(i, of);
+                assert_eq!(got.len(), sent.len(), "deliveries from {of} at {i}");
+                got.sort();
+                sent.sort();
+                assert!(got == sent, "deliveries from {of} at {i}");
+            }
         }
     }
 }
@@ -259,14 +282,14 @@ fn run_is_charged_like_its_messages() {
 }
 
 #[test]
-fn only_plain_multicasts_join_a_run() {
+fn only_plain_messages_join_a_run() {
     let plain_one = || send_of(Bytes::from_static(b"payload"));
-    assert_eq!(take_plain(&mut plain_one()), Some(Bytes::from_static(b"payload")));
+    assert_eq!(take_plain(&mut plain_one()), Some((None, Bytes::from_static(b"payload"))));
     let changes: [fn(&mut send::SendRequest); 7] = [
         |s| s.op = Some(crate::OpId(1)),
         |s| s.try_only = true,
         |s| s.deadline = Some(Time::ZERO),
-        |s| s.message.dest = Some(id(1).into()),
+        |s| s.message.dest = Some(crate::wire::Address::Millis(1)),
         |s| s.message.flags |= Flags::OOB,
         |s| s.message.body = Body::Empty,
         |s| s.message = Message::multicast(Body::bytes(Bytes::new())),

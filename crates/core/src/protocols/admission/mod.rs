@@ -600,15 +600,21 @@ impl Protocol for Admission {
     /// Passes a run (consecutive multicasts) down as a unit if each of its messages would be passed
     /// down immediately.
     fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        let key = (Destination::All, false);
-        let open = self.state == State::Open && cx.group().view.is_some();
-        if !open || self.waiting.contains_key(&key) || run.longest() as u64 > MAX_PAYLOAD_LEN {
+        let to = run.to();
+        let key = (to.map_or(Destination::All, Destination::One), false);
+        let open =
+            self.state == State::Open && to.map_or(cx.group().view.is_some(), |m| cx.is_member(m));
+        let waits = |key| self.waiting.contains_key(&key);
+        let behind = waits(key) || to.is_some() && waits((Destination::Subset, false));
+        if !open || behind || run.longest() as u64 > MAX_PAYLOAD_LEN {
             return RunFlow::Split;
         }
-        self.unconfirmed_destinations.insert(None);
+        self.unconfirmed_destinations.insert(to);
         let capacity = self.capacity(key, run.longest() as u64, cx);
-        let window_capacity =
-            cx.ask_below(|reply| Query::SendWindowCapacity(reply)).unwrap_or(u64::MAX);
+        let window_capacity = match to {
+            None => cx.ask_below(|reply| Query::SendWindowCapacity(reply)).unwrap_or(u64::MAX),
+            Some(_) => u64::MAX,
+        };
         let cost = run.cost(MIN_MESSAGE_COST);
         let sent_immediately = capacity.immediate && cost <= capacity.credit;
         let may_wait = cost <= capacity.free_bytes && run.len() as u64 <= capacity.free_messages;
@@ -617,7 +623,7 @@ impl Protocol for Admission {
             return RunFlow::Split;
         }
         run.serial = self.next_serial();
-        self.allowance.refill(None, cost, None);
+        self.allowance.refill(to, cost, None);
         RunFlow::Pass
     }
 

@@ -252,7 +252,7 @@ impl Protocol for FdAll3 {
     }
 
     fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        self.alive(run.src, true, cx);
+        self.alive(run.src, run.is_multicast(), cx);
         RunFlow::Pass
     }
 

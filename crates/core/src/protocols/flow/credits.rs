@@ -382,6 +382,11 @@ impl Incoming {
         Some(self.grant(remaining, now))
     }
 
+    /// Returns whether the sender waits for credit.
+    pub(super) fn is_requested(&self) -> bool {
+        self.pending.is_some()
+    }
+
     /// Grants the pending request as overdraft. Used while a local operation is waiting.
     pub(super) fn overdraw_pending(&mut self, now: Time, limits: &CreditLimits) -> Option<u64> {
         let remaining = self.pending?.remaining;

@@ -93,8 +93,8 @@ impl FlowControl {
     /// Grants all pending requests, including this member's own, as overdraft. Called when a local
     /// operation starts waiting.
     pub(super) fn overdraw_all(&mut self, cx: &mut Cx<'_>) {
-        let members: Vec<Uuid> = self.accounts.keys().copied().collect();
-        for m in members {
+        let requesting = self.accounts.iter().filter(|(_, a)| a.incoming.is_requested());
+        for m in requesting.map(|(m, _)| *m).collect::<Vec<_>>() {
             self.overdraw(m, cx);
         }
     }

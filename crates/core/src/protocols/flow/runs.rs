@@ -1,4 +1,4 @@
-//! Flow control for message runs: consecutive multicasts that are charged and counted as a unit.
+//! Flow control for message runs: consecutive messages that are charged and counted as a unit.
 //!
 //! An *account* holds the credit, in bytes, between this member and one peer. Sending *charges* a
 //! message's cost to the account of every member, and receiving *counts* it as unconsumed. The
@@ -18,31 +18,36 @@ use crate::wire::ProtId;
 use crate::{Cx, MessageRun, RunFlow, Trace};
 
 impl FlowControl {
-    /// Charges a run if credit covers all of it and no multicast is queued; otherwise splits it.
+    /// Charges a run if credit covers all of it and none of its kind is queued; otherwise splits it.
     pub(super) fn charge_run(&mut self, run: &MessageRun, cx: &mut Cx<'_>) -> RunFlow {
         if self.accounts.is_empty() {
             return RunFlow::Pass;
         }
-        let queue_open = !self.queues.contains_key(&None) && !self.window_full;
+        let to = run.to();
+        let queue_open = !self.queues.contains_key(&to) && !(self.window_full && to.is_none());
         // The cost of the run depends only on an account's minimum cost per message, which is
         // either 0 or `MIN_MESSAGE_COST`, so it is computed once for each case.
         let (cost_without_minimum, cost_with_minimum) = (run.cost(0), run.cost(MIN_MESSAGE_COST));
         let cost =
             |a: &Account| if a.cost(0) == 0 { cost_without_minimum } else { cost_with_minimum };
-        let covers = |a: &Account| a.outgoing.balance() >= cost(a);
-        if !queue_open || !self.accounts.values().all(covers) {
+        let covers = |(_, a): (_, &Account)| a.outgoing.balance() >= cost(a);
+        if !queue_open || !self.targets(to, true, run.src).all(covers) {
             return RunFlow::Split;
         }
         // A run contains no fragments, so no more fragments of a refused message can follow.
         self.refused = FragmentRefusal::default();
-        for a in self.accounts.values_mut() {
+        let spend = |a: &mut Account| {
             let cost = cost(a);
             a.outgoing.spend(cost);
+        };
+        match to {
+            Some(to) => self.accounts.get_mut(&to).into_iter().for_each(spend),
+            None => self.accounts.values_mut().for_each(spend),
         }
         let header = (run.order == message_run::Order::Wrapped).then_some(ProtId::SEQUENCER);
         cx.trace_all(run.payloads.iter().map(|payload| {
             Trace::Admitted(Admitted {
-                to: None,
+                to,
                 loopback: true,
                 bytes: payload.len() as u64,
                 headers: header.into_iter().collect(),

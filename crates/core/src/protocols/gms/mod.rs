@@ -490,7 +490,8 @@ impl Protocol for Gms {
     }
 
     fn run_up(&mut self, run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        let passes = self.is_member(run.src) && !self.defers_multicasts_of(run.src);
+        let is_deferred = run.is_multicast() && self.defers_multicasts_of(run.src);
+        let passes = self.is_member(run.src) && !is_deferred;
         if passes { RunFlow::Pass } else { RunFlow::Split }
     }
 

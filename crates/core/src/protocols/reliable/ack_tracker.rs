@@ -18,8 +18,9 @@
 
 use super::window::Window;
 use crate::types::message::is_membership_message;
+use crate::types::message_run::Account;
 use crate::wire::{Flags, Hints, ProtId};
-use crate::{Batch, Consumed, Message, Pool, Receipt};
+use crate::{Batch, Consumed, Message, MessageRun, Pool, Receipt};
 
 /// The size of a send window and the receiver's acknowledgement threshold.
 #[derive(Clone, Copy, Debug)]
@@ -122,6 +123,14 @@ impl AckTracker {
                 None => self.bytes += length as u64,
             }
         }
+    }
+
+    /// Like [`AckTracker::pass_up`], for a run.
+    pub(super) fn pass_run_up(&mut self, run: &mut MessageRun, pool: Option<Pool>) {
+        let Some(pool) = pool else { return self.bytes += run.cost(0) };
+        run.account = Account { pool, epoch: self.epoch, min_cost: 0, ..run.account };
+        self.unconsumed += run.len() as i64;
+        self.unconsumed_bytes += run.cost(0);
     }
 
     /// Records that the application consumed messages. Ignores receipts of other epochs.

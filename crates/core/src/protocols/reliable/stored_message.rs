@@ -1,6 +1,6 @@
 //! Compact storage for the messages in a window.
 //!
-//! Nearly all multicasts of a sender differ only in payload, flags and sequence number. For those,
+//! Nearly all messages of a sender differ only in payload, flags and sequence number. For those,
 //! nothing else is stored, and the message is rebuilt on demand. Every window retains thousands of
 //! messages until they are stable, so the size of an entry determines its memory, cache and time
 //! cost.
@@ -13,8 +13,8 @@
 
 use crate::types::message_run::message_of;
 use crate::wire;
-use crate::wire::header::NakAckHeader;
-use crate::wire::{Address, Body, Flags, Header, Hints, ProtId};
+use crate::wire::header::{NakAckHeader, UnicastHeader};
+use crate::wire::{Address, Body, Flags, Header, Hints, ProtId, RunDest, seqno_header};
 use alloc::boxed::Box;
 use bytes::Bytes;
 
@@ -34,12 +34,9 @@ impl StoredMessage {
         StoredMessage::Plain { flags: Flags::default(), hints: Hints::default(), wrapped, payload }
     }
 
-    /// Creates an entry for a message that does not match the shared fields, adding its source and
-    /// sequence number header.
-    pub(super) fn full(src: Option<Address>, id: ProtId, seqno: i64, m: wire::Message) -> Self {
-        let m = wire::Message { src, ..m };
-        let m = m.with_header(id, Header::NakAck(NakAckHeader::Msg(seqno)));
-        StoredMessage::Full(Box::new(m))
+    /// Creates an entry for a message that does not match the window's shared fields.
+    pub(super) fn full(stream: &Stream, seqno: i64, m: wire::Message) -> Self {
+        StoredMessage::Full(Box::new(stream.complete(seqno, m)))
     }
 
     /// Returns the payload size in bytes, as flow control counts it.
@@ -59,15 +56,41 @@ impl StoredMessage {
     }
 }
 
-/// The source and protocol id shared by the plain messages of a window, taken from the first one.
+/// The fields shared by the plain messages of a window, taken from the first one.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SharedFields(Option<SourceAndProtocol>);
+pub(super) struct SharedFields(Option<Stream>);
 
 /// The fields that plain entries omit.
 #[derive(Clone, Debug, PartialEq)]
-struct SourceAndProtocol {
-    src: Option<Address>,
-    id: ProtId,
+pub(super) struct Stream {
+    pub(super) src: Option<Address>,
+    pub(super) dest: Option<RunDest>,
+    /// The protocol whose header carries the sequence numbers.
+    pub(super) id: ProtId,
+}
+
+impl Stream {
+    /// Adds the addresses and the sequence number header to `m`.
+    fn complete(&self, seqno: i64, m: wire::Message) -> wire::Message {
+        let dest = self.dest.map(|dest| dest.member.into());
+        wire::Message { src: self.src.clone(), dest, ..m }
+            .with_header(self.id, seqno_header(self.dest, seqno))
+    }
+
+    /// Returns the stream of `m`, if it has a byte payload and its only header carries `seqno`.
+    fn of(seqno: i64, m: &wire::Message) -> Option<Self> {
+        let plain = m.headers.len() == 1 && matches!(m.body, Body::Bytes(Some(_)));
+        let (id, header) = m.headers.iter().next().filter(|_| plain)?;
+        let (number, dest) = match (header, &m.dest) {
+            (Header::NakAck(NakAckHeader::Msg(n)), None) => (*n, None),
+            (
+                &Header::Unicast(UnicastHeader::Data { seqno, conn_id, first: false }),
+                &Some(Address::Uuid(member)),
+            ) => (seqno, Some(RunDest { member, conn_id })),
+            _ => return None,
+        };
+        (number == seqno).then(|| Self { src: m.src.clone(), dest, id })
+    }
 }
 
 impl SharedFields {
@@ -97,15 +120,8 @@ impl SharedFields {
     pub(super) fn restore(&self, seqno: i64, stored: StoredMessage) -> wire::Message {
         match (stored, &self.0) {
             (StoredMessage::Full(m), _) => *m,
-            (StoredMessage::Plain { flags, hints, wrapped, payload }, Some(common)) => {
-                let m = wire::Message {
-                    src: common.src.clone(),
-                    flags,
-                    hints,
-                    ..message_of(payload, wrapped)
-                };
-                m.with_header(common.id, Header::NakAck(NakAckHeader::Msg(seqno)))
-            }
+            (StoredMessage::Plain { flags, hints, wrapped, payload }, Some(common)) => common
+                .complete(seqno, wire::Message { flags, hints, ..message_of(payload, wrapped) }),
             (StoredMessage::Plain { .. }, None) => {
                 unreachable!("a plain entry is stored only after the shared fields are set")
             }
@@ -122,30 +138,12 @@ impl SharedFields {
 
     /// Returns whether message `seqno` can be stored as [`StoredMessage::Plain`].
     fn fits(&mut self, seqno: i64, m: &wire::Message) -> bool {
-        let Some(id) = sole_seqno_header(seqno, m) else { return false };
-        self.matches_or_init(m.src.as_ref(), id)
+        Stream::of(seqno, m).is_some_and(|stream| self.matches_or_init(&stream))
     }
 
-    /// Returns whether the shared fields are this source and protocol id. The first call sets them.
-    pub(super) fn matches_or_init(&mut self, src: Option<&Address>, id: ProtId) -> bool {
-        match &self.0 {
-            Some(common) => common.id == id && common.src.as_ref() == src,
-            None => {
-                self.0 = Some(SourceAndProtocol { src: src.cloned(), id });
-                true
-            }
-        }
-    }
-}
-
-/// Returns the protocol id of the header of `m`, if `m` is a multicast with a byte payload whose
-/// only header carries `seqno`.
-fn sole_seqno_header(seqno: i64, m: &wire::Message) -> Option<ProtId> {
-    let plain = m.dest.is_none() && matches!(m.body, Body::Bytes(Some(_)));
-    let (id, header) = m.headers.iter().next().filter(|_| plain && m.headers.len() == 1)?;
-    match header {
-        Header::NakAck(NakAckHeader::Msg(n)) if *n == seqno => Some(id),
-        _ => None,
+    /// Returns whether the shared fields are those of `stream`. The first call sets them.
+    pub(super) fn matches_or_init(&mut self, stream: &Stream) -> bool {
+        self.0.get_or_insert_with(|| stream.clone()) == stream
     }
 }
 

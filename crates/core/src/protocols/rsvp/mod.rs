@@ -195,7 +195,7 @@ impl Protocol for Rsvp {
     }
 
     fn run_up(&mut self, run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        match self.acks.tracker.track_run((run.src, true), run.len()) {
+        match self.acks.tracker.track_run((run.src, run.is_multicast()), run.len()) {
             Some(segment_id) => {
                 run.account.segment_id = segment_id;
                 RunFlow::Pass

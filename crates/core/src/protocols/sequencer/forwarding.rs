@@ -14,7 +14,8 @@
 
 use super::fragments::is_non_final_fragment;
 use super::{
-    CreditBudget, MAX_WAITING, MAX_WAITING_BYTES, Origin, REPEAT, REPEAT_AFTER, Sequencer,
+    CreditBudget, MAX_FORWARDED_BYTES, MAX_WAITING, MAX_WAITING_BYTES, Origin, REPEAT,
+    REPEAT_AFTER, Sequencer,
 };
 use crate::protocols::flow::fragment_of;
 use crate::stack::queued::{Entry, Path};
@@ -39,6 +40,8 @@ pub(super) struct OwnMessages {
     ordered_fragments: Vec<OwnMessage>,
     /// The number of messages at the front of `messages` that have been sent.
     sent_count: usize,
+    /// The payload bytes of those messages.
+    sent_bytes: u64,
     /// Payload bytes of the unsent messages.
     waiting_bytes: u64,
     mode: ForwardingMode,
@@ -158,6 +161,12 @@ impl OwnMessages {
         });
     }
 
+    /// Returns whether messages must come back from `sequencer` before more are forwarded. A JGroups
+    /// sequencer may drop forwards, which only a later one reveals, so it has no limit.
+    fn is_window_full(&self, sequencer: Uuid) -> bool {
+        self.sent_bytes >= MAX_FORWARDED_BYTES && crate::types::capabilities::is_rgroups(sequencer)
+    }
+
     /// Returns the first unsent message.
     fn next(&self) -> Option<&OwnMessage> {
         self.messages.get(self.sent_count)
@@ -177,6 +186,7 @@ impl OwnMessages {
     pub(super) fn admitted(&mut self, cx: &mut Cx<'_>) {
         let Some(entry) = self.messages.get_mut(self.sent_count) else { return };
         self.waiting_bytes -= entry.message.length() as u64;
+        self.sent_bytes += entry.message.length() as u64;
         if let Some(token) = entry.token.take() {
             cx.resolve(token, Ok(()));
         }
@@ -251,7 +261,10 @@ impl OwnMessages {
     fn retire_first(&mut self) -> Option<SendToken> {
         let mut entry = self.messages.pop_front()?;
         match self.sent_count.checked_sub(1) {
-            Some(sent_count) => self.sent_count = sent_count,
+            Some(sent_count) => {
+                self.sent_count = sent_count;
+                self.sent_bytes -= entry.message.length() as u64;
+            }
             None => self.waiting_bytes -= entry.message.length() as u64,
         }
         let token = entry.token.take();
@@ -284,7 +297,7 @@ impl OwnMessages {
         if !kept {
             self.messages.drain(..self.sent_count);
         }
-        self.sent_count = 0;
+        (self.sent_count, self.sent_bytes) = (0, 0);
         self.waiting_bytes = self.messages.iter().map(|s| s.message.length() as u64).sum();
         self.mode = mode;
         self.pending_restart_view = pending_restart_view;
@@ -297,7 +310,7 @@ impl OwnMessages {
             }
         }
         self.ordered_fragments.clear();
-        (self.sent_count, self.waiting_bytes) = (0, 0);
+        (self.sent_count, self.sent_bytes, self.waiting_bytes) = (0, 0, 0);
     }
 
     /// Returns the first unsent message as the sequencer multicasts it. It loops back even if the
@@ -364,7 +377,8 @@ impl Sequencer {
             || self.in_flow_control.is_some();
         let awaits_previous =
             self.own_messages.stop_and_wait_acks().is_some() && self.own_messages.len() > 0;
-        waits || awaits_previous || !CreditBudget::of(dest).admits(bytes, cx)
+        let is_full = dest.is_some_and(|to| self.own_messages.is_window_full(to));
+        waits || awaits_previous || is_full || !CreditBudget::of(dest).admits(bytes, cx)
     }
 
     fn limited_by(&self, bytes: usize, cx: &Cx<'_>) -> Vec<Uuid> {
@@ -377,7 +391,7 @@ impl Sequencer {
     pub(super) fn forward_waiting(&mut self, cx: &mut Cx<'_>) {
         let Some(to) = self.sequencer() else { return };
         let mut budget = CreditBudget::of(Some(to));
-        loop {
+        while !self.own_messages.is_window_full(to) {
             let stop_and_wait = self.own_messages.stop_and_wait_acks().is_some();
             if !stop_and_wait
                 && self.own_messages.pending_restart_view.is_none()

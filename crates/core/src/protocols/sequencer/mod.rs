@@ -89,7 +89,10 @@ const REPEAT_AFTER: Duration = Duration::from_millis(500);
 const RESUME_SENDING: u64 = 0;
 
 /// Maximum payload bytes queued in this layer; further messages wait above it.
-pub(crate) const MAX_WAITING_BYTES: u64 = 2_000_000;
+pub(crate) const MAX_WAITING_BYTES: u64 = 256_000;
+/// The payload bytes that may be on their way through an rgroups sequencer before a member stops
+/// forwarding. Credit alone would let every member queue megabytes there, which only adds delay.
+const MAX_FORWARDED_BYTES: u64 = 512_000;
 const MAX_WAITING: usize = 2000;
 
 /// The SEQUENCER layer.

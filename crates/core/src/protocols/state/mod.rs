@@ -212,6 +212,9 @@ impl Protocol for StateTransfer {
     }
 
     fn run_up(&mut self, run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
+        if !run.is_multicast() {
+            return if self.fetch.holds_view_of(run.src) { RunFlow::Split } else { RunFlow::Pass };
+        }
         let passes = !self.filters_sender(run.numbered_by())
             && run.sender_seqno_range().is_none_or(|(first, last)| {
                 self.state_filter.applied.advance(run.src, first, last)

@@ -16,7 +16,7 @@ use crate::types::message_run::Order;
 use crate::wire::header::{Rtt, TpHeader};
 use crate::wire::{Address, Flags, FrameWriter, Header, ProtId, RunStart};
 use crate::{Message, MessageRun, Uuid};
-use alloc::collections::BTreeMap;
+
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -99,7 +99,8 @@ impl Content {
 #[derive(Debug)]
 pub(super) struct Bundler {
     max_size: usize,
-    open: BTreeMap<Target, OpenFrame>,
+    /// In descending order of the targets, so that frames are closed from the end.
+    open: Vec<(Target, OpenFrame)>,
 }
 
 /// A frame to which messages can still be added.
@@ -116,7 +117,7 @@ struct OpenFrame {
 
 impl Bundler {
     pub(super) fn new(max_size: usize) -> Self {
-        Self { max_size, open: BTreeMap::new() }
+        Self { max_size, open: Vec::new() }
     }
 
     pub(super) fn max_size(&self) -> usize {
@@ -139,7 +140,8 @@ impl Bundler {
         let writer = FrameWriter::new(message.dest.as_ref(), src, cluster);
         let len = writer.listed_len(&message);
         let has_bulk_data = !message.has(Flags::OOB) && message.length() > 0;
-        if let Some(open) = self.open.get_mut(&target)
+        let index = self.find(target);
+        if let Some((_, open)) = index.ok().map(|i| &mut self.open[i])
             && open.size + len <= self.max_size
             && open.content.len() < MAX_FRAME_MESSAGES
         {
@@ -151,11 +153,32 @@ impl Bundler {
         let size = writer.list_start_len() + len;
         let dest = message.dest.clone();
         // The next frame is likely to hold as many messages as the full one.
-        let expected = self.open.get(&target).map_or(1, |full| full.content.len());
+        let expected = index.map_or(1, |full| self.open[full].1.content.len());
         let mut messages = Vec::with_capacity(expected);
         messages.push(message);
         let next = OpenFrame { dest, content: Content::Messages(messages), size, has_bulk_data };
-        self.open.insert(target, next).map(|full| full.close(target))
+        self.replace(index, target, next)
+    }
+
+    /// Returns the index of the open frame of `target`, or else the index that it would have.
+    fn find(&self, target: Target) -> Result<usize, usize> {
+        self.open.binary_search_by(|(open, _)| target.cmp(open))
+    }
+
+    /// Opens `next` at `index`, and closes the previous frame of `target`.
+    fn replace(
+        &mut self,
+        index: Result<usize, usize>,
+        target: Target,
+        next: OpenFrame,
+    ) -> Option<ClosedFrame> {
+        match index {
+            Ok(i) => Some(core::mem::replace(&mut self.open[i].1, next).close(target)),
+            Err(i) => {
+                self.open.insert(i, (target, next));
+                None
+            }
+        }
     }
 
     /// Adds the multicasts of `run` to the frames addressed to the group, and starts a new frame
@@ -163,43 +186,59 @@ impl Bundler {
     ///
     /// The reliable multicast layer must already have assigned seqnos to the run. Otherwise nothing
     /// is added.
-    pub(super) fn add_run(&mut self, run: MessageRun, cluster: &Bytes) -> Vec<ClosedFrame> {
-        let (Some((prot, first)), src) = (run.numbers, run.src) else { return Vec::new() };
+    pub(super) fn add_run(
+        &mut self,
+        target: Target,
+        run: MessageRun,
+        cluster: &Bytes,
+    ) -> Vec<ClosedFrame> {
+        let (Some((prot, first)), src, dest) = (run.numbers, run.src, run.dest) else {
+            return Vec::new();
+        };
         let wrapped = run.order == Order::Wrapped;
-        let at = |seqno| RunStart { src, cluster: cluster.clone(), prot, first: seqno, wrapped };
-        let mut closed = Vec::new();
-        let mut open = self.open.remove(&Target::Group);
-        let start = at(first);
+        let start = RunStart { src, cluster: cluster.clone(), prot, first, wrapped, dest };
+        let (mut closed, mut index) = (Vec::new(), self.find(target));
+        let open_frame = |start: RunStart, payloads, len| OpenFrame {
+            dest: dest.map(|dest| dest.member.into()),
+            size: start.list_start_len() + len,
+            content: Content::Run(start, payloads),
+            has_bulk_data: true,
+        };
+        if let (Err(_), [payload]) = (index, &run.payloads[..]) {
+            let len = start.listed_len(first, payload);
+            self.replace(index, target, open_frame(start, run.payloads, len));
+            return closed;
+        }
         let mut seqno = first;
         for payload in run.payloads {
             let len = start.listed_len(seqno, &payload);
-            let full = |o: &mut OpenFrame| {
-                o.size + len > self.max_size || o.content.len() >= MAX_FRAME_MESSAGES
-            };
-            if let Some(full) = open.take_if(full) {
-                closed.push(full.close(Target::Group));
-            }
-            let open = open.get_or_insert_with(|| {
-                let size = start.list_start_len();
-                OpenFrame {
-                    dest: None,
-                    content: Content::Run(at(seqno), Vec::new()),
-                    size,
-                    has_bulk_data: true,
+            match index.map(|i| &mut self.open[i].1) {
+                Ok(open)
+                    if open.size + len <= self.max_size
+                        && open.content.len() < MAX_FRAME_MESSAGES =>
+                {
+                    open.size += len;
+                    open.has_bulk_data = true;
+                    open.push_numbered(&start, seqno, payload);
                 }
-            });
-            open.size += len;
-            open.has_bulk_data = true;
-            open.push_numbered(&start, seqno, payload);
+                full => {
+                    let mut payloads =
+                        Vec::with_capacity(full.map_or(4, |full| full.content.len()));
+                    payloads.push(payload);
+                    let next =
+                        open_frame(RunStart { first: seqno, ..start.clone() }, payloads, len);
+                    closed.extend(self.replace(index, target, next));
+                    index = Ok(index.unwrap_or_else(|i| i));
+                }
+            }
             seqno = seqno.wrapping_add(1);
         }
-        self.open.extend(open.map(|o| (Target::Group, o)));
         closed
     }
 
     /// Closes the frame of `target`, if one is open.
     pub(super) fn close(&mut self, target: Target) -> Option<ClosedFrame> {
-        self.open.remove(&target).map(|o| o.close(target))
+        Some(self.open.remove(self.find(target).ok()?).1.close(target))
     }
 
     /// Closes and returns the next open frame at the end of a turn. Frames with only control traffic
@@ -213,17 +252,18 @@ impl Bundler {
         is_backlogged: impl Fn(Target) -> bool,
     ) -> Option<ClosedFrame> {
         let mut next = None;
-        for (&target, open) in &self.open {
-            if is_backlogged(target) && open.content.only_has(Priority::Data) {
+        for (index, (target, open)) in self.open.iter().enumerate().rev() {
+            if is_backlogged(*target) && open.content.only_has(Priority::Data) {
                 continue;
             }
             if !open.has_bulk_data {
-                next = Some(target);
+                next = Some(index);
                 break;
             }
-            next.get_or_insert(target);
+            next.get_or_insert(index);
         }
-        self.close(next?)
+        let (target, open) = self.open.remove(next?);
+        Some(open.close(target))
     }
 }
 
@@ -238,7 +278,8 @@ impl OpenFrame {
     fn push_numbered(&mut self, start: &RunStart, seqno: i64, payload: Bytes) {
         match &mut self.content {
             Content::Run(open_run, payloads)
-                if (open_run.prot, open_run.wrapped) == (start.prot, start.wrapped)
+                if (open_run.prot, open_run.wrapped, open_run.dest)
+                    == (start.prot, start.wrapped, start.dest)
                     && seqno.wrapping_sub(open_run.first) == payloads.len() as i64 =>
             {
                 payloads.push(payload);

@@ -338,10 +338,20 @@ impl Protocol for Transport {
         if !self.started || !numbered || !self.config.packet_limit().is_none_or(fits) {
             return RunFlow::Split;
         }
+        let target = match run.to().map(|to| (to, self.address_of(to, cx))) {
+            None => Target::Group,
+            Some((to, Some(at))) if to != cx.local() => {
+                self.send_resolved(to, at, cx);
+                Target::Member(to, at)
+            }
+            Some(_) => return RunFlow::Split,
+        };
         let none = MessageRun::sent(run.src, Vec::new());
         let run = core::mem::replace(run, none);
-        cx.loopback_run(run.clone());
-        self.route_run(run, cx);
+        if run.is_multicast() {
+            cx.loopback_run(run.clone());
+        }
+        self.route_run(target, run, cx);
         RunFlow::Pass
     }
 

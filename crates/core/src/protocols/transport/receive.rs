@@ -140,15 +140,20 @@ impl Transport {
         let is_own_packet = from.map(without_scope) == Some(without_scope(cx.group().physical));
         let from_peer = start.cluster == cx.group().cluster && start.src != cx.local();
         let run = MessageRun::of_packet(&start, payloads);
-        if from_peer && !is_own_packet {
-            self.count_packet(from, true);
+        // The general path learns the address of an unknown sender from its unicasts.
+        let is_routine =
+            run.to().is_none_or(|to| to == cx.local() && self.address_of(run.src, cx).is_some());
+        let multicast = run.is_multicast();
+        if from_peer && is_routine && !is_own_packet {
+            self.count_packet(from, multicast);
             self.counters.received += run.len() as u64;
             return cx.run_up(run);
         }
         let messages = run.into_batch().take_all().into_iter().map(|m| m.wire).collect();
         let src = Some(Address::Uuid(start.src));
-        let body = FrameBody::List { dest: None, src, cluster: Some(start.cluster), messages };
-        self.receive(Frame { version: cx.group().wire.version, multicast: true, body }, from, cx);
+        let dest = start.dest.map(|dest| dest.member.into());
+        let body = FrameBody::List { dest, src, cluster: Some(start.cluster), messages };
+        self.receive(Frame { version: cx.group().wire.version, multicast, body }, from, cx);
     }
 
     /// Validates a message and returns its sender if it is to be delivered. Rejected messages are

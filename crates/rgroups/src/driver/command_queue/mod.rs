@@ -192,7 +192,9 @@ impl CommandQueue {
         }
         state.bytes += cost;
         match plain_payload(&mut message) {
-            Some(payload) => state.push_plain(self.local, std::mem::take(payload), cost),
+            Some((dest, payload)) => {
+                state.push_plain(self.local, dest, std::mem::take(payload), (queue, cost))
+            }
             None => {
                 let batch = MessageBatch::outgoing(self.local, message);
                 state.requests.push_back(Request::Messages(batch, (queue, cost)));
@@ -212,7 +214,7 @@ impl CommandQueue {
             return false;
         }
         state.bytes += cost;
-        state.push_plain(self.local, std::mem::take(payload), cost);
+        state.push_plain(self.local, None, std::mem::take(payload), (QueueId::Multicast, cost));
         self.notify(state, Caller::MayRunTurn);
         true
     }
@@ -357,17 +359,24 @@ impl CommandQueue {
 
 impl State {
     /// Appends a plain multicast to the run at the end of the queue, or starts a run.
-    fn push_plain(&mut self, local: Uuid, payload: Bytes, cost: u64) {
+    fn push_plain(
+        &mut self,
+        local: Uuid,
+        dest: Option<Uuid>,
+        payload: Bytes,
+        (queue, cost): Charge,
+    ) {
         if let Some(Request::Messages(MessageBatch::Run(run), (_, total))) =
             self.requests.back_mut()
             && *total < MAX_RUN_COST
+            && run.to() == dest
         {
             run.payloads.push(payload);
             *total += cost;
             return;
         }
-        let run = MessageBatch::Run(MessageRun::sent(local, vec![payload]));
-        self.requests.push_back(Request::Messages(run, (QueueId::Multicast, cost)));
+        let run = MessageBatch::Run(MessageRun::sent_to(local, dest, vec![payload]));
+        self.requests.push_back(Request::Messages(run, (queue, cost)));
     }
 }
 

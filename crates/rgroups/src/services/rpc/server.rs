@@ -101,8 +101,8 @@ impl ChannelBuilder {
         self.extend(|registry: &mut Registry| registry.in_order = true)
     }
 
-    /// Starts handlers on the channel's driver thread, which halves the latency of a handler that
-    /// never waits. A handler that waits continues on the runtime.
+    /// Starts handlers within the member's event loop, which saves a task for a handler that never
+    /// waits. A handler that waits continues on the runtime.
     ///
     /// Use this only for handlers that take microseconds. A handler that blocks or computes for a
     /// long time stalls the whole member, including its heartbeats.

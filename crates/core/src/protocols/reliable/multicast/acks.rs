@@ -30,8 +30,8 @@ use crate::types::suspensions::Suspensions;
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Body, Flags, Header};
 use crate::{
-    AckEvent, Batch, Consumed, Cx, Dir, DropReason, Event, Flow, FlowEvent, Message, Pool, Query,
-    SendRefusal, StabilityEvent, Time, Trace, Uuid, View, wire,
+    AckEvent, Batch, Consumed, Cx, Dir, DropReason, Event, Flow, FlowEvent, Message, MessageRun,
+    Pool, Query, SendRefusal, StabilityEvent, Time, Trace, Uuid, View, wire,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -154,6 +154,29 @@ impl ReliableMulticast {
             false => acks.blockers(window, cx.local()),
         };
         acks.backlog.offer(None, msg, fits, || by.clone(), cx)
+    }
+
+    /// Returns whether all messages of `run` may get sequence numbers now.
+    pub(super) fn has_capacity_for(&self, run: &MessageRun) -> bool {
+        self.acks.as_ref().is_none_or(|acks| {
+            let (messages, bytes) = acks.capacity.free(&self.send_state.window, acks.counts_bytes);
+            run.len() as u64 <= messages
+                && run.cost(0) <= bytes.min(acks.capacity.bytes)
+                && acks.backlog.is_empty(None)
+        })
+    }
+
+    /// Counts a run that is about to be delivered, and acknowledges or purges what is due.
+    pub(super) fn count_run(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) {
+        let Some(acks) = &mut self.acks else { return };
+        let pool = acks.pool(run.src, cx);
+        if run.src == cx.local() {
+            acks.loopback_tracker.pass_run_up(run, pool);
+            self.purge_send_window(cx);
+        } else if let Some(sender) = self.senders.get_mut(&run.src) {
+            sender.ack_tracker.pass_run_up(run, pool);
+            self.acknowledge_if_due(run.src, cx);
+        }
     }
 
     /// Creates the acknowledgement state for a new receive window.

@@ -15,7 +15,7 @@ use crate::{Cx, MessageRun, RunFlow, Trace};
 impl ReliableMulticast {
     /// Assigns sequence numbers to an outgoing run and retains its messages.
     pub(super) fn assign_run_seqnos(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        if self.acks.is_some() || self.repair.are_multicasts_held() {
+        if !self.has_capacity_for(run) || self.repair.are_multicasts_held() {
             return RunFlow::Split;
         }
         let id = self.settings.id;
@@ -31,15 +31,18 @@ impl ReliableMulticast {
     }
 
     /// Receives a run from another member or from loopback.
-    pub(super) fn receive_run(&mut self, run: &MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+    pub(super) fn receive_run(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
         let Some((id, first, last)) = run.span() else { return RunFlow::Split };
-        let plain = id == self.settings.id && self.acks.is_none();
+        let plain = id == self.settings.id && run.is_multicast();
         if !plain || matches!(self.phase, Phase::Joining(_)) {
             return RunFlow::Split;
         }
         if run.src == cx.local() {
-            let done = self.send_state.window.mark_run_delivered(first, last);
-            return if done { RunFlow::Pass } else { RunFlow::Split };
+            if !self.send_state.window.mark_run_delivered(first, last) {
+                return RunFlow::Split;
+            }
+            self.count_run(run, cx);
+            return RunFlow::Pass;
         }
         #[cfg(feature = "mutants")]
         if cx.mutant(crate::stack::mutants::Mutant::NotHeldBackForView) {
@@ -56,6 +59,7 @@ impl ReliableMulticast {
                     cx.trace(|| Trace::UnstableEvicted { of: run.src });
                     cx.notify_app(crate::AppEvent::UnstableEvicted { of: run.src });
                 }
+                self.count_run(run, cx);
                 RunFlow::Pass
             }
             Some(_) | None => RunFlow::Split,

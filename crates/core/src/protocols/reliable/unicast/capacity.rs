@@ -18,7 +18,7 @@ use super::{ReceiveConnection, ReliableUnicast};
 use crate::stack::query::{Outstanding, SendCapacity};
 use crate::types::capabilities;
 use crate::{
-    Batch, Consumed, Cx, Duration, Event, Flow, FlowEvent, Group, Message, Pool, Query,
+    Batch, Consumed, Cx, Duration, Event, Flow, FlowEvent, Group, Message, MessageRun, Pool, Query,
     SendRefusal, Uuid, View,
 };
 use alloc::vec::Vec;
@@ -177,6 +177,25 @@ impl ReliableUnicast {
         let Some(conn) = self.receives.get_mut(&peer) else { return };
         for b in batches {
             conn.ack_tracker.pass_up(b, backpressure.pool(peer, cx));
+        }
+    }
+
+    /// Returns whether all messages of `run` may get sequence numbers now.
+    pub(super) fn has_capacity_for(&self, peer: Uuid, run: &MessageRun, cx: &Cx<'_>) -> bool {
+        self.backpressure.as_ref().is_none_or(|backpressure| {
+            let (messages, bytes) = self.free(backpressure, peer, cx.group());
+            run.len() as u64 <= messages
+                && run.cost(0) <= bytes.min(backpressure.capacity.bytes)
+                && backpressure.backlog.is_empty(Some(peer))
+        })
+    }
+
+    /// Counts a run that is about to be delivered.
+    pub(super) fn count_run(&mut self, run: &mut MessageRun, cx: &Cx<'_>) {
+        if let Some((backpressure, conn)) =
+            self.backpressure.as_ref().zip(self.receives.get_mut(&run.src))
+        {
+            conn.ack_tracker.pass_run_up(run, backpressure.pool(run.src, cx));
         }
     }
 

@@ -36,8 +36,8 @@ use crate::wire::header::UnicastHeader;
 use crate::wire::{Body, Flags, Header, ProtId};
 use crate::{
     AckEvent, Batch, Consumed, Cx, Dir, Duration, Event, Facility, Flow, Group, Interests,
-    MembershipEvent, Message, Protocol, Query, Replied, Spec, Time, TimerKey, Traffic, Uuid, View,
-    wire,
+    MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow, Spec, Time, TimerKey,
+    Traffic, Uuid, View, wire,
 };
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -298,6 +298,14 @@ impl Protocol for ReliableUnicast {
             self.assign_seqno(peer, msg, cx);
         }
         Flow::Pass
+    }
+
+    fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.assign_run_seqnos(run, cx)
+    }
+
+    fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.receive_run(run, cx)
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {

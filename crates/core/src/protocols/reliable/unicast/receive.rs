@@ -21,7 +21,9 @@ use crate::stack::query::WindowKind;
 use crate::types::message::is_membership_message;
 use crate::wire::header::UnicastHeader;
 use crate::wire::{Flags, Header};
-use crate::{AckEvent, Batch, Cx, Dir, DropReason, Duration, Message, Query, Time, Uuid};
+use crate::{
+    AckEvent, Batch, Cx, Dir, DropReason, Duration, Message, MessageRun, Query, RunFlow, Time, Uuid,
+};
 use alloc::vec::Vec;
 
 /// The receive state for one peer.
@@ -344,6 +346,29 @@ impl ReliableUnicast {
         conn.window.note_highest(probe.highest, cx.now);
         self.schedule.watch(&conn.window.gaps, cx);
         self.acknowledge(peer, cx);
+    }
+
+    /// Receives a run of a member that is next in order on a connection without gaps. Splits any
+    /// other run.
+    pub(super) fn receive_run(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        let (Some((id, first)), Some(dest), Some(conn)) =
+            (run.numbers, run.dest, self.receives.get_mut(&run.src))
+        else {
+            return RunFlow::Split;
+        };
+        let is_current = (id, dest.conn_id) == (self.settings.id, conn.conn_id);
+        if !is_current || !conn.window.can_accept_run(first) || !cx.is_member(run.src) {
+            return RunFlow::Split;
+        }
+        conn.window.store_run(id, first, run, &mut self.arena);
+        conn.used_at = cx.now;
+        conn.state = ConnectionState::Open;
+        conn.unacknowledged = conn.unacknowledged.saturating_add(run.len() as u32);
+        conn.unacknowledged_bytes += run.cost(0);
+        self.counters.received += run.len() as u64;
+        self.count_run(run, cx);
+        self.acknowledge_if_due(run.src, cx);
+        RunFlow::Pass
     }
 
     /// Completes a batch that contained data: releases the messages that are now in order, and

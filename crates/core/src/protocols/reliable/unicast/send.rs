@@ -24,7 +24,10 @@ use crate::types::capabilities;
 use crate::types::message::is_membership_message;
 use crate::wire::header::UnicastHeader;
 use crate::wire::{Flags, Header, SeqnoList};
-use crate::{AckEvent, Cx, Dir, DropReason, Duration, Group, Message, Time, Trace, Uuid, View};
+use crate::{
+    AckEvent, Cx, Dir, DropReason, Duration, Group, Message, MessageRun, RunFlow, Time, Trace,
+    Uuid, View,
+};
 use alloc::vec::Vec;
 
 /// The delays after the last message at which the receiver is probed, unless it has acknowledged
@@ -60,6 +63,24 @@ pub(super) struct SendConnection {
 }
 
 impl SendConnection {
+    /// Records that a message is about to be sent.
+    fn note_send(&mut self, now: Time) {
+        if !self.has_unacknowledged() {
+            self.oldest_unacked_since = now;
+        }
+        self.used_at = now;
+        self.state = ConnectionState::Open;
+    }
+
+    /// Restarts the tail loss probes.
+    fn schedule_probes(&mut self, cx: &mut Cx<'_>) {
+        self.probes = &PROBES;
+        let first = cx.now + PROBES[0];
+        if cx.armed(PROBE).is_none_or(|at| at > first) {
+            cx.arm(PROBE, first);
+        }
+    }
+
     fn new(conn_id: i16, now: Time) -> Self {
         Self {
             window: Window::for_sending(),
@@ -154,11 +175,7 @@ impl ReliableUnicast {
             *next_conn_id = conn_id.wrapping_add(1) & i16::MAX;
             SendConnection::new(conn_id, cx.now)
         });
-        if !conn.has_unacknowledged() {
-            conn.oldest_unacked_since = cx.now;
-        }
-        conn.used_at = cx.now;
-        conn.state = ConnectionState::Open;
+        conn.note_send(cx.now);
         conn.partly_sent.note(msg, cx.local());
         let conn_id = conn.conn_id;
         let seqno = conn.window.append(&mut msg.wire, |seqno, m| {
@@ -170,11 +187,7 @@ impl ReliableUnicast {
         } else if !is_membership_message(msg) {
             // GMS messages are not probed: GMS has its own retries, and sends one message to each
             // member of a large group.
-            conn.probes = &PROBES;
-            let first = cx.now + PROBES[0];
-            if cx.armed(PROBE).is_none_or(|at| at > first) {
-                cx.arm(PROBE, first);
-            }
+            conn.schedule_probes(cx);
         }
         self.counters.sent += 1;
         msg.priority = crate::Priority::Data;
@@ -184,6 +197,32 @@ impl ReliableUnicast {
         }
         self.schedule.tick_later(cx);
         self.reap_later(cx);
+    }
+
+    /// Assigns sequence numbers to a run and retains its messages. The first message of a connection
+    /// has a different header, and so is never part of a run.
+    pub(super) fn assign_run_seqnos(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        let peer = run.to().filter(|peer| self.has_capacity_for(*peer, run, cx));
+        let conn = peer.and_then(|peer| self.sends.get_mut(&peer));
+        let (Some(conn), Some(dest)) = (conn.filter(|c| c.window.received() > 0), &mut run.dest)
+        else {
+            return RunFlow::Split;
+        };
+        dest.conn_id = conn.conn_id;
+        let to = dest.member;
+        conn.note_send(cx.now);
+        let first = conn.window.append_run(self.settings.id, run);
+        run.numbers = Some((self.settings.id, first));
+        if capabilities::is_rgroups(to) {
+            conn.schedule_probes(cx);
+        }
+        self.counters.sent += run.len() as u64;
+        cx.trace_all(
+            (0..run.len() as i64).map(|i| Trace::Unicast { to, seqno: first.wrapping_add(i) }),
+        );
+        self.schedule.tick_later(cx);
+        self.reap_later(cx);
+        RunFlow::Pass
     }
 
     /// Handles an acknowledgement from `peer` up to `seqno`.

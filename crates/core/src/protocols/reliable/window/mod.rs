@@ -20,7 +20,7 @@ use super::gaps::Gaps;
 use super::multicast::repair::{DeliverySet, Ranges, WindowSummary};
 use super::payload_arena::PayloadArena;
 use super::slots::{Slot, Slots};
-use super::stored_message::{SharedFields, StoredMessage};
+use super::stored_message::{SharedFields, StoredMessage, Stream};
 use crate::stack::query::{WindowGauge, WindowKind};
 use crate::types::message_run::{MessageRun, Order, message_of};
 use crate::wire::{Flags, ProtId, SeqnoPair};
@@ -214,14 +214,14 @@ impl Window {
     pub(crate) fn append_run(&mut self, id: ProtId, run: &MessageRun) -> i64 {
         let wrapped = run.order == Order::Wrapped;
         let first = self.received.wrapping_add(1);
-        let plain = self.shared_fields.matches_or_init(None, id);
+        let stream = Stream { src: None, dest: run.dest, id };
+        let plain = self.shared_fields.matches_or_init(&stream);
         for payload in &run.payloads {
             self.received = self.received.wrapping_add(1);
             let stored = match plain {
                 true => StoredMessage::without_flags(payload.clone(), wrapped),
                 false => StoredMessage::full(
-                    None,
-                    id,
+                    &stream,
                     self.received,
                     message_of(payload.clone(), wrapped),
                 ),
@@ -235,9 +235,7 @@ impl Window {
     /// delivered messages.
     pub(crate) fn can_accept_run(&self, seqno: i64) -> bool {
         let next = seqno == self.delivered.wrapping_add(1);
-        next && self.received == self.delivered
-            && self.gaps.is_empty()
-            && self.limits.max_retained_bytes.is_some()
+        next && self.received == self.delivered && self.gaps.is_empty()
     }
 
     /// Stores a received message run as delivered. [`Window::can_accept_run`] must hold for `first`. `id`
@@ -249,14 +247,19 @@ impl Window {
         run: &MessageRun,
         arena: &mut PayloadArena,
     ) {
-        let src = Some(wire::Address::Uuid(run.src));
+        if self.limits.max_retained_bytes.is_none() {
+            self.received = first.wrapping_add(run.len() as i64 - 1);
+            self.delivered = self.received;
+            return self.advance();
+        }
+        let stream = Stream { src: Some(wire::Address::Uuid(run.src)), dest: run.dest, id };
         let wrapped = run.order == Order::Wrapped;
-        let plain = self.shared_fields.matches_or_init(src.as_ref(), id);
+        let plain = self.shared_fields.matches_or_init(&stream);
         let mut seqno = first;
         for payload in arena.detach_run(&run.payloads) {
             let stored = match plain {
                 true => StoredMessage::without_flags(payload, wrapped),
-                false => StoredMessage::full(src.clone(), id, seqno, message_of(payload, wrapped)),
+                false => StoredMessage::full(&stream, seqno, message_of(payload, wrapped)),
             };
             self.count(&stored);
             self.slots.put(seqno, Slot::Delivered(stored), self.low);

@@ -60,7 +60,7 @@ fn stalled_receiver_blocks_senders_with_bounded_queues() {
     // One `CREDIT` each at the slow member and at the sequencer, plus the blocked message.
     assert!((150..=210).contains(&sent), "{sent}");
     let here = c.gauge(1, "SEQUENCER", "waiting_bytes");
-    assert!((1_900_000..=2_010_000).contains(&here), "{here}");
+    assert!((250_000..=260_000).contains(&here), "{here}");
     assert!(c.gauge(1, "SEQUENCER", "forward_table_size") < 2_300);
     let queue = c.gauge(0, "SEQUENCER", "waiting_forwards") * 1_000;
     assert!(queue <= CREDIT, "{queue}");
@@ -68,6 +68,22 @@ fn stalled_receiver_blocks_senders_with_bounded_queues() {
     c.run(30 * SECOND);
     assert_eq!(c.delivered[2].len(), 4000);
     assert!(c.delivered[0] == c.delivered[2] && c.delivered[1] == c.delivered[2]);
+    assert!(ops.iter().all(|op| c.sent(1, *op)));
+}
+
+#[test]
+fn queue_at_the_sequencer_is_bounded_below_the_credit() {
+    let mfc = MfcConfig { max_credits: ByteSize(CREDIT), ..MfcConfig::default() };
+    let ufc = UfcConfig { max_credits: ByteSize(4_000_000), ..UfcConfig::default() };
+    let mut c = Cluster::ordered(3, &mfc, &ufc, 10_000);
+    c.consuming[2] = false;
+    let ops: Vec<_> = (0..3000u32).map(|i| c.multicast_filled(1, 1_000, i as u8)).collect();
+    c.run(3 * SECOND);
+    let queued = c.gauge(0, "SEQUENCER", "waiting_forwards");
+    assert!((400..=600).contains(&queued), "{queued}");
+    c.resume(2);
+    c.run(30 * SECOND);
+    assert!(c.delivered.iter().all(|delivered| delivered.len() == 3000));
     assert!(ops.iter().all(|op| c.sent(1, *op)));
 }
 

@@ -114,7 +114,9 @@ impl SendQueue {
         let Some(id @ (sender, connection, seqno)) = id_of(m) else { return false };
         let oldest = self.data.iter().find_map(|packet| match &packet.frame.content {
             Content::Messages(messages) => messages.iter().find_map(id_of),
-            Content::Run(start, _) => Some((Some(start.src), None, start.first)),
+            Content::Run(start, _) => {
+                Some((Some(start.src), start.dest.map(|dest| dest.conn_id), start.first))
+            }
         });
         self.retransmitting.contains(&id)
             || oldest.is_some_and(|(s, c, first)| {
