@@ -125,7 +125,7 @@ impl Cx<'_> {
         }
     }
 
-    /// Like [`Cx::loopback`], for a message run (consecutive multicasts processed as a unit).
+    /// Like [`Cx::loopback`], for a message run (consecutive messages processed as a unit).
     pub(crate) fn loopback_run(&mut self, run: MessageRun) {
         self.inner.loopback.push_back((self.me + 1, Loopback::Run(run)));
     }

@@ -29,7 +29,7 @@ pub struct ConnId(pub u64);
 pub enum NetOp {
     /// Sends messages in one packet.
     Frame(OutFrame),
-    /// Sends a run (consecutive multicasts processed as a unit) of two or more messages in one
+    /// Sends a run (consecutive messages processed as a unit) in one
     /// packet.
     Run(OutRun),
     /// An operation on the streams of the layer with this protocol id.

@@ -1,6 +1,6 @@
 //! Applies [`Protocol::on_payload`] to messages, batches and message runs alike.
 //!
-//! A *run* is a sequence of consecutive multicasts of one sender that is processed as a unit. Its
+//! A *run* is a sequence of consecutive messages of one sender that is processed as a unit. Its
 //! `order` is `Order::Wrapped` below SEQUENCER, where each payload is a serialized inner message.
 //! `RunFlow::Split` asks the stack to offer the messages one by one instead. A *receipt* records
 //! the flow-control credit and the acknowledgement that are due to the sender once a received
@@ -42,7 +42,7 @@ struct Changed {
     flow: Flow,
 }
 
-/// Visits the payloads of a run (consecutive multicasts processed as a unit). If the result is no
+/// Visits the payloads of a run (consecutive messages processed as a unit). If the result is no
 /// longer a valid run, its messages are emitted individually and `run` is left empty.
 pub(super) fn run(
     layer: &mut dyn Protocol,

@@ -79,7 +79,7 @@ pub struct Events {
     caller: Caller,
 }
 
-/// A message run (consecutive multicasts delivered as a unit) that is being read.
+/// A message run (consecutive messages delivered as a unit) that is being read.
 #[derive(Debug)]
 struct RunReader {
     from: Uuid,

@@ -5,7 +5,7 @@
 //! once a received message is consumed, that is, once the application has finished with it. A
 //! `Consumed` record reports that to the stack, with a `Disposition` that says whether the messages
 //! were handled. `Pool::Exempt` marks messages that bypass flow control, for which no credit is
-//! owed. A *run* is a sequence of consecutive multicasts of one sender that is processed as a unit.
+//! owed. A *run* is a sequence of consecutive messages of one sender that is processed as a unit.
 
 use crate::log::log;
 use crate::{Address, Event};

@@ -19,7 +19,7 @@ use rgroups_security::Rejected;
 use rgroups_security::stream::Side;
 use socket2::TcpKeepalive;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::io::ErrorKind;
 use std::net::SocketAddr;

@@ -205,7 +205,7 @@ fn one_thread() -> tokio::runtime::Runtime {
 
 /// Asserts that `a` still acknowledges the messages of `b`, in the view that both had before.
 fn assert_responsive(a: &Channel, b: &Channel, view: rgroups::ViewId) {
-    let options = AckOptions { level: rgroups::SyncLevel::Receive, ..AckOptions::default() };
+    let options = AckOptions { level: rgroups::SyncLevel::OnReceive, ..AckOptions::default() };
     let outcome = rgroups::block_on(b.send_and_wait(Message::unicast(a.address(), "x"), options));
     assert_eq!(outcome.expect("sent").missing, []);
     assert_eq!((a.view().id(), b.view().id()), (view, view));

@@ -9,7 +9,7 @@
 //!
 //! `Cluster` is a group of stacks in this process; the second argument of `formed` enables total
 //! order. Its `separate_commands` submits each multicast individually, which prevents message runs
-//! (consecutive multicasts processed as a unit). `RunStart` holds the fields that the messages of a
+//! (consecutive messages processed as a unit). `RunStart` holds the fields that the messages of a
 //! run share.
 
 #[path = "../../../core/tests/allocations/cluster.rs"]

@@ -82,7 +82,7 @@ pub struct Settings {
     /// The deployment of STORE, which is added to `plan` according to the role of each host.
     pub store: Option<StoreSetup>,
     /// Whether multicasts that have credit are admitted immediately and enter the stack as message
-    /// runs (consecutive multicasts processed as a unit), as in a channel. Otherwise the stack
+    /// runs (consecutive messages processed as a unit), as in a channel. Otherwise the stack
     /// completes each send individually.
     pub bursts: bool,
     /// Whether each process draws up to three metadata entries from the seed.

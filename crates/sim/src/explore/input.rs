@@ -3,7 +3,7 @@
 //! The *explorer* enumerates all interleavings of a small group. A `Node` is one member's protocol
 //! stack without I/O. `end_turn` ends a batch of inputs and flushes deferred output, which is then
 //! polled as traces (diagnostic events), application events and `RawOp`s (socket operations).
-//! `MessageBatch::Run` is a compact form of consecutive multicasts. `FlushIncomplete` warns that
+//! `MessageBatch::Run` is a compact form of consecutive messages. `FlushIncomplete` warns that
 //! the survivors may disagree on the last multicasts of a departed member. `payload::make` encodes
 //! a message id in a payload, and `payload::read` recovers it.
 

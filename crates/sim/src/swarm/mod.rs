@@ -192,7 +192,7 @@ pub struct RunSpec {
     /// a map.
     pub maps: bool,
     /// Applications send bursts of multicasts around every fault, which pass through the stack as
-    /// message runs (consecutive multicasts processed as a unit).
+    /// message runs (consecutive messages processed as a unit).
     pub bursts: bool,
     /// Messages carry random combinations of all message flags.
     pub flags: bool,

@@ -1,7 +1,7 @@
 //! Tests of message runs (packets of multicasts with consecutive seqnos): a run encodes like a
 //! message list, and no other packet decodes as a run.
 //!
-//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
+//! A *run* is a sequence of consecutive messages that is processed as a unit.
 #![allow(clippy::unwrap_used, reason = "the packets are built by the test")]
 
 use bytes::{Bytes, BytesMut};

@@ -1,4 +1,4 @@
-//! Tests that message runs (consecutive multicasts processed as a unit) are equivalent to
+//! Tests that message runs (consecutive messages processed as a unit) are equivalent to
 //! individual messages. A cluster multicasts the same packets and delivers the same messages
 //! whether its sends are submitted as runs or one by one, also under packet loss.
 //!

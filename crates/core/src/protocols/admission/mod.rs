@@ -597,7 +597,7 @@ impl Protocol for Admission {
         self.close_immediately(cx);
     }
 
-    /// Passes a run (consecutive multicasts) down as a unit if each of its messages would be passed
+    /// Passes a run (consecutive messages) down as a unit if each of its messages would be passed
     /// down immediately.
     fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
         let to = run.to();

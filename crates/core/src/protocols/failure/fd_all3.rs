@@ -10,7 +10,7 @@
 //! VERIFY_SUSPECT2. Its response keeps it in the view if only multicast has failed, or if it is a
 //! JGroups member with a longer heartbeat interval (decision 076).
 //!
-//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
+//! A *run* is a sequence of consecutive messages that is processed as a unit.
 //!
 //! `is_rgroups` distinguishes members that run this library from JGroups (Java) members.
 //! `report_suspects` passes the suspects up only if this member is the one to act on them.

@@ -6,7 +6,7 @@
 //!
 //! The *heads* of a queue are its first regular and its first out-of-band message.
 //!
-//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
+//! A *run* is a sequence of consecutive messages that is processed as a unit.
 //!
 //! A *pool* is the kind of traffic that is accounted together: multicast or unicast. This layer
 //! never has the pools `Exempt` (not flow-controlled) or `Ordered` (totally ordered). An *account*

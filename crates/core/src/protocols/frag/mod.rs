@@ -14,7 +14,7 @@
 //! as sent only with its last fragment, so a view change can still withdraw it before that. A
 //! *cancellation* then makes the receivers discard its first fragments (decision 083).
 //!
-//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
+//! A *run* is a sequence of consecutive messages that is processed as a unit.
 //!
 //! A fragment is *admitted* when flow control lets it pass. A *token* (`SendToken`) reports the
 //! outcome of a send to its originator when it is resolved. A *receipt* records the credit that a

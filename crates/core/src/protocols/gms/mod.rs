@@ -23,7 +23,7 @@
 //!   view.
 //! - [`payload`]: message encoding.
 //!
-//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
+//! A *run* is a sequence of consecutive messages that is processed as a unit.
 //!
 //! A *pending* view is accepted but not installed yet. A view change is *synchronous* if all
 //! members of the new view enable view synchrony. They then first agree on the messages of the old

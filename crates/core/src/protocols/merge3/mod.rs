@@ -17,7 +17,7 @@
 //! MERGE3 never changes a view. It discards all reports at each check and each view change, so it
 //! keeps no outdated ones.
 //!
-//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
+//! A *run* is a sequence of consecutive messages that is processed as a unit.
 //!
 //! A *report* is the view id that a member has announced. The *merge leader* is the coordinator
 //! that runs a merge. A *lost* member is one that a view excluded although it did not request to

@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 /// Payloads up to this length, in bytes, are copied. Larger ones use enough of their buffer to
 /// justify keeping it.
 const SMALL: usize = 1024;
-/// Message runs (consecutive multicasts processed as a unit) with at least this many payload bytes
+/// Message runs (consecutive messages processed as a unit) with at least this many payload bytes
 /// are not copied, because together they use enough of their buffer to justify keeping it.
 const LONG_RUN: usize = 16 * 1024;
 /// The size of a chunk, in bytes.
@@ -66,7 +66,7 @@ impl PayloadArena {
         stored
     }
 
-    /// Returns the payloads of a message run (consecutive multicasts processed as a unit), ready
+    /// Returns the payloads of a message run (consecutive messages processed as a unit), ready
     /// for storage. The small payloads of a short run are copied into one contiguous block, and all
     /// others stay in place.
     pub(super) fn detach_run(&mut self, payloads: &[Bytes]) -> impl Iterator<Item = Bytes> {

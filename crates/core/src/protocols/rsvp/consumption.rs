@@ -127,7 +127,7 @@ impl ConsumptionTracker {
         messages.iter_mut().for_each(|m| Self::track_in_segment(segments, m, streams));
     }
 
-    /// Like [`ConsumptionTracker::track_batch`], for a run of `n` messages (consecutive multicasts
+    /// Like [`ConsumptionTracker::track_batch`], for a run of `n` messages (consecutive messages
     /// processed as a unit). Returns the id of their segment, or `None` without counting them if
     /// they might not all belong to one.
     pub(super) fn track_run(&mut self, source: Source, n: usize) -> Option<u32> {

@@ -186,7 +186,7 @@ impl Protocol for Rsvp {
     }
 
     fn run_down(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        // A run (consecutive multicasts processed as a unit) contains no synchronous messages.
+        // A run (consecutive messages processed as a unit) contains no synchronous messages.
         RunFlow::Pass
     }
 

@@ -18,7 +18,7 @@
 //! JGroups members act as providers and requesters in the same way, except that a JGroups requester
 //! overwrites its receive windows with the digest.
 //!
-//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
+//! A *run* is a sequence of consecutive messages that is processed as a unit.
 //!
 //! The *requester* fetches the application state of another member, the *provider*. The state
 //! travels in one message (`SingleMessage`, STATE_TRANSFER), in chunks (`Streamed`, STATE) or over

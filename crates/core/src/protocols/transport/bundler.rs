@@ -45,7 +45,7 @@ pub(super) struct ClosedFrame {
     pub(super) size: usize,
 }
 
-/// The messages of a frame: either individual messages, or a run (consecutive multicasts of one
+/// The messages of a frame: either individual messages, or a run (consecutive messages of one
 /// sender that differ only in payload and seqno). A run is stored as the fields that its messages
 /// share, plus their payloads. In a closed frame, a run has at least two messages.
 #[derive(Debug)]

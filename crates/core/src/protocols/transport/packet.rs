@@ -1,7 +1,7 @@
 //! A complete frame together with its network destination.
 //!
 //! A *frame* is the content of one packet: one or more messages for one destination. Its `Content`
-//! is either individual messages or a *run*: consecutive multicasts stored as shared fields plus
+//! is either individual messages or a *run*: consecutive messages stored as shared fields plus
 //! payloads. The `Target` is the logical destination, and the `Route` lists the socket addresses or
 //! selects IP multicast. A message's `Priority` sets its treatment by congestion control: `Control`
 //! is sent immediately, `Retransmission` goes ahead of queued data, and `Data` is sent in order.

@@ -125,7 +125,7 @@ impl Transport {
         }
     }
 
-    /// Handles a packet that holds a message run (consecutive multicasts processed as a unit).
+    /// Handles a packet that holds a message run (consecutive messages processed as a unit).
     ///
     /// A run from another member of this cluster is passed up as a whole. Any other run (this
     /// member's own, or one from another cluster) is split into messages and takes the normal

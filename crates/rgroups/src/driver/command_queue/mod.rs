@@ -33,7 +33,7 @@ use tokio::sync::oneshot;
 /// queued, but waits until the stack has accepted it. Credit already limits the bytes queued per
 /// destination, so only traffic without flow control or to many destinations reaches this size.
 const LIMIT: u64 = 8_000_000;
-/// Maximum cost of a run (consecutive multicasts queued as a unit), in bytes. Once a run reaches
+/// Maximum cost of a run (consecutive messages queued as a unit), in bytes. Once a run reaches
 /// it, the next multicast starts a new one.
 const MAX_RUN_COST: u64 = 256_000;
 

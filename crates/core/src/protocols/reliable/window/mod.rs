@@ -11,7 +11,7 @@
 //! retransmission.
 //!
 //! A message is *stable* once the STABLE protocol has found that all members delivered it. A *run*
-//! is a sequence of consecutive multicasts that is processed as a unit. A run is *wrapped*
+//! is a sequence of consecutive messages that is processed as a unit. A run is *wrapped*
 //! (`Order::Wrapped`) if its sender is the sequencer, and each payload is an encoded multicast that
 //! it has totally ordered. The `PayloadArena` copies small payloads, so that stored messages do not
 //! keep packet buffers alive.
@@ -209,7 +209,7 @@ impl Window {
         seqno
     }
 
-    /// Appends an outgoing message run (consecutive multicasts processed as a unit) whose sequence
+    /// Appends an outgoing message run (consecutive messages processed as a unit) whose sequence
     /// numbers go into the header of protocol `id`. Returns the first sequence number.
     pub(crate) fn append_run(&mut self, id: ProtId, run: &MessageRun) -> i64 {
         let wrapped = run.order == Order::Wrapped;
