@@ -48,7 +48,7 @@ pub(crate) enum Work {
     /// The key and result of a resolved send token, for the layer that owns it.
     Sent(usize, u64, Result<(), SendRefusal>),
     Timer(usize, TimerKey),
-    /// One payload of a run that the admission layer has split.
+    /// The destination and one payload of a run that the admission layer has split.
     Send(Option<crate::Uuid>, bytes::Bytes),
     Start(usize),
     Stop(usize),

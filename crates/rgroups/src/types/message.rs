@@ -207,7 +207,7 @@ impl Message {
         }
     }
 
-    /// Creates a received multicast with a byte payload and no flags.
+    /// Creates a received message with a byte payload and no flags.
     pub(crate) fn received(src: Address, dest: Option<Address>, payload: Bytes) -> Self {
         let payload = Payload::Bytes(payload);
         Self { dest, src: Some(src), flags: Flags::empty(), payload }

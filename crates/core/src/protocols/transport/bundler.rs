@@ -47,7 +47,7 @@ pub(super) struct ClosedFrame {
 
 /// The messages of a frame: either individual messages, or a run (consecutive messages of one
 /// sender that differ only in payload and seqno). A run is stored as the fields that its messages
-/// share, plus their payloads. In a closed frame, a run has at least two messages.
+/// share, plus their payloads.
 #[derive(Debug)]
 pub(super) enum Content {
     Messages(Vec<Message>),
@@ -181,10 +181,10 @@ impl Bundler {
         }
     }
 
-    /// Adds the multicasts of `run` to the frames addressed to the group, and starts a new frame
+    /// Adds the messages of `run` to the frames addressed to `target`, and starts a new frame
     /// wherever [`Bundler::add`] would. Returns the frames that became full and were closed.
     ///
-    /// The reliable multicast layer must already have assigned seqnos to the run. Otherwise nothing
+    /// A reliable layer must already have assigned seqnos to the run. Otherwise nothing
     /// is added.
     pub(super) fn add_run(
         &mut self,

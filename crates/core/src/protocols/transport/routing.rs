@@ -101,7 +101,7 @@ impl Transport {
     }
 
     /// Adds a message run (consecutive messages processed as a unit) to the frames addressed to
-    /// the group, and transmits the frames that become full. The run must already have its seqnos.
+    /// `target`, and transmits the frames that become full. The run must already have its seqnos.
     pub(super) fn route_run(&mut self, target: Target, run: MessageRun, cx: &mut Cx<'_>) {
         for full in self.bundler.add_run(target, run, &cx.group().cluster) {
             self.transmit(full, cx);

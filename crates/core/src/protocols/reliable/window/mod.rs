@@ -231,15 +231,14 @@ impl Window {
         first
     }
 
-    /// Returns whether `seqno` is next in order, no later message is known, and the window retains
-    /// delivered messages.
+    /// Returns whether `seqno` is next in order and no later message is known.
     pub(crate) fn can_accept_run(&self, seqno: i64) -> bool {
         let next = seqno == self.delivered.wrapping_add(1);
         next && self.received == self.delivered && self.gaps.is_empty()
     }
 
-    /// Stores a received message run as delivered. [`Window::can_accept_run`] must hold for `first`. `id`
-    /// is the protocol whose header carries the sequence numbers.
+    /// Records a received message run as delivered, and stores it if the window retains messages.
+    /// [`Window::can_accept_run`] must hold for `first`. `id` is the protocol whose header carries the sequence numbers.
     pub(crate) fn store_run(
         &mut self,
         id: ProtId,
