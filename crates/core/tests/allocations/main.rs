@@ -71,6 +71,19 @@ fn a_multicast_of_1000_bytes_costs_no_allocation_of_its_own() {
 }
 
 #[test]
+fn a_unicast_costs_no_allocation_of_its_own() {
+    let mut cluster = Cluster::formed(4, false);
+    cluster.unicast = true;
+    let payload = Bytes::from(vec![7; 64]);
+    (0..10).for_each(|_| cluster.burst(500, &payload));
+    let (delivered, allocated) = (cluster.delivered(), ALLOCATIONS.get());
+    (0..10).for_each(|_| cluster.burst(500, &payload));
+    assert_eq!(cluster.delivered() - delivered, 20_000);
+    let each = (ALLOCATIONS.get() - allocated) as f64 / 20_000.0;
+    assert!(each < 0.15, "{each:.3} allocations per delivery");
+}
+
+#[test]
 fn a_multicast_in_total_order_costs_no_allocation_of_its_own() {
     let each = allocations_per_delivery(64, 500, true);
     assert!(each < 0.15, "{each:.3} allocations per delivery");

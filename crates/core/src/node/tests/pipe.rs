@@ -386,7 +386,8 @@ impl Net {
             self.traces.push((i, at, trace));
         }
         while let Some(ev) = node.poll_app() {
-            if let AppEvent::Deliver(MessageBatch::List(d)) = ev {
+            if let AppEvent::Deliver(batch) = ev {
+                let d = MessageBatch::into_list(batch);
                 for m in d.messages {
                     let bytes = m.body.as_bytes().cloned().unwrap_or_default();
                     self.delivered.push((i, d.from, bytes));

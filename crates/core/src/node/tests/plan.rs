@@ -106,14 +106,14 @@ impl Hub {
 
     /// Returns the payloads delivered to member `i`, as text.
     fn texts(&self, i: usize) -> Vec<String> {
-        let deliveries = self.events[i].iter().filter_map(|e| match e {
-            AppEvent::Deliver(MessageBatch::List(d)) => Some(d),
-            _ => None,
+        let payloads = self.events[i].iter().flat_map(|e| match e {
+            AppEvent::Deliver(MessageBatch::List(list)) => {
+                list.messages.iter().filter_map(|m| m.body.as_bytes()).collect()
+            }
+            AppEvent::Deliver(MessageBatch::Run(run)) => run.payloads.iter().collect(),
+            _ => Vec::new(),
         });
-        deliveries
-            .flat_map(|d| &d.messages)
-            .filter_map(|m| String::from_utf8(m.body.as_bytes()?.to_vec()).ok())
-            .collect()
+        payloads.filter_map(|payload| String::from_utf8(payload.to_vec()).ok()).collect()
     }
 }
 

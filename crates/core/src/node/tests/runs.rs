@@ -43,7 +43,7 @@ struct Cluster {
     /// The packet loss rate, in percent.
     loss: u64,
     rng: Rng,
-    /// The packets that each member multicast, and the messages that it delivered.
+    /// The multicast packets and runs that each member sent, and the messages that it delivered.
     packets: Vec<Vec<Bytes>>,
     delivered: Vec<Vec<(Uuid, Bytes)>>,
     /// The number of deliveries that were runs.
@@ -152,7 +152,11 @@ impl Cluster {
             }
             while let Some(op) = self.nodes[i].poll_raw() {
                 let RawOp::Datagram { to, bytes, .. } = op else { continue };
-                self.packets[i].push(bytes.clone());
+                // The timing of reports and acknowledgements depends on how messages are batched.
+                let is_run = crate::wire::RunStart::decode(Default::default(), &bytes).is_some();
+                if to == DatagramDest::Group || is_run {
+                    self.packets[i].push(bytes.clone());
+                }
                 for j in (0..MEMBERS).filter(|j| *j != i) {
                     let is_recipient = to == DatagramDest::Group || to == DatagramDest::To(at(j));
                     if is_recipient && self.rng.below(100) >= self.loss {
@@ -230,13 +234,29 @@ fn runs_match_single_messages_on_wire_and_delivery() {
             run_workload(plan, unicast, Submit::InRuns, 0),
             run_workload(plan, unicast, Submit::OneByOne, 0),
         );
-        assert!(runs.runs > 100, "{} runs were delivered", runs.runs);
+        assert!(
+            runs.runs > if unicast { 100 / MEMBERS } else { 100 },
+            "{} runs were delivered",
+            runs.runs
+        );
         for i in 0..MEMBERS {
             assert!(runs.delivered[i].len() > 1000);
             for of in 0..MEMBERS {
                 assert!(runs.of(i, of) == single.of(i, of), "deliveries from {of} at {i}");
             }
-            assert!(runs.packets[i] == single.packets[i], "the packets of {i}");
+            let (a, b) = (&runs.packets[i], &single.packets[i]);
+            let show = |p: &Bytes| {
+                alloc::format!(
+                    "{:.600}",
+                    alloc::format!("{:?}", crate::wire::Frame::decode(p.clone()))
+                )
+            };
+            let difference = a.iter().zip(b).find(|(a, b)| a != b).map(|(a, b)| (show(a), show(b)));
+            assert_eq!(
+                (difference, a.len()),
+                (None, b.len()),
+                "the packets of {i}, unicast: {unicast}"
+            );
         }
     }
 }

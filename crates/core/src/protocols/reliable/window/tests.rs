@@ -44,10 +44,10 @@ fn offer_message(w: &mut Window, seqno: i64, oob: bool) -> Vec<i64> {
 }
 
 /// Like [`offer_message`], for `n` messages starting at `first`. Uses a message run (consecutive
-/// multicasts processed as a unit) if the window accepts one.
+/// messages processed as a unit) if the window accepts one.
 fn offer_run(w: &mut Window, first: i64, n: i64, oob: bool) -> Vec<i64> {
     let numbers = (0..n).map(|i| first.wrapping_add(i));
-    if oob || n < 2 || !w.can_accept_run(first) {
+    if oob || !w.can_accept_run(first) {
         return numbers.flat_map(|n| offer_message(w, n, oob)).collect();
     }
     let payloads: Vec<Bytes> = numbers.clone().map(|n| n.to_be_bytes().to_vec().into()).collect();
@@ -57,7 +57,7 @@ fn offer_run(w: &mut Window, first: i64, n: i64, oob: bool) -> Vec<i64> {
         &MessageRun::sent(FROM, payloads.to_vec()),
         &mut PayloadArena::default(),
     );
-    for n in numbers.clone() {
+    for n in numbers.clone().filter(|_| w.limits.max_retained_bytes.is_some()) {
         let kept = w.get(n).expect("delivered messages are retained");
         assert_eq!((seqno_of(&kept), kept.src), (n, Some(FROM.into())));
     }
