@@ -76,20 +76,21 @@ impl Stream {
         wire::Message { src: self.src.clone(), dest, ..m }
             .with_header(self.id, seqno_header(self.dest, seqno))
     }
+}
 
-    /// Returns the stream of `m`, if it has a byte payload and its only header carries `seqno`.
-    fn of(seqno: i64, m: &wire::Message) -> Option<Self> {
-        let plain = m.headers.len() == 1 && matches!(m.body, Body::Bytes(Some(_)));
-        let (id, header) = m.headers.iter().next().filter(|_| plain)?;
-        let (number, dest) = match (header, &m.dest) {
-            (Header::NakAck(NakAckHeader::Msg(n)), None) => (*n, None),
-            (
-                &Header::Unicast(UnicastHeader::Data { seqno, conn_id, first: false }),
-                &Some(Address::Uuid(member)),
-            ) => (seqno, Some(RunDest { member, conn_id })),
-            _ => return None,
-        };
-        (number == seqno).then(|| Self { src: m.src.clone(), dest, id })
+/// Returns the protocol id and the destination of `m`, if it has a byte payload and its only header
+/// carries `seqno`.
+#[inline]
+fn sole_seqno_header(seqno: i64, m: &wire::Message) -> Option<(ProtId, Option<RunDest>)> {
+    let plain = m.headers.len() == 1 && matches!(m.body, Body::Bytes(Some(_)));
+    let (id, header) = m.headers.iter().next().filter(|_| plain)?;
+    match (header, &m.dest) {
+        (Header::NakAck(NakAckHeader::Msg(n)), None) if *n == seqno => Some((id, None)),
+        (
+            &Header::Unicast(UnicastHeader::Data { seqno: n, conn_id, first: false }),
+            &Some(Address::Uuid(member)),
+        ) if n == seqno => Some((id, Some(RunDest { member, conn_id }))),
+        _ => None,
     }
 }
 
@@ -137,8 +138,11 @@ impl SharedFields {
     }
 
     /// Returns whether message `seqno` can be stored as [`StoredMessage::Plain`].
+    #[inline]
     fn fits(&mut self, seqno: i64, m: &wire::Message) -> bool {
-        Stream::of(seqno, m).is_some_and(|stream| self.matches_or_init(&stream))
+        let Some((id, dest)) = sole_seqno_header(seqno, m) else { return false };
+        let shared = self.0.get_or_insert_with(|| Stream { src: m.src.clone(), dest, id });
+        shared.id == id && shared.dest == dest && shared.src == m.src
     }
 
     /// Returns whether the shared fields are those of `stream`. The first call sets them.

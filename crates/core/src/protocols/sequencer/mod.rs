@@ -49,8 +49,8 @@ use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Flags, Header, Hints, ProtId};
 use crate::{
     Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, Interests, MembershipEvent,
-    Message, MessageRun, Pool, Protocol, Query, Replied, RunFlow, SendRefusal, Spec, TimerKey,
-    Traffic, Uuid, View, wire,
+    Message, MessageRun, Pool, Protocol, Query, Replied, RunFlow, SendRefusal, Spec, StateEvent,
+    TimerKey, Traffic, Uuid, View, wire,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -447,6 +447,13 @@ impl Protocol for Sequencer {
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
                 self.install(view, cx);
                 return Flow::Stop;
+            }
+            // A joiner skips a fragmented message that began before its first view. The other members
+            // hold that message until the joiner has reported a position beyond it.
+            (Dir::Up, Event::State(StateEvent::Skipped { of, .. }))
+                if self.sequencer() == Some(*of) =>
+            {
+                self.uniform.schedule_report(cx)
             }
             (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause })) => {
                 self.withdraw(*op, *cause, cx)
