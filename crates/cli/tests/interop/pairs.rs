@@ -89,11 +89,11 @@ fn twenty_thousand_messages_flow_each_way() {
         receiver.expect_line("received 20000 messages, 20000000 bytes of J");
         java.expect_line("^view 2 J$");
         java.send_line("expect multicast S 20000");
-        let bulk = ["--count", "20000", "--size", "1000", "--members", "2", "--confirm", "1s"];
+        let bulk = ["--count", "20000", "--size", "1000", "--members", "2"];
         let sender = world.command("send", &world.cluster, "S", &bulk);
         java.expect_line("^got multicast S 20000 20000000 ");
-        // The stock JGroups stacks have no RSVP, so the sender reports a missing confirmation.
-        sender.expect_line("not confirmed within 1s by J");
+        // The stock JGroups stacks have no RSVP, so the sender requests a receipt instead.
+        sender.expect_line("confirmed by the other member");
         java.expect_line("^view 4 J$");
     }
 }

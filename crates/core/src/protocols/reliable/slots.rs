@@ -30,6 +30,12 @@ pub(super) enum Slot {
 const SEGMENT: usize = 64;
 type Segment = Box<[Slot; SEGMENT]>;
 
+/// Allocates a segment. Collecting it writes only the tags, whereas a constant array is written whole.
+fn empty_segment() -> Segment {
+    let slots: Box<[Slot]> = (0..SEGMENT).map(|_| Slot::Empty).collect();
+    slots.try_into().unwrap_or_else(|_| unreachable!("the length is SEGMENT"))
+}
+
 /// Slots indexed by sequence number.
 #[derive(Clone, Debug)]
 pub(super) struct Slots {
@@ -85,9 +91,8 @@ impl Slots {
             self.segments.push_back(None);
         }
         let spare = &mut self.spare;
-        let slots = self.segments[segment].get_or_insert_with(|| {
-            spare.take().unwrap_or_else(|| Box::new([const { Slot::Empty }; SEGMENT]))
-        });
+        let slots = self.segments[segment]
+            .get_or_insert_with(|| spare.take().unwrap_or_else(empty_segment));
         slots[at] = slot;
     }
 
