@@ -238,6 +238,21 @@ fn idle_connections_do_not_block_a_state_transfer() {
     transfer_state(a, b, "second");
 }
 
+/// JGroups would take an orderly close for an empty state.
+#[test]
+fn state_connection_that_gets_no_state_is_reset() {
+    use std::io::{ErrorKind, Read, Write};
+    let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).unwrap();
+    let config = common::config(Kind::Tcp).with_state_protocol("STATE_SOCK").unwrap();
+    let config = config.set("STATE_SOCK", "bind_port", &free.port().to_string()).unwrap();
+    let mut members = cluster(&config, 2);
+    let [a, b] = &mut members[..] else { unreachable!() };
+    transfer_state(a, b, "opens the port");
+    let mut unexpected = std::net::TcpStream::connect(free).unwrap();
+    unexpected.write_all(&[2; 17]).unwrap();
+    assert_eq!(unexpected.read(&mut [0]).map_err(|e| e.kind()), Err(ErrorKind::ConnectionReset));
+}
+
 /// Runs a group through a join, messages, a state transfer over STATE_SOCK and a leave. Returns the
 /// cluster name, a member name, a payload and the state, which all start with `tag`.
 fn life(config: &Config, tag: &str) -> [String; 4] {

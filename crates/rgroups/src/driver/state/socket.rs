@@ -97,6 +97,8 @@ impl Acceptor {
                 thread::sleep(POLL_INTERVAL);
                 continue;
             };
+            // JGroups takes an orderly close for the end of the state, so any other end is a reset.
+            let _ = socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO));
             unidentified.retain(|handle| handle.strong_count() > 0);
             if unidentified.len() >= MAX_UNIDENTIFIED
                 && let Some(oldest) = unidentified.pop_front().and_then(|handle| handle.upgrade())
@@ -220,9 +222,11 @@ pub(super) fn offer(
     handle.shared.commands.push(Request::ProvideState { answer, progress: for_driver });
     let (idle_timeout, responder, writer_progress) =
         (settings.idle_timeout, handle.clone(), Arc::clone(&progress));
-    let buffer = settings.buffer;
+    let (buffer, requester) = (settings.buffer, handle.by.0);
     let spawned = thread::Builder::new().name("rgroups state out".to_owned()).spawn(move || {
-        if let Err(e) = write_state(&stream_rx, &chunks, &writer_progress, idle_timeout, buffer) {
+        if let Err(e) =
+            write_state(&stream_rx, &chunks, &writer_progress, idle_timeout, buffer, requester)
+        {
             let why = format!("failed to write the state to the connection: {e}");
             writer_progress.abort(why.as_str().into());
             responder.respond(StateAnswer::Refused(why.into()));
@@ -241,6 +245,7 @@ fn write_state(
     progress: &SendProgress,
     idle_timeout: Duration,
     buffer: usize,
+    requester: Uuid,
 ) -> io::Result<()> {
     let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "the requester did not connect");
     let mut stream = stream_rx.recv_timeout(idle_timeout).map_err(|_| timed_out())?;
@@ -253,7 +258,12 @@ fn write_state(
         sent += piece.len() as u64;
         progress.record_sent(sent);
     }
-    if progress.abort_reason().is_some() {
+    // An rgroups requester is told about an abort, with the reason, which a reset would preempt.
+    let is_aborted = progress.abort_reason().is_some();
+    if !is_aborted || rgroups_core::types::capabilities::is_rgroups(requester) {
+        socket2::SockRef::from(stream.socket()).set_linger(None)?;
+    }
+    if is_aborted {
         return Ok(());
     }
     retry(progress, idle_timeout, || stream.finish())
