@@ -361,7 +361,7 @@ impl Streams {
         out.extend(self.events.drain(..));
         self.urgent = false;
         let mut ids = std::mem::take(&mut self.scratch);
-        ids.extend(self.readable.0.drain(..));
+        ids.append(&mut self.readable.0);
         for id in ids.drain(..) {
             let Some(conn) = self.conns.get_mut(&id) else { continue };
             let muted = matches!(conn.phase, Phase::Muted { .. } | Phase::Draining { .. })
@@ -597,7 +597,7 @@ impl Streams {
 
     pub(crate) fn flush(&mut self, counters: &mut NetCounters) {
         let mut ids = std::mem::take(&mut self.scratch);
-        ids.extend(self.dirty.0.drain(..));
+        ids.append(&mut self.dirty.0);
         for id in ids.drain(..) {
             let Some(conn) = self.conns.get_mut(&id) else { continue };
             match conn.flush(&mut counters.system_calls) {

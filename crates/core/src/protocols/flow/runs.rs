@@ -24,14 +24,14 @@ impl FlowControl {
             return RunFlow::Pass;
         }
         let to = run.to();
-        let queue_open = !self.queues.contains_key(&to) && !(self.window_full && to.is_none());
+        let must_wait = self.queues.contains_key(&to) || self.window_full && to.is_none();
         // The cost of the run depends only on an account's minimum cost per message, which is
         // either 0 or `MIN_MESSAGE_COST`, so it is computed once for each case.
         let (cost_without_minimum, cost_with_minimum) = (run.cost(0), run.cost(MIN_MESSAGE_COST));
         let cost =
             |a: &Account| if a.cost(0) == 0 { cost_without_minimum } else { cost_with_minimum };
         let covers = |(_, a): (_, &Account)| a.outgoing.balance() >= cost(a);
-        if !queue_open || !self.targets(to, true, run.src).all(covers) {
+        if must_wait || !self.targets(to, true, run.src).all(covers) {
             return RunFlow::Split;
         }
         // A run contains no fragments, so no more fragments of a refused message can follow.

@@ -149,7 +149,7 @@ impl Gms {
     /// Creates and announces the next view, if requests are queued and no view change or merge is
     /// in progress.
     pub(super) fn process_requests(&mut self, cx: &mut Cx<'_>) {
-        if self.requests.is_empty() {
+        if self.requests.is_idle() {
             return;
         }
         let merges = self.merging.is_some() || self.pending_merge().is_some();

@@ -41,7 +41,8 @@ pub(super) struct NextView {
 }
 
 impl Requests {
-    pub(super) fn is_empty(&self) -> bool {
+    /// Returns whether no request has been queued since the last view.
+    pub(super) fn is_idle(&self) -> bool {
         self.since.is_none()
     }
 
