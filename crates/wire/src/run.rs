@@ -19,6 +19,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+/// The payloads of a run, one per message. A single payload needs no allocation.
+pub type Payloads = SmallVec<[Bytes; 1]>;
+
 /// The fields shared by all messages of a run, and the first seqno.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunStart {
@@ -162,7 +165,7 @@ impl RunStart {
     /// Decodes a packet that is a run. Returns `None` for any other packet, valid or not; decode
     /// that as a [`Frame`](crate::Frame).
     #[must_use]
-    pub fn decode(context: Context, packet: &Bytes) -> Option<(RunStart, Vec<Bytes>)> {
+    pub fn decode(context: Context, packet: &Bytes) -> Option<(RunStart, Payloads)> {
         let (&flags, m) = packet.strip_prefix(&context.version.0.to_be_bytes())?.split_first()?;
         let (is_list, is_multicast) = (flags & LIST != 0, flags & MULTICAST != 0);
         (flags & !(LIST | MULTICAST) == 0).then_some(())?;
@@ -203,8 +206,9 @@ impl RunStart {
         (is_valid && count > 0 && list_cluster.is_none_or(|name| name == cluster)).then_some(())?;
 
         let (seqno_prefix, trailer) = (seqno_prefix(prot, dest), Trailer::new(dest, cluster));
-        let mut payloads = Vec::with_capacity(count.min(8 + m.len() / TYPICAL_OVERHEAD));
-        loop {
+        let capacity = if count == 1 { 0 } else { count.min(8 + m.len() / TYPICAL_OVERHEAD) };
+        let mut payloads = Vec::with_capacity(capacity);
+        let payloads = loop {
             let (ordered, rest) = strip_sequencer_header(m, wrapped)?;
             let (seqno, rest) = read_clong(rest.strip_prefix(&seqno_prefix)?)?;
             if seqno != first.wrapping_add(payloads.len() as i64) {
@@ -217,13 +221,16 @@ impl RunStart {
                 return None;
             }
             let start = packet.len() - rest.len();
-            payloads.push(packet.slice(start..start + len));
             m = &rest[len..];
+            if count == 1 {
+                break Payloads::from_buf([packet.slice(start..start + len)]);
+            }
+            payloads.push(packet.slice(start..start + len));
             if payloads.len() == count {
-                break;
+                break Payloads::from_vec(payloads);
             }
             m = m.strip_prefix(&LISTED)?;
-        }
+        };
         m.is_empty().then_some(())?;
         let cluster = packet.slice_ref(cluster);
         Some((RunStart { src, cluster, prot, first, wrapped, dest }, payloads))

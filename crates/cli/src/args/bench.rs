@@ -240,6 +240,9 @@ pub(crate) struct RpcArgs {
     /// Send calls out of band, unordered relative to other messages.
     #[arg(long)]
     pub(crate) oob: bool,
+    /// Start handlers in the event loop (`serve_on_driver_thread`) instead of as tasks.
+    #[arg(long)]
+    pub(crate) inline_handlers: bool,
     /// Run the same workload on another implementation. `java` requires a JDK and the JGroups class
     /// path in RGROUPS_JGROUPS_CP.
     #[arg(long, value_enum, value_name = "PEER")]
@@ -394,6 +397,8 @@ pub(crate) enum WorkerRole {
     Echo,
     /// A member that invokes and serves RPCs.
     Invoker,
+    /// Like `invoker`, but with handlers that start in the event loop.
+    InlineInvoker,
     /// A member that reports its view changes.
     Watcher,
     /// Bare sockets that send and receive the multicast load.

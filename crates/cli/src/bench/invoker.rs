@@ -9,7 +9,7 @@ use super::load::{Instruction, Measurements, Report, RpcRound, histogram, record
 use super::machine;
 use super::member::{await_members, builder};
 use super::process::{instructions, send_report};
-use crate::args::BenchMemberArgs;
+use crate::args::{BenchMemberArgs, WorkerRole};
 use bytes::Bytes;
 use rgroups::rpc::CallOptions;
 use rgroups::{Address, Channel, Flags};
@@ -28,7 +28,11 @@ struct Timings {
 /// Runs the worker until its parent exits.
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     let (value, stored) = watch::channel(Bytes::new());
-    let (ch, mut events) = builder(a)?
+    let builder = match a.peer {
+        WorkerRole::InlineInvoker => builder(a)?.serve_on_driver_thread(),
+        _ => builder(a)?,
+    };
+    let (ch, mut events) = builder
         .serve_bytes("get", move |_, _key| std::future::ready(Ok(stored.borrow().clone())))
         .serve_bytes("put", |_, _value| async { Ok(Bytes::new()) })
         .connect(&a.cluster)

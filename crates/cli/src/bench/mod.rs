@@ -86,7 +86,7 @@ pub(crate) async fn process(a: &BenchMemberArgs) -> Result<u8, Failure> {
         (WorkerRole::Echo, _) => {
             echo::run(a).map_err(|e| format!("the echo round-trip benchmark failed: {e}"))
         }
-        (WorkerRole::Invoker, _) => invoker::run(a).await,
+        (WorkerRole::Invoker | WorkerRole::InlineInvoker, _) => invoker::run(a).await,
         (WorkerRole::Watcher, _) => watcher::run(a).await,
         (WorkerRole::BareSockets, Transport::Udp) => bare_udp::run(a).await,
         (WorkerRole::BareSockets, Transport::Tcp | Transport::Inproc) => bare_tcp::run(a).await,

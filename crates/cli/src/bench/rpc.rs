@@ -48,7 +48,8 @@ pub(super) async fn run(a: &RpcArgs, json: bool) -> Result<u8, Failure> {
         return Err(Failure::usage(format!("--copies exceeds the {others} other members")));
     }
     let mut java = Comparison::start(&a.workers, a.peer, WorkerRole::Invoker).await?;
-    let mut workers = WorkerPool::start(&a.workers, WorkerRole::Invoker).await?;
+    let role = if a.inline_handlers { WorkerRole::InlineInvoker } else { WorkerRole::Invoker };
+    let mut workers = WorkerPool::start(&a.workers, role).await?;
     if !a.warm_up.is_zero() {
         java.run(async |java| round(java, a, java::WARM_UP).await).await;
         round(&mut workers, a, a.warm_up).await?;

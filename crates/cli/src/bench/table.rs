@@ -54,30 +54,31 @@ fn load(name: impl Into<String>, target: &'static str, shown: Metrics, args: &st
 /// sockets; "pumped" members are driven from the application's thread.
 pub(super) fn targets(a: &TableArgs) -> Vec<Workload> {
     let java = if a.peer == Some(Implementation::Java) { " --peer java" } else { "" };
+    const LATENCY_TARGET: &str = "p50 <= 0.75 x, p99 <= 1.25 x JGroups";
     let rounds = format!("--rounds {}", a.rounds);
     let timed = format!("--time {}ms {rounds}", a.time.as_millis());
     let (flood, calls) = (format!("{timed} --floor{java}"), format!("--count 5000 {rounds}"));
     #[rustfmt::skip]
     let per_transport = [
         ("4 members, all send 64 B", "<= 0.15 us, >= 3 M/s, >= 8 x JGroups", RATES, format!("mcast --size 64 {flood}")),
-        ("4 members, all send 1 KB", "<= 1.6 x floor CPU, >= 2.6 x JGroups", RATES, format!("mcast --size 1k {flood}")),
+        ("4 members, all send 1 KB", "<= 1.5 x floor CPU, >= 2.6 x JGroups", RATES, format!("mcast --size 1k {flood}")),
         ("4 members, all send 10 KB", ">= 80 k/s (800 MB/s)", RATES, format!("mcast --size 10k {flood}")),
         ("4 members, all send 60 KB", ">= 13.3 k/s (800 MB/s)", RATES, format!("mcast --size 60k {flood}")),
         ("4 members, one sends 1 KB", ">= 2 x JGroups", RATES, format!("mcast --senders 1 {flood}")),
         ("typed topic, all publish 1 KB", "-", RATES, format!("mcast --topic {timed} --floor")),
         ("fixed rate, 1 KB", "-", FIXED_RATE, format!("mcast --load 10,50,80 {timed}")),
-        ("round trip 64 B", "p50 <= 2.5 x floor, p99 <= 120 us", LATENCY, format!("rtt --nodes 2 {calls} --floor{java}")),
-        ("round trip 64 B, pumped", "p50 <= 1.5 x floor, p99 <= 70 us", LATENCY, format!("rtt --nodes 2 --pumped {calls} --floor")),
-        ("synchronous multicast to 4", "p50 <= 80, p99 <= 250 us", LATENCY, format!("rsvp {calls} --floor{java}")),
-        ("synchronous multicast to 4, pumped", "p50 <= 80, p99 <= 250 us", LATENCY, format!("rsvp --pumped {calls} --floor")),
-        ("RPC to 3 members", "p50 <= 80, p99 <= 250 us", WRITES,
-            format!("rpc --clients 1 --callers 1 --reads 0 --copies 3 --size 64 {timed}{java}")),
+        ("round trip 64 B", LATENCY_TARGET, LATENCY, format!("rtt --nodes 2 {calls} --floor{java}")),
+        ("round trip 64 B, pumped", "-", LATENCY, format!("rtt --nodes 2 --pumped {calls} --floor")),
+        ("synchronous multicast to 4", LATENCY_TARGET, LATENCY, format!("rsvp {calls} --floor{java}")),
+        ("synchronous multicast to 4, pumped", "-", LATENCY, format!("rsvp --pumped {calls} --floor")),
+        ("RPC to 3 members", LATENCY_TARGET, WRITES,
+            format!("rpc --oob --clients 1 --callers 1 --reads 0 --copies 3 --size 64 {timed}{java}")),
         ("kill -9 to view", "<= 100 ms", CRASH, format!("crash {rounds}{java}")),
         ("join of the 4th member", "<= 20 ms, alone <= 300 ms", JOIN, format!("join {rounds}{java}")),
     ];
     #[rustfmt::skip]
     let default_transport = [
-        ("total order, all send 1 KB", ">= 400 k/s", RATES, format!("mcast --order total {timed}{java}")),
+        ("total order, all send 1 KB", ">= 80 % of FIFO", RATES, format!("mcast --order total {timed}{java}")),
         ("total order, fixed rate, 1 KB", "-", FIXED_RATE, format!("mcast --order total --load 10,50,80 {timed}")),
         ("uniform order, all send 1 KB", "-", RATES, format!("mcast --order uniform {timed}")),
         ("total order, synchronous multicast", "-", LATENCY, format!("rsvp --order total {calls}")),

@@ -72,6 +72,7 @@ impl WorkerPool {
             | WorkerRole::Caller
             | WorkerRole::Pumped
             | WorkerRole::Invoker
+            | WorkerRole::InlineInvoker
             | WorkerRole::Watcher => "member",
             WorkerRole::BareSockets | WorkerRole::Echo => "bare-socket worker",
             WorkerRole::Java => "Java member",

@@ -263,9 +263,13 @@ impl Node {
         match (op, &mut self.io, &mut self.streams) {
             (NetOp::Frame(_) | NetOp::Run(_) | NetOp::Discovery(_), _, _) if self.finished => {}
             (NetOp::Frame(f), TransportIo::Datagrams(io), _) => {
-                io.send(now, Packet::Frame(&f), out)
+                io.send(now, Packet::Frame(&f), out);
+                self.stack.inner.spare_lists.recycle(f.messages);
             }
-            (NetOp::Frame(f), TransportIo::Mesh(io), _) => io.send(now, Packet::Frame(&f), out),
+            (NetOp::Frame(f), TransportIo::Mesh(io), _) => {
+                io.send(now, Packet::Frame(&f), out);
+                self.stack.inner.spare_lists.recycle(f.messages);
+            }
             (NetOp::Run(r), TransportIo::Datagrams(io), _) => io.send(now, Packet::Run(&r), out),
             (NetOp::Run(r), TransportIo::Mesh(io), _) => io.send(now, Packet::Run(&r), out),
             (NetOp::Stream(owner, op), _, streams) => {

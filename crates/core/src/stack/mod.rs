@@ -29,6 +29,7 @@ pub mod queued;
 mod routes;
 mod run;
 pub mod size;
+pub(crate) mod spare_lists;
 mod stall_clock;
 #[cfg(test)]
 mod tests;
@@ -48,6 +49,7 @@ use crate::stack::timers::Timers;
 use crate::types::batch::ProtIdSet;
 use crate::types::foreign_traffic::ForeignTrafficLog;
 use crate::types::{message_run, signature};
+use crate::wire::Payloads;
 use crate::{
     AppEvent, Command, Dir, DropReason, Event, Group, GroupChange, MessageRun, Protocol, Query,
     Reply, Rng, Time, Trace, Uuid,
@@ -56,7 +58,6 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use bytes::Bytes;
 use core::net::SocketAddr;
 use core::time::Duration;
 
@@ -113,6 +114,7 @@ pub(crate) struct Inner {
     pub(crate) out: Vec<Work>,
     /// The allocation of the last message that went down, kept for reuse.
     pub(crate) spare: Option<Box<crate::Message>>,
+    pub(crate) spare_lists: spare_lists::SpareLists,
     /// This member's messages to itself, each with the layer at which they start upwards.
     pub(crate) loopback: VecDeque<(usize, Loopback)>,
     pub(crate) timers: Timers,
@@ -184,6 +186,7 @@ impl Stack {
                 changes: Vec::new(),
                 out: Vec::new(),
                 spare: None,
+                spare_lists: spare_lists::SpareLists::default(),
                 loopback: VecDeque::new(),
                 timers: Timers::default(),
                 stall_clock: StallClock::default(),
@@ -223,10 +226,7 @@ impl Stack {
             Command::Disconnect => {
                 self.push_event(Dir::Down, Event::Membership(MembershipEvent::Disconnect))
             }
-            Command::Consumed(list) => {
-                let top = self.layers.len();
-                self.work.extend(list.into_iter().rev().map(|c| Work::Consumed(top, c)));
-            }
+            Command::Consumed(list) => return self.submit_consumed(now, &list),
             cmd @ (Command::Send(_)
             | Command::Cancel(_)
             | Command::FetchState(_)
@@ -239,10 +239,18 @@ impl Stack {
         self.run(now);
     }
 
+    /// Like [`Command::Consumed`], without an allocation.
+    pub fn submit_consumed(&mut self, now: Time, consumed: &[crate::Consumed]) {
+        self.wake(now);
+        let top = self.layers.len();
+        self.work.extend(consumed.iter().rev().map(|c| Work::Consumed(top, *c)));
+        self.run(now);
+    }
+
     /// Sends these messages in order. Equivalent to calling [`Stack::submit`] for each, except that
     /// loopback is deferred until all are sent, and is batched.
     pub fn submit_sends(&mut self, now: Time, sends: impl IntoIterator<Item = send::SendRequest>) {
-        let (mut dest, mut payloads) = (None, Vec::new());
+        let (mut dest, mut payloads) = (None, Payloads::new());
         self.wake(now);
         for mut send in sends {
             let plain = message_run::take_plain(&mut send);
@@ -279,7 +287,7 @@ impl Stack {
     }
 
     /// Sends plain messages as a run.
-    fn send_run(&mut self, now: Time, dest: Option<Uuid>, payloads: Vec<Bytes>) {
+    fn send_run(&mut self, now: Time, dest: Option<Uuid>, payloads: Payloads) {
         if payloads.is_empty() {
             return;
         }

@@ -7,6 +7,7 @@
 //! between members of one process.
 
 use super::provider::ProviderRequest;
+use crate::wire::Payloads;
 use crate::wire::ProtId;
 use crate::{Message, Uuid, wire};
 use alloc::vec::Vec;
@@ -68,7 +69,7 @@ pub struct OutRun {
     /// The fields that all its messages share.
     pub start: wire::RunStart,
     /// The payloads.
-    pub payloads: Vec<Bytes>,
+    pub payloads: Payloads,
 }
 
 /// The network destination of a packet.
@@ -101,7 +102,7 @@ pub enum NetEvent {
         /// The fields that all its messages share.
         start: wire::RunStart,
         /// The payloads.
-        payloads: Vec<Bytes>,
+        payloads: Payloads,
         /// The source address, if the transport knows it.
         from: Option<SocketAddr>,
     },

@@ -171,6 +171,7 @@ impl Stack {
     }
 
     /// Passes a message down, starting at the layer below `from`.
+    #[inline(never)] // Inlined into `step`, its loop spills registers.
     fn walk_down(&mut self, now: Time, from: usize, mut msg: Box<Message>) {
         let multicast = msg.is_multicast();
         for &Hop { layer, payload_only } in self.routes.down(multicast).below(from) {
@@ -204,7 +205,7 @@ impl Stack {
     fn walk_up(&mut self, now: Time, first: usize, mut batch: Batch) {
         for layer in first..self.layers.len() {
             if batch.is_empty() {
-                return;
+                break;
             }
             let info = &self.info[layer];
             if info.interests.up.wants(batch.multicast)
@@ -222,13 +223,15 @@ impl Stack {
                 return self.queue_emissions();
             }
         }
-        if let Some(filter) = self.filter.as_ref().filter(|f| f.applies_to(&batch)) {
+        if let Some(filter) =
+            self.filter.as_ref().filter(|f| !batch.is_empty() && f.applies_to(&batch))
+        {
             let top = self.layers.len() - 1;
             self.inner.call(&mut self.layers, now, top, |_, cx| filter.apply(&mut batch, cx));
             self.queue_emissions();
         }
         if batch.is_empty() {
-            return;
+            return self.inner.spare_lists.recycle(batch.take_all());
         }
         self.inner.app.push_back(AppEvent::Deliver(MessageBatch::List(MessageList {
             from: batch.src,

@@ -66,14 +66,14 @@ impl Batch {
     pub fn of(src: Uuid, m: Message) -> Self {
         // Allocate exactly one slot. A push would reserve four, and many such batches can be
         // queued.
-        Self::with_first(src, m, 1)
+        Self::with_first(src, m, Vec::with_capacity(1))
     }
 
-    /// Like [`Batch::of`], but reserves space for `capacity` messages.
+    /// Like [`Batch::of`], but stores the messages in the empty list `storage`.
     #[must_use]
-    pub(crate) fn with_first(src: Uuid, m: Message, capacity: usize) -> Self {
+    pub(crate) fn with_first(src: Uuid, m: Message, storage: Vec<Message>) -> Self {
         let mut b = Self::new(src, m.is_multicast(), m.has(crate::wire::Flags::OOB));
-        b.messages = Vec::with_capacity(capacity.max(1));
+        b.messages = storage;
         b.push(m);
         b
     }

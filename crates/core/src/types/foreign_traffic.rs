@@ -68,6 +68,8 @@ pub struct ForeignTrafficLog {
     pub rejected: BTreeMap<Rejection, (String, ForeignTraffic)>,
     /// The number of occurrences that were not recorded because a map was full.
     pub overflow: u64,
+    /// The time of the latest record.
+    pub last_recorded: Time,
 }
 
 impl ForeignTrafficLog {
@@ -81,6 +83,7 @@ impl ForeignTrafficLog {
     /// Records a message of another cluster.
     pub(crate) fn cluster(&mut self, name: &[u8], now: Time, from: Option<SocketAddr>) {
         // Store a copy of the name, so that the log does not keep the packet's buffer alive.
+        self.last_recorded = now;
         let name = &name[..name.len().min(Self::MAX_NAME)];
         match self.clusters.get_mut(name) {
             Some(entry) => entry.record(now, from),
@@ -93,21 +96,25 @@ impl ForeignTrafficLog {
 
     /// Records a packet of another version.
     pub(crate) fn version(&mut self, version: Version, now: Time, from: Option<SocketAddr>) {
+        self.last_recorded = now;
         self.overflow += add(&mut self.versions, version, now, from);
     }
 
     /// Records a message of a non-member.
     pub(crate) fn outsider(&mut self, member: Uuid, now: Time) {
+        self.last_recorded = now;
         self.overflow += add(&mut self.non_member_senders, member, now, None);
     }
 
     /// Records a send to a member whose physical address is unknown.
     pub(crate) fn unresolved(&mut self, member: Uuid, now: Time) {
+        self.last_recorded = now;
         self.overflow += add(&mut self.unresolved, member, now, None);
     }
 
     /// Records a message of a protocol that the stack lacks.
     pub(crate) fn absent_protocol(&mut self, id: ProtId, now: Time, from: Option<SocketAddr>) {
+        self.last_recorded = now;
         self.overflow += add(&mut self.absent_protocols, id, now, from);
     }
 
@@ -119,6 +126,7 @@ impl ForeignTrafficLog {
         from: Option<SocketAddr>,
     ) {
         let difference = difference.chars().take(Self::MAX_DIFFERENCE).collect();
+        self.last_recorded = now;
         self.overflow += add(&mut self.incompatible_groups, difference, now, from);
     }
 
@@ -130,6 +138,7 @@ impl ForeignTrafficLog {
         now: Time,
         from: Option<SocketAddr>,
     ) {
+        self.last_recorded = now;
         let first = || (String::new(), ForeignTraffic { times: 0, last: now, from });
         let (last, entry) = self.rejected.entry(why).or_insert_with(first);
         *last = detail;
@@ -138,6 +147,7 @@ impl ForeignTrafficLog {
 
     /// Records undecodable bytes.
     pub(crate) fn garbage(&mut self, error: DecodeError, now: Time, from: Option<SocketAddr>) {
+        self.last_recorded = now;
         match &mut self.garbage {
             Some((last, entry)) => {
                 *last = error;

@@ -55,7 +55,7 @@ impl MessageBatch {
     #[must_use]
     pub fn outgoing(from: Uuid, mut message: wire::Message) -> Self {
         if let Some((dest, payload)) = plain_payload(&mut message) {
-            let payloads = Vec::from([core::mem::take(payload)]);
+            let payloads = [core::mem::take(payload)].into();
             return Self::Run(MessageRun::sent_to(from, dest, payloads));
         }
         let multicast = message.is_multicast();

@@ -17,10 +17,10 @@
 use super::message_batch::plain_payload;
 use crate::types::batch::ProtIdSet;
 use crate::types::send;
-use crate::wire::{Body, ProtId, RunDest, seqno_header};
+use crate::wire::{Body, Payloads, ProtId, RunDest, seqno_header};
 use crate::{Batch, Consumed, Message, Ordered, Pool, Receipt, Uuid, wire};
 use alloc::boxed::Box;
-use alloc::vec::Vec;
+
 use bytes::Bytes;
 
 /// Consecutive messages that are processed as a unit. No payload is empty.
@@ -35,7 +35,7 @@ pub struct MessageRun {
     /// message. Going down, it is `None` above the layer that assigns them.
     pub numbers: Option<(ProtId, i64)>,
     /// The payloads, one per message.
-    pub payloads: Vec<Bytes>,
+    pub payloads: Payloads,
     /// Going up: the flow-control account in which the messages were counted.
     pub account: Account,
     /// The run's position in total order.
@@ -115,7 +115,7 @@ impl Account {
 impl MessageRun {
     /// Creates an outgoing run of multicasts.
     #[must_use]
-    pub fn sent(src: Uuid, payloads: Vec<Bytes>) -> Self {
+    pub fn sent(src: Uuid, payloads: Payloads) -> Self {
         Self {
             src,
             dest: None,
@@ -129,7 +129,7 @@ impl MessageRun {
 
     /// Creates an outgoing run to `dest`, or to all members.
     #[must_use]
-    pub fn sent_to(src: Uuid, dest: Option<Uuid>, payloads: Vec<Bytes>) -> Self {
+    pub fn sent_to(src: Uuid, dest: Option<Uuid>, payloads: Payloads) -> Self {
         let dest = dest.map(|member| RunDest { member, conn_id: 0 });
         Self { dest, ..Self::sent(src, payloads) }
     }
@@ -149,7 +149,7 @@ impl MessageRun {
     }
 
     /// Creates a run from a received packet.
-    pub(crate) fn of_packet(start: &wire::RunStart, payloads: Vec<Bytes>) -> Self {
+    pub(crate) fn of_packet(start: &wire::RunStart, payloads: Payloads) -> Self {
         let order = if start.wrapped { Order::Wrapped } else { Order::None };
         Self {
             dest: start.dest,

@@ -138,8 +138,7 @@ impl Cluster {
                     }
                     AppEvent::Deliver(MessageBatch::Run(run)) => {
                         m.delivered += run.len() as u64;
-                        let consumed = run.consumed().into_iter().collect();
-                        m.node.submit(now, Command::Consumed(consumed));
+                        m.node.stack_mut().submit_consumed(now, run.consumed().as_slice());
                         busy = true;
                     }
                     AppEvent::View(v) => m.view = v.members.len(),

@@ -83,6 +83,20 @@ fn a_unicast_costs_no_allocation_of_its_own() {
     assert!(each < 0.15, "{each:.3} allocations per delivery");
 }
 
+/// The 2,000 rounds include the acknowledgements. Only chunks and window segments are allocated.
+#[test]
+fn a_lone_unicast_costs_no_allocation_of_its_own() {
+    let mut cluster = Cluster::formed(4, false);
+    cluster.unicast = true;
+    let payload = Bytes::from(vec![7; 64]);
+    (0..2000).for_each(|_| cluster.burst(1, &payload));
+    let (delivered, allocated) = (cluster.delivered(), ALLOCATIONS.get());
+    (0..2000).for_each(|_| cluster.burst(1, &payload));
+    assert_eq!(cluster.delivered() - delivered, 8_000);
+    let each = (ALLOCATIONS.get() - allocated) as f64 / 8_000.0;
+    assert!(each < 0.1, "{each:.3} allocations per delivery");
+}
+
 #[test]
 fn a_multicast_in_total_order_costs_no_allocation_of_its_own() {
     let each = allocations_per_delivery(64, 500, true);

@@ -5,7 +5,7 @@
 //! them to the driver (the member's event loop).
 
 use crate::channel::Owner;
-use crate::driver::command_queue::{Caller, Request};
+use crate::driver::command_queue::Caller;
 use crate::driver::event_queue::{Item, Refill, record_consumed, weight};
 use crate::driver::state::StateDigest;
 use crate::{Address, Event, Message};
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_core::Stream;
 use rgroups_core as core;
 use rgroups_core::types::state_contents::Inclusion;
-use rgroups_core::{Command, Consumed, Disposition, MessageBatch, MessageRun, Uuid};
+use rgroups_core::{Consumed, Disposition, MessageBatch, MessageRun, Uuid};
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -95,6 +95,8 @@ struct RunReader {
     /// The combined receipt of the returned messages that are not yet in `Events::held`.
     taken: Option<Consumed>,
     payloads: std::vec::IntoIter<Bytes>,
+    /// The payload of a run of one message, which is not in `payloads` and so needs no allocation.
+    single: Option<Bytes>,
 }
 
 impl RunReader {
@@ -102,6 +104,10 @@ impl RunReader {
         let seqno = run.numbers.map_or(0, |(_, first)| first.wrapping_sub(1));
         let (numbered_by, dest) = (run.numbered_by(), run.to().map(Address));
         let MessageRun { src: from, account, payloads, .. } = run;
+        let (single, payloads) = match payloads.into_inner() {
+            Ok([single]) => (Some(single), Vec::new()),
+            Err(many) => (None, many.into_vec()),
+        };
         Self {
             from,
             numbered_by,
@@ -110,12 +116,13 @@ impl RunReader {
             seqno,
             taken: None,
             payloads: payloads.into_iter(),
+            single,
         }
     }
 
     /// Returns the next payload and advances `seqno` to it.
     fn next(&mut self) -> Option<Bytes> {
-        let payload = self.payloads.next()?;
+        let payload = self.payloads.next().or_else(|| self.single.take())?;
         self.seqno = self.seqno.wrapping_add(1);
         let one = Consumed::one(self.from, self.account.receipt(&payload));
         match &mut self.taken {
@@ -335,13 +342,13 @@ impl Events {
     /// Reports the consumed messages to the driver, which returns their credit to the senders.
     fn report(&mut self) {
         if !self.unreported.is_empty() {
-            let unreported = std::mem::take(&mut self.unreported);
             let shared = &self.owner.shared;
             shared.commands.push_consumed(
-                unreported,
+                &self.unreported,
                 shared.consumed_report_threshold,
                 self.caller,
             );
+            self.unreported.clear();
         }
         self.owner.shared.events.consumed(std::mem::take(&mut self.unreported_weight));
     }
@@ -480,7 +487,7 @@ impl Drop for Events {
         self.report();
         let rest = self.owner.shared.events.abandon(unread, later);
         if !rest.is_empty() {
-            self.owner.shared.commands.push(Request::Command(Command::Consumed(rest)));
+            self.owner.shared.commands.push_consumed(&rest, 0, Caller::OnlyQueues);
         }
     }
 }
@@ -488,7 +495,7 @@ impl Drop for Events {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::driver::command_queue::CommandQueue;
+    use crate::driver::command_queue::{CommandQueue, Request};
     use crate::driver::event_queue::EventQueue;
     use crate::driver::runtime::{Clock, Spawner};
     use crate::driver::shared::{ChannelStatus, Shared};
@@ -547,10 +554,10 @@ mod tests {
         let mut taken = Vec::new();
         events.owner.shared.commands.take(u64::MAX, usize::MAX, &mut taken);
         let consumed = |r| match r {
-            Request::Command(Command::Consumed(list)) => list,
-            _ => Vec::new(),
+            Request::Consumed(consumed) => Some(consumed),
+            _ => None,
         };
-        taken.into_iter().flat_map(consumed).collect()
+        taken.into_iter().filter_map(consumed).collect()
     }
 
     #[test]

@@ -85,6 +85,8 @@ pub(super) struct TurnSummary {
     pub(super) at: Time,
     pub(super) had_input: bool,
     pub(super) took_requests: bool,
+    /// The number of callers that were given a result, and of requests that were passed to services.
+    pub(super) woken_tasks: usize,
     /// The bytes sent and received, plus a fixed cost for each message.
     pub(super) volume: u64,
 }
@@ -300,7 +302,8 @@ impl Member {
         self.shared.commands.awake();
         let now = self.shared.clock.now();
 
-        if now >= self.next_check {
+        let is_check_due = now >= self.next_check;
+        if is_check_due {
             self.check_periodically(now);
         }
         let input_left = self.net.receive(now, &mut self.received);
@@ -314,7 +317,9 @@ impl Member {
         }
         // Pass the stack's notices to services (such as RPC) before taking requests from the
         // command queue. A reply that a service queues immediately is then sent in this turn.
+        let mut woken_tasks = 0;
         while let Some(ev) = self.node.stack_mut().poll_app_if(is_for_service) {
+            woken_tasks += usize::from(matches!(ev, AppEvent::Notice(_)));
             self.handle_event(now, ev);
         }
         let mut requests = std::mem::take(&mut self.requests);
@@ -330,8 +335,8 @@ impl Member {
         self.requests = requests;
         self.submit_sends(now);
         if !self.released.is_empty() {
-            let released = std::mem::take(&mut self.released);
-            self.node.submit(now, Command::Consumed(released));
+            self.node.stack_mut().submit_consumed(now, &self.released);
+            self.released.clear();
         }
         self.node.advance(now, self.timer_deferral.should_defer(now, input_left));
         self.node.end_turn(now);
@@ -344,11 +349,13 @@ impl Member {
         self.publish_names();
         self.publish();
         self.complete_join();
-        self.log_foreign_traffic(now);
+        if is_check_due || self.node.stack().foreign_traffic().last_recorded == now {
+            self.log_foreign_traffic(now);
+        }
         if let Some(error) = self.net.take_error() {
             self.socket_errors.record(error, now, self.net.local_addr(), &self.shared);
         }
-        self.pending.reply(&self.shared.commands.replies);
+        woken_tasks += self.pending.reply(&self.shared.commands.replies);
         if !self.items.is_empty() {
             self.released.extend(self.shared.events.push(self.items.drain(..)));
         }
@@ -358,7 +365,7 @@ impl Member {
         self.update_stats(now);
         self.work_remaining = left > 0 || !self.released.is_empty();
         let volume = self.volume() - volume;
-        self.last_turn = TurnSummary { at: now, had_input, took_requests, volume };
+        self.last_turn = TurnSummary { at: now, had_input, took_requests, woken_tasks, volume };
         self.advance_phase(now);
     }
 
@@ -410,6 +417,10 @@ impl Member {
                 let Phase::Running = self.phase else { return };
                 self.phase = Phase::Leaving { deadline: now + LONGEST_LINGER + LEAVE_TIMEOUT };
                 Command::Disconnect
+            }
+            Request::Consumed(consumed) => {
+                self.submit_sends(now);
+                return self.node.stack_mut().submit_consumed(now, &[consumed]);
             }
             Request::Command(command) => command,
             Request::FetchState { mut call, deadline, chunk_queue } => {
@@ -777,7 +788,7 @@ impl Member {
 fn may_multicast(request: &Request) -> bool {
     match request {
         Request::Messages(_, (queue, _)) => !matches!(queue, QueueId::Unicast(_)),
-        Request::Command(Command::Consumed(_)) => false,
+        Request::Consumed(_) => false,
         _ => true,
     }
 }

@@ -64,8 +64,10 @@ impl Pending {
     }
 
     /// Wakes the callers. Call it after publishing the send windows, so that they see the new
-    /// credit.
-    pub(super) fn reply(&mut self, replies: &Replies) {
+    /// credit. Returns their number.
+    pub(super) fn reply(&mut self, replies: &Replies) -> usize {
+        let count = self.results.len();
         replies.send(&mut self.results);
+        count
     }
 }

@@ -38,7 +38,7 @@ impl Drop for Published {
     fn drop(&mut self) {
         if let Some(shared) = self.shared.upgrade() {
             shared.commands.push_consumed(
-                vec![self.receipt],
+                &[self.receipt],
                 shared.consumed_report_threshold,
                 Caller::OnlyQueues,
             );

@@ -81,6 +81,12 @@ impl Future for Task {
             }
             let poll = if is_readable || turn > 0 { Sockets::Poll } else { Sockets::Skip };
             is_due = lender.task_turn(loan, poll);
+            if loan.member.last_turn().woken_tasks > 1 {
+                // Yield to those tasks, so that their next calls and responses share a turn and packets.
+                // A wakeup by the first of them would make tokio run this task ahead of the others.
+                loan.member.shared().commands.awake();
+                break;
+            }
         }
         cx.waker().wake_by_ref();
         Poll::Pending

@@ -36,12 +36,13 @@ pub(crate) struct Received {
 #[derive(Debug)]
 pub(crate) struct Slots {
     buffers: Box<[BytesMut; BATCH / 4]>,
+    copier: super::copier::Copier,
 }
 
 impl Slots {
     /// Creates the slots. The buffers are allocated on first use.
     pub(crate) fn new() -> Self {
-        Self { buffers: Box::default() }
+        Self { buffers: Box::default(), copier: Default::default() }
     }
 
     fn prepare(&mut self) {
@@ -55,13 +56,7 @@ impl Slots {
     /// Takes the contents of buffer `i`, whose length must be that of the received data.
     fn take(&mut self, i: usize) -> Bytes {
         let b = &mut self.buffers[i];
-        if b.len() < COPY_BELOW {
-            let copy = Bytes::copy_from_slice(b);
-            b.clear();
-            copy
-        } else {
-            std::mem::take(b).freeze()
-        }
+        if b.len() < COPY_BELOW { self.copier.take(b) } else { std::mem::take(b).freeze() }
     }
 }
 

@@ -112,6 +112,7 @@ pub(crate) struct Streams {
     chunk: BytesMut,
     /// The buffer into which all connections decrypt.
     plaintext: BytesMut,
+    copier: super::copier::Copier,
     protection: Protection,
     /// The waker that the keyring wakes when it changes. It is subscribed for as long as it exists.
     key_waker: Option<Arc<Waker>>,
@@ -160,6 +161,7 @@ impl Streams {
             accept_paused_until: None,
             chunk: BytesMut::new(),
             plaintext: BytesMut::new(),
+            copier: Default::default(),
             protection: Protection::None,
             key_waker: None,
             connect_timeout,
@@ -367,7 +369,7 @@ impl Streams {
             let muted = matches!(conn.phase, Phase::Muted { .. } | Phase::Draining { .. })
                 || conn.peer.is_some_and(|p| faults.blocks_stream(p));
             counters.system_calls += 1;
-            match conn.read(&mut self.chunk, &mut self.plaintext) {
+            match conn.read(&mut self.chunk, &mut self.plaintext, &mut self.copier) {
                 Read::Bytes(bytes) => {
                     counters.bytes_received += bytes.len() as u64;
                     if !muted && !bytes.is_empty() {

@@ -1,5 +1,6 @@
 //! One TCP connection: its phase, write queue and reads.
 
+use super::copier::Copier;
 use super::mmsg;
 use bytes::{Buf, Bytes, BytesMut};
 use mio::net::TcpStream;
@@ -261,11 +262,16 @@ impl Conn {
     }
 
     /// Reads one chunk into `chunk`. With TLS, the plaintext is cut from `plaintext` and may be empty.
-    pub(crate) fn read(&mut self, chunk: &mut BytesMut, plaintext: &mut BytesMut) -> Read {
+    pub(crate) fn read(
+        &mut self,
+        chunk: &mut BytesMut,
+        plaintext: &mut BytesMut,
+        copier: &mut Copier,
+    ) -> Read {
         if matches!(&self.layer, Layer::Tls(session) if session.is_peer_closed()) {
             return Read::End;
         }
-        match (self.read_socket(chunk), &mut self.layer) {
+        match (self.read_socket(chunk, copier), &mut self.layer) {
             (Read::Bytes(bytes), Layer::PlainUnchecked) if !bytes.is_empty() => {
                 self.layer = Layer::Plain;
                 stream::require_plain_text(&bytes)
@@ -276,7 +282,7 @@ impl Conn {
                     plaintext.reserve(READ_CHUNK + MAX_TLS_RECORD);
                 }
                 let Err(rejected) = session.decrypt(&bytes, plaintext) else {
-                    return take(plaintext);
+                    return take(plaintext, copier);
                 };
                 plaintext.clear();
                 // The alert only tells the peer why, so it may be lost.
@@ -292,7 +298,7 @@ impl Conn {
         }
     }
 
-    fn read_socket(&mut self, chunk: &mut BytesMut) -> Read {
+    fn read_socket(&mut self, chunk: &mut BytesMut, copier: &mut Copier) -> Read {
         let Some(stream) = self.stream.as_ref() else { return Read::Nothing };
         if chunk.capacity() - chunk.len() < READ_CHUNK / 4 {
             *chunk = BytesMut::with_capacity(READ_CHUNK);
@@ -306,7 +312,7 @@ impl Conn {
         }
         match result {
             Ok(0) => Read::End,
-            Ok(_) => take(chunk),
+            Ok(_) => take(chunk, copier),
             Err(e) => match e.kind() {
                 ErrorKind::WouldBlock => Read::Nothing,
                 ErrorKind::Interrupted => Read::Bytes(Bytes::new()),
@@ -338,13 +344,11 @@ impl Conn {
 }
 
 /// Removes the content of a shared buffer.
-fn take(buffer: &mut BytesMut) -> Read {
+fn take(buffer: &mut BytesMut, copier: &mut Copier) -> Read {
     if buffer.len() >= COPY_BELOW {
         return Read::Bytes(buffer.split().freeze());
     }
-    let copy = Bytes::copy_from_slice(buffer);
-    buffer.clear();
-    Read::Bytes(copy)
+    Read::Bytes(copier.take(buffer))
 }
 
 /// Gives rustls access to [`write_slices`].

@@ -244,3 +244,31 @@ fn tokio_driver_uses_its_thread_if_the_runtime_has_no_io_driver() {
     let mode = Mode::Driver(Driver::Tokio);
     runtime.expect("a runtime").block_on(serves_rpcs_on_the_ambient_runtime(mode, Kind::Tcp));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn concurrent_calls_share_packets() {
+    const CALLERS: u64 = 40;
+    const CALLS: u64 = 100;
+    let config = config(Kind::Udp);
+    let join = || {
+        let builder = Channel::builder(config.clone());
+        builder.serve_bytes("echo", |_, args| async { Ok(args) }).join("drivers")
+    };
+    let (client, server) = (join().await.expect("joins"), join().await.expect("joins"));
+    await_size(&client, 2).await;
+    let mut callers = tokio::task::JoinSet::new();
+    for _ in 0..CALLERS {
+        let (client, to) = (client.clone(), server.address());
+        callers.spawn(async move {
+            for _ in 0..CALLS {
+                let responses = client.call_bytes(to, "echo", "x", CallOptions::default()).await;
+                responses.expect("is sent").all_ok().expect("succeeds");
+            }
+        });
+    }
+    callers.join_all().await;
+    for member in [client, server] {
+        let packets = member.stats().datagrams_sent;
+        assert!(packets < CALLERS * CALLS / 4, "{packets} packets");
+    }
+}

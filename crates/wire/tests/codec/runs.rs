@@ -54,7 +54,10 @@ fn run_encoding_matches_message_list() {
             let each = payloads(20).into_iter().zip(first..);
             let length = each.map(|(p, n)| run.listed_len(n, &p)).sum::<usize>();
             assert_eq!(run.list_start_len() + length, bytes.len());
-            assert_eq!(RunStart::decode(Context::default(), &bytes), Some((run, payloads(20))));
+            assert_eq!(
+                RunStart::decode(Context::default(), &bytes),
+                Some((run, payloads(20).into()))
+            );
             fuzzing::frame(&bytes);
         }
     }
@@ -85,7 +88,10 @@ fn unicast_runs_and_runs_of_one_match_the_general_codec() {
             assert_eq!(written, bytes);
             let each = payloads(n).into_iter().zip(250..).map(|(p, n)| run.listed_len(n, &p));
             assert!(n == 1 || run.list_start_len() + each.sum::<usize>() == bytes.len());
-            assert_eq!(RunStart::decode(Context::default(), &bytes), Some((run, payloads(n))));
+            assert_eq!(
+                RunStart::decode(Context::default(), &bytes),
+                Some((run, payloads(n).into()))
+            );
             // Whatever one changed byte makes of the packet, both decoders agree on it.
             for (at, bit) in (0..bytes.len().min(200)).flat_map(|at| [(at, 1), (at, 2), (at, 0x80)])
             {
@@ -179,7 +185,7 @@ fn wrapped_run_agrees_with_frame_codec() {
     assert_eq!(written, bytes);
     let length: usize = payloads.iter().map(|p| run.listed_len(9, p)).sum();
     assert_eq!(run.list_start_len() + length, bytes.len());
-    assert_eq!(RunStart::decode(Context::default(), &bytes), Some((run, payloads)));
+    assert_eq!(RunStart::decode(Context::default(), &bytes), Some((run, payloads.into())));
     for at in 0..bytes.len() {
         assert_eq!(RunStart::decode(Context::default(), &bytes.slice(..at)), None, "cut at {at}");
         for flip in [0, 1, 2, 4, 0x80, 0xff] {

@@ -105,7 +105,11 @@ impl PendingBatch {
                 batch.push(m);
                 None
             }
-            other => other.replace(Batch::with_first(src, m, remaining.min(MAX_BATCH_CAPACITY))),
+            other => other.replace(Batch::with_first(
+                src,
+                m,
+                Vec::with_capacity(remaining.clamp(1, MAX_BATCH_CAPACITY)),
+            )),
         }
     }
 }

@@ -414,7 +414,10 @@ impl Sequencer {
             return false;
         }
         self.counters.broadcast += payloads.len() as u64;
-        cx.run_down(MessageRun { order: Order::Wrapped, ..MessageRun::sent(cx.local(), payloads) });
+        cx.run_down(MessageRun {
+            order: Order::Wrapped,
+            ..MessageRun::sent(cx.local(), payloads.into())
+        });
         true
     }
 }

@@ -131,7 +131,7 @@ impl Sequencer {
                         ..run.account
                     },
                     order: Order::By { sequencer: run.src, sender_seqno: seqno },
-                    ..MessageRun::sent(sender, Vec::new())
+                    ..MessageRun::sent(sender, wire::Payloads::new())
                 }
             });
             payload.advance(wrapping as usize);

@@ -12,9 +12,10 @@
 //! queued data, and `Data` is sent in order.
 
 use crate::Priority;
+use crate::stack::spare_lists::SpareLists;
 use crate::types::message_run::Order;
 use crate::wire::header::{Rtt, TpHeader};
-use crate::wire::{Address, Flags, FrameWriter, Header, ProtId, RunStart};
+use crate::wire::{Address, Flags, FrameWriter, Header, Payloads, ProtId, RunStart};
 use crate::{Message, MessageRun, Uuid};
 
 use alloc::vec::Vec;
@@ -51,7 +52,7 @@ pub(super) struct ClosedFrame {
 #[derive(Debug)]
 pub(super) enum Content {
     Messages(Vec<Message>),
-    Run(RunStart, Vec<Bytes>),
+    Run(RunStart, Payloads),
 }
 
 impl Content {
@@ -136,6 +137,7 @@ impl Bundler {
         message: Message,
         src: &Address,
         cluster: &[u8],
+        spare: &mut SpareLists,
     ) -> Option<ClosedFrame> {
         let writer = FrameWriter::new(message.dest.as_ref(), src, cluster);
         let len = writer.listed_len(&message);
@@ -154,7 +156,7 @@ impl Bundler {
         let dest = message.dest.clone();
         // The next frame is likely to hold as many messages as the full one.
         let expected = index.map_or(1, |full| self.open[full].1.content.len());
-        let mut messages = Vec::with_capacity(expected);
+        let mut messages = spare.take(expected);
         messages.push(message);
         let next = OpenFrame { dest, content: Content::Messages(messages), size, has_bulk_data };
         self.replace(index, target, next)
@@ -210,7 +212,7 @@ impl Bundler {
             return closed;
         }
         let mut seqno = first;
-        for payload in run.payloads {
+        for payload in run.payloads.into_vec() {
             let len = start.listed_len(seqno, &payload);
             match index.map(|i| &mut self.open[i].1) {
                 Ok(open)
@@ -223,7 +225,7 @@ impl Bundler {
                 }
                 full => {
                     let mut payloads =
-                        Vec::with_capacity(full.map_or(4, |full| full.content.len()));
+                        Payloads::with_capacity(full.map_or(4, |full| full.content.len()));
                     payloads.push(payload);
                     let next =
                         open_frame(RunStart { first: seqno, ..start.clone() }, payloads, len);
@@ -286,7 +288,7 @@ impl OpenFrame {
             }
             _ => {
                 let start = RunStart { first: seqno, ..start.clone() };
-                let one = Content::Run(start, Vec::from([payload])).messages();
+                let one = Content::Run(start, [payload].into()).messages();
                 self.split_run().extend(one);
             }
         }
@@ -340,18 +342,30 @@ mod tests {
     fn frame_is_filled_exactly_to_max_size() {
         let src = Address::from(id(1));
         let mut wide = Bundler::new(usize::MAX);
-        let _ = wide.add(Target::Group, payload(100), &src, b"test");
-        let _ = wide.add(Target::Group, payload(100), &src, b"test");
+        let _ = wide.add(Target::Group, payload(100), &src, b"test", &mut SpareLists::default());
+        let _ = wide.add(Target::Group, payload(100), &src, b"test", &mut SpareLists::default());
         let two = wide.close(Target::Group).unwrap();
         assert_eq!(two.size, encoded(&two));
 
         let mut fits = Bundler::new(two.size);
-        assert!(fits.add(Target::Group, payload(100), &src, b"test").is_none());
-        assert!(fits.add(Target::Group, payload(100), &src, b"test").is_none());
+        assert!(
+            fits.add(Target::Group, payload(100), &src, b"test", &mut SpareLists::default())
+                .is_none()
+        );
+        assert!(
+            fits.add(Target::Group, payload(100), &src, b"test", &mut SpareLists::default())
+                .is_none()
+        );
 
         let mut short = Bundler::new(two.size - 1);
-        assert!(short.add(Target::Group, payload(100), &src, b"test").is_none());
-        let closed = short.add(Target::Group, payload(100), &src, b"test").unwrap();
+        assert!(
+            short
+                .add(Target::Group, payload(100), &src, b"test", &mut SpareLists::default())
+                .is_none()
+        );
+        let closed = short
+            .add(Target::Group, payload(100), &src, b"test", &mut SpareLists::default())
+            .unwrap();
         assert_eq!(closed.content.len(), 1);
     }
 
@@ -360,9 +374,10 @@ mod tests {
         let src = Address::from(id(1));
         let at: SocketAddr = ([127, 0, 0, 1], 9).into();
         let mut b = Bundler::new(64_000);
-        let _ = b.add(Target::Group, payload(10), &src, b"test");
+        let _ = b.add(Target::Group, payload(10), &src, b"test", &mut SpareLists::default());
         let ack = wire::Message::unicast(id(2), Body::Empty);
-        let _ = b.add(Target::Member(id(2), at), ack.into(), &src, b"test");
+        let _ =
+            b.add(Target::Member(id(2), at), ack.into(), &src, b"test", &mut SpareLists::default());
         let targets: Vec<Target> =
             core::iter::from_fn(|| b.close_next(|_| false)).map(|c| c.target).collect();
         assert_eq!(targets, [Target::Member(id(2), at), Target::Group]);

@@ -45,7 +45,7 @@ use crate::{
 use crate::{FailureEvent, FlowEvent, FlushEvent, GroupChange, Priority};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
+
 use bundler::{Bundler, ClosedFrame, Target};
 use core::time::Duration;
 use lost_connections::LostConnections;
@@ -346,7 +346,7 @@ impl Protocol for Transport {
             }
             Some(_) => return RunFlow::Split,
         };
-        let none = MessageRun::sent(run.src, Vec::new());
+        let none = MessageRun::sent(run.src, crate::wire::Payloads::new());
         let run = core::mem::replace(run, none);
         if run.is_multicast() {
             cx.loopback_run(run.clone());

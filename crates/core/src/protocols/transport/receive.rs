@@ -17,7 +17,7 @@ use super::paths::Received;
 use crate::stack::net::Route;
 use crate::stack::net::without_scope;
 use crate::wire::header::{Rtt, TpHeader};
-use crate::wire::{Address, Flags, Frame, FrameBody, Header, ProtId, RunStart};
+use crate::wire::{Address, Flags, Frame, FrameBody, Header, Payloads, ProtId, RunStart};
 use crate::{Batch, Cx, DropReason, MessageRun, Uuid, wire};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -52,7 +52,9 @@ impl FrameBatches {
             {
                 b.push(m.into());
             }
-            Some(_) | None => batches.push(Batch::with_first(src, m.into(), capacity)),
+            Some(_) | None => {
+                batches.push(Batch::with_first(src, m.into(), Vec::with_capacity(capacity)))
+            }
         }
     }
 }
@@ -101,7 +103,8 @@ impl Transport {
             FrameBody::Single(mut m) => {
                 if let Some(src) = self.validate(&mut m, None, from, is_datagram, cx) {
                     self.counters.received += 1;
-                    cx.deliver_up(Batch::with_first(src, m.into(), 1));
+                    let storage = cx.inner.spare_lists.take(1);
+                    cx.deliver_up(Batch::with_first(src, m.into(), storage));
                 }
                 return;
             }
@@ -133,7 +136,7 @@ impl Transport {
     pub(super) fn receive_run(
         &mut self,
         start: RunStart,
-        payloads: Vec<Bytes>,
+        payloads: Payloads,
         from: Option<SocketAddr>,
         cx: &mut Cx<'_>,
     ) {

@@ -92,7 +92,8 @@ impl Transport {
         if alone && let Some(before) = self.bundler.close(target) {
             self.transmit(before, cx);
         }
-        if let Some(full) = self.bundler.add(target, m, &src, &cx.group().cluster) {
+        let (cluster, spare) = (&cx.inner.group.cluster, &mut cx.inner.spare_lists);
+        if let Some(full) = self.bundler.add(target, m, &src, cluster, spare) {
             self.transmit(full, cx);
         }
         if alone && let Some(own) = self.bundler.close(target) {

@@ -34,7 +34,7 @@ use tokio::sync::oneshot;
 /// destination, so only traffic without flow control or to many destinations reaches this size.
 const LIMIT: u64 = 8_000_000;
 /// Maximum cost of a run (consecutive messages queued as a unit), in bytes. Once a run reaches
-/// it, the next multicast starts a new one.
+/// it, the next message starts a new one.
 const MAX_RUN_COST: u64 = 256_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,14 +157,22 @@ impl CommandQueue {
 
     /// Reports consumed messages. A lent member has a turn every few milliseconds anyway, so it is
     /// woken only if a sender waits for the report or `threshold` bytes have accumulated.
-    pub(crate) fn push_consumed(&self, consumed: Vec<Consumed>, threshold: u64, caller: Caller) {
+    pub(crate) fn push_consumed(&self, consumed: &[Consumed], threshold: u64, caller: Caller) {
         let mut state = self.lock();
         if state.phase == Phase::Closed {
             return;
         }
         let is_awaited = consumed.iter().any(|c| c.rsvp.is_some() || c.reassembled.is_some());
         state.unannounced_bytes += consumed.iter().map(|c| c.bytes).sum::<u64>();
-        state.requests.push_back(Request::Command(Command::Consumed(consumed)));
+        for one in consumed {
+            let is_merged = match state.requests.back_mut() {
+                Some(Request::Consumed(last)) => last.absorb(one),
+                _ => false,
+            };
+            if !is_merged {
+                state.requests.push_back(Request::Consumed(*one));
+            }
+        }
         if is_awaited || state.borrower.is_none() || state.unannounced_bytes >= threshold {
             self.notify(state, caller);
         }
@@ -358,7 +366,7 @@ impl CommandQueue {
 }
 
 impl State {
-    /// Appends a plain multicast to the run at the end of the queue, or starts a run.
+    /// Appends a plain message to the run at the end of the queue, or starts a run.
     fn push_plain(
         &mut self,
         local: Uuid,
@@ -375,7 +383,7 @@ impl State {
             *total += cost;
             return;
         }
-        let run = MessageBatch::Run(MessageRun::sent_to(local, dest, vec![payload]));
+        let run = MessageBatch::Run(MessageRun::sent_to(local, dest, [payload].into()));
         self.requests.push_back(Request::Messages(run, (queue, cost)));
     }
 }

@@ -9,7 +9,7 @@ use crate::driver::state::{ChunkQueue, SendProgress};
 use bytes::Bytes;
 use rgroups_core::node::QueueId;
 use rgroups_core::stack::app;
-use rgroups_core::{Command, MessageBatch, OpId, OpResult, Time};
+use rgroups_core::{Command, Consumed, MessageBatch, OpId, OpResult, Time};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -36,6 +36,8 @@ pub(crate) enum Request {
         charge: Option<Charge>,
         reply: oneshot::Sender<OpResult>,
     },
+    /// Reports messages that the application has consumed.
+    Consumed(Consumed),
     /// A command without a result.
     Command(Command),
     /// Fetches a state, and passes its chunks and the outcome to `chunk_queue`.

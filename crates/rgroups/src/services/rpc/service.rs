@@ -4,7 +4,7 @@
 //! a `Requested` notice, and is answered with a `Respond` command. Arguments are either bytes, which
 //! also carry typed arguments, or *JGroups values*, the encoding that Java members understand.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -82,9 +82,13 @@ pub(super) struct Registry {
 
 impl Extension for Registry {
     fn start(&self, owner: &Arc<Owner>) -> Result<(), ConnectError> {
-        let mut handlers = HashMap::new();
+        let (mut named, mut numbered) = (BTreeMap::new(), BTreeMap::new());
         for (method, handler) in &self.handlers {
-            if handlers.insert(method.clone(), Arc::clone(handler)).is_some() {
+            let replaced = match method {
+                MethodName::Named(name) => named.insert(name.clone(), Arc::clone(handler)),
+                MethodName::Numbered(n) => numbered.insert(*n, Arc::clone(handler)),
+            };
+            if replaced.is_some() {
                 let problem = match method {
                     MethodName::Named(name) => format!("the RPC method {name:?} has two handlers"),
                     MethodName::Numbered(n) => format!("the RPC method {n} has two handlers"),
@@ -94,7 +98,7 @@ impl Extension for Registry {
         }
         let queues = self.in_order.then(CallerQueues::default);
         let service =
-            Handlers { handlers, inline: self.inline, queues, owner: Arc::downgrade(owner) };
+            Handlers { named, numbered, inline: self.inline, queues, owner: Arc::downgrade(owner) };
         owner.shared.services.insert(Arc::new(service));
         Ok(())
     }
@@ -103,7 +107,8 @@ impl Extension for Registry {
 /// The handlers of a running member.
 #[derive(Debug)]
 struct Handlers {
-    handlers: HashMap<MethodName, Arc<Handler>>,
+    named: BTreeMap<String, Arc<Handler>>,
+    numbered: BTreeMap<i16, Arc<Handler>>,
     inline: bool,
     /// The per-caller queues, if requests are executed in order.
     queues: Option<CallerQueues>,
@@ -139,14 +144,14 @@ pub(super) fn error(message: String) -> Failure {
 
 impl Handlers {
     fn find(&self, invocation: &Invocation) -> Option<Arc<Handler>> {
-        let name = match invocation {
-            Invocation::Bytes { method, .. } => MethodName::Named(method.clone()),
+        let handler = match invocation {
+            Invocation::Bytes { method, .. } => self.named.get(method),
             Invocation::Values(call) => match &call.method {
-                Method::Named { name, .. } => MethodName::Named(name.clone()),
-                Method::Numbered(number) => MethodName::Numbered(*number),
+                Method::Named { name, .. } => self.named.get(name),
+                Method::Numbered(number) => self.numbered.get(number),
             },
         };
-        self.handlers.get(&name).cloned()
+        handler.cloned()
     }
 
     /// Starts the handler of a request. This runs on the driver, so it must not block.
