@@ -323,7 +323,7 @@ fn only_plain_messages_join_a_run() {
 
 #[test]
 fn expanded_run_keeps_seqnos_and_account() {
-    let mut run = MessageRun::sent(id(3), [&b"abc"[..], b"de"].map(Bytes::from_static).to_vec());
+    let mut run = MessageRun::sent(id(3), [&b"abc"[..], b"de"].map(Bytes::from_static)[..].into());
     run.numbers = Some((crate::wire::ProtId::NAKACK2, i64::MAX));
     run.account.pool = crate::Pool::Multicast;
     run.account.min_cost = 3;

@@ -238,7 +238,7 @@ struct ScriptedStack {
 
 impl ScriptedStack {
     fn connect(&mut self) {
-        let cluster = Bytes::from_static(b"test");
+        let cluster = bytes::Bytes::from_static(b"test");
         self.stack.submit(Time::ZERO, Command::Connect { cluster });
     }
 

@@ -54,7 +54,7 @@ fn offer_run(w: &mut Window, first: i64, n: i64, oob: bool) -> Vec<i64> {
     w.store_run(
         ProtId::NAKACK2,
         first,
-        &MessageRun::sent(FROM, payloads.to_vec()),
+        &MessageRun::sent(FROM, payloads[..].into()),
         &mut PayloadArena::default(),
     );
     for n in numbers.clone().filter(|_| w.limits.max_retained_bytes.is_some()) {
@@ -152,7 +152,7 @@ fn sent_run_is_delivered_once_and_in_order() {
     w.append(&mut message(1, false).wire, |_, _| {});
     let payloads: Vec<Bytes> = [2i64, 3, 4].map(|n| n.to_be_bytes().to_vec().into()).to_vec();
     assert_eq!(
-        w.append_run(ProtId::NAKACK2, &MessageRun::sent(Uuid::new(0, 1), payloads.clone())),
+        w.append_run(ProtId::NAKACK2, &MessageRun::sent(Uuid::new(0, 1), payloads[..].into())),
         2
     );
     assert_eq!((w.received(), w.delivered(), w.messages()), (4, 0, 4));
@@ -219,13 +219,13 @@ fn only_large_runs_share_their_receive_buffer() {
     let run = |n: usize| [buffer.slice(0..n), buffer.slice(n..2 * n)];
     let mut w = Window::new(0, KEPT);
     let mut arena = PayloadArena::default();
-    w.store_run(ProtId::NAKACK2, 1, &MessageRun::sent(FROM, run(100).to_vec()), &mut arena);
+    w.store_run(ProtId::NAKACK2, 1, &MessageRun::sent(FROM, run(100)[..].into()), &mut arena);
     assert!(buffer.is_unique(), "copies are kept");
-    w.store_run(ProtId::NAKACK2, 3, &MessageRun::sent(FROM, run(5_000).to_vec()), &mut arena);
+    w.store_run(ProtId::NAKACK2, 3, &MessageRun::sent(FROM, run(5_000)[..].into()), &mut arena);
     let kept = w.get(4).and_then(|m| m.body.as_bytes().cloned()).expect("the message is retained");
     assert_eq!(kept.as_ptr(), buffer[5_000..].as_ptr());
     let long: Vec<Bytes> = (0..20).map(|i| buffer.slice(i * 1_000..(i + 1) * 1_000)).collect();
-    w.store_run(ProtId::NAKACK2, 5, &MessageRun::sent(FROM, long.to_vec()), &mut arena);
+    w.store_run(ProtId::NAKACK2, 5, &MessageRun::sent(FROM, long[..].into()), &mut arena);
     let kept = w.get(6).and_then(|m| m.body.as_bytes().cloned()).expect("the message is retained");
     assert_eq!(kept.as_ptr(), buffer[1_000..].as_ptr());
 }
