@@ -86,8 +86,13 @@ impl Cx<'_> {
 
     /// Sends a message down, starting at the layer below this one.
     pub fn send_down(&mut self, msg: impl Into<Message>) {
-        let mut slot = self.inner.spare.take().unwrap_or_default();
-        *slot = msg.into();
+        let slot = match self.inner.spare.take() {
+            Some(mut slot) => {
+                *slot = msg.into();
+                slot
+            }
+            None => Box::new(msg.into()),
+        };
         self.inner.out.push(Work::Down(self.me, slot));
     }
 

@@ -226,7 +226,7 @@ impl Stack {
             Command::Disconnect => {
                 self.push_event(Dir::Down, Event::Membership(MembershipEvent::Disconnect))
             }
-            Command::Consumed(list) => return self.submit_consumed(now, &list),
+            Command::Consumed(list) => self.push_consumed(&list),
             cmd @ (Command::Send(_)
             | Command::Cancel(_)
             | Command::FetchState(_)
@@ -242,9 +242,13 @@ impl Stack {
     /// Like [`Command::Consumed`], without an allocation.
     pub fn submit_consumed(&mut self, now: Time, consumed: &[crate::Consumed]) {
         self.wake(now);
+        self.push_consumed(consumed);
+        self.run(now);
+    }
+
+    fn push_consumed(&mut self, consumed: &[crate::Consumed]) {
         let top = self.layers.len();
         self.work.extend(consumed.iter().rev().map(|c| Work::Consumed(top, *c)));
-        self.run(now);
     }
 
     /// Sends these messages in order. Equivalent to calling [`Stack::submit`] for each, except that

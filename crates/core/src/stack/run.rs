@@ -124,6 +124,7 @@ impl Stack {
         }
     }
 
+    #[inline(always)] // Saves a copy of the command.
     pub(super) fn enter_command(&mut self, now: Time, cmd: Command) {
         self.enter(now, self.inner.admission, |p, cx| p.on_command(cmd, cx));
     }
@@ -171,7 +172,6 @@ impl Stack {
     }
 
     /// Passes a message down, starting at the layer below `from`.
-    #[inline(never)] // Inlined into `step`, its loop spills registers.
     fn walk_down(&mut self, now: Time, from: usize, mut msg: Box<Message>) {
         let multicast = msg.is_multicast();
         for &Hop { layer, payload_only } in self.routes.down(multicast).below(from) {
