@@ -171,6 +171,7 @@ fn result(a: &RpcArgs, rows: &[RoundMetrics]) -> Value {
         "clients": a.clients.unwrap_or(a.workers.nodes), "callers": a.callers, "reads": a.reads,
         "copies": a.copies, "size": a.size, "oob": a.oob, "time_s": a.time.as_secs_f64(),
         "link": super::network::json(a.workers.link), "hosts": hosts::json(&a.workers),
+        "inline_handlers": a.inline_handlers,
         "config": a.workers.stack.config, "define": a.workers.stack.define,
         "rounds": rows.iter().map(RoundMetrics::json).collect::<Vec<_>>(),
         "median": {

@@ -14,8 +14,10 @@ use socket2::SockRef;
 use std::io;
 use std::net::SocketAddr;
 
-/// Datagrams per system call.
-pub(crate) const BATCH: usize = 64;
+/// The most datagrams that one call sends.
+const BATCH: usize = 64;
+/// The most datagrams that one call receives.
+pub(crate) const MAX_SLOTS: usize = 16;
 /// Size of a slot (one receive buffer) in bytes, enough for any datagram.
 pub(crate) const SLOT: usize = 65_536;
 /// Datagrams smaller than this many bytes are copied out of their slot, so that the slot can be
@@ -35,7 +37,7 @@ pub(crate) struct Received {
 /// Reusable receive buffers.
 #[derive(Debug)]
 pub(crate) struct Slots {
-    buffers: Box<[BytesMut; BATCH / 4]>,
+    buffers: Box<[BytesMut; MAX_SLOTS]>,
     copier: super::copier::Copier,
 }
 
@@ -45,8 +47,8 @@ impl Slots {
         Self { buffers: Box::default(), copier: Default::default() }
     }
 
-    fn prepare(&mut self) {
-        for b in self.buffers.iter_mut() {
+    fn prepare(&mut self, count: usize) {
+        for b in &mut self.buffers[..count] {
             if b.capacity() < SLOT {
                 *b = BytesMut::with_capacity(SLOT);
             }
@@ -226,22 +228,21 @@ mod imp {
         Ok(runs[..sent].iter().map(|(_, count, _)| count).sum())
     }
 
-    /// Receives up to a quarter of [`BATCH`] datagrams without blocking.
-    pub(crate) fn receive(
+    /// Receives up to `N` datagrams without blocking. `N` is at most [`MAX_SLOTS`].
+    pub(crate) fn receive<const N: usize>(
         socket: &UdpSocket,
         slots: &mut Slots,
         mut sink: impl FnMut(SocketAddr, Bytes),
     ) -> io::Result<Received> {
-        slots.prepare();
-        let n = slots.buffers.len();
-        let mut names: [_; BATCH / 4] = std::array::from_fn(|_| SockAddrStorage::zeroed());
-        let mut parts = slots.buffers.each_mut().map(|b| {
-            let spare: &mut [MaybeUninit<u8>] = b.spare_capacity_mut();
+        slots.prepare(N);
+        let mut names: [_; N] = std::array::from_fn(|_| SockAddrStorage::zeroed());
+        let mut parts: [_; N] = std::array::from_fn(|i| {
+            let spare: &mut [MaybeUninit<u8>] = slots.buffers[i].spare_capacity_mut();
             libc::iovec { iov_base: spare.as_mut_ptr().cast(), iov_len: spare.len() }
         });
         // SAFETY: all-zero is a valid value of these plain C structures.
-        let mut headers: [libc::mmsghdr; BATCH / 4] = unsafe { std::mem::zeroed() };
-        let mut controls = [[Control::empty(); 2]; BATCH / 4];
+        let mut headers: [libc::mmsghdr; N] = unsafe { std::mem::zeroed() };
+        let mut controls = [[Control::empty(); 2]; N];
         for (((name, part), control), h) in
             names.iter_mut().zip(&mut parts).zip(&mut controls).zip(&mut headers)
         {
@@ -258,7 +259,7 @@ mod imp {
             libc::recvmmsg(
                 socket.as_raw_fd(),
                 headers.as_mut_ptr(),
-                n as libc::c_uint,
+                N as libc::c_uint,
                 libc::MSG_DONTWAIT,
                 std::ptr::null_mut(),
             )
@@ -338,15 +339,15 @@ mod imp {
         Ok(sent)
     }
 
-    /// Receives up to a quarter of [`BATCH`] datagrams without blocking.
-    pub(crate) fn receive(
+    /// Receives up to `N` datagrams without blocking. `N` is at most [`MAX_SLOTS`].
+    pub(crate) fn receive<const N: usize>(
         socket: &UdpSocket,
         slots: &mut Slots,
         mut sink: impl FnMut(SocketAddr, Bytes),
     ) -> io::Result<Received> {
-        slots.prepare();
+        slots.prepare(N);
         let mut got = 0;
-        while got < slots.buffers.len() {
+        while got < N {
             let b = &mut slots.buffers[got];
             b.resize(SLOT, 0);
             match socket.recv_from(b) {
@@ -389,8 +390,10 @@ mod tests {
         // Loopback delivers during the send call, unless the machine is heavily loaded.
         std::thread::sleep(std::time::Duration::from_millis(100));
         let (mut all, mut slots) = (Vec::new(), Slots::new());
-        let calls =
-            std::iter::from_fn(|| receive(socket, &mut slots, |_, b| all.push(b)).ok()).collect();
+        let calls = std::iter::from_fn(|| {
+            receive::<MAX_SLOTS>(socket, &mut slots, |_, b| all.push(b)).ok()
+        })
+        .collect();
         (all, calls)
     }
 

@@ -510,7 +510,9 @@ impl Net {
     /// Sends as much queued output as the kernel accepts.
     pub(crate) fn flush(&mut self) {
         match &mut self.datagrams {
-            Datagrams::Udp(udp) => udp.flush(self.poll.registry(), &mut self.counters),
+            Datagrams::Udp(udp) => {
+                udp.flush_turn(self.poll.registry(), &self.faults, &mut self.counters)
+            }
             Datagrams::Hub(port) => port.flush(),
             Datagrams::Simulated(_) | Datagrams::None => {}
         }

@@ -91,15 +91,16 @@ impl MpingSocket {
             return;
         }
         for socket in [&self.receiver, &self.sender] {
-            let received = mmsg::receive(socket, &mut self.slots, |from, bytes| {
-                counters.datagrams_received += 1;
-                counters.bytes_received += bytes.len() as u64;
-                // Multicast loopback is enabled for other processes on this host, so filter out this
-                // member's own requests.
-                if without_scope(from) != self.local {
-                    out.push(Datagram { via: Via::Discovery, peer: from, bytes });
-                }
-            });
+            let received =
+                mmsg::receive::<{ mmsg::MAX_SLOTS }>(socket, &mut self.slots, |from, bytes| {
+                    counters.datagrams_received += 1;
+                    counters.bytes_received += bytes.len() as u64;
+                    // Multicast loopback is enabled for other processes on this host, so filter out this
+                    // member's own requests.
+                    if without_scope(from) != self.local {
+                        out.push(Datagram { via: Via::Discovery, peer: from, bytes });
+                    }
+                });
             match received {
                 Err(e) if e.kind() == ErrorKind::WouldBlock => continue,
                 Err(e) if e.kind() != ErrorKind::Interrupted => {

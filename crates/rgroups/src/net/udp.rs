@@ -7,7 +7,7 @@
 
 use super::bind::LocalIp;
 use super::faults::Faults;
-use super::mmsg::{BATCH, Received, Slots};
+use super::mmsg::{MAX_SLOTS, Received, Slots};
 use super::{BindFailure, External, NetCounters, UDP_MULTICAST, UDP_UNICAST, mmsg};
 use crate::log::log;
 use bytes::Bytes;
@@ -25,6 +25,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 /// Maximum receive calls per socket and turn (event-loop iteration), which bounds the input of a
 /// turn.
 const RECEIVES_PER_TURN: usize = 4;
+/// The number of datagrams that a receive call is prepared for under light traffic. Preparing all
+/// slots takes longer than receiving one datagram.
+const FEW_SLOTS: usize = 4;
 /// Maximum size of the send queue, in bytes.
 const QUEUE_LIMIT: usize = 16_000_000;
 /// Number of ephemeral ports to try in search of one whose FD_SOCK2 port is also free.
@@ -77,6 +80,8 @@ pub(crate) struct Udp {
     send_buffer: SendBufferState,
     /// The receive buffers that both sockets share.
     slots: Slots,
+    /// Multicasts of other members that [`Udp::flush_turn`] has read.
+    read_ahead: Vec<RawEvent>,
 }
 
 /// The state of the kernel's send buffer.
@@ -96,6 +101,8 @@ enum SendBufferState {
 struct SocketState {
     socket: UdpSocket,
     readable: bool,
+    /// Whether the last receive call returned at least [`FEW_SLOTS`] datagrams.
+    is_busy: bool,
     /// Whether generic segmentation offload (GSO) is used for sending.
     gso: bool,
     /// The kernel's last reported count of receive buffer drops.
@@ -118,7 +125,13 @@ impl Udp {
             registry
                 .register(&mut socket, token, Interest::READABLE)
                 .map_err(|e| BindFailure::system("register a UDP socket for polling", e))?;
-            Ok(SocketState { gso: mmsg::offload(&socket), socket, readable: true, overflowed: 0 })
+            Ok(SocketState {
+                gso: mmsg::offload(&socket),
+                socket,
+                readable: true,
+                is_busy: false,
+                overflowed: 0,
+            })
         };
         let unicast = register(socket, UDP_UNICAST)?;
         let multicast = multicast.map(|s| register(s, UDP_MULTICAST)).transpose()?;
@@ -133,6 +146,7 @@ impl Udp {
             queued: 0,
             send_buffer: SendBufferState::Free,
             slots: Slots::new(),
+            read_ahead: Vec::new(),
         };
         Ok((udp, local))
     }
@@ -176,7 +190,9 @@ impl Udp {
     }
 
     pub(crate) fn has_input(&self) -> bool {
-        self.unicast.readable || self.multicast.as_ref().is_some_and(|m| m.readable)
+        self.unicast.readable
+            || self.multicast.as_ref().is_some_and(|m| m.readable)
+            || !self.read_ahead.is_empty()
     }
 
     pub(crate) fn receive(
@@ -185,8 +201,18 @@ impl Udp {
         counters: &mut NetCounters,
         out: &mut Vec<RawEvent>,
     ) {
-        let Udp { unicast, multicast, local, slots, .. } = self;
-        unicast.receive(slots, counters, |from| !faults.blocks(from), out);
+        self.unicast.receive(&mut self.slots, counters, |from| !faults.blocks(from), out);
+        out.append(&mut self.read_ahead);
+        self.receive_multicasts(faults, counters, out);
+    }
+
+    fn receive_multicasts(
+        &mut self,
+        faults: &Faults,
+        counters: &mut NetCounters,
+        out: &mut Vec<RawEvent>,
+    ) {
+        let Udp { multicast, local, slots, .. } = self;
         if let Some(m) = multicast {
             // Multicast loopback is enabled for other processes on this host, so filter out this
             // member's own datagrams.
@@ -208,6 +234,24 @@ impl Udp {
                 self.queue.push((to, bytes));
             }
             Some(_) | None => counters.datagrams_dropped += 1,
+        }
+    }
+
+    /// Like [`Udp::flush`], at the end of a turn. The kernel loops a multicast back during the send
+    /// call. Reading a lone one now saves the wakeup and the turn that would only discard it.
+    pub(crate) fn flush_turn(
+        &mut self,
+        registry: &Registry,
+        faults: &Faults,
+        counters: &mut NetCounters,
+    ) {
+        let is_lone_multicast = matches!(self.queue[..], [(to, _)] if Some(to) == self.group);
+        self.flush(registry, counters);
+        if is_lone_multicast && self.is_flushed() && !self.has_input() {
+            self.ready(true, true, false);
+            let mut read_ahead = std::mem::take(&mut self.read_ahead);
+            self.receive_multicasts(faults, counters, &mut read_ahead);
+            self.read_ahead = read_ahead;
         }
     }
 
@@ -298,17 +342,21 @@ impl SocketState {
                 return;
             }
             counters.system_calls += 1;
-            let received = mmsg::receive(&self.socket, slots, |from, bytes| {
+            let sink = |from, bytes: Bytes| {
                 counters.datagrams_received += 1;
                 counters.bytes_received += bytes.len() as u64;
                 if wanted(from) {
                     out.push(RawEvent::Datagram { from, bytes });
                 }
-            });
+            };
+            let (capacity, received) = match self.is_busy {
+                true => (MAX_SLOTS, mmsg::receive::<MAX_SLOTS>(&self.socket, slots, sink)),
+                false => (FEW_SLOTS, mmsg::receive::<FEW_SLOTS>(&self.socket, slots, sink)),
+            };
             match received {
                 Ok(Received { slots, overflowed }) => {
                     // A short batch means the socket is drained; the next datagram raises an event.
-                    self.readable = slots == BATCH / 4;
+                    (self.readable, self.is_busy) = (slots == capacity, slots >= FEW_SLOTS);
                     if let Some(now) = overflowed.filter(|n| *n != self.overflowed) {
                         self.record_overflow(now, counters);
                     }
