@@ -116,6 +116,9 @@ impl Failure {
             // cannot be written.
             let _ = writeln!(std::io::stdout(), "{e}");
         }
+        if crate::output::logs_diagnostics() {
+            return tracing::error!(code = self.rg, hint = self.hint, "{}", self.message);
+        }
         if let Some(report) = &self.report {
             // Only `config check` shows notes.
             let shown = report.findings().iter().filter(|f| f.severity() != Severity::Note);

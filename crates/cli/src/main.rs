@@ -8,6 +8,9 @@
 // Without `full`, the options of the missing commands and their helpers are unused.
 #![cfg_attr(not(feature = "full"), allow(dead_code, unused_imports))]
 
+#[cfg(not(unix))]
+compile_error!("the rgroups command requires a Unix system; see \"Platforms\" in the README");
+
 mod args;
 #[cfg(feature = "bench")]
 mod bench;
@@ -18,6 +21,7 @@ mod counter;
 #[cfg(feature = "decode")]
 mod decode;
 mod doctor;
+mod evict;
 mod failure;
 mod host_cluster;
 mod join;
@@ -40,19 +44,24 @@ mod signals;
 #[cfg(feature = "sim")]
 mod simulate;
 mod state;
+mod status;
 mod totals;
 mod up;
 mod values;
 mod view;
+mod web;
 
-use args::{Cli, Command};
+use args::{Cli, Command, LogFormat};
 use failure::Failure;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let cli = Cli::from_command_line();
     cli.global.color.apply();
-    start_log(cli.global.log.as_deref().unwrap_or(default_log(&cli.command)));
+    start_log(
+        cli.global.log.as_deref().unwrap_or(default_log(&cli.command)),
+        cli.global.log_format,
+    );
     let outcome = run(&cli);
     match outcome {
         Ok(code) => ExitCode::from(code),
@@ -101,6 +110,8 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
             run_on(tokio::runtime::Builder::new_current_thread(), lock::supervisor::run(a))
         }
         Command::State(a) => block_on(state::run(a, json)),
+        Command::Status(a) => block_on(status::run(a, json)),
+        Command::Evict(a) => block_on(evict::run(a, json)),
         Command::View(a) => block_on(view::run(a, json)),
         Command::Up(a) => block_on(up::parent::run(a, json)),
         Command::UpCtl(a) => block_on(up::control::send(a, json)),
@@ -157,6 +168,7 @@ fn default_log(command: &Command) -> &'static str {
         | Command::Request(_)
         | Command::Serve(_)
         | Command::Node(_)
+        | Command::Evict(_)
         | Command::Quorum(_)
         | Command::Map(_)
         | Command::Counter(_)
@@ -173,6 +185,7 @@ fn default_log(command: &Command) -> &'static str {
         | Command::Doctor(_)
         | Command::Leader(_)
         | Command::View(_)
+        | Command::Status(_)
         | Command::Probe(_)
         | Command::Keygen { .. }
         | Command::Key { .. }
@@ -183,13 +196,14 @@ fn default_log(command: &Command) -> &'static str {
     }
 }
 
-fn start_log(filter: &str) {
+fn start_log(filter: &str, format: LogFormat) {
     let filter = tracing_subscriber::EnvFilter::new(filter);
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(false)
-        .without_time()
-        .with_target(false)
-        .init();
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    match format {
+        LogFormat::Text => log.with_ansi(false).without_time().with_target(false).init(),
+        LogFormat::Json => {
+            output::log_diagnostics();
+            log.json().flatten_event(true).init();
+        }
+    }
 }

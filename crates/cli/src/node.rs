@@ -2,10 +2,11 @@
 
 use crate::args::{NodeArgs, Quorum};
 use crate::failure::Failure;
-use crate::{host_cluster, join, output, quorum};
+use crate::{host_cluster, join, output, quorum, web};
 use rgroups::Availability;
 use rgroups::{Channel, Partitions};
 use serde_json::json;
+use std::sync::{Arc, OnceLock};
 
 /// Runs the command.
 pub(crate) async fn run(a: &NodeArgs, json: bool) -> Result<u8, Failure> {
@@ -19,9 +20,28 @@ pub(crate) async fn run(a: &NodeArgs, json: bool) -> Result<u8, Failure> {
             return Err(Failure::usage(message).coded("RG0920").hint(hint));
         }
     };
-    let joining = a.lease.apply(join::builder(&a.join)?).partitions(policy).join(&a.cluster);
+    let config = join::config(a.join.transport, &a.join.hosts, &a.join.stack)?;
+    let builder = join::builder_with(&a.join, config.clone())?;
+    let monitor = Arc::<OnceLock<_>>::default();
+    if let Some(address) = a.http.http {
+        // Listen before the join, so that a probe can tell a joining node from a dead one.
+        let (listener, address) = web::bind(address).await?;
+        let extra = web::Extra::Monitor(Arc::clone(&monitor));
+        web::spawn(listener, &a.http.http_host, (&a.cluster, config), extra);
+        match json {
+            true => output::object("page", json!({"url": format!("http://{address}/")})),
+            false => output::line(&format!("** cluster page: http://{address}/")),
+        }
+    }
+    let joining = a.lease.apply(builder).partitions(policy).join(&a.cluster);
     let joining = async { Ok((join::within_timeout(&a.cluster, &a.join, joining).await?, ())) };
-    host_cluster::session(joining, async |ch, ()| report(ch, json).await).await
+    host_cluster::session(joining, async |ch, ()| {
+        if a.http.http.is_some() {
+            monitor.get_or_init(|| ch.monitor());
+        }
+        report(ch, json).await
+    })
+    .await
 }
 
 /// Prints every view and every state of the voters, and the ready line. That line is withheld
@@ -41,9 +61,13 @@ async fn report(ch: &Channel, json: bool) -> Result<u8, Failure> {
             biased;
             Some(view) = views.next() => output::print_view(ch, &view, json).await,
             Some(status) = statuses.next() => quorum::print(ch, &status, "** ", json).await,
-            else => return Err(Failure::run("the node stopped: the channel closed")),
+            else => break,
         }
     }
+    Err(ch.evicted().map_or_else(
+        || Failure::run("the node stopped: the channel closed"),
+        |evicted| evicted.clone().into(),
+    ))
 }
 
 fn print_ready(ch: &Channel, json: bool) {

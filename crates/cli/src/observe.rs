@@ -1,4 +1,4 @@
-//! Polls a cluster without joining it, for `view` and `leader`.
+//! Polls a cluster without joining it, for `view`, `status` and `leader`.
 
 use crate::args::ObserveArgs;
 use crate::failure::Failure;

@@ -4,6 +4,7 @@
 use rgroups::{Address, Channel, Message, PrimaryStatus, View, ViewId};
 use serde_json::{Value, json};
 use std::io::Write;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Writes a line to standard output. A closed pipe ends the program quietly, as it ends `cat`;
@@ -20,9 +21,30 @@ pub(crate) fn line(text: &str) {
     }
 }
 
+/// Whether notes, warnings and errors are log records instead of plain lines.
+static LOGS_DIAGNOSTICS: AtomicBool = AtomicBool::new(false);
+
+/// Routes notes, warnings and errors through the log, so that standard error has one format.
+pub(crate) fn log_diagnostics() {
+    LOGS_DIAGNOSTICS.store(true, Ordering::Relaxed);
+}
+
+pub(crate) fn logs_diagnostics() -> bool {
+    LOGS_DIAGNOSTICS.load(Ordering::Relaxed)
+}
+
 /// Writes a remark for the user to standard error.
 pub(crate) fn note(text: &str) {
-    anstream::eprintln!("note: {text}");
+    if logs_diagnostics() { tracing::warn!("{text}") } else { anstream::eprintln!("note: {text}") }
+}
+
+/// Writes a warning to standard error.
+pub(crate) fn warning(text: &str) {
+    if logs_diagnostics() {
+        tracing::warn!("{text}")
+    } else {
+        anstream::eprintln!("warning: {text}")
+    }
 }
 
 /// Writes one JSON line: `fields` plus the schema version, a timestamp and the type `kind`.

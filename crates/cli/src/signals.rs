@@ -48,10 +48,11 @@ impl Signals {
 /// Leaves the group, exiting immediately if another signal arrives. Returns `false` if messages may
 /// have been lost.
 pub(crate) async fn leave(ch: rgroups::Channel, signals: &mut Signals) -> bool {
+    let is_evicted = ch.evicted().is_some();
     tokio::select! {
         left = ch.close() => {
-            if let Err(e) = &left {
-                anstream::eprintln!("warning: did not leave the group cleanly: {e}");
+            if let (Err(e), false) = (&left, is_evicted) {
+                crate::output::warning(&format!("did not leave the group cleanly: {e}"));
             }
             !matches!(left, Err(rgroups::CloseError::Undelivered { .. }))
         }

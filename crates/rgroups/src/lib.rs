@@ -44,6 +44,7 @@
 //! | publish/subscribe | [`topic`] |
 //! | remote procedure calls | [`rpc`] |
 //! | coordination | [`Lock`], [`Semaphore`], [`Election`], [`Counter`], [`Map`] |
+//! | health checks and Prometheus metrics | [`Monitor`] (cargo features `metrics` and `axum`) |
 //! | authentication and encryption | [`security`] |
 //! | raw messages and events | [`ChannelBuilder::connect`], [`Channel::send`], [`Events`] |
 //! | a counter or map shared with Java members | [`jgroups`] |
@@ -59,8 +60,8 @@
 //!   *accepted* the message; [`Channel::send_and_wait`] reports which members have *received* it.
 //! - Senders run at the pace of the slowest reader, which bounds memory without dropping messages.
 //!   Read every [`Subscription`](topic::Subscription) and [`Events`], or drop it.
-//! - RPC handlers and leader jobs run on the caller's tokio runtime. The protocols run on a
-//!   dedicated thread by default ([`Driver`]), so a stalled application never delays heartbeats.
+//! - RPC handlers and leader jobs run on the caller's tokio runtime. So do the protocols, but a
+//!   standby thread takes over if it stalls ([`Driver`]), so that heartbeats are never delayed.
 //!   Programs without a runtime can use [`block_on`] or [`blocking`].
 //! - Logging uses `tracing`: one record per view, warnings about slow members and operations, and
 //!   no record per message.
@@ -108,6 +109,7 @@ pub use services::coordination::{
     LockGuard, LockHolder, LockLoss, LockStatus, Map, MapChanges, MapEvent, QuorumStatus,
     QuorumStatuses, Semaphore, Versioned,
 };
+pub use services::monitor::{Health, Monitor};
 pub use services::observer::{ObservedView, Observer};
 pub use services::{fork, jgroups, rpc, topic};
 pub use types::address::Address;
@@ -115,6 +117,10 @@ pub use types::codes;
 pub use types::config_report::{ConfigReport, Diagnostic, Location, Severity};
 pub use types::error::{
     CloseError, ConfigError, ConnectError, Diagnose, ObserveError, SendError, TrySendError,
+};
+pub use types::eviction::{EvictError, Evicted, Eviction};
+pub use types::member_report::{
+    Directions, MemberReport, NotReady, PeerReport, QuorumReport, Removal, ViewChange,
 };
 pub use types::message::{Flags, Message, ObjectValue, Payload};
 pub use types::primary_status::PrimaryStatus;
@@ -125,7 +131,7 @@ pub use types::stats::{
 pub use types::view::{View, ViewDiff, ViewId};
 
 /// Runs the examples of the README and the guide as doctests.
-#[cfg(doctest)]
+#[cfg(all(doctest, feature = "_guide"))]
 mod guide {
     #[doc = include_str!("../../../README.md")]
     struct Readme;
@@ -145,6 +151,8 @@ mod guide {
     struct Java;
     #[doc = include_str!("../../../docs/guide/membership.md")]
     struct Membership;
+    #[doc = include_str!("../../../docs/guide/operations.md")]
+    struct Operations;
     #[doc = include_str!("../../../docs/guide/partitions.md")]
     struct Partitions;
     #[doc = include_str!("../../../docs/guide/rpc.md")]

@@ -17,7 +17,8 @@
 //! # Ok(()) }) }
 //! ```
 //!
-//! See `docs/guide/security.md`, and SECURITY.md for the threat model.
+//! See <https://github.com/rgroups/rgroups/blob/main/docs/guide/security.md>, and
+//! <https://github.com/rgroups/rgroups/blob/main/SECURITY.md> for the threat model.
 
 pub use rgroups_core::Rejection;
 #[cfg(feature = "encrypt")]

@@ -3,6 +3,7 @@
 mod bench;
 mod calls;
 mod host;
+mod http;
 mod key;
 mod link;
 mod objects;
@@ -17,13 +18,14 @@ pub(crate) use bench::{
 };
 pub(crate) use calls::{RequestArgs, ServeArgs, WaitMode};
 pub(crate) use host::Host;
+pub(crate) use http::HttpArgs;
 pub(crate) use key::KeyAction;
 pub(crate) use link::Link;
 pub(crate) use objects::{
     CounterAction, CounterArgs, HostClusterArgs, LockAction, LockArgs, LockRunArgs, LockStatusArgs,
     LockSupervisorArgs, MapArgs, MapVerb, NodeArgs, Quorum, QuorumArgs,
 };
-pub(crate) use observe::{LeaderArgs, ObserveArgs, ViewArgs};
+pub(crate) use observe::{LeaderArgs, ObserveArgs, StatusArgs, ViewArgs};
 pub(crate) use sim::{ScenarioOptions, SimAction, SimArgs};
 pub(crate) use stack::{ConfigAction, ConfigArgs, StackArgs, StackFormat};
 pub(crate) use up::{UpAction, UpArgs, UpCtlArgs, UpMemberArgs};
@@ -57,8 +59,20 @@ pub(crate) struct Global {
     /// Filter for log output on standard error, e.g. `info` or `rgroups=debug`.
     #[arg(long, global = true, env = "RGROUPS_LOG", value_name = "FILTER")]
     pub(crate) log: Option<String>,
+    /// Format of the log on standard error.
+    #[arg(long, global = true, value_enum, default_value_t = LogFormat::Text)]
+    #[arg(env = "RGROUPS_LOG_FORMAT", value_name = "FORMAT")]
+    pub(crate) log_format: LogFormat,
     #[command(flatten)]
     pub(crate) stack: StackArgs,
+}
+
+/// The formats of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum LogFormat {
+    Text,
+    /// One object per line, with a timestamp.
+    Json,
 }
 
 /// When to use colour.
@@ -82,7 +96,7 @@ impl Color {
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Start a demo cluster on this machine and show its activity.
+    /// Start a demo cluster on this machine and serve its cluster page.
     ///
     /// Example: rgroups up --nodes 3 --for 20s
     Up(UpArgs),
@@ -121,10 +135,23 @@ pub(crate) enum Command {
     ///
     /// Prints a ready line once it has joined and copied the state, then every view and every
     /// change of the quorum status. SIGTERM or SIGINT makes it leave gracefully. The state is in
-    /// memory only.
+    /// memory only. With --http, it serves /metrics, /healthz, /readyz and a read-only cluster page.
     ///
-    /// Example: rgroups node demo --quorum 2
+    /// Example: rgroups node demo --quorum 2 --http 7880
     Node(NodeArgs),
+    /// Show whether the members agree on the view, which member slows the group, and why members
+    /// were removed. Does not join the cluster.
+    ///
+    /// Exit code 6: the views differ, or a member is slow, not ready or not responding.
+    ///
+    /// Example: rgroups status demo
+    Status(StatusArgs),
+    /// Remove a member from a cluster, such as one that blocks all senders.
+    ///
+    /// The member logs the reason and stops. Exit code 5: it was removed, but did not acknowledge.
+    ///
+    /// Example: rgroups evict demo B --reason "stuck consumer"
+    Evict(EvictArgs),
     /// Show the voters of a cluster, or change their quorum.
     ///
     /// Exit code 6: the voters cannot execute operations.
@@ -285,6 +312,19 @@ impl Transport {
 pub(crate) struct ChatArgs {
     /// Cluster name.
     pub(crate) cluster: String,
+    #[command(flatten)]
+    pub(crate) join: JoinArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct EvictArgs {
+    /// Cluster name.
+    pub(crate) cluster: String,
+    /// Name or short address of the member.
+    pub(crate) member: String,
+    /// Reason for the logs and the timeline, of up to 256 bytes.
+    #[arg(long, default_value = "requested by an operator", value_name = "TEXT")]
+    pub(crate) reason: String,
     #[command(flatten)]
     pub(crate) join: JoinArgs,
 }

@@ -52,6 +52,8 @@ pub(crate) struct NodeArgs {
     #[command(flatten)]
     pub(crate) lease: LeaseArgs,
     #[command(flatten)]
+    pub(crate) http: super::HttpArgs,
+    #[command(flatten)]
     pub(crate) join: JoinArgs,
 }
 

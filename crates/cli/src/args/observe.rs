@@ -1,4 +1,4 @@
-//! Arguments of `view` and `leader`, which query a cluster without joining it.
+//! Arguments of `view`, `status` and `leader`, which query a cluster without joining it.
 
 use super::{StackArgs, Transport, duration, stack};
 use clap::Args;
@@ -9,6 +9,17 @@ use std::time::Duration;
 pub(crate) struct ViewArgs {
     /// Cluster name.
     pub(crate) cluster: String,
+    #[command(flatten)]
+    pub(crate) observe: ObserveArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct StatusArgs {
+    /// Cluster name.
+    pub(crate) cluster: String,
+    /// Number of view changes in the text output.
+    #[arg(long, default_value_t = 10, value_name = "N")]
+    pub(crate) history: usize,
     #[command(flatten)]
     pub(crate) observe: ObserveArgs,
 }

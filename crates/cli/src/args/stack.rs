@@ -99,6 +99,8 @@ impl Cli {
             Command::Map(a) => a.shared.join.stack = stack,
             Command::Node(a) => a.join.stack = stack,
             Command::Quorum(a) => a.shared.join.stack = stack,
+            Command::Status(a) => a.observe.stack = stack,
+            Command::Evict(a) => a.join.stack = stack,
             Command::View(a) => a.observe.stack = stack,
             Command::Counter(a) => a.shared.join.stack = stack,
             Command::Lock(a) => match &mut a.action {

@@ -8,7 +8,7 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 pub(crate) struct UpArgs {
     /// Number of members, named A, B, C …
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=26))]
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=i64::from(crate::up::MAX_MEMBERS)))]
     pub(crate) nodes: u8,
     /// Transport preset.
     #[arg(long, value_enum, default_value_t = Transport::Udp)]
@@ -25,6 +25,11 @@ pub(crate) struct UpArgs {
     /// Name of the control socket for `up-ctl`; needed to run several clusters.
     #[arg(long, default_value = "default")]
     pub(crate) control: String,
+    #[command(flatten)]
+    pub(crate) http: super::HttpArgs,
+    /// Do not serve the cluster page. By default it is on loopback, on port 7880 if that is free.
+    #[arg(long)]
+    pub(crate) no_http: bool,
     /// Filled in from the global options.
     #[arg(skip)]
     pub(crate) stack: StackArgs,
@@ -57,6 +62,14 @@ pub(crate) enum UpAction {
         member: String,
         /// Duration of the pause. Another `pause` restarts the timer; `0s` resumes the member.
         #[arg(value_parser = duration, default_value = "5s", value_name = "TIME")]
+        time: Duration,
+    },
+    /// Make a member read slowly while others send a heavy load, so that it blocks them.
+    Slow {
+        /// Member name.
+        member: String,
+        /// Duration of the fault; `0s` ends it.
+        #[arg(value_parser = duration, default_value = "30s", value_name = "TIME")]
         time: Duration,
     },
     /// Start a new member, or restart one that was killed.

@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
+use tokio::sync::{mpsc, oneshot};
 
 /// Timeout for a request. It is long because `partition` and `heal` wait for the new views.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,6 +39,18 @@ pub(crate) enum Request {
         member: String,
         /// The duration of the pause, in milliseconds.
         ms: u64,
+    },
+    /// Make a member read slowly under load.
+    Slow {
+        /// The member's name.
+        member: String,
+        /// The duration of the fault, in milliseconds.
+        ms: u64,
+    },
+    /// Partition one member from all others.
+    Isolate {
+        /// The member's name.
+        member: String,
     },
     /// Start a member.
     Add {
@@ -66,6 +79,18 @@ pub(crate) struct Reply {
     pub(crate) text: String,
     /// The machine-readable result.
     pub(crate) data: Value,
+}
+
+/// The queue of requests to the parent.
+pub(crate) type Sender = mpsc::Sender<(Request, oneshot::Sender<Reply>)>;
+
+/// Passes a request to the parent, and waits for its reply.
+pub(crate) async fn submit(parent: &Sender, request: Request) -> Reply {
+    let (reply_tx, reply_rx) = oneshot::channel();
+    // If the parent has stopped, the reply channel is dropped with the request.
+    let _ = parent.send((request, reply_tx)).await;
+    let text = "request not handled: the cluster is stopping".to_owned();
+    reply_rx.await.unwrap_or(Reply { ok: false, text, data: Value::Null })
 }
 
 /// Returns the path of the current user's control socket called `name`.
@@ -130,6 +155,9 @@ fn request(action: &UpAction) -> Result<Request, Failure> {
         UpAction::Leave { member } => Request::Leave { member: member.clone() },
         UpAction::Pause { member, time } => {
             Request::Pause { member: member.clone(), ms: time.as_millis() as u64 }
+        }
+        UpAction::Slow { member, time } => {
+            Request::Slow { member: member.clone(), ms: time.as_millis() as u64 }
         }
         UpAction::Add { member } => Request::Add { member: member.clone() },
         UpAction::Partition { groups } => Request::Partition { groups: parse_groups(groups)? },

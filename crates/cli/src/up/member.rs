@@ -18,6 +18,11 @@ use tokio::sync::mpsc;
 /// Interval between reports of the traffic counters.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The pause before each read of a slow member.
+const SLOW_READ_INTERVAL: Duration = Duration::from_millis(100);
+/// The size and the interval of the messages that exhaust the credit of a slow member.
+const LOAD: (usize, Duration) = (48_000, Duration::from_millis(2));
+
 /// The settings of one member.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberSettings {
@@ -110,9 +115,14 @@ async fn participate(
     send_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let mut report_timer = tokio::time::interval(REPORT_INTERVAL);
     let (mut sent, mut delivered, mut reported) = (0u64, 0u64, (0, 0));
+    let (mut slow_reads, mut load) = (Pace::new(SLOW_READ_INTERVAL), Pace::new(LOAD.1));
+    let payload = bytes::Bytes::from(vec![0; LOAD.0]);
     loop {
         tokio::select! {
-            ev = events.next() => match ev {
+            () = load.tick(), if load.is_active() => {
+                sent += u64::from(ch.try_send(Message::multicast(payload.clone())).is_ok());
+            }
+            ev = async { slow_reads.tick().await; events.next().await } => match ev {
                 Some(Event::View(v)) => {
                     output::await_names(ch, &v).await;
                     if reports.send(Report::View(resolve_view(ch, &v))).await.is_err() {
@@ -144,8 +154,40 @@ async fn participate(
             },
             instruction = instructions.recv() => match instruction {
                 Some(Instruction::Block { peers }) => ch.admin().block(peers),
+                Some(Instruction::Slow { time }) => slow_reads.start(time),
+                Some(Instruction::Load { time }) => load.start(time),
                 Some(Instruction::Leave) | None => return,
             },
+        }
+    }
+}
+
+/// A ticker that runs for a limited time.
+struct Pace {
+    interval: tokio::time::Interval,
+    started: Instant,
+    duration: Duration,
+}
+
+impl Pace {
+    fn new(period: Duration) -> Self {
+        let mut interval = tokio::time::interval(period);
+        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        Self { interval, started: Instant::now(), duration: Duration::ZERO }
+    }
+
+    fn start(&mut self, duration: Duration) {
+        (self.started, self.duration) = (Instant::now(), duration);
+    }
+
+    fn is_active(&self) -> bool {
+        self.started.elapsed() < self.duration
+    }
+
+    /// Waits for the next tick, or returns at once if the time is over. Cancel safe.
+    async fn tick(&mut self) {
+        if self.is_active() {
+            self.interval.tick().await;
         }
     }
 }

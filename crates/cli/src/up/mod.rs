@@ -8,6 +8,10 @@ pub(crate) mod parent;
 
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
+use std::time::Duration;
+
+/// The maximum value of `--nodes`.
+pub(crate) const MAX_MEMBERS: u8 = 64;
 
 /// An instruction from the parent to a member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -17,6 +21,16 @@ pub(crate) enum Instruction {
     Block {
         /// The transport addresses of the members in other partitions.
         peers: Vec<SocketAddr>,
+    },
+    /// Read events slowly.
+    Slow {
+        /// The duration of the fault.
+        time: Duration,
+    },
+    /// Multicast large messages, as fast as a slow member allows.
+    Load {
+        /// The duration of the load.
+        time: Duration,
     },
     /// Leave the group and exit.
     Leave,

@@ -1,5 +1,6 @@
 //! Tests that run the `rgroups` command.
 
+mod browser;
 #[path = "../common/mod.rs"]
 mod common;
 mod forge;
@@ -21,6 +22,8 @@ mod joining;
 mod leader;
 mod lock;
 mod map;
+mod operations;
+mod page;
 mod probe;
 mod quorum;
 mod request;

@@ -12,13 +12,13 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// A running `up` command with its control socket in a private directory.
-struct Up {
-    proc: Proc,
+pub(crate) struct Up {
+    pub(crate) proc: Proc,
     folder: PathBuf,
 }
 
 impl Up {
-    fn start(net: &Net, test: &str, extra_args: &[&str]) -> Up {
+    pub(crate) fn start(net: &Net, test: &str, extra_args: &[&str]) -> Up {
         let folder = std::env::temp_dir().join(format!("rgroups-{}-{test}", std::process::id()));
         std::fs::create_dir_all(&folder).expect("created");
         let proc = Self::spawn_up(&folder, net, extra_args);
@@ -38,14 +38,14 @@ impl Up {
         Proc::start_with_env(&all, &[("XDG_RUNTIME_DIR", folder)]).wait(TIMEOUT * 2)
     }
 
-    fn ctl_ok(&self, args: &[&str]) -> Value {
+    pub(crate) fn ctl_ok(&self, args: &[&str]) -> Value {
         let ended = self.ctl(args);
         assert_eq!(ended.code, Some(0), "{args:?}: {}", ended.stderr);
         ended.object("reply")
     }
 
     /// Waits until `member` has installed this view.
-    fn view(&mut self, member: &str, members: &[&str]) -> Value {
+    pub(crate) fn view(&mut self, member: &str, members: &[&str]) -> Value {
         let wanted = |v: &Value| v["type"] == "view" && v["member"] == member;
         self.proc.find(TIMEOUT, |v| wanted(v) && names(v) == members).1
     }

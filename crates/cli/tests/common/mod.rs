@@ -3,6 +3,9 @@
 
 #![allow(dead_code, reason = "each test binary uses a subset")]
 
+pub(crate) mod http;
+pub(crate) mod manifests;
+
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpListener};

@@ -31,6 +31,7 @@ mod send;
 mod slow_member;
 mod soak;
 mod states;
+mod status;
 mod stock_configs;
 mod sync;
 mod test_group;

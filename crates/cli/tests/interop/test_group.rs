@@ -235,9 +235,18 @@ impl TestGroup {
 
     /// Starts an `rgroups` command with fast failure detection.
     pub(crate) fn command(&self, command: &str, cluster: &str, name: &str, more: &[&str]) -> Peer {
+        self.start_command(name, &[command, cluster, "-n", name], more)
+    }
+
+    /// Starts an `rgroups` command that does not join the group.
+    pub(crate) fn observe(&self, command: &str) -> Peer {
+        self.start_command(command, &[command, &self.cluster], &[])
+    }
+
+    fn start_command(&self, name: &str, command: &[&str], more: &[&str]) -> Peer {
         let (transport, port) = (self.transport, self.port);
         let mut rust = Command::new(env!("CARGO_BIN_EXE_rgroups"));
-        rust.args([command, cluster, "-n", name, "--transport", transport]);
+        rust.args(command).args(["--transport", transport]);
         match transport {
             "udp" => rust.args(["-D", "UDP.bind_addr=127.0.0.1"]),
             _ => rust.args(["-D", "TCP.bind_addr=127.0.0.1", "-D", "TCPPING.port_range=4"]),

@@ -12,11 +12,13 @@ mod bench;
 mod common;
 mod firewalls;
 mod hosts;
+mod kubernetes;
 mod links;
 mod load;
 mod load_generator;
 mod members;
 mod partitions;
+mod soak;
 mod topology;
 mod transfers;
 
@@ -48,6 +50,8 @@ fn main() -> ExitCode {
         firewalls::tests(),
         hosts::tests(),
         load::tests(),
+        kubernetes::tests(),
+        soak::tests(),
         #[cfg(feature = "bench")]
         bench::tests(),
     ]

@@ -2,6 +2,7 @@
 
 use crate::common::{Proc, names};
 use serde_json::Value;
+use std::os::fd::AsFd;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -233,17 +234,30 @@ impl Topology {
         format!("--host=10.77.0.{host}=ip netns exec {namespace} unshare --fork {program}")
     }
 
+    /// Returns a command that runs its arguments on a host, in a mount namespace of its own.
+    pub(crate) fn command(&self, host: usize) -> Command {
+        let mut ip = Command::new("ip");
+        ip.args(["netns", "exec", &self.hosts[host - 1].0]);
+        ip
+    }
+
+    /// Runs `work` on a new thread that belongs to a host, as do the threads that it starts.
+    pub(crate) fn on_host<T: Send>(&self, host: usize, work: impl FnOnce() -> T + Send) -> T {
+        let namespace = std::fs::File::open(format!("/run/netns/{}", self.hosts[host - 1].0));
+        let enter_and_work = || {
+            #[cfg(target_os = "linux")]
+            rustix::thread::move_into_link_name_space(namespace.expect("exists").as_fd(), None)
+                .expect("setns");
+            work()
+        };
+        let result = std::thread::scope(|scope| scope.spawn(enter_and_work).join());
+        result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+
     /// Starts an `rgroups` command on a host.
     pub(crate) fn start(&self, host: usize, command: &[&str]) -> Proc {
-        let mut ip = Command::new("ip");
-        ip.args([
-            "netns",
-            "exec",
-            &self.hosts[host - 1].0,
-            env!("CARGO_BIN_EXE_rgroups"),
-            "--json",
-        ]);
-        ip.args(command);
+        let mut ip = self.command(host);
+        ip.args([env!("CARGO_BIN_EXE_rgroups"), "--json"]).args(command);
         Proc::start_command(ip)
     }
 
@@ -258,8 +272,7 @@ impl Topology {
             words.push("TCPPING.port_range=0".into());
             words.push(format!("TCPPING.initial_hosts={}", hosts.join(",")));
         }
-        let mut ip = Command::new("ip");
-        ip.args(["netns", "exec", &self.hosts[host - 1].0]);
+        let mut ip = self.command(host);
         ip.arg(std::env::current_exe().expect("the path of the test binary"));
         ip.env(crate::load_generator::MEMBER_ENV, words.join(" "));
         Proc::start_command(ip)

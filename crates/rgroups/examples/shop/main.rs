@@ -148,6 +148,7 @@ impl Shop {
             .route("/prices/{product}/{price}", put(set_price))
             .route("/sessions/{id}", post(visit))
             .route("/stats", get(async |State(shop): State<Shop>| reply(shop.stats().await)))
+            .merge(self.channel.monitor().router())
             .with_state(self)
     }
 }

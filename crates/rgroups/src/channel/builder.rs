@@ -454,6 +454,8 @@ impl ChannelBuilder {
             view: Watch::default(),
             ended: Watch::new(ChannelStatus::Running),
             undelivered: std::sync::OnceLock::new(),
+            eviction: std::sync::OnceLock::new(),
+            timings: Default::default(),
             names: Watch::default(),
             stats: Mutex::default(),
             blocked: Mutex::default(),

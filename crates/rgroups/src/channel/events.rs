@@ -519,6 +519,8 @@ mod tests {
             consumed_report_threshold,
             view: Watch::default(),
             ended: Watch::new(ChannelStatus::Running),
+            eviction: Default::default(),
+            timings: Default::default(),
             undelivered: std::sync::OnceLock::new(),
             names: Watch::default(),
             stats: std::sync::Mutex::default(),

@@ -3,6 +3,7 @@
 mod admin;
 mod builder;
 pub(crate) mod events;
+mod evict;
 mod pump;
 pub(crate) mod receiver;
 mod send;

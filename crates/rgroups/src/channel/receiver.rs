@@ -56,6 +56,12 @@ pub trait Receiver: Send + 'static {
         async {}
     }
 
+    /// Called when another member has evicted this one ([`Event::Evicted`]).
+    fn evicted(&mut self, evicted: crate::Evicted) -> impl Future<Output = ()> + Send {
+        let _ = evicted;
+        async {}
+    }
+
     /// Called when the surviving members may differ in the last messages of an excluded member
     /// ([`Event::FlushIncomplete`]).
     fn flush_incomplete(&mut self, of: Vec<Address>) -> impl Future<Output = ()> + Send {
@@ -149,6 +155,7 @@ async fn dispatch<R: Receiver>(delivery: Delivery, receiver: &mut R) -> Result<(
             receiver.messages_dropped(from, count).await;
         }
         Delivery::Event(Event::Rejoining { reason }) => receiver.rejoining(reason).await,
+        Delivery::Event(Event::Evicted(evicted)) => receiver.evicted(evicted).await,
         Delivery::Event(Event::FlushIncomplete { of }) => receiver.flush_incomplete(of).await,
         Delivery::Event(Event::NotSynchronous { view }) => receiver.not_synchronous(view).await,
         Delivery::Event(Event::StateDiscarded) => receiver.state_discarded().await,

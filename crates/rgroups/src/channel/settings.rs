@@ -61,7 +61,7 @@ impl ChannelBuilder {
     ///
     /// Pass a [`ClusterKey`](crate::security::ClusterKey), or a [`Keyring`] to rotate keys while the
     /// member runs. Such a group cannot have Java members. A member with another key forms a group of
-    /// its own, and both sides log `RG0512`. See `docs/guide/security.md`.
+    /// its own, and both sides log `RG0512`. See <https://github.com/rgroups/rgroups/blob/main/docs/guide/security.md>.
     pub fn cluster_key(mut self, keyring: impl Into<Keyring>) -> Self {
         self.config = self.config.with_cluster_key(keyring);
         self
@@ -70,7 +70,7 @@ impl ChannelBuilder {
     /// Sets the partition policy, which locks, counters, elections and maps require. Default: none,
     /// so that they fail with [`NoPolicy`](crate::CoordinationErrorKind::NoPolicy).
     ///
-    /// Messages, topics and RPCs need no policy. See `docs/guide/coordination.md`.
+    /// Messages, topics and RPCs need no policy. See <https://github.com/rgroups/rgroups/blob/main/docs/guide/coordination.md>.
     pub fn partitions(self, policy: Partitions) -> Self {
         self.set_store("quorum", &policy.show())
     }

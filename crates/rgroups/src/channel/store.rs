@@ -21,6 +21,7 @@ use crate::driver::command_queue::Request;
 use crate::driver::shared::Shared;
 use crate::log::log;
 use crate::watch::Watch;
+use crate::{MemberReport, NotReady, QuorumReport};
 
 /// How long a join, or opening a map, waits for the voters to synchronize and send the state.
 pub(crate) const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
@@ -292,6 +293,23 @@ impl Service for StoreService {
             }
         }
         None
+    }
+
+    fn report(&self, shared: &Shared, report: &mut MemberReport) {
+        let store = self.status.borrow();
+        let Status { availability, quorum, ref voters, .. } = store.status;
+        report.quorum = Some(QuorumReport {
+            availability,
+            quorum: Some(quorum).filter(|quorum| *quorum > 0),
+            voters: voters.len() as u32,
+            is_voter: voters.contains(&shared.local.0),
+            state_losses: store.state_losses,
+        });
+        report.not_ready.extend(match availability {
+            Availability::Available => None,
+            Availability::NoQuorum => Some(NotReady::NoQuorum),
+            Availability::Synchronizing | Availability::Recovering => Some(NotReady::AwaitingState),
+        });
     }
 
     fn close(&self) {

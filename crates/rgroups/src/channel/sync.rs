@@ -197,6 +197,7 @@ impl Channel {
         gms_header: Option<Header>,
         sync: AckOptions,
     ) -> Result<SyncOutcome, SendError> {
+        let _timer = self.shared().timings.start(crate::driver::timings::Timed::SyncSend);
         let commands = &self.shared().commands;
         let (queue, cost) = queue_of(&message);
         let deadline = sync.timeout.map(|t| self.shared().clock.now() + t);

@@ -63,7 +63,7 @@ impl Config {
     ///
     /// Query parameters set attributes of the protocol, as in
     /// `dns://_members._tcp.example.org?dns_record_type=SRV`. The coordinator removes the entries of
-    /// crashed members from a store. See `docs/guide/discovery.md`.
+    /// crashed members from a store. See <https://github.com/rgroups/rgroups/blob/main/docs/guide/discovery.md>.
     ///
     /// # Errors
     ///

@@ -289,7 +289,7 @@ impl Config {
     }
 
     /// Like [`Config::with_total_order`], but this member delivers a multicast only after every
-    /// member has received it (`SEQUENCER.uniform`, see docs/guide/total-order.md).
+    /// member has received it (`SEQUENCER.uniform`, see <https://github.com/rgroups/rgroups/blob/main/docs/guide/total-order.md>).
     ///
     /// This adds two message delays. The other members only need SEQUENCER.
     pub fn with_uniform_order(self) -> Result<Self, ConfigError> {

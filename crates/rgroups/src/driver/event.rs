@@ -25,6 +25,8 @@ pub enum Event {
         /// A human-readable reason.
         reason: String,
     },
+    /// Another member has [evicted](crate::Channel::evict) this one, and the channel closes.
+    Evicted(crate::Evicted),
     /// A member was excluded, and the surviving members may differ in its last messages: some
     /// survivors could not be queried, or only JGroups members had some of the messages.
     ///
@@ -48,7 +50,7 @@ pub enum Event {
         of: Vec<Address>,
     },
     /// The members of a view may have delivered different messages before it, although this member
-    /// has enabled `GMS.view_synchrony` (see `docs/guide/view-synchrony.md`). Either a member of
+    /// has enabled `GMS.view_synchrony` (see <https://github.com/rgroups/rgroups/blob/main/docs/guide/view-synchrony.md>). Either a member of
     /// the view does not take part in view synchrony, or a member did not respond in time.
     ///
     /// The event precedes the view. If a view is not preceded by this event, its members delivered

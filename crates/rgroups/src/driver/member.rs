@@ -15,6 +15,7 @@ use super::command_queue::Request;
 use super::pending::Pending;
 use super::providers::Providers;
 use super::report;
+use super::reporter::{Reporter, omit_redundant_history};
 use super::socket_errors::SocketErrors;
 use super::stalled_reader::StalledReader;
 use super::subscriptions::Subscriptions;
@@ -29,14 +30,17 @@ use crate::log::log;
 use crate::net::Net;
 use crate::net::faults::Faults;
 use crate::types::stats::Stats;
-use crate::{Address, Event, View};
+use crate::{Address, Event, Evicted, MemberReport, View};
 use rgroups_core::node::{Node, QueueId, RawEvent, RawOp};
 use rgroups_core::node::{WindowUpdate, send_cost};
 use rgroups_core::protocols::admission::LONGEST_LINGER;
+use rgroups_core::protocols::gms::Departing;
+use rgroups_core::protocols::observer::{MAX_REPORT, ReportRequested, SendReport};
 use rgroups_core::stack::app::Backlog;
 use rgroups_core::types::send;
 use rgroups_core::{
-    AppEvent, Command, Consumed, MessageBatch, OpId, OpResult, Operation, PrimaryClaim, Time, Uuid,
+    AppEvent, Command, Consumed, MessageBatch, OpId, OpResult, Operation, PrimaryClaim,
+    ServiceRequest, Time, Uuid,
 };
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
@@ -142,6 +146,7 @@ pub(crate) struct Member {
     warnings: Warnings,
     blocked_warnings: BlockedWarnings,
     socket_errors: SocketErrors,
+    reporter: Reporter,
     /// Whether the last turn left work, so that the next one starts without waiting.
     work_remaining: bool,
     /// The counts of requests accepted into the command queue and submitted to the stack, as last
@@ -192,6 +197,7 @@ impl Member {
             timer_deferral: TimerDeferral::default(),
             blocked_warnings: BlockedWarnings::default(),
             socket_errors: SocketErrors::default(),
+            reporter: Reporter::default(),
             backlog: Backlog::default(),
             work_remaining: false,
             transfers: StateTransfers::default(),
@@ -440,6 +446,7 @@ impl Member {
                 self.submit_sends(now);
                 return drop(reply.send(report::inspect(&self.node, &self.shared, now)));
             }
+            Request::Report(reply) => return drop(reply.send(self.report(now))),
             Request::Faults(peers) => return self.net.set_faults(Faults::new(peers)),
             Request::Abort => return self.end(ChannelStatus::Unconfirmed),
         };
@@ -475,7 +482,7 @@ impl Member {
             self.shared.services.all().iter().for_each(|s| s.on_membership(&self.shared, &ev));
         }
         match ev {
-            AppEvent::View(v) => self.install(&v),
+            AppEvent::View(v) => self.install(now, &v),
             AppEvent::Deliver(d) => self.deliver(d),
             AppEvent::Resolved { op, result } => self.resolve(op, result),
             AppEvent::ConnectFailed { reason, stack_mismatch } => {
@@ -508,6 +515,7 @@ impl Member {
                     Some(Blocked { by, since });
             }
             AppEvent::Rejoining { reason } => {
+                self.reporter.is_rejoining = true;
                 log!(warn, self.shared; "excluded from the group, rejoining: {reason}");
                 self.emit(Event::Rejoining { reason: reason.to_string() });
             }
@@ -526,6 +534,7 @@ impl Member {
             AppEvent::NotUniform => self.emit(Event::NotUniform),
             AppEvent::Suspected(s) => {
                 report::suspected(&self.shared, &s);
+                self.reporter.suspected(now, &s);
                 let (member, by) = (Address(s.member), Address(s.by));
                 self.emit(Event::Suspected { member, by, reason: s.why.to_string() });
             }
@@ -548,6 +557,15 @@ impl Member {
                 self.items.extend(unclaimed.map(|r| Item::Event(Event::StateRequested(r))));
             }
             AppEvent::Notice(notice) => {
+                if let Some(departing) = notice.body.get() {
+                    return self.departing(now, departing);
+                }
+                if let Some(suspicion) = notice.body.get() {
+                    return self.reporter.record_evidence(now, suspicion);
+                }
+                if let Some(request) = notice.body.get() {
+                    return self.send_report(now, *request);
+                }
                 let services = self.shared.services.all();
                 let unclaimed =
                     services.iter().try_fold(notice, |n, s| s.on_notice(&self.shared, n));
@@ -586,8 +604,42 @@ impl Member {
         }
     }
 
-    fn install(&mut self, v: &rgroups_core::View) {
+    fn report(&self, now: Time) -> MemberReport {
+        self.reporter.report(&self.node, &self.shared, now, self.transfers.is_fetching())
+    }
+
+    fn send_report(&self, now: Time, request: ReportRequested) {
+        let mut report = self.report(now);
+        omit_redundant_history(&self.node, &self.shared, &mut report);
+        if let Some(report) = report.encode(MAX_REPORT) {
+            let command = SendReport { request, report: report.into() }.detached();
+            self.shared.commands.push(Request::Command(command));
+        }
+    }
+
+    /// Records why a member is about to be removed. If this one is evicted, stops it after this turn,
+    /// without a leave: to the others it has crashed, so its locks expire instead of being released.
+    fn departing(&mut self, now: Time, departing: &Departing) {
+        let (true, Some(reason)) =
+            (departing.member == self.shared.local.0, &departing.eviction_reason)
+        else {
+            return self.reporter.departing(&self.shared, now, departing);
+        };
+        let evicted = Evicted { by: Address(departing.by), reason: reason.clone() };
+        if self.shared.eviction.set(evicted.clone()).is_err() {
+            return;
+        }
+        log!(error, self.shared, code = "RG0315"; "{evicted}");
+        self.emit(Event::Evicted(evicted));
+        if let Phase::Running | Phase::Leaving { .. } = self.phase {
+            self.phase = Phase::Leaving { deadline: now };
+        }
+        self.shared.commands.close();
+    }
+
+    fn install(&mut self, now: Time, v: &rgroups_core::View) {
         let view = View::from_core(v);
+        self.reporter.install(&self.shared, now, &view);
         self.names_missing = true;
         self.publish_names();
         self.stats.views += 1;
@@ -789,6 +841,10 @@ fn may_multicast(request: &Request) -> bool {
     match request {
         Request::Messages(_, (queue, _)) => !matches!(queue, QueueId::Unicast(_)),
         Request::Consumed(_) => false,
+        // An RPC response is a unicast.
+        Request::Command(Command::Operation(o)) => {
+            o.service != rgroups_core::services::rpc::SERVICE
+        }
         _ => true,
     }
 }

@@ -6,7 +6,7 @@
 //! keep working.
 
 use super::shared::Shared;
-use crate::StateResponder;
+use crate::{MemberReport, StateResponder};
 use bytes::Bytes;
 use rgroups_core::{AppEvent, Notice};
 use std::any::Any;
@@ -32,6 +32,9 @@ pub(crate) trait Service: Any + Debug + Send + Sync {
 
     /// Observes a fetched state.
     fn install_state(&self, _shared: &Shared, _state: &Bytes) {}
+
+    /// Adds the service's state to the member's report.
+    fn report(&self, _shared: &Shared, _report: &mut MemberReport) {}
 
     /// Ends the service's subscriptions, because the member has ended.
     fn close(&self) {}

@@ -16,7 +16,7 @@ use crate::driver::state::{Acceptor, StateDigest, TransferMode};
 use crate::types::error::CloseError;
 use crate::types::stats::{Gauges, Stats};
 use crate::watch::Watch;
-use crate::{Address, View};
+use crate::{Address, Evicted, View};
 use rgroups_core::node::QueueId;
 use rgroups_core::types::group::Minority;
 use rgroups_core::types::state_contents::Contents;
@@ -66,6 +66,9 @@ pub(crate) struct Shared {
     pub(crate) ended: Watch<ChannelStatus>,
     /// Set if the leave abandoned undelivered messages.
     pub(crate) undelivered: OnceLock<CloseError>,
+    /// Set if another member has evicted this one.
+    pub(crate) eviction: OnceLock<Evicted>,
+    pub(crate) timings: super::timings::Timings,
     /// The logical names of members, updated as they become known.
     pub(crate) names: Watch<HashMap<Uuid, Arc<str>>>,
     pub(crate) stats: Mutex<Stats>,

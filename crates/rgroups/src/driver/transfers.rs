@@ -33,6 +33,10 @@ impl StateTransfers {
         self.fetches.insert(op, chunk_queue);
     }
 
+    pub(crate) fn is_fetching(&self) -> bool {
+        !self.fetches.is_empty()
+    }
+
     pub(crate) fn store_assembled(&mut self, op: OpId, assembled: Option<Bytes>) {
         if let Some(assembled) = assembled {
             self.assembled.insert(op, assembled);

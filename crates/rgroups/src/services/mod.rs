@@ -7,6 +7,7 @@
 pub(crate) mod coordination;
 pub mod fork;
 pub mod jgroups;
+pub(crate) mod monitor;
 pub(crate) mod observer;
 pub mod rpc;
 pub mod topic;

@@ -1,11 +1,14 @@
 //! Reads the views and election leaders of a cluster without joining it.
 
 use crate::types::error::ObserveError;
-use crate::{Address, Channel, ChannelBuilder, ConnectError, Leader, PrimaryStatus, View};
+use crate::{
+    Address, Channel, ChannelBuilder, ConnectError, Leader, MemberReport, PrimaryStatus, View,
+};
 use rgroups_core::Uuid;
 use rgroups_core::protocols::observer::{Observation, Observe};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,7 +64,27 @@ impl Observer {
     ///
     /// This method is cancel safe. It has no side effects.
     pub async fn views(&mut self, timeout: Duration) -> Result<Vec<ObservedView>, ObserveError> {
-        Ok(self.observe(None, timeout).await?.into_iter().map(ObservedView::new).collect())
+        let request = Observe { election: None, reports: false };
+        Ok(self.observe(request, timeout).await?.into_iter().map(ObservedView::new).collect())
+    }
+
+    /// Like [`Observer::views`], but asks every member, which shows whether they all agree. Each rgroups
+    /// member also describes its state: see [`ObservedView::respondents`] and
+    /// [`ObservedView::report_of`].
+    ///
+    /// To keep the responses small, only the two oldest members of a view report their whole
+    /// [history](MemberReport::history). The others report the changes for which they know a reason.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ObserveError::NoMembers`] if no member reports a view within `timeout`.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. It has no side effects.
+    pub async fn reports(&mut self, timeout: Duration) -> Result<Vec<ObservedView>, ObserveError> {
+        let request = Observe { election: None, reports: true };
+        Ok(self.observe(request, timeout).await?.into_iter().map(ObservedView::new).collect())
     }
 
     /// Like [`Observer::views`], and also returns each view's leader of the
@@ -87,7 +110,8 @@ impl Observer {
             let leader = observation.leader.map(|(m, term)| Leader { member: Address(m), term });
             (ObservedView::new(observation), leader)
         };
-        Ok(self.observe(Some(election), timeout).await?.into_iter().map(with_leader).collect())
+        let request = Observe { election: Some(election.to_owned()), reports: false };
+        Ok(self.observe(request, timeout).await?.into_iter().map(with_leader).collect())
     }
 
     /// Returns the traffic that security has rejected so far. It shows why no member responds if this
@@ -102,10 +126,9 @@ impl Observer {
 
     async fn observe(
         &self,
-        election: Option<&str>,
+        request: Observe,
         timeout: Duration,
     ) -> Result<Vec<Observation>, ObserveError> {
-        let request = Observe { election: election.map(str::to_owned) };
         match self.0.request(request, Some(timeout)).await {
             Ok(observations) if observations.is_empty() => Err(ObserveError::NoMembers {
                 cluster: self.0.cluster().to_owned(),
@@ -124,11 +147,38 @@ pub struct ObservedView {
     view: View,
     primary_status: Option<PrimaryStatus>,
     names: BTreeMap<Uuid, Arc<str>>,
+    addresses: BTreeMap<Uuid, SocketAddr>,
+    respondents: BTreeMap<Address, Option<MemberReport>>,
 }
 
 impl ObservedView {
-    fn new(Observation { view, primary_status, names, .. }: Observation) -> Self {
-        Self { view: View::from_core(&view), primary_status: primary_status.map(Into::into), names }
+    fn new(observation: Observation) -> Self {
+        let Observation { view, primary_status, names, addresses, respondents, .. } = observation;
+        let decode = |(member, report): (Uuid, Option<bytes::Bytes>)| {
+            (Address(member), report.as_deref().and_then(MemberReport::decode))
+        };
+        Self {
+            view: View::from_core(&view),
+            primary_status: primary_status.map(Into::into),
+            names,
+            addresses,
+            respondents: respondents.into_iter().map(decode).collect(),
+        }
+    }
+
+    /// Returns the members that responded with this view. Only [`Observer::reports`] asks all members.
+    pub fn respondents(&self) -> impl Iterator<Item = Address> {
+        self.respondents.keys().copied()
+    }
+
+    /// Returns the report of a respondent, or `None` for a JGroups member and if no valid report arrived.
+    pub fn report_of(&self, member: Address) -> Option<&MemberReport> {
+        self.respondents.get(&member)?.as_ref()
+    }
+
+    /// Returns the transport address of a member, if discovery has found it.
+    pub fn socket_addr_of(&self, member: Address) -> Option<SocketAddr> {
+        self.addresses.get(&member.0).copied()
     }
 
     /// Returns the view, with the members' metadata. Members do not report subgroups, so

@@ -280,6 +280,25 @@ pub const ALL: &[Code] = &[
         "check the cluster name, and use the transport and discovery settings of the members",
     ),
     code(
+        "RG0315",
+        None,
+        "another member evicted this one, which has stopped",
+        "remove the cause that the reason names, then restart the process",
+    ),
+    code(
+        "RG0316",
+        None,
+        "an eviction was invalid or timed out",
+        "check the member's name with `rgroups status`; if the coordinator is a JGroups member, stop the \
+         process instead",
+    ),
+    code(
+        "RG0317",
+        None,
+        "a member is being evicted at the request of another member",
+        "none; the message names both members and the reason",
+    ),
+    code(
         "RG0320",
         None,
         "a shutdown timed out waiting for RPC handlers or for jobs that run under a lock",

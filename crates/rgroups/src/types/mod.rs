@@ -4,6 +4,8 @@ pub(crate) mod address;
 pub mod codes;
 pub(crate) mod config_report;
 pub(crate) mod error;
+pub(crate) mod eviction;
+pub(crate) mod member_report;
 pub(crate) mod message;
 pub(crate) mod names;
 pub(crate) mod primary_status;

@@ -4,7 +4,7 @@ use rgroups_core as core;
 use std::fmt;
 
 /// Whether this member's view is the primary view. Requires PRIMARY in the stack; see
-/// `docs/guide/partitions.md`.
+/// <https://github.com/rgroups/rgroups/blob/main/docs/guide/partitions.md>.
 ///
 /// At most one view is primary at any time. A member that loses contact with too many others
 /// changes to [`PrimaryStatus::Unknown`] before they can continue without it.

@@ -124,7 +124,7 @@ pub struct Inspection {
     ///
     /// Besides the protocols, there are four more sources: `EDGE` (connections and frames),
     /// `CHANNEL` ([`Stats`] and [`Gauges`]), `REJECTED` (by reason) and `DROPPED` (discarded network input, by reason).
-    /// `docs/reference/metrics.md` lists all metrics.
+    /// <https://github.com/rgroups/rgroups/blob/main/docs/reference/metrics.md> lists all metrics.
     pub counters: Vec<(String, String, u64)>,
     /// The multicast credit account with each member (MFC).
     pub multicast_credits: Vec<Credit>,

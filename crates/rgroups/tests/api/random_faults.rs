@@ -1,4 +1,5 @@
-//! All services on one channel, under random partitions, pauses, loss, crashes and restarts.
+//! All services on one channel, under random partitions, pauses, loss, crashes, evictions and
+//! restarts.
 //!
 //! Three of the five members are *voters*, which store locks, counters, elections and maps. A voter
 //! is restarted only while the other two have the state, so nothing may be lost. `RGROUPS_SEEDS`
@@ -206,7 +207,7 @@ impl App {
     }
 
     /// Restarts the member, unless that could lose the state.
-    async fn restart(&self, is_graceful: bool) {
+    async fn restart(&self, fault: &str, other: &App) {
         let channel = {
             let mut observed = self.observed();
             let is_safe =
@@ -214,9 +215,13 @@ impl App {
             observed.ready[self.index].take_if(|_| is_safe)
         };
         let Some(channel) = channel else { return };
-        if is_graceful {
+        let evictor = other.observed().ready[other.index].clone();
+        if fault == "shutdown" {
             // An earlier fault may prevent the confirmation of the leave.
             let _ = channel.shutdown(secs(5)).await;
+        } else if let ("eviction", Some(evictor)) = (fault, evictor) {
+            // An earlier fault may separate the two members.
+            let _ = evictor.evict(channel.address(), "test").await;
         }
         self.host.crash();
         self.start();
@@ -227,7 +232,8 @@ async fn inject_fault(net: &TestNet, apps: &[App], rng: &mut Rng) {
     let mut below = |n: usize| (rng.next_u64() % n as u64) as usize;
     let (victim, other) = (&apps[below(MEMBERS)], &apps[below(MEMBERS)]);
     let (fault, duration) = (
-        ["partition", "partition", "block", "pause", "loss", "crash", "shutdown"][below(7)],
+        ["partition", "partition", "block", "pause", "loss", "crash", "shutdown", "eviction"]
+            [below(8)],
         ms(below(20_000) as u64),
     );
     victim.record(true, format!("fault: {fault} for {duration:?}, with {}", other.host.name()));
@@ -239,7 +245,7 @@ async fn inject_fault(net: &TestNet, apps: &[App], rng: &mut Rng) {
         "block" => net.block(&victim.host, &other.host),
         "pause" => victim.host.pause(duration),
         "loss" => net.set_loss(0.2),
-        _ => victim.restart(fault == "shutdown").await,
+        _ => victim.restart(fault, other).await,
     }
     sleep(duration).await;
     // Otherwise the fault overlaps with the next one.

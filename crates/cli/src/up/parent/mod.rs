@@ -4,9 +4,10 @@
 //! as to kill or pause a member. The `up` process (the *parent*) sends `Instruction`s to its
 //! members and receives `Report`s from them.
 
+mod page;
 mod pausing;
 
-use super::control::{Reply, Request, socket_path};
+use super::control::{self, Reply, Request, socket_path};
 use super::host::{ClusterSpec, MemberHandle};
 use super::{Instruction, Report, ResolvedView};
 use crate::args::{StackArgs, Transport, UpArgs};
@@ -126,8 +127,11 @@ pub(crate) async fn run(a: &UpArgs, json: bool) -> Result<u8, Failure> {
     };
     let (request_tx, mut request_rx) = mpsc::channel(16);
     let (stop_tx, stop_rx) = oneshot::channel();
-    let server = tokio::spawn(accept(listener, request_tx, stop_rx));
-    let outcome = p.supervise(a, &mut report_rx, &mut request_rx, &mut signals).await;
+    let server = tokio::spawn(accept(listener, request_tx.clone(), stop_rx));
+    let outcome = match page::serve(a, &p.spec, request_tx, json).await {
+        Ok(()) => p.supervise(a, &mut report_rx, &mut request_rx, &mut signals).await,
+        Err(failure) => Err(failure),
+    };
     let stopped = p.stop(&mut report_rx, &mut signals).await;
     drop(request_rx);
     drop(stop_tx);
@@ -193,7 +197,7 @@ async fn listen(name: &str) -> Result<(std::path::PathBuf, UnixListener), Failur
 /// Serves `up-ctl` until the sender of `stop` is dropped, then finishes the pending replies.
 async fn accept(
     listener: UnixListener,
-    request_tx: mpsc::Sender<(Request, oneshot::Sender<Reply>)>,
+    request_tx: control::Sender,
     mut stop: oneshot::Receiver<()>,
 ) {
     let mut connections = JoinSet::new();
@@ -210,25 +214,14 @@ async fn accept(
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, connections.join_all()).await;
 }
 
-async fn serve_connection(
-    stream: UnixStream,
-    request_tx: mpsc::Sender<(Request, oneshot::Sender<Reply>)>,
-) {
+async fn serve_connection(stream: UnixStream, request_tx: control::Sender) {
     let (read, mut write) = stream.into_split();
     let mut line = String::new();
     if BufReader::new(read).take(1 << 16).read_line(&mut line).await.is_err() {
         return;
     }
     let reply = match serde_json::from_str::<Request>(&line) {
-        Ok(r) => {
-            let (reply_tx, reply_rx) = oneshot::channel();
-            match request_tx.send((r, reply_tx)).await {
-                Ok(()) => reply_rx.await.unwrap_or_else(|_| {
-                    error_reply("request not handled: the cluster is stopping")
-                }),
-                Err(_) => error_reply("request not handled: the cluster is stopping"),
-            }
-        }
+        Ok(request) => control::submit(&request_tx, request).await,
         Err(e) => error_reply(format!("`rgroups up` cannot parse the `up-ctl` request: {e}")),
     };
     if let Ok(text) = serde_json::to_string(&reply) {
@@ -402,6 +395,14 @@ impl Parent {
             Request::Kill { member } => self.kill(&member),
             Request::Leave { member } => self.leave(&member).await,
             Request::Pause { member, ms } => self.pause(&member, Duration::from_millis(ms)),
+            Request::Slow { member, ms } => self.slow(&member, Duration::from_millis(ms)).await,
+            Request::Isolate { member } => {
+                let running =
+                    self.members.iter().filter(|(n, m)| m.state.is_running() && **n != member);
+                let groups = vec![running.map(|(name, _)| name.clone()).collect(), vec![member]];
+                return Box::pin(self.handle_request(Request::Partition { groups }, reply_tx))
+                    .await;
+            }
             Request::Add { member } => self.add(member),
             Request::Status => self.status(),
             Request::Stop => ok_reply("stopping"),
@@ -465,10 +466,23 @@ impl Parent {
         ok_reply(format!("{name} is leaving"))
     }
 
+    /// Makes a member read slowly, and up to two others send more than it reads.
+    async fn slow(&mut self, name: &str, time: Duration) -> Reply {
+        if let Err(r) = self.check_running(name) {
+            return r;
+        }
+        let others = self.members.iter().filter(|(n, m)| m.state == State::Member && *n != name);
+        for (_, sender) in others.take(2) {
+            sender.handle.instruct(Instruction::Load { time }).await;
+        }
+        self.members[name].handle.instruct(Instruction::Slow { time }).await;
+        ok_reply(format!("{name} reads slowly under load for {time:?}"))
+    }
+
     fn add(&mut self, name: Option<String>) -> Reply {
-        let free = (0..26).map(default_name).find(|n| !self.members.contains_key(n));
+        let free = (0..=u8::MAX).map(default_name).find(|n| !self.members.contains_key(n));
         let Some(name) = name.or(free) else {
-            return error_reply("cannot add a member: the names A to Z are in use");
+            return error_reply("cannot add a member: all default names are in use");
         };
         if self.check_running(&name).is_ok() {
             return error_reply(format!("cannot add member {name}: it is already running"));
@@ -599,6 +613,8 @@ fn common_view<'a>(members: &[&'a MemberRecord]) -> Option<&'a ResolvedView> {
     (agreed && first.members.len() == members.len()).then_some(first)
 }
 
+/// Returns A to Z, then AA, AB and so on.
 fn default_name(i: u8) -> String {
-    char::from(b'A' + i).to_string()
+    let letters = (i / 26).checked_sub(1).into_iter().chain([i % 26]);
+    letters.map(|letter| char::from(b'A' + letter)).collect()
 }

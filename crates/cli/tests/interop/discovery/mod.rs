@@ -2,6 +2,7 @@
 //! under `.ci/services`. Members bind different addresses of 127.0.0.0/8, which requires Linux.
 
 mod command;
+mod deployment;
 mod java;
 mod proxy;
 mod scenario;

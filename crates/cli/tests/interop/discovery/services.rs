@@ -39,6 +39,12 @@ impl Services {
         self.call_api("POST", "namespaces", &json!({"metadata": {"name": name}}));
     }
 
+    /// Creates a namespace that enforces the `restricted` Pod Security Standard.
+    pub(super) fn create_restricted_namespace(&self, name: &str) {
+        let labels = json!({"pod-security.kubernetes.io/enforce": "restricted"});
+        self.call_api("POST", "namespaces", &json!({"metadata": {"name": name, "labels": labels}}));
+    }
+
     /// Creates a running pod with the label `app`.
     pub(super) fn create_pod(&self, namespace: &str, app: &str, ip: IpAddr) {
         let name = format!("{app}-{}", ip.to_string().replace(['.', ':'], "-"));
@@ -53,6 +59,10 @@ impl Services {
     }
 
     fn call_api(&self, method: &str, path: &str, body: &Value) {
+        self.call(method, &format!("api/v1/{path}"), body);
+    }
+
+    pub(super) fn call(&self, method: &str, path: &str, body: &Value) {
         let token = std::fs::read_to_string(format!("{}/token", self.dir)).expect("a token");
         let kind = if method == "PATCH" { "merge-patch+json" } else { "json" };
         let mut curl = Command::new("curl");
@@ -60,7 +70,7 @@ impl Services {
         curl.args(["--cacert", &format!("{}/ca.crt", self.dir), "-d", &body.to_string()]);
         curl.args(["-H", &format!("Authorization: Bearer {}", token.trim())]);
         curl.args(["-H", &format!("Content-Type: application/{kind}")]);
-        output(curl.arg(format!("https://127.0.0.1:{}/api/v1/{path}", self.kubernetes)));
+        output(curl.arg(format!("https://127.0.0.1:{}/{path}", self.kubernetes)));
     }
 }
 

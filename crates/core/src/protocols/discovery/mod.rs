@@ -17,7 +17,7 @@ mod messages;
 
 pub use config::{DiscoveryKind, LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
 
-use super::observer::Responder;
+use super::observer::{REPORTS, Responder};
 use crate::stack::net::{NetEvent, without_scope};
 use crate::types::capabilities::is_observer;
 use crate::wire::header::{Header, PingHeader, PingKind};
@@ -519,7 +519,7 @@ impl Protocol for Discovery {
                 events: true,
                 ..Interests::default()
             },
-            provides: &[Facility::Discovery],
+            provides: &[Facility::Discovery, Facility::Service(REPORTS)],
             needs_below: &[Facility::Transport],
             needs_above: &[],
         }
@@ -554,6 +554,10 @@ impl Protocol for Discovery {
             }
             false
         });
+    }
+
+    fn on_operation(&mut self, operation: crate::Operation, cx: &mut Cx<'_>) {
+        Responder::send_report(operation, cx);
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {

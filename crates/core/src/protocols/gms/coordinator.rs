@@ -16,7 +16,7 @@
 use super::member::ReceiveWindowUpdate;
 use super::requests::NextView;
 use super::synchrony::{is_synchronous, mark_unreliable};
-use super::{ACKS, BUNDLE, Gms, Role, payload};
+use super::{ACKS, BUNDLE, Departing, Gms, Role, payload};
 use crate::types::capabilities;
 use crate::types::extension::Extension;
 use crate::types::suspensions::Suspension;
@@ -344,21 +344,20 @@ impl Gms {
         }
     }
 
-    fn queue_leave(&mut self, leaver: Uuid, cx: &mut Cx<'_>) {
+    fn queue_leave(&mut self, leaver: Uuid, by: Uuid, cx: &mut Cx<'_>) {
         if self.requests.leave(leaver, cx.now) {
+            Departing { member: leaver, by, eviction_reason: None }.notify(cx);
             self.stop_waiting_for(leaver, cx);
         }
     }
 
-    /// Removes the members in `list` from the view on behalf of flow control, which has timed out
-    /// waiting for their credit.
+    /// Removes the members in `list` from the view although they have not asked to leave.
     ///
     /// If another member is the acting coordinator, it is sent a LEAVE_REQ in the name of the
     /// member to remove, and its LEAVE_RSP notifies that member. JGroups accepts a LEAVE_REQ only
     /// from the leaver itself, so this does not work if the acting coordinator is a JGroups member.
-    /// Returns the members that could not be removed for that reason; the caller must exclude them
-    /// in another way.
-    pub(super) fn request_exclusion(&mut self, list: &[Uuid], cx: &mut Cx<'_>) -> Vec<Uuid> {
+    /// Those members are passed down to failure detection instead.
+    pub(super) fn exclude(&mut self, list: &[Uuid], cx: &mut Cx<'_>) {
         let local = cx.local();
         let mut others = Vec::new();
         for m in list.iter().copied() {
@@ -368,14 +367,16 @@ impl Gms {
             let acting = self.latest_view().and_then(|v| self.requests.first_surviving(v, Some(m)));
             let Some(acting) = acting else { continue };
             if acting == local {
-                self.queue_leave(m, cx);
+                self.queue_leave(m, local, cx);
             } else if m == local || capabilities::is_rgroups(acting) {
                 cx.send_down(payload::leave_request(acting, m));
             } else {
                 others.push(m);
             }
         }
-        others
+        if !others.is_empty() {
+            cx.raise(Dir::Down, MembershipEvent::Exclude(others));
+        }
     }
 
     /// Handles LEAVE_REQ, sent by the leaver itself or forwarded by another member.
@@ -426,7 +427,7 @@ impl Gms {
             cx.raise(Dir::Up, MembershipEvent::Leaves(leaver));
             cx.raise(Dir::Down, MembershipEvent::Leaves(leaver));
         }
-        self.queue_leave(leaver, cx);
+        self.queue_leave(leaver, src, cx);
         if matches!(self.role, Role::Leaving(_)) {
             self.on_concurrent_leave(leaver, cx);
         }

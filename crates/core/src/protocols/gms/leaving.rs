@@ -18,7 +18,7 @@
 //! PRIMARY is the optional protocol that decides by vote which partition may act.
 //! `capabilities::votes` tells whether a member runs it.
 
-use super::payload::LeaveNotice;
+use super::payload::{EvictionNotice, LeaveNotice};
 use super::{Gms, LEAVE, Role, payload};
 use crate::types::capabilities;
 use crate::{AppEvent, Cx, DropReason, Message, Query, Time, Uuid};
@@ -224,9 +224,16 @@ impl Gms {
             Some(LeaveNotice::Queued) => self.extend_leave_timeout(cx),
             Some(LeaveNotice::Acknowledged) => {
                 self.leave_responses.acknowledged(src, self.is_member(src));
+                self.eviction_acknowledged(src, cx);
                 self.finish_if_acknowledged(cx);
             }
-            None => self.on_leave_confirmed(src, cx),
+            None => match msg.body.as_bytes().filter(|bytes| !bytes.is_empty()) {
+                None => self.on_leave_confirmed(src, cx),
+                Some(bytes) => match EvictionNotice::read(bytes) {
+                    Some(notice) => self.receive_eviction(src, notice, cx),
+                    None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
+                },
+            },
         }
     }
 
@@ -322,7 +329,7 @@ fn send_request(to: Uuid, plain: fn(Uuid, Uuid) -> Message, cx: &mut Cx<'_>) {
 }
 
 /// Notifies `to` that this member needs no further response. Sends nothing to JGroups members.
-fn acknowledge(to: Uuid, cx: &mut Cx<'_>) {
+pub(super) fn acknowledge(to: Uuid, cx: &mut Cx<'_>) {
     if to != cx.local() && capabilities::is_rgroups(to) {
         cx.send_down(LeaveNotice::Acknowledged.to(to));
     }

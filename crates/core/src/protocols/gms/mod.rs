@@ -14,6 +14,7 @@
 //! - [`member`]: receiving and installing views.
 //! - [`view_recovery`], [`last_merge`], [`succession`]: recovery from missed views.
 //! - [`leaving`], [`leave_responses`]: leaving the group.
+//! - [`eviction`]: removing another member on request.
 //! - [`merging`], [`merge_plan`], [`subgroup`]: merging partitions.
 //! - [`pending`]: views that wait for tail repair (agreement on the last multicasts of departed
 //!   members).
@@ -35,6 +36,7 @@ mod admissions;
 mod batches;
 mod compatibility;
 mod coordinator;
+mod eviction;
 mod holding;
 mod join_history;
 mod joining;
@@ -58,6 +60,8 @@ mod view_recovery;
 use self::admissions::Admissions;
 use self::batches::{drop_multicasts, is_from_remote_site};
 use self::coordinator::AckRound;
+use self::eviction::Eviction;
+pub use self::eviction::{Departing, Evict, EvictOutcome, MAX_REASON, SERVICE};
 pub(crate) use self::holding::cost as holding_cost;
 use self::holding::{Limits, NonMemberUnicasts};
 use self::join_history::JoinHistory;
@@ -75,11 +79,13 @@ use crate::wire::ProtId;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::{
     AppEvent, Batch, Cx, Digest, Dir, DiscoveryEvent, DropReason, Event, FailureEvent, Flow,
-    FlushEvent, Group, GroupChange, MembershipEvent, Message, MessageRun, Purpose, Query, Replied,
-    RunFlow, Suspicion, Time, TimerKey, Trace, Uuid, View, ViewId, attributes,
+    FlowEvent, FlushEvent, Group, GroupChange, MembershipEvent, Message, MessageRun, Operation,
+    Purpose, Query, Replied, RunFlow, SendRefusal, Suspicion, Time, TimerKey, Trace, Uuid, View,
+    ViewId, attributes,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 attributes! {
@@ -172,6 +178,7 @@ const MERGE: TimerKey = TimerKey(4);
 const HELD: TimerKey = TimerKey(5);
 /// Requests a missed view.
 const VIEW_RECOVERY: TimerKey = TimerKey(6);
+const EVICT: TimerKey = TimerKey(7);
 
 /// The GMS protocol. See the module documentation.
 #[derive(Debug)]
@@ -187,6 +194,8 @@ pub struct Gms {
     /// Joins, leaves and suspicions queued for the next view.
     requests: Requests,
     leave_responses: LeaveResponses,
+    /// The evictions that this member has requested.
+    evictions: Vec<Eviction>,
     /// The last accepted merged view, kept for members that missed it.
     last_merge: Option<LastMerge>,
     /// Tracks which of the coordinator's multicasts were sent before a view, but arrive after this
@@ -277,6 +286,7 @@ impl Gms {
             join: JoinHistory::default(),
             requests: Requests::default(),
             leave_responses: LeaveResponses::default(),
+            evictions: Vec::new(),
             last_merge: None,
             overtaking: overtaking::OvertakeTracker::default(),
             acks: None,
@@ -332,9 +342,10 @@ impl Gms {
 
     /// Clears all group state, before a join and after a leave. Keeps the role and the counters.
     fn reset(&mut self, cx: &mut Cx<'_>) {
-        for key in [JOIN, ACKS, LEAVE, BUNDLE, MERGE, HELD, VIEW_RECOVERY] {
+        for key in [JOIN, ACKS, LEAVE, BUNDLE, MERGE, HELD, VIEW_RECOVERY, EVICT] {
             cx.disarm(key);
         }
+        self.abandon_evictions(None, &SendRefusal::Closed, cx);
         let config = self.config.clone();
         let counters = core::mem::take(&mut self.counters);
         let role = core::mem::replace(&mut self.role, Role::Idle);
@@ -451,7 +462,7 @@ impl Protocol for Gms {
                 end_turn: true,
                 ..Interests::default()
             },
-            provides: &[Facility::Membership],
+            provides: &[Facility::Membership, Facility::Service(SERVICE)],
             needs_below: &[
                 Facility::Discovery,
                 Facility::ReliableMulticast,
@@ -525,11 +536,12 @@ impl Protocol for Gms {
                 Flow::Pass
             }
             (_, Event::Membership(MembershipEvent::Exclude(list))) => {
-                let others = self.request_exclusion(list, cx);
-                if !others.is_empty() {
-                    cx.raise(Dir::Down, MembershipEvent::Exclude(others));
-                }
+                self.exclude(list, cx);
                 Flow::Stop
+            }
+            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause })) => {
+                self.abandon_evictions(Some(*op), &cause.refusal(Vec::new), cx);
+                Flow::Pass
             }
             (Dir::Up, Event::Membership(MembershipEvent::NewerView(from))) => {
                 self.on_newer_view(*from, cx);
@@ -561,6 +573,10 @@ impl Protocol for Gms {
         }
     }
 
+    fn on_operation(&mut self, operation: Operation, cx: &mut Cx<'_>) {
+        self.begin_eviction(operation, cx);
+    }
+
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
             JOIN => self.join_timer(cx),
@@ -568,6 +584,7 @@ impl Protocol for Gms {
             LEAVE => self.leave_timer(cx),
             MERGE => self.merge_timer(cx),
             VIEW_RECOVERY => self.request_newer_view(cx),
+            EVICT => self.advance_evictions(cx),
             HELD => {
                 self.counters.held_dropped += self.held.expire(cx.now) as u64;
                 self.schedule_expiry(cx);

@@ -139,6 +139,37 @@ impl LeaveNotice {
     }
 }
 
+/// The payload of a LEAVE_RSP that announces an eviction (docs/reference/wire-extensions.md).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct EvictionNotice {
+    pub(super) member: Uuid,
+    pub(super) reason: String,
+}
+
+impl EvictionNotice {
+    const PREFIX: &[u8] = b"RGL-";
+
+    pub(super) fn read(bytes: &[u8]) -> Option<Self> {
+        let (lsb, rest) = bytes.strip_prefix(Self::PREFIX)?.split_first_chunk()?;
+        let (msb, reason) = rest.split_first_chunk()?;
+        let reason = str::from_utf8(reason).ok().filter(|r| r.len() <= super::MAX_REASON)?;
+        let member = Uuid::new(u64::from_be_bytes(*msb), u64::from_be_bytes(*lsb));
+        Some(Self { member, reason: reason.into() })
+    }
+
+    /// Builds the message that carries this notice to `recipient`.
+    pub(super) fn to(&self, recipient: Uuid) -> Message {
+        let (lsb, msb) = (self.member.lsb.to_be_bytes(), self.member.msb.to_be_bytes());
+        let body = Body::bytes([Self::PREFIX, &lsb, &msb, self.reason.as_bytes()].concat());
+        message(
+            Some(recipient),
+            header(GmsKind::LeaveRsp),
+            body,
+            Flags::OOB | Flags::NO_RELIABILITY,
+        )
+    }
+}
+
 /// Builds the LEAVE_RSP that confirms a leave. It is unreliable because a connection to a departed
 /// member would retransmit it forever.
 pub(super) fn leave_response(leaver: Uuid) -> Message {

@@ -13,6 +13,7 @@ mod round;
 mod tests;
 
 pub(crate) use responder::Responder;
+pub use responder::{MAX_REPORT, REPORTS, ReportRequested, SendReport};
 
 use self::payload::Response;
 use self::round::Round;
@@ -27,6 +28,8 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use bytes::Bytes;
+use core::net::SocketAddr;
 use core::time::Duration;
 
 /// The service of the [`Observer`] layer.
@@ -43,6 +46,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Observe {
     /// The election whose leader is wanted as well.
     pub election: Option<String>,
+    /// Whether every member is asked for its view, and every rgroups member for its report.
+    pub reports: bool,
 }
 
 impl ServiceRequest for Observe {
@@ -61,6 +66,10 @@ pub struct Observation {
     pub names: BTreeMap<Uuid, Arc<str>>,
     /// The leader and term of the requested election, if a voter of this view reported one.
     pub leader: Option<(Uuid, u64)>,
+    /// The known physical addresses of its members.
+    pub addresses: BTreeMap<Uuid, SocketAddr>,
+    /// The members that responded with this view, each with its report if one arrived.
+    pub respondents: BTreeMap<Uuid, Option<Bytes>>,
 }
 
 /// The top layer of an observer. See the module documentation.
@@ -79,7 +88,7 @@ impl Observer {
         self.abandon(SendRefusal::Withdrawn, cx);
         self.rounds = self.rounds.wrapping_add(1);
         let deadline = cx.now + operation.timeout.unwrap_or(DEFAULT_TIMEOUT);
-        let round = Round::new(cx.app_token(op), self.rounds, request.election, deadline);
+        let round = Round::new(cx.app_token(op), self.rounds, request, deadline);
         self.round = round.tick(cx);
     }
 

@@ -9,10 +9,12 @@ use crate::wire::header::Merge3Header;
 use crate::wire::{Body, Reader, Writer};
 use crate::{Message, PrimaryStatus, Uuid, View};
 use alloc::string::String;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 /// The first byte of a leader request or response. A view starts with JGroups' presence byte, 0 or 1.
 const LEADER: u8 = 2;
+/// The first byte of a report request or response.
+const REPORT: u8 = 3;
 /// The primary statuses, indexed by their encoding.
 const STATUSES: [Option<PrimaryStatus>; 4] =
     [None, Some(PrimaryStatus::Unknown), Some(PrimaryStatus::Yes), Some(PrimaryStatus::No)];
@@ -24,6 +26,8 @@ pub(super) enum Request {
     View,
     /// Sent only to rgroups members.
     Leader { round: u32, election: String },
+    /// Sent only to rgroups members.
+    Report { round: u32 },
 }
 
 /// The response of a member.
@@ -31,6 +35,7 @@ pub(super) enum Request {
 pub(super) enum Response {
     View(View, Option<PrimaryStatus>),
     Leader { round: u32, leader: Option<(Uuid, u64)> },
+    Report { round: u32, report: Bytes },
 }
 
 impl Request {
@@ -38,10 +43,11 @@ impl Request {
         let body = match self {
             Request::View => Body::Empty,
             Request::Leader { round, election } => {
-                let mut b = leader_prefix(*round);
+                let mut b = prefix(LEADER, *round);
                 b.extend_from_slice(election.as_bytes());
                 Body::bytes(b.freeze())
             }
+            Request::Report { round } => Body::bytes(prefix(REPORT, *round).freeze()),
         };
         merge3::message(Some(member.into()), Merge3Header::ViewRequest, body)
     }
@@ -50,7 +56,10 @@ impl Request {
         if body.as_bytes().is_none_or(|bytes| bytes.is_empty()) {
             return Some(Request::View);
         }
-        let (round, mut r) = read_leader_prefix(body)?;
+        if let Some((round, _)) = read_prefix(REPORT, body) {
+            return Some(Request::Report { round });
+        }
+        let (round, mut r) = read_prefix(LEADER, body)?;
         Some(Request::Leader { round, election: String::from_utf8(r.rest().into()).ok()? })
     }
 }
@@ -64,10 +73,15 @@ impl Response {
                 b
             }
             Response::Leader { round, leader } => {
-                let mut b = leader_prefix(*round);
+                let mut b = prefix(LEADER, *round);
                 if let Some((member, term)) = leader {
                     [member.lsb, member.msb, *term].into_iter().for_each(|word| b.u64(word));
                 }
+                b
+            }
+            Response::Report { round, report } => {
+                let mut b = prefix(REPORT, *round);
+                b.extend_from_slice(report);
                 b
             }
         };
@@ -75,7 +89,11 @@ impl Response {
     }
 
     pub(super) fn decode(src: Uuid, body: &Body) -> Option<Self> {
-        let Some((round, mut r)) = read_leader_prefix(body) else {
+        if let Some((round, mut r)) = read_prefix(REPORT, body) {
+            return (r.remaining() <= super::MAX_REPORT)
+                .then(|| Response::Report { round, report: r.rest() });
+        }
+        let Some((round, mut r)) = read_prefix(LEADER, body) else {
             let status = match is_rgroups(src) {
                 true => *STATUSES.get(usize::from(*body.as_bytes()?.last()?))?,
                 false => None,
@@ -90,16 +108,16 @@ impl Response {
     }
 }
 
-fn leader_prefix(round: u32) -> BytesMut {
+fn prefix(kind: u8, round: u32) -> BytesMut {
     let mut b = BytesMut::new();
-    b.u8(LEADER);
+    b.u8(kind);
     b.u32(round);
     b
 }
 
-/// Returns the round of a leader request or response, and a reader of the rest.
-fn read_leader_prefix(body: &Body) -> Option<(u32, Reader)> {
+/// Returns the round of a request or response of this `kind`, and a reader of the rest.
+fn read_prefix(kind: u8, body: &Body) -> Option<(u32, Reader)> {
     let mut r = Reader::new(body.as_bytes()?.clone());
-    r.u8("kind").ok().filter(|kind| *kind == LEADER)?;
+    r.u8("kind").ok().filter(|found| *found == kind)?;
     Some((r.u32("round").ok()?, r))
 }

@@ -6,12 +6,40 @@
 use super::payload::{Request, Response};
 use crate::wire::header::Merge3Header;
 use crate::wire::{Header, ProtId};
-use crate::{Cx, DropReason, Message, Query, Time, Uuid};
+use crate::{AppEvent, Cx, DropReason, Message, Notice, Operation, Query, ServiceId};
+use crate::{ServiceRequest, Time, Uuid};
+use bytes::Bytes;
 use core::time::Duration;
 
 /// The maximum number of requests handled per [`INTERVAL`], for all observers together.
 pub(super) const MAX_REQUESTS: u32 = 100;
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The service through which a member's driver reports its status to observers.
+pub const REPORTS: ServiceId = ServiceId("REPORTS");
+/// The maximum size of a report in bytes, which must fit one datagram.
+pub const MAX_REPORT: usize = 48_000;
+
+/// The body of a [`Notice`]: an observer waits for this member's report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReportRequested {
+    observer: Uuid,
+    round: u32,
+}
+
+/// Responds to [`ReportRequested`]. Submit it [detached](ServiceRequest::detached).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SendReport {
+    /// The request.
+    pub request: ReportRequested,
+    /// The encoded report, of at most [`MAX_REPORT`] bytes. The stack does not interpret it.
+    pub report: Bytes,
+}
+
+impl ServiceRequest for SendReport {
+    const SERVICE: ServiceId = REPORTS;
+    type Output = ();
+}
 
 /// Responds to the requests of observers, at a limited rate.
 #[derive(Debug, Default)]
@@ -39,10 +67,23 @@ impl Responder {
             Some(Request::Leader { round, election }) => cx
                 .ask_above_with(election.as_str(), |name, reply| Query::ElectionLeader(name, reply))
                 .map(|leader| Response::Leader { round, leader }),
+            Some(Request::Report { round }) => {
+                let request = ReportRequested { observer, round };
+                return cx.notify_app(AppEvent::Notice(Notice::new(REPORTS, request)));
+            }
         };
         if let Some(response) = response {
             cx.send_down(response.to(observer));
         }
+    }
+
+    /// Handles [`SendReport`].
+    pub(crate) fn send_report(operation: Operation, cx: &mut Cx<'_>) {
+        let (None, Some(SendReport { request, report })) = (operation.op, operation.body.take())
+        else {
+            return cx.reject(operation.op, operation.service);
+        };
+        cx.send_down(Response::Report { round: request.round, report }.to(request.observer));
     }
 
     fn admit(&mut self, now: Time) -> bool {

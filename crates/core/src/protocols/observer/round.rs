@@ -3,16 +3,17 @@
 //! An *observer* reads the state of a cluster without joining it. All messages are unreliable, so a
 //! round repeats its unanswered requests at every *tick*. Each coordinator is asked for its view.
 //! Another member is asked only if no reported view contains it, so a round normally transfers each
-//! view once. A *voter* is a member that stores the state of elections.
+//! view once. A round that collects reports asks every member. A *voter* is a member that stores the state of elections.
 
 use super::payload::{Request, Response};
 use super::{Observation, Observe, TICK};
-use crate::types::capabilities::{QUORUM_VOTER, SPLIT_BRAIN_VOTER, capabilities};
+use crate::types::capabilities::{QUORUM_VOTER, SPLIT_BRAIN_VOTER, capabilities, is_rgroups};
 use crate::{Cx, Dir, DiscoveryEvent, Found, PrimaryStatus, Purpose, SendToken, Time, Uuid};
 use crate::{View, ViewId};
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::String;
+
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::cmp::Reverse;
 use core::time::Duration;
 
@@ -32,7 +33,7 @@ const MAX_MEMBERS: usize = 4096;
 pub(super) struct Round {
     pub(super) token: SendToken,
     number: u32,
-    election: Option<String>,
+    request: Observe,
     deadline: Time,
     ticks: u32,
     /// The number of ticks since the first view arrived.
@@ -42,6 +43,7 @@ pub(super) struct Round {
     views: BTreeMap<ViewId, (View, Option<PrimaryStatus>)>,
     /// The leader and term that each voter has reported.
     leaders: BTreeMap<Uuid, Option<(Uuid, u64)>>,
+    reports: BTreeMap<Uuid, Bytes>,
 }
 
 /// What a round knows about the view of one member.
@@ -51,7 +53,8 @@ enum Progress {
     Coordinator,
     /// The member is not a coordinator, and has not reported its view.
     Participant,
-    Reported,
+    /// The member has reported this view.
+    Reported(ViewId),
 }
 
 fn is_voter(member: Uuid) -> bool {
@@ -59,23 +62,19 @@ fn is_voter(member: Uuid) -> bool {
 }
 
 impl Round {
-    pub(super) fn new(
-        token: SendToken,
-        number: u32,
-        election: Option<String>,
-        deadline: Time,
-    ) -> Self {
-        let (members, views, leaders) = Default::default();
+    pub(super) fn new(token: SendToken, number: u32, request: Observe, deadline: Time) -> Self {
+        let (members, views, leaders, reports) = Default::default();
         Self {
             token,
             number,
-            election,
+            request,
             deadline,
             ticks: 0,
             settle_ticks: 0,
             members,
             views,
             leaders,
+            reports,
         }
     }
 
@@ -86,26 +85,29 @@ impl Round {
         if !found.first_hand || !found.server || !is_new || self.members.len() >= MAX_MEMBERS {
             return;
         }
-        if found.coordinator {
-            self.members.insert(found.member, Progress::Coordinator);
+        let progress =
+            if found.coordinator { Progress::Coordinator } else { Progress::Participant };
+        self.members.insert(found.member, progress);
+        if found.coordinator || self.request.reports {
             cx.send_down(Request::View.to(found.member));
-        } else {
-            self.members.insert(found.member, Progress::Participant);
         }
-        self.request_leader(found.member, cx);
+        self.request_details(found.member, cx);
     }
 
     pub(super) fn receive(&mut self, src: Uuid, response: Response) {
         let Some(progress) = self.members.get_mut(&src) else { return };
         match response {
-            Response::View(view, status) if *progress != Progress::Reported => {
-                *progress = Progress::Reported;
+            Response::View(view, status) if !matches!(progress, Progress::Reported(_)) => {
+                *progress = Progress::Reported(view.id);
                 self.views.entry(view.id).or_insert((view, status));
             }
             Response::Leader { round, leader } if round == self.number => {
                 self.leaders.insert(src, leader);
             }
-            Response::View(..) | Response::Leader { .. } => {}
+            Response::Report { round, report } if round == self.number && self.request.reports => {
+                self.reports.insert(src, report);
+            }
+            Response::View(..) | Response::Leader { .. } | Response::Report { .. } => {}
         }
     }
 
@@ -113,7 +115,8 @@ impl Round {
     pub(super) fn tick(mut self, cx: &mut Cx<'_>) -> Option<Self> {
         self.settle_ticks += u32::from(!self.views.is_empty());
         let (awaited, unnamed) = (self.awaited(), self.unnamed(cx));
-        let is_complete = awaited.is_empty() && unnamed.is_empty() && self.has_leaders();
+        let is_complete =
+            awaited.is_empty() && unnamed.is_empty() && self.has_leaders() && self.has_reports();
         let enough_ticks = if is_complete { MIN_SETTLE_TICKS } else { MAX_SETTLE_TICKS };
         if self.settle_ticks >= enough_ticks || cx.now >= self.deadline {
             let observations = self.observations(cx);
@@ -133,14 +136,18 @@ impl Round {
             find(Some(unnamed));
         }
         awaited.into_iter().for_each(|member| cx.send_down(Request::View.to(member)));
-        self.members.keys().for_each(|member| self.request_leader(*member, cx));
+        self.members.keys().for_each(|member| self.request_details(*member, cx));
         self.ticks = self.ticks.wrapping_add(1);
         cx.arm(TICK, self.deadline.min(cx.now + TICK_INTERVAL));
         Some(self)
     }
 
-    fn request_leader(&self, member: Uuid, cx: &mut Cx<'_>) {
-        if let Some(election) = &self.election
+    /// Asks `member` for its report and for the leader, if they are wanted and have not arrived.
+    fn request_details(&self, member: Uuid, cx: &mut Cx<'_>) {
+        if self.lacks_report(member) {
+            cx.send_down(Request::Report { round: self.number }.to(member));
+        }
+        if let Some(election) = &self.request.election
             && is_voter(member)
             && !self.leaders.contains_key(&member)
         {
@@ -159,8 +166,8 @@ impl Round {
         let listed = self.listed();
         let awaited = self.members.iter().filter(|(member, progress)| match progress {
             Progress::Coordinator => true,
-            Progress::Participant => !listed.contains(*member),
-            Progress::Reported => false,
+            Progress::Participant => self.request.reports || !listed.contains(*member),
+            Progress::Reported(_) => false,
         });
         awaited.map(|(member, _)| *member).collect()
     }
@@ -183,7 +190,17 @@ impl Round {
         let is_known = |view: &View| {
             self.leader_report(view).is_some() || !view.members.iter().copied().any(is_voter)
         };
-        self.election.is_none() || self.views.values().all(|(view, _)| is_known(view))
+        self.request.election.is_none() || self.views.values().all(|(view, _)| is_known(view))
+    }
+
+    fn lacks_report(&self, member: Uuid) -> bool {
+        self.request.reports && is_rgroups(member) && !self.reports.contains_key(&member)
+    }
+
+    /// Returns whether every member of the reported views has been found and has sent its report.
+    fn has_reports(&self) -> bool {
+        let is_complete = |m: Uuid| self.members.contains_key(&m) && !self.lacks_report(m);
+        !self.request.reports || self.listed().into_iter().all(is_complete)
     }
 
     /// Returns the results, largest view first.
@@ -193,8 +210,17 @@ impl Round {
             let others = [view.id.creator].into_iter().chain(leader.map(|(member, _)| member));
             let named = view.members.iter().copied().chain(others);
             let names = named.filter_map(|m| Some((m, cx.group().addresses.name(m)?.clone())));
-            let (view, names) = (view.clone(), names.collect());
-            Observation { view, primary_status: *primary_status, names, leader }
+            let address = |m: &Uuid| Some((*m, cx.group().addresses.physical(*m)?));
+            let respondents =
+                self.members.iter().filter(|(_, p)| **p == Progress::Reported(view.id));
+            Observation {
+                view: view.clone(),
+                primary_status: *primary_status,
+                names: names.collect(),
+                leader,
+                addresses: view.members.iter().filter_map(address).collect(),
+                respondents: respondents.map(|(m, _)| (*m, self.reports.get(m).cloned())).collect(),
+            }
         };
         let mut observations: Vec<Observation> = self.views.values().map(observe).collect();
         observations.sort_by_key(|observation| Reverse(observation.view.members.len()));

@@ -31,6 +31,21 @@ fn leader_messages_match_the_specified_vectors() {
 }
 
 #[test]
+fn report_messages_match_the_specified_vectors() {
+    let body = Request::Report { round: 5 }.to(id(1)).wire.body;
+    assert_eq!(body, Body::bytes(&b"\x03\0\0\0\x05"[..]));
+    assert_eq!(Request::decode(&body), Some(Request::Report { round: 5 }));
+
+    let response = Response::Report { round: 5, report: b"\xa0"[..].into() };
+    let body = response.to(id(1)).wire.body;
+    assert_eq!(body, Body::bytes(&b"\x03\0\0\0\x05\xa0"[..]));
+    assert_eq!(Response::decode(id(1), &body), Some(response));
+    let oversized =
+        Response::Report { round: 5, report: alloc::vec![0; super::MAX_REPORT + 1].into() };
+    assert_eq!(Response::decode(id(1), &oversized.to(id(1)).wire.body), None);
+}
+
+#[test]
 fn only_rgroups_members_report_a_primary_status() {
     let view = (*view(3, &[1, 2])).clone();
     let response = Response::View(view.clone(), Some(PrimaryStatus::No));

@@ -58,6 +58,7 @@ pub(crate) enum Request {
         progress: Arc<SendProgress>,
     },
     Inspect(oneshot::Sender<Inspection>),
+    Report(oneshot::Sender<crate::MemberReport>),
     /// Fault injection: drops all traffic to and from these peers.
     Faults(Vec<SocketAddr>),
     /// Stops without leaving.

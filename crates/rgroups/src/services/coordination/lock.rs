@@ -27,7 +27,7 @@ use crate::{Address, Channel};
 ///
 /// Under a quorum it never has two holders. A holder keeps it as long as it stays in the view and
 /// reaches a quorum of voters within each [lease](crate::ChannelBuilder::lease). A new group grants
-/// its first lock after one lease. See `docs/guide/coordination.md`.
+/// its first lock after one lease. See <https://github.com/rgroups/rgroups/blob/main/docs/guide/coordination.md>.
 ///
 /// ```
 /// use rgroups::{Channel, Config, Partitions};

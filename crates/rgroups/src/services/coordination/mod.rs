@@ -39,6 +39,7 @@ impl Channel {
         request: Execute,
         timeout: Duration,
     ) -> Result<Outcome, CoordinationErrorKind> {
+        let _timer = self.shared().timings.start(crate::driver::timings::Timed::Coordination);
         let result = self.perform(self.shared().commands.next_op(), request, Some(timeout)).await;
         Ok(result.map_err(Failure::from)??)
     }

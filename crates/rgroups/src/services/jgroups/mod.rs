@@ -2,7 +2,7 @@
 //!
 //! They use JGroups' protocols, which have no quorum. They therefore require
 //! [`Partitions::AllowSplitBrain`](crate::Partitions::AllowSplitBrain), or PRIMARY in the stack (see
-//! `docs/guide/partitions.md`). Among rgroups members, prefer [`crate::Counter`] and [`crate::Map`].
+//! <https://github.com/rgroups/rgroups/blob/main/docs/guide/partitions.md>). Among rgroups members, prefer [`crate::Counter`] and [`crate::Map`].
 
 mod counter;
 mod map;

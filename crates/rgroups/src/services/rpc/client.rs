@@ -14,6 +14,7 @@ use super::responses::{CallOptions, Responses, RpcError, outcome};
 use super::service::{bytes_of, value_of};
 use super::{CallError, Method, ValueCall};
 use crate::codec::{self, Codec};
+use crate::driver::timings::Timed;
 use crate::types::error::refusal;
 use crate::{Address, Channel, ObjectValue};
 
@@ -160,6 +161,13 @@ pub(crate) async fn invoke(
         Invocation::Values(call) => call.check(),
     };
     writable.map_err(|why| RpcError::Encode { why: why.to_string() })?;
+    let _timer = channel.shared().timings.start(Timed::Rpc(match &invocation {
+        Invocation::Bytes { method, .. } => method,
+        Invocation::Values(call) => match &call.method {
+            wire::Method::Named { name, .. } => name,
+            wire::Method::Numbered(_) => "numbered",
+        },
+    }));
     let CallOptions { wait, timeout, flags, exclude, filter } = options;
     let filter = filter.map(|f| f.0);
     let to = match to {

@@ -366,6 +366,10 @@ impl FdSock2 {
         self.accused.insert(member);
         self.accused.extend(self.ring(cx.group()).0);
         cx.trace(|| Trace::UnverifiedSuspicion { member, by, why });
+        // The announcement has no field for the evidence, so this member's history records it.
+        let notice =
+            crate::Notice::new(crate::protocols::gms::SERVICE, Suspicion { member, by, why });
+        cx.notify_app(crate::AppEvent::Notice(notice));
         self.announce(cx);
         self.update_neighbour(cx);
     }

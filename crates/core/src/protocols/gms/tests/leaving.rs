@@ -257,3 +257,30 @@ fn earlier_leaves_in_a_request_have_the_documented_bytes() {
     assert_eq!(payload::read_members(&m.body), Some([Uuid::new(1, 2)].into()));
     assert!(m.has(Flags::NO_RELIABILITY));
 }
+
+#[test]
+fn eviction_notice_matches_the_specified_vector() {
+    use payload::EvictionNotice;
+    let bytes = b"RGL-\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x01slow";
+    let notice = EvictionNotice { member: Uuid::new(1, 2), reason: "slow".into() };
+    assert_eq!(notice.to(id(2)).body, wire::Body::bytes(&bytes[..]));
+    assert_eq!(EvictionNotice::read(bytes), Some(notice));
+    assert!((0..20).all(|length| EvictionNotice::read(&bytes[..length]).is_none()));
+    assert_eq!(EvictionNotice::read(&[&bytes[..], b"\xff"].concat()), None);
+    assert_eq!(
+        EvictionNotice::read(&[&bytes[..], &[b'x'; crate::protocols::gms::MAX_REASON]].concat()),
+        None
+    );
+}
+
+#[test]
+fn only_members_can_evict() {
+    let mut c = Cluster::formed(2);
+    let notice = payload::EvictionNotice { member: id(2), reason: "slow".into() };
+    for (sender, expected) in [(9, 0), (1, 1)] {
+        c.at(2).app_events();
+        c.at(2).arrive(sender, notice.to(id(2)).wire);
+        let events = c.at(2).app_events();
+        assert_eq!(events.iter().filter(|e| matches!(e, AppEvent::Notice(_))).count(), expected);
+    }
+}

@@ -1,0 +1,116 @@
+//! The HTTP server of `node` and `up`: the cluster page and its API (`docs/reference/http.md`).
+
+mod access;
+mod feed;
+mod server;
+
+pub(crate) use access::Token;
+pub(crate) use server::bind;
+
+use self::access::HostPolicy;
+use self::feed::Feed;
+use crate::up::control::{self, Reply, Request};
+use axum::extract::{DefaultBodyLimit, State};
+use axum::http::{StatusCode, header};
+use axum::response::sse::{self, Sse};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router, middleware};
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+use rgroups::{Config, Monitor};
+use serde_json::json;
+use std::convert::Infallible;
+use std::sync::{Arc, OnceLock};
+use tokio::net::TcpListener;
+
+/// The path, media type and content of each file of the page.
+const FILES: [(&str, &str, &str); 3] = [
+    ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
+    ("/page.css", "text/css; charset=utf-8", include_str!("page/page.css")),
+    ("/page.js", "text/javascript; charset=utf-8", include_str!("page/page.js")),
+];
+/// The routes of [`Monitor::router`].
+const MONITOR_PATHS: [&str; 3] = ["/metrics", "/healthz", "/readyz"];
+const MAX_ACTION_BYTES: usize = 4_096;
+
+/// The routes that a command serves besides the page.
+pub(crate) enum Extra {
+    /// Metrics and health of a node. The monitor is set once the node has joined.
+    Monitor(Arc<OnceLock<Monitor>>),
+    /// The fault injection of `up`.
+    Actions(Token, control::Sender),
+}
+
+/// Serves the page of `cluster` in the background. `hosts` are the accepted names of this server,
+/// besides IP addresses and `localhost`.
+pub(crate) fn spawn(
+    listener: TcpListener,
+    hosts: &[String],
+    (cluster, config): (&str, Config),
+    extra: Extra,
+) {
+    let mut router = Router::new()
+        .route("/api/v1/cluster", get(snapshot))
+        .route("/api/v1/events", get(events))
+        .with_state(Feed::start(cluster, config));
+    for (path, media_type, content) in FILES {
+        router = router.route(path, get(([(header::CONTENT_TYPE, media_type)], content)));
+    }
+    let mut paths = vec!["/api/v1/cluster", "/api/v1/events"];
+    match extra {
+        Extra::Monitor(monitor) => {
+            paths.extend(MONITOR_PATHS);
+            let handler = get(forward_to_monitor).with_state(monitor);
+            router = MONITOR_PATHS.iter().fold(router, |r, path| r.route(path, handler.clone()));
+        }
+        Extra::Actions(token, requests) => {
+            paths.push("/api/v1/actions");
+            let authorize = middleware::from_fn_with_state(token, access::authorize);
+            let handler = post(act).with_state(requests).route_layer(authorize);
+            let handler = handler.layer(DefaultBodyLimit::max(MAX_ACTION_BYTES));
+            router = router.route("/api/v1/actions", handler);
+        }
+    }
+    let is_loopback = listener.local_addr().is_ok_and(|at| at.ip().is_loopback());
+    let policy = Arc::new(HostPolicy { names: hosts.to_vec(), is_loopback });
+    let router = router
+        .route("/api/v1", get(Json(json!({"schema": 1, "paths": paths}))))
+        .layer(middleware::from_fn_with_state(policy, access::check_host));
+    tokio::spawn(server::serve(listener, router));
+}
+
+async fn snapshot(State(feed): State<Feed>) -> Response {
+    match feed.subscribe().next().await {
+        Some(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
+        None => StatusCode::SERVICE_UNAVAILABLE.into_response(),
+    }
+}
+
+async fn events(State(feed): State<Feed>) -> impl IntoResponse {
+    Sse::new(futures_util::stream::unfold(feed.subscribe(), async |mut subscription| {
+        let event = sse::Event::default().event("snapshot").data(subscription.next().await?);
+        Some((Ok::<_, Infallible>(event), subscription))
+    }))
+}
+
+async fn forward_to_monitor(
+    State(monitor): State<Arc<OnceLock<Monitor>>>,
+    request: axum::extract::Request,
+) -> Response {
+    match monitor.get() {
+        Some(monitor) => {
+            TowerToHyperService::new(monitor.router::<()>()).call(request).await.into_response()
+        }
+        None if request.uri().path() == "/healthz" => "live\n".into_response(),
+        None => (StatusCode::SERVICE_UNAVAILABLE, "joining\n").into_response(),
+    }
+}
+
+async fn act(
+    State(requests): State<control::Sender>,
+    Json(request): Json<Request>,
+) -> (StatusCode, Json<Reply>) {
+    let reply = control::submit(&requests, request).await;
+    (if reply.ok { StatusCode::OK } else { StatusCode::CONFLICT }, Json(reply))
+}

@@ -1,0 +1,105 @@
+//! `node --http`, `status`, `evict`, and the access control of the HTTP server.
+
+use crate::common::http::{await_response, get, get_json, send};
+use crate::common::{CommandOutput, Net, Proc, TIMEOUT, run};
+use crate::nodes::LEASE;
+use crate::up::Up;
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+
+/// Returns the address of the page that a command has printed.
+pub(crate) fn page_url(command: &mut Proc) -> String {
+    command.find(TIMEOUT, |v| v["type"] == "page").1["url"].as_str().expect("a URL").to_owned()
+}
+
+fn node(net: &Net, name: &str) -> (Proc, String) {
+    let args = ["--quorum=2", LEASE, "--http=0", "--log-format=json"];
+    let mut node = net.start("node", name, &args);
+    let url = page_url(&mut node);
+    node.find(TIMEOUT, |v| v["type"] == "ready");
+    (node, url)
+}
+
+fn status(net: &Net, options: &[&str]) -> CommandOutput {
+    run(&[&["status", "demo"], options, &net.options().collect::<Vec<_>>()].concat())
+}
+
+fn column(snapshot: &Value, list: &str, field: &str) -> Value {
+    snapshot[list].as_array().expect("a list").iter().map(|item| item[field].clone()).collect()
+}
+
+#[test]
+fn node_serves_health_metrics_and_snapshots() {
+    let net = Net::tcp();
+    let (_a, url) = node(&net, "A");
+    assert!(url.starts_with("http://127.0.0.1:"), "{url}");
+    assert_eq!(get(&format!("{url}healthz")), (200, "live\n".into()));
+    assert_eq!(get(&format!("{url}readyz")), (503, "no quorum\n".into()));
+    assert_eq!(status(&net, &[]).code, Some(6));
+
+    let (b, _) = node(&net, "B");
+    await_response(&format!("{url}readyz"), 200, "ready");
+    assert!(get(&format!("{url}metrics")).1.contains("rgroups_view_members{group=\"demo\"} 2\n"));
+    let (served, printed) = (get_json(&format!("{url}api/v1/cluster")), status(&net, &["--json"]));
+    assert_eq!(printed.code, Some(0), "{printed:?}");
+    assert_eq!(column(&served, "members", "name"), json!(["A", "B"]));
+    for field in ["agreement", "headline", "groups", "timeline"] {
+        assert_eq!(served[field], printed.object("status")[field]);
+    }
+    assert_eq!(send("POST", &format!("{url}api/v1/actions"), &[], "{}").0, 404, "read-only");
+
+    let address = url.trim_start_matches("http://").trim_end_matches('/');
+    // Idle connections do not lock out other clients.
+    let _idle: Vec<_> = (0..200).map(|_| TcpStream::connect(address).unwrap()).collect();
+    let mut events = TcpStream::connect(address).unwrap();
+    events.set_read_timeout(Some(TIMEOUT)).unwrap();
+    write!(events, "GET /api/v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    b.signal("TERM");
+    assert_eq!(b.wait(TIMEOUT).code, Some(143));
+    let mut lines = BufReader::new(events).lines().map(Result::unwrap).take(200);
+    assert!(lines.any(|line| line.starts_with("data: {") && line.contains("B left")));
+}
+
+#[test]
+fn evicted_node_logs_the_reason_and_exits() {
+    let net = Net::udp();
+    let [(a, _), (_b, _), (_c, _)] = ["A", "B", "C"].map(|name| node(&net, name));
+    let evict = net.start("evict", "admin", &["A", "--reason", "disk \x1b[2J full"]).wait(TIMEOUT);
+    assert_eq!((evict.code, &evict.object("evicted")["acknowledged"]), (Some(0), &json!(true)));
+    let ended = a.wait(TIMEOUT);
+    assert_eq!(ended.code, Some(1));
+    let log: Vec<Value> = ended.stderr.lines().map(|l| serde_json::from_str(l).expect(l)).collect();
+    let last = log.last().unwrap();
+    assert_eq!(last["code"], "RG0315");
+    assert_eq!(last["message"], r"this member was evicted by admin: disk \u{1b}[2J full");
+
+    let text = status(&net, &[]).stdout.join("\n");
+    assert!(text.contains("All 2 members agree on view"), "{text}");
+    assert!(text.contains(r"A removed: evicted by admin: disk \u{1b}[2J full"), "{text}");
+    assert_eq!(net.start("evict", "admin", &["A"]).wait(TIMEOUT).code, Some(1));
+}
+
+#[test]
+fn actions_need_the_token_and_the_same_origin() {
+    let mut up = Up::start(&Net::udp(), "token", &["--nodes=1", "--http=0"]);
+    let page = page_url(&mut up.proc);
+    let (url, token) = page.split_once("#token=").unwrap();
+    up.view("A", &["A"]);
+    let bearer = format!("Bearer {token}");
+    let (json, authorized) = (("Content-Type", "application/json"), ("Authorization", &*bearer));
+    let kill = |headers: &[(&str, &str)]| {
+        send("POST", &format!("{url}api/v1/actions"), headers, r#"{"action":"kill","member":"A"}"#)
+            .0
+    };
+    assert_eq!(kill(&[json]), 401);
+    assert_eq!(kill(&[json, ("Authorization", &bearer[..bearer.len() - 1])]), 401);
+    assert_eq!(kill(&[json, authorized, ("Origin", "http://evil.example")]), 403);
+    assert_eq!(kill(&[json, authorized, ("Origin", "null")]), 403);
+    let rebound = [("Host", "evil.example"), ("Origin", "http://evil.example")];
+    assert_eq!(kill(&[&[json, authorized], &rebound[..]].concat()), 421);
+    assert_eq!(send("GET", &format!("{url}api/v1/cluster"), &rebound, "").0, 421);
+    assert_eq!(up.ctl_ok(&["status"])["data"][0]["state"], "member");
+    assert_eq!(kill(&[json, authorized, ("Origin", url.trim_end_matches('/'))]), 200);
+    assert_eq!(kill(&[json, authorized]), 409);
+}

@@ -1,0 +1,68 @@
+//! The cluster page of `up` in a real browser.
+
+use crate::browser::Browser;
+use crate::common::{Net, TIMEOUT};
+use crate::operations::page_url;
+use crate::up::Up;
+use serde_json::json;
+
+const MARKUP: &str = "<img src=x onerror=alert(1)>";
+
+#[test]
+fn page_shows_faults_and_their_reasons() {
+    let Some(browser) = Browser::start() else { return };
+    let net = Net::udp();
+    let mut up = Up::start(&net, "page", &["--nodes=4", "--http=0"]);
+    let url = page_url(&mut up.proc);
+    browser.open(&url);
+    let inject = |member: &str, fault: &str| {
+        browser.click(&format!("//tr[.//button[.='{member}']]//button[.='{fault}']"));
+    };
+    let members = || browser.texts("#members button.name");
+    browser.await_text("h1", "All 4 members agree on view A|3");
+
+    inject("D", "Kill");
+    browser.await_text("#removed p", "suspected by C: its monitor connection broke");
+    browser.await_text("#timeline tr", "D removed: suspected by C: ");
+    assert_eq!(members(), ["A", "B", "C"]);
+
+    inject("C", "Partition");
+    browser.await_text("h1", "Split into 2 groups: A, B / C");
+    assert_eq!(browser.texts("#graph figure").len(), 2);
+    browser.click("//button[.='Heal']");
+    browser.await_text("#timeline tr", "2 groups merged");
+    browser.await_text("h1", "All 3 members agree");
+    assert_eq!(browser.texts("#graph figure").len(), 1);
+
+    assert_eq!(browser.texts(".problem"), [""; 0]);
+    inject("B", "Slow");
+    browser.await_text(".problem", "B slows the group");
+    browser.await_text("#matrix td", "blocked");
+    let evict = net.start("evict", "admin", &["B", "--reason", "too slow"]).wait(TIMEOUT);
+    assert_eq!(evict.code, Some(0), "{evict:?}");
+    browser.await_text("#removed p", "evicted by admin: too slow");
+    browser.await_text("h1", "All 2 members agree");
+    assert!(!members().contains(&"B".to_owned()));
+
+    up.ctl_ok(&["add", MARKUP]);
+    browser.await_text("#members button.name", MARKUP);
+    browser.await_text("#timeline tr", MARKUP);
+    browser.click(&format!("//button[.='{MARKUP}']"));
+    browser.await_text("#detail h2", MARKUP);
+    browser.await_text("#detail dd", "NAKACK2");
+    assert_eq!(browser.texts("img"), [""; 0]);
+    browser.click("//button[.='Close']");
+
+    inject("A", "Pause");
+    browser.await_text("h1", "No response from A");
+    browser.resize(320);
+    assert_eq!(browser.evaluate("document.documentElement.scrollWidth <= innerWidth"), true);
+    let origin = json!(url.split('#').next());
+    let foreign = format!(
+        "performance.getEntriesByType('resource').filter(r => !r.name.startsWith({origin}))"
+    );
+    assert_eq!((browser.evaluate(&foreign), browser.console()), (json!([]), json!([])));
+
+    up.ctl_ok(&["stop"]);
+    browser.await_text("#connection", "Connection lost");
+}

@@ -1,0 +1,33 @@
+//! `status` and `evict` in a group with Java members.
+//!
+//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
+//! JGroups is not installed. A *stock* member uses a configuration that JGroups ships.
+
+use crate::test_group::TestGroup;
+
+#[test]
+fn java_member_appears_in_the_status_and_can_be_evicted() {
+    let Some(world) = TestGroup::new("udp") else { return };
+    let rust = world.chat("R");
+    rust.expect_line("(1) [R]");
+    let java = world.stock_java("J", 1, &[]);
+    java.expect_line("^view 1 R,J$");
+    let status = world.observe("status");
+    status.expect_line("All 2 members agree on view R|1");
+    status.expect_line("jgroups");
+
+    let evict = world.command("evict", &world.cluster, "admin", &["J"]);
+    evict.expect_line("removed J from the view, but it has not acknowledged");
+    rust.expect_line("(1) [R]");
+}
+
+#[test]
+fn rust_member_is_evicted_under_a_java_coordinator() {
+    let Some(world) = TestGroup::new("udp") else { return };
+    let java = world.stock_java("J", 0, &[]);
+    let _rust = world.chat("R");
+    java.expect_line("^view 1 J,R$");
+    let evict = world.command("evict", &world.cluster, "admin", &["R"]);
+    evict.expect_line("evicted R; it has received the reason and stopped");
+    java.expect_line("^view 3 J,admin$");
+}

@@ -1,0 +1,165 @@
+//! Evicts a member at the application's request, and reports why members depart (decision 085).
+//!
+//! The requester repeats an `EvictionNotice` to all rgroups members, so that each knows the reason.
+//! The evicted member acknowledges it and stops. The requester then has the coordinator exclude that
+//! member. Without an acknowledgement, it does so after [`NOTIFY_TIMEOUT`].
+
+use super::leaving::acknowledge;
+use super::payload::EvictionNotice;
+use super::{EVICT, Gms};
+use crate::types::capabilities::is_rgroups;
+use crate::{AppEvent, Cx, DropReason, Notice, OpId, Operation, SendRefusal, SendToken};
+use crate::{ServiceId, ServiceRequest, Time, Uuid};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// The service of the GMS layer.
+pub const SERVICE: ServiceId = ServiceId("MEMBERSHIP");
+/// The maximum length of the reason for an eviction, in bytes.
+pub const MAX_REASON: usize = 256;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the requester waits for the evicted member's acknowledgement.
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(2);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The maximum number of concurrent evictions of one requester.
+const MAX_EVICTIONS: usize = 1024;
+
+/// Requests the removal of another member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Evict {
+    /// The member to remove.
+    pub member: Uuid,
+    /// The reason for the members' logs, of at most [`MAX_REASON`] bytes.
+    pub reason: String,
+}
+
+impl ServiceRequest for Evict {
+    const SERVICE: ServiceId = SERVICE;
+    type Output = EvictOutcome;
+}
+
+/// The result of [`Evict`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EvictOutcome {
+    /// A view without the member is installed.
+    Removed {
+        /// Whether the member confirmed that it has received the reason.
+        acknowledged: bool,
+    },
+    /// The member is not in the view, or is the requester.
+    NotMember,
+    /// The member was still in the view at the deadline.
+    TimedOut,
+}
+
+/// The body of a [`Notice`]: a member is about to be removed, for a reason other than a suspicion.
+/// It may be repeated. If it names the local member, the driver must stop that member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Departing {
+    /// The member.
+    pub member: Uuid,
+    /// The member that requested the removal; `member` itself if it leaves voluntarily.
+    pub by: Uuid,
+    /// The reason, if the removal is an eviction.
+    pub eviction_reason: Option<String>,
+}
+
+impl Departing {
+    pub(super) fn notify(self, cx: &mut Cx<'_>) {
+        cx.notify_app(AppEvent::Notice(Notice::new(SERVICE, self)));
+    }
+}
+
+/// An eviction that this member has requested.
+#[derive(Debug)]
+pub(super) struct Eviction {
+    token: SendToken,
+    notice: EvictionNotice,
+    acknowledged: bool,
+    /// When the member is excluded even without its acknowledgement.
+    exclude_at: Time,
+    deadline: Time,
+}
+
+impl Gms {
+    pub(super) fn begin_eviction(&mut self, operation: Operation, cx: &mut Cx<'_>) {
+        let (Some(op), Some(Evict { member, reason })) = (operation.op, operation.body.take())
+        else {
+            return cx.reject(operation.op, operation.service);
+        };
+        let token = cx.app_token(op);
+        if member == cx.local() || !self.is_member(member) {
+            return cx.complete::<Evict>(token, EvictOutcome::NotMember);
+        }
+        if self.evictions.len() >= MAX_EVICTIONS {
+            return cx
+                .resolve(token, Err(SendRefusal::TooManyCalls { limit: MAX_EVICTIONS as u64 }));
+        }
+        Departing { member, by: cx.local(), eviction_reason: Some(reason.clone()) }.notify(cx);
+        self.evictions.push(Eviction {
+            token,
+            notice: EvictionNotice { member, reason },
+            acknowledged: false,
+            exclude_at: if is_rgroups(member) { cx.now + NOTIFY_TIMEOUT } else { cx.now },
+            deadline: cx.now + operation.timeout.unwrap_or(DEFAULT_TIMEOUT),
+        });
+        cx.arm(EVICT, cx.now);
+    }
+
+    /// Completes the evictions that have ended, and repeats the messages of the others.
+    pub(super) fn advance_evictions(&mut self, cx: &mut Cx<'_>) {
+        for eviction in core::mem::take(&mut self.evictions) {
+            let (member, acknowledged) = (eviction.notice.member, eviction.acknowledged);
+            if !self.is_member(member) {
+                cx.complete::<Evict>(eviction.token, EvictOutcome::Removed { acknowledged });
+                continue;
+            }
+            if cx.now >= eviction.deadline {
+                cx.complete::<Evict>(eviction.token, EvictOutcome::TimedOut);
+                continue;
+            }
+            let is_recipient =
+                |m: &Uuid| is_rgroups(*m) && *m != cx.local() && (*m != member || !acknowledged);
+            let recipients: Vec<Uuid> =
+                cx.group().members().iter().copied().filter(is_recipient).collect();
+            recipients.into_iter().for_each(|to| cx.send_down(eviction.notice.to(to)));
+            if acknowledged || cx.now >= eviction.exclude_at {
+                self.exclude(&[member], cx);
+            }
+            self.evictions.push(eviction);
+            cx.arm(EVICT, cx.now + RETRY_INTERVAL);
+        }
+    }
+
+    pub(super) fn receive_eviction(&mut self, src: Uuid, notice: EvictionNotice, cx: &mut Cx<'_>) {
+        if !self.is_member(src) || !self.is_member(notice.member) {
+            return cx.drop_from_peer(DropReason::Stale, Some(src));
+        }
+        if notice.member == cx.local() {
+            acknowledge(src, cx);
+        }
+        Departing { member: notice.member, by: src, eviction_reason: Some(notice.reason) }
+            .notify(cx);
+    }
+
+    pub(super) fn eviction_acknowledged(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+        for eviction in self.evictions.iter_mut().filter(|e| e.notice.member == src) {
+            eviction.acknowledged = true;
+            cx.arm(EVICT, cx.now);
+        }
+    }
+
+    /// Ends the eviction of the operation `op`, or all evictions, with the error `why`.
+    pub(super) fn abandon_evictions(
+        &mut self,
+        op: Option<OpId>,
+        why: &SendRefusal,
+        cx: &mut Cx<'_>,
+    ) {
+        for eviction in self.evictions.extract_if(.., |e| op.is_none() || e.token.op == op) {
+            cx.resolve(eviction.token, Err(why.clone()));
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! The Prometheus metrics of a [`Monitor`]. Counters and gauges are computed during a scrape, so they
+//! add no work per message.
+
+use super::Monitor;
+use crate::driver::command_queue::Request;
+use crate::driver::shared::Shared;
+use crate::{Availability, Directions, Inspection, MemberReport, PeerReport};
+use prometheus::proto::MetricFamily;
+use prometheus::{CounterVec, GaugeVec, Opts, Registry, Result, TextEncoder};
+use rgroups_core::DropReason;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+const VALID: &str = "the metric names and labels are valid and unique";
+
+impl Monitor {
+    /// Returns the member's metrics in the Prometheus text format 0.0.4. Requires the cargo feature
+    /// `metrics`. The [reference](https://github.com/rgroups/rgroups/blob/main/docs/reference/metrics.md)
+    /// lists them. A member that is not live reports `rgroups_live 0` and omits most others.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. It has no side effects.
+    pub async fn metrics(&self) -> String {
+        TextEncoder::new().encode_to_string(&self.gather().await).expect(VALID)
+    }
+
+    /// Like [`Monitor::metrics`], for appending to the families of the application's own
+    /// [`prometheus::Registry`].
+    pub async fn gather(&self) -> Vec<MetricFamily> {
+        let shared = &*self.0;
+        // Requests are served in order, so the inspection is complete once the report is.
+        let (reply, mut inspection) = oneshot::channel();
+        shared.commands.push(Request::Inspect(reply));
+        let began = shared.clock.now();
+        let report = self.report().await.ok();
+        let lag = shared.clock.now().since(began);
+        collect(shared, report.zip(inspection.try_recv().ok()), lag).expect(VALID).gather()
+    }
+}
+
+/// The registry of one scrape.
+struct Scrape(Registry);
+
+/// The label values and the value of one series.
+type Series<'a, const N: usize> = ([&'a str; N], f64);
+
+impl Scrape {
+    fn counters<'a, const N: usize>(
+        &self,
+        (name, help): (&str, &str),
+        labels: [&str; N],
+        series: impl IntoIterator<Item = Series<'a, N>>,
+    ) -> Result<()> {
+        let family = CounterVec::new(Opts::new(name, help), &labels)?;
+        series.into_iter().for_each(|(labels, n)| family.with_label_values(&labels).inc_by(n));
+        self.0.register(Box::new(family))
+    }
+
+    fn gauges<'a, const N: usize>(
+        &self,
+        (name, help): (&str, &str),
+        labels: [&str; N],
+        series: impl IntoIterator<Item = Series<'a, N>>,
+    ) -> Result<()> {
+        let family = GaugeVec::new(Opts::new(name, help), &labels)?;
+        series.into_iter().for_each(|(labels, n)| family.with_label_values(&labels).set(n));
+        self.0.register(Box::new(family))
+    }
+
+    fn counter(&self, name: &str, help: &str, value: f64) -> Result<()> {
+        self.counters((name, help), [], [([], value)])
+    }
+
+    fn gauge(&self, name: &str, help: &str, value: impl Into<f64>) -> Result<()> {
+        self.gauges((name, help), [], [([], value.into())])
+    }
+}
+
+fn collect(
+    shared: &Shared,
+    state: Option<(MemberReport, Inspection)>,
+    lag: Duration,
+) -> Result<Registry> {
+    let group = [("group".to_owned(), shared.cluster.clone())];
+    let scrape = Scrape(Registry::new_custom(Some("rgroups".to_owned()), Some(group.into()))?);
+    let identity = [([env!("CARGO_PKG_VERSION"), &*shared.name], 1.0)];
+    scrape.gauges(("build_info", "Always 1."), ["version", "member"], identity)?;
+    scrape.gauge("live", "1 if the member's event loop responds.", state.is_some())?;
+    let is_ready = state.as_ref().is_some_and(|(report, _)| report.not_ready.is_empty());
+    scrape.gauge("ready", "1 if the member is ready for work.", is_ready)?;
+    shared.timings.register(&scrape.0)?;
+    if let Some((report, inspection)) = state {
+        let help = "Time that the event loop took to respond to this scrape.";
+        scrape.gauge("driver_lag_seconds", help, lag.as_secs_f64())?;
+        membership(&scrape, shared, &report)?;
+        traffic(&scrape, &report, &inspection)?;
+        peers(&scrape, shared, &report)?;
+    }
+    Ok(scrape.0)
+}
+
+fn membership(scrape: &Scrape, shared: &Shared, report: &MemberReport) -> Result<()> {
+    let (view, stats) = (shared.installed_view(), shared.stats());
+    let id = view.id();
+    scrape.gauge("view_id", "Number of the installed view.", id.id as f64)?;
+    // The two sides of a partition can reach the same view number, but not with the same creator.
+    let fingerprint = ((id.creator.0.msb >> 32) as u32).wrapping_add(id.id as u32);
+    let help = "Equal at members that have installed the same view.";
+    scrape.gauge("view_fingerprint", help, fingerprint)?;
+    scrape.gauge("view_members", "Members in the view.", view.members().len() as f64)?;
+    let is_coordinator = view.coordinator() == shared.local;
+    scrape.gauge("is_coordinator", "1 if this member is the coordinator.", is_coordinator)?;
+    scrape.counter("views_total", "Views installed.", stats.views as f64)?;
+    scrape.counter("merges_total", "Merge views installed.", stats.merges as f64)?;
+    scrape.counter("suspects_total", "Verified suspicions.", report.suspicions as f64)?;
+    let Some(quorum) = report.quorum else { return Ok(()) };
+    let is_available = quorum.availability == Availability::Available;
+    scrape.gauge("quorum_available", "1 if the voters execute operations.", is_available)?;
+    let help = "Voters that an update needs; 0 if split brain is accepted.";
+    scrape.gauge("quorum_size", help, quorum.quorum.unwrap_or(0))?;
+    scrape.gauge("quorum_voters", "Voters in the view.", quorum.voters)?;
+    let help = "Times that acknowledged updates may have been lost.";
+    scrape.counter("state_losses_total", help, quorum.state_losses as f64)
+}
+
+fn traffic(scrape: &Scrape, report: &MemberReport, inspection: &Inspection) -> Result<()> {
+    let by_dir = |d: Directions| [(["sent"], d.sent as f64), (["received"], d.received as f64)];
+    let kinds = [("multicast", report.multicasts), ("unicast", report.unicasts)];
+    let messages = kinds.into_iter().flat_map(|(kind, d)| by_dir(d).map(|([d], n)| ([d, kind], n)));
+    scrape.counters(("messages_total", "Reliable messages."), ["dir", "kind"], messages)?;
+    scrape.counters(("bytes_total", "Bytes on the sockets."), ["dir"], by_dir(report.bytes))?;
+    let requests = ("retransmit_requests_total", "Retransmission requests.");
+    scrape.counters(requests, ["dir"], by_dir(report.retransmit_requests))?;
+    let retransmissions = report.retransmissions as f64;
+    scrape.counter("retransmissions_total", "Messages retransmitted.", retransmissions)?;
+    let help = "Time during which at least one send was waiting.";
+    scrape.counter("blocked_seconds_total", help, report.blocked.as_secs_f64())?;
+    let help = "Delivered payload that the application has not consumed.";
+    scrape.gauge("unread_bytes", help, report.unread_bytes as f64)?;
+    let by_reason = |source: &'static str| {
+        let counters = inspection.counters.iter().filter(move |(layer, ..)| layer == source);
+        counters.map(|(_, reason, n)| ([reason.as_str()], *n as f64))
+    };
+    // A member's own multicasts return from the network in normal operation.
+    let dropped =
+        by_reason("DROPPED").filter(|([why], _)| *why != DropReason::OwnMulticast.as_str());
+    scrape.counters(("dropped_total", "Discarded network input."), ["reason"], dropped)?;
+    let rejected = ("rejected_total", "Input that security or the limits on non-members refused.");
+    scrape.counters(rejected, ["reason"], by_reason("REJECTED"))
+}
+
+fn peers(scrape: &Scrape, shared: &Shared, report: &MemberReport) -> Result<()> {
+    let mut named = BTreeMap::new();
+    for peer in &report.peers {
+        let name = shared.label(peer.peer);
+        // Names need not be unique, but label values must be.
+        let label = if named.contains_key(&name) { format!("{name} {}", peer.peer) } else { name };
+        named.insert(label, peer);
+    }
+    let family = |description, value: fn(&PeerReport) -> Option<u64>| {
+        let series = named.iter().filter_map(|(name, p)| Some(([name.as_str()], value(p)? as f64)));
+        scrape.gauges(description, ["peer"], series)
+    };
+    family(("blocked_by", "1 if the peer exerts backpressure."), |p| Some(p.is_blocking.into()))?;
+    family(("credits_bytes", "Unused multicast credit from the peer."), |p| p.credit)?;
+    let help = "Messages of the peer that are missing or wait behind a missing one.";
+    family(("undelivered_messages", help), |p| Some(p.undelivered))
+}

@@ -1,0 +1,273 @@
+//! A member's description of itself, which health checks, metrics and observers share.
+
+use crate::{Address, Availability, ViewId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+/// The state of one member at one moment. Counters are cumulative since the member started.
+///
+/// [`Monitor::report`](crate::Monitor::report) returns that of the local member, and
+/// [`Observer::reports`](crate::Observer::reports) those of a whole cluster. Text in the report of
+/// another member comes from the network, so escape it before displaying it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct MemberReport {
+    /// The version of rgroups, such as `0.1.0`.
+    pub version: String,
+    /// The time since the member started.
+    pub uptime: Duration,
+    /// The protocol names, from the bottom of the stack to the top.
+    pub protocols: Vec<String>,
+    /// The reasons why the member is not ready; empty if it is.
+    pub not_ready: Vec<NotReady>,
+    /// The state of the voters; `None` without a partition policy.
+    pub quorum: Option<QuorumReport>,
+    /// Reliable multicasts, including those of the protocols. A fragment counts as a message.
+    pub multicasts: Directions,
+    /// Reliable unicasts, counted like `multicasts`.
+    pub unicasts: Directions,
+    /// Bytes written to and read from sockets.
+    pub bytes: Directions,
+    /// Retransmission requests.
+    pub retransmit_requests: Directions,
+    /// The number of messages that this member has retransmitted.
+    pub retransmissions: u64,
+    /// The number of suspicions that failure detection has passed to this member.
+    pub suspicions: u64,
+    /// The total time during which at least one send was waiting.
+    pub blocked: Duration,
+    /// Payload bytes that were delivered and that the application has not consumed.
+    pub unread_bytes: u64,
+    /// The multicast credit that each member grants at most, in bytes; `None` without MFC.
+    pub max_credit: Option<u64>,
+    /// This member's relation to each member of its view, including itself. At most 256 are listed,
+    /// starting with those that block it.
+    pub peers: Vec<PeerReport>,
+    /// Recent views, oldest first.
+    pub history: Vec<ViewChange>,
+    /// The known names of the members in `history`.
+    pub names: BTreeMap<Address, String>,
+}
+
+/// A pair of counters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Directions {
+    /// Sent by this member.
+    pub sent: u64,
+    /// Received by this member.
+    pub received: u64,
+}
+
+/// The state of the voters. [`QuorumStatus`](crate::QuorumStatus) describes the fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct QuorumReport {
+    /// Whether the voters execute operations.
+    pub availability: Availability,
+    /// The quorum; `None` if split brain is accepted or the quorum is unknown.
+    pub quorum: Option<u32>,
+    /// The number of voters in the view.
+    pub voters: u32,
+    /// Whether this member is a voter.
+    pub is_voter: bool,
+    /// How often this member has learned that acknowledged updates may have been lost.
+    pub state_losses: u64,
+}
+
+/// A member's relation to one member of its view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PeerReport {
+    /// The peer.
+    pub peer: Address,
+    /// The unused multicast credit that the peer has granted, in bytes; `None` without MFC.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub credit: Option<u64>,
+    /// Whether the peer exerts backpressure: a send waits for it, or less than a sixteenth of its
+    /// multicast credit is left.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_blocking: bool,
+    /// The number of the peer's messages that are missing or wait behind a missing one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub undelivered: u64,
+    /// Whether failure detection suspects the peer.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_suspected: bool,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// The installation of one view.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ViewChange {
+    /// The view.
+    pub view: ViewId,
+    /// The time of the installation by the member's wall clock, in milliseconds since 1970.
+    pub unix_ms: u64,
+    /// The number of members.
+    pub size: u32,
+    /// The number of groups that the view merges; 0 if it is not a merge view.
+    pub merged_groups: u32,
+    /// Up to 64 members that were not in the previous view. In a member's first view, that member.
+    pub joined: Vec<Address>,
+    /// Up to 64 members of the previous view that are not in this one.
+    pub removed: Vec<(Address, Removal)>,
+}
+
+/// The reason why a member was removed from the view. The variants are ordered from the least to the
+/// most conclusive.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "cause")]
+#[non_exhaustive]
+pub enum Removal {
+    /// The reporting member does not know. Only the member that created the view knows every reason.
+    Unknown,
+    /// Failure detection suspected the member.
+    Suspected {
+        /// The evidence, such as "no heartbeat for 8.1 s"; `None` if only the member `by` knows it.
+        evidence: Option<String>,
+        /// The member that first raised the suspicion.
+        by: Address,
+    },
+    /// Another member requested the removal, because it got no credit (`slow_member="exclude"`) or
+    /// because a link failed.
+    Excluded {
+        /// The member that requested the removal.
+        by: Address,
+    },
+    /// The member left voluntarily.
+    Left,
+    /// The member was [evicted](crate::Channel::evict).
+    Evicted {
+        /// The member that requested the eviction.
+        by: Address,
+        /// The reason that was given.
+        reason: String,
+    },
+}
+
+impl Removal {
+    /// Returns the other member that caused the removal, if any.
+    pub fn by(&self) -> Option<Address> {
+        match self {
+            Self::Unknown | Self::Left => None,
+            Self::Suspected { by, .. } | Self::Excluded { by } | Self::Evicted { by, .. } => {
+                Some(*by)
+            }
+        }
+    }
+}
+
+/// A reason why a member should not be given work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum NotReady {
+    /// The member has left, was evicted or has failed. It is not live.
+    Stopped,
+    /// The member's event loop did not respond within 2 s. It is not live.
+    Unresponsive,
+    /// The member is shutting down.
+    ShuttingDown,
+    /// The group has excluded the member, which waits for a merge.
+    Rejoining,
+    /// A state transfer is in progress, or the voters are comparing or recovering their replicas.
+    AwaitingState,
+    /// The view has too few voters.
+    NoQuorum,
+    /// The stack has PRIMARY, and the view is not known to be primary.
+    NotPrimary,
+    /// A reason that a later version has reported.
+    #[serde(other)]
+    Other,
+}
+
+impl std::error::Error for NotReady {}
+
+impl fmt::Display for NotReady {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Stopped => "stopped",
+            Self::Unresponsive => "unresponsive",
+            Self::ShuttingDown => "shutting down",
+            Self::Rejoining => "rejoining",
+            Self::AwaitingState => "waiting for state",
+            Self::NoQuorum => "no quorum",
+            Self::NotPrimary => "not primary",
+            Self::Other => "not ready",
+        })
+    }
+}
+
+impl MemberReport {
+    /// Encodes the report as CBOR. Drops the oldest history until it has at most `limit` bytes.
+    pub(crate) fn encode(mut self, limit: usize) -> Option<Vec<u8>> {
+        loop {
+            let mut bytes = Vec::new();
+            ciborium::into_writer(&self, &mut bytes).ok()?;
+            if bytes.len() <= limit {
+                return Some(bytes);
+            }
+            if self.history.is_empty() && std::mem::take(&mut self.names).is_empty() {
+                return None;
+            }
+            self.history.drain(..self.history.len().div_ceil(2));
+        }
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        const MAX_DEPTH: usize = 16;
+        ciborium::de::from_reader_with_recursion_limit(bytes, MAX_DEPTH).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(changes: u64) -> MemberReport {
+        let member = Address::from_bits(7);
+        let change = |id| ViewChange {
+            view: ViewId { creator: member, id },
+            unix_ms: id,
+            size: 1,
+            merged_groups: 0,
+            joined: vec![member],
+            removed: vec![(member, Removal::Evicted { by: member, reason: "slow".into() })],
+        };
+        MemberReport { history: (0..changes).map(change).collect(), ..MemberReport::default() }
+    }
+
+    #[test]
+    fn unknown_fields_and_reasons_are_tolerated() {
+        let decoded = MemberReport::decode(b"\xa3\x67version\x619\x61x\x01\x69not_ready\x81\x61y");
+        let (version, not_ready) = ("9".to_owned(), vec![NotReady::Other]);
+        assert_eq!(decoded, Some(MemberReport { version, not_ready, ..MemberReport::default() }));
+    }
+
+    #[test]
+    fn oversized_report_keeps_the_newest_history() {
+        let bytes = report(64).encode(3_000).unwrap();
+        assert!(bytes.len() <= 3_000);
+        assert_eq!(MemberReport::decode(&bytes).unwrap().history.last(), report(64).history.last());
+    }
+
+    #[test]
+    fn corrupted_reports_do_not_panic() {
+        let valid = report(1).encode(usize::MAX).unwrap();
+        assert_eq!(MemberReport::decode(&valid), Some(report(1)));
+        for at in 0..valid.len() {
+            assert_eq!(MemberReport::decode(&valid[..at]), None);
+            // The initial bytes of huge and of indefinite-length integers, strings, arrays and maps.
+            for byte in [0x1b, 0x5b, 0x7b, 0x7f, 0x9b, 0x9f, 0xbb, 0xbf, 0xc2, 0xff] {
+                MemberReport::decode(&[&valid[..at], &[byte], &valid[at + 1..]].concat());
+            }
+        }
+    }
+}
