@@ -38,6 +38,7 @@ mod rpc;
 mod security;
 mod shutdown;
 mod simulated;
+mod stability;
 mod state;
 mod state_stream;
 mod tail;

@@ -16,6 +16,7 @@
 use super::round::Round;
 use super::wire_format::WireFormat;
 use super::{RESEND_PAUSE, Stable, wire_format};
+use crate::types::capabilities::is_rgroups;
 use crate::wire::Hints;
 use crate::wire::header::StableKind;
 use crate::{Cx, ReferenceDigest, Time, Uuid, View, wire};
@@ -109,6 +110,18 @@ impl Stable {
         let own = view.rank(cx.local());
         if own.is_some_and(|rank| self.round.as_ref().is_some_and(|r| !r.has_voted(rank))) {
             self.report(cx);
+        }
+    }
+
+    /// Asks the rgroups members that have not voted in the running round to report. A member that joined
+    /// recently has received too little to report by volume, and its periodic report may never precede
+    /// the next view.
+    pub(super) fn solicit_votes(&self, cx: &mut Cx<'_>) {
+        let (Some(round), Some(view)) = (&self.round, &self.view) else { return };
+        for (rank, member) in view.members.iter().enumerate().filter(|_| round.voted() > 0) {
+            if !round.has_voted(rank) && *member != cx.local() && is_rgroups(*member) {
+                cx.send_down(wire_format::solicitation(*member, view));
+            }
         }
     }
 

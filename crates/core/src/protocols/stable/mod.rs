@@ -14,7 +14,8 @@
 //! ([`wire_format`]).
 //!
 //! STABLE messages are unreliable. A report triggered by volume is repeated until a stability
-//! follows. While the send window is full, a member reports immediately and then every second. The
+//! follows, and the coordinator then also solicits the missing reports.
+//! While the send window is full, a member reports immediately and then every second. The
 //! last vector is resent to a member that repeats a report, uses a base that is no longer retained,
 //! or requests stable messages.
 //!
@@ -375,6 +376,7 @@ impl Stable {
                     Err(DeltaError::Malformed) => self.malformed(from, cx),
                 }
             }
+            Some(Decoded::Solicitation) if from == coordinator && !collects => self.report(cx),
             Some(Decoded::Unknown) => {
                 self.counters.unknown_payload += 1;
                 cx.drop_from_peer(DropReason::Malformed, Some(from));
@@ -384,7 +386,8 @@ impl Stable {
                 Decoded::JGroupsReport(_)
                 | Decoded::JGroupsResult(_)
                 | Decoded::Report(_)
-                | Decoded::Vector(..),
+                | Decoded::Vector(..)
+                | Decoded::Solicitation,
             ) => cx.drop_from_peer(DropReason::Stale, Some(from)),
         }
     }
@@ -407,6 +410,11 @@ impl Stable {
         self.vectors = Vectors::default();
         self.ages.retain_members(view);
         self.resent_at.clear();
+        // The view has discarded the votes. Without this, the backoff could outlast every view.
+        if collects && cx.armed(REPEAT).is_some_and(|at| at > cx.now + REPEAT_AFTER) {
+            self.pause = REPEAT_AFTER;
+            cx.arm(REPEAT, cx.now + self.pause);
+        }
     }
 
     /// Repeats a report by volume that no stability has followed.
@@ -414,6 +422,7 @@ impl Stable {
         self.pause = if self.window_full { REPEAT_AFTER } else { (self.pause * 2).min(MAX_PAUSE) };
         cx.arm(REPEAT, cx.now + self.pause);
         self.report(cx);
+        self.solicit_votes(cx);
     }
 }
 

@@ -51,12 +51,17 @@ pub(super) enum Decoded {
     Report(Changes),
     /// A result in the reference format, with its vector number.
     Vector(u64, Changes),
+    /// The coordinator's request for a report.
+    Solicitation,
     /// A payload kind from a later version.
     Unknown,
 }
 
 /// Decodes a message whose header names `view`. Returns `None` if it is malformed.
 pub(super) fn read(kind: StableKind, m: &Message, view: &View) -> Option<Decoded> {
+    if kind == StableKind::Gossip && m.body == Body::Empty {
+        return Some(Decoded::Solicitation);
+    }
     if let Some(bytes) = m.body.as_bytes() {
         return match StablePayloadKind::of(bytes) {
             None => Some(Decoded::Unknown),
@@ -107,6 +112,13 @@ pub(super) fn reference_message(
     wire::Message::unicast(to, Body::bytes(payload))
         .with_flags(REPORT_FLAGS)
         .with_header(ProtId::STABLE, header(kind, view))
+}
+
+/// Builds the coordinator's request for a report.
+pub(super) fn solicitation(to: Uuid, view: &View) -> wire::Message {
+    wire::Message::unicast(to, Body::Empty)
+        .with_flags(REPORT_FLAGS)
+        .with_header(ProtId::STABLE, header(StableKind::Gossip, view))
 }
 
 /// Encodes the payload of a result.
