@@ -2,32 +2,44 @@
 
 use crate::args::EvictArgs;
 use crate::failure::Failure;
-use crate::{host_cluster, join, members, output};
-use rgroups::Channel;
+use crate::status::Snapshot;
+use crate::{host_cluster, join, observe, output};
+use rgroups::{Address, Channel, EvictError};
 use serde_json::json;
+use std::time::Duration;
 
 /// Exit code when the member was removed but has not acknowledged it.
 const UNACKNOWLEDGED: u8 = 5;
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs the command.
 pub(crate) async fn run(a: &EvictArgs, json: bool) -> Result<u8, Failure> {
-    let joining = join::builder(&a.join)?.join(&a.cluster);
-    let joining = async { Ok((join::within_timeout(&a.cluster, &a.join, joining).await?, ())) };
-    host_cluster::session(joining, async |ch, ()| evict(ch, a, json).await).await
+    let config = join::config(a.join.transport, &a.join.hosts, &a.join.stack)?;
+    let joining = async {
+        // Unlike a joiner, an observer learns the name of a frozen member and never founds a group.
+        let mut observer = observe::start(&a.cluster, config.clone())?;
+        let views = observer.reports(SEARCH_TIMEOUT).await.map_err(|e| observe::failure(&e))?;
+        let member = Snapshot::new(&a.cluster, &views, &[]).resolve(&a.member)?;
+        let joining = join::builder_with(&a.join, config)?.join(&a.cluster);
+        Ok((join::within_timeout(&a.cluster, &a.join, joining).await?, member))
+    };
+    host_cluster::session(joining, async |ch, member| evict(ch, member, a, json).await).await
 }
 
-async fn evict(ch: &Channel, a: &EvictArgs, json: bool) -> Result<u8, Failure> {
-    let member = members::resolve(ch, &a.member).await?;
-    let acknowledged = ch.evict(member, &a.reason).await?.acknowledged;
-    let name = output::member(ch, member);
+async fn evict(ch: &Channel, member: Address, a: &EvictArgs, json: bool) -> Result<u8, Failure> {
+    let acknowledged = match ch.evict(member, &a.reason).await {
+        // The join has waited until a frozen coordinator was excluded, or has reached another group.
+        Err(EvictError::NotMember(_)) => false,
+        result => result?.acknowledged,
+    };
+    let name = output::escaped(&a.member);
     if json {
-        let name = output::name(ch, member);
-        output::object("evicted", json!({"member": name, "acknowledged": acknowledged}));
+        output::object("evicted", json!({"member": a.member, "acknowledged": acknowledged}));
     } else if acknowledged {
         output::line(&format!("evicted {name}; it has received the reason and stopped"));
     } else {
         output::line(&format!(
-            "removed {name} from the view, but it has not acknowledged the eviction; stop its \
+            "{name} is no longer in the view, but has not acknowledged the eviction; stop its \
              process, or it may return through a merge"
         ));
     }

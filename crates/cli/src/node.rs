@@ -60,7 +60,9 @@ async fn report(ch: &Channel, json: bool) -> Result<u8, Failure> {
         tokio::select! {
             biased;
             Some(view) = views.next() => output::print_view(ch, &view, json).await,
-            Some(status) = statuses.next() => quorum::print(ch, &status, "** ", json).await,
+            Some(status) = statuses.next() => if ch.is_open() {
+                quorum::print(ch, &status, "** ", json).await;
+            },
             else => break,
         }
     }

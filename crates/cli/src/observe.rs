@@ -41,7 +41,7 @@ pub(crate) async fn run(
     query: impl AsyncFn(&mut Observer, Duration) -> Result<(Vec<Line>, u8), ObserveError>,
 ) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
-    let mut observer = start(cluster, a)?;
+    let mut observer = start(cluster, join::config(a.transport, &a.hosts, &a.stack)?)?;
     let poll = async {
         let (mut lines, code) = query(&mut observer, a.timeout).await.map_err(|e| match e {
             ObserveError::NoMembers { .. } => join::with_version_hint(
@@ -81,8 +81,8 @@ pub(crate) fn name(observed: &ObservedView, member: Address) -> String {
     observed.name_of(member).map_or_else(|| member.to_string(), str::to_owned)
 }
 
-fn start(cluster: &str, a: &ObserveArgs) -> Result<Observer, Failure> {
-    let config = join::config(a.transport, &a.hosts, &a.stack)?;
+/// Creates an observer of `cluster`.
+pub(crate) fn start(cluster: &str, config: rgroups::Config) -> Result<Observer, Failure> {
     if config.transport() == Some("SHARED_LOOPBACK") {
         let message = "cannot observe: the inproc transport cannot reach other processes";
         return Err(Failure::usage(message).hint("use --transport udp or tcp"));
@@ -93,7 +93,8 @@ fn start(cluster: &str, a: &ObserveArgs) -> Result<Observer, Failure> {
         .map_err(|e| diagnosed(format!("could not observe {cluster:?}: {e}"), &e))
 }
 
-fn failure(e: &ObserveError) -> Failure {
+/// Converts the error of a query.
+pub(crate) fn failure(e: &ObserveError) -> Failure {
     diagnosed(e.to_string(), e)
 }
 

@@ -49,7 +49,7 @@ pub(crate) async fn print(ch: &Channel, status: &QuorumStatus, prefix: &str, jso
     }
     let voters: Vec<String> = status.voters.iter().map(|v| output::name(ch, *v)).collect();
     let fields = json!({
-        "availability": availability(status).replace(' ', "_"), "quorum": status.quorum,
+        "availability": availability(status.availability).replace(' ', "_"), "quorum": status.quorum,
         "voters": voters, "generation": status.generation, "state_losses": status.state_losses,
     });
     output::object("quorum", fields);
@@ -63,11 +63,12 @@ pub(crate) fn describe(ch: &Channel, status: &QuorumStatus) -> String {
         (None, _) => String::new(),
     };
     let voters: Vec<String> = status.voters.iter().map(|v| output::member(ch, *v)).collect();
-    format!("{}{policy}, voters [{}]", availability(status), voters.join(", "))
+    format!("{}{policy}, voters [{}]", availability(status.availability), voters.join(", "))
 }
 
-fn availability(status: &QuorumStatus) -> &'static str {
-    match status.availability {
+/// Returns the word for an availability.
+pub(crate) fn availability(availability: Availability) -> &'static str {
+    match availability {
         Availability::Available => "available",
         Availability::NoQuorum => "no quorum",
         Availability::Recovering => "recovering",

@@ -324,9 +324,17 @@ pub(crate) struct EvictArgs {
     pub(crate) member: String,
     /// Reason for the logs and the timeline, of up to 256 bytes.
     #[arg(long, default_value = "requested by an operator", value_name = "TEXT")]
+    #[arg(value_parser = reason)]
     pub(crate) reason: String,
     #[command(flatten)]
     pub(crate) join: JoinArgs,
+}
+
+fn reason(text: &str) -> Result<String, String> {
+    use rgroups_core::protocols::gms::MAX_REASON;
+    (text.len() <= MAX_REASON)
+        .then(|| text.to_owned())
+        .ok_or(format!("longer than {MAX_REASON} bytes"))
 }
 
 #[derive(Debug, Args)]

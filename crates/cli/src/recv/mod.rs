@@ -56,6 +56,9 @@ pub(crate) async fn run(args: &RecvArgs, json: bool) -> Result<u8, Failure> {
     let outcome = receiver.run().await;
     // Keep `receiver` alive until the member has left. Dropping its `Events` earlier would report
     // to senders that this member does not receive messages at all.
+    if let Some(evicted) = ch.evicted() {
+        return Err(evicted.clone().into());
+    }
     if let Err(e) = ch.close().await {
         tracing::warn!("did not leave the group cleanly: {e}");
     }

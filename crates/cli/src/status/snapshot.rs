@@ -2,7 +2,8 @@
 //! specifies the JSON form. Text is unescaped, and must be escaped wherever it is displayed.
 
 use super::timeline::{self, Change, Removed};
-use crate::output;
+use crate::failure::Failure;
+use crate::{output, quorum};
 use rgroups::{Address, Directions, MemberReport, ObservedView, QuorumReport};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,11 +48,13 @@ pub(super) struct Group {
     pub(super) view: String,
     size: usize,
     primary: Option<String>,
+    /// A sentence on the voters; `None` if no member has a partition policy.
+    pub(super) coordination: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
 pub(super) struct Member {
-    id: Address,
+    pub(super) id: Address,
     pub(super) name: String,
     /// `rgroups` or `jgroups`.
     pub(super) kind: &'static str,
@@ -159,6 +162,7 @@ impl Snapshot {
             view: names.of_view(observed.view().id()),
             size: observed.view().members().len(),
             primary: observed.primary_status().map(|status| status.to_string()),
+            coordination: coordination(observed, &names),
         };
         let groups: Vec<Group> = views.iter().map(group).collect();
         let (agreement, headline) = agreement(&groups, &members);
@@ -179,12 +183,42 @@ impl Snapshot {
         }
     }
 
+    /// Returns the only member that has `name` as its name or short address.
+    pub(crate) fn resolve(&self, name: &str) -> Result<Address, Failure> {
+        let is_named = |m: &&Member| m.name == name || m.id.to_string() == name;
+        let describe = |m: &Member| format!("{} ({})", output::escaped(&m.name), m.id);
+        match self.members.iter().filter(is_named).collect::<Vec<_>>()[..] {
+            [member] => Ok(member.id),
+            [] => Err(Failure::run(format!("cluster {:?} has no member {name:?}", self.cluster))
+                .hint(format!("the members are {}", list(self.members.iter().map(describe))))),
+            ref several => Err(Failure::run(format!(
+                "several members are named {name:?}: {}",
+                list(several.iter().copied().map(describe))
+            ))
+            .hint("use one of these addresses instead of the name")),
+        }
+    }
+
     /// Returns the snapshot of a cluster in which no member could be queried.
     pub(crate) fn unavailable(cluster: &str, why: String) -> Self {
         let mut snapshot = Self::new(cluster, &[], &[]);
         snapshot.problems.push(why);
         snapshot
     }
+}
+
+fn coordination(observed: &ObservedView, names: &Names) -> Option<String> {
+    let members = observed.view().members().iter();
+    let all: Vec<_> = members.filter_map(|m| Some((*m, observed.report_of(*m)?.quorum?))).collect();
+    let QuorumReport { availability, quorum, .. } = all.first()?.1;
+    let voters = list(all.iter().filter(|(_, q)| q.is_voter).map(|(m, _)| names.of(*m)));
+    let losses = all.iter().map(|(_, q)| q.state_losses).max().filter(|n| *n > 0);
+    Some(format!(
+        "{}{}, voters [{voters}]{}",
+        quorum::availability(availability),
+        quorum.map(|n| format!(", quorum {n}")).unwrap_or_default(),
+        losses.map(|n| format!(", state losses: {n} (RG0923)")).unwrap_or_default()
+    ))
 }
 
 fn agreement(groups: &[Group], members: &[Member]) -> (Agreement, String) {

@@ -4,8 +4,9 @@ use super::snapshot::{Member, Snapshot, list};
 use crate::output::printable;
 use std::time::Duration;
 
-const COLUMNS: [&str; 10] = [
+const COLUMNS: [&str; 11] = [
     "MEMBER",
+    "ID",
     "VIEW",
     "STATE",
     "ADDRESS",
@@ -22,6 +23,14 @@ pub(super) fn render(snapshot: &Snapshot, history: usize) -> String {
     let mut lines = vec![format!("Cluster {}: {}", snapshot.cluster, snapshot.headline)];
     let problems = snapshot.problems.iter().filter(|problem| **problem != snapshot.headline);
     lines.extend(problems.map(|problem| format!("! {problem}")));
+    for group in &snapshot.groups {
+        lines.extend(
+            group
+                .coordination
+                .iter()
+                .map(|text| format!("Coordination in view {}: {text}", group.view)),
+        );
+    }
     lines.push(String::new());
     let rows = snapshot.members.iter().map(|member| row(snapshot, member));
     lines.extend(table([COLUMNS.map(str::to_owned)].into_iter().chain(rows).collect()));
@@ -41,7 +50,7 @@ pub(super) fn render(snapshot: &Snapshot, history: usize) -> String {
     lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
 }
 
-fn row(snapshot: &Snapshot, member: &Member) -> [String; 10] {
+fn row(snapshot: &Snapshot, member: &Member) -> [String; 11] {
     let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
     let details = member.details.as_ref();
     let rates = details.and_then(|details| details.rates.as_ref());
@@ -49,10 +58,15 @@ fn row(snapshot: &Snapshot, member: &Member) -> [String; 10] {
     let blockers = list(member.blocked_by.iter().map(|i| snapshot.members[*i].name.clone()));
     [
         format!("{}{}", member.name, if member.is_coordinator { " (coordinator)" } else { "" }),
+        member.id.to_string(),
         snapshot.groups[member.group].view.clone(),
         member.state_text.clone(),
         or_dash(member.address.map(|at| at.to_string())),
-        details.map_or_else(|| member.kind.to_owned(), |details| details.version.clone()),
+        or_dash(
+            details
+                .map(|details| details.version.clone())
+                .or_else(|| (!member.id.is_rgroups()).then(|| member.kind.to_owned())),
+        ),
         or_dash(details.map(|details| uptime(details.uptime_s).to_string())),
         or_dash(rates.map(|rates| format!("{:.0}", rates.messages_received))),
         or_dash(rates.map(|rates| format!("{:.0}", rates.messages_sent))),

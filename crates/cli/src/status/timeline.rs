@@ -40,6 +40,7 @@ pub(super) fn build(views: &[ObservedView], names: &Names) -> (Vec<Change>, Vec<
     }
     let mut changes: Vec<ViewChange> = by_view.into_values().collect();
     changes.sort_by_key(|change| change.unix_ms);
+    discount_missed_leaves(&mut changes);
     let newest_first = || changes.iter().rev().take(MAX_CHANGES);
     let timestamp = |c: &ViewChange| output::rfc3339(c.unix_ms / 1_000, (c.unix_ms % 1_000) as u32);
     let change = |change: &ViewChange| {
@@ -59,6 +60,23 @@ pub(super) fn build(views: &[ObservedView], names: &Names) -> (Vec<Change>, Vec<
         }
     }
     (newest_first().map(change).collect(), removed)
+}
+
+/// A member that has missed a leave removes the leaver later, by a suspicion or in a merge. That is
+/// no fault of the leaver.
+fn discount_missed_leaves(changes: &mut [ViewChange]) {
+    let mut left = BTreeSet::new();
+    for change in changes {
+        if change.merged_groups > 0 {
+            change.removed.retain(|(member, _)| !left.contains(member));
+        }
+        for (member, why) in &mut change.removed {
+            if *why == Removal::Left || left.contains(member) {
+                left.insert(*member);
+                *why = Removal::Left;
+            }
+        }
+    }
 }
 
 /// Adds to `known` the knowledge of another member about the same view.

@@ -177,21 +177,22 @@ fn parse_groups(words: &[String]) -> Result<Vec<Vec<String>>, Failure> {
             names.map(str::to_owned).collect()
         })
         .collect();
+    check_groups(&groups)
+        .map_err(|why| Failure::usage(why).hint("for example: rgroups up-ctl partition A,B / C"))?;
+    Ok(groups)
+}
+
+/// Checks that there are at least two groups, and that they are non-empty and disjoint.
+pub(crate) fn check_groups(groups: &[Vec<String>]) -> Result<(), String> {
     if groups.len() < 2 || groups.iter().any(Vec::is_empty) {
-        return Err(Failure::usage(format!(
-            "invalid partition {text:?}: expected at least two non-empty groups"
-        ))
-        .hint("for example: rgroups up-ctl partition A,B / C"));
+        return Err("invalid partition: expected at least two non-empty groups".to_owned());
     }
     let mut all: Vec<&String> = groups.iter().flatten().collect();
     all.sort();
-    if let Some(duplicate) = all.windows(2).find(|w| w[0] == w[1]) {
-        return Err(Failure::usage(format!(
-            "invalid partition: {:?} is in two groups",
-            duplicate[0]
-        )));
+    match all.windows(2).find(|w| w[0] == w[1]) {
+        Some(duplicate) => Err(format!("invalid partition: {:?} is in two groups", duplicate[0])),
+        None => Ok(()),
     }
-    Ok(groups)
 }
 
 #[cfg(test)]

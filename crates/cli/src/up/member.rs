@@ -122,7 +122,12 @@ async fn participate(
             () = load.tick(), if load.is_active() => {
                 sent += u64::from(ch.try_send(Message::multicast(payload.clone())).is_ok());
             }
-            ev = async { slow_reads.tick().await; events.next().await } => match ev {
+            ev = async {
+                if ch.is_open() {
+                    slow_reads.tick().await;
+                }
+                events.next().await
+            } => match ev {
                 Some(Event::View(v)) => {
                     output::await_names(ch, &v).await;
                     if reports.send(Report::View(resolve_view(ch, &v))).await.is_err() {

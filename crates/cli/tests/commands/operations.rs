@@ -81,6 +81,21 @@ fn evicted_node_logs_the_reason_and_exits() {
 }
 
 #[test]
+fn frozen_member_is_evicted_by_name() {
+    let net = Net::udp();
+    let evict = |name| net.start("evict", "admin", &[name]).wait(TIMEOUT);
+    assert_eq!(evict("C").code, Some(4), "there is no cluster yet");
+    let patient = ["-DFD_ALL3.timeout=60s"];
+    let [_a, _b, c] = ["A", "B", "C"].map(|name| crate::nodes::node(&net, name, "2", &patient));
+    c.signal("STOP");
+    let ended = evict("C");
+    assert_eq!(ended.code, Some(5), "{ended:?}");
+    let text = status(&net, &[]).stdout.join("\n");
+    assert!(text.contains("C removed: evicted by admin"), "{text}");
+    assert!(text.contains("available, quorum 2, voters [A, B]"), "{text}");
+}
+
+#[test]
 fn actions_need_the_token_and_the_same_origin() {
     let mut up = Up::start(&Net::udp(), "token", &["--nodes=1", "--http=0"]);
     let page = page_url(&mut up.proc);
@@ -99,6 +114,9 @@ fn actions_need_the_token_and_the_same_origin() {
     let rebound = [("Host", "evil.example"), ("Origin", "http://evil.example")];
     assert_eq!(kill(&[&[json, authorized], &rebound[..]].concat()), 421);
     assert_eq!(send("GET", &format!("{url}api/v1/cluster"), &rebound, "").0, 421);
+    for body in [r#"{"action":"partition","groups":[]}"#, r#"{"action":"add","member":"--help"}"#] {
+        assert_eq!(send("POST", &format!("{url}api/v1/actions"), &[json, authorized], body).0, 409);
+    }
     assert_eq!(up.ctl_ok(&["status"])["data"][0]["state"], "member");
     assert_eq!(kill(&[json, authorized, ("Origin", url.trim_end_matches('/'))]), 200);
     assert_eq!(kill(&[json, authorized]), 409);

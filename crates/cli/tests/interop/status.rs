@@ -17,7 +17,7 @@ fn java_member_appears_in_the_status_and_can_be_evicted() {
     status.expect_line("jgroups");
 
     let evict = world.command("evict", &world.cluster, "admin", &["J"]);
-    evict.expect_line("removed J from the view, but it has not acknowledged");
+    evict.expect_line("J is no longer in the view, but has not acknowledged");
     rust.expect_line("(1) [R]");
 }
 

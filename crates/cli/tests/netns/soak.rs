@@ -18,7 +18,9 @@ use tokio::time::sleep;
 crate::tests![services_survive_rolling_restarts_without_leaks];
 
 const CLIENTS: usize = 3;
-const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE: Duration = Duration::from_millis(150);
+/// The limit on the anonymous memory of a node, in kB. A plateau above it is not flat but full.
+const MAX_NODE_MEMORY: u64 = 40_000;
 const RESTART_INTERVAL: Duration = Duration::from_secs(10);
 const DOUBLE: Method<u64, u64> = Method::new("double");
 
@@ -100,7 +102,7 @@ async fn use_all_services(checker: Checker, channel: Channel) -> Result<(), Coor
         }
     });
     checker.repeat(&channel, async |_, channel, i| {
-        let padding = "x".repeat(if i % 20 == 0 { 20_000 } else { 200 });
+        let padding = "x".repeat(if i % 8 == 0 { 20_000 } else { 200 });
         Ok(channel.topic("ticks").publish(&(i, padding)).await?)
     });
     checker.repeat(&channel, async |checker, channel, i| {
@@ -208,7 +210,7 @@ fn services_survive_rolling_restarts_without_leaks() {
     let clients: Vec<_> =
         (1..=CLIENTS).map(|host| world.on_host(host, || start_client(host))).collect();
 
-    let (began, mut restarts) = (Instant::now(), 0);
+    let (began, mut restarts, mut counts) = (Instant::now(), 0, BTreeMap::new());
     let (mut node_samples, mut client_samples) = (Vec::new(), Vec::new());
     while began.elapsed() < duration {
         std::thread::sleep(RESTART_INTERVAL);
@@ -218,6 +220,8 @@ fn services_survive_rolling_restarts_without_leaks() {
             get_json(&url(5, "api/v1/cluster"))
         });
         assert_ne!(snapshot["agreement"], "split", "{snapshot}");
+        let [memory, _] = resources(nodes[4].id());
+        assert!(memory < MAX_NODE_MEMORY, "node E uses {memory} kB");
         if is_measuring {
             node_samples.push(resources(nodes[4].id()));
             client_samples.push(resources(std::process::id()));
@@ -232,16 +236,25 @@ fn services_survive_rolling_restarts_without_leaks() {
         restarts += 1;
         let ledger = checker.ledger();
         assert_eq!(ledger.violations, [""; 0]);
+        for service in ["topic", "rpc", "counter", "map", "lock", "semaphore holders", "election"] {
+            let before = counts.insert(service, ledger.counts[service]).unwrap_or(0);
+            assert!(
+                ledger.counts[service] > before + 10,
+                "{service} has stalled: {:?}",
+                ledger.counts
+            );
+        }
         if restarts % 10 == 0 {
-            println!("{:.0?}: {restarts} restarts, {:?}", began.elapsed(), ledger.counts);
+            println!(
+                "{:.0?}: {restarts} restarts, node E {memory} kB, {counts:?}",
+                began.elapsed()
+            );
         }
     }
 
     let ledger = checker.ledger();
     println!("{restarts} restarts, {:?}", ledger.counts);
-    for service in ["topic", "rpc", "counter", "map", "lock", "semaphore holders", "election"] {
-        assert!(ledger.counts[service] > duration.as_secs(), "{service} made little progress");
-    }
+
     // Each client may have one increment in flight.
     assert!(ledger.highest["counter"].abs_diff(ledger.counts["counter"]) <= CLIENTS as u64);
     drop(ledger);

@@ -18,6 +18,8 @@ impl Channel {
     /// A member that does not acknowledge within 2 s is removed nevertheless; see
     /// [`Eviction::acknowledged`]. A JGroups coordinator removes only a member that no longer responds.
     ///
+    /// Two members that evict each other at the same time may both stop.
+    ///
     /// # Errors
     /// Returns an [`EvictError`] if `member` is not another member of the view, the reason is too
     /// long, the timeout expires or the channel is closed.

@@ -407,6 +407,15 @@ impl Parent {
             Request::Status => self.status(),
             Request::Stop => ok_reply("stopping"),
             Request::Partition { groups } => match self.partition(&groups).await {
+                Ok(())
+                    if self.active_members(Some(&groups.concat())).len()
+                        < self.active_members(None).len() =>
+                {
+                    ok_reply(
+                        "blocked the links between the groups; the unlisted members still reach all, so the \
+                     views are not predictable",
+                    )
+                }
                 Ok(()) => return self.reply_when_views_match(Some(groups), reply_tx),
                 Err(refused) => refused,
             },
@@ -484,6 +493,15 @@ impl Parent {
         let Some(name) = name.or(free) else {
             return error_reply("cannot add a member: all default names are in use");
         };
+        if !(1..=64).contains(&name.len())
+            || name.starts_with('-')
+            || name.contains(char::is_control)
+        {
+            return error_reply(
+                "cannot add the member: a name has 1 to 64 bytes, no control character \
+                 and no leading `-`",
+            );
+        }
         if self.check_running(&name).is_ok() {
             return error_reply(format!("cannot add member {name}: it is already running"));
         }
@@ -510,6 +528,7 @@ impl Parent {
 
     /// Blocks traffic between the groups. Members in no group stay connected to all others.
     async fn partition(&mut self, groups: &[Vec<String>]) -> Result<(), Reply> {
+        control::check_groups(groups).map_err(error_reply)?;
         for name in groups.iter().flatten() {
             self.check_running(name)?;
         }

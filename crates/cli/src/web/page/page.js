@@ -87,6 +87,7 @@ function drawHeadline() {
     html('p', { class: 'muted' }, 'rgroups cluster ', html('b', {}, cluster), ' ', badge(agreement, agreement.replace('_', ' '))),
     html('h1', {}, headline),
     last && html('p', { class: 'muted' }, `Last change ${duration((Date.parse(snapshot.ts) - Date.parse(last.ts)) / 1000)} ago: ${last.text}`),
+    snapshot.groups.map(g => g.coordination && html('p', { class: 'muted' }, `Coordination in view ${g.view}: ${g.coordination}`)),
     problems.filter(problem => problem !== headline).map(problem => html('p', { class: 'problem warn' }, problem)),
     html('div', { class: 'figures' },
       figure(count(total('messages_sent')), 'messages/s sent'),
