@@ -43,5 +43,10 @@ fn members_join_send_and_leave_with_a_broken_sink() {
     for member in members {
         block_on(member.ch.close()).expect("leaves");
     }
+    // The log thread may still be printing the backtrace of the panic.
+    let deadline = std::time::Instant::now() + common::TIMEOUT;
+    while EVENTS.load(Ordering::Relaxed) < 2 && std::time::Instant::now() < deadline {
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    }
     assert_eq!(EVENTS.load(Ordering::Relaxed), 2, "the sink panicked, then blocked");
 }
