@@ -1,7 +1,8 @@
 //! Five keyed nodes under 0.1 % packet loss and rolling restarts, while three library members use
 //! every service and check the results. `RGROUPS_NETNS_SOAK` sets the duration (default 1 min).
 //!
-//! All nodes restart during the first third. Node E then keeps running, so that a leak would show.
+//! Node E keeps running after its second restart, so that a leak would show. Its bounded log of
+//! updates takes about ten minutes to fill, so memory is sampled only after a third of the time.
 
 use crate::common::http::{await_response, get, get_json};
 use crate::common::{Proc, TIMEOUT, run};
@@ -226,7 +227,7 @@ fn services_survive_rolling_restarts_without_leaks() {
             node_samples.push(resources(nodes[4].id()));
             client_samples.push(resources(std::process::id()));
         }
-        let index = restarts % if is_measuring { 4 } else { 5 };
+        let index = restarts % if restarts < 10 { 5 } else { 4 };
         let old = nodes.remove(index);
         old.signal("TERM");
         let ended = old.wait(TIMEOUT);
