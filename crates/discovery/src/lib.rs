@@ -8,7 +8,14 @@
 //! Every build knows the attributes of all five protocols. The clients of the servers are behind
 //! cargo features, and the validation of a stack names the feature that it lacks.
 
-#[cfg(any(feature = "dns", feature = "sql", feature = "kubernetes", feature = "s3"))]
+#[cfg(any(
+    feature = "dns",
+    feature = "postgres",
+    feature = "mysql",
+    feature = "sqlite",
+    feature = "kubernetes",
+    feature = "s3"
+))]
 mod blocking;
 mod dns;
 mod file;

@@ -25,6 +25,7 @@ fn java_member_appears_in_the_status_and_can_be_evicted() {
 fn rust_member_is_evicted_under_a_java_coordinator() {
     let Some(world) = TestGroup::new("udp") else { return };
     let java = world.stock_java("J", 0, &[]);
+    java.expect_line("^view 0 J$");
     let _rust = world.chat("R");
     java.expect_line("^view 1 J,R$");
     let evict = world.command("evict", &world.cluster, "admin", &["R"]);

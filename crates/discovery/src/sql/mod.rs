@@ -1,10 +1,10 @@
 //! JDBC_PING2: discovery through a table with one row per member.
 
-#[cfg(feature = "sql")]
+#[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
 mod connection;
 mod database_url;
 mod placeholders;
-#[cfg(feature = "sql")]
+#[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
 mod table;
 
 pub use database_url::DatabaseUrl;
@@ -59,7 +59,7 @@ impl JdbcPing2Config {
 
     /// Returns `initialize_sql`. In MySQL, the default table has a character set that can hold any
     /// name, whatever that of the database is.
-    #[cfg(feature = "sql")]
+    #[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
     fn table_definition(&self) -> String {
         let is_mysql = self.connection_url.scheme().map(Dialect::of) == Ok(Some(Dialect::MySql));
         match is_mysql && self.initialize_sql == Self::default().initialize_sql {
@@ -126,14 +126,14 @@ impl ProtocolFactory for JdbcPing2Config {
         }
     }
 
-    #[cfg(feature = "sql")]
+    #[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
     fn provider(&self) -> Option<Box<dyn rgroups_core::stack::provider::DiscoveryProvider>> {
         let table = table::Table::new(self.clone());
         Some(Box::new(crate::store::StoreProvider::new(table, self.cleanup()).sparing_listeners()))
     }
 }
 
-#[cfg(all(test, feature = "sql"))]
+#[cfg(all(test, any(feature = "postgres", feature = "mysql", feature = "sqlite")))]
 mod tests {
     use super::*;
 
