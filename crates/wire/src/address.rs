@@ -137,7 +137,16 @@ pub struct SiteMaster {
 impl Address {
     /// Returns the member's UUID, or `None` if this kind of address does not identify a member.
     #[must_use]
+    #[inline]
     pub fn uuid(&self) -> Option<Uuid> {
+        match self {
+            Address::Uuid(u) => Some(*u),
+            other => other.embedded_uuid(),
+        }
+    }
+
+    #[cold]
+    fn embedded_uuid(&self) -> Option<Uuid> {
         match self {
             Address::Uuid(u) => Some(*u),
             Address::Flags(f) => Some(f.uuid),

@@ -42,8 +42,16 @@ pub fn encode_addr(a: Option<&Address>, w: &mut impl Writer) {
 }
 
 /// Reads an address, or null.
+#[inline]
 pub fn decode_addr(r: &mut Reader) -> Decoded<Option<Address>> {
-    let flags = r.u8("address")?;
+    match r.u8("address")? {
+        UUID => Ok(Some(Address::Uuid(Uuid::decode(r)?))),
+        flags => decode_flagged_addr(flags, r),
+    }
+}
+
+#[cold]
+fn decode_flagged_addr(flags: u8, r: &mut Reader) -> Decoded<Option<Address>> {
     // Test the bits in the same order as JGroups. Encoders set only one bit.
     let address = if flags & NULL != 0 {
         return Ok(None);
@@ -142,7 +150,19 @@ pub fn encode_nullable_addrs(list: Option<&[Option<Address>]>, w: &mut impl Writ
 
 /// Writes the flags byte and the body of a non-null address.
 impl Encode for Address {
+    #[inline]
     fn encode(&self, w: &mut impl Writer) {
+        let Address::Uuid(uuid) = self else { return self.encode_any(w) };
+        let mut bytes = [UUID; 17];
+        bytes[1..9].copy_from_slice(&uuid.lsb.to_be_bytes());
+        bytes[9..].copy_from_slice(&uuid.msb.to_be_bytes());
+        w.put(&bytes);
+    }
+}
+
+impl Address {
+    #[cold]
+    fn encode_any(&self, w: &mut impl Writer) {
         match self {
             Address::Uuid(_) => w.u8(UUID),
             Address::Ip(_) => w.u8(IP),

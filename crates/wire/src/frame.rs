@@ -52,6 +52,7 @@ impl Frame {
     }
 
     /// Like [`Frame::decode`], for the wire format that `context` selects.
+    #[inline]
     pub fn decode_in(context: Context, bytes: Bytes) -> Decoded<Frame> {
         let mut r = Reader::new(bytes).with_context(context);
         let version = Version::decode(&mut r)?;

@@ -146,7 +146,11 @@ impl Message {
             a.encode(w);
         }
         self.headers.encode(w);
-        self.body.encode_payload(self.src.as_ref(), w);
+        match &self.body {
+            Body::Empty => {}
+            Body::Bytes(bytes) => w.counted(bytes.as_ref()),
+            other => other.encode_payload(self.src.as_ref(), w),
+        }
     }
 
     fn decode_in(type_id: i16, container: Container<'_>, r: &mut Reader) -> Decoded<Self> {
@@ -167,7 +171,11 @@ impl Message {
         };
         let headers = Headers::decode(r)?;
         let own = Container { dest: dest.as_ref(), src: src.as_ref(), ..container };
-        let body = Body::decode_payload(type_id, own, r)?;
+        let body = match type_id {
+            0 => Body::Bytes(r.counted("payload")?),
+            2 => Body::Empty,
+            _ => Body::decode_payload(type_id, own, r)?,
+        };
         Ok(Message { dest, src, flags, headers, body, ..Message::default() })
     }
 }
@@ -195,6 +203,7 @@ impl Encode for Headers {
 }
 
 impl Decode for Headers {
+    #[inline]
     fn decode(r: &mut Reader) -> Decoded<Self> {
         const FIELD: &str = "number of headers";
         let n = r.i16(FIELD)?;
@@ -203,7 +212,7 @@ impl Decode for Headers {
         }
         // The count is untrusted. Preallocate only for the three headers of an RPC and grow on
         // demand.
-        let mut headers = Headers::with_capacity(n.min(3) as usize);
+        let mut headers = Headers::default();
         for _ in 0..n {
             let prot = ProtId(r.i16("protocol id")?);
             let magic = r.i16("header class")?;
@@ -223,9 +232,14 @@ impl Body {
     #[must_use]
     #[inline]
     pub fn length(&self) -> usize {
-        self.as_bytes().map_or_else(|| self.computed_length(), bytes::Bytes::len)
+        match self {
+            Body::Bytes(Some(bytes)) => bytes.len(),
+            Body::Empty => 0,
+            other => other.computed_length(),
+        }
     }
 
+    #[inline(never)]
     fn computed_length(&self) -> usize {
         match self {
             Body::Empty => 0,
@@ -256,6 +270,7 @@ impl Body {
     /// | 6 Fragment | i32 length, bytes |
     /// | 7 Batch | i32 count, addr sender; messages as in type 5, inheriting that sender |
     /// | ≥ 32 | user-defined |
+    #[inline(never)]
     fn encode_payload(&self, src: Option<&Address>, w: &mut impl Writer) {
         match self {
             Body::Empty => {}
@@ -285,6 +300,7 @@ impl Body {
     }
 
     /// Reads a payload. `message` holds the addresses and position of the enclosing message.
+    #[inline(never)]
     fn decode_payload(type_id: i16, message: Container<'_>, r: &mut Reader) -> Decoded<Self> {
         const FIELD: &str = "payload";
         Ok(match type_id {
@@ -318,6 +334,7 @@ impl Body {
 }
 
 /// Reads `n` messages of a list, a composite message or a batch message.
+#[inline(never)]
 pub(crate) fn decode_messages(
     n: i32,
     dest: Option<&Address>,

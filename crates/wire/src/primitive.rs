@@ -14,6 +14,11 @@ use bytes::Bytes;
 /// Maximum length of a `utf` string in bytes. JGroups' streams read the length 65,535 as null.
 pub(crate) const MAX_UTF: usize = 65_534;
 
+/// Returns whether the text is the same in ASCII and in modified UTF-8.
+fn is_plain_ascii(text: &[u8]) -> bool {
+    text.iter().all(|b| (1..0x80).contains(b))
+}
+
 /// Returns the number of significant low-order bytes of `v`: the smallest n for which an arithmetic
 /// shift by 8·n bits yields 0. Negative values never shift to 0 and take all eight bytes.
 fn significant_bytes(v: i64) -> usize {
@@ -75,6 +80,10 @@ pub trait WriteExt: Writer {
     /// Writes a string: a u16 byte count, then modified UTF-8 (NUL as `c080`, characters above
     /// U+FFFF as two surrogates of three bytes each). Matches `DataOutput.writeUTF`.
     fn utf(&mut self, s: &str) {
+        if s.len() <= MAX_UTF && is_plain_ascii(s.as_bytes()) {
+            self.u16(s.len() as u16);
+            return self.put(s.as_bytes());
+        }
         let s = longest_prefix(s, MAX_UTF);
         self.u16(utf_len(s) as u16);
         if s.bytes().all(|b| b != 0 && b < 0xf0) {

@@ -67,6 +67,7 @@ impl Reader {
 
     /// Creates an error of `kind` at the current position.
     #[must_use]
+    #[cold]
     pub fn error(&self, field: &'static str, kind: DecodeErrorKind) -> DecodeError {
         DecodeError { what: field, kind, at: self.pos }
     }

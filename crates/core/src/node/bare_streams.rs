@@ -51,6 +51,7 @@ impl BareStreams {
         self.conns.values().filter(|state| !matches!(state, State::Connecting(_))).count()
     }
 
+    #[inline(never)]
     pub(super) fn perform(&mut self, op: StreamOp, out: &mut Out) {
         match op {
             StreamOp::Connect { conn: handle, to } => {
@@ -76,6 +77,7 @@ impl BareStreams {
     }
 
     /// Processes a socket event, and returns the resulting event for the layer.
+    #[inline(never)]
     pub(super) fn receive(&mut self, ev: RawEvent, out: &mut Out) -> Option<StreamEvent> {
         let (conn, graceful, refused) = match ev {
             RawEvent::Accepted { conn, .. } => {
@@ -120,6 +122,7 @@ impl BareStreams {
     }
 
     /// Closes all connections. No connection is opened or accepted afterwards.
+    #[cold]
     pub(super) fn shutdown(&mut self, out: &mut Out) {
         self.next_conn = None;
         for (conn, state) in core::mem::take(&mut self.conns) {

@@ -66,6 +66,7 @@ impl Datagrams {
 
     /// Decodes a datagram. Returns `None` if this member sent it and the network looped it back, or
     /// if it only probes for members of another version.
+    #[inline(always)] // Saves a copy of the frame.
     pub(super) fn receive(&self, from: SocketAddr, bytes: Bytes) -> Option<NetEvent> {
         let wire = self.buffer.wire;
         (without_scope(from) != without_scope(self.local_addr) && !is_version_probe(wire, &bytes))
@@ -74,6 +75,7 @@ impl Datagrams {
 }
 
 /// Encodes a request for the discovery address (JGroups `MPING`).
+#[cold]
 pub(super) fn encode_discovery(request: &Message) -> Bytes {
     let mut bytes = Vec::new();
     mping::encode(request, &mut bytes);
@@ -81,6 +83,7 @@ pub(super) fn encode_discovery(request: &Message) -> Bytes {
 }
 
 /// Decodes an MPING request, or returns [`NetEvent::Undecodable`].
+#[cold]
 pub(super) fn decode_discovery(bytes: Bytes) -> NetEvent {
     match mping::decode(bytes) {
         Ok(request) => NetEvent::Discovery(request),
@@ -89,6 +92,7 @@ pub(super) fn decode_discovery(bytes: Bytes) -> NetEvent {
 }
 
 /// Decodes a packet, or returns [`NetEvent::Undecodable`].
+#[inline(always)] // Saves a copy of the frame.
 pub(super) fn decode(wire: Context, bytes: Bytes, from: Option<SocketAddr>) -> NetEvent {
     if let Some((start, payloads)) = RunStart::decode(wire, &bytes) {
         return NetEvent::Run { start, payloads, from };

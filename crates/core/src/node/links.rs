@@ -160,6 +160,7 @@ impl Links {
     }
 
     /// Opens a connection unless one exists, ignoring any backoff.
+    #[cold]
     pub(super) fn connect(&mut self, now: Time, to: SocketAddr, out: &mut Out) {
         let peer = key(to);
         if self.is_open_or_pending(to) || self.closed {
@@ -229,6 +230,7 @@ impl Links {
         }
     }
 
+    #[cold]
     fn on_accepted(&mut self, now: Time, conn: ConnId, from: SocketAddr, out: &mut Out) {
         if self.closed {
             out.counters.unidentified += 1;
@@ -241,6 +243,7 @@ impl Links {
         self.non_members.insert(conn, NonMember::new(from, now));
     }
 
+    #[cold]
     fn on_connected(&mut self, now: Time, conn: ConnId, out: &mut Out, sink: Sink<'_>) {
         let Some(peer) = self.conns.get(&conn).copied() else { return };
         let reads_loser = self.reads_losing_connection();
@@ -354,6 +357,7 @@ impl Links {
     }
 
     /// Marks an outgoing connection as accepted by the peer.
+    #[cold]
     fn establish(&mut self, now: Time, conn: ConnId) {
         self.disarm(conn);
         self.arm_idle(now, conn);
@@ -367,6 +371,7 @@ impl Links {
     }
 
     /// Processes the handshake of an incoming connection. Returns whether the connection is kept.
+    #[cold]
     fn on_handshake(
         &mut self,
         now: Time,
@@ -491,6 +496,7 @@ impl Links {
     }
 
     /// Handles the end of a connection.
+    #[cold]
     fn on_disconnected(
         &mut self,
         now: Time,
@@ -557,6 +563,11 @@ impl Links {
         }
     }
 
+    pub(super) fn has_due_timer(&self, now: Time) -> bool {
+        self.timers.next_deadline().is_some_and(|at| at <= now)
+    }
+
+    #[cold]
     fn on_timer(&mut self, now: Time, conn: ConnId, out: &mut Out, sink: Sink<'_>) {
         if self.unidentified.remove(&conn).is_some() {
             out.counters.unidentified += 1;
@@ -593,6 +604,7 @@ impl Links {
 
     /// Closes the connections to peers outside `keep`, and clears their backoff. Connections
     /// younger than two seconds are kept, because they may belong to joining members.
+    #[cold]
     pub(super) fn retain(&mut self, now: Time, keep: &[SocketAddr], out: &mut Out) {
         let gone: Vec<SocketAddr> = self
             .peers
@@ -639,6 +651,7 @@ impl Links {
 
     /// Closes all connections, gracefully if possible. No connection is opened or accepted
     /// afterwards.
+    #[cold]
     pub(super) fn shutdown(&mut self, now: Time, out: &mut Out) {
         self.closed = true;
         for peer in self.peers.keys().copied().collect::<Vec<_>>() {
@@ -653,6 +666,9 @@ impl Links {
 
     /// Returns the time at which [`Links::advance`] must be called next.
     pub(super) fn deadline(&self) -> Option<Time> {
+        if self.non_members.is_empty() {
+            return self.timers.next_deadline();
+        }
         let frames = self.non_members.values().filter_map(NonMember::deadline);
         frames.chain(self.timers.next_deadline()).min()
     }
@@ -709,6 +725,7 @@ impl Links {
 
     /// Returns the resources that each connection of a non-member uses. Connections that have ended,
     /// or whose peer `is_member` accepts, are no longer tracked.
+    #[cold]
     pub(super) fn non_member_usage(
         &mut self,
         is_member: impl Fn(SocketAddr) -> bool,

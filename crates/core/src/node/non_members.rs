@@ -135,6 +135,7 @@ impl Node {
         usage
     }
 
+    #[cold]
     fn evict(&mut self, now: Time, usage: &Usage, why: &str) {
         self.out.abort(usage.conn);
         self.receive(now, RawEvent::Closed { conn: usage.conn, reset: true });

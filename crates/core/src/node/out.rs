@@ -58,6 +58,7 @@ impl Out {
     }
 
     /// Counts and traces a frame that is not sent.
+    #[cold]
     pub(super) fn unsent(&mut self, now: Time, to: Option<SocketAddr>, why: DropReason) {
         self.counters.unsent += 1;
         self.trace(now, || Trace::Unsent { to, why });
@@ -67,6 +68,7 @@ impl Out {
         self.raw.push_back(RawOp::Write { conn, bytes });
     }
 
+    #[cold]
     pub(super) fn abort(&mut self, conn: ConnId) {
         self.raw.push_back(RawOp::Close { conn, how: Closing::Abort });
     }

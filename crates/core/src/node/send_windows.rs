@@ -189,6 +189,19 @@ impl SendWindows {
 }
 
 impl Node {
+    /// Returns a counter that changes whenever flow control receives credit.
+    #[must_use]
+    pub fn grants_received(&self) -> u64 {
+        self.stack().inner.grants_received
+    }
+
+    /// Returns whether the multicast window also grows without a credit grant: under total order, when
+    /// the sequencer has ordered a message.
+    #[must_use]
+    pub fn window_grows_without_grant(&self) -> bool {
+        self.stack().has_total_order()
+    }
+
     /// Returns the state of the queue to `dest` (`None`: multicasts). `max` is the value of
     /// [`Node::max_send_credit`], which changes only with the view.
     #[must_use]

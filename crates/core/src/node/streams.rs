@@ -61,6 +61,7 @@ impl Streams {
         }
     }
 
+    #[cold]
     pub(super) fn perform(&mut self, now: Time, op: StreamOp, out: &mut Out) {
         match op {
             StreamOp::Connect { conn, to } => self.connect(now, conn, without_scope(to), out),
@@ -126,6 +127,9 @@ impl Streams {
 
     /// Fires the timers that are due; see [`Streams::poll`].
     pub(super) fn advance(&mut self, now: Time, out: &mut Out) {
+        if !self.links.has_due_timer(now) {
+            return;
+        }
         let mut events = Vec::new();
         self.links.advance(now, out, &mut |ev| events.push(ev));
         self.translate(events);
@@ -140,6 +144,7 @@ impl Streams {
         self.events.push_back(NetEvent::Stream(self.owner, event));
     }
 
+    #[cold]
     fn translate(&mut self, events: Vec<LinkEvent>) {
         for ev in events {
             match ev {

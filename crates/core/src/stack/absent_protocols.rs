@@ -39,6 +39,7 @@ impl AbsentProtocolFilter {
     }
 
     /// Drops and counts the messages of absent protocols, and returns their credit.
+    #[cold]
     pub(super) fn apply(&self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
         batch.retain(|m| {

@@ -80,6 +80,7 @@ impl Cx<'_> {
     }
 
     /// Stages an update of a member's logical name or physical address.
+    #[cold]
     pub fn learn(&mut self, member: Uuid, name: Option<Arc<str>>, physical: Option<SocketAddr>) {
         self.change(GroupChange::Learn { member, name, physical });
     }
@@ -137,11 +138,13 @@ impl Cx<'_> {
 
     /// Sends a run down, starting at the layer below this one.
     pub(crate) fn run_down(&mut self, run: MessageRun) {
+        let run = self.inner.spare_lists.box_run(run);
         self.inner.out.push(Work::RunDown(self.me, run));
     }
 
     /// Sends a run up, starting at the layer above this one.
     pub(crate) fn run_up(&mut self, run: MessageRun) {
+        let run = self.inner.spare_lists.box_run(run);
         self.inner.out.push(Work::RunUp(self.me + 1, run));
     }
 
@@ -302,6 +305,7 @@ impl Cx<'_> {
 
     /// Drops a message deliberately. Resolves its token with `why`, and returns its flow-control
     /// credit.
+    #[cold]
     pub fn discard(&mut self, msg: &mut Message, why: SendRefusal) {
         if let Some(t) = msg.token.take() {
             self.resolve(t, Err(why));
@@ -378,6 +382,7 @@ impl Cx<'_> {
     }
 
     /// Counts and traces dropped input from a peer. Such a drop is never a local error.
+    #[cold]
     pub fn drop_from_peer(&mut self, why: DropReason, from: Option<Uuid>) {
         self.inner.dropped[why as usize] += 1;
         if let (DropReason::NotAMember, Some(sender)) = (why, from) {
@@ -394,6 +399,7 @@ impl Cx<'_> {
     }
 
     /// Counts and traces undecodable bytes from a peer.
+    #[cold]
     pub fn drop_undecodable(&mut self, error: wire::DecodeError, from: Option<SocketAddr>) {
         let now = self.now;
         let why = match error.kind {

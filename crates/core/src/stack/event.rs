@@ -299,9 +299,9 @@ pub enum AckEvent {
 /// Backpressure, and the withdrawal of queued messages.
 #[derive(Clone, Debug)]
 pub enum FlowEvent {
-    /// Down, from the admission layer: whether any operation of the local application is pending.
-    /// Emitted when that changes.
-    CallsPending(bool),
+    /// Down, from the admission layer: an operation of the local application is pending, after a turn
+    /// in which none was.
+    CallsPending,
     /// Down, from the reliable layers to the transport: this JGroups member has requested a
     /// retransmission, which is its only report of packet loss.
     LossReported(Uuid),
@@ -397,7 +397,31 @@ impl Found {
     }
 }
 
+bitflags::bitflags! {
+    /// The events that can occur once per message. They reach only the layers that select them in
+    /// [`Interests::frequent_events`](crate::Interests::frequent_events).
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct FrequentEvents: u8 {
+        /// [`FlowEvent::CallsPending`].
+        const CALLS_PENDING = 1;
+        /// [`AckEvent::SyncArrived`].
+        const SYNC_ARRIVED = 2;
+        /// [`StateEvent::Skipped`].
+        const SKIPPED = 4;
+    }
+}
+
 impl Event {
+    /// Returns the flag of this event, or none if the event is not frequent.
+    pub(crate) fn frequency_flag(&self) -> FrequentEvents {
+        match self {
+            Event::Flow(FlowEvent::CallsPending) => FrequentEvents::CALLS_PENDING,
+            Event::Ack(AckEvent::SyncArrived { .. }) => FrequentEvents::SYNC_ARRIVED,
+            Event::State(StateEvent::Skipped { .. }) => FrequentEvents::SKIPPED,
+            _ => FrequentEvents::empty(),
+        }
+    }
+
     /// Creates a [`StateEvent::Skipped`] for one multicast.
     pub(crate) fn skipped(of: Uuid, seqno: i64) -> Self {
         Event::State(StateEvent::Skipped { of, after: seqno.saturating_sub(1), last: seqno })

@@ -131,6 +131,8 @@ pub(crate) struct Inner {
     pub(crate) foreign_traffic: ForeignTrafficLog,
     pub(crate) tokens_made: u64,
     pub(crate) tokens_resolved: u64,
+    /// The number of credit grants that flow control has received.
+    pub(crate) grants_received: u64,
     #[cfg(feature = "mutants")]
     pub(crate) mutant: Option<crate::stack::mutants::Mutant>,
 }
@@ -199,6 +201,7 @@ impl Stack {
                 foreign_traffic: ForeignTrafficLog::default(),
                 tokens_made: 0,
                 tokens_resolved: 0,
+                grants_received: 0,
                 #[cfg(feature = "mutants")]
                 mutant: None,
             },
@@ -211,18 +214,7 @@ impl Stack {
     pub fn submit(&mut self, now: Time, cmd: Command) {
         self.wake(now);
         match cmd {
-            Command::Connect { cluster } => {
-                if !self.started {
-                    self.started = true;
-                    let name = alloc::string::String::from_utf8_lossy(&cluster).into_owned();
-                    self.inner.group.cluster = crate::wire::header::TpHeader::cluster_bytes(&name);
-                    let extension = self.inner.group.extension.take();
-                    self.inner.group.extension = signature::with_cluster(extension, &name);
-                    self.inner.group.cluster_name = name;
-                    self.start_layers(now);
-                }
-                self.push_event(Dir::Down, Event::Membership(MembershipEvent::Connect));
-            }
+            Command::Connect { cluster } => self.connect(now, &cluster),
             Command::Disconnect => {
                 self.push_event(Dir::Down, Event::Membership(MembershipEvent::Disconnect))
             }
@@ -297,6 +289,20 @@ impl Stack {
         }
         self.enter_run(now, MessageRun::sent_to(self.inner.group.local, dest, payloads));
         self.drain_work(now, &mut 0);
+    }
+
+    #[cold]
+    fn connect(&mut self, now: Time, cluster: &[u8]) {
+        if !self.started {
+            self.started = true;
+            let name = alloc::string::String::from_utf8_lossy(cluster).into_owned();
+            self.inner.group.cluster = crate::wire::header::TpHeader::cluster_bytes(&name);
+            let extension = self.inner.group.extension.take();
+            self.inner.group.extension = signature::with_cluster(extension, &name);
+            self.inner.group.cluster_name = name;
+            self.start_layers(now);
+        }
+        self.push_event(Dir::Down, Event::Membership(MembershipEvent::Connect));
     }
 
     fn push_event(&mut self, dir: Dir, ev: Event) {

@@ -19,8 +19,8 @@
 use crate::stack::net::NetEvent;
 use crate::wire::ProtId;
 use crate::{
-    Batch, Command, Consumed, Cx, Dir, Event, Group, Message, MessageRun, Operation, Query,
-    Replied, RunFlow, SendRefusal, ServiceId, TimerKey, Uuid,
+    Batch, Command, Consumed, Cx, Dir, Event, FrequentEvents, Group, Message, MessageRun,
+    Operation, Query, Replied, RunFlow, SendRefusal, ServiceId, TimerKey, Uuid,
 };
 use bytes::Bytes;
 
@@ -72,8 +72,10 @@ pub struct Interests {
     pub up_with: Option<ProtId>,
     /// Payloads in both directions, for [`Protocol::on_payload`]. Use it instead of `down` and `up`.
     pub payloads: Traffic,
-    /// Events, in both directions.
+    /// Events in both directions, except for [`FrequentEvents`].
     pub events: bool,
+    /// The frequent events, in addition to `events`.
+    pub frequent_events: FrequentEvents,
     /// Consumption by the application or by layers above.
     pub consumed: bool,
     /// A call at the end of every turn (one event-loop iteration), before the transport closes its

@@ -40,8 +40,8 @@ pub(crate) enum Loopback {
 pub(crate) enum Work {
     Down(usize, Box<Message>),
     Up(usize, Batch),
-    RunDown(usize, MessageRun),
-    RunUp(usize, MessageRun),
+    RunDown(usize, Box<MessageRun>),
+    RunUp(usize, Box<MessageRun>),
     Event(usize, Dir, Event),
     Operation(usize, Operation),
     Consumed(usize, Consumed),
@@ -87,7 +87,10 @@ impl Stack {
             self.drain_work(now, &mut steps);
             match self.inner.loopback.pop_front() {
                 Some((layer, Loopback::Batch(batch))) => self.work.push(Work::Up(layer, batch)),
-                Some((layer, Loopback::Run(run))) => self.work.push(Work::RunUp(layer, run)),
+                Some((layer, Loopback::Run(run))) => {
+                    steps += 1;
+                    self.walk_run_up(now, layer, run)
+                }
                 None => return,
             }
         }
@@ -107,8 +110,14 @@ impl Stack {
             Work::Down(from, msg) => self.walk_down(now, from, msg),
             Work::Up(from, batch) => self.walk_up(now, from, batch),
 
-            Work::RunDown(from, run) => self.walk_run_down(now, from, run),
-            Work::RunUp(from, run) => self.walk_run_up(now, from, run),
+            Work::RunDown(from, run) => {
+                let run = self.inner.spare_lists.unbox_run(run);
+                self.walk_run_down(now, from, run)
+            }
+            Work::RunUp(from, run) => {
+                let run = self.inner.spare_lists.unbox_run(run);
+                self.walk_run_up(now, from, run)
+            }
             Work::Event(from, dir, ev) => self.walk_event(now, from, dir, ev),
             Work::Operation(layer, op) => self.enter(now, layer, |p, cx| p.on_operation(op, cx)),
             Work::Consumed(from, c) => self.walk_consumed(now, from, c),
@@ -116,9 +125,7 @@ impl Stack {
                 self.enter(now, layer, |p, cx| p.on_sent(key, result, cx))
             }
             Work::Timer(layer, key) => self.enter(now, layer, |p, cx| p.on_timer(key, cx)),
-            Work::Send(dest, payload) => {
-                self.enter_command(now, Command::Send(message_run::send_of(dest, payload)))
-            }
+            Work::Send(dest, payload) => self.enter_send(now, dest, payload),
             Work::Start(layer) => self.enter(now, layer, |p, cx| p.start(cx)),
             Work::Stop(layer) => self.enter(now, layer, |p, cx| p.stop(cx)),
         }
@@ -129,10 +136,16 @@ impl Stack {
         self.enter(now, self.inner.admission, |p, cx| p.on_command(cmd, cx));
     }
 
+    #[inline(never)]
+    fn enter_send(&mut self, now: Time, dest: Option<crate::Uuid>, payload: bytes::Bytes) {
+        self.enter_command(now, Command::Send(message_run::send_of(dest, payload)));
+    }
+
     pub(super) fn enter_end_turn(&mut self, now: Time, layer: usize) {
         self.enter(now, layer, |p, cx| p.end_turn(cx));
     }
 
+    #[inline(always)] // Saves a copy of the event.
     pub(super) fn enter_net(&mut self, now: Time, ev: NetEvent) {
         self.enter(now, self.net_layer(&ev), |p, cx| p.on_net(ev, cx));
     }
@@ -172,6 +185,7 @@ impl Stack {
     }
 
     /// Passes a message down, starting at the layer below `from`.
+    #[inline(never)]
     fn walk_down(&mut self, now: Time, from: usize, mut msg: Box<Message>) {
         let multicast = msg.is_multicast();
         for &Hop { layer, payload_only } in self.routes.down(multicast).below(from) {
@@ -202,6 +216,7 @@ impl Stack {
     }
 
     /// Passes a batch up, starting at layer `first`.
+    #[inline(never)]
     fn walk_up(&mut self, now: Time, first: usize, mut batch: Batch) {
         for layer in first..self.layers.len() {
             if batch.is_empty() {
@@ -247,7 +262,7 @@ impl Stack {
         match self.inner.call(&mut self.layers, now, top, |p, cx| p.run_down(&mut run, cx)) {
             RunFlow::Pass if self.inner.out.is_empty() => self.walk_run_down(now, top, run),
             RunFlow::Pass => {
-                self.work.push(Work::RunDown(top, run));
+                self.work.push(Work::RunDown(top, self.inner.spare_lists.box_run(run)));
                 self.queue_emissions();
             }
             RunFlow::Split => self.send_individually(run),
@@ -260,6 +275,7 @@ impl Stack {
     }
 
     /// Passes a run down, starting at the layer below `from`.
+    #[inline(never)]
     fn walk_run_down(&mut self, now: Time, from: usize, mut run: MessageRun) {
         for &Hop { layer, payload_only } in self.routes.down(run.is_multicast()).below(from) {
             let flow = if payload_only {
@@ -281,7 +297,7 @@ impl Stack {
                 RunFlow::Pass if run.is_empty() => return self.queue_emissions(),
                 RunFlow::Pass if self.inner.out.is_empty() => {}
                 RunFlow::Pass => {
-                    self.work.push(Work::RunDown(layer, run));
+                    self.work.push(Work::RunDown(layer, self.inner.spare_lists.box_run(run)));
                     return self.queue_emissions();
                 }
             }
@@ -290,6 +306,7 @@ impl Stack {
     }
 
     /// Passes a run up, starting at layer `first`.
+    #[inline(never)]
     fn walk_run_up(&mut self, now: Time, first: usize, mut run: MessageRun) {
         let (multicast, header_ids) = (run.is_multicast(), run.header_ids());
         for layer in first..self.layers.len() {
@@ -315,7 +332,7 @@ impl Stack {
                 RunFlow::Pass if run.is_empty() => return self.queue_emissions(),
                 RunFlow::Pass if self.inner.out.is_empty() => {}
                 RunFlow::Pass => {
-                    self.work.push(Work::RunUp(layer + 1, run));
+                    self.work.push(Work::RunUp(layer + 1, self.inner.spare_lists.box_run(run)));
                     return self.queue_emissions();
                 }
             }
@@ -324,7 +341,9 @@ impl Stack {
     }
 
     /// Passes an event along, starting at the layer below `from` going down, or at `from` going up.
+    #[inline(never)]
     fn walk_event(&mut self, now: Time, from: usize, dir: Dir, ev: Event) {
+        let flag = ev.frequency_flag();
         let mut next = from;
         loop {
             let layer = match dir {
@@ -343,7 +362,8 @@ impl Stack {
                 let trace = Trace::ViewReachedLayer { layer: layer as u8, view: v.id };
                 self.inner.traces.push_back((now, trace));
             }
-            if !self.info[layer].interests.events {
+            let interests = &self.info[layer].interests;
+            if !interests.events || !interests.frequent_events.contains(flag) {
                 continue;
             }
             let flow =

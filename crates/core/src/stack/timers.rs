@@ -3,21 +3,36 @@
 
 use crate::Time;
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use smallvec::SmallVec;
 
 /// Identifies a timer within its layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TimerKey(pub u64);
 
+/// A timer's layer and key.
+type Id = (usize, TimerKey);
+/// A timer's deadline and arming order.
+type Slot = (Time, u64);
+
+/// The most timers that wait outside the indexes.
+const RECENT: usize = 4;
+
 /// All timers of a stack.
 #[derive(Debug, Default)]
 pub struct Timers {
-    /// The (layer, key) of each timer, by (deadline, arming order).
-    due: BTreeMap<(Time, u64), (usize, TimerKey)>,
+    /// The latest timers. Most are deadlines of operations, and are disarmed before they have to be
+    /// indexed.
+    recent: SmallVec<[(Id, Slot); RECENT]>,
+    /// The other timers, in firing order.
+    due: BTreeMap<Slot, Id>,
     /// The reverse index of `due`.
-    armed: BTreeMap<(usize, TimerKey), (Time, u64)>,
+    armed: BTreeMap<Id, Slot>,
     /// The arming order of the next timer.
     next: u64,
-    /// The first deadline in `due`, which is read several times per turn.
+    /// The first deadline in `due`.
+    earliest_indexed: Option<Time>,
+    /// The first deadline of all, which is read several times per turn.
     earliest: Option<Time>,
 }
 
@@ -25,34 +40,51 @@ impl Timers {
     /// Arms `(layer, key)` for `at`, replacing any other deadline. An unchanged deadline keeps its
     /// position, so that a timer that is due still fires in this turn (one event-loop iteration).
     pub fn arm(&mut self, layer: usize, key: TimerKey, at: Time) {
-        if self.armed(layer, key) == Some(at) {
-            return;
+        match self.armed(layer, key) {
+            Some(armed) if armed == at => return,
+            Some(_) => self.disarm(layer, key),
+            None => {}
         }
-        self.disarm(layer, key);
-        let slot = (at, self.next);
+        if self.recent.len() == RECENT {
+            self.index_recent();
+        }
+        self.recent.push(((layer, key), (at, self.next)));
         self.next += 1;
-        self.due.insert(slot, (layer, key));
-        self.armed.insert((layer, key), slot);
         self.earliest = Some(self.earliest.map_or(at, |earliest| earliest.min(at)));
     }
 
     /// Disarms `(layer, key)`, if armed.
     pub fn disarm(&mut self, layer: usize, key: TimerKey) {
-        if let Some(slot) = self.armed.remove(&(layer, key)) {
-            self.remove(slot);
+        match self.recent.iter().position(|(id, _)| *id == (layer, key)) {
+            Some(index) => drop(self.recent.swap_remove(index)),
+            None => self.remove_indexed((layer, key)),
         }
+        self.earliest =
+            self.recent.iter().map(|(_, (at, _))| *at).chain(self.earliest_indexed).min();
     }
 
-    fn remove(&mut self, slot: (Time, u64)) -> Option<(usize, TimerKey)> {
-        let id = self.due.remove(&slot);
-        self.earliest = self.due.first_key_value().map(|((at, _), _)| *at);
-        id
+    #[inline(never)]
+    fn index_recent(&mut self) {
+        for (id, slot) in self.recent.drain(..) {
+            self.due.insert(slot, id);
+            self.armed.insert(id, slot);
+        }
+        self.earliest_indexed = self.earliest;
+    }
+
+    #[inline(never)]
+    fn remove_indexed(&mut self, id: Id) {
+        if let Some(slot) = self.armed.remove(&id) {
+            self.due.remove(&slot);
+            self.earliest_indexed = self.due.first_key_value().map(|((at, _), _)| *at);
+        }
     }
 
     /// Returns the deadline of `(layer, key)`, if it is armed.
     #[must_use]
     pub fn armed(&self, layer: usize, key: TimerKey) -> Option<Time> {
-        self.armed.get(&(layer, key)).map(|(t, _)| *t)
+        let recent = self.recent.iter().find(|(id, _)| *id == (layer, key)).map(|(_, slot)| slot);
+        recent.or_else(|| self.armed.get(&(layer, key))).map(|(at, _)| *at)
     }
 
     /// Removes and returns the first timer that is due at `now`, was armed before `horizon` (see
@@ -64,14 +96,14 @@ impl Timers {
         may_fire: impl Fn(usize) -> bool,
     ) -> Option<(usize, TimerKey)> {
         self.next_deadline().filter(|at| *at <= now)?;
-        let slot = self
+        self.index_recent();
+        let id = self
             .due
             .iter()
             .take_while(|((at, _), _)| *at <= now)
             .find(|((_, seq), (layer, _))| *seq < horizon && may_fire(*layer))
-            .map(|(slot, _)| *slot)?;
-        let id = self.remove(slot)?;
-        self.armed.remove(&id);
+            .map(|(_, id)| *id)?;
+        self.disarm(id.0, id.1);
         Some(id)
     }
 
@@ -90,26 +122,27 @@ impl Timers {
 
     /// Returns the armed timers with their deadlines, in firing order.
     pub fn in_order(&self) -> impl Iterator<Item = (Time, usize, TimerKey)> + '_ {
-        self.due.iter().map(|((at, _), (layer, key))| (*at, *layer, *key))
+        let mut all: Vec<_> =
+            self.recent.iter().map(|(id, slot)| (slot, id)).chain(&self.due).collect();
+        all.sort_unstable();
+        all.into_iter().map(|((at, _), (layer, key))| (*at, *layer, *key))
     }
 
     /// Returns the number of armed timers.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.due.len()
+        self.recent.len() + self.due.len()
     }
 
     /// Returns whether no timer is armed.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.due.is_empty()
+        self.len() == 0
     }
 
     /// Disarms all timers.
     pub fn clear(&mut self) {
-        self.due.clear();
-        self.armed.clear();
-        self.earliest = None;
+        *self = Self { next: self.next, ..Self::default() };
     }
 }
 
@@ -129,6 +162,35 @@ mod tests {
             fired.push(f);
         }
         assert_eq!(fired, [(1, TimerKey(1)), (0, TimerKey(2)), (0, TimerKey(1))]);
+    }
+
+    #[test]
+    fn recent_and_indexed_timers_behave_like_one_sorted_list() {
+        let (mut t, mut model, mut rng) = (Timers::default(), Vec::new(), crate::Rng::new(1));
+        for _ in 0..10_000 {
+            let (key, at) = (TimerKey(rng.below(12)), Time(rng.below(50)));
+            match rng.below(8) {
+                0 => {
+                    let due = model.first().filter(|(deadline, _, _)| *deadline <= at).is_some();
+                    let expected = due.then(|| model.remove(0)).map(|(_, layer, key)| (layer, key));
+                    assert_eq!(t.take_due(at, t.horizon(), |_| true), expected);
+                }
+                1..4 => {
+                    t.disarm(0, key);
+                    model.retain(|timer| timer.2 != key);
+                }
+                _ => {
+                    t.arm(0, key, at);
+                    if !model.contains(&(at, 0, key)) {
+                        model.retain(|timer| timer.2 != key);
+                        model.insert(model.partition_point(|timer| timer.0 <= at), (at, 0, key));
+                    }
+                    assert_eq!(t.armed(0, key), Some(at));
+                }
+            }
+            assert_eq!(t.in_order().collect::<Vec<_>>(), model);
+            assert_eq!(t.next_deadline(), model.first().map(|timer| timer.0));
+        }
     }
 
     #[test]

@@ -9,8 +9,8 @@ use crate::stack::net::{NetEvent, NetOp, OutFrame, Route};
 use crate::stack::protocol::{Flow, Interests, Protocol, Spec, Traffic};
 use crate::wire::{Flags, Frame, FrameBody, Version};
 use crate::{
-    AppEvent, Batch, Command, Cx, Dir, Env, Event, GroupChange, MembershipEvent, Message,
-    MessageBatch, Query, Stack, Time, Uuid, View, wire,
+    AppEvent, Batch, Command, Cx, Dir, Env, Event, FrequentEvents, GroupChange, MembershipEvent,
+    Message, MessageBatch, Query, Stack, Time, Uuid, View, wire,
 };
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -92,7 +92,11 @@ pub(crate) struct Probe(pub(crate) Arc<Mutex<Vec<(Dir, Event)>>>);
 
 impl Protocol for Probe {
     fn spec(&self) -> Spec {
-        let interests = Interests { events: true, ..Interests::default() };
+        let interests = Interests {
+            events: true,
+            frequent_events: FrequentEvents::all(),
+            ..Interests::default()
+        };
         let (provides, needs_below, needs_above) = (&[][..], &[][..], &[][..]);
         Spec { name: "PROBE", id: None, interests, provides, needs_below, needs_above }
     }

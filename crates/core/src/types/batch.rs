@@ -71,6 +71,7 @@ impl Batch {
 
     /// Like [`Batch::of`], but stores the messages in the empty list `storage`.
     #[must_use]
+    #[inline]
     pub(crate) fn with_first(src: Uuid, m: Message, storage: Vec<Message>) -> Self {
         let mut b = Self::new(src, m.is_multicast(), m.has(crate::wire::Flags::OOB));
         b.messages = storage;
@@ -91,6 +92,7 @@ impl Batch {
     }
 
     /// Appends a message.
+    #[inline]
     pub fn push(&mut self, m: Message) {
         self.record_header_ids(&m);
         self.messages.push(m);

@@ -81,6 +81,7 @@ impl ForeignTrafficLog {
     pub const MAX_DIFFERENCE: usize = 400;
 
     /// Records a message of another cluster.
+    #[cold]
     pub(crate) fn cluster(&mut self, name: &[u8], now: Time, from: Option<SocketAddr>) {
         // Store a copy of the name, so that the log does not keep the packet's buffer alive.
         self.last_recorded = now;
@@ -95,6 +96,7 @@ impl ForeignTrafficLog {
     }
 
     /// Records a packet of another version.
+    #[cold]
     pub(crate) fn version(&mut self, version: Version, now: Time, from: Option<SocketAddr>) {
         self.last_recorded = now;
         self.overflow += add(&mut self.versions, version, now, from);

@@ -19,6 +19,7 @@ pub mod rng;
 pub mod secret;
 pub mod send;
 pub mod signature;
+pub mod small_map;
 pub mod state_contents;
 pub mod suspensions;
 pub mod suspicion;

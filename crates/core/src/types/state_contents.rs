@@ -99,6 +99,7 @@ impl Contents {
         }
     }
 
+    #[cold]
     fn limit_gaps(&mut self) {
         let extra: usize = self.streams.values().map(|s| s.gaps.len().saturating_sub(1)).sum();
         if extra > MAX_EXTRA_GAPS

@@ -66,6 +66,7 @@ impl Worker {
     }
 
     /// Returns the next finished request.
+    #[inline(never)]
     pub(crate) fn poll(&mut self) -> Option<(ProviderRequest, ProviderOutcome)> {
         let finished = self.outcomes.try_recv().ok()?;
         self.pending -= 1;

@@ -236,7 +236,10 @@ impl Lender {
         // The task stops watching the sockets.
         task.wake_by_ref();
         match returned {
-            State::Lent(loan) if loan.status != Status::Ended => Some(loan.member),
+            State::Lent(mut loan) if loan.status != Status::Ended => {
+                loan.member.net().unwatch_datagrams();
+                Some(loan.member)
+            }
             _ => None,
         }
     }

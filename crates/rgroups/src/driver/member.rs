@@ -39,7 +39,7 @@ use rgroups_core::protocols::observer::{MAX_REPORT, ReportRequested, SendReport}
 use rgroups_core::stack::app::Backlog;
 use rgroups_core::types::send;
 use rgroups_core::{
-    AppEvent, Command, Consumed, MessageBatch, OpId, OpResult, Operation, PrimaryClaim,
+    AppEvent, Command, Consumed, MessageBatch, Notice, OpId, OpResult, Operation, PrimaryClaim,
     ServiceRequest, Time, Uuid,
 };
 use std::collections::BTreeMap;
@@ -137,6 +137,11 @@ pub(crate) struct Member {
     /// maximum credit of each queue.
     dirty_queues: Vec<QueueId>,
     max: BTreeMap<QueueId, u64>,
+    /// The count of credit grants when the multicast window was last published with ample credit. It is
+    /// published again after the next grant.
+    grants_published: Option<u64>,
+    /// Whether `Shared::blocked` is set.
+    is_blocked: bool,
     stats: Stats,
     /// Start of the wait for credit that is not yet added to `stats.blocked_on_credits`.
     waiting_since: Option<Time>,
@@ -191,6 +196,8 @@ impl Member {
             released: Vec::new(),
             dirty_queues: Vec::new(),
             max: BTreeMap::new(),
+            grants_published: None,
+            is_blocked: false,
             stats: Stats::default(),
             waiting_since: None,
             names_missing: false,
@@ -234,6 +241,11 @@ impl Member {
     #[cfg(unix)]
     pub(super) fn registry(&self) -> Arc<mio::Registry> {
         self.net.registry()
+    }
+
+    /// Returns the sockets, so that the runtime that borrows the member can watch them.
+    pub(super) fn net(&mut self) -> &mut Net {
+        &mut self.net
     }
 
     /// Blocks until there is work or `at_most` has passed, then runs one turn. Returns false once
@@ -292,6 +304,7 @@ impl Member {
     }
 
     /// Passes the wall clock to the stack, and warns about readers that have stopped reading.
+    #[cold]
     fn check_periodically(&mut self, now: Time) {
         self.next_check = now + CHECK_INTERVAL;
         let shared = &self.shared;
@@ -313,10 +326,12 @@ impl Member {
             self.check_periodically(now);
         }
         let input_left = self.net.receive(now, &mut self.received);
-        for (from, rejected) in self.net.take_rejected() {
+        while let Some((from, rejected)) = self.net.take_rejected() {
             self.node.reject(now, rejected.why, from, rejected.detail);
         }
-        self.providers.receive(&self.shared, now, &mut self.received);
+        if !self.providers.is_empty() {
+            self.providers.receive(&self.shared, now, &mut self.received);
+        }
         let (had_input, volume) = (self.received.iter().any(is_from_peer), self.volume());
         for ev in self.received.drain(..) {
             self.node.receive(now, ev);
@@ -352,7 +367,9 @@ impl Member {
         while let Some(ev) = self.node.poll_app() {
             self.handle_event(now, ev);
         }
-        self.publish_names();
+        if self.names_missing {
+            self.publish_names();
+        }
         self.publish();
         self.complete_join();
         if is_check_due || self.node.stack().foreign_traffic().last_recorded == now {
@@ -390,6 +407,7 @@ impl Member {
         }
     }
 
+    #[inline]
     fn submit_sends(&mut self, now: Time) {
         if !self.sends.is_empty() {
             self.node.submit_sends(now, self.sends.drain(..));
@@ -477,14 +495,44 @@ impl Member {
         }
     }
 
+    #[inline]
     fn handle_event(&mut self, now: Time, ev: AppEvent) {
+        match ev {
+            AppEvent::Deliver(batch) => self.deliver(batch),
+            AppEvent::Resolved { op, result } => self.resolve(op, result),
+            AppEvent::Notice(notice) => self.handle_notice(now, notice),
+            other => self.handle_rare_event(now, other),
+        }
+    }
+
+    /// Offers a notice to the services, and handles it here if none of them takes it.
+    fn handle_notice(&mut self, now: Time, notice: Notice) {
+        let services = self.shared.services.all();
+        let Some(notice) = services.iter().try_fold(notice, |n, s| s.on_notice(&self.shared, n))
+        else {
+            return;
+        };
+        if let Some(departing) = notice.body.get() {
+            self.departing(now, departing);
+        } else if let Some(suspicion) = notice.body.get() {
+            self.reporter.record_evidence(now, suspicion);
+        } else if let Some(request) = notice.body.get() {
+            self.send_report(now, *request);
+        } else if let Some(command) = notice.fallback.and_then(|fallback| fallback(&notice.body)) {
+            self.shared.commands.push(Request::Command(command));
+        }
+    }
+
+    #[cold]
+    fn handle_rare_event(&mut self, now: Time, ev: AppEvent) {
         if let AppEvent::View(_) | AppEvent::Primary { .. } | AppEvent::Rejoining { .. } = ev {
             self.shared.services.all().iter().for_each(|s| s.on_membership(&self.shared, &ev));
         }
         match ev {
             AppEvent::View(v) => self.install(now, &v),
-            AppEvent::Deliver(d) => self.deliver(d),
-            AppEvent::Resolved { op, result } => self.resolve(op, result),
+            AppEvent::Deliver(_) | AppEvent::Resolved { .. } | AppEvent::Notice(_) => {
+                self.handle_event(now, ev)
+            }
             AppEvent::ConnectFailed { reason, stack_mismatch } => {
                 if let Some(join) = self.join.take() {
                     let error =
@@ -513,6 +561,7 @@ impl Member {
                 let since = Instant::now() - now.since(since);
                 *self.shared.blocked.lock().unwrap_or_else(PoisonError::into_inner) =
                     Some(Blocked { by, since });
+                self.is_blocked = true;
             }
             AppEvent::Rejoining { reason } => {
                 self.reporter.is_rejoining = true;
@@ -556,23 +605,6 @@ impl Member {
                 let unclaimed = services.iter().try_fold(responder, |r, s| s.provide_state(r));
                 self.items.extend(unclaimed.map(|r| Item::Event(Event::StateRequested(r))));
             }
-            AppEvent::Notice(notice) => {
-                if let Some(departing) = notice.body.get() {
-                    return self.departing(now, departing);
-                }
-                if let Some(suspicion) = notice.body.get() {
-                    return self.reporter.record_evidence(now, suspicion);
-                }
-                if let Some(request) = notice.body.get() {
-                    return self.send_report(now, *request);
-                }
-                let services = self.shared.services.all();
-                let unclaimed =
-                    services.iter().try_fold(notice, |n, s| s.on_notice(&self.shared, n));
-                if let Some(command) = unclaimed.and_then(|n| n.fallback?(&n.body)) {
-                    self.shared.commands.push(Request::Command(command));
-                }
-            }
             ev @ (AppEvent::StateBegins { .. }
             | AppEvent::StatePart { .. }
             | AppEvent::StateEnds { .. }
@@ -595,19 +627,18 @@ impl Member {
     /// Completes the join once the send windows of the first view are published. Before that, the
     /// windows have no members and would not limit sends.
     fn complete_join(&mut self) {
-        if self.node.stack().group().view.is_none() {
-            return;
-        }
-        if let Some(join) = self.join.take() {
+        if let Some(join) = self.join.take_if(|_| self.node.stack().group().view.is_some()) {
             // If the future was dropped, the last handle is gone too and the member leaves.
             let _ = join.send(Ok(()));
         }
     }
 
+    #[cold]
     fn report(&self, now: Time) -> MemberReport {
         self.reporter.report(&self.node, &self.shared, now, self.transfers.is_fetching())
     }
 
+    #[cold]
     fn send_report(&self, now: Time, request: ReportRequested) {
         let mut report = self.report(now);
         omit_redundant_history(&self.node, &self.shared, &mut report);
@@ -619,6 +650,7 @@ impl Member {
 
     /// Records why a member is about to be removed. If this one is evicted, stops it after this turn,
     /// without a leave: to the others it has crashed, so its locks expire instead of being released.
+    #[cold]
     fn departing(&mut self, now: Time, departing: &Departing) {
         let (true, Some(reason)) =
             (departing.member == self.shared.local.0, &departing.eviction_reason)
@@ -637,10 +669,10 @@ impl Member {
         self.shared.commands.close();
     }
 
+    #[cold]
     fn install(&mut self, now: Time, v: &rgroups_core::View) {
         let view = View::from_core(v);
         self.reporter.install(&self.shared, now, &view);
-        self.names_missing = true;
         self.publish_names();
         self.stats.views += 1;
         self.stats.merges += u64::from(view.is_merge());
@@ -655,6 +687,7 @@ impl Member {
     }
 
     /// Logs rate-limited warnings about foreign traffic.
+    #[cold]
     fn log_foreign_traffic(&mut self, now: Time) {
         let shared = &self.shared;
         let traffic = self.node.stack().foreign_traffic();
@@ -691,10 +724,8 @@ impl Member {
     }
 
     /// Publishes the members' logical names, which may arrive after the view.
+    #[cold]
     fn publish_names(&mut self) {
-        if !self.names_missing {
-            return;
-        }
         let group = self.node.stack().group();
         self.names_missing = false;
         let learned: Vec<(Uuid, Arc<str>)> = group
@@ -720,6 +751,24 @@ impl Member {
 
     /// Publishes the send windows and the primary status to the channel's handles.
     fn publish(&mut self) {
+        if self.grants_published.take_if(|count| *count != self.node.grants_received()).is_some() {
+            self.dirty_queues.push(QueueId::Multicast);
+        }
+        if !self.dirty_queues.is_empty() || self.pending.has_completed() {
+            self.publish_windows();
+        }
+        let claim = self.node.stack().group().primary;
+        if self.claim != claim {
+            self.claim = claim;
+            self.shared.set_claim(claim);
+        }
+        if !self.pending.has_sends() && std::mem::take(&mut self.is_blocked) {
+            *self.shared.blocked.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        }
+    }
+
+    #[inline(never)]
+    fn publish_windows(&mut self) {
         let mut queues = std::mem::take(&mut self.dirty_queues);
         queues.extend(self.pending.completed_queues());
 
@@ -739,7 +788,11 @@ impl Member {
             let update = self.node.window_update(dest, max, completed);
             // While credit is missing, publish the queue again in the next turn, so that senders see
             // new credit as soon as it arrives.
-            let enough = if dest.is_some() { max / 2 } else { max };
+            let awaits_grant = dest.is_none() && !self.node.window_grows_without_grant();
+            if awaits_grant {
+                self.grants_published = Some(self.node.grants_received());
+            }
+            let enough = if dest.is_some() || awaits_grant { max / 2 } else { max };
             let is_low =
                 update.capacity.as_ref().is_some_and(|c| c.credit < enough || !c.queue_open);
             self.updates.push(update);
@@ -748,14 +801,6 @@ impl Member {
         self.dirty_queues = queues;
         if !self.updates.is_empty() {
             self.shared.commands.publish(self.updates.drain(..));
-        }
-        let claim = self.node.stack().group().primary;
-        if self.claim != claim {
-            self.claim = claim;
-            self.shared.set_claim(claim);
-        }
-        if !self.pending.has_sends() {
-            *self.shared.blocked.lock().unwrap_or_else(PoisonError::into_inner) = None;
         }
     }
 
@@ -781,6 +826,7 @@ impl Member {
         *self.shared.stats.lock().unwrap_or_else(PoisonError::into_inner) = self.stats;
     }
 
+    #[cold]
     fn flush_and_end(&mut self, now: Time, how: ChannelStatus) {
         match self.phase {
             Phase::Running | Phase::Leaving { .. } => {
@@ -814,6 +860,7 @@ impl Member {
     }
 
     /// Closes all sockets, then notifies all handles and pending operations.
+    #[cold]
     fn end(&mut self, how: ChannelStatus) {
         self.phase = Phase::Stopped;
         self.net.close();

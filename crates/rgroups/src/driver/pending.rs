@@ -7,25 +7,22 @@
 
 use super::command_queue::{Replies, Reply};
 use rgroups_core::node::QueueId;
+use rgroups_core::types::small_map::SmallMap;
 use rgroups_core::{OpId, OpResult};
-use std::collections::{BTreeMap, HashMap};
 use tokio::sync::oneshot;
-
-/// A hasher without a random seed, so that closing the member wakes callers in a reproducible order.
-type FixedState = std::hash::BuildHasherDefault<std::hash::DefaultHasher>;
 
 /// The pending operations of one member, of all kinds.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     /// The reply channel of each pending operation. A send also records the flow control queue that
     /// it uses.
-    open: HashMap<OpId, (oneshot::Sender<OpResult>, Option<QueueId>), FixedState>,
+    open: SmallMap<OpId, (oneshot::Sender<OpResult>, Option<QueueId>)>,
     /// The number of sends in `open`.
     sends: usize,
     /// Results that have not been passed to their callers yet.
     results: Vec<Reply>,
     /// Completed sends per queue since the last [`Pending::take_completed`].
-    completed: BTreeMap<QueueId, u32>,
+    completed: SmallMap<QueueId, u32>,
 }
 
 impl Pending {
@@ -44,13 +41,18 @@ impl Pending {
         let Some((reply, queue)) = self.open.remove(&op) else { return };
         if let Some(queue) = queue {
             self.sends -= 1;
-            *self.completed.entry(queue).or_default() += 1;
+            let earlier = self.take_completed(queue);
+            self.completed.insert(queue, earlier + 1);
         }
         self.results.push((reply, result));
     }
 
     pub(super) fn has_sends(&self) -> bool {
         self.sends > 0
+    }
+
+    pub(super) fn has_completed(&self) -> bool {
+        !self.completed.is_empty()
     }
 
     /// Returns the queues for which [`Pending::take_completed`] is not 0.

@@ -35,6 +35,7 @@ impl Providers {
         Ok(Self { workers, logged: BTreeMap::new() })
     }
 
+    #[cold]
     pub(super) fn submit(&mut self, owner: ProtId, request: ProviderRequest) {
         if let Some(worker) = self.workers.get_mut(&owner) {
             worker.submit(request);

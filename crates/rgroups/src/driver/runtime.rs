@@ -168,6 +168,7 @@ impl Spawner {
     }
 
     /// Polls the task once on this thread, and spawns it if it is still pending.
+    #[inline(never)]
     pub(crate) fn start_inline(&self, mut task: Task) {
         let _context = self.handle().map(Handle::enter);
         let _ = catch_unwind(AssertUnwindSafe(move || {

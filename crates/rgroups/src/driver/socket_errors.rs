@@ -27,6 +27,7 @@ struct Occurrences {
 
 impl SocketErrors {
     /// Records an error of the member bound to `local`, and logs it if a warning is due.
+    #[cold]
     pub(super) fn record(
         &mut self,
         error: SocketError,

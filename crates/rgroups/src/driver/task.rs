@@ -63,6 +63,7 @@ impl Future for Task {
         };
         if sockets.is_none() {
             *sockets = watch(&loan.member).ok();
+            loan.member.net().watch_datagrams();
         }
         let Some(sockets) = sockets else { return Poll::Ready(()) };
         let mut is_due = true;
@@ -76,10 +77,12 @@ impl Future for Task {
                 Poll::Ready(Err(_runtime_shut_down)) => return Poll::Ready(()),
                 Poll::Pending => false,
             };
-            if !loan.is_active() || !is_readable && !is_due {
+            let has_datagrams = loan.member.net().poll_datagrams(cx);
+            if !loan.is_active() || !is_readable && !has_datagrams && !is_due {
                 return Poll::Pending;
             }
-            let poll = if is_readable || turn > 0 { Sockets::Poll } else { Sockets::Skip };
+            let poll =
+                if is_readable || turn > 0 && is_due { Sockets::Poll } else { Sockets::Skip };
             is_due = lender.task_turn(loan, poll);
             if loan.member.last_turn().woken_tasks > 1 {
                 // Yield to those tasks, so that their next calls and responses share a turn and packets.

@@ -65,6 +65,7 @@ mod imp {
             })
         }
 
+        #[inline(never)]
         fn start_rpc(&self, method: &str) -> HistogramTimer {
             let mut methods = self.methods.lock().unwrap_or_else(PoisonError::into_inner);
             if let Some(histogram) = methods.get(method) {

@@ -29,6 +29,7 @@ pub(crate) struct StateTransfers {
 }
 
 impl StateTransfers {
+    #[cold]
     pub(crate) fn fetch(&mut self, op: OpId, chunk_queue: Arc<ChunkQueue>) {
         self.fetches.insert(op, chunk_queue);
     }
@@ -37,12 +38,14 @@ impl StateTransfers {
         !self.fetches.is_empty()
     }
 
+    #[cold]
     pub(crate) fn store_assembled(&mut self, op: OpId, assembled: Option<Bytes>) {
         if let Some(assembled) = assembled {
             self.assembled.insert(op, assembled);
         }
     }
 
+    #[cold]
     pub(crate) fn provide(&mut self, request: u64, progress: &Arc<SendProgress>) {
         self.send_progress.retain(|_, progress| progress.strong_count() > 0);
         self.send_progress.insert(request, Arc::downgrade(progress));
@@ -50,6 +53,7 @@ impl StateTransfers {
 
     /// Handles a state transfer event of the stack. Returns the item to add to the event queue, if
     /// any.
+    #[cold]
     pub(crate) fn handle_event(&mut self, shared: &Arc<Shared>, ev: AppEvent) -> Option<Item> {
         match ev {
             AppEvent::StateBegins { op, attempt, provider, socket } => {
@@ -101,6 +105,9 @@ impl StateTransfers {
 
     /// Notifies the callers of completed fetches.
     pub(crate) fn reply(&mut self) {
+        if self.fetched.is_empty() {
+            return;
+        }
         for (chunk_queue, fetched) in self.fetched.drain(..) {
             chunk_queue.close(fetched);
         }

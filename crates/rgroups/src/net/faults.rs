@@ -16,6 +16,7 @@ pub(crate) struct Faults {
 const MONITOR_OFFSETS: std::ops::RangeInclusive<u16> = 100..=103;
 
 impl Faults {
+    #[cold]
     pub(crate) fn new(peers: impl IntoIterator<Item = SocketAddr>) -> Self {
         Self { peers: peers.into_iter().collect() }
     }

@@ -109,6 +109,7 @@ impl Port {
     }
 
     /// Adds a datagram to the destination mailboxes. [`Port::flush`] wakes their owners.
+    #[inline(never)]
     pub(crate) fn send(&mut self, to: DatagramDest, bytes: &Bytes, counters: &mut NetCounters) {
         let from = self.address();
         let ports = self.hub.ports.read().unwrap_or_else(PoisonError::into_inner);
@@ -140,6 +141,7 @@ impl Port {
         }
     }
 
+    #[inline(never)]
     pub(crate) fn receive(
         &mut self,
         faults: &Faults,

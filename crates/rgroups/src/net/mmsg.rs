@@ -184,6 +184,15 @@ mod imp {
         if let [(to, bytes)] = list {
             return socket.send_to(bytes, *to).map(|_| 1);
         }
+        send_many(socket, list, max_segment)
+    }
+
+    #[inline(never)]
+    fn send_many(
+        socket: &UdpSocket,
+        list: &[(SocketAddr, Bytes)],
+        max_segment: usize,
+    ) -> io::Result<usize> {
         let mut runs: Vec<(SockAddr, usize, Control)> = Vec::with_capacity(list.len().min(BATCH));
         let mut taken = 0;
         while let Some((to, first)) = list.get(taken).filter(|_| runs.len() < BATCH) {
@@ -229,6 +238,7 @@ mod imp {
     }
 
     /// Receives up to `N` datagrams without blocking. `N` is at most [`MAX_SLOTS`].
+    #[inline(never)]
     pub(crate) fn receive<const N: usize>(
         socket: &UdpSocket,
         slots: &mut Slots,

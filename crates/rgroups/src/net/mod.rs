@@ -1,4 +1,4 @@
-//! Socket I/O. All `unsafe` code of this module is in [`mmsg`].
+//! Socket I/O. All `unsafe` code of this module is in [`mmsg`] and [`watch`].
 //!
 //! A [`Net`] owns the network resources of one member: two datagram sockets or a port in an
 //! in-process hub, plus listeners and stream connections. It converts readiness into [`RawEvent`]s
@@ -16,6 +16,7 @@ pub(crate) mod tcp_conn;
 #[cfg(test)]
 mod tests;
 pub(crate) mod udp;
+mod watch;
 
 use bind::LocalIp;
 use faults::Faults;
@@ -28,6 +29,7 @@ use rgroups_core::stack::net::Listener;
 use rgroups_core::wire::ProtId;
 use rgroups_security::Rejected;
 use rgroups_security::datagram::{self, Datagram, Output, Sealer, Via};
+use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -64,6 +66,7 @@ pub(crate) struct NetCounters {
 
 impl NetCounters {
     /// Counts an error of `operation`, such as "send a datagram to", and keeps it for the log.
+    #[cold]
     pub(crate) fn record(
         &mut self,
         operation: &'static str,
@@ -123,6 +126,8 @@ enum Datagrams {
 pub(crate) struct Net {
     poll: Poll,
     events: Events,
+    /// Whether the last poll filled `events`, so that there may be more.
+    is_poll_incomplete: bool,
     datagrams: Datagrams,
     mping: Option<MpingSocket>,
     /// The TCP listeners and connections.
@@ -138,7 +143,7 @@ pub(crate) struct Net {
     /// The datagrams that arrived in this turn, before they are checked.
     arrived: Vec<Datagram>,
     /// The traffic that was rejected in this turn, with its source.
-    rejected: Vec<(SocketAddr, Rejected)>,
+    rejected: VecDeque<(SocketAddr, Rejected)>,
 }
 
 /// The transport endpoint to bind.
@@ -286,6 +291,7 @@ impl Net {
         let bound = Bound { transport, listeners, socket };
         Ok(Net {
             events: Events::with_capacity(256),
+            is_poll_incomplete: false,
             poll,
             datagrams,
             mping,
@@ -297,7 +303,7 @@ impl Net {
             sealer: None,
             no_key_notices: datagram::NoKeyNotices::default(),
             arrived: Vec::new(),
-            rejected: Vec::new(),
+            rejected: VecDeque::new(),
         })
     }
 
@@ -321,9 +327,9 @@ impl Net {
         self.sealer.as_ref()?.deadline()
     }
 
-    /// Removes and returns the traffic that was rejected since the previous call, with its source.
-    pub(crate) fn take_rejected(&mut self) -> impl Iterator<Item = (SocketAddr, Rejected)> {
-        self.rejected.drain(..)
+    /// Removes and returns the oldest rejection of traffic, with its source.
+    pub(crate) fn take_rejected(&mut self) -> Option<(SocketAddr, Rejected)> {
+        self.rejected.pop_front()
     }
 
     /// Returns the addresses at which the member is reachable.
@@ -349,6 +355,31 @@ impl Net {
         Arc::clone(&self.streams.registry)
     }
 
+    /// Lets the current tokio runtime watch the UDP sockets instead of the poller, which saves a system
+    /// call per datagram. [`Net::wait`] must not block until [`Net::unwatch_datagrams`] is called.
+    #[cfg(unix)]
+    pub(crate) fn watch_datagrams(&mut self) {
+        if let Datagrams::Udp(udp) = &mut self.datagrams {
+            udp.watch(self.poll.registry(), &mut self.counters);
+        }
+    }
+
+    /// Returns the UDP sockets to the poller.
+    pub(crate) fn unwatch_datagrams(&mut self) {
+        if let Datagrams::Udp(udp) = &mut self.datagrams {
+            udp.unwatch(self.poll.registry(), &mut self.counters);
+        }
+    }
+
+    /// Returns whether the runtime has seen input on a watched socket, and otherwise arranges a wakeup.
+    #[cfg(unix)]
+    pub(crate) fn poll_datagrams(&mut self, cx: &mut std::task::Context<'_>) -> bool {
+        match &mut self.datagrams {
+            Datagrams::Udp(udp) => udp.poll_watched(cx),
+            _ => false,
+        }
+    }
+
     /// Returns the time at which a connection times out next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.streams.next_deadline()
@@ -356,6 +387,9 @@ impl Net {
 
     /// Blocks until a socket is ready, the waker is called, or `timeout` elapses.
     pub(crate) fn wait(&mut self, timeout: Option<Duration>) {
+        if let Datagrams::Udp(udp) = &mut self.datagrams {
+            udp.assume_watched_readable();
+        }
         self.counters.system_calls += 1;
         // After EINTR or a similar error, the driver runs its event loop once without input and
         // waits again.
@@ -363,6 +397,7 @@ impl Net {
             self.counters.errors += 1;
             return;
         }
+        self.is_poll_incomplete = self.events.iter().count() == self.events.capacity();
         for ev in &self.events {
             match ev.token() {
                 WAKER => {}
@@ -388,9 +423,9 @@ impl Net {
             Datagrams::Hub(port) => port.has_input(),
             Datagrams::Simulated(_) | Datagrams::None => false,
         };
-        // If the event buffer is full, the poll may hold further events.
+
         datagrams
-            || self.events.iter().count() == self.events.capacity()
+            || self.is_poll_incomplete
             || self.mping.as_ref().is_some_and(MpingSocket::has_input)
             || self.streams.has_input()
     }
@@ -407,19 +442,24 @@ impl Net {
         if let Some(mping) = &mut self.mping {
             mping.receive(&mut self.counters, &mut self.arrived);
         }
-        self.check_datagrams(now, first, out);
+        if self.sealer.is_some()
+            || !self.arrived.is_empty()
+            || out[first..].iter().any(looks_sealed)
+        {
+            self.check_datagrams(now, first, out);
+        }
         self.streams.receive(&self.faults, &mut self.counters, out, &mut self.rejected);
         self.has_input()
     }
 
     /// Replaces the datagrams in `out` from index `first` on, and those in `arrived`, by the
     /// plaintext of the acceptable ones.
+    #[inline(never)]
     fn check_datagrams(&mut self, now: Time, first: usize, out: &mut Vec<RawEvent>) {
         let is_sealed = self.sealer.is_some();
-        let needs_check = |event: &mut RawEvent| matches!(event, RawEvent::Datagram { bytes, .. } if is_sealed || datagram::require_plain_text(bytes).is_err());
-        if !is_sealed && self.arrived.is_empty() && !out[first..].iter_mut().any(needs_check) {
-            return;
-        }
+        let needs_check = |event: &mut RawEvent| {
+            is_sealed && matches!(event, RawEvent::Datagram { .. }) || looks_sealed(event)
+        };
         for event in out.extract_if(first.., needs_check) {
             if let RawEvent::Datagram { from, bytes } = event {
                 self.arrived.push(Datagram { via: Via::Transport, peer: from, bytes });
@@ -436,7 +476,7 @@ impl Net {
                     Ok(()) => out.push(deliver(arrived)),
                     Err(rejected) => {
                         notice = notice.or(self.no_key_notices.respond(now, &arrived));
-                        self.rejected.push((arrived.peer, rejected));
+                        self.rejected.push_back((arrived.peer, rejected));
                     }
                 }
             }
@@ -448,13 +488,14 @@ impl Net {
             match output {
                 Output::Deliver(plaintext) => out.push(deliver(plaintext)),
                 Output::Transmit(control) => self.transmit(control),
-                Output::Reject(from, rejected) => self.rejected.push((from, rejected)),
+                Output::Reject(from, rejected) => self.rejected.push_back((from, rejected)),
             }
         }
         self.sealer = Some(sealer);
     }
 
     /// Sends a datagram as it is.
+    #[cold]
     fn transmit(&mut self, Datagram { via, peer, bytes }: Datagram) {
         match (via, &self.mping) {
             (Via::Discovery, Some(mping)) => mping.send(Some(peer), &bytes, &mut self.counters),
@@ -555,6 +596,11 @@ impl Net {
     pub(crate) fn counters(&self) -> NetCounters {
         self.counters
     }
+}
+
+/// Returns whether the event is a datagram that a member without a key must reject.
+fn looks_sealed(event: &RawEvent) -> bool {
+    matches!(event, RawEvent::Datagram { bytes, .. } if datagram::require_plain_text(bytes).is_err())
 }
 
 #[cfg(unix)]

@@ -86,6 +86,7 @@ impl MpingSocket {
     }
 
     /// Appends the datagrams received in one system call on each socket to `out`.
+    #[inline(never)]
     pub(crate) fn receive(&mut self, counters: &mut NetCounters, out: &mut Vec<Datagram>) {
         if !std::mem::take(&mut self.readable) {
             return;

@@ -19,7 +19,7 @@ use rgroups_security::Rejected;
 use rgroups_security::stream::Side;
 use socket2::TcpKeepalive;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -94,7 +94,7 @@ pub(crate) struct Streams {
     pub(super) registry: Arc<Registry>,
     listeners: Vec<Listener>,
     conns: BTreeMap<ConnId, Conn>,
-    by_token: HashMap<usize, ConnId>,
+    by_token: BTreeMap<usize, ConnId>,
     next_token: usize,
     /// The id of the next accepted connection.
     next_accepted: u64,
@@ -108,6 +108,8 @@ pub(crate) struct Streams {
     /// Whether `events` contains an event that requires an immediate turn.
     urgent: bool,
     accept_paused_until: Option<Instant>,
+    /// Whether a listener may be readable, or there may be a deadline.
+    needs_upkeep: bool,
     /// The read buffer that all connections share.
     chunk: BytesMut,
     /// The buffer into which all connections decrypt.
@@ -150,7 +152,7 @@ impl Streams {
             registry: Arc::new(registry.try_clone()?),
             listeners: Vec::new(),
             conns: BTreeMap::new(),
-            by_token: HashMap::new(),
+            by_token: BTreeMap::new(),
             next_token: FIRST_STREAM,
             next_accepted: RawOp::ACCEPTED,
             readable: ConnSet::default(),
@@ -159,6 +161,7 @@ impl Streams {
             events: VecDeque::new(),
             urgent: false,
             accept_paused_until: None,
+            needs_upkeep: true,
             chunk: BytesMut::new(),
             plaintext: BytesMut::new(),
             copier: Default::default(),
@@ -185,7 +188,12 @@ impl Streams {
     }
 
     /// Applies any change of the keyring, and closes the connections of peers that it excludes.
-    fn check_keys(&mut self, out: &mut Vec<RawEvent>, rejected: &mut Vec<(SocketAddr, Rejected)>) {
+    #[inline(never)]
+    fn check_keys(
+        &mut self,
+        out: &mut Vec<RawEvent>,
+        rejected: &mut VecDeque<(SocketAddr, Rejected)>,
+    ) {
         let mut excluded = Vec::new();
         for (id, conn) in &mut self.conns {
             match conn.check_keys() {
@@ -195,7 +203,7 @@ impl Streams {
             }
         }
         for (id, from, why) in excluded {
-            rejected.push((from, why));
+            rejected.push_back((from, why));
             if self.remove(id).is_some_and(|conn| !matches!(conn.phase, Phase::Draining { .. })) {
                 out.push(RawEvent::Closed { conn: id, reset: true });
             }
@@ -250,6 +258,7 @@ impl Streams {
                     self.registry.register(&mut socket, Token(token), Interest::READABLE)?;
                     // A listener's token is `FIRST_STREAM` plus its index in this list.
                     self.listeners.push(Listener { socket, port, at, readable: true });
+                    self.needs_upkeep = true;
                     return Ok(at);
                 }
                 Err(e) => last_error = e,
@@ -287,6 +296,9 @@ impl Streams {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        if !self.needs_upkeep {
+            return None;
+        }
         self.conns.values().filter_map(Conn::deadline).chain(self.accept_paused_until).min()
     }
 
@@ -294,7 +306,7 @@ impl Streams {
         // Listeners were registered before any connection, so a listener's token is `FIRST_STREAM`
         // plus its index.
         if let Some(l) = token.0.checked_sub(FIRST_STREAM).and_then(|i| self.listeners.get_mut(i)) {
-            l.readable = true;
+            (l.readable, self.needs_upkeep) = (true, true);
             return;
         }
         let Some(&id) = self.by_token.get(&token.0) else { return };
@@ -316,6 +328,7 @@ impl Streams {
         }
     }
 
+    #[cold]
     fn finish_connect(&mut self, id: ConnId) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
         match conn.connect_result() {
@@ -348,7 +361,7 @@ impl Streams {
         let paused = self.accept_paused_until.is_some();
         self.urgent
             || !self.readable.0.is_empty()
-            || (!paused && self.listeners.iter().any(|l| l.readable))
+            || (self.needs_upkeep && !paused && self.listeners.iter().any(|l| l.readable))
     }
 
     pub(crate) fn receive(
@@ -356,12 +369,41 @@ impl Streams {
         faults: &Faults,
         counters: &mut NetCounters,
         out: &mut Vec<RawEvent>,
-        rejected: &mut Vec<(SocketAddr, Rejected)>,
+        rejected: &mut VecDeque<(SocketAddr, Rejected)>,
     ) {
+        if self.needs_upkeep {
+            self.upkeep(counters);
+        }
+        while let Some(event) = self.events.pop_front() {
+            out.push(event);
+        }
+        self.urgent = false;
+        if !self.readable.0.is_empty() {
+            self.read(faults, counters, out, rejected);
+        }
+        // This follows the reads, which may have brought proofs of the new keys.
+        if self.key_waker.is_some() {
+            self.check_keys(out, rejected);
+        }
+    }
+
+    /// Accepts connections, and ends those whose deadline has passed.
+    #[cold]
+    fn upkeep(&mut self, counters: &mut NetCounters) {
         self.accept(counters);
         self.expire();
-        out.extend(self.events.drain(..));
-        self.urgent = false;
+        self.needs_upkeep =
+            self.listeners.iter().any(|l| l.readable) || self.next_deadline().is_some();
+    }
+
+    #[inline(never)]
+    fn read(
+        &mut self,
+        faults: &Faults,
+        counters: &mut NetCounters,
+        out: &mut Vec<RawEvent>,
+        rejected: &mut VecDeque<(SocketAddr, Rejected)>,
+    ) {
         let mut ids = std::mem::take(&mut self.scratch);
         ids.append(&mut self.readable.0);
         for id in ids.drain(..) {
@@ -387,7 +429,7 @@ impl Streams {
                 Read::Nothing => {}
                 end @ (Read::End | Read::Broken(_) | Read::Rejected(_)) => {
                     if let Read::Rejected(why) = &end {
-                        rejected.push((conn.remote, why.clone()));
+                        rejected.push_back((conn.remote, why.clone()));
                     }
                     if let Read::Broken(e) = &end
                         && e.kind() == ErrorKind::TimedOut
@@ -404,10 +446,6 @@ impl Streams {
             }
         }
         self.scratch = ids;
-        // This follows the reads, which may have brought proofs of the new keys.
-        if self.key_waker.is_some() {
-            self.check_keys(out, rejected);
-        }
     }
 
     fn accept(&mut self, counters: &mut NetCounters) {
@@ -440,6 +478,7 @@ impl Streams {
     }
 
     /// Registers an accepted connection, or closes it if there are too many.
+    #[cold]
     fn register_accepted(
         &mut self,
         mut stream: TcpStream,
@@ -497,6 +536,7 @@ impl Streams {
 
     /// Starts connecting to a peer and reports the result as an event. With `blackhole`, no socket
     /// is opened and the attempt times out.
+    #[cold]
     pub(crate) fn connect(
         &mut self,
         id: ConnId,
@@ -505,6 +545,7 @@ impl Streams {
         blackhole: bool,
         counters: &mut NetCounters,
     ) {
+        self.needs_upkeep = true;
         let until = Instant::now() + self.connect_timeout;
         if blackhole {
             let conn = Conn::new(
@@ -565,8 +606,10 @@ impl Streams {
         }
     }
 
+    #[cold]
     pub(crate) fn close(&mut self, id: ConnId, how: Closing) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
+        self.needs_upkeep = true;
         let until = Instant::now() + DRAIN_TIMEOUT;
         match (conn.phase, how) {
             (Phase::Open, Closing::Orderly) => {
@@ -587,6 +630,7 @@ impl Streams {
 
     /// Closes the listeners, and flushes and closes every connection. Called when the node has
     /// finished.
+    #[cold]
     pub(crate) fn finish(&mut self) {
         for mut l in self.listeners.drain(..) {
             let _ = self.registry.deregister(&mut l.socket);
@@ -598,6 +642,9 @@ impl Streams {
     }
 
     pub(crate) fn flush(&mut self, counters: &mut NetCounters) {
+        if self.dirty.0.is_empty() {
+            return;
+        }
         let mut ids = std::mem::take(&mut self.scratch);
         ids.append(&mut self.dirty.0);
         for id in ids.drain(..) {
@@ -651,6 +698,7 @@ impl Streams {
     /// because the discarded data left gaps in their streams.
     pub(crate) fn apply_faults(&mut self, faults: &Faults) {
         let now = Instant::now();
+        self.needs_upkeep = true;
         let mut broken = Vec::new();
         for (id, conn) in &mut self.conns {
             let blocked = conn.peer.is_some_and(|p| faults.blocks_stream(p));

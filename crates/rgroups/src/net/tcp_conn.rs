@@ -391,7 +391,11 @@ pub(crate) const EINPROGRESS: i32 = 36;
 /// Writes to a connection without raising SIGPIPE, which the application may not ignore.
 #[cfg(target_os = "linux")]
 fn write_slices(stream: &TcpStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-    socket2::SockRef::from(stream).send_vectored_with_flags(slices, libc::MSG_NOSIGNAL)
+    let socket = socket2::SockRef::from(stream);
+    match slices {
+        [only] => socket.send_with_flags(only, libc::MSG_NOSIGNAL),
+        _ => socket.send_vectored_with_flags(slices, libc::MSG_NOSIGNAL),
+    }
 }
 
 #[cfg(not(target_os = "linux"))]

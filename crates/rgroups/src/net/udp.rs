@@ -8,6 +8,7 @@
 use super::bind::LocalIp;
 use super::faults::Faults;
 use super::mmsg::{MAX_SLOTS, Received, Slots};
+use super::watch::Watch;
 use super::{BindFailure, External, NetCounters, UDP_MULTICAST, UDP_UNICAST, mmsg};
 use crate::log::log;
 use bytes::Bytes;
@@ -99,6 +100,8 @@ enum SendBufferState {
 
 #[derive(Debug)]
 struct SocketState {
+    /// Declared before `socket`, so that it is dropped first.
+    watch: Option<Watch>,
     socket: UdpSocket,
     readable: bool,
     /// Whether the last receive call returned at least [`FEW_SLOTS`] datagrams.
@@ -126,6 +129,7 @@ impl Udp {
                 .register(&mut socket, token, Interest::READABLE)
                 .map_err(|e| BindFailure::system("register a UDP socket for polling", e))?;
             Ok(SocketState {
+                watch: None,
                 gso: mmsg::offload(&socket),
                 socket,
                 readable: true,
@@ -201,8 +205,10 @@ impl Udp {
         counters: &mut NetCounters,
         out: &mut Vec<RawEvent>,
     ) {
-        self.unicast.receive(&mut self.slots, counters, |from| !faults.blocks(from), out);
-        out.append(&mut self.read_ahead);
+        self.unicast.receive(&mut self.slots, counters, faults, None, out);
+        if !self.read_ahead.is_empty() {
+            out.append(&mut self.read_ahead);
+        }
         self.receive_multicasts(faults, counters, out);
     }
 
@@ -216,9 +222,7 @@ impl Udp {
         if let Some(m) = multicast {
             // Multicast loopback is enabled for other processes on this host, so filter out this
             // member's own datagrams.
-            let local = without_scope(*local);
-            let others = |from| without_scope(from) != local && !faults.blocks(from);
-            m.receive(slots, counters, others, out);
+            m.receive(slots, counters, faults, Some(without_scope(*local)), out);
         }
     }
 
@@ -245,6 +249,9 @@ impl Udp {
         faults: &Faults,
         counters: &mut NetCounters,
     ) {
+        if self.queue.is_empty() && self.send_buffer == SendBufferState::Free {
+            return;
+        }
         let is_lone_multicast = matches!(self.queue[..], [(to, _)] if Some(to) == self.group);
         self.flush(registry, counters);
         if is_lone_multicast && self.is_flushed() && !self.has_input() {
@@ -274,7 +281,7 @@ impl Udp {
                 }
                 Err(e) if e.kind() == ErrorKind::WouldBlock => {
                     self.send_buffer = SendBufferState::Congested;
-                    self.set_interest(registry, Interest::READABLE | Interest::WRITABLE, counters);
+                    self.update_interests(registry, counters);
                 }
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 // The error refers to an earlier datagram that was sent to a closed port, not to
@@ -297,19 +304,63 @@ impl Udp {
         }
         if self.send_buffer == SendBufferState::BecameWritable {
             self.send_buffer = SendBufferState::Free;
-            self.set_interest(registry, Interest::READABLE, counters);
+            self.update_interests(registry, counters);
         }
         self.queue.drain(..done);
         self.queued = self.queue.iter().map(|(_, b)| b.len()).sum();
     }
 
-    /// Changes the readiness events for which the unicast socket is registered.
-    fn set_interest(
-        &mut self,
-        registry: &Registry,
-        interest: Interest,
-        counters: &mut NetCounters,
-    ) {
+    fn sockets(&mut self) -> impl Iterator<Item = &mut SocketState> {
+        std::iter::once(&mut self.unicast).chain(&mut self.multicast)
+    }
+
+    /// See [`Net::watch_datagrams`](super::Net::watch_datagrams).
+    #[cfg(unix)]
+    pub(crate) fn watch(&mut self, registry: &Registry, counters: &mut NetCounters) {
+        for state in self.sockets().filter(|state| state.watch.is_none()) {
+            state.watch = Watch::new(&state.socket);
+        }
+        // The runtime reports earlier input only after its next poll.
+        self.assume_watched_readable();
+        self.update_interests(registry, counters);
+    }
+
+    pub(crate) fn unwatch(&mut self, registry: &Registry, counters: &mut NetCounters) {
+        self.sockets().for_each(|state| state.watch = None);
+        self.update_interests(registry, counters);
+    }
+
+    #[cfg(unix)]
+    pub(crate) fn poll_watched(&mut self, cx: &mut std::task::Context<'_>) -> bool {
+        let mut has_input = false;
+        for state in self.sockets() {
+            if state.watch.as_ref().is_some_and(|watch| watch.take_readable(cx)) {
+                (state.readable, has_input) = (true, true);
+            }
+        }
+        has_input
+    }
+
+    /// Makes the next turn read the sockets that the poller does not report on.
+    pub(crate) fn assume_watched_readable(&mut self) {
+        self.sockets().for_each(|state| state.readable |= state.watch.is_some());
+    }
+
+    /// Registers the sockets for the readiness events that they currently need.
+    #[cold]
+    fn update_interests(&mut self, registry: &Registry, counters: &mut NetCounters) {
+        let input = |state: &SocketState| {
+            if state.watch.is_some() { Watch::MUTED } else { Interest::READABLE }
+        };
+        if let Some(state) = &mut self.multicast {
+            let interest = input(state);
+            counters.errors +=
+                u64::from(registry.reregister(&mut state.socket, UDP_MULTICAST, interest).is_err());
+        }
+        let interest = match self.send_buffer {
+            SendBufferState::Congested => input(&self.unicast) | Interest::WRITABLE,
+            SendBufferState::Free | SendBufferState::BecameWritable => input(&self.unicast),
+        };
         if registry.reregister(&mut self.unicast.socket, UDP_UNICAST, interest).is_err() {
             // No writable event may arrive now, so mark the buffer as free to make the next flush
             // try again.
@@ -330,11 +381,28 @@ impl SocketState {
         self.overflowed = overflowed;
     }
 
+    /// Appends the datagrams to `out`, except for those from `ignored`.
+    #[inline]
     fn receive(
         &mut self,
         slots: &mut Slots,
         counters: &mut NetCounters,
-        wanted: impl Fn(SocketAddr) -> bool,
+        faults: &Faults,
+        ignored: Option<SocketAddr>,
+        out: &mut Vec<RawEvent>,
+    ) {
+        if self.readable {
+            self.read(slots, counters, faults, ignored, out);
+        }
+    }
+
+    #[inline(never)]
+    fn read(
+        &mut self,
+        slots: &mut Slots,
+        counters: &mut NetCounters,
+        faults: &Faults,
+        ignored: Option<SocketAddr>,
         out: &mut Vec<RawEvent>,
     ) {
         for _ in 0..RECEIVES_PER_TURN {
@@ -345,7 +413,7 @@ impl SocketState {
             let sink = |from, bytes: Bytes| {
                 counters.datagrams_received += 1;
                 counters.bytes_received += bytes.len() as u64;
-                if wanted(from) {
+                if Some(without_scope(from)) != ignored && !faults.blocks(from) {
                     out.push(RawEvent::Datagram { from, bytes });
                 }
             };

@@ -182,8 +182,22 @@ impl Header {
     }
 
     /// Writes the magic id and the body, as a header of protocol `prot`.
+    #[inline]
     pub fn encode(&self, prot: ProtId, w: &mut impl Writer) {
         w.i16(self.magic(prot));
+        // The headers of ordinary traffic are kept apart from the code of all the others.
+        match self {
+            Header::Tp(h) => h.encode(w),
+            Header::NakAck(h) => h.encode(w),
+            Header::Unicast(h) => h.encode(w),
+            Header::Rsvp(h) => h.encode(w),
+            Header::Correlator(h) => h.encode(w),
+            other => other.encode_any(w),
+        }
+    }
+
+    #[inline(never)]
+    fn encode_any(&self, w: &mut impl Writer) {
         match self {
             Header::Tp(h) => h.encode(w),
             Header::Ping(h) => h.encode(w),
@@ -223,7 +237,23 @@ impl Header {
     /// used only in errors.
     ///
     /// An unknown class is an error, because the end of its body cannot be determined.
+    #[inline]
     pub fn decode(prot: ProtId, magic: i16, r: &mut Reader) -> Decoded<Self> {
+        Ok(match magic {
+            class::TP => Header::Tp(Decode::decode(r)?),
+            class::CORRELATOR | class::CORRELATOR_EXCLUDING => Header::Correlator(
+                CorrelatorHeader::decode(magic == class::CORRELATOR_EXCLUDING, r)?,
+            ),
+            class::RSVP => Header::Rsvp(Decode::decode(r)?),
+            class::NAKACK2 | class::NAKACK4 => Header::NakAck(Decode::decode(r)?),
+            class::UNICAST3 | class::UNICAST4 => Header::Unicast(Decode::decode(r)?),
+            _ => Self::decode_other(prot, magic, r)?,
+        })
+    }
+
+    /// Decodes a header that ordinary traffic does not have.
+    #[inline(never)]
+    fn decode_other(prot: ProtId, magic: i16, r: &mut Reader) -> Decoded<Self> {
         let field = prot.name().unwrap_or("header");
         Ok(match magic {
             class::FD_SOCK => Header::FdSock(Box::new(Decode::decode(r)?)),
@@ -235,19 +265,13 @@ impl Header {
             class::STATE_TRANSFER => Header::StateTransfer(Box::new(Decode::decode(r)?)),
             class::COMPRESS => Header::Compress(Decode::decode(r)?),
             class::FLOW_CONTROL => Header::Fc(Decode::decode(r)?),
-            class::TP => Header::Tp(Decode::decode(r)?),
             class::SEQUENCER => Header::Sequencer(Decode::decode(r)?),
             class::HEARTBEAT => Header::Heartbeat,
             class::STREAMING_STATE => Header::Streaming(Box::new(Decode::decode(r)?)),
             class::AUTH => Header::Auth(r.opt("AUTH token")?.map(Box::new)),
-            class::CORRELATOR | class::CORRELATOR_EXCLUDING => Header::Correlator(
-                CorrelatorHeader::decode(magic == class::CORRELATOR_EXCLUDING, r)?,
-            ),
             class::DAISYCHAIN => Header::Daisy(Box::new(Decode::decode(r)?)),
             class::COUNTER => Header::Counter,
             class::MERGE3 => Header::Merge3(Box::new(Decode::decode(r)?)),
-            class::RSVP => Header::Rsvp(Decode::decode(r)?),
-            class::NAKACK2 | class::NAKACK4 => Header::NakAck(Decode::decode(r)?),
             class::RELAY => Header::Relay(Box::new(Decode::decode(r)?)),
             class::FORK => Header::Fork(Box::new(Decode::decode(r)?)),
             class::PERF => Header::Perf(r.i64("start time")?),
@@ -261,7 +285,6 @@ impl Header {
                 Header::RoundTrip(times)
             }
             class::INFO => Header::Info(Decode::decode(r)?),
-            class::UNICAST3 | class::UNICAST4 => Header::Unicast(Decode::decode(r)?),
             class::SEQUENCER2 => Header::Sequencer2(Decode::decode(r)?),
             class::FRAG3 => Header::Frag3(Box::new(Decode::decode(r)?)),
             class::FD_SOCK2 => Header::FdSock2(Box::new(Decode::decode(r)?)),

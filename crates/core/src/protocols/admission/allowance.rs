@@ -65,12 +65,15 @@ impl BypassBuckets {
 
     /// Records the completion of an operation.
     pub(super) fn operation_ended(&mut self, op: OpId, sent: bool) {
-        if let Some((dest, bytes)) = self.pending.remove(&op).filter(|_| sent) {
+        if !self.pending.is_empty()
+            && let Some((dest, bytes)) = self.pending.remove(&op).filter(|_| sent)
+        {
             self.refill(dest, bytes, None);
         }
     }
 
     /// Drops the buckets of members that have left.
+    #[cold]
     pub(super) fn install(&mut self, view: &View) {
         self.spent.retain(|dest, _| dest.is_none_or(|m| view.contains(m)));
     }

@@ -41,6 +41,7 @@ pub(super) struct Lingering {
 
 impl Admission {
     /// Ends the application's operations. Returns `Flow::Pass` if the leave proceeds immediately.
+    #[cold]
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) -> Flow {
         if matches!(self.state, State::Lingering(_)) {
             return Flow::Stop;

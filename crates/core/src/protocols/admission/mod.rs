@@ -36,6 +36,7 @@ use crate::stack::queued::{Filter, Path, Paths};
 use crate::stack::size::{MAX_PAYLOAD_LEN, too_large};
 use crate::types::send;
 use crate::types::send::SyncRequest;
+use crate::types::small_map::SmallMap;
 use crate::wire::{Address, Flags, Hints};
 use crate::{
     AckEvent, AppEvent, Command, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, GroupChange,
@@ -80,10 +81,10 @@ pub struct Admission {
     /// The number of messages in `waiting`.
     count: u64,
     /// The application's operations that have not completed.
-    operations: BTreeMap<OpId, PendingLocation>,
+    operations: SmallMap<OpId, PendingLocation>,
     /// The number of operations whose deadline expired.
     expired: u64,
-    /// The value of the last `CallsPending` event.
+    /// Whether an operation was pending at the end of the last turn.
     reported_pending: bool,
     /// Whether too many of this member's multicasts are unstable (not yet known to be delivered by
     /// all members). While this is set, new multicasts wait here, even those that are exempt from
@@ -151,7 +152,7 @@ impl Admission {
             backlog: app::Backlog::default(),
             allowance: BypassBuckets::default(),
             count: 0,
-            operations: BTreeMap::new(),
+            operations: SmallMap::default(),
             expired: 0,
             reported_pending: false,
             window_full: false,
@@ -266,6 +267,7 @@ impl Admission {
     /// may not if it could overtake earlier messages that must be delivered first or that its
     /// acknowledgement has to confirm, or if the destination's byte allowance for such messages is
     /// used up.
+    #[inline(never)]
     fn may_bypass_credit(&mut self, msg: &Message, behind_others: bool, cx: &Cx<'_>) -> bool {
         let key = key_of(msg);
         let dest = match key.0 {
@@ -315,6 +317,7 @@ impl Admission {
 
     /// Starts a state transfer. It counts as a pending operation, so this member keeps granting
     /// credit for unconsumed messages (overdraft) while it waits.
+    #[cold]
     fn fetch_state(&mut self, request: app::FetchState, cx: &mut Cx<'_>) {
         self.operations.insert(request.op, PendingLocation::Below);
         let end = match (&self.state, cx.ask_below(|reply| Query::StateLimit(reply))) {
@@ -330,6 +333,7 @@ impl Admission {
     /// Starts a flush. RSVP completes it and enforces its timeout. No deadline timer is needed
     /// here, because a flush only waits for earlier messages and has no message of its own to
     /// withdraw.
+    #[cold]
     fn flush(&mut self, op: OpId, timeout: Option<Duration>, cx: &mut Cx<'_>) {
         self.operations.insert(op, PendingLocation::Below);
         let why = match cx.ask_below(|reply| Query::PendingSyncSends(reply)) {
@@ -382,6 +386,7 @@ impl Admission {
     }
 
     /// Passes down as many queued messages as there is capacity for, each queue in order.
+    #[inline(never)]
     fn retry(&mut self, cx: &mut Cx<'_>) {
         self.refuse_to_departed(cx);
         // The layers below see these messages only after this method returns, so the capacity that
@@ -444,6 +449,7 @@ impl Admission {
     }
 
     /// Withdraws an operation, in whichever layer it is pending.
+    #[cold]
     fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
         match self.operations.get(&op) {
             None => return,
@@ -501,6 +507,7 @@ impl Admission {
     }
 
     /// Refuses the queued messages for which `which` returns a reason.
+    #[cold]
     fn refuse_waiting(
         &mut self,
         which: impl Fn(QueueKey, &QueuedMessage) -> Option<SendRefusal>,
@@ -528,6 +535,7 @@ impl Admission {
 
     /// Handles a change of the view's primary status: sends wait, resume or are refused, or this
     /// member leaves.
+    #[cold]
     fn primary_status_changed(&mut self, cx: &mut Cx<'_>) {
         match (suspended(cx), cx.group().primary) {
             (Some(PrimaryStatus::No), _) => {
@@ -723,15 +731,17 @@ impl Protocol for Admission {
         self.refuse_to_departed(cx);
         // A synchronous send may be queued until earlier messages have sequence numbers. No event
         // reports when that happens, so retry at the end of every event-loop iteration.
-        let mut heads = self.waiting.values().filter_map(VecDeque::front);
-        if heads.any(|w| acks_cover_earlier(&w.msg)) {
+        let heads = || self.waiting.values().filter_map(VecDeque::front);
+        if !self.waiting.is_empty() && heads().any(|w| acks_cover_earlier(&w.msg)) {
             self.retry(cx);
         }
         let pending = !self.operations.is_empty() || matches!(self.state, State::Lingering(_));
         if pending != self.reported_pending {
             self.reported_pending = pending;
             cx.change(GroupChange::CallsPending(pending));
-            cx.raise(Dir::Down, FlowEvent::CallsPending(pending));
+            if pending {
+                cx.raise(Dir::Down, FlowEvent::CallsPending);
+            }
         }
     }
 

@@ -72,6 +72,9 @@ pub(super) fn key_of(m: &Message) -> QueueKey {
 
 /// Returns a member for which another queue holds a message that `m` must not overtake.
 pub(super) fn blocked_by_earlier(queues: &Queues, m: &Message) -> Option<Uuid> {
+    if queues.is_empty() {
+        return None;
+    }
     let (to, oob) = key_of(m);
     let earlier =
         |to| queues.get(&(to, oob)).into_iter().flatten().take_while(|w| w.msg.serial < m.serial);

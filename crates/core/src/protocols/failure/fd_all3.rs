@@ -197,6 +197,7 @@ impl FdAll3 {
     }
 
     /// Keeps the records of surviving members and treats new members as just seen.
+    #[cold]
     fn adopt_view(&mut self, cx: &mut Cx<'_>) {
         let (now, local) = (cx.running_time(), cx.local());
         let members: Vec<Uuid> =

@@ -28,8 +28,8 @@ use crate::stack::trace::Admitted;
 use crate::types::capabilities;
 use crate::wire::{Flags, Hints, ProtId};
 use crate::{
-    AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, Interests,
-    MembershipEvent, Message, MessageRun, OpId, Pool, Protocol, Query, Replied, RunFlow,
+    AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FrequentEvents, Group,
+    Interests, MembershipEvent, Message, MessageRun, OpId, Pool, Protocol, Query, Replied, RunFlow,
     SendRefusal, Spec, TimerKey, Trace, Traffic, Uuid, View, Withdrawal,
 };
 use alloc::collections::BTreeMap;
@@ -105,6 +105,7 @@ impl Protocol for FlowControl {
                 down: traffic,
                 up: traffic,
                 events: true,
+                frequent_events: FrequentEvents::CALLS_PENDING,
                 consumed: true,
                 ..Interests::default()
             },
@@ -189,7 +190,7 @@ impl Protocol for FlowControl {
                     self.send_queued(None, cx);
                 }
             }
-            (Dir::Down, Event::Flow(FlowEvent::CallsPending(true))) => self.overdraw_all(cx),
+            (Dir::Down, Event::Flow(FlowEvent::CallsPending)) => self.overdraw_all(cx),
             (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause })) => {
                 self.withdraw(*op, *cause, cx)
             }
@@ -309,6 +310,7 @@ impl FlowControl {
             || msg.headers.get(ProtId::UFC).is_some()
     }
 
+    #[inline(never)]
     fn enqueue(&mut self, dest: Option<Uuid>, class: Class, msg: Message, cx: &mut Cx<'_>) {
         let length = msg.length() as u64;
         let block_time = self.settings.max_block_time;
@@ -426,6 +428,7 @@ impl FlowControl {
     }
 
     /// Returns the members whose credit does not cover a message of `length` bytes.
+    #[inline(never)]
     pub(super) fn members_lacking_credit(
         &self,
         dest: Option<Uuid>,
@@ -567,6 +570,7 @@ impl FlowControl {
 
     /// Opens accounts for joining members and closes those of departed members. After a merge, an
     /// account is reset unless both members were together in every subgroup that contains either.
+    #[cold]
     fn install_view(&mut self, view: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
         self.accounts.retain(|m, _| view.contains(*m) && view.from_same_view(local, *m));
@@ -644,6 +648,7 @@ impl FlowControl {
         }
     }
 
+    #[cold]
     pub(super) fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
         let was_full = self.is_full();
         let queues: Vec<Option<Uuid>> = self.queues.keys().copied().collect();
@@ -705,6 +710,7 @@ impl FlowControl {
         }
     }
 
+    #[cold]
     pub(super) fn gauge(&self, peer: Uuid, a: &Account, local: Uuid) -> CreditAccount {
         let dest = self.queue_of(peer);
         let waiting = self.queues.get(&dest).into_iter().flat_map(SendQueue::all);

@@ -132,6 +132,7 @@ impl FlowControl {
         let pool = self.pool;
         cx.trace(|| Trace::Credited { from, pool, bytes });
         self.counters.grants_received += 1;
+        cx.inner.grants_received += 1;
         if let Some(a) = self.accounts.get_mut(&from) {
             a.outgoing.credit(bytes, &self.settings.limits);
         }
@@ -251,6 +252,7 @@ impl FlowControl {
         cx.send_down(msg);
     }
 
+    #[inline(never)]
     fn handle_credit_messages(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let from = batch.src;
         let mut taken: Vec<(FcHeader, i64)> = Vec::new();

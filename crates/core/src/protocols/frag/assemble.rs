@@ -275,6 +275,7 @@ impl Assembler {
     }
 
     /// Records the consumption of a message, and returns the credit withheld behind it.
+    #[inline(never)]
     pub(super) fn release(&mut self, from: Uuid, serial: u32) -> Vec<Consumed> {
         let mut credit_to_return = Vec::new();
         let Some(sender) = self.senders.get_mut(&from) else { return credit_to_return };
@@ -314,6 +315,7 @@ impl Assembler {
 
     /// Discards the out-of-band messages that are still incomplete although everything up to their
     /// last fragment has `arrived`. Returns the withheld credit.
+    #[cold]
     pub(super) fn discard_uncompletable(
         &mut self,
         arrived: impl Fn(Uuid, LastFragment) -> bool,
@@ -331,6 +333,7 @@ impl Assembler {
 
     /// Discards the incomplete messages whose route is `interrupted`. A sender that has not
     /// finished such a message resends it from its first fragment. Returns the withheld credit.
+    #[cold]
     pub(super) fn discard_interrupted(
         &mut self,
         interrupted: impl Fn(Route) -> bool,

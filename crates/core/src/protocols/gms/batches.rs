@@ -22,6 +22,7 @@ pub(super) fn is_from_remote_site(m: &Message) -> bool {
 /// Drops the multicasts of a sender that is not in the view, except those from other sites. NAKACK2
 /// has already dropped such a sender's reliable multicasts, so only unreliable ones, which have no
 /// seqno, get this far.
+#[cold]
 pub(super) fn drop_multicasts(batch: &mut Batch, cx: &mut Cx<'_>) {
     let src = batch.src;
     batch.retain(|m| {
@@ -36,6 +37,7 @@ pub(super) fn drop_multicasts(batch: &mut Batch, cx: &mut Cx<'_>) {
 impl Gms {
     /// Extracts the GMS messages from a batch and splits the batch at a view change. Messages that
     /// precede the view are passed up before it, the others after it.
+    #[cold]
     pub(super) fn split(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
         let mut pass = batch.like();

@@ -376,6 +376,7 @@ impl Gms {
 
     /// Holds a batch of unicasts from a sender that is not in the view. Messages from other sites
     /// remain in the batch.
+    #[cold]
     fn hold(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
         let mut kept = batch.like();

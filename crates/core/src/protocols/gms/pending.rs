@@ -264,6 +264,7 @@ impl Gms {
     }
 
     /// Defers a message until the pending view is installed.
+    #[cold]
     pub(super) fn defer_until_view(&mut self, src: Uuid, m: Message) {
         let Some(pending) = self.pending.as_mut() else { return };
         match pending.waiting.last_mut().filter(|b| b.src == src && b.multicast && !b.oob) {

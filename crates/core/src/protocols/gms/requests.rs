@@ -107,6 +107,7 @@ impl Requests {
     }
 
     /// Returns when the first request was queued, or `None` if no request applies to `view`.
+    #[cold]
     pub(super) fn waiting_since(&self, view: &View) -> Option<Time> {
         let due = !self.joiners.is_empty() || view.members.iter().any(|m| self.is_departing(*m));
         self.since.filter(|_| due)

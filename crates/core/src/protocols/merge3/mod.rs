@@ -149,6 +149,7 @@ impl Merge3 {
     }
 
     /// Announces the local view id to all reachable members.
+    #[cold]
     fn announce(&mut self, cx: &mut Cx<'_>) {
         if cx.group().view.is_none() {
             return;
@@ -373,6 +374,7 @@ impl Merge3 {
     }
 
     /// Extracts and handles the MERGE3 messages of a batch.
+    #[cold]
     fn extract_messages(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
         let mut taken: Vec<(Merge3Header, Body)> = Vec::new();

@@ -128,6 +128,7 @@ impl Backlog {
     /// it, or refuses it if it must not block. `by` returns the members that block `dest`.
     ///
     /// A message is refused or sent as a whole: only its first fragment can be refused.
+    #[inline(never)]
     pub(super) fn offer(
         &mut self,
         dest: Option<Uuid>,

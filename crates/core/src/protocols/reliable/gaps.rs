@@ -169,6 +169,7 @@ impl Gaps {
     }
 
     /// Returns when the next early request is due.
+    #[inline(never)]
     pub(crate) fn next_early(&self, delay: Duration) -> Option<Time> {
         self.list.iter().filter_map(self.schedule(delay)).min()
     }

@@ -5,7 +5,7 @@
 //!
 //! A *window* is the buffer in which a reliable layer keeps one sender's messages for ordering and
 //! retransmission. Its entries are `StoredMessage`s: `Plain` holds little more than the payload,
-//! and `Full` a whole message.
+//! `Encoded` is a copy already, and `Full` holds a whole message.
 
 use super::stored_message::{SharedFields, StoredMessage};
 use crate::wire;
@@ -61,6 +61,7 @@ impl PayloadArena {
         let mut stored = shared_fields.store_copy(seqno, m);
         match &mut stored {
             StoredMessage::Plain { payload, .. } => self.copy_out(payload),
+            StoredMessage::Encoded { .. } => {}
             StoredMessage::Full(m) => self.detach(m),
         }
         stored

@@ -14,9 +14,18 @@
 use crate::types::message_run::message_of;
 use crate::wire;
 use crate::wire::header::{NakAckHeader, UnicastHeader};
-use crate::wire::{Address, Body, Flags, Header, Hints, ProtId, RunDest, seqno_header};
+use crate::wire::{
+    Address, Body, Decode, Encode, Flags, Header, Hints, ProtId, RunDest, seqno_header,
+};
 use alloc::boxed::Box;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+
+/// The longest payload of an encoded entry, in bytes.
+const MAX_ENCODED_PAYLOAD: usize = 512;
+/// The space that is reserved for the addresses and headers of an encoded entry, in bytes.
+const ENCODED_OVERHEAD: usize = 160;
+/// The size of the buffer that encoded entries share, in bytes.
+const CHUNK: usize = 4096;
 
 /// A message stored in a window.
 #[derive(Clone, Debug)]
@@ -24,6 +33,9 @@ pub(super) enum StoredMessage {
     /// A message that matches the window's [`SharedFields`]. If `wrapped`, the payload is a multicast
     /// that SEQUENCER has wrapped, and the SEQUENCER header is rebuilt from the payload too.
     Plain { flags: Flags, hints: Hints, wrapped: bool, payload: Bytes },
+    /// A small RPC, synchronous send or acknowledgement in its wire format, with a payload of `length`
+    /// bytes. That is a third of the size of `Full`, and needs no allocation of its own.
+    Encoded { flags: Flags, hints: Hints, length: u16, bytes: Bytes },
     /// Any other message, stored in full.
     Full(Box<wire::Message>),
 }
@@ -43,6 +55,7 @@ impl StoredMessage {
     pub(super) fn length(&self) -> usize {
         match self {
             StoredMessage::Plain { payload, .. } => payload.len(),
+            StoredMessage::Encoded { length, .. } => usize::from(*length),
             StoredMessage::Full(m) => m.length(),
         }
     }
@@ -50,7 +63,7 @@ impl StoredMessage {
     /// Returns the message flags.
     pub(super) fn flags(&self) -> Flags {
         match self {
-            StoredMessage::Plain { flags, .. } => *flags,
+            StoredMessage::Plain { flags, .. } | StoredMessage::Encoded { flags, .. } => *flags,
             StoredMessage::Full(m) => m.flags,
         }
     }
@@ -58,7 +71,12 @@ impl StoredMessage {
 
 /// The fields shared by the plain messages of a window, taken from the first one.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SharedFields(Option<Stream>);
+pub(super) struct SharedFields {
+    stream: Option<Stream>,
+    /// The buffer for the next encoded entries. Windows do not share one, because the entries of a
+    /// stalled window would keep those of the others allocated.
+    chunk: BytesMut,
+}
 
 /// The fields that plain entries omit.
 #[derive(Clone, Debug, PartialEq)]
@@ -94,6 +112,26 @@ fn sole_seqno_header(seqno: i64, m: &wire::Message) -> Option<(ProtId, Option<Ru
     }
 }
 
+/// Returns whether `m` is small, and has only fields that decoding restores exactly.
+fn is_encodable(m: &wire::Message) -> bool {
+    let is_uuid = |address: &Address| matches!(address, Address::Uuid(_));
+    let is_simple = |header: &Header| match header {
+        Header::NakAck(NakAckHeader::Msg(_))
+        | Header::Unicast(UnicastHeader::Data { .. })
+        | Header::Rsvp(_) => true,
+        Header::Correlator(h) => {
+            h.excluded.as_ref().is_none_or(|list| list.len() <= 4 && list.iter().all(is_uuid))
+        }
+        _ => false,
+    };
+    matches!(m.body, Body::Bytes(_) | Body::Empty)
+        && m.length() <= MAX_ENCODED_PAYLOAD
+        && m.src.as_ref().is_none_or(is_uuid)
+        && m.dest.as_ref().is_none_or(is_uuid)
+        && m.headers.len() <= 3
+        && m.headers.iter().all(|(_, header)| is_simple(header))
+}
+
 impl SharedFields {
     /// Converts message `seqno` into an entry.
     pub(super) fn store(&mut self, seqno: i64, m: wire::Message) -> StoredMessage {
@@ -113,14 +151,31 @@ impl SharedFields {
                 wrapped: false,
                 payload: payload.clone(),
             },
+            _ if is_encodable(m) => self.encode(m),
             _ => StoredMessage::Full(Box::new(m.clone())),
         }
     }
 
+    #[inline(never)]
+    fn encode(&mut self, m: &wire::Message) -> StoredMessage {
+        if !self.chunk.try_reclaim(ENCODED_OVERHEAD + m.length()) {
+            self.chunk = BytesMut::with_capacity(CHUNK);
+        }
+        m.encode(&mut self.chunk);
+        let (length, bytes) = (m.length() as u16, self.chunk.split().freeze());
+        StoredMessage::Encoded { flags: m.flags, hints: m.hints, length, bytes }
+    }
+
     /// Converts an entry back into message `seqno`.
     pub(super) fn restore(&self, seqno: i64, stored: StoredMessage) -> wire::Message {
-        match (stored, &self.0) {
+        match (stored, &self.stream) {
             (StoredMessage::Full(m), _) => *m,
+            (StoredMessage::Encoded { hints, bytes, .. }, _) => {
+                match wire::Message::from_bytes(bytes) {
+                    Ok(m) => wire::Message { hints, ..m },
+                    Err(error) => unreachable!("failed to decode a stored message: {error}"),
+                }
+            }
             (StoredMessage::Plain { flags, hints, wrapped, payload }, Some(common)) => common
                 .complete(seqno, wire::Message { flags, hints, ..message_of(payload, wrapped) }),
             (StoredMessage::Plain { .. }, None) => {
@@ -133,7 +188,9 @@ impl SharedFields {
     pub(super) fn copy(&self, seqno: i64, stored: &StoredMessage) -> wire::Message {
         match stored {
             StoredMessage::Full(m) => wire::Message::clone(m),
-            StoredMessage::Plain { .. } => self.restore(seqno, stored.clone()),
+            StoredMessage::Plain { .. } | StoredMessage::Encoded { .. } => {
+                self.restore(seqno, stored.clone())
+            }
         }
     }
 
@@ -141,13 +198,13 @@ impl SharedFields {
     #[inline]
     fn fits(&mut self, seqno: i64, m: &wire::Message) -> bool {
         let Some((id, dest)) = sole_seqno_header(seqno, m) else { return false };
-        let shared = self.0.get_or_insert_with(|| Stream { src: m.src.clone(), dest, id });
+        let shared = self.stream.get_or_insert_with(|| Stream { src: m.src.clone(), dest, id });
         shared.id == id && shared.dest == dest && shared.src == m.src
     }
 
     /// Returns whether the shared fields are those of `stream`. The first call sets them.
     pub(super) fn matches_or_init(&mut self, stream: &Stream) -> bool {
-        self.0.get_or_insert_with(|| stream.clone()) == stream
+        self.stream.get_or_insert_with(|| stream.clone()) == stream
     }
 }
 
@@ -193,6 +250,43 @@ mod tests {
             let moved = shared_fields.store(7, m.clone());
             assert_eq!(matches!(moved, StoredMessage::Plain { .. }), plain, "{m:?}");
             assert_eq!(shared_fields.restore(7, moved), m);
+        }
+    }
+
+    #[test]
+    fn small_rpcs_and_acknowledgements_are_encoded_and_restored_exactly() {
+        use crate::wire::header::{CorrelatorHeader, CorrelatorKind, RsvpHeader, RsvpKind};
+        let mut shared_fields = SharedFields::default();
+        for n in [i64::MIN, -1, 0, 1, 1 << 40, i64::MAX] {
+            let data = UnicastHeader::Data { seqno: n, conn_id: n as i16, first: n == 1 };
+            let ack = wire::Message::unicast(id(2), Body::Empty)
+                .with_flags(Flags::all())
+                .with_header(
+                    ProtId::RSVP,
+                    Header::Rsvp(RsvpHeader { kind: RsvpKind::Response, id: n as i16 }),
+                )
+                .with_header(ProtId::UNICAST3, Header::Unicast(data));
+            let rpc = |excluded, length| {
+                let kind = CorrelatorKind::Request;
+                let header = CorrelatorHeader { kind, request: n, correlator: n as i16, excluded };
+                let body = Body::bytes(alloc::vec![7; length]);
+                wire::Message { hints: Hints::all(), body, ..numbered(n) }
+                    .with_header(ProtId::REQUEST_CORRELATOR, Header::Correlator(header))
+            };
+            let cases = [
+                (ack, true),
+                (rpc(None, 0), true),
+                (rpc(Some([].into()), 1), true),
+                (rpc(Some([id(3).into()].into()), MAX_ENCODED_PAYLOAD), true),
+                (rpc(None, MAX_ENCODED_PAYLOAD + 1), false),
+                (rpc(Some([Address::Millis(1)].into()), 1), false),
+            ];
+            for (m, encoded) in cases {
+                let stored = shared_fields.store_copy(n, &m);
+                assert_eq!(matches!(stored, StoredMessage::Encoded { .. }), encoded, "{m:?}");
+                assert_eq!((stored.length(), stored.flags()), (m.length(), m.flags));
+                assert_eq!(shared_fields.restore(n, stored), m);
+            }
         }
     }
 

@@ -28,6 +28,7 @@ use super::flush_payload::FlushPayload;
 use super::{ARRIVAL_NOTICE, ID_MASK, Rsvp, level_of, with_level};
 use crate::types::batch::ProtIdSet;
 use crate::types::capabilities;
+use crate::types::small_map::SmallMap;
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{Body, Flags, Header, ProtId};
 use crate::{
@@ -52,7 +53,7 @@ pub(super) struct PendingAcks {
     behind_gap: Vec<AckBehindGap>,
     /// Sources whose next acknowledgement no longer waits for the application. It is sent at the
     /// end of the event-loop iteration, or later if an earlier message has not arrived yet.
-    consumed_sources: BTreeSet<Source>,
+    consumed_sources: SmallMap<Source, ()>,
     /// Members to which this member has reported that its application failed to handle a message.
     /// That response and all later ones to such a member are sent without `OOB`, so that a later
     /// success cannot overtake the failure.
@@ -133,6 +134,7 @@ impl Rsvp {
 
     /// Counts the messages that lower layers have dropped as failed. Runs at the end of a turn,
     /// because the report of a drop overtakes the earlier messages of its batch.
+    #[cold]
     pub(super) fn fail_dropped(&mut self, cx: &mut Cx<'_>) {
         for (src, mut m) in core::mem::take(&mut self.acks.dropped) {
             if !cx.is_member(src) {
@@ -220,7 +222,7 @@ impl Rsvp {
             self.flushes.note(consumed.disposition, cx.group().members());
         }
         if self.acks.tracker.may_be_due(source) {
-            self.acks.consumed_sources.insert(source);
+            self.acks.consumed_sources.insert(source, ());
         }
     }
 
@@ -229,13 +231,14 @@ impl Rsvp {
             return;
         }
         let due = self.acks.tracker.due(source, |c| self.streams.has_delivered(source, c, cx));
-        for pending in due {
+        for pending in &due {
             self.acknowledge(source.0, pending.id, pending.disposition, cx);
         }
-        match self.acks.tracker.may_be_due(source) {
-            true => self.acks.consumed_sources.insert(source),
-            false => self.acks.consumed_sources.remove(&source),
-        };
+        if self.acks.tracker.may_be_due(source) {
+            self.acks.consumed_sources.insert(source, ());
+        } else {
+            self.acks.consumed_sources.remove(&source);
+        }
     }
 
     /// Sends the acknowledgements whose missing messages have arrived. Runs at the end of a turn
@@ -252,7 +255,8 @@ impl Rsvp {
                 self.acks.behind_gap.push(a);
             }
         }
-        for source in core::mem::take(&mut self.acks.consumed_sources) {
+        let mut sources = core::mem::take(&mut self.acks.consumed_sources);
+        while let Some((source, ())) = sources.pop_first() {
             self.acknowledge_consumed(source, cx);
         }
     }
@@ -305,6 +309,7 @@ impl Rsvp {
     }
 
     /// Drops the pending acknowledgements to members that are not in the view.
+    #[cold]
     pub(super) fn forget_departed(&mut self, view: &View) {
         let acks = &mut self.acks;
         acks.tracker.retain(|m| view.contains(m));

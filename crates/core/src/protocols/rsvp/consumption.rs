@@ -21,9 +21,12 @@ use crate::wire::Flags;
 use crate::{Consumed, Disposition, Message, Time, Uuid};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
+use smallvec::SmallVec;
 
 /// A sender, and whether the stream is its multicasts or its unicasts. Each has its own seqnos.
 pub(super) type Source = (Uuid, bool);
+
+type AckList = SmallVec<[PendingAck; 1]>;
 
 /// Maximum number of segments per source. At the limit the last segment stays open, which can only
 /// delay acknowledgements.
@@ -58,7 +61,7 @@ struct Segment {
     /// The worst disposition of its consumed messages.
     disposition: Disposition,
     /// The acknowledgements that wait for this segment to be consumed.
-    pending: Vec<PendingAck>,
+    pending: AckList,
     /// Whether the next message may be counted here regardless of its seqno.
     open: bool,
     /// The highest seqnos that the acknowledgements of this segment and of earlier ones cover. A
@@ -96,7 +99,7 @@ impl ConsumptionTracker {
             segment_id: *last_segment_id,
             unconsumed: 0,
             disposition: Disposition::Handled,
-            pending: Vec::new(),
+            pending: AckList::new(),
             open: true,
             coverage: Coverage::default(),
             latest: Coverage::default(),
@@ -276,17 +279,18 @@ impl ConsumptionTracker {
         &mut self,
         source: Source,
         is_delivered: impl Fn(&Coverage) -> bool,
-    ) -> Vec<PendingAck> {
-        let mut due = Vec::new();
+    ) -> AckList {
+        let mut due = AckList::new();
         let Some(segments) = self.by_source.get_mut(&source) else { return due };
         while let Some(first) = segments.front_mut() {
             if first.unconsumed > 0 || first.pending.is_empty() || !is_delivered(&first.coverage) {
                 break;
             }
             let disposition = core::mem::take(&mut first.disposition);
-            due.extend(
-                first.pending.drain(..).map(|pending| PendingAck { disposition, ..pending }),
-            );
+            for pending in &first.pending {
+                due.push(PendingAck { disposition, ..*pending });
+            }
+            first.pending.clear();
             if first.overtaken && disposition == Disposition::Failed {
                 // The message that failed may be the later one that arrived first, which only the
                 // next acknowledgement covers. Keep the failure, so that the next acknowledgement
@@ -352,7 +356,7 @@ mod tests {
         Consumed::one(ALL.0, m.receipt)
     }
 
-    fn ids(pending: Vec<PendingAck>) -> Vec<i16> {
+    fn ids(pending: AckList) -> Vec<i16> {
         pending.into_iter().map(|o| o.id).collect()
     }
 

@@ -191,6 +191,7 @@ fn submissions(cx: &Cx<'_>) -> (u64, Backlog) {
 
 impl Rsvp {
     /// Starts a flush for the application.
+    #[cold]
     pub(super) fn flush(&mut self, op: OpId, until: Option<Time>, cx: &mut Cx<'_>) {
         self.flushes.last += 1;
         let number = self.flushes.last;
@@ -298,6 +299,7 @@ impl Rsvp {
     }
 
     /// Handles a flush or probe step from `from`.
+    #[cold]
     pub(super) fn flush_step(&mut self, from: Uuid, payload: FlushPayload, cx: &mut Cx<'_>) {
         if !capabilities::flushes(from) || !cx.is_member(from) || from == cx.local() {
             return;
@@ -445,6 +447,7 @@ impl Rsvp {
     }
 
     /// Stops waiting for the replies of members that left.
+    #[cold]
     pub(super) fn install_flush_view(&mut self, view: &View, cx: &mut Cx<'_>) {
         self.flushes.targets.retain(|(caller, _), _| view.contains(*caller));
         self.flushes.seqno_requests.retain(|(caller, _), _| view.contains(*caller));

@@ -86,6 +86,7 @@ impl FlushPayload {
 
     /// Decodes the payload of a message with an RSVP header. Returns `None` for a plain REQ_ONLY or
     /// a malformed payload.
+    #[cold]
     pub(super) fn read(m: &Message) -> Option<Self> {
         Self::from_bytes(m.body.as_bytes()?.clone()).ok()
     }

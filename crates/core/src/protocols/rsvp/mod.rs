@@ -34,11 +34,12 @@ mod waiting;
 
 use crate::stack::app::SyncEnd;
 use crate::stack::query::SendCapacity;
+use crate::types::small_map::SmallMap;
 use crate::wire::ProtId;
 use crate::{
-    AckEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, Interests,
-    MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal, Spec,
-    StabilityEvent, SyncLevel, TimerKey, Traffic, Uuid,
+    AckEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FrequentEvents, Group,
+    Interests, MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow,
+    SendRefusal, Spec, StabilityEvent, SyncLevel, TimerKey, Traffic, Uuid,
 };
 use acks::PendingAcks;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -80,9 +81,9 @@ pub struct Rsvp {
     config: RsvpConfig,
     next_id: u16,
     /// The synchronous sends whose id is in use, by id.
-    syncs: BTreeMap<u16, PendingSync>,
+    syncs: SmallMap<u16, PendingSync>,
     /// Messages that flow control has not admitted yet, by the key of their token.
-    unadmitted: BTreeMap<u64, Unadmitted>,
+    unadmitted: SmallMap<u64, Unadmitted>,
     next_key: u64,
     /// JGroups members that have acknowledged a message, and so are known to run RSVP.
     known_responders: BTreeSet<Uuid>,
@@ -113,8 +114,8 @@ impl Rsvp {
         Self {
             config,
             next_id: 0,
-            syncs: BTreeMap::new(),
-            unadmitted: BTreeMap::new(),
+            syncs: SmallMap::default(),
+            unadmitted: SmallMap::default(),
             next_key: 0,
             known_responders: BTreeSet::new(),
             late_acks: BTreeMap::new(),
@@ -140,6 +141,7 @@ impl Protocol for Rsvp {
                 down: Traffic::Both,
                 up: Traffic::Both,
                 events: true,
+                frequent_events: FrequentEvents::SYNC_ARRIVED,
                 consumed: true,
                 end_turn: true,
                 deferrable_timers: true,
@@ -283,7 +285,9 @@ impl Protocol for Rsvp {
     }
 
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
-        self.fail_dropped(cx);
+        if !self.acks.dropped.is_empty() {
+            self.fail_dropped(cx);
+        }
         // After this member has left it has no view, and the steps below would wrongly treat every
         // sender as departed, so they are skipped.
         if cx.group().view.is_none() {

@@ -22,6 +22,7 @@ struct Outstanding {
 
 impl Receipts {
     /// Records that the request `id` was sent to `member`.
+    #[cold]
     pub(super) fn record_request(&mut self, member: Uuid, id: u16) {
         let outstanding = self.0.entry(member).or_default();
         outstanding.ids.push(id);

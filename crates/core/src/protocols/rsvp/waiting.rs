@@ -285,7 +285,9 @@ impl Rsvp {
         if !capabilities::is_rgroups(by) {
             self.known_responders.insert(by);
         }
-        if let Entry::Occupied(mut late) = self.late_acks.entry((by, wire_id)) {
+        if !self.late_acks.is_empty()
+            && let Entry::Occupied(mut late) = self.late_acks.entry((by, wire_id))
+        {
             *late.get_mut() -= 1;
             if *late.get() == 0 {
                 late.remove();
@@ -391,6 +393,7 @@ impl Rsvp {
     }
 
     /// Handles the response of `by` to a receipt request.
+    #[cold]
     pub(super) fn handle_receipt(&mut self, by: Uuid, cx: &mut Cx<'_>) {
         for id in self.receipts.record_response(by) {
             let Some(sync) = self.syncs.get_mut(&id) else { continue };
@@ -531,6 +534,7 @@ impl Rsvp {
 
     /// Handles this member's leave: admitted sends end with their outcome so far, and the others
     /// are withdrawn.
+    #[cold]
     pub(super) fn disconnect(&mut self, cx: &mut Cx<'_>) {
         let syncs: Vec<_> = self.syncs.iter().map(|(id, s)| (*id, s.op, s.admitted)).collect();
         for sync in syncs {
@@ -555,6 +559,7 @@ impl Rsvp {
 
     /// Stops waiting for members that left, even if a merge has brought them back: they will not
     /// receive messages sent before the merge. Joining members are never awaited.
+    #[cold]
     pub(super) fn install(&mut self, view: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
         let stays = |m: &Uuid| view.contains(*m) && !view.merges_from_different_views(local, *m);
@@ -575,6 +580,7 @@ impl Rsvp {
 
     /// Handles the withdrawal of `op`. If a copy of its message was admitted, only the wait ends,
     /// and the result is true. Otherwise the layers below must withdraw the message.
+    #[cold]
     pub(super) fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) -> bool {
         let Some((id, sync)) = self.syncs.iter().find(|(_, s)| s.op == Some(op)) else {
             return false;
@@ -589,6 +595,7 @@ impl Rsvp {
     }
 
     /// Handles the refusal of message `id`, or of its copy for one addressee.
+    #[cold]
     pub(super) fn refused(
         &mut self,
         id: u16,
@@ -615,6 +622,7 @@ impl Rsvp {
 
 /// Returns the members of `to` for which a copy of `msg` would block. Of a large message, only the
 /// first fragment needs credit.
+#[cold]
 fn blocked_members(to: &[Uuid], msg: &Message, cx: &Cx<'_>) -> Vec<Uuid> {
     let bytes = match cx.ask_below(|reply| Query::FragmentSize(reply)) {
         Some(size) => msg.length().min(size as usize),

@@ -48,9 +48,9 @@ use crate::types::capabilities;
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Flags, Header, Hints, ProtId};
 use crate::{
-    Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, Interests, MembershipEvent,
-    Message, MessageRun, Pool, Protocol, Query, Replied, RunFlow, SendRefusal, Spec, StateEvent,
-    TimerKey, Traffic, Uuid, View, wire,
+    Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FrequentEvents, Group, Interests,
+    MembershipEvent, Message, MessageRun, Pool, Protocol, Query, Replied, RunFlow, SendRefusal,
+    Spec, StateEvent, TimerKey, Traffic, Uuid, View, wire,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -389,6 +389,7 @@ impl Protocol for Sequencer {
                 up: if self.config.uniform { Traffic::Multicast } else { Traffic::None },
                 up_with: Some(ProtId::SEQUENCER2),
                 events: true,
+                frequent_events: FrequentEvents::SKIPPED,
                 consumed: true,
                 ..Interests::default()
             },

@@ -234,6 +234,7 @@ impl Stable {
     }
 
     /// Sends a report by volume and schedules its repetition.
+    #[cold]
     fn report_volume(&mut self, cx: &mut Cx<'_>) {
         if self.is_suspended(cx.now) {
             // Retry by timer. Senders may be blocked until this report is sent, so no further

@@ -488,6 +488,7 @@ impl StateTransfer {
     }
 
     /// Fails the operation and delivers the held messages as if no state had been requested.
+    #[cold]
     pub(super) fn end_fetch(&mut self, end: StateEnd, cx: &mut Cx<'_>) {
         cx.disarm(FETCH);
         match core::mem::replace(&mut self.fetch, Fetch::Idle) {
@@ -568,6 +569,7 @@ impl StateTransfer {
     }
 }
 
+#[cold]
 fn report_missing(from: Uuid, count: u64, cx: &mut Cx<'_>) {
     cx.trace(|| Trace::MissingFromState { from, count });
     cx.notify_app(AppEvent::MissingFromState { from, count });

@@ -273,7 +273,7 @@ impl FetchedStateFilter {
     /// one: it can reach this layer after the regular one, within the same turn. Filtering
     /// therefore continues until the end of the turn.
     pub(super) fn end_turn(&mut self) {
-        for src in self.caught_up_senders.drain(..) {
+        while let Some(src) = self.caught_up_senders.pop() {
             self.highest_in_state.remove(&src);
         }
     }

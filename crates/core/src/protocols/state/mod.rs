@@ -53,8 +53,9 @@ use crate::types::batch::ProtIdSet;
 use crate::wire::Flags;
 use crate::wire::header::StreamingKind;
 use crate::{
-    Batch, Consumed, Cx, Digest, Dir, DropReason, Event, Flow, FlowEvent, Group, MembershipEvent,
-    MessageRun, Query, Replied, RunFlow, SendRefusal, StateEvent, TimerKey, Uuid, wire,
+    Batch, Consumed, Cx, Digest, Dir, DropReason, Event, Flow, FlowEvent, FrequentEvents, Group,
+    MembershipEvent, MessageRun, Query, Replied, RunFlow, SendRefusal, StateEvent, TimerKey, Uuid,
+    wire,
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -115,6 +116,7 @@ impl StateTransfer {
     }
 
     /// Removes this layer's messages from a batch and handles them.
+    #[cold]
     fn receive(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
         let id = self.settings.variant.id();
@@ -184,6 +186,7 @@ impl Protocol for StateTransfer {
             interests: Interests {
                 up: Traffic::Both,
                 events: true,
+                frequent_events: FrequentEvents::SKIPPED,
                 end_turn: true,
                 ..Interests::default()
             },

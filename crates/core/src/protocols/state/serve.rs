@@ -162,7 +162,9 @@ impl StateTransfer {
     /// Fixes the snapshot boundary for each waiting request that is ready. Runs at the end of a
     /// turn (one event-loop iteration).
     pub(super) fn serve_ready_requests(&mut self, cx: &mut Cx<'_>) {
-        if !self.serving.open.values().any(|s| matches!(s, RequestPhase::Waiting { .. })) {
+        if self.serving.open.is_empty()
+            || !self.serving.open.values().any(|s| matches!(s, RequestPhase::Waiting { .. }))
+        {
             return;
         }
         if matches!(self.fetch, Fetch::Fetching(_)) {
@@ -254,6 +256,7 @@ impl StateTransfer {
 
     /// Refuses the requests that time out while this member is fetching a state itself. Their
     /// requesters then try another member.
+    #[cold]
     fn wait_for_own_state(&mut self, cx: &mut Cx<'_>) {
         let waiting = self.serving.open.iter().filter_map(|(m, s)| match s {
             RequestPhase::Waiting { until, .. } => Some((*m, *until)),

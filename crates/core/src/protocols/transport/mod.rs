@@ -131,6 +131,7 @@ impl Transport {
         }
     }
 
+    #[cold]
     fn install_view(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) {
         // Multicasts sent in the previous view go to the members of that view.
         if let Some(open) = self.bundler.close(Target::Group) {
@@ -207,6 +208,7 @@ impl Transport {
     }
 
     /// Sends a control unicast once the multicasts that precede it have been sent.
+    #[cold]
     fn send_after_multicasts(&mut self, msg: Message, cx: &mut Cx<'_>) {
         if let Some(open) = self.bundler.close(Target::Group) {
             self.transmit(open, cx);

@@ -66,6 +66,7 @@ fn needs_own_batch(m: &wire::Message) -> bool {
 
 impl Transport {
     /// Handles a decoded frame.
+    #[inline(always)] // Saves a copy of the frame.
     pub(super) fn receive(&mut self, frame: Frame, from: Option<SocketAddr>, cx: &mut Cx<'_>) {
         if from.map(without_scope) == Some(without_scope(cx.group().physical)) {
             // A socket receives its own multicasts, which were already delivered by loopback.
@@ -87,6 +88,7 @@ impl Transport {
     /// with a round-trip header. `is_datagram` is false for a frame that was reassembled from such
     /// segments. Messages with a round-trip header are ignored in that frame, so segments cannot be
     /// nested.
+    #[inline(always)] // Saves a copy of the frame.
     fn receive_messages(
         &mut self,
         frame: Frame,
@@ -98,7 +100,6 @@ impl Transport {
             let now = cx.now;
             cx.foreign_traffic().version(frame.version, now, from);
         }
-        let mut batches = FrameBatches::default();
         match frame.body {
             FrameBody::Single(mut m) => {
                 if let Some(src) = self.validate(&mut m, None, from, is_datagram, cx) {
@@ -106,21 +107,31 @@ impl Transport {
                     let storage = cx.inner.spare_lists.take(1);
                     cx.deliver_up(Batch::with_first(src, m.into(), storage));
                 }
-                return;
             }
             FrameBody::List { cluster, messages, .. } => {
-                let cluster = cluster.unwrap_or_default();
-                let foreign = (cluster != cx.group().cluster).then_some(cluster);
-                batches.remaining = messages.len();
-                for mut m in messages {
-                    if let Some(src) =
-                        self.validate(&mut m, foreign.as_ref(), from, is_datagram, cx)
-                    {
-                        batches.add(src, m);
-                    }
-                    batches.remaining -= 1;
-                }
+                self.receive_list(cluster, messages, from, is_datagram, cx)
             }
+        }
+    }
+
+    #[inline(never)]
+    fn receive_list(
+        &mut self,
+        cluster: Option<Bytes>,
+        messages: Vec<wire::Message>,
+        from: Option<SocketAddr>,
+        is_datagram: bool,
+        cx: &mut Cx<'_>,
+    ) {
+        let mut batches = FrameBatches::default();
+        let cluster = cluster.unwrap_or_default();
+        let foreign = (cluster != cx.group().cluster).then_some(cluster);
+        batches.remaining = messages.len();
+        for mut m in messages {
+            if let Some(src) = self.validate(&mut m, foreign.as_ref(), from, is_datagram, cx) {
+                batches.add(src, m);
+            }
+            batches.remaining -= 1;
         }
         for batch in batches.oob.into_iter().chain(batches.regular) {
             self.counters.received += batch.len() as u64;
@@ -133,6 +144,7 @@ impl Transport {
     /// A run from another member of this cluster is passed up as a whole. Any other run (this
     /// member's own, or one from another cluster) is split into messages and takes the normal
     /// receive path, which rejects and counts them.
+    #[inline(never)]
     pub(super) fn receive_run(
         &mut self,
         start: RunStart,
@@ -238,6 +250,7 @@ impl Transport {
     /// JGroups uses such messages to measure round-trip times. Over UDP, rgroups also uses them for
     /// the probes of congestion control and path MTU discovery, and to carry the segments of a
     /// packet that exceeds the path MTU. They are never passed to higher layers.
+    #[cold]
     fn receive_probe(
         &mut self,
         src: Uuid,

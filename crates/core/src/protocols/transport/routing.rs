@@ -109,6 +109,7 @@ impl Transport {
         }
     }
 
+    #[cold]
     fn wait_for_address(&mut self, to: Uuid, m: Message, cx: &mut Cx<'_>) {
         let len = m.listed_len(None);
         let now = cx.now;

@@ -93,6 +93,7 @@ impl UnresolvedQueues {
     }
 
     /// Removes and returns the messages queued for `m`, in order.
+    #[cold]
     pub(super) fn release(&mut self, m: Uuid) -> Vec<Message> {
         self.last_multicast_lookup.remove(&m);
         let queue = self.queues.remove(&m);

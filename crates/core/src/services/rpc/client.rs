@@ -22,13 +22,13 @@ use super::{
 #[cfg(feature = "mutants")]
 use crate::stack::mutants::Mutant;
 use crate::types::capabilities;
+use crate::types::small_map::SmallMap;
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
 use crate::wire::{Address, Body, Flags, Header, Hints, ProtId};
 use crate::{
     Cx, Dir, FlowEvent, Message, OpId, SendRefusal, SendToken, TimerKey, Uuid, View, ViewId,
     Withdrawal, wire,
 };
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -39,11 +39,11 @@ type Members = smallvec::SmallVec<[Uuid; 4]>;
 #[derive(Debug, Default)]
 pub(crate) struct RpcClient {
     last_id: i64,
-    pending: BTreeMap<i64, Pending>,
-    by_op: BTreeMap<OpId, i64>,
+    pending: SmallMap<i64, Pending>,
+    by_op: SmallMap<OpId, i64>,
     /// Requests that flow control has not admitted yet, with the RPC id and the unicast
     /// destination.
-    unadmitted: BTreeMap<u64, (i64, Option<Uuid>)>,
+    unadmitted: SmallMap<u64, (i64, Option<Uuid>)>,
     last_key: u64,
     counters: Counters,
 }
@@ -298,6 +298,7 @@ impl RpcClient {
 
     /// Installs a view. Resolves the targets that have left, including those that returned in a
     /// merge, because they will not respond.
+    #[cold]
     pub(crate) fn install(&mut self, view: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
         let survives = |m: Uuid| view.contains(m) && !view.merges_from_different_views(local, m);
@@ -350,8 +351,9 @@ impl RpcClient {
     }
 
     /// Fails all pending RPCs because the channel is closed.
+    #[cold]
     pub(crate) fn close(&mut self, cx: &mut Cx<'_>) {
-        self.by_op.clear();
+        self.by_op = SmallMap::default();
         for pending in core::mem::take(&mut self.pending).into_values() {
             let op = pending.op;
             cx.disarm(TimerKey(op.0));

@@ -22,7 +22,6 @@ use crate::{
     Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Interests, MembershipEvent, OpId,
     Operation, PrimaryStatus, Protocol, Query, SendRefusal, Spec, TimerKey, Withdrawal,
 };
-use alloc::vec::Vec;
 use core::time::Duration;
 
 /// The timeout of an RPC whose operation has none.
@@ -68,6 +67,7 @@ impl Correlator {
     }
 
     /// Ends an RPC early, and withdraws those of its requests that are still queued.
+    #[cold]
     fn end(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
         let queued = match cause {
             Withdrawal::Expired => self.client.expire(op, cx),
@@ -112,23 +112,21 @@ impl Protocol for Correlator {
     /// Consumes requests and responses. The application never reads them as messages.
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let from = batch.src;
-        let mut consumed: Vec<Consumed> = Vec::new();
+        let mut consumed = smallvec::SmallVec::<[Consumed; 1]>::new();
         batch.retain(|m| {
             let header = match m.headers.get(ProtId::REQUEST_CORRELATOR) {
                 // Other correlator ids belong to the application.
-                Some(Header::Correlator(h)) if h.correlator == ProtId::REQUEST_CORRELATOR.0 => {
-                    h.clone()
-                }
+                Some(Header::Correlator(h)) if h.correlator == ProtId::REQUEST_CORRELATOR.0 => h,
                 _ => return true,
             };
             match header.kind {
                 CorrelatorKind::Request => {
-                    if let Some(local_response) = self.server.request(from, &header, m, cx) {
+                    if let Some(local_response) = self.server.request(from, header, m, cx) {
                         self.client.answered(from, local_response.id, local_response.answer, cx);
                     }
                 }
                 CorrelatorKind::Response | CorrelatorKind::Failure => {
-                    self.client.on_response_message(from, &header, &m.body, cx);
+                    self.client.on_response_message(from, header, &m.body, cx);
                 }
             }
             let one = Consumed::one(from, m.receipt);
@@ -137,7 +135,7 @@ impl Protocol for Correlator {
             }
             false
         });
-        consumed.into_iter().for_each(|sum| cx.mark_consumed(sum));
+        consumed.iter().for_each(|sum| cx.mark_consumed(*sum));
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {

@@ -211,6 +211,7 @@ fn encode_reply(reply: &Reply) -> Vec<u8> {
     }
 }
 
+#[cold]
 fn encode_failure(failure: &Failure) -> Vec<u8> {
     let mut out = Vec::new();
     match failure {
@@ -233,6 +234,7 @@ fn encode_failure(failure: &Failure) -> Vec<u8> {
 }
 
 /// Converts a failure into a serialized exception of the Java standard library.
+#[cold]
 fn exception(answer: &CallAnswer) -> Value {
     let (exception, text) = match answer {
         CallAnswer::Failed(Failure::Error { message, .. }) => {
@@ -318,6 +320,7 @@ pub(crate) fn read_response(
     Some(CallAnswer::Failed(Failure::Error { class, message }))
 }
 
+#[cold]
 fn read_failure(bytes: &Bytes) -> Option<CallAnswer> {
     let mut r = Reader::new(bytes.clone());
     let answer = match r.u8("failure").ok()? {

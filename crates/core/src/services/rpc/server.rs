@@ -19,12 +19,12 @@ use super::{
 };
 use crate::stack::size;
 use crate::types::capabilities;
+use crate::types::small_map::SmallMap;
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
 use crate::wire::{Body, Flags, Hints, ProtId};
 use crate::{
     AnyValue, AppEvent, Command, Cx, Message, Notice, ServiceRequest, Time, Uuid, View, wire,
 };
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 
@@ -33,7 +33,7 @@ use alloc::string::String;
 pub(crate) struct RpcServer {
     /// The last local id assigned to a request.
     last: u64,
-    running: BTreeMap<u64, Running>,
+    running: SmallMap<u64, Running>,
     running_bytes: u64,
     /// The request ids seen from each caller, for deduplication.
     seen: RequestDeduplicator,
@@ -153,6 +153,7 @@ impl RpcServer {
         running.to.answer(answer, cx)
     }
 
+    #[cold]
     pub(crate) fn install(&mut self, view: &View) {
         self.seen.install(view);
     }
@@ -169,6 +170,7 @@ impl RpcServer {
 }
 
 impl Caller {
+    #[cold]
     fn fail(self, message: String, cx: &mut Cx<'_>) -> Option<LocalResponse> {
         self.answer(CallAnswer::Failed(Failure::Error { class: None, message }), cx)
     }

@@ -242,10 +242,11 @@ impl CommandQueue {
         charge: Option<Charge>,
     ) -> OpResult {
         let (reply, result) = oneshot::channel();
-        // A task is about to yield its thread to the member's task. Running the turn here could
-        // wake the caller's own task, which makes tokio wake another worker.
-        let is_task = tokio::task::try_id().is_some();
-        let caller = if is_task { Caller::OnlyQueues } else { Caller::MayRunTurn };
+        // A task is about to yield its thread to the member's task. Running the turn for a send here
+        // could wake the caller's own task with its loopback, which makes tokio wake another worker.
+        let may_wake_itself =
+            matches!(command, Command::Send(_)) && tokio::task::try_id().is_some();
+        let caller = if may_wake_itself { Caller::OnlyQueues } else { Caller::MayRunTurn };
         self.submit(Request::Operation { op, command, deadline, charge, reply }, caller);
         let mut cancel = CancelOnDrop(self, Some(op));
         let result = result.await;
@@ -270,13 +271,19 @@ impl CommandQueue {
     }
 
     /// Queues a request, even while the channel is closing. Returns false if the driver has ended.
+    #[inline]
     pub(crate) fn push(&self, request: Request) -> bool {
+        self.push_as(request, Caller::OnlyQueues)
+    }
+
+    /// Like [`CommandQueue::push`], for a caller that may be able to run the turn.
+    pub(crate) fn push_as(&self, request: Request, caller: Caller) -> bool {
         let mut state = self.lock();
         if state.phase == Phase::Closed {
             return false;
         }
         state.requests.push_back(request);
-        self.notify(state, Caller::OnlyQueues);
+        self.notify(state, caller);
         true
     }
 

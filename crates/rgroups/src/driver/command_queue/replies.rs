@@ -23,7 +23,9 @@ pub(crate) struct Replies(Mutex<VecDeque<Reply>>);
 impl Replies {
     /// Queues `replies` and delivers them.
     pub(crate) fn send(&self, replies: &mut Vec<Reply>) {
-        if !replies.is_empty() {
+        if replies.len() == 1 {
+            replies.drain(..).for_each(|(to, result)| drop(to.send(result)));
+        } else if !replies.is_empty() {
             self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(replies.drain(..));
             self.deliver_all();
         }

@@ -49,6 +49,7 @@ mod responses;
 mod server;
 mod service;
 mod values;
+mod workers;
 
 pub use client::Targets;
 pub(crate) use client::invoke;

@@ -17,9 +17,10 @@ use rgroups_core::{Notice, ServiceRequest, Time};
 
 use super::ordering::CallerQueues;
 use super::values::MethodName;
+use super::workers::Workers;
 use crate::channel::{Extension, Owner};
 use crate::driver::Service;
-use crate::driver::command_queue::Request;
+use crate::driver::command_queue::{self, Request};
 use crate::driver::runtime::{Clock, Task};
 use crate::driver::shared::Shared;
 use crate::driver::work::Job;
@@ -97,8 +98,14 @@ impl Extension for Registry {
             }
         }
         let queues = self.in_order.then(CallerQueues::default);
-        let service =
-            Handlers { named, numbered, inline: self.inline, queues, owner: Arc::downgrade(owner) };
+        let service = Handlers {
+            named,
+            numbered,
+            inline: self.inline,
+            queues,
+            workers: Workers::default(),
+            owner: Arc::downgrade(owner),
+        };
         owner.shared.services.insert(Arc::new(service));
         Ok(())
     }
@@ -112,6 +119,7 @@ struct Handlers {
     inline: bool,
     /// The per-caller queues, if requests are executed in order.
     queues: Option<CallerQueues>,
+    workers: Workers,
     owner: Weak<Owner>,
 }
 
@@ -126,14 +134,19 @@ struct Responder {
 
 impl Drop for Responder {
     fn drop(&mut self) {
-        let cancelled = "the handler panicked or was cancelled before it responded";
-        let answer =
-            self.answer.take().unwrap_or_else(|| CallAnswer::Failed(error(cancelled.into())));
-        respond(self.channel.shared(), self.request, answer);
+        let (shared, request) = (self.channel.shared(), self.request);
+        let Some(answer) = self.answer.take() else {
+            let cancelled = "the handler panicked or was cancelled before it responded";
+            return respond(shared, request, CallAnswer::Failed(error(cancelled.into())));
+        };
+        // The handler has returned, so it holds no lock that a turn could need.
+        let response = Request::Command(Respond { request, answer }.detached());
+        shared.commands.push_as(response, command_queue::Caller::MayRunTurn);
     }
 }
 
 /// Passes a response to the driver. It is discarded if the driver has stopped.
+#[cold]
 fn respond(shared: &Shared, request: u64, answer: CallAnswer) {
     shared.commands.push(Request::Command(Respond { request, answer }.detached()));
 }
@@ -188,7 +201,7 @@ impl Handlers {
         });
         match self.inline {
             true => shared.tasks.start_inline(task),
-            false => shared.tasks.spawn(task),
+            false => self.workers.run(task, &shared.tasks),
         }
     }
 }

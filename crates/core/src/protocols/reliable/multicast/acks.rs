@@ -344,7 +344,7 @@ impl ReliableMulticast {
                     self.acknowledge_due(cx);
                 }
             }
-            Event::Flow(FlowEvent::CallsPending(true)) => self.acknowledge_due(cx),
+            Event::Flow(FlowEvent::CallsPending) => self.acknowledge_due(cx),
             Event::Flow(FlowEvent::Withdraw { op, cause }) => {
                 let by = acks.blockers(&self.send_state.window, cx.local());
                 acks.backlog.withdraw(*op, *cause, |_| by.clone(), cx);

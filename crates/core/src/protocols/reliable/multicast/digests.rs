@@ -152,6 +152,7 @@ impl ReliableMulticast {
     }
 
     /// Handles a new view: creates windows for new members and removes those of departed ones.
+    #[cold]
     fn install(&mut self, v: &View, cx: &mut Cx<'_>) {
         self.repair.void_held_back(cx);
         if let Some(acks) = &mut self.acks {

@@ -33,6 +33,7 @@ pub(super) struct EarlyMulticasts {
 impl EarlyMulticasts {
     /// Moves the reliable multicasts of `batch` into the queue. Messages beyond a limit are
     /// dropped, and are requested later when their sequence numbers are announced.
+    #[cold]
     pub(super) fn buffer_early(
         &mut self,
         batch: &mut Batch,

@@ -40,6 +40,7 @@ struct Unconfirmed {
 
 impl ReliableMulticast {
     /// Sends or repeats the confirmation requests of a leaving member.
+    #[cold]
     pub(super) fn request_leave_confirmation(&mut self, cx: &mut Cx<'_>) {
         let mut leave_ack = self.leave_ack.take().unwrap_or_else(|| self.unconfirmed_streams(cx));
         // Stop waiting for the multicasts of a sequencer that has left the view. When it is
@@ -142,6 +143,7 @@ impl ReliableMulticast {
     }
 
     /// Summarizes the confirmations that are still awaited, if there are any.
+    #[cold]
     pub(super) fn unconfirmed(&self) -> Option<Outstanding> {
         let awaited = || self.leave_ack.iter().flat_map(|f| f.0.values()).flat_map(|s| &s.awaited);
         let by: BTreeSet<Uuid> = awaited().copied().collect();

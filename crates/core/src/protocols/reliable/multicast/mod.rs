@@ -46,8 +46,8 @@ use crate::stack::query::{StreamPosition, WindowKind};
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Flags, Header, Hints, ProtId};
 use crate::{
-    Batch, Consumed, Cx, Dir, Event, Facility, Flow, Group, Interests, Message, MessageRun,
-    Protocol, Query, Replied, RunFlow, Spec, TimerKey, Trace, Traffic, Uuid,
+    Batch, Consumed, Cx, Dir, Event, Facility, Flow, FrequentEvents, Group, Interests, Message,
+    MessageRun, Protocol, Query, Replied, RunFlow, Spec, TimerKey, Trace, Traffic, Uuid,
 };
 use acks::Acks;
 use alloc::collections::BTreeMap;
@@ -257,6 +257,7 @@ impl Protocol for ReliableMulticast {
                 // Tail repair messages use the STABLE header.
                 up_with: Some(ProtId::STABLE),
                 events: true,
+                frequent_events: FrequentEvents::CALLS_PENDING,
                 consumed: self.acks.is_some(),
                 ..Interests::default()
             },

@@ -112,6 +112,7 @@ impl ReliableMulticast {
     }
 
     /// Drops multicasts from a sender without a window, which is not a member or not yet one.
+    #[cold]
     fn drop_foreign(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let (src, id) = (batch.src, self.settings.id);
         let before = batch.len();
@@ -171,6 +172,7 @@ impl ReliableMulticast {
 
     /// Handles unicasts with this layer's header: requests, acknowledgements and retransmissions.
     /// Retransmitted messages are converted back into multicasts.
+    #[inline(never)]
     pub(super) fn receive_unicasts(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         self.receive_repair(batch, cx);
         let (src, id) = (batch.src, self.settings.id);

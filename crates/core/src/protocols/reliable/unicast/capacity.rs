@@ -224,6 +224,7 @@ impl ReliableUnicast {
 
     /// Handles a new view. Refuses the queued messages to members that left, and stops counting
     /// their unconsumed messages, because not all of those will reach the application.
+    #[cold]
     pub(super) fn update_backpressure(&mut self, v: &View, cx: &mut Cx<'_>) {
         let Some(backpressure) = &mut self.backpressure else { return };
         let gone =
@@ -244,7 +245,7 @@ impl ReliableUnicast {
     pub(super) fn handle_flow_event(&mut self, ev: &Event, cx: &mut Cx<'_>) {
         let Some(backpressure) = &mut self.backpressure else { return };
         match ev {
-            Event::Flow(FlowEvent::CallsPending(true)) => {
+            Event::Flow(FlowEvent::CallsPending) => {
                 for m in self.receives.keys().copied().collect::<Vec<_>>() {
                     self.acknowledge_if_due(m, cx);
                 }

@@ -35,9 +35,9 @@ use crate::types::batch::ProtIdSet;
 use crate::wire::header::UnicastHeader;
 use crate::wire::{Body, Flags, Header, ProtId};
 use crate::{
-    AckEvent, Batch, Consumed, Cx, Dir, Duration, Event, Facility, Flow, Group, Interests,
-    MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow, Spec, Time, TimerKey,
-    Traffic, Uuid, View, wire,
+    AckEvent, Batch, Consumed, Cx, Dir, Duration, Event, Facility, Flow, FrequentEvents, Group,
+    Interests, MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow, Spec, Time,
+    TimerKey, Traffic, Uuid, View, wire,
 };
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -261,6 +261,7 @@ impl Protocol for ReliableUnicast {
                 // too.
                 up: if self.backpressure.is_some() { Traffic::Unicast } else { Traffic::None },
                 events: true,
+                frequent_events: FrequentEvents::CALLS_PENDING,
                 consumed: self.backpressure.is_some(),
                 ..Interests::default()
             },

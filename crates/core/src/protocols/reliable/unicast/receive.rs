@@ -255,6 +255,7 @@ impl ReliableUnicast {
 
     /// Opens a connection with its first message `m`, then accepts the messages buffered for it.
     /// Returns whether `m` is to be delivered with its batch.
+    #[cold]
     fn begin(
         &mut self,
         peer: Uuid,
@@ -310,6 +311,7 @@ impl ReliableUnicast {
 
     /// Buffers a message that arrived before the first one of its connection, and requests that
     /// one.
+    #[cold]
     fn buffer_early(
         &mut self,
         peer: Uuid,
@@ -337,6 +339,7 @@ impl ReliableUnicast {
     }
 
     /// Handles a probe from `peer`, which is waiting for an acknowledgement.
+    #[cold]
     fn probed(&mut self, peer: Uuid, probe: Probe, cx: &mut Cx<'_>) {
         let Some(conn) = self.receives.get_mut(&peer).filter(|c| c.conn_id == probe.conn_id) else {
             return self.request_first(peer, cx);
@@ -399,6 +402,7 @@ impl ReliableUnicast {
     }
 
     /// Handles CLOSE from `peer`.
+    #[cold]
     fn closed(&mut self, peer: Uuid, conn_id: i16) {
         if self.receives.get(&peer).is_some_and(|c| c.conn_id == conn_id) {
             self.receives.remove(&peer);

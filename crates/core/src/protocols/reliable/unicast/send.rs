@@ -145,6 +145,7 @@ impl SendConnection {
 impl ReliableUnicast {
     /// Resends the first fragments of partly sent messages to the peers that `view` reunites with
     /// this member. A message to a peer that has left is abandoned.
+    #[cold]
     pub(super) fn resend_partly_sent(&mut self, view: &View, cx: &mut Cx<'_>) {
         let mut repeated = Vec::new();
         for (peer, conn) in &mut self.sends {
@@ -226,6 +227,7 @@ impl ReliableUnicast {
     }
 
     /// Handles an acknowledgement from `peer` up to `seqno`.
+    #[inline(never)]
     pub(super) fn acknowledged(
         &mut self,
         peer: Uuid,
@@ -253,6 +255,7 @@ impl ReliableUnicast {
 
     /// Handles SEND_FIRST_SEQNO from `peer`, which does not know the connection. Retransmits the
     /// oldest unacknowledged message, marked as the first.
+    #[cold]
     pub(super) fn send_first(&mut self, peer: Uuid, timestamp: i32, cx: &mut Cx<'_>) {
         let Some(conn) = self.sends.get_mut(&peer).filter(|c| c.has_unacknowledged()) else {
             return cx.drop_from_peer(DropReason::Stale, Some(peer));
@@ -269,6 +272,7 @@ impl ReliableUnicast {
     }
 
     /// Handles a request from `peer` to retransmit the messages in `list`.
+    #[cold]
     pub(super) fn handle_xmit_request(
         &mut self,
         peer: Uuid,

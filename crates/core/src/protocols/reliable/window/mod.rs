@@ -122,6 +122,7 @@ impl Window {
     }
 
     /// Like [`Window::accept`], but buffers the message even if it could be delivered now.
+    #[inline(never)]
     pub(crate) fn hold_arrival(
         &mut self,
         seqno: i64,
@@ -359,6 +360,7 @@ impl Window {
     }
 
     /// Records that the sender has sent up to `seqno`, opening a gap for messages not seen yet.
+    #[inline(never)]
     pub(crate) fn note_highest(&mut self, seqno: i64, now: Time) {
         let limit = self.delivered.wrapping_add(MAX_AHEAD);
         let upto = if seqno.wrapping_sub(limit) > 0 { limit } else { seqno };

@@ -175,6 +175,7 @@ impl Paths {
     }
 
     /// Returns whether the retransmission `m` is redundant, because its message is still queued.
+    #[inline(never)]
     pub(super) fn is_queued(&self, m: &Message) -> bool {
         let path = m.dest.as_ref().and_then(|dest| self.paths.get(&dest.uuid()?));
         self.multicast_queue.holds(m) || path.is_some_and(|p| p.unicast_queue.holds(m))

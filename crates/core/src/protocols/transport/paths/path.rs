@@ -67,6 +67,7 @@ impl MulticastRoute {
 }
 
 impl Path {
+    #[cold]
     pub(super) fn new(segment: u64, mtu: Option<MtuDiscovery>) -> Self {
         let mut feedback = [None, None];
         feedback[TrafficKind::Unicast as usize] = Some(Feedback::new(Checkpoint::default()));

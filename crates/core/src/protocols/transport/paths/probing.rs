@@ -34,6 +34,7 @@ const SEGMENT_OVERHEAD: usize = 80;
 
 impl Paths {
     /// Sends a probe for feedback on all packets sent to `dest` so far.
+    #[cold]
     pub(super) fn probe(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) {
         let kind = if dest.is_some() { TrafficKind::Unicast } else { TrafficKind::Multicast };
         let queue = self.queue(dest);
@@ -294,6 +295,7 @@ impl Paths {
     /// Handles a packet that exceeds the confirmed datagram size, or that retransmits messages and
     /// exceeds the base size. Starts path MTU discovery, and sends the packet in segments to the
     /// members whose path would drop it. Returns whether that leaves no other recipient.
+    #[inline(never)]
     pub(super) fn check_size(
         &mut self,
         dest: Option<Uuid>,

@@ -299,6 +299,7 @@ impl ReliableMulticast {
     /// Starts the repair for a view that GMS has accepted and that excludes members or is
     /// synchronous. For a synchronous view, `timeout` is how long to wait for an unresponsive
     /// member.
+    #[cold]
     pub(super) fn freeze(&mut self, view: &Arc<View>, timeout: Option<Duration>, cx: &mut Cx<'_>) {
         let local = cx.local();
         let Some(current) = cx.group().view.clone() else { return };

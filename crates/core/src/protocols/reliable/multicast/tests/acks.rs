@@ -308,7 +308,7 @@ fn pending_operation_acknowledges_one_window_in_advance() {
     }
     b.sent();
     b.stack.inject_change(crate::GroupChange::CallsPending(true));
-    b.event_down(Event::Flow(FlowEvent::CallsPending(true)));
+    b.event_down(Event::Flow(FlowEvent::CallsPending));
     assert_eq!(acks(&b.sent()), [8]);
     for n in 9..=16 {
         b.arrive(1, msg(n));
