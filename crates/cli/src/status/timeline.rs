@@ -141,3 +141,29 @@ fn reason(why: &Removal, names: &Names) -> String {
         _ => "no responding member has recorded the reason".to_owned(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn change(merged_groups: u32, removed: &[(Address, Removal)]) -> ViewChange {
+        let view = rgroups::ViewId { creator: Address::from_bits(9), id: 1 };
+        let change = json!({
+            "view": view, "unix_ms": 0, "size": 1, "merged_groups": merged_groups, "joined": [],
+            "removed": removed,
+        });
+        serde_json::from_value(change).expect("a view change")
+    }
+
+    #[test]
+    fn later_removals_of_a_member_that_left_are_not_faults() {
+        let (leaver, crashed) = (Address::from_bits(1), Address::from_bits(2));
+        let both = [(leaver, Removal::Unknown), (crashed, Removal::Unknown)];
+        let mut changes =
+            [change(0, &[(leaver, Removal::Left)]), change(0, &both), change(2, &both)];
+        discount_missed_leaves(&mut changes);
+        assert_eq!(changes[1].removed, [(leaver, Removal::Left), (crashed, Removal::Unknown)]);
+        assert_eq!(changes[2].removed, [(crashed, Removal::Unknown)]);
+    }
+}

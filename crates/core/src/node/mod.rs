@@ -264,11 +264,11 @@ impl Node {
             (NetOp::Frame(_) | NetOp::Run(_) | NetOp::Discovery(_), _, _) if self.finished => {}
             (NetOp::Frame(f), TransportIo::Datagrams(io), _) => {
                 io.send(now, Packet::Frame(&f), out);
-                self.stack.inner.spare_lists.recycle(f.messages);
+                self.stack.inner.spare_frames.recycle(f.messages);
             }
             (NetOp::Frame(f), TransportIo::Mesh(io), _) => {
                 io.send(now, Packet::Frame(&f), out);
-                self.stack.inner.spare_lists.recycle(f.messages);
+                self.stack.inner.spare_frames.recycle(f.messages);
             }
             (NetOp::Run(r), TransportIo::Datagrams(io), _) => io.send(now, Packet::Run(&r), out),
             (NetOp::Run(r), TransportIo::Mesh(io), _) => io.send(now, Packet::Run(&r), out),

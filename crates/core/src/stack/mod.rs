@@ -115,6 +115,9 @@ pub(crate) struct Inner {
     /// The allocation of the last message that went down, kept for reuse.
     pub(crate) spare: Option<Box<crate::Message>>,
     pub(crate) spare_lists: spare_lists::SpareLists,
+    /// The lists of outgoing frames. They are kept apart because these always return, whereas an incoming
+    /// list may pass to the application.
+    pub(crate) spare_frames: spare_lists::SpareLists,
     /// This member's messages to itself, each with the layer at which they start upwards.
     pub(crate) loopback: VecDeque<(usize, Loopback)>,
     pub(crate) timers: Timers,
@@ -189,6 +192,7 @@ impl Stack {
                 out: Vec::new(),
                 spare: None,
                 spare_lists: spare_lists::SpareLists::default(),
+                spare_frames: spare_lists::SpareLists::default(),
                 loopback: VecDeque::new(),
                 timers: Timers::default(),
                 stall_clock: StallClock::default(),

@@ -11,6 +11,7 @@ mod cluster;
 
 use bytes::Bytes;
 use cluster::Cluster;
+use rgroups_core::plan::StackPlan;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
@@ -70,31 +71,47 @@ fn a_multicast_of_1000_bytes_costs_no_allocation_of_its_own() {
     assert!(each < 0.3, "{each:.3} allocations per delivery");
 }
 
-#[test]
-fn a_unicast_costs_no_allocation_of_its_own() {
-    let mut cluster = Cluster::formed(4, false);
+/// Like [`allocations_per_delivery`], for `turns` turns of 64-byte unicasts.
+fn allocations_per_unicast(plan: &StackPlan, turns: usize, messages: usize) -> f64 {
+    let mut cluster = Cluster::with_plan(4, plan);
     cluster.unicast = true;
     let payload = Bytes::from(vec![7; 64]);
-    (0..10).for_each(|_| cluster.burst(500, &payload));
+    (0..turns).for_each(|_| cluster.burst(messages, &payload));
     let (delivered, allocated) = (cluster.delivered(), ALLOCATIONS.get());
-    (0..10).for_each(|_| cluster.burst(500, &payload));
-    assert_eq!(cluster.delivered() - delivered, 20_000);
-    let each = (ALLOCATIONS.get() - allocated) as f64 / 20_000.0;
+    (0..turns).for_each(|_| cluster.burst(messages, &payload));
+    let delivered = cluster.delivered() - delivered;
+    assert_eq!(delivered, (turns * messages * 4) as u64);
+    (ALLOCATIONS.get() - allocated) as f64 / delivered as f64
+}
+
+#[test]
+fn a_unicast_costs_no_allocation_of_its_own() {
+    let each = allocations_per_unicast(&StackPlan::in_process(), 10, 500);
     assert!(each < 0.15, "{each:.3} allocations per delivery");
 }
 
-/// The 2,000 rounds include the acknowledgements. Only chunks and window segments are allocated.
+/// Every unicast is acknowledged. Only chunks and window segments are allocated.
 #[test]
-fn a_lone_unicast_costs_no_allocation_of_its_own() {
-    let mut cluster = Cluster::formed(4, false);
-    cluster.unicast = true;
-    let payload = Bytes::from(vec![7; 64]);
-    (0..2000).for_each(|_| cluster.burst(1, &payload));
-    let (delivered, allocated) = (cluster.delivered(), ALLOCATIONS.get());
-    (0..2000).for_each(|_| cluster.burst(1, &payload));
-    assert_eq!(cluster.delivered() - delivered, 8_000);
-    let each = (ALLOCATIONS.get() - allocated) as f64 / 8_000.0;
+fn a_lone_unicast_and_its_acknowledgement_cost_no_allocation_of_their_own() {
+    let plan = StackPlan::in_process().with("UNICAST3", "ack_threshold", "1");
+    let each = allocations_per_unicast(&plan, 2000, 1);
     assert!(each < 0.1, "{each:.3} allocations per delivery");
+}
+
+#[test]
+fn the_acknowledgement_of_a_synchronous_send_costs_no_allocation_of_its_own() {
+    const SENDS: u64 = 2000;
+    let (mut cluster, payload) = (Cluster::formed(4, false), Bytes::from(vec![7; 64]));
+    let mut allocations = 0;
+    for op in 0..SENDS {
+        cluster.deliver_synchronous(op, &payload);
+        let before = ALLOCATIONS.get();
+        cluster.settle();
+        allocations += ALLOCATIONS.get() - before;
+    }
+    assert_eq!(cluster.counter("RSVP", "syncs_complete"), SENDS);
+    let each = allocations as f64 / cluster.counter("RSVP", "acks_sent") as f64;
+    assert!(each < 0.1, "{each:.3} allocations per acknowledgement");
 }
 
 #[test]

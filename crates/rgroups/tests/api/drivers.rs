@@ -226,6 +226,37 @@ fn member_stays_in_the_view_while_its_runtime_is_blocked() {
     });
 }
 
+/// If a datagram did not wake the task, only the member's thread would read it.
+#[test]
+fn datagrams_wake_the_runtime_that_has_borrowed_the_member() {
+    let (runtime, config) = (one_thread(), config(Kind::Udp));
+    let (report, threads) = std::sync::mpsc::channel();
+    let lent = Channel::builder(config.clone()).serve_on_driver_thread().serve_bytes(
+        "thread",
+        move |_, args| {
+            let _ = report.send(std::thread::current().id());
+            std::future::ready(Ok(args))
+        },
+    );
+    runtime.block_on(async {
+        let a = lent.join("drivers").await.expect("joins");
+        let (b, _events) = join(Mode::Driver(Driver::Thread), &config).await;
+        await_size(&a, 2).await;
+        for targets in [Targets::from(a.address()), Targets::All] {
+            let (deadline, mut in_a_row) = (Instant::now() + TIMEOUT, 0);
+            until_lent(&a, &threads).await;
+            while in_a_row < 10 {
+                assert!(Instant::now() < deadline, "the thread handles requests to {targets:?}");
+                let responses =
+                    b.call_bytes(targets.clone(), "thread", "", CallOptions::default()).await;
+                assert_eq!(responses.expect("sent").ok().count(), 1);
+                let on_runtime = threads.try_iter().last() == Some(std::thread::current().id());
+                in_a_row = if on_runtime { in_a_row + 1 } else { 0 };
+            }
+        }
+    });
+}
+
 #[test]
 fn member_survives_the_shutdown_of_its_runtime() {
     for kind in [Kind::Udp, Kind::Tcp, Kind::InProcess] {
@@ -243,6 +274,26 @@ fn tokio_driver_uses_its_thread_if_the_runtime_has_no_io_driver() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let mode = Mode::Driver(Driver::Tokio);
     runtime.expect("a runtime").block_on(serves_rpcs_on_the_ambient_runtime(mode, Kind::Tcp));
+}
+
+/// The sender still has more than half of its credit, and makes no further request.
+#[test]
+fn credit_grant_reopens_the_send_window_of_an_idle_sender() {
+    let config = config(Kind::InProcess).set("MFC", "max_credits", "100000");
+    let config = config.and_then(|c| c.set("MFC", "min_threshold", "0.9")).expect("valid");
+    let mut members = crate::common::cluster(&config, 2);
+    let sender = members[0].ch.clone();
+    let full = sender.gauges().multicast_window;
+    rgroups::block_on(sender.send(Message::multicast(vec![0; 30_000]))).expect("sent");
+    members.iter_mut().for_each(|member| drop(crate::common::message(member)));
+    assert!(sender.gauges().multicast_window <= full - 30_000);
+    // The next read marks the message as consumed.
+    members.iter_mut().for_each(|member| drop(member.events.try_next()));
+    let deadline = Instant::now() + TIMEOUT;
+    while sender.gauges().multicast_window < full {
+        assert!(Instant::now() < deadline, "{:?}", sender.gauges());
+        std::thread::sleep(Duration::from_millis(5));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

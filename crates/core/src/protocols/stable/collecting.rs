@@ -118,7 +118,10 @@ impl Stable {
     /// the next view.
     pub(super) fn solicit_votes(&self, cx: &mut Cx<'_>) {
         let (Some(round), Some(view)) = (&self.round, &self.view) else { return };
-        for (rank, member) in view.members.iter().enumerate().filter(|_| round.voted() > 0) {
+        if round.voted() == 0 {
+            return;
+        }
+        for (rank, member) in view.members.iter().enumerate() {
             if !round.has_voted(rank) && *member != cx.local() && is_rgroups(*member) {
                 cx.send_down(wire_format::solicitation(*member, view));
             }

@@ -92,7 +92,7 @@ impl Transport {
         if alone && let Some(before) = self.bundler.close(target) {
             self.transmit(before, cx);
         }
-        let (cluster, spare) = (&cx.inner.group.cluster, &mut cx.inner.spare_lists);
+        let (cluster, spare) = (&cx.inner.group.cluster, &mut cx.inner.spare_frames);
         if let Some(full) = self.bundler.add(target, m, &src, cluster, spare) {
             self.transmit(full, cx);
         }

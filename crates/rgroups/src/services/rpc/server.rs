@@ -19,7 +19,7 @@ impl ChannelBuilder {
 
     /// Registers the handler of `method`. It is in place before any member can see this one.
     ///
-    /// Each request runs as a task on the channel's [runtime](ChannelBuilder::runtime). A panic is
+    /// Each request runs in a task on the channel's [runtime](ChannelBuilder::runtime). A panic is
     /// reported to the caller as [`RpcError::Remote`](super::RpcError::Remote) and affects nothing
     /// else. Registering a name twice makes the join fail.
     pub fn serve<A, T, E, C, F>(
