@@ -37,6 +37,7 @@ const PLAIN: Spec = Spec {
     name: "SPEC_ONLY",
     id: None,
     interests: Interests {
+        frequent_events: crate::FrequentEvents::empty(),
         payloads: crate::Traffic::None,
         down: crate::Traffic::None,
         up: crate::Traffic::None,

@@ -141,6 +141,7 @@ impl Protocol for Scripted {
 
 /// The interests of a layer that is called for every input.
 const EVERYTHING: Interests = Interests {
+    frequent_events: crate::FrequentEvents::all(),
     payloads: Traffic::None,
     down: Traffic::Both,
     up: Traffic::Both,
@@ -153,6 +154,7 @@ const EVERYTHING: Interests = Interests {
 
 /// The interests of a layer that every message and event bypasses.
 const NOTHING: Interests = Interests {
+    frequent_events: crate::FrequentEvents::empty(),
     payloads: Traffic::None,
     down: Traffic::None,
     up: Traffic::None,
