@@ -103,13 +103,15 @@ impl Message {
     #[must_use]
     #[inline]
     pub fn multicast(body: Body) -> Self {
-        Self { body, ..Self::default() }
+        // `..Self::default()` would build and drop a second body for every message.
+        let (flags, hints, headers) = Default::default();
+        Self { dest: None, src: None, flags, hints, headers, body }
     }
 
     /// Creates a unicast message.
     #[must_use]
     pub fn unicast(to: impl Into<Address>, body: Body) -> Self {
-        Self { dest: Some(to.into()), body, ..Self::default() }
+        Self { dest: Some(to.into()), ..Self::multicast(body) }
     }
 
     /// Returns the message with `flags` added.

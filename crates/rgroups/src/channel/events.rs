@@ -194,11 +194,15 @@ impl Events {
         let Some(run) = self.run.as_mut().filter(|_| self.state_digest.is_none()) else { return };
         let Some(taken) = &mut run.taken else { return };
         let n = run.payloads.len().min(max);
+        let (account, mut bytes, mut messages, mut weight) = (run.account, 0, 0, 0);
         for payload in &run.payloads.as_slice()[..n] {
-            taken.bytes += u64::from(run.account.receipt(payload).bytes);
-            taken.messages += 1;
-            self.held_weight += rgroups_core::node::send_cost(payload.len());
+            bytes += u64::from(account.receipt(payload).bytes);
+            messages += 1;
+            weight += rgroups_core::node::send_cost(payload.len());
         }
+        taken.bytes += bytes;
+        taken.messages += messages;
+        self.held_weight += weight;
         run.seqno = run.seqno.wrapping_add(n as i64);
         let (from, dest) = (Address(run.from), run.dest);
         buf.extend(

@@ -407,7 +407,7 @@ impl Window {
         Some(self.low)
     }
 
-    #[inline]
+    #[inline(always)] // Runs once for every message that is purged.
     fn drop_slot(&mut self, seqno: i64) {
         match self.slots.take(seqno) {
             Slot::Held(m) => {
