@@ -161,8 +161,15 @@ fn self_blocked_sender_is_warned_and_resumes_on_read() {
         assert!(Instant::now() < end, "{:?}", a.ch.gauges());
         thread::sleep(Duration::from_millis(10));
     }
-    let logged = log.0.lock().expect("no panic").clone();
-    let own = logged.iter().find(|l| l.contains("unread-events")).expect("a warning is logged");
+    // Another thread emits the warning, so it can appear after the gauge.
+    let own = loop {
+        let logged = log.0.lock().expect("no panic").clone();
+        if let Some(own) = logged.iter().find(|l| l.contains("unread-events")) {
+            break own.clone();
+        }
+        assert!(Instant::now() < end, "no warning was logged: {logged:?}");
+        thread::sleep(Duration::from_millis(10));
+    };
     assert!(own.contains("RG0410") && own.contains("is not being polled"), "{own}");
     assert_eq!(numbers(&mut a, 1000).len(), 1000);
     sender.join().expect("all sent");
