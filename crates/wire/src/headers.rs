@@ -3,17 +3,21 @@
 use crate::{Header, ProtId};
 use smallvec::SmallVec;
 
-/// The number of headers that need no allocation: those of the transport, a reliable layer, and one
-/// more, such as that of an RPC or a synchronous send.
-const INLINE: usize = 3;
-
 /// The headers of a message, at most one per protocol.
+///
+/// Two headers are stored inline, because nearly all messages carry only those of a reliability
+/// protocol and the transport.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Headers {
-    list: SmallVec<[(ProtId, Header); INLINE]>,
+    list: SmallVec<[(ProtId, Header); 2]>,
 }
 
 impl Headers {
+    /// Creates an empty list with capacity for `n` headers.
+    pub(crate) fn with_capacity(n: usize) -> Self {
+        Self { list: SmallVec::with_capacity(n) }
+    }
+
     /// Returns the header of protocol `id`.
     #[must_use]
     #[inline]

@@ -212,7 +212,7 @@ impl Decode for Headers {
         }
         // The count is untrusted. Preallocate only for the three headers of an RPC and grow on
         // demand.
-        let mut headers = Headers::default();
+        let mut headers = Headers::with_capacity(n.min(3) as usize);
         for _ in 0..n {
             let prot = ProtId(r.i16("protocol id")?);
             let magic = r.i16("header class")?;

@@ -44,7 +44,8 @@ impl Default for CallOptions {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RpcError {
-    /// The request was not sent.
+    /// The request was not sent. The exception is [`SendError::Closed`] for an RPC that was in flight
+    /// when the channel closed: its targets may have executed it.
     #[error(transparent)]
     Send(#[from] SendError),
     /// This member has too many pending RPCs. The request was not sent.
