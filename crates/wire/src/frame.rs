@@ -4,7 +4,7 @@
 
 use crate::address_codec::{decode_addr, encode_addr};
 use crate::error::DecodeErrorKind;
-use crate::message_codec::decode_messages;
+use crate::message_codec::{Addresses, decode_messages};
 use crate::primitive::WriteExt;
 use crate::{Address, Context, Counter, Decode, Decoded, Encode, Message, Reader, Version, Writer};
 use alloc::vec::Vec;
@@ -52,8 +52,22 @@ impl Frame {
     }
 
     /// Like [`Frame::decode`], for the wire format that `context` selects.
-    #[inline]
     pub fn decode_in(context: Context, bytes: Bytes) -> Decoded<Frame> {
+        Self::decode_omitting(context, None, bytes)
+    }
+
+    /// Like [`Frame::decode_in`], for a member of the cluster whose
+    /// [encoded](crate::header::TpHeader::cluster_bytes) name is `cluster`.
+    ///
+    /// If the last header of a message is a transport header that names this cluster and is not a
+    /// probe, it is omitted. It tells the member nothing, and storing it may need an allocation.
+    #[inline]
+    pub fn decode_for(context: Context, cluster: &[u8], bytes: Bytes) -> Decoded<Frame> {
+        Self::decode_omitting(context, Some(cluster), bytes)
+    }
+
+    #[inline]
+    fn decode_omitting(context: Context, omitted: Option<&[u8]>, bytes: Bytes) -> Decoded<Frame> {
         let mut r = Reader::new(bytes).with_context(context);
         let version = Version::decode(&mut r)?;
         if !context.accepts(version) {
@@ -61,13 +75,14 @@ impl Frame {
         }
         let flags = r.u8("packet flags")?;
         let body = if flags & LIST == 0 {
-            FrameBody::Single(Message::decode(&mut r)?)
+            let type_id = r.i16("message type")?;
+            FrameBody::Single(Message::decode_last(type_id, omitted, &mut r)?)
         } else {
             let dest = decode_addr(&mut r)?;
             let src = decode_addr(&mut r)?;
             let cluster = r.astr("cluster name")?;
             let n = r.i32("message list")?;
-            let messages = decode_messages(n, dest.as_ref(), src.as_ref(), &mut r)?;
+            let messages = decode_messages(n, dest.as_ref(), src.as_ref(), omitted, &mut r)?;
             FrameBody::List { dest, src, cluster, messages }
         };
         r.finish("packet")?;
@@ -106,6 +121,7 @@ impl Encode for Frame {
                     dest: dest.as_ref(),
                     src: src.as_ref(),
                     cluster: cluster.as_deref(),
+                    header_cluster: None,
                 };
                 list.encode_list(messages, w);
             }
@@ -132,6 +148,8 @@ pub struct FrameWriter<'a> {
     pub src: Option<&'a Address>,
     /// Cluster name.
     pub cluster: Option<&'a [u8]>,
+    /// The cluster name of the transport header that is added to each message without one.
+    header_cluster: Option<&'a [u8]>,
 }
 
 impl<'a> FrameWriter<'a> {
@@ -145,13 +163,21 @@ impl<'a> FrameWriter<'a> {
             dest,
             src: Some(src),
             cluster: Some(cluster),
+            header_cluster: None,
         }
+    }
+
+    /// Adds a transport header with the cluster name to each message that has none, as JGroups'
+    /// `TP.down` does. The sizes that the writer returns include these headers.
+    #[must_use]
+    pub fn with_transport_headers(self) -> Self {
+        Self { header_cluster: self.cluster, ..self }
     }
 
     /// Appends a packet with one message, which carries its own addresses.
     pub fn encode_single(&self, message: &Message, w: &mut impl Writer) {
         encode_start(self.version, self.multicast, false, w);
-        message.encode(w);
+        message.encode_typed(Addresses::Own, self.header_cluster, w);
     }
 
     /// Appends a packet with a list of messages.
@@ -163,7 +189,7 @@ impl<'a> FrameWriter<'a> {
         let messages = messages.into_iter();
         self.encode_list_start(messages.len(), w);
         for m in messages {
-            m.encode_listed(self.src, w);
+            self.encode_listed(m, w);
         }
     }
 
@@ -178,7 +204,9 @@ impl<'a> FrameWriter<'a> {
     /// Returns the number of bytes that `message` adds to a list packet.
     #[must_use]
     pub fn listed_len(&self, message: &Message) -> usize {
-        message.listed_len(self.src)
+        let mut n = Counter::default();
+        self.encode_listed(message, &mut n);
+        n.0
     }
 
     /// Returns the size in bytes of a packet that contains only `message`.
@@ -187,6 +215,11 @@ impl<'a> FrameWriter<'a> {
         let mut n = Counter::default();
         self.encode_single(message, &mut n);
         n.0
+    }
+
+    #[inline]
+    fn encode_listed(&self, message: &Message, w: &mut impl Writer) {
+        message.encode_typed(Addresses::Listed { src: self.src }, self.header_cluster, w);
     }
 
     fn encode_list_start(&self, count: usize, w: &mut impl Writer) {

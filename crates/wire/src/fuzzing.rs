@@ -55,12 +55,41 @@ pub fn frame(data: &[u8]) {
             );
         }
     }
+    check_member_decoder(&packet);
     if let Ok(frame) = Frame::decode(packet) {
         let redecoded = Frame::decode(frame.to_bytes());
         assert_eq!(redecoded.as_ref(), Ok(&frame), "packet does not round-trip");
         assert!(!crate::show_frame(&frame).is_empty(), "packet is rendered as empty text");
         let _ = frame.messages().iter().map(Message::length).sum::<usize>();
     }
+}
+
+/// Checks that [`Frame::decode_for`] differs from [`Frame::decode`] only by omitting ordinary
+/// transport headers of the given cluster.
+fn check_member_decoder(packet: &Bytes) {
+    use crate::header::{Rtt, TpHeader};
+
+    let complete = Frame::decode(packet.clone());
+    let mut messages = complete.iter().flat_map(Frame::messages);
+    let named = messages.find_map(|m| match m.headers.get(ProtId::TP) {
+        Some(Header::Tp(header)) => header.cluster.clone(),
+        _ => None,
+    });
+    let cluster = named.unwrap_or_default();
+    let ordinary = Header::Tp(TpHeader { cluster: Some(cluster.clone()), rtt: Rtt::None });
+    let without_ordinary = |frame: Frame| {
+        let mut messages = frame.messages().to_vec();
+        for m in messages.iter_mut().filter(|m| m.headers.get(ProtId::TP) == Some(&ordinary)) {
+            m.headers.remove(ProtId::TP);
+        }
+        messages
+    };
+    let for_member = Frame::decode_for(Context::default(), &cluster, packet.clone());
+    assert_eq!(
+        for_member.map(without_ordinary),
+        complete.map(without_ordinary),
+        "member and frame decoders disagree"
+    );
 }
 
 /// Decodes a header: i16 protocol id, i16 magic id, body.

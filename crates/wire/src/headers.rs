@@ -5,19 +5,16 @@ use smallvec::SmallVec;
 
 /// The headers of a message, at most one per protocol.
 ///
-/// Two headers are stored inline, because nearly all messages carry only those of a reliability
-/// protocol and the transport.
+/// Two headers are stored inline, which suffices for a reliability protocol and one more, such as
+/// that of an RPC or a synchronous send. Members do not store the transport header: it is added
+/// when a packet is [encoded](crate::FrameWriter::with_transport_headers) and omitted when it is
+/// [decoded](crate::Frame::decode_for).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Headers {
     list: SmallVec<[(ProtId, Header); 2]>,
 }
 
 impl Headers {
-    /// Creates an empty list with capacity for `n` headers.
-    pub(crate) fn with_capacity(n: usize) -> Self {
-        Self { list: SmallVec::with_capacity(n) }
-    }
-
     /// Returns the header of protocol `id`.
     #[must_use]
     #[inline]

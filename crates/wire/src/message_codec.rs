@@ -18,6 +18,7 @@
 
 use crate::address_codec::{decode_addr, encode_addr};
 use crate::error::DecodeErrorKind;
+use crate::header::{TpHeader, class};
 use crate::primitive::WriteExt;
 use crate::{
     Address, Body, Decode, Decoded, Encode, Flags, Header, Headers, Message, Object, ProtId,
@@ -45,7 +46,7 @@ pub(crate) const FIRST_USER_TYPE: i16 = 32;
 
 /// Selects the addresses that are encoded with a message.
 #[derive(Clone, Copy)]
-enum Addresses<'a> {
+pub(crate) enum Addresses<'a> {
     /// Destination and source, if present.
     Own,
     /// For a list element: no destination, and the source only if it differs from the list's
@@ -69,6 +70,8 @@ struct Container<'a> {
     dest: Option<&'a Address>,
     src: Option<&'a Address>,
     position: Position,
+    /// The cluster whose ordinary transport header is omitted from the decoded messages.
+    cluster: Option<&'a [u8]>,
 }
 
 /// Writes the type id and the message. This form is used in single-message packets and inside
@@ -91,18 +94,40 @@ impl Decode for Message {
 impl Message {
     /// Writes the message without its type id.
     pub fn encode_untyped(&self, w: &mut impl Writer) {
-        self.encode_with(Addresses::Own, w);
+        self.encode_with(Addresses::Own, None, w);
     }
 
     /// Reads a message of type `type_id`. User-defined types consume the rest of `r`.
     pub fn decode_untyped(type_id: i16, r: &mut Reader) -> Decoded<Self> {
-        Self::decode_in(type_id, Container { dest: None, src: None, position: Position::Last }, r)
+        Self::decode_last(type_id, None, r)
+    }
+
+    /// Reads the last message of the input, and omits an ordinary transport header for `cluster`.
+    #[inline]
+    pub(crate) fn decode_last(
+        type_id: i16,
+        cluster: Option<&[u8]>,
+        r: &mut Reader,
+    ) -> Decoded<Self> {
+        let container = Container { dest: None, src: None, position: Position::Last, cluster };
+        Self::decode_in(type_id, container, r)
     }
 
     /// Writes the message as an element of a list from `src`, with its type id.
     pub fn encode_listed(&self, src: Option<&Address>, w: &mut impl Writer) {
+        self.encode_typed(Addresses::Listed { src }, None, w);
+    }
+
+    /// Writes the type id and the message, with a transport header for `cluster` if it has none.
+    #[inline]
+    pub(crate) fn encode_typed(
+        &self,
+        addresses: Addresses<'_>,
+        cluster: Option<&[u8]>,
+        w: &mut impl Writer,
+    ) {
         w.i16(self.body.type_id());
-        self.encode_with(Addresses::Listed { src }, w);
+        self.encode_with(addresses, cluster, w);
     }
 
     /// Reads an element of a list with destination `dest` and source `src`.
@@ -112,7 +137,8 @@ impl Message {
         r: &mut Reader,
     ) -> Decoded<Self> {
         let type_id = r.i16("message type")?;
-        Self::decode_in(type_id, Container { dest, src, position: Position::Listed }, r)
+        let container = Container { dest, src, position: Position::Listed, cluster: None };
+        Self::decode_in(type_id, container, r)
     }
 
     /// Returns the number of bytes that [`encode_listed`](Self::encode_listed) writes. A bundler
@@ -134,7 +160,7 @@ impl Message {
         self.body.length()
     }
 
-    fn encode_with(&self, addresses: Addresses<'_>, w: &mut impl Writer) {
+    fn encode_with(&self, addresses: Addresses<'_>, cluster: Option<&[u8]>, w: &mut impl Writer) {
         let (dest, src) = match addresses {
             Addresses::Own => (self.dest.as_ref(), self.src.as_ref()),
             Addresses::Listed { src } => (None, self.src.as_ref().filter(|s| Some(*s) != src)),
@@ -145,7 +171,7 @@ impl Message {
         for a in [dest, src].into_iter().flatten() {
             a.encode(w);
         }
-        self.headers.encode(w);
+        self.headers.encode_for(cluster, w);
         match &self.body {
             Body::Empty => {}
             Body::Bytes(bytes) => w.counted(bytes.as_ref()),
@@ -169,7 +195,7 @@ impl Message {
             Some(src) => Some(src),
             None => inherit(container.src, r)?,
         };
-        let headers = Headers::decode(r)?;
+        let headers = Headers::decode_for(container.cluster, r)?;
         let own = Container { dest: dest.as_ref(), src: src.as_ref(), ..container };
         let body = match type_id {
             0 => Body::Bytes(r.counted("payload")?),
@@ -194,28 +220,51 @@ fn inherit(address: Option<&Address>, r: &mut Reader) -> Decoded<Option<Address>
 /// | each | i16 protocol id, i16 magic id, body |
 impl Encode for Headers {
     fn encode(&self, w: &mut impl Writer) {
-        w.i16(self.len() as i16);
-        for (prot, header) in self.iter() {
-            w.i16(prot.0);
-            header.encode(prot, w);
-        }
+        self.encode_for(None, w);
     }
 }
 
 impl Decode for Headers {
-    #[inline]
     fn decode(r: &mut Reader) -> Decoded<Self> {
+        Self::decode_for(None, r)
+    }
+}
+
+impl Headers {
+    /// Writes the headers, followed by a transport header for `cluster` if there is none.
+    #[inline]
+    fn encode_for(&self, cluster: Option<&[u8]>, w: &mut impl Writer) {
+        let added = cluster.filter(|_| self.get(ProtId::TP).is_none());
+        w.i16(self.len() as i16 + i16::from(added.is_some()));
+        for (prot, header) in self.iter() {
+            w.i16(prot.0);
+            header.encode(prot, w);
+        }
+        if let Some(cluster) = added {
+            w.i16(ProtId::TP.0);
+            w.i16(class::TP);
+            TpHeader::encode_ordinary(cluster, w);
+        }
+    }
+
+    /// Reads the headers, and omits the last if it is an ordinary transport header for `cluster`.
+    #[inline]
+    fn decode_for(cluster: Option<&[u8]>, r: &mut Reader) -> Decoded<Self> {
         const FIELD: &str = "number of headers";
         let n = r.i16(FIELD)?;
         if !(0..=MAX_HEADERS).contains(&n) {
             return Err(r.error(FIELD, DecodeErrorKind::TooLong(n as u64)));
         }
-        // The count is untrusted. Preallocate only for the three headers of an RPC and grow on
-        // demand.
-        let mut headers = Headers::with_capacity(n.min(3) as usize);
-        for _ in 0..n {
+        // The count is untrusted, so the list grows on demand.
+        let mut headers = Headers::default();
+        for index in 1..n + 1 {
             let prot = ProtId(r.i16("protocol id")?);
             let magic = r.i16("header class")?;
+            if (index, prot, magic) == (n, ProtId::TP, class::TP)
+                && cluster.is_some_and(|cluster| TpHeader::skip_ordinary(cluster, r))
+            {
+                break;
+            }
             let header = Header::decode(prot, magic, r)?;
             // Drop duplicates: JGroups keeps both headers, but its lookup only ever finds the
             // first.
@@ -311,7 +360,7 @@ impl Body {
             4 => Body::Long(r.clong(FIELD)?),
             5 => {
                 let n = r.i32(FIELD)?;
-                Body::Composite(decode_messages(n, message.dest, message.src, r)?)
+                Body::Composite(decode_messages(n, message.dest, message.src, None, r)?)
             }
             6 => match r.counted(FIELD)? {
                 Some(b) => Body::Fragment(b),
@@ -320,7 +369,7 @@ impl Body {
             7 => {
                 let n = r.i32(FIELD)?;
                 let sender = decode_addr(r)?;
-                let messages = decode_messages(n, message.dest, sender.as_ref(), r)?;
+                let messages = decode_messages(n, message.dest, sender.as_ref(), None, r)?;
                 Body::Batch { sender, messages }
             }
             FIRST_USER_TYPE.. if message.position == Position::Last => {
@@ -333,12 +382,14 @@ impl Body {
     }
 }
 
-/// Reads `n` messages of a list, a composite message or a batch message.
+/// Reads `n` messages of a list, a composite message or a batch message, and omits ordinary
+/// transport headers for `cluster`.
 #[inline(never)]
 pub(crate) fn decode_messages(
     n: i32,
     dest: Option<&Address>,
     src: Option<&Address>,
+    cluster: Option<&[u8]>,
     r: &mut Reader,
 ) -> Decoded<Vec<Message>> {
     r.nested("message list", |r| {
@@ -347,8 +398,10 @@ pub(crate) fn decode_messages(
         // The count is untrusted. Preallocate for the number of typically sized messages that fit
         // in the remaining input, not for the theoretical maximum.
         let mut messages = Vec::with_capacity(n.min(8 + r.remaining() / TYPICAL_LISTED_LEN));
+        let container = Container { dest, src, position: Position::Listed, cluster };
         for _ in 0..n {
-            messages.push(Message::decode_listed(dest, src, r)?);
+            let type_id = r.i16("message type")?;
+            messages.push(Message::decode_in(type_id, container, r)?);
         }
         Ok(messages)
     })

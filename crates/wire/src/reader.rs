@@ -86,6 +86,12 @@ impl Reader {
         self.buf.len() - self.pos
     }
 
+    /// Returns the unread bytes without consuming them.
+    #[inline]
+    pub(crate) fn unread(&self) -> &[u8] {
+        &self.buf[self.pos..]
+    }
+
     /// Consumes the next `n` bytes and returns them borrowed.
     #[inline]
     pub fn take(&mut self, n: usize, field: &'static str) -> Decoded<&[u8]> {

@@ -67,10 +67,15 @@ impl Datagrams {
     /// Decodes a datagram. Returns `None` if this member sent it and the network looped it back, or
     /// if it only probes for members of another version.
     #[inline(always)] // Saves a copy of the frame.
-    pub(super) fn receive(&self, from: SocketAddr, bytes: Bytes) -> Option<NetEvent> {
+    pub(super) fn receive(
+        &self,
+        cluster: &[u8],
+        from: SocketAddr,
+        bytes: Bytes,
+    ) -> Option<NetEvent> {
         let wire = self.buffer.wire;
         (without_scope(from) != without_scope(self.local_addr) && !is_version_probe(wire, &bytes))
-            .then(|| decode(wire, bytes, Some(from)))
+            .then(|| decode(wire, cluster, bytes, Some(from)))
     }
 }
 
@@ -91,13 +96,18 @@ pub(super) fn decode_discovery(bytes: Bytes) -> NetEvent {
     }
 }
 
-/// Decodes a packet, or returns [`NetEvent::Undecodable`].
+/// Decodes a packet for a member of `cluster`, or returns [`NetEvent::Undecodable`].
 #[inline(always)] // Saves a copy of the frame.
-pub(super) fn decode(wire: Context, bytes: Bytes, from: Option<SocketAddr>) -> NetEvent {
+pub(super) fn decode(
+    wire: Context,
+    cluster: &[u8],
+    bytes: Bytes,
+    from: Option<SocketAddr>,
+) -> NetEvent {
     if let Some((start, payloads)) = RunStart::decode(wire, &bytes) {
         return NetEvent::Run { start, payloads, from };
     }
-    match Frame::decode_in(wire, bytes) {
+    match Frame::decode_for(wire, cluster, bytes) {
         Ok(frame) => NetEvent::Frame { frame, from },
         Err(error) => NetEvent::Undecodable { error, from },
     }

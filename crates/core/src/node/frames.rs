@@ -93,7 +93,8 @@ impl FrameBuffer {
             Packet::Run(run) => return run.start.encode(self.wire, &run.payloads, &mut self.chunk),
         };
         let src = Address::Uuid(frame.src);
-        let mut writer = FrameWriter::new(frame.dest.as_ref(), &src, &frame.cluster);
+        let mut writer =
+            FrameWriter::new(frame.dest.as_ref(), &src, &frame.cluster).with_transport_headers();
         writer.version = self.wire.version;
         match frame.messages.as_slice() {
             [one] => writer.encode_single(one, &mut self.chunk),

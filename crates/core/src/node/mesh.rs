@@ -10,6 +10,7 @@ use super::link::{Down, LinkConfig, LinkEvent};
 use super::links::Links;
 use super::out::Out;
 use super::{Port, RawEvent};
+use crate::Stack;
 use crate::Time;
 use crate::stack::net::{NetEvent, Route};
 use alloc::vec::Vec;
@@ -49,33 +50,29 @@ impl Mesh {
         }
     }
 
-    /// Processes a socket event, and passes decoded frames to `sink`. The stack is also notified of
+    /// Processes a socket event, and passes decoded frames to `stack`, which is also notified of
     /// connections that are opened, lost or refused. An undecodable frame does not affect later ones,
     /// because its length is known.
-    pub(super) fn receive(
-        &mut self,
-        now: Time,
-        ev: RawEvent,
-        out: &mut Out,
-        sink: &mut dyn FnMut(NetEvent),
-    ) {
-        self.links.on_event(now, ev, out, &mut |ev| {
-            to_net_event(self.buffer.wire, ev).into_iter().for_each(&mut *sink)
-        });
+    pub(super) fn receive(&mut self, now: Time, ev: RawEvent, out: &mut Out, stack: &mut Stack) {
+        self.links.on_event(now, ev, out, &mut |ev| deliver(now, self.buffer.wire, ev, stack));
     }
 
     /// Fires due timers. If one of them makes an incoming connection replace the outgoing one, the
-    /// frames buffered on the incoming connection are passed to `sink`.
-    pub(super) fn advance(&mut self, now: Time, out: &mut Out, sink: &mut dyn FnMut(NetEvent)) {
-        self.links.advance(now, out, &mut |ev| {
-            to_net_event(self.buffer.wire, ev).into_iter().for_each(&mut *sink)
-        });
+    /// frames buffered on the incoming connection are passed to `stack`.
+    pub(super) fn advance(&mut self, now: Time, out: &mut Out, stack: &mut Stack) {
+        self.links.advance(now, out, &mut |ev| deliver(now, self.buffer.wire, ev, stack));
     }
 }
 
-fn to_net_event(wire: crate::wire::Context, ev: LinkEvent) -> Option<NetEvent> {
+fn deliver(now: Time, wire: crate::wire::Context, ev: LinkEvent, stack: &mut Stack) {
+    if let Some(ev) = to_net_event(wire, &stack.group().cluster, ev) {
+        stack.receive(now, ev);
+    }
+}
+
+fn to_net_event(wire: crate::wire::Context, cluster: &[u8], ev: LinkEvent) -> Option<NetEvent> {
     match ev {
-        LinkEvent::Frame { peer, bytes } => Some(decode(wire, bytes, Some(peer))),
+        LinkEvent::Frame { peer, bytes } => Some(decode(wire, cluster, bytes, Some(peer))),
         LinkEvent::InvalidData { from, error } => Some(NetEvent::Undecodable { error, from }),
         LinkEvent::Down { peer, why: Down::Refused } => {
             Some(NetEvent::ConnectionRefused(Some(peer)))

@@ -151,7 +151,8 @@ impl Node {
         let (conn, port) = match &ev {
             RawEvent::Datagram { .. } => {
                 if let (TransportIo::Datagrams(io), RawEvent::Datagram { from, bytes }) = (io, ev)
-                    && let (false, Some(ev)) = (*finished, io.receive(from, bytes))
+                    && let (false, Some(ev)) =
+                        (*finished, io.receive(&stack.group().cluster, from, bytes))
                 {
                     stack.receive(now, ev);
                 }
@@ -178,7 +179,7 @@ impl Node {
             TransportIo::Mesh(mesh)
                 if port == Some(Port::Transport) || mesh.links.owns_conn(conn) =>
             {
-                return mesh.receive(now, ev, out, &mut |ev| stack.receive(now, ev));
+                return mesh.receive(now, ev, out, stack);
             }
             TransportIo::Mesh(_) | TransportIo::Datagrams(_) => {}
         }
@@ -227,7 +228,7 @@ impl Node {
         self.limit_non_members(now, !input_left);
         if !input_left {
             if let TransportIo::Mesh(mesh) = &mut self.io {
-                mesh.advance(now, &mut self.out, &mut |ev| self.stack.receive(now, ev));
+                mesh.advance(now, &mut self.out, &mut self.stack);
             }
             for m in &mut self.streams {
                 m.advance(now, &mut self.out);

@@ -55,7 +55,7 @@ pub struct OutFrame {
     pub dest: Option<wire::Address>,
     /// The source of all messages that have none of their own.
     pub src: Uuid,
-    /// The cluster name.
+    /// The cluster name. Messages without a transport header are encoded with one that holds it.
     pub cluster: Bytes,
     /// The messages. A single message is encoded on its own rather than as a list.
     pub messages: Vec<Message>,

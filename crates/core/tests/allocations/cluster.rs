@@ -13,7 +13,7 @@ use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::types::{capabilities, send};
 use rgroups_core::wire::{Body, Message};
-use rgroups_core::{AppEvent, Command, MessageBatch, Time};
+use rgroups_core::{AppEvent, Command, MessageBatch, OpId, SyncLevel, Time};
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -99,7 +99,42 @@ impl Cluster {
                 true => (0..messages).for_each(|i| m.node.submit(self.now, Command::Send(send(i)))),
             }
         }
+        self.settle();
+    }
+
+    /// Multicasts `payload` synchronously from the first member, and runs until all members have consumed
+    /// it. Their acknowledgements have not been sent yet.
+    #[allow(dead_code, reason = "the instruction counts do not use it")]
+    pub(crate) fn deliver_synchronous(&mut self, op: u64, payload: &Bytes) {
+        self.now += Duration::from_micros(100);
+        let message = Message::multicast(Body::bytes(payload.clone()));
+        let sync = Some(send::AckOptions { level: SyncLevel::OnDeliver, timeout: None, to: None });
+        let send = send::SendRequest {
+            op: Some(OpId(op)),
+            message,
+            try_only: false,
+            deadline: None,
+            sync,
+        };
+        self.members[0].node.submit(self.now, Command::Send(send));
+        self.turns();
+    }
+
+    /// Runs until no datagram is in flight.
+    pub(crate) fn settle(&mut self) {
         while self.turns() {}
+    }
+
+    /// Returns the sum of a counter of the protocols over all members.
+    #[allow(dead_code, reason = "the instruction counts do not use it")]
+    pub(crate) fn counter(&self, protocol: &str, name: &str) -> u64 {
+        let mut sum = 0;
+        for member in &self.members {
+            member.node.inspect(&mut |p, n, value| {
+                sum += if (p, n) == (protocol, name) { value } else { 0 }
+            });
+        }
+        sum
     }
 
     /// Returns the total number of messages delivered at all members.

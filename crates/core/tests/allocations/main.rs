@@ -99,6 +99,22 @@ fn a_lone_unicast_and_its_acknowledgement_cost_no_allocation_of_their_own() {
 }
 
 #[test]
+fn the_acknowledgement_of_a_synchronous_send_costs_no_allocation_of_its_own() {
+    const SENDS: u64 = 2000;
+    let (mut cluster, payload) = (Cluster::formed(4, false), Bytes::from(vec![7; 64]));
+    let mut allocations = 0;
+    for op in 0..SENDS {
+        cluster.deliver_synchronous(op, &payload);
+        let before = ALLOCATIONS.get();
+        cluster.settle();
+        allocations += ALLOCATIONS.get() - before;
+    }
+    assert_eq!(cluster.counter("RSVP", "syncs_complete"), SENDS);
+    let each = allocations as f64 / cluster.counter("RSVP", "acks_sent") as f64;
+    assert!(each < 0.1, "{each:.3} allocations per acknowledgement");
+}
+
+#[test]
 fn a_multicast_in_total_order_costs_no_allocation_of_its_own() {
     let each = allocations_per_delivery(64, 500, true);
     assert!(each < 0.15, "{each:.3} allocations per delivery");

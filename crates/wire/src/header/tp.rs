@@ -24,6 +24,23 @@ impl TpHeader {
     pub fn cluster_bytes(name: &str) -> Bytes {
         name.encode_utf16().map(|unit| unit as u8).collect()
     }
+
+    /// Writes the body of an ordinary header, one that names `cluster` and is not a probe.
+    #[inline]
+    pub(crate) fn encode_ordinary(cluster: &[u8], w: &mut impl Writer) {
+        w.astr(Some(cluster));
+        w.u8(0);
+    }
+
+    /// Consumes the body of an ordinary header for `cluster` if it is next in `r`, and returns
+    /// whether it was.
+    #[inline]
+    pub(crate) fn skip_ordinary(cluster: &[u8], r: &mut Reader) -> bool {
+        let Ok(len) = i16::try_from(cluster.len()) else { return false };
+        let after_len = r.unread().strip_prefix(&len.to_be_bytes());
+        matches!(after_len.and_then(|rest| rest.strip_prefix(cluster)), Some([0, ..]))
+            && r.take(size_of::<i16>() + cluster.len() + 1, "cluster name").is_ok()
+    }
 }
 
 /// The round-trip probe in a [`TpHeader`].

@@ -54,6 +54,54 @@ fn frame_writer_matches_frame_encoding() {
     assert_eq!(fast, frame.to_bytes());
 }
 
+fn without_transport_header(mut m: Message) -> Message {
+    m.headers.remove(ProtId::TP);
+    m
+}
+
+#[test]
+fn frame_writer_adds_only_missing_transport_headers() {
+    let probe = Header::Tp(TpHeader { cluster: None, rtt: Rtt::Request(7) });
+    let (plain, probe) =
+        (message(1, 1, "one"), message(2, 2, "two").with_header(ProtId::TP, probe));
+    let given = [without_transport_header(plain.clone()), probe.clone()];
+    let (src, mut packet) = (member(1), BytesMut::new());
+    let writer = FrameWriter::new(None, &src, b"demo").with_transport_headers();
+    writer.encode_list(&given, &mut packet);
+    let messages_len = given.iter().map(|m| writer.listed_len(m)).sum::<usize>();
+    assert_eq!(writer.list_start_len() + messages_len, packet.len());
+    assert_eq!(packet, list(vec![plain.clone(), probe]).to_bytes());
+
+    packet.clear();
+    writer.encode_single(&given[0], &mut packet);
+    assert_eq!(writer.single_len(&given[0]), packet.len());
+    assert_eq!(Frame::decode(packet.freeze()).unwrap().messages(), [plain]);
+}
+
+#[test]
+fn member_omits_only_the_ordinary_transport_header_of_its_cluster() {
+    let cases = [
+        (Some("demo"), Rtt::None, true),
+        (Some("demo"), Rtt::Request(0), false),
+        (Some("dem"), Rtt::None, false),
+        (Some("demo\0"), Rtt::None, false),
+        (Some("Demo"), Rtt::None, false),
+        (None, Rtt::None, false),
+    ];
+    for (cluster, rtt, is_omitted) in cases {
+        let header = Header::Tp(TpHeader { cluster: cluster.map(Bytes::from), rtt });
+        let sent = message(1, 1, "one").with_header(ProtId::TP, header);
+        let expected =
+            if is_omitted { without_transport_header(sent.clone()) } else { sent.clone() };
+        let listed = list(vec![sent.clone(), sent.clone()]);
+        let single = Frame { body: FrameBody::Single(sent), ..listed.clone() };
+        for frame in [single, listed] {
+            let decoded = Frame::decode_for(Default::default(), b"demo", frame.to_bytes()).unwrap();
+            assert_eq!(decoded.messages(), vec![expected.clone(); frame.messages().len()]);
+        }
+    }
+}
+
 #[test]
 fn listed_messages_inherit_list_addresses() {
     let mut frame = list(vec![message(1, 1, "one"), message(2, 2, "two")]);

@@ -167,8 +167,8 @@ fn packets_are_single_or_list_and_encoded_once() {
 #[test]
 fn own_datagrams_are_ignored() {
     let datagrams_io = Datagrams::new(at(9), MAX_DATAGRAM, Default::default());
-    assert!(datagrams_io.receive(at(9), Bytes::from_static(b"x")).is_none());
-    let foreign = datagrams_io.receive(at(8), Bytes::from_static(b"x"));
+    assert!(datagrams_io.receive(b"test", at(9), Bytes::from_static(b"x")).is_none());
+    let foreign = datagrams_io.receive(b"test", at(8), Bytes::from_static(b"x"));
     assert!(matches!(foreign, Some(NetEvent::Undecodable { .. })));
 }
 

@@ -14,8 +14,7 @@
 use crate::Priority;
 use crate::stack::spare_lists::SpareLists;
 use crate::types::message_run::Order;
-use crate::wire::header::{Rtt, TpHeader};
-use crate::wire::{Address, Flags, FrameWriter, Header, Payloads, ProtId, RunStart};
+use crate::wire::{Address, Flags, Payloads, RunStart};
 use crate::{Message, MessageRun, Uuid};
 
 use alloc::vec::Vec;
@@ -80,7 +79,7 @@ impl Content {
     }
 
     /// Converts the content into individual messages. A run stores its headers only once, so this
-    /// builds the complete headers for each of its messages.
+    /// builds the headers for each of its messages.
     pub(super) fn messages(self) -> Vec<Message> {
         let (start, payloads) = match self {
             Content::Messages(messages) => return messages,
@@ -88,8 +87,6 @@ impl Content {
         };
         let mut batch = MessageRun::of_packet(&start, payloads).into_batch();
         for m in batch.messages_mut() {
-            let header = TpHeader { cluster: Some(start.cluster.clone()), rtt: Rtt::None };
-            m.headers.put(ProtId::TP, Header::Tp(header));
             m.priority = Priority::Data;
         }
         batch.take_all()
@@ -139,7 +136,7 @@ impl Bundler {
         cluster: &[u8],
         spare: &mut SpareLists,
     ) -> Option<ClosedFrame> {
-        let writer = FrameWriter::new(message.dest.as_ref(), src, cluster);
+        let writer = super::frame_writer(message.dest.as_ref(), src, cluster);
         let len = writer.listed_len(&message);
         let has_bulk_data = !message.has(Flags::OOB) && message.length() > 0;
         let index = self.find(target);
@@ -315,8 +312,9 @@ impl OpenFrame {
 mod tests {
     use super::*;
     use crate::testing::test_stack::id;
+    use crate::wire::header::{Rtt, TpHeader};
     use crate::wire::{
-        Body, Encode, Frame, FrameBody, Version, {self},
+        Body, Encode, Frame, FrameBody, Header, ProtId, Version, {self},
     };
     use alloc::vec;
 
@@ -326,7 +324,11 @@ mod tests {
 
     fn encoded(closed: &ClosedFrame) -> usize {
         let Content::Messages(messages) = &closed.content else { panic!("no run was added") };
-        let messages = messages.iter().map(|m| m.wire.clone()).collect();
+        let messages = messages.iter().map(|m| {
+            let header = TpHeader { cluster: Some(Bytes::from_static(b"test")), rtt: Rtt::None };
+            m.wire.clone().with_header(ProtId::TP, Header::Tp(header))
+        });
+        let messages = messages.collect();
         let body = FrameBody::List {
             dest: closed.dest.clone(),
             src: Some(id(1).into()),

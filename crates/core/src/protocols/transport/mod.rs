@@ -35,8 +35,7 @@ pub use config::{ClientAuth, InProcessConfig, TcpConfig, TransportConfig, UdpCon
 use crate::stack::net::Route;
 use crate::stack::net::{NetEvent, NetOp};
 use crate::stack::size::{HEADROOM, MAX_PAYLOAD_LEN};
-use crate::wire::header::{Rtt, TpHeader};
-use crate::wire::{Header, ProtId};
+use crate::wire::{Address, FrameWriter, ProtId};
 use crate::{
     Cx, Dir, DiscoveryEvent, Event, Facility, Flow, Group, Interests, MembershipEvent, Message,
     MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal, Spec, Time, TimerKey, Traffic,
@@ -216,7 +215,7 @@ impl Transport {
         let at = msg.dest.as_ref().and_then(|dest| self.address_of(dest.uuid()?, cx));
         match (self.paths.as_mut().filter(|p| p.is_backlogged(Target::Group)), at) {
             (Some(paths), Some(at)) => {
-                paths.queue_behind_multicasts(Packet::single(Route::Peer(at), msg.wire), cx)
+                paths.queue_behind_multicasts(Packet::single(Route::Peer(at), msg.wire, cx), cx)
             }
             _ => self.route(Message { priority: Priority::Control, ..msg }, cx),
         }
@@ -246,26 +245,25 @@ impl Transport {
     /// assigned a sequence number. Refusing one here would leave a gap in the sequence that no
     /// retransmission could fill.
     fn too_large(&self, m: &Message, cx: &Cx<'_>) -> Option<SendRefusal> {
-        // A single-message packet starts with the version and the packet flags.
-        const PACKET_START: usize = 3;
         let limit = self.config.packet_limit()? - cx.group().socket.overhead;
         // Most payloads are far below the limit and need no exact measurement.
         if m.length() < limit / 2 && m.headers.len() < 16 {
             return None;
         }
-        let mut complete = m.wire.clone();
-        complete.headers.put(ProtId::TP, transport_header(cx));
-        let mut size = crate::wire::Counter::default();
-        crate::wire::Encode::encode(&complete, &mut size);
-        let size = size.0 + PACKET_START;
+        let src = cx.local().into();
+        let size = frame_writer(m.dest.as_ref(), &src, &cx.group().cluster).single_len(m);
         let refusal = SendRefusal::TooLarge { size: size as u64, limit: limit as u64 };
         (size > limit).then_some(refusal)
     }
 }
 
-/// Returns the header that the transport adds to every outgoing message.
-fn transport_header(cx: &Cx<'_>) -> Header {
-    Header::Tp(TpHeader { cluster: Some(cx.group().cluster.clone()), rtt: Rtt::None })
+/// Returns the encoder for outgoing packets, which adds the transport header to every message.
+fn frame_writer<'a>(
+    dest: Option<&'a Address>,
+    src: &'a Address,
+    cluster: &'a [u8],
+) -> FrameWriter<'a> {
+    FrameWriter::new(dest, src, cluster).with_transport_headers()
 }
 
 impl Protocol for Transport {
@@ -319,6 +317,8 @@ impl Protocol for Transport {
         if msg.src.is_none() {
             msg.src = Some(cx.local().into());
         }
+        // The encoder adds the transport header, unless the message has one.
+        msg.headers.remove(ProtId::TP);
         if let Some(refusal) = self.too_large(msg, cx) {
             cx.trace(|| crate::Trace::Dropped { why: crate::DropReason::OverLimit, from: None });
             cx.discard(msg, refusal);
@@ -328,7 +328,6 @@ impl Protocol for Transport {
             cx.resolve(token, Ok(()));
         }
         if Self::loop_back(msg, cx) {
-            msg.headers.put(ProtId::TP, transport_header(cx));
             self.schedule(core::mem::take(msg), cx);
         }
         Flow::Stop

@@ -7,8 +7,9 @@
 //! is sent immediately, `Retransmission` goes ahead of queued data, and `Data` is sent in order.
 
 use super::bundler::{ClosedFrame, Content, Target};
+use super::frame_writer;
 use crate::stack::net::{NetOp, OutFrame, OutRun, Route};
-use crate::wire::{self, Address, FrameWriter};
+use crate::wire::{self, Address};
 use crate::{Cx, Message, Priority};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -22,8 +23,9 @@ pub(super) struct Packet {
 
 impl Packet {
     /// Creates a packet that bypasses the bundler and the send queues.
-    pub(super) fn single(route: Route, message: wire::Message) -> Self {
-        let (dest, size) = (message.dest.clone(), message.listed_len(None));
+    pub(super) fn single(route: Route, message: wire::Message, cx: &Cx<'_>) -> Self {
+        let (dest, src) = (message.dest.clone(), Address::from(cx.local()));
+        let size = frame_writer(dest.as_ref(), &src, &cx.group().cluster).single_len(&message);
         let target = match route {
             Route::Peer(at) | Route::PeerUnfragmented(at) => {
                 let member = dest.as_ref().and_then(Address::uuid);
@@ -50,7 +52,7 @@ impl Packet {
     /// Returns the bytes of the datagram.
     pub(super) fn encode(&self, cx: &Cx<'_>) -> Bytes {
         let (src, group) = (Address::from(cx.local()), cx.group());
-        let mut writer = FrameWriter::new(self.frame.dest.as_ref(), &src, &group.cluster);
+        let mut writer = frame_writer(self.frame.dest.as_ref(), &src, &group.cluster);
         writer.version = group.wire.version;
         let mut bytes = Vec::with_capacity(self.frame.size);
         match &self.frame.content {
@@ -64,15 +66,20 @@ impl Packet {
     }
 
     /// Splits the packet into one packet for each priority that its messages have.
-    pub(super) fn split_by_priority(self) -> impl Iterator<Item = (Priority, Packet)> {
+    pub(super) fn split_by_priority(
+        self,
+        cx: &Cx<'_>,
+    ) -> impl Iterator<Item = (Priority, Packet)> + use<> {
         const ALL: [Priority; 3] = [Priority::Control, Priority::Retransmission, Priority::Data];
         if let Some(only) = ALL.into_iter().find(|p| self.frame.content.only_has(*p)) {
             return Some((only, self)).into_iter().chain(Vec::new());
         }
         let Packet { route, frame: ClosedFrame { target, dest, content, size } } = self;
         let mut rest = content.messages();
+        let src = Address::from(cx.local());
+        let writer = frame_writer(dest.as_ref(), &src, &cx.group().cluster);
         let length =
-            |list: &[Message]| -> usize { list.iter().map(|m| m.listed_len(m.src.as_ref())).sum() };
+            |list: &[Message]| -> usize { list.iter().map(|m| writer.listed_len(m)).sum() };
         let frame_overhead = size.saturating_sub(length(&rest));
         let parts = ALL.into_iter().filter_map(|priority| {
             let messages: Vec<_> = rest.extract_if(.., |m| m.priority == priority).collect();

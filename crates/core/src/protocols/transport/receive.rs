@@ -264,10 +264,12 @@ impl Transport {
             None => Received::Respond(wire::Body::Empty),
         };
         match (received, rtt, self.address_of(src, cx)) {
-            (Received::Packet(bytes), ..) => match Frame::decode_in(cx.group().wire, bytes) {
-                Ok(frame) => self.receive_messages(frame, from, false, cx),
-                Err(error) => cx.drop_undecodable(error, from),
-            },
+            (Received::Packet(bytes), ..) => {
+                match Frame::decode_for(cx.group().wire, &cx.group().cluster, bytes) {
+                    Ok(frame) => self.receive_messages(frame, from, false, cx),
+                    Err(error) => cx.drop_undecodable(error, from),
+                }
+            }
             (Received::Respond(body), Rtt::Request(index), Some(at)) => {
                 let (cluster, rtt) = (Some(cx.group().cluster.clone()), Rtt::Response(index));
                 let response = wire::Message {
@@ -282,7 +284,7 @@ impl Transport {
                 // packet.
                 let response =
                     response.with_header(ProtId::TP, Header::Tp(TpHeader { cluster, rtt }));
-                self.send(Packet::single(Route::Peer(at), response), cx);
+                self.send(Packet::single(Route::Peer(at), response, cx), cx);
             }
             (Received::Respond(_) | Received::Nothing, ..) => {}
         }

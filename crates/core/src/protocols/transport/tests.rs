@@ -13,7 +13,8 @@ use super::*;
 use crate::stack::net::{OutFrame, Route};
 use crate::testing::test_stack::{Probe, id, view};
 use crate::types::send;
-use crate::wire::{Address, Body, Flags, Frame, FrameBody, Version};
+use crate::wire::header::{Rtt, TpHeader};
+use crate::wire::{Address, Body, Flags, Frame, FrameBody, Header, Version};
 use crate::{
     AppEvent, Command, DiscoveryEvent, DropReason, Env, GroupChange, MembershipEvent, MessageBatch,
     OpId, OpResult, Stack, wire,
@@ -193,7 +194,10 @@ fn send_sets_source_and_cluster_and_resolves_token() {
     let m = &frames[0].messages[0];
     assert_eq!(frames[0].route, Route::Multicast);
     assert_eq!(m.src, Some(id(1).into()));
-    assert_eq!(m.headers.get(ProtId::TP), Some(&tp(CLUSTER, Rtt::None)));
+    let (mut packet, src) = (Vec::new(), id(1).into());
+    frame_writer(None, &src, &frames[0].cluster).encode_single(m, &mut packet);
+    let sent = Frame::decode(packet.into()).expect("a valid packet");
+    assert_eq!(sent.messages()[0].headers.get(ProtId::TP), Some(&tp(CLUSTER, Rtt::None)));
     let sent =
         |e: &AppEvent| matches!(e, AppEvent::Resolved { op: OpId(7), result: OpResult::Sent });
     assert!(t.app_events().iter().any(sent));

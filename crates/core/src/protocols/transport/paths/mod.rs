@@ -199,7 +199,7 @@ impl Paths {
         {
             return self.emit_data(dest, packet, &limits, cx);
         }
-        for (priority, part) in packet.split_by_priority() {
+        for (priority, part) in packet.split_by_priority(cx) {
             if priority == Priority::Control {
                 self.emit(dest, part, cx);
             } else if self.queue(dest).push(part, priority) {

@@ -80,7 +80,7 @@ impl Paths {
             )),
         };
         if let Some(route) = route {
-            self.emit(dest, Packet::single(route, request), cx);
+            self.emit(dest, Packet::single(route, request, cx), cx);
         }
     }
 
@@ -215,7 +215,7 @@ impl Paths {
         {
             let request = self.request(Probe::MULTICAST_ECHO, None, Body::Empty, cx);
             self.multicast_queue.sent.packets += 1;
-            Packet::single(Route::Multicast, request).emit(cx);
+            Packet::single(Route::Multicast, request, cx).emit(cx);
             self.multicast_retest = Some(now + MULTICAST_RETEST_INTERVAL);
         }
         let deadlines = self.paths.values().filter_map(super::Path::deadline);
@@ -284,7 +284,7 @@ impl Paths {
         let padded = |length| {
             let body = Body::bytes(alloc::vec![0; length]);
             let request = Probe::Echo(seq).request(Some(member), body, cx);
-            Packet::single(Route::PeerUnfragmented(at), request)
+            Packet::single(Route::PeerUnfragmented(at), request, cx)
         };
         let overhead = padded(0).encode(cx).len();
         padded(size.saturating_sub(overhead)).emit(cx);
