@@ -47,7 +47,10 @@ fn read(reader: &mut StateReader) -> (Option<Address>, Vec<u8>) {
 }
 
 fn set_java_state(java: &Peer, size: usize) {
-    assert_eq!(java.request(&format!("state {size}")).len(), 1, "the provider has a state");
+    // The peer may print a view while it generates the state.
+    let lines = java.request(&format!("state {size}"));
+    let states = lines.iter().filter(|line| line.starts_with("state ")).count();
+    assert_eq!(states, 1, "the provider has a state: {lines:?}");
 }
 
 #[test]
