@@ -77,6 +77,7 @@ pub mod discovery;
 mod driver;
 mod log;
 mod net;
+mod panic;
 pub mod protocol;
 pub mod security;
 mod services;

@@ -4,7 +4,7 @@
 //! closed one, and neither must affect a member. Records that do not fit the queue are dropped and
 //! counted.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use crate::panic::contain;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
@@ -22,8 +22,7 @@ static DROPPED: AtomicU64 = AtomicU64::new(0);
 
 static QUEUE: LazyLock<mpsc::SyncSender<Record>> = LazyLock::new(|| {
     let (queue, records) = mpsc::sync_channel::<Record>(CAPACITY);
-    let emit_all =
-        move || records.iter().for_each(|emit| drop(catch_unwind(AssertUnwindSafe(emit))));
+    let emit_all = move || records.iter().for_each(|emit| contain(emit).unwrap_or(()));
     // Without the thread the queue is closed, and every record is dropped.
     let _ = std::thread::Builder::new().name("rgroups log".into()).spawn(emit_all);
     queue

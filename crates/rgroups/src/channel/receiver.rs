@@ -1,13 +1,13 @@
 //! A callback interface, as an alternative to reading [`Events`].
 
 use crate::channel::events::Delivery;
+use crate::panic::contain;
 use crate::{
     Address, Event, Events, Message, PrimaryStatus, StateResponder, View, ViewId, block_on,
 };
 use bytes::Bytes;
 use std::future::Future;
-use std::panic::AssertUnwindSafe;
-use std::{io, panic, thread};
+use std::{io, thread};
 
 /// The error of a [`Receiver`] that failed to process a message. Any error converts to it, so `?`
 /// works. Senders learn of it through [`SyncOutcome::failed`](crate::SyncOutcome::failed).
@@ -135,8 +135,8 @@ pub trait Receiver: Send + 'static {
 fn run<R: Receiver>(mut events: Events, mut receiver: R) {
     while let Some(delivery) = block_on(events.next_with_states()) {
         let is_message = matches!(delivery, Delivery::Event(Event::Message(_)));
-        let call = AssertUnwindSafe(|| block_on(dispatch(delivery, &mut receiver)));
-        let result = panic::catch_unwind(call).unwrap_or_else(|_| {
+        let call = || block_on(dispatch(delivery, &mut receiver));
+        let result = contain(call).unwrap_or_else(|| {
             tracing::error!(code = "RG0435", "a receiver callback panicked");
             Err(Failed)
         });

@@ -2,10 +2,10 @@
 
 use super::{DiscoveryProvider, MemberRecord, ProviderError};
 use crate::Endpoint;
+use crate::panic::contain;
 use rgroups_core::stack::provider::{ProviderOutcome, ProviderRequest};
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc;
 use std::task::Waker;
 
@@ -13,7 +13,7 @@ use std::task::Waker;
 struct CatchPanics(Box<dyn DiscoveryProvider>);
 
 fn catch<T>(method: impl FnOnce() -> Result<T, ProviderError>) -> Result<T, ProviderError> {
-    catch_unwind(AssertUnwindSafe(method)).unwrap_or_else(|_| Err("the provider panicked".into()))
+    contain(method).unwrap_or_else(|| Err("the provider panicked".into()))
 }
 
 impl DiscoveryProvider for CatchPanics {

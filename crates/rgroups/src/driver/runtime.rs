@@ -1,9 +1,9 @@
 //! A member's clock, timers and application tasks: those of the system, or those of a simulated host
 //! in `rgroups::testing`.
 
+use crate::panic::contain;
 use std::fmt::Debug;
 use std::future::poll_fn;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, Waker};
@@ -135,7 +135,7 @@ pub(crate) async fn first<T>(
 fn start(name: &str, threads: usize) -> Option<Runtime> {
     let mut builder = Builder::new_multi_thread();
     builder.worker_threads(threads).thread_name(name).enable_all();
-    catch_unwind(AssertUnwindSafe(|| builder.build())).ok()?.ok()
+    contain(|| builder.build())?.ok()
 }
 
 /// Runs the application's handlers and jobs.
@@ -161,20 +161,20 @@ impl Spawner {
     /// Spawns the task, or drops it if the runtime has shut down.
     pub(crate) fn spawn(&self, task: Task) {
         // Dropping a task runs the application's destructors, which must not end the member.
-        let _ = catch_unwind(AssertUnwindSafe(|| match (self, self.handle()) {
+        contain(|| match (self, self.handle()) {
             (Self::Simulated(host), _) => host.spawn(task),
             (_, handle) => drop(handle.map(|handle| handle.spawn(task))),
-        }));
+        });
     }
 
     /// Polls the task once on this thread, and spawns it if it is still pending.
     #[inline(never)]
     pub(crate) fn start_inline(&self, mut task: Task) {
         let _context = self.handle().map(Handle::enter);
-        let _ = catch_unwind(AssertUnwindSafe(move || {
+        contain(move || {
             if task.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
                 self.spawn(task);
             }
-        }));
+        });
     }
 }

@@ -81,7 +81,7 @@ impl Services {
         let services = self.lock().take();
         services.iter().flat_map(|list| list.iter()).for_each(|service| service.close());
         // The services own the application's handlers, whose destructors may panic.
-        let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| drop(services)));
+        crate::panic::contain(|| drop(services));
     }
 
     fn update(&self, change: impl FnOnce(&mut Vec<Arc<dyn Service>>)) {

@@ -8,11 +8,12 @@ use std::future::{Ready, pending, ready};
 use tokio::time::sleep;
 
 const PING: Method<(), ()> = Method::new("ping");
-const PANICS: [Method<(), ()>; 4] = [
+const PANICS: [Method<(), ()>; 5] = [
     Method::new("closure"),
     Method::new("first poll"),
     Method::new("later poll"),
     Method::new("destructor"),
+    Method::new("payload"),
 ];
 
 struct PanicsOnDrop;
@@ -40,6 +41,7 @@ fn faulty_service(builder: ChannelBuilder) -> ChannelBuilder {
             let _local = PanicsOnDrop;
             Ok(())
         })
+        .serve(PANICS[4], |_, ()| async { std::panic::panic_any(PanicsOnDrop) })
 }
 
 #[tokio::test]

@@ -4,10 +4,10 @@
 //! and *JGroups values* are the encoding that Java members understand.
 
 use super::service::value_of;
+use crate::panic::contain;
 use crate::{Address, ObjectValue};
 use rgroups_core::services::rpc;
 use rgroups_core::services::rpc::Reply;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 /// Selects the responses that count for an RPC (JGroups `RspFilter`).
@@ -42,7 +42,7 @@ impl Filter {
         Self(rpc::Filter(Arc::new(move |from, reply: &Reply| {
             let Some(accepts) = accepts.get() else { return false };
             let run_filter = || accepts(Address(from), value_of(reply.clone()));
-            catch_unwind(AssertUnwindSafe(run_filter)).unwrap_or(false)
+            contain(run_filter).unwrap_or(false)
         })))
     }
 }
@@ -58,6 +58,6 @@ impl<T> CatchDrop<T> {
 
 impl<T> Drop for CatchDrop<T> {
     fn drop(&mut self) {
-        let _ = catch_unwind(AssertUnwindSafe(|| drop(self.0.take())));
+        contain(|| drop(self.0.take()));
     }
 }
