@@ -9,6 +9,7 @@ const CORE: &[&str] = &["types", "stack", "protocols", "services", "plan", "node
 /// The modules of `rgroups`, likewise.
 const LIBRARY: &[&str] = &[
     "block_on",
+    "panic",
     "log",
     "watch",
     "codec",
