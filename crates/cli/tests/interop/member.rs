@@ -257,8 +257,10 @@ impl Member {
             }
             ["state", size] => {
                 let state = test_payload(0, number(size) as usize, self.channel.name(), "state");
-                emit(&format!("state {}", single_payload_summary(&state)));
+                let summary = single_payload_summary(&state);
+                // A requester may fetch the state as soon as the line is printed.
                 self.traffic_log().state = state;
+                emit(&format!("state {summary}"));
             }
             ["fetch", from] => {
                 let fetched =
