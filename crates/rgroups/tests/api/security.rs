@@ -234,8 +234,11 @@ fn idle_connections_do_not_block_a_state_transfer() {
     let [a, b] = &mut members[..] else { unreachable!() };
     // The first transfer opens the port.
     transfer_state(a, b, "first");
-    let _idle = [(); 20].map(|()| std::net::TcpStream::connect(free).unwrap());
+    let [mut oldest, _others @ ..] = [(); 20].map(|()| std::net::TcpStream::connect(free).unwrap());
     transfer_state(a, b, "second");
+    // JGroups would take an orderly close for an empty state.
+    let end = std::io::Read::read(&mut oldest, &mut [0]).map_err(|e| e.kind());
+    assert_eq!(end, Err(std::io::ErrorKind::ConnectionReset));
 }
 
 /// JGroups would take an orderly close for an empty state.

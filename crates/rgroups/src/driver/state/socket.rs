@@ -113,8 +113,9 @@ impl Acceptor {
                          connections have not identified themselves"
                     );
                 }
-                // The peer may have closed it already.
-                let _ = oldest.shutdown(Shutdown::Both);
+                // This wakes its thread, which resets it. Shutting down the write direction would
+                // be an orderly close. The peer may have closed the connection already.
+                let _ = oldest.shutdown(Shutdown::Read);
             }
             unidentified.push_back(Arc::downgrade(&handle));
             let acceptor = Arc::clone(self);
