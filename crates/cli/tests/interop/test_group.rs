@@ -187,10 +187,11 @@ impl TestGroup {
         java
     }
 
-    /// Returns the group's TCP addresses, with each port between `before` and `after`.
+    /// Returns the group's TCP addresses, with each port between `before` and `after`. The last two
+    /// ports are omitted, because tcp-nio.xml also probes the two ports above each address.
     fn hosts(&self, before: &str, after: &str) -> String {
         let at = |p| format!("127.0.0.1{before}{}{after}", self.port + p);
-        (0..PORTS).map(at).collect::<Vec<_>>().join(",")
+        (0..PORTS - 2).map(at).collect::<Vec<_>>().join(",")
     }
 
     /// Returns a stack equivalent to JGroups' udp.xml or tcp.xml, on the loopback interface.
