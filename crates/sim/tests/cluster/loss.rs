@@ -52,3 +52,23 @@ fn flood_under_loss_does_not_wait_for_timers() {
     let took = c.now().since(began);
     assert!(took < 3_000 * MS, "{took:?}");
 }
+
+/// A member that misses a joiner's discovery request may still learn the joiner's address from the
+/// source of another packet, but not its name. MERGE3 is slowed, because it also announces names.
+#[test]
+fn names_of_members_are_learned_under_loss() {
+    const NAMES: [&str; 5] = ["A", "B", "C", "D", "E"];
+    let plan = StackPlan::udp().with("MERGE3", "min_interval", "100s");
+    let plan = plan.with("MERGE3", "max_interval", "200s");
+    for seed in 0..50 {
+        let mut c = Cluster::new(Settings::new(seed, plan.clone()));
+        c.set_links(Link { loss: 0.1, ..Link::lan() });
+        c.form(&NAMES);
+        let knows_all_names = |c: &Cluster, name| {
+            let group = c.node(name).expect("a running member").stack().group();
+            group.members().iter().all(|m| group.addresses.name(*m).is_some())
+        };
+        let is_done = |c: &Cluster| NAMES.iter().all(|name| knows_all_names(c, name));
+        assert!(c.run_until(10_000 * MS, is_done), "seed {seed}");
+    }
+}

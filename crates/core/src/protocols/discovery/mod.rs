@@ -65,7 +65,7 @@ const MAX_NAME: usize = 1024;
 
 /// Delay before a TCP stack requests the unknown address of a member of a new view. The coordinator
 /// sends the members' addresses along with the view, so the request is needed only if that message
-/// is lost.
+/// is lost. Every stack also waits this long before it requests an unknown name.
 const UNKNOWN_GRACE: Duration = Duration::from_secs(1);
 
 /// The discovery protocol.
@@ -297,9 +297,13 @@ impl Discovery {
             }
             DiscoveryKind::TcpPing(_) => cx.now + UNKNOWN_GRACE,
         };
-        for m in view.members.iter() {
-            if *m != cx.local() && cx.group().addresses.physical(*m).is_none() {
+        for m in view.members.iter().filter(|m| **m != cx.local()) {
+            let addresses = &cx.group().addresses;
+            if addresses.physical(*m).is_none() {
                 self.address_lookup.start_lookup(*m, unknown_due);
+            } else if addresses.name(*m).is_none() {
+                // The address was learned from the source of a packet, which carries no name.
+                self.address_lookup.start_lookup(*m, cx.now + UNKNOWN_GRACE);
             }
         }
         self.arm_address_lookup(cx);
