@@ -18,7 +18,8 @@ pub enum Rejection {
     Handshake,
     /// AUTH did not accept the peer's token.
     Unauthorized,
-    /// The message is encrypted with a group key of ASYM_ENCRYPT that has not arrived yet.
+    /// The message is encrypted with a group key of ASYM_ENCRYPT that has not arrived yet, or
+    /// is ambiguous.
     GroupKeyMissing,
     /// A connection of a non-member exceeded a deadline or the budget of all non-members.
     NonMemberLimit,

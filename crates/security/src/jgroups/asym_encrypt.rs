@@ -10,6 +10,7 @@ use super::membership;
 use super::rsa::{self, KeyPair};
 use bytes::Bytes;
 use rgroups_core::plan::{PlanProblem, ProtocolFactory, StackPlan};
+use rgroups_core::types::capabilities::is_rgroups;
 use rgroups_core::wire::header::{EncryptHeader, EncryptKind, GmsKind};
 use rgroups_core::wire::{self, Body, Decode as _, Header, MergeId, ProtId, ViewDigest, ViewKind};
 use rgroups_core::{
@@ -333,10 +334,31 @@ impl AsymEncrypt {
             );
             return false;
         };
+        if !is_current(key) && may_use_next_key(&self.keys, &header, sender, message) {
+            cx.reject_peer(Rejection::GroupKeyMissing, sender, "its group key is ambiguous");
+            return false;
+        }
         key.decrypt(&header, sender, message)
             .ok_or_else(|| cipher::reject_invalid(NAME, sender, cx))
             .is_ok()
     }
+}
+
+/// Returns whether a message may be encrypted with the successor of the key that it names.
+///
+/// JGroups replaces its key before it replaces the version in its headers, and sends concurrently.
+/// With the wrong key, about one message in 256 has valid padding and would be delivered corrupted.
+/// Dropping a message is safe, because its retransmission is encrypted with the current key.
+pub(super) fn may_use_next_key(
+    keys: &VecDeque<GroupKey>,
+    header: &EncryptHeader,
+    sender: Uuid,
+    message: &wire::Message,
+) -> bool {
+    let is_other = |key: &&GroupKey| header.key_version.as_ref() != Some(&key.version);
+    let next = keys.iter().skip_while(is_other).nth(1);
+    !is_rgroups(sender)
+        && next.is_some_and(|next| next.decrypt(header, sender, &mut message.clone()).is_some())
 }
 
 /// Returns whether JGroups sends this kind of message without encryption and without a header.

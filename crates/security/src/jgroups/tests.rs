@@ -1,5 +1,6 @@
 //! Tests of payload encryption and of the key list. Whole groups are tested through the public API.
 
+use super::asym_encrypt::may_use_next_key;
 use super::cipher::{CipherMode, GroupKey, OVERHEAD};
 use super::key_list::{self, KeyEntry};
 use bytes::Bytes;
@@ -64,6 +65,24 @@ fn every_kind_of_payload_is_hidden_and_restored() {
             assert_eq!(decrypt(&key, sender, message), Some(original));
         }
     }
+}
+
+#[test]
+fn message_that_names_the_previous_key_but_uses_the_next_is_detected() {
+    let keys = [1, 2, 3].map(|n| GroupKey::new(&[n; 16], CipherMode::Ecb).unwrap());
+    let (all, java) = (keys.clone().into(), Uuid::new(1, 1));
+    // Returns whether the message is dropped, and whether it decrypts with the key that it names.
+    let receive = |used: &GroupKey, n: u32| {
+        let mut message = Message::multicast(Body::bytes(n.to_be_bytes().to_vec()));
+        used.encrypt(ID, java, &mut message).unwrap();
+        let Some(Header::Encrypt(mut header)) = message.headers.remove(ID) else { panic!() };
+        header.key_version = Some(keys[0].version.clone());
+        let is_dropped = may_use_next_key(&all, &header, java, &message);
+        (is_dropped, keys[0].decrypt(&header, java, &mut message).is_some())
+    };
+    assert!((0..5_000).any(|n| receive(&keys[1], n).1), "padding does not detect a wrong key");
+    assert!((0..5_000).all(|n| receive(&keys[1], n).0));
+    assert!((0..5_000).filter(|n| receive(&keys[0], *n).0).count() < 50);
 }
 
 #[test]
