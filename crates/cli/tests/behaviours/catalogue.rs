@@ -111,7 +111,7 @@ const MEMBERSHIP: &[Behaviour] = &[
         "a leaving coordinator does not depend on one multicast: members that miss its last view \
          recover through suspicion",
         Full(&[
-            "m02_a_coordinator_leaves_and_its_last_view_is_lost",
+            "a_coordinator_leaves_and_its_last_view_is_lost",
             "survivor_recovers_view_missed_after_leave",
             "coordinator_finishes_view_before_leaving",
         ]),
@@ -134,7 +134,7 @@ const MEMBERSHIP: &[Behaviour] = &[
         "M06",
         "views and join responses wait neither for applications nor for a failing destination",
         Full(&[
-            "t11_membership_works_while_no_application_consumes",
+            "membership_works_while_no_application_consumes",
             "gms_messages_bypass_the_window_and_need_no_consumption",
             "dead_destination_does_not_block_socket",
             "paused_peer_does_not_delay_other_peers",
@@ -153,7 +153,7 @@ const MEMBERSHIP: &[Behaviour] = &[
         "M08",
         "a joining member quickly skips an unresponsive coordinator and looks for another",
         Full(&[
-            "m08_both_members_are_killed_and_restarted",
+            "both_members_are_killed_and_restarted",
             "unresponsive_coordinator_is_tried_twice",
             "joiner_finds_live_coordinator_beside_dead_one",
         ]),
@@ -163,7 +163,7 @@ const MEMBERSHIP: &[Behaviour] = &[
         "members that start simultaneously form one group without a merge, even if the lowest one \
          never acts",
         Full(&[
-            "m09_six_nodes_start_at_once",
+            "six_nodes_start_at_once",
             "concurrent_joiners_form_one_group_without_merge",
             "joiner_forms_group_if_lowest_joiner_does_not",
             "swarm_passes_with_a_cold_start",
@@ -194,7 +194,7 @@ const MEMBERSHIP: &[Behaviour] = &[
         "leaving or closing an idle connection causes no suspicion; crashing does, and so does \
          staying in the view after a leave",
         Full(&[
-            "m14_killed_member_is_suspected_but_leaving_member_is_not",
+            "killed_member_is_suspected_but_leaving_member_is_not",
             "leave_causes_no_suspicion",
             "leaver_still_in_view_is_suspected_after_grace",
             "idle_connection_closes_and_reopens_on_demand",
@@ -235,7 +235,7 @@ const MEMBERSHIP: &[Behaviour] = &[
         "a paused member costs the others a bounded queue and no delay, and its state is released \
          after its exclusion",
         Full(&[
-            "m18_a_frozen_member_is_excluded_and_forgotten",
+            "a_frozen_member_is_excluded_and_forgotten",
             "paused_peer_does_not_delay_other_peers",
             "paused_member_is_not_suspected_until_it_dies",
             "paused_member_resumes",
@@ -269,7 +269,7 @@ const MEMBERSHIP: &[Behaviour] = &[
         "M21",
         "a crash is detected while a send path is blocked",
         Full(&[
-            "m21_a_crash_is_found_while_another_member_reads_nothing",
+            "a_crash_is_found_while_another_member_reads_nothing",
             "control_frames_are_sent_before_bulk_frames",
         ]),
     ),
@@ -278,7 +278,7 @@ const MEMBERSHIP: &[Behaviour] = &[
         "a starved member does not get others excluded: it reads its input before it suspects, \
          and other members verify the suspect too",
         Full(&[
-            "m23_starved_member_suspects_no_peer",
+            "starved_member_suspects_no_peer",
             "tick_is_deferred_while_input_is_queued",
             "local_pause_does_not_expire_verification",
             "indirect_response_extends_verification_timeout",

@@ -131,7 +131,7 @@ pub(crate) const STABILITY: &[Behaviour] = &[
         "B01",
         "memory stays bounded while stability messages are lost, and falls afterwards",
         Full(&[
-            "b01_stability_messages_are_lost",
+            "stability_messages_are_lost",
             "memory_stays_below_ceiling_without_stability_messages",
             "memory_stays_bounded_while_stability_results_are_lost",
             "restored_stability_delivers_and_purges_everything",
@@ -150,7 +150,7 @@ pub(crate) const STABILITY: &[Behaviour] = &[
         "short-lived members leave no state behind",
         Partial(
             &[
-                "b04_many_short_lived_members",
+                "many_short_lived_members",
                 "per_peer_state_is_released_after_peers_leave",
                 "suspicions_of_departed_members_are_dropped",
                 "incomplete_messages_are_dropped_when_sender_leaves",
@@ -164,7 +164,7 @@ pub(crate) const STABILITY: &[Behaviour] = &[
         "a crashed sender's message that one survivor has is delivered by all survivors or by \
          none",
         Full(&[
-            "s0_21_last_messages_of_a_crashed_sender",
+            "last_messages_of_a_crashed_sender",
             "survivors_agree_on_tail_of_crashed_sender",
             "survivors_agree_despite_more_crashes_during_repair",
             "survivors_agree_despite_any_two_lost_packets",

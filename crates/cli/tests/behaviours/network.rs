@@ -14,7 +14,7 @@ pub(crate) const CONCURRENCY: &[Behaviour] = &[
         "two members that connect to each other simultaneously end up with one connection, also \
          after a restart",
         Full(&[
-            "t02_two_nodes_connect_to_each_other_at_once",
+            "two_nodes_connect_to_each_other_at_once",
             "simultaneous_connects_leave_one_connection_and_lose_nothing",
             "simultaneous_connects_survive_long_delays",
             "restart_replaces_a_half_open_connection",
@@ -35,7 +35,7 @@ pub(crate) const CONCURRENCY: &[Behaviour] = &[
         "T04",
         "an idle member does no work, even after a member left with messages in flight",
         Full(&[
-            "t04_an_idle_cluster_is_idle",
+            "an_idle_cluster_is_idle",
             "an_idle_mesh_has_no_timers",
             "idle_udp_members_sleep",
             "idle_tcp_members_sleep",
@@ -64,7 +64,7 @@ pub(crate) const CONCURRENCY: &[Behaviour] = &[
         "membership, credit and acknowledgements keep working while applications do not consume \
          or send from their receive loop",
         Full(&[
-            "t11_membership_works_while_no_application_consumes",
+            "membership_works_while_no_application_consumes",
             "sending_from_the_receive_loop_does_not_deadlock",
             "mutually_blocked_synchronous_sends_time_out",
         ]),
@@ -109,8 +109,8 @@ pub(crate) const DISCOVERY: &[Behaviour] = &[
         "members that are replaced one by one or all at once end up in one group",
         Partial(
             &[
-                "m08_both_members_are_killed_and_restarted",
-                "r07_a_node_comes_and_goes_and_sends_each_time",
+                "both_members_are_killed_and_restarted",
+                "a_node_comes_and_goes_and_sends_each_time",
                 "killed_left_and_added_members_show_in_the_views",
                 "dynamic_hosts_are_probed_and_bounded",
                 "members_converge_through_kubernetes",

@@ -14,7 +14,7 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
         "the loss of a first message, a last message or an acknowledgement is repaired, and \
          traffic then stops",
         Full(&[
-            "r01_the_last_message_of_a_burst_is_lost",
+            "the_last_message_of_a_burst_is_lost",
             "a_lost_last_message_is_repaired_soon_after_the_burst",
             "a_lost_last_message_is_repaired_within_two_rounds",
             "single_lost_unicast_is_retransmitted",
@@ -27,7 +27,7 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
         "R04",
         "regular and out-of-band messages are delivered once in any arrival order, singly or in \
          batches, even if one is lost",
-        Full(&["r04_mixed_messages_with_one_lost", "any_arrival_order_delivers_once_and_in_order"]),
+        Full(&["mixed_messages_with_one_lost", "any_arrival_order_delivers_once_and_in_order"]),
     ),
     row(
         "R05",
@@ -52,7 +52,7 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
         "an endpoint that leaves and rejoins restarts at seqno 1, and the messages of every \
          incarnation arrive",
         Full(&[
-            "r07_a_node_comes_and_goes_and_sends_each_time",
+            "a_node_comes_and_goes_and_sends_each_time",
             "reconnected_member_restarts_at_seqno_one",
             "restarted_member_uses_new_connection_ids",
         ]),
@@ -62,7 +62,7 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
         "messages that a joining member sends before the others have its view are delivered after \
          that view, in order",
         Full(&[
-            "r08_a_joiner_sends_before_the_others_have_its_view",
+            "a_joiner_sends_before_the_others_have_its_view",
             "non_member_multicasts_are_requested_after_its_join",
             "early_unicasts_are_held_in_order",
             "unicasts_to_non_members_are_not_limited",
@@ -99,7 +99,7 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
         "R13",
         "deliveries are the same with and without fragmentation",
         Full(&[
-            "r13_large_messages_are_fragmented_and_reassembled",
+            "large_messages_are_fragmented_and_reassembled",
             "deliveries_are_the_same_with_and_without_fragmentation",
             "regular_messages_of_any_size_stay_in_order",
             "fragments_reassemble_in_any_order",
@@ -111,7 +111,7 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
         "R14",
         "malformed input affects only its own connection and costs no memory",
         Full(&[
-            "r14_garbage_from_non_members_is_ignored",
+            "garbage_from_non_members_is_ignored",
             "mutated_vectors_decode_within_the_memory_bound",
             "garbage_closes_its_own_connection_only",
             "huge_frame_length_closes_the_connection",
@@ -154,7 +154,7 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
         "every blocked send ends when its receiver departs, the channel closes or its timeout \
          expires",
         Full(&[
-            "r18_blocked_sender_is_released_when_the_receiver_is_removed",
+            "blocked_sender_is_released_when_the_receiver_is_removed",
             "multicast_unblocks_when_slow_receiver_leaves_the_view",
             "a_unicast_to_a_member_that_left_is_refused",
             "expired_send_reports_the_blocker",

@@ -12,18 +12,18 @@
 //! run at a reduced size ([`workload_size`]). `RGROUPS_REQUIREMENTS=whole` selects the full size and
 //! prints the amounts and run times.
 
+mod ack_levels;
 mod catalogue;
+mod digests;
+mod flow_control;
+mod flush;
 mod helpers;
-mod s0;
-mod s0_stability;
-mod s0_tail;
-mod s1;
-mod s1_flush;
-mod s1_gaps;
-mod s2;
-mod s4;
 mod scenarios;
+mod stability;
+mod sync_send_gaps;
+mod sync_sends;
 mod table;
+mod tail_repair;
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use std::cell::RefCell;
@@ -70,15 +70,15 @@ fn is_full_size() -> bool {
 /// Returns the tests of all modules.
 fn all() -> Vec<Test> {
     let mut all = Vec::new();
-    all.extend(s0::tests());
-    all.extend(s0_stability::tests());
-    all.extend(s2::tests());
-    all.extend(s0_tail::tests());
+    all.extend(flow_control::tests());
+    all.extend(stability::tests());
+    all.extend(digests::tests());
+    all.extend(tail_repair::tests());
     all.extend(scenarios::tests());
-    all.extend(s1::tests());
-    all.extend(s1_flush::tests());
-    all.extend(s1_gaps::tests());
-    all.extend(s4::tests());
+    all.extend(sync_sends::tests());
+    all.extend(flush::tests());
+    all.extend(sync_send_gaps::tests());
+    all.extend(ack_levels::tests());
     all
 }
 

@@ -11,7 +11,7 @@ crate::tests![
 ];
 
 fn last_multicasts_of_a_crashed_sender_are_repaired() {
-    assert_scenario_passes("s0_21_last_messages_of_a_crashed_sender");
+    assert_scenario_passes("last_messages_of_a_crashed_sender");
 }
 
 /// Runs the named scenario and asserts that it passes.

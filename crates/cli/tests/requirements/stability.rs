@@ -9,8 +9,10 @@
 //! vector*: the stable seqnos (`Stability`). An `IsolatedMember` has only reliable multicast and
 //! STABLE, and the test carries its messages.
 
-use crate::s2::isolated::{IsolatedMember, member_uuid, view_of};
-use crate::s2::{SECOND, gauge, group, has_full_view, id, multicast, plan_with_stable_max_bytes};
+use crate::digests::isolated::{IsolatedMember, member_uuid, view_of};
+use crate::digests::{
+    SECOND, gauge, group, has_full_view, id, multicast, plan_with_stable_max_bytes,
+};
 use rgroups_core::protocols::stable::StableConfig;
 use rgroups_core::stack::query::{StabilityGauge, WindowKind};
 use rgroups_core::types::attributes::ByteSize;
