@@ -7,8 +7,6 @@
 //!
 //! A [`node::Node`] adds network I/O to a stack: codecs and TCP connection management. Drivers
 //! and the simulator run nodes.
-//!
-//! A *run* is a sequence of consecutive messages that is processed as a unit.
 #![no_std]
 #![forbid(unsafe_code)]
 

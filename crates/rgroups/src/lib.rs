@@ -2,9 +2,9 @@
 //! Clustering and reliable group communication, wire-compatible with
 //! [JGroups](http://www.jgroups.org) 5.5.
 //!
-//! Processes join a *cluster* and track its membership (*views*). One [`Channel`] provides
-//! publish/subscribe, RPC, distributed locks, leader election, counters and replicated maps, without
-//! a broker or a separate server.
+//! Processes join a cluster and track its membership in [`View`]s. One [`Channel`] provides
+//! publish/subscribe, RPC, distributed locks, leader election, counters and replicated maps,
+//! without a broker or a separate server.
 //!
 //! ```
 //! use rgroups::{Channel, Config, Partitions};
@@ -52,12 +52,12 @@
 //!
 //! # Key concepts
 //!
-//! - Coordination needs a [partition policy](Partitions): a quorum of *voters*, or split brain
+//! - Coordination needs a [partition policy](Partitions): a quorum of voters, or split brain
 //!   accepted. The voters keep the state in memory only, and report when it may have been lost.
 //! - Every surviving member receives a sender's messages once and in order. Messages are not
 //!   replayed after a partition.
 //! - [`Channel::send`] and [`Topic::publish`](topic::Topic::publish) resolve when flow control has
-//!   *accepted* the message; [`Channel::send_and_wait`] reports which members have *received* it.
+//!   accepted the message; [`Channel::send_and_wait`] reports which members have received it.
 //! - Senders run at the pace of the slowest reader, which bounds memory without dropping messages.
 //!   Read every [`Subscription`](topic::Subscription) and [`Events`], or drop it.
 //! - RPC handlers and leader jobs run on the caller's tokio runtime. So do the protocols, but a

@@ -17,8 +17,6 @@
 //! | own TCP connections | [`ProtocolFactory::listener`], [`StreamOp`] |
 //!
 //! The example `custom_protocol` is a complete layer with a header and an attribute.
-//!
-//! A *run* is a sequence of consecutive messages that is processed as a unit.
 
 pub use rgroups_core::plan::{PlanProblem, ProtocolConfig, ProtocolFactory, Registry, StackPlan};
 pub use rgroups_core::stack::net::{ConnId, Listener, NetEvent, NetOp, StreamEvent, StreamOp};

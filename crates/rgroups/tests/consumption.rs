@@ -1,9 +1,5 @@
 //! Backpressure from the application: how much is buffered while events are not read, and how the
 //! stall is reported.
-//!
-//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
-//! members with it, and a `Member` is a channel (`ch`) with its events. `numbered(n, len)` is a
-//! payload of `len` bytes that starts with the number `n`.
 
 mod common;
 

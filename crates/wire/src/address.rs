@@ -9,7 +9,8 @@ use core::cmp::Ordering;
 use core::fmt;
 use core::net::{IpAddr, SocketAddr};
 
-/// The 128-bit identity of one incarnation of a member (JGroups `UUID`).
+/// The 128-bit identity of one *incarnation* of a member, which lasts from one connect until the
+/// member leaves or crashes (JGroups `UUID`).
 ///
 /// Both halves compare as signed integers, as in Java, so that rgroups and JGroups members reach
 /// the same result in elections.

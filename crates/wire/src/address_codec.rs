@@ -10,8 +10,6 @@
 //! | 00 | others | i16 magic, then the body of that class |
 //!
 //! Matches `Util.writeAddress` and the `writeTo` of each class.
-//!
-//! Layout notation: `cint` is a compressed i32, `str` is a nullable string.
 
 use crate::address::{Address, ExtendedUuid, FlagsUuid, IpAddress, SiteMaster, SiteUuid, Uuid};
 use crate::error::DecodeErrorKind;

@@ -2,8 +2,6 @@
 //!
 //! Each payload is carried in a `BytesMessage` and starts with two bytes: request or response, then
 //! the type. Matches `COUNTER.requestToBuffer` and `COUNTER.responseToBuffer`.
-//!
-//! Layout notation: `clong` is a compressed i64, `addr` is an address, `str` is a nullable string.
 
 use crate::address_codec::{decode_addr, encode_addr};
 use crate::error::DecodeErrorKind;

@@ -1,6 +1,4 @@
-//! Digests (the highest delivered and received seqno per member) and lists of missing seqnos.
-//!
-//! Layout notation: `lseq` is a compressed seqno pair, `addrs` is an address list.
+//! Encoding of digests and of lists of missing seqnos.
 
 use crate::address_codec::MIN_ADDRESS_LEN;
 use crate::primitive::WriteExt;
@@ -8,7 +6,10 @@ use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 use alloc::vec;
 use alloc::vec::Vec;
 
-/// Highest delivered and highest received sequence number of one member.
+/// Highest delivered and highest received seqno of one member.
+///
+/// A *seqno* is a message's sequence number. It counts from 1 per sender and, for unicasts, per
+/// destination.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct SeqnoPair {
     /// The highest seqno up to which all messages were delivered.

@@ -1,8 +1,6 @@
 //! Exceptions in JGroups' own encoding, used as the payload of a failed state transfer.
 //!
 //! Exceptions are decoded as text for display only; nothing is instantiated from them.
-//!
-//! Layout notation: `cint` is a compressed i32, `str` is a nullable string.
 
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;

@@ -1,6 +1,4 @@
 //! Packets: the content of one datagram or one TCP frame.
-//!
-//! Layout notation: `addr` is an address, `astr` is an ASCII string.
 
 use crate::address_codec::{decode_addr, encode_addr};
 use crate::error::DecodeErrorKind;

@@ -2,8 +2,6 @@
 //!
 //! Each function accepts arbitrary bytes, which must not cause a panic, and checks that every
 //! decoded value round-trips through its encoding.
-//!
-//! A *run* is a sequence of consecutive messages that is processed as a unit.
 
 use crate::tcp::{StreamDecoder, StreamItem};
 use crate::{

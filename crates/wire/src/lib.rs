@@ -6,8 +6,6 @@
 //!
 //! `docs/reference/wire-format.md` describes the format and the notation (`cint`, `str`, `addr`, ...) used in
 //! the layout tables of this crate.
-//!
-//! A *run* is a sequence of consecutive messages that is processed as a unit.
 #![no_std]
 #![forbid(unsafe_code)]
 

@@ -13,8 +13,6 @@
 //! | … | payload by type, see [`Body`] |
 //!
 //! Matches `BaseMessage.writeTo` and `writeToNoAddrs`, and `writePayload` of each message class.
-//!
-//! Layout notation: `clong` is a compressed i64, `addr` is an address, `gen` is a typed object.
 
 use crate::address_codec::{decode_addr, encode_addr};
 use crate::error::DecodeErrorKind;

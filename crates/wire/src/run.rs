@@ -1,10 +1,9 @@
-//! Fast-path codec for message runs: packets of messages that have consecutive seqnos and otherwise
-//! differ only in payload.
+//! Fast-path codec for the packets of message runs (`MessageRun` in `rgroups-core`).
 //!
-//! A busy sender fills its packets with such messages, and building and parsing each one separately
-//! dominates the per-message cost. The encoding is identical to that of an ordinary
-//! [`Frame`](crate::Frame): a list, or a single message for a run of one. A packet is a run only if
-//! it has exactly this form.
+//! A busy sender fills its packets with messages that share all fields but seqno and payload, and
+//! building and parsing each one separately dominates the per-message cost. The encoding is
+//! identical to that of an ordinary [`Frame`](crate::Frame): a list, or a single message for a run
+//! of one. A packet is a run only if it has exactly this form.
 
 use crate::address_codec::{NULL, UUID};
 use crate::frame::{LIST, MULTICAST};

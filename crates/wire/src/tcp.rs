@@ -31,7 +31,7 @@ const HANDSHAKE_START: usize = 9;
 pub struct Handshake {
     /// The version of the connecting side.
     pub version: Version,
-    /// The physical address of the connecting side: the address of its *server* socket.
+    /// The physical address of the connecting side: the address of its server socket.
     pub peer: IpAddress,
 }
 

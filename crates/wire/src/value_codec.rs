@@ -22,9 +22,6 @@
 //!
 //! Matches `Util.objectToBuffer` and `Util.objectToStream`. JGroups writes the tags of the boxed
 //! types; the decoder treats the tags of the primitive types as equivalent.
-//!
-//! Layout notation: `cint` is a compressed i32, `clong` is a compressed i64, `jstr` is a string in
-//! object encoding, `gen` is a typed object.
 
 use crate::error::DecodeErrorKind;
 use crate::object::{Object, Value};

@@ -1,6 +1,4 @@
-//! Views (ordered membership lists), view ids, delta views and merge ids.
-//!
-//! Layout notation: `clong` is a compressed i64, `addr` is an address, `addrs` is an address list.
+//! Encoding of views, view ids, delta views and merge ids.
 
 use crate::address_codec::{decode_addrs, encode_addrs};
 use crate::error::DecodeErrorKind;

@@ -11,8 +11,6 @@
 //! | 2 | header count, always 1 |
 //! | 5, clong, 1 | SEQUENCER header: WRAPPED_BCAST, the sender's seqno, flush_ack unset |
 //! | 4, … | the non-empty payload |
-//!
-//! Layout notation: `clong` is a compressed i64.
 
 use crate::header::{SequencerHeader, SequencerKind, class};
 use crate::primitive::WriteExt;

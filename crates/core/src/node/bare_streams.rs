@@ -1,8 +1,6 @@
 //! The TCP connections of a layer that only needs to know when a connection ends, such as FD_SOCK.
 //!
-//! A *bare* connection has no handshake and no frames. Its only data is one byte that announces a
-//! graceful close. A layer opens *handles*, each of which has a connection of its own. `Out`
-//! collects the socket operations for the event loop that owns the sockets.
+//! These bare connections carry only one byte, which announces a graceful close.
 
 use super::out::Out;
 use super::{Closing, Port, RawEvent, RawOp};

@@ -1,11 +1,4 @@
 //! Packet I/O for UDP and the in-process transport, which sends each packet as one datagram.
-//!
-//! A *run* is a sequence of consecutive messages that is processed as a unit.
-//!
-//! A `Packet` holds either individual messages or a run, whose shared fields are in its `RunStart`.
-//! `Out` collects the socket operations (`RawOp`) for the event loop that owns the sockets, and a
-//! `NetEvent` is input for the protocol stack. The wire `Context` selects the version of the wire
-//! format.
 
 use super::frames::{FrameBuffer, Packet};
 use super::out::Out;

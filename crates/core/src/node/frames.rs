@@ -1,8 +1,4 @@
 //! Encodes outgoing packets into a reusable buffer.
-//!
-//! `OutFrame` and `OutRun` are the two forms in which the stack hands over a packet. The `start` of
-//! a run holds the fields that all its messages share. The wire `Context` selects the version of
-//! the wire format.
 
 use crate::stack::net::{OutFrame, OutRun, Route};
 use crate::wire::tcp::encode_frame_length;

@@ -1,8 +1,4 @@
 //! Builds a node from a [`StackPlan`].
-//!
-//! A *node* is one member's protocol stack together with its codecs and connection handling; it
-//! performs no I/O. A *plan* (`StackPlan`) lists the protocols of a stack, bottom first, with their
-//! configurations. `LinkConfig` holds the limits and timeouts of its TCP connections.
 
 use super::{BareStreams, LinkConfig, Node, NodeEnv, Streams, TransportKind};
 use crate::plan::{PlanProblem, StackPlan};

@@ -1,12 +1,7 @@
 //! One TCP connection: its phase, its decoder and its unwritten data.
 //!
-//! The *driver* is the event loop that connects a member's I/O-free protocol code to sockets and a
-//! clock. `Out` collects the socket operations for the driver, along with trace events and
-//! counters.
-//!
 //! Two members keep one connection between them. If both connect at the same time, one connection
-//! is *rejected* (closed in favour of the other), and its frames are retransmitted on the surviving
-//! one.
+//! is rejected, and its frames are retransmitted on the surviving one.
 
 use super::out::Out;
 use crate::stack::net::ConnId;

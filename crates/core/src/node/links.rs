@@ -12,12 +12,6 @@
 //!
 //! Invalid data, silence or a stuck peer affect only that peer's connection, and use at most a
 //! bounded queue.
-//!
-//! A `Link` is one connection. `Port::Transport` is the listener of the TCP transport;
-//! `Port::Layer` is that of a layer with its own connections, such as FD_SOCK2. The *driver* is the
-//! event loop that connects a member's I/O-free protocol code to sockets and a clock. It reports
-//! socket activity as `RawEvent`s. `Out` collects the socket operations for the driver, along with
-//! trace events and counters.
 
 use super::link::{Down, Link, LinkConfig, LinkEvent, Origin, Phase, ResendBuffer};
 use super::non_members::{NonMember, Usage};

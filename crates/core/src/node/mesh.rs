@@ -1,8 +1,4 @@
 //! Packet I/O for TCP, which sends a packet as one frame on the connection to each recipient.
-//!
-//! `Links` manages the TCP connections of one listener, one per peer. `Out` collects the socket
-//! operations for the event loop that owns the sockets, which reports back with `RawEvent`s. A
-//! `NetEvent` is input for the protocol stack.
 
 use super::datagrams::decode;
 use super::frames::{FrameBuffer, Packet};

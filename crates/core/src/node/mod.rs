@@ -1,15 +1,10 @@
 //! The network I/O of a member, which converts between the messages of a [`crate::Stack`] and
 //! datagrams or byte streams.
 //!
-//! Drivers and the simulator run a [`Node`] and only move bytes. The codecs, the TCP handshake, the
-//! resolution of simultaneous connections and the graceful-close marker are all implemented here,
-//! so the simulator covers them too.
-//!
-//! A *driver* is an event loop that owns the sockets and the clock. It passes socket activity to
-//! the node as `RawEvent`s, and carries out the node's `RawOp`s. `Mesh` holds the connections of
-//! the TCP transport. `Port::Transport` is the listener of the TCP transport; `Port::Layer` is that
-//! of a layer with its own connections, such as FD_SOCK2. A message is *admitted* once flow control
-//! lets it through, after which it is sent.
+//! A *driver* is the event loop that connects a [`Node`] to sockets and a clock. It only moves
+//! bytes: it reports socket activity as [`RawEvent`]s and carries out the node's [`RawOp`]s. The
+//! codecs, the TCP handshake, the resolution of simultaneous connections and the graceful-close
+//! marker are all implemented here, so the simulator covers them too.
 
 mod bare_streams;
 mod datagrams;
@@ -61,9 +56,9 @@ pub struct NodeEnv {
     pub tracing: bool,
 }
 
-/// A stack together with its codecs and TCP connection management.
+/// One member's stack together with its codecs and TCP connection management. It performs no I/O.
 ///
-/// A driver calls it in turns (event-loop iterations), like a [`Stack`]: any number of inputs, then
+/// A driver calls it in turns, like a [`Stack`]: any number of inputs, then
 /// [`advance`](Node::advance), then [`end_turn`](Node::end_turn), then the `poll_*` methods until
 /// they are drained.
 #[derive(Debug)]

@@ -1,9 +1,8 @@
 //! Bounds the descriptors and the memory that non-members use through incoming connections.
 //!
-//! A connection belongs to a *non-member* until its handshake names the address of a member of the
+//! A connection counts against the limits until its handshake names the address of a member of the
 //! view. All listeners share one budget. When it is exceeded, old connections make room for new
-//! ones, so that idle connections cannot lock out a joining member. A `Node` is a member's protocol
-//! stack with its connection handling, and `Links` holds the connections of one listener.
+//! ones, so that idle connections cannot lock out a joining member.
 
 use super::{Node, RawEvent, TransportIo};
 use crate::stack::net::{ConnId, without_scope};

@@ -1,9 +1,4 @@
 //! The output of a node's network I/O: driver operations, trace events and counters.
-//!
-//! A *node* is one member's protocol stack together with its codecs and connection handling; it
-//! performs no I/O. The *driver* is the event loop that owns the sockets and carries out the node's
-//! `RawOp`s. Metrics are grouped by layer name; these counters belong to no layer, so they use the
-//! name "EDGE", for the node's boundary with the network.
 
 use crate::node::{Closing, RawOp};
 use crate::stack::net::ConnId;
@@ -13,6 +8,9 @@ use bytes::Bytes;
 use core::net::SocketAddr;
 
 /// Collects driver operations, trace events and counters.
+///
+/// Metrics are grouped by layer name. These counters belong to no layer, so they use "EDGE", for
+/// the node's boundary with the network.
 #[derive(Debug, Default)]
 pub(super) struct Out {
     /// The operations that the driver has not polled yet.

@@ -1,7 +1,5 @@
-//! The connection state of one peer.
-//!
-//! A `Link` is one TCP connection. Two members keep only one between them, so if both connect at
-//! the same time, one connection is *rejected*: closed in favour of the other.
+//! The connection state of one peer, which can have several [`Link`]s while simultaneous
+//! connections are being resolved.
 
 use super::link::{Link, ResendBuffer};
 use crate::Time;

@@ -1,10 +1,4 @@
-//! The byte-level interface between a node and its driver.
-//!
-//! A *node* is one member's protocol stack together with its codecs and connection handling; it
-//! performs no I/O. The *driver* is the event loop that owns the sockets. A layer *owns streams* if
-//! it has TCP connections of its own, as FD_SOCK2 does. A *discovery provider* is an external
-//! source of member addresses, such as DNS or a database. The *in-process hub* is an in-memory
-//! network between members of one process.
+//! The byte-level interface between a [node](crate::node::Node) and its driver.
 
 use crate::stack::net::ConnId;
 use crate::stack::provider::ProviderRequest;

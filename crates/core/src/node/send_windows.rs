@@ -1,20 +1,13 @@
 //! Send windows, with which a driver accepts messages for sending without waiting for the stack.
 //!
-//! After each turn (one event-loop iteration), a driver publishes a window for each queue: the
-//! number of bytes that flow control would let through immediately. A message that fits in the
-//! window is admitted on the sender's thread, and its send completes immediately. If the stack
-//! later refused such a message, the sender could not be notified, so a window admits only messages
-//! that the stack has no reason to refuse.
+//! After each turn, a driver publishes a window for each queue: the number of bytes that flow
+//! control would let through immediately. A message that fits in the window is admitted on the
+//! sender's thread, and its send completes immediately. If the stack later refused such a message,
+//! the sender could not be notified, so a window admits only messages that the stack has no reason
+//! to refuse.
 //!
 //! A message that does not fit is submitted as an operation and waits for its result. Later
 //! messages of its queue wait behind it, which preserves the order of submission.
-//!
-//! The *driver* is the event loop that connects a member's I/O-free protocol code to sockets and a
-//! clock. A *node* is one member's protocol stack together with its codecs and connection handling;
-//! it performs no I/O. An *operation* is a request whose caller waits for the stack's result. The
-//! *admission layer* queues the application's sends above flow control. In a `SendCapacity`,
-//! `credit` is the bytes that can be sent now, and `queue_open` is false if new messages would have
-//! to wait regardless of credit.
 
 use super::Node;
 use crate::protocols::reliable::MIN_MESSAGE_COST;

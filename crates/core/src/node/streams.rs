@@ -1,8 +1,7 @@
 //! The TCP connections of a layer other than the transport; see [`StreamOp`].
 //!
-//! FD_SOCK2 is such a layer. `Links` manages the TCP connections of one listener, one per peer. A
-//! layer opens *handles* to a peer, and all of them share that one connection, which the peer may
-//! use too. `Out` collects the socket operations for the event loop that owns the sockets.
+//! FD_SOCK2 is such a layer. All handles that it opens to a peer share one connection, which the
+//! peer may use too.
 
 use super::link::{Down, LinkConfig, LinkEvent};
 use super::links::Links;

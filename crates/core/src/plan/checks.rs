@@ -1,15 +1,5 @@
 //! Plan validation. The checks of layer order and dependencies follow from each protocol's
 //! [`Spec`]. The checks of attribute values are written out individually.
-//!
-//! A *plan* (`StackPlan`) lists the protocols of a stack, bottom first, with their configurations.
-//! A *facility* is a function that one layer provides to others, such as reliable multicast; a
-//! protocol's `Spec` lists those that it provides and needs.
-//!
-//! PRIMARY is the optional protocol that marks at most one view of a partitioned group as
-//! *primary*, that is, allowed to keep working. The *lease* is the time for which a member may
-//! trust that status without hearing from enough other members. The *admission layer* is the layer
-//! near the top of the stack that accepts the application's operations and queues them under
-//! backpressure.
 
 use super::{PlanProblem, ProtocolConfig, StackPlan};
 use crate::protocols::discovery::{MpingConfig, TcpPingConfig};

@@ -1,8 +1,4 @@
-//! The configuration of one protocol in a plan.
-//!
-//! A *plan* (`StackPlan`) lists the protocols of a stack, bottom first, with their configurations.
-//! A discovery *provider* is an external source of member addresses, such as DNS or a database. The
-//! *capability bits* in a member's UUID advertise the protocol extensions that it supports.
+//! The configuration of one protocol in a [plan](crate::plan::StackPlan).
 
 use super::{PlanProblem, StackPlan};
 use crate::Protocol;

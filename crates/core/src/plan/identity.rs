@@ -1,8 +1,5 @@
-//! The parts of a member's address that its plan determines.
-//!
-//! The *signature* lists the protocols that all members must have in common; see
-//! [`signature`](crate::types::signature). The *extension* holds the key-value entries that
-//! accompany the member's UUID in views.
+//! The parts of a member's address that its plan determines: the
+//! [stack signature](crate::types::signature) and the [address extension](crate::types::extension).
 
 use super::{ProtocolConfig, StackPlan};
 use crate::Facility;

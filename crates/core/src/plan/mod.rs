@@ -1,4 +1,4 @@
-//! Stack plans: the protocols of a stack, bottom first, with their configurations.
+//! Describes, validates and builds stacks.
 //!
 //! A plan is plain data. It can be modified by JGroups attribute names ([`StackPlan::set`]),
 //! validated ([`StackPlan::validate`], which reports all problems at once) and built.
@@ -6,17 +6,6 @@
 //! The admission layer and the RPC correlator are not listed in a plan; they are added on top of
 //! every stack that has membership. The settings of the admission layer use the protocol name
 //! ADMISSION.
-//!
-//! The *admission layer* is the layer near the top of the stack that accepts the application's
-//! operations and queues them under backpressure. The *RPC correlator* matches responses to
-//! requests. The *driver* is the event loop that connects a member's I/O-free protocol code to
-//! sockets and a clock. A *discovery provider* is an external source of member addresses, such as
-//! DNS or a database. A *monitor* connection or port is one of FD_SOCK2, which detects a crash when
-//! the connection breaks.
-//!
-//! The *capability bits* in a member's UUID advertise the protocol extensions that it supports.
-//! `TAIL_REPAIR` means that the member retains delivered multicasts, so that survivors can recover
-//! the last ones of a departed member.
 
 mod checks;
 mod config;
@@ -53,7 +42,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// The description of a stack.
+/// The description of a stack: its protocols, bottom first, with their configurations.
 #[derive(Clone, Debug, Default)]
 pub struct StackPlan {
     /// The protocols, bottom first.

@@ -3,10 +3,6 @@
 //!
 //! Attributes that the files omit have the protocols' defaults. Every preset includes RSVP, which
 //! causes no traffic unless it is used.
-//!
-//! A *plan* (`StackPlan`) lists the protocols of a stack, bottom first, with their configurations.
-//! The *in-process hub* is an in-memory network between members of one process.
-//! `GMS.max_held_bytes` limits the messages that are buffered until a view includes their sender.
 
 use super::{ProtocolConfig, StackPlan};
 use crate::Endpoint;

@@ -1,8 +1,4 @@
 //! The errors and warnings that plan validation reports.
-//!
-//! A *plan* (`StackPlan`) lists the protocols of a stack, bottom first, with their configurations.
-//! A *facility* is a function that one layer provides to others, such as reliable multicast; a
-//! protocol's `Spec` lists those that it provides and needs.
 
 use crate::Facility;
 use crate::types::attributes::{AttrError, Attributes, nearest};

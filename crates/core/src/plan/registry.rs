@@ -1,11 +1,7 @@
 //! The protocols that a stack file can name.
 //!
-//! A *stack file* is a JGroups XML configuration. A protocol's `capabilities` are bits in the
-//! member's UUID that advertise extensions to other rgroups members: probing suspects for others
-//! (`INDIRECT_PROBES`), recovering the last multicasts of departed members (`TAIL_REPAIR`),
-//! stability reports without addresses (`REFERENCE_DIGESTS`), voting on which partition may keep
-//! working (`PRIMARY`) and responding to flushes (`FLUSH`). A `provider` looks up member addresses
-//! for discovery, and a `listener` is a layer's own TCP port.
+//! The factories of the built-in protocols also declare their
+//! [capability bits](crate::types::capabilities), discovery providers and TCP listeners.
 
 use super::{PlanProblem, ProtocolConfig, ProtocolFactory, StackPlan, checks};
 use crate::Protocol;

@@ -1,14 +1,4 @@
 //! Tests of building, modifying and validating a `StackPlan`.
-//!
-//! A plan is the description from which a protocol stack is built: its protocols, bottom first,
-//! each with its configuration. A protocol's `Spec` declares its name, its header id, the traffic
-//! that it handles, and what it requires of the protocols above and below it.
-//!
-//! A *facility* is a function that one layer provides to others, such as reliable multicast; a
-//! protocol's `Spec` lists those that it provides and needs. The *admission layer* is the layer
-//! near the top of the stack that accepts the application's operations and queues them under
-//! backpressure. The *presets* mirror JGroups' stack files; the "new" ones are udp-new.xml and
-//! tcp-new.xml.
 
 use super::*;
 use crate::protocols::failure::{FdAll3Config, VerifySuspect2Config};

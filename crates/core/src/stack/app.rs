@@ -1,14 +1,4 @@
 //! The upper boundary of a stack: commands from the application, and events for it.
-//!
-//! The *driver* is the event loop that connects a member's I/O-free protocol code to sockets and a
-//! clock. An *operation* is a command that carries an `OpId`, under which its result is reported. A
-//! message is *admitted* once flow control lets it through, after which it is sent. A message is
-//! *consumed* once the application has finished with it; reporting that to the stack returns
-//! flow-control credit to its sender. A *service* is a layer that handles typed requests, such as
-//! RPC or locks.
-//!
-//! A state travels from a *provider* to a *requester*: in one message (STATE_TRANSFER), in chunks
-//! called *parts* (STATE), or over a separate TCP connection (STATE_SOCK).
 
 use crate::types::send::SendRequest;
 use crate::{

@@ -1,16 +1,7 @@
 //! The context through which a running protocol reaches the rest of the stack.
 //!
-//! Output is queued, and processed after the protocol returns: first its emissions in order, then
-//! the message that it passed on, then older work.
-//!
-//! *Emissions* are the messages and events that a layer creates while it runs. A *send token*
-//! travels down with a message, and is *resolved* to notify its owner that the message was admitted
-//! (accepted for sending) or refused. A *receipt* records the flow-control credit and the
-//! acknowledgement that are due to the sender once a received message is consumed, that is, once
-//! the application has finished with it. The *admission layer* is the layer near the top of the
-//! stack that accepts the application's operations and queues them under backpressure. A *service*
-//! is a layer that handles typed requests, such as RPC or locks. A *synchronous send* completes
-//! only when its receivers have acknowledged it (RSVP).
+//! Output is queued, and processed after the protocol returns: first its *emissions* (the messages
+//! and events that it created) in order, then the message that it passed on, then older work.
 
 use crate::Rejection;
 use crate::stack::net::NetOp;

@@ -1,17 +1,5 @@
 //! Events that layers send to each other. Events travel in order and may change a layer's state.
 //! For read-only requests, see [`Query`](crate::Query).
-//!
-//! The *admission layer* is the layer near the top of the stack that accepts the application's
-//! operations and queues them under backpressure. A *synchronous send* completes only when its
-//! receivers have acknowledged it (RSVP). A *flush* is an operation that waits until all members
-//! have delivered all multicasts sent before it. A view change is *synchronous* if the members
-//! deliver the same multicasts before they install the new view (view synchrony). PRIMARY is the
-//! optional protocol that marks at most one view of a partitioned group as *primary*, that is,
-//! allowed to keep working.
-//!
-//! An *rgroups member* runs this implementation, and a *JGroups member* the Java one. A *monitor*
-//! connection or port is one of FD_SOCK2, which detects a crash when the connection breaks. The
-//! *in-process hub* is an in-memory network between members of one process.
 
 use crate::stack::app::{AnswerState, FetchState, TakeState};
 use crate::types::message::Ordered;

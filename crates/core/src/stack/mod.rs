@@ -4,14 +4,6 @@
 //! inputs ([`Stack::submit`], [`Stack::receive`]), then [`Stack::advance`] to fire timers, then
 //! [`Stack::end_turn`], and finally draining [`Stack::poll_net`] and [`Stack::poll_app`]. The
 //! stack's behaviour depends only on these calls and their order.
-//!
-//! The *driver* is the event loop that connects a member's I/O-free protocol code to sockets and a
-//! clock. The *admission layer* is the layer near the top of the stack that accepts the
-//! application's operations and queues them under backpressure. A *service* is a layer that handles
-//! typed requests, such as RPC or locks. A *send token* travels down with a message, and is
-//! *resolved* to notify its owner that the message was admitted (accepted for sending) or refused.
-//! A *mutant* is a deliberate bug that is enabled for mutation testing. A multicast is *plain* if
-//! it has a non-empty byte payload and no flags, headers or send options.
 
 mod absent_protocols;
 pub mod app;

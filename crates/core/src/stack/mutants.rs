@@ -1,13 +1,6 @@
 //! Deliberate protocol bugs for mutation testing. The simulator enables one by name
 //! (`Stack::enable_mutant`), and one of its invariant checks must detect it. Compiled only with the
 //! `mutants` feature.
-//!
-//! PRIMARY is the optional protocol that marks at most one view of a partitioned group as
-//! *primary*, that is, allowed to keep working. The *lease* is the time for which a member may
-//! trust that status without hearing from enough other members. A *synchronous send* completes only
-//! when its receivers have acknowledged it (RSVP). A *merge digest* tells the other partitions of a
-//! merge from which sequence number to receive each member's multicasts. COUNTER and STORE provide
-//! distributed counters and locks.
 
 use crate::Cx;
 use crate::wire::SeqnoPair;

@@ -1,10 +1,5 @@
 //! The lower boundary of a stack: frames of messages, and the TCP streams that layers own. A
 //! [`Node`](crate::node::Node) converts them to and from bytes.
-//!
-//! A *node* wraps a stack with its codecs and connection handling. A layer *owns streams* if it has
-//! TCP connections of its own, as FD_SOCK2 does. A *discovery provider* is an external source of
-//! member addresses, such as DNS or a database. The *in-process hub* is an in-memory network
-//! between members of one process.
 
 use super::provider::ProviderRequest;
 use crate::wire::Payloads;

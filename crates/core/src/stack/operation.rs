@@ -4,11 +4,6 @@
 //! their bodies. A new service defines its request types, and a layer that lists
 //! [`Facility::Service`](crate::Facility::Service) and implements
 //! [`Protocol::on_operation`](crate::Protocol::on_operation).
-//!
-//! A *service* is a layer that handles typed requests, such as RPC, locks or counters. The
-//! *admission layer* is the layer near the top of the stack that accepts the application's
-//! operations and queues them under backpressure. The *driver* is the event loop that connects a
-//! member's I/O-free protocol code to sockets and a clock. An `AnyValue` is a type-erased value.
 
 use crate::types::any_value::Value;
 use crate::{AnyValue, Command, OpId, ServiceId};

@@ -1,11 +1,7 @@
 //! Applies [`Protocol::on_payload`] to messages, batches and message runs alike.
 //!
-//! A *run* is a sequence of consecutive messages of one sender that is processed as a unit. Its
-//! `order` is `Order::Wrapped` below SEQUENCER, where each payload is a serialized inner message.
-//! `RunFlow::Split` asks the stack to offer the messages one by one instead. A *receipt* records
-//! the flow-control credit and the acknowledgement that are due to the sender once a received
-//! message is consumed, that is, once the application has finished with it. `Pool::Exempt` marks
-//! messages that bypass flow control, for which no credit is owed.
+//! Dropping a received payload consumes its [receipt](crate::Receipt), so that the sender regains
+//! the credit.
 
 use crate::types::message_run::Order;
 use crate::wire::Body;

@@ -3,18 +3,6 @@
 //! Only the stack's run loop calls a protocol, and never reentrantly. Output emitted through [`Cx`]
 //! is processed after the protocol returns: first its emissions in order, then the message that it
 //! passed on, then older work.
-//!
-//! *Emissions* are the messages and events that a layer creates while it runs. A *send token*
-//! travels down with a message, and is *resolved* to notify its owner that the message was admitted
-//! (accepted for sending) or refused. A message is *consumed* once the application has finished
-//! with it; reporting that to the stack returns flow-control credit to its sender. The *admission
-//! layer* is the layer near the top of the stack that accepts the application's operations and
-//! queues them under backpressure. A *synchronous send* completes only when its receivers have
-//! acknowledged it (RSVP). A *flush* is an operation that waits until all members have delivered
-//! all multicasts sent before it.
-//!
-//! A *service* is a layer that handles typed requests, such as RPC or locks. The *driver* is the
-//! event loop that connects a member's I/O-free protocol code to sockets and a clock.
 
 use crate::stack::net::NetEvent;
 use crate::wire::ProtId;
@@ -139,7 +127,7 @@ impl Spec {
     }
 }
 
-/// One layer of a stack.
+/// One *layer* of a stack: a protocol's state machine, between the layers above and below it.
 ///
 /// Its [`Debug`](core::fmt::Debug) output must show all of its state, because exhaustive
 /// exploration of event orders compares states by that text (`Stack::write_state`).

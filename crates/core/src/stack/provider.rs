@@ -1,7 +1,4 @@
 //! The interface to external sources of member addresses, such as DNS, files or databases.
-//!
-//! The *driver* is the event loop that connects a member's I/O-free protocol code to sockets and a
-//! clock.
 
 use crate::types::capabilities::is_observer;
 use crate::{Endpoint, Uuid};

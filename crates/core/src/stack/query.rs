@@ -11,14 +11,6 @@
 //! ```
 //!
 //! `None` always means that no layer replied. A reply of the wrong type does not compile.
-//!
-//! A *pool* is a kind of flow-control credit: multicast (MFC) or unicast (UFC). A member has one
-//! credit *account* per peer and pool. A *synchronous send* completes only when its receivers have
-//! acknowledged it (RSVP). A *flush* is an operation that waits until all members have delivered
-//! all multicasts sent before it. A view change is *synchronous* if the members deliver the same
-//! multicasts before they install the new view (view synchrony). PRIMARY is the optional protocol
-//! that marks at most one view of a partitioned group as *primary*, that is, allowed to keep
-//! working.
 
 use crate::stack::app::Backlog;
 use crate::stack::queued::Filter;
@@ -79,8 +71,7 @@ impl<T> core::fmt::Debug for Reply<T> {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Query<'a> {
-    /// This member's digest: for each sender, the highest sequence numbers of its multicasts that
-    /// were delivered and received here (reliable multicast).
+    /// This member's [digest](crate::Digest) (reliable multicast).
     Digest(&'a Reply<Digest>),
     /// Like [`Query::Digest`], for the given sender only (reliable multicast).
     DigestOf(Uuid, &'a Reply<Digest>),

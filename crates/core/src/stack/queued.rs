@@ -5,12 +5,6 @@
 //! for the earlier messages that it could overtake. The admission layer gives every application
 //! message a serial number, and every layer that queues messages replies to
 //! [`crate::Query::Queued`].
-//!
-//! A *synchronous send* completes only when its receivers have acknowledged it (RSVP). A *flush* is
-//! an operation that waits until all members have delivered all multicasts sent before it. The
-//! *admission layer* is the layer near the top of the stack that accepts the application's
-//! operations and queues them under backpressure. A message carries a *send token* while a sender
-//! waits to learn whether flow control has *admitted* it (let it through) or refused it.
 
 use crate::wire::Flags;
 use crate::{Cx, Message, Query, Replied, Reply, SendToken, Uuid, wire};

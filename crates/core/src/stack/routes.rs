@@ -1,8 +1,5 @@
-//! Precomputed paths through the stack, so that a layer costs nothing for hooks it does not use.
-//!
-//! A *hook* is a method of the `Protocol` trait, and a layer's `Interests` declare the hooks for
-//! which it wants to be called. The `consumed` hook reports that the application has finished with
-//! messages, and `end_turn` runs at the end of each event-loop iteration.
+//! Precomputed paths through the stack, so that a layer costs nothing for the inputs that its
+//! [interests](crate::Interests) exclude.
 
 use crate::Interests;
 use alloc::boxed::Box;

@@ -7,14 +7,6 @@
 //!
 //! Loopback messages wait until all other work is done. Consecutive multicasts loop back in one
 //! batch.
-//!
-//! *Emissions* are the messages and events that a layer creates while it runs; they collect in
-//! `inner.out`. The *admission layer* is the layer near the top of the stack that accepts the
-//! application's operations and queues them under backpressure. A *send token* travels down with a
-//! message, and is *resolved* to notify its owner that the message was admitted (accepted for
-//! sending) or refused. `Consumed` reports that the application has finished with messages. A layer
-//! that cannot process a message run as a unit *splits* it, and then receives its messages
-//! individually.
 
 use super::routes::Hop;
 use super::{Inner, Stack, payloads};

@@ -1,12 +1,5 @@
 //! Trace events. Each is emitted once, at the place where it occurs. The simulator's invariant
 //! checks, transcripts, logs and counters are all derived from them.
-//!
-//! A *pool* is a kind of flow-control credit: multicast (MFC) or unicast (UFC). A member has one
-//! credit *account* per peer and pool. A *synchronous send* completes only when its receivers have
-//! acknowledged it (RSVP). A view change is *synchronous* if the members deliver the same
-//! multicasts before they install the new view (view synchrony). A view is *frozen* while it is
-//! accepted but not installed, because the surviving members are still agreeing on the last
-//! multicasts of the departed ones.
 
 use crate::stack::query::WindowKind;
 use crate::wire::ProtId;

@@ -1,6 +1,6 @@
 //! Applies the attribute `id` to the messages that leave or enter a stack (decision 082).
 //!
-//! Layers always use the *default id* of their protocol. Only the network sees the configured one.
+//! Layers always use the default id of their protocol. Only the network sees the configured one.
 
 use super::net::{NetEvent, NetOp};
 use crate::wire::{FrameBody, Message, ProtId};

@@ -1,11 +1,7 @@
 //! A cluster whose members run flow control, fragmentation, RSVP and the admission layer, on a
 //! network without delay. It tests those layers together.
 //!
-//! The *admission layer* is the layer near the top of the stack that accepts the application's
-//! operations and queues them under backpressure. Each member is a `TestStack`: these layers over a
-//! stub transport, with a virtual clock. A message is *consumed* once the application has finished
-//! with it; reporting that to the stack returns flow-control credit to its sender. The *capability
-//! bits* in a member's UUID advertise the protocol extensions that it supports.
+//! Each member is a [`TestStack`].
 
 use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::protocols::flow::{FlowControl, MfcConfig, UfcConfig};

@@ -1,9 +1,5 @@
 //! Small stacks for testing single protocols: a stub transport, probes that record events, and a
 //! harness with a virtual clock.
-//!
-//! A *send token* travels down with a message, and is *resolved* to notify its owner that the
-//! message was admitted (accepted for sending) or refused. A *batch* is a group of received
-//! messages that travels up the stack together.
 
 use crate::stack::net::{NetEvent, NetOp, OutFrame, Route};
 use crate::stack::protocol::{Flow, Interests, Protocol, Spec, Traffic};

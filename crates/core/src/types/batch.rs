@@ -1,8 +1,8 @@
 //! Batches of received messages. The messages of a batch have the same sender and the same class:
 //! multicast or unicast, and regular or out of band.
 //!
-//! A layer is called for a batch that contains its header. Each message holds flow-control *credit*
-//! of its sender, which must be returned when the message is consumed or dropped.
+//! A layer is called for a batch that contains its header. A layer that drops a message must
+//! consume its [receipt](crate::Receipt), or the sender loses credit.
 
 use crate::wire::ProtId;
 use crate::{Message, Uuid};

@@ -1,8 +1,5 @@
 //! The rule that selects a member's local address. The driver resolves it, because only the driver
 //! knows the network interfaces.
-//!
-//! The *driver* is the event loop that connects a member's I/O-free protocol code to sockets and a
-//! clock.
 
 use crate::types::attributes::AttrValue;
 use alloc::string::{String, ToString};

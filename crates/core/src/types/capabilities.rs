@@ -8,12 +8,6 @@
 //!
 //! All other bits are random. Members are ordered by the most significant half first, so the tag
 //! does not bias elections.
-//!
-//! A *flush* is an operation that waits until all members have delivered all multicasts sent before
-//! it. A *primary* view is the only view of a partitioned group that is allowed to keep working. A
-//! view change is *synchronous* if the members deliver the same multicasts before they install the
-//! new view (view synchrony). COUNTER provides JGroups' counters, and STORE replicates locks, counters
-//! and maps.
 
 use crate::{Rng, Uuid};
 

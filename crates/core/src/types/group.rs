@@ -2,14 +2,6 @@
 //!
 //! Each field has a designated writer. A write is staged while a layer runs and applied before the
 //! next layer runs, so the state never changes during a call.
-//!
-//! PRIMARY is the optional protocol that marks at most one view of a partitioned group as
-//! *primary*, that is, allowed to keep working. The *lease* is the time for which a member may
-//! trust that status without hearing from enough other members. A *chain* is a sequence of primary
-//! views, each of which succeeds the previous one. The *admission layer* is the layer near the top
-//! of the stack that accepts the application's operations and queues them under backpressure. A
-//! *service* is a layer that handles typed requests, such as locks or counters. The *driver* is the
-//! event loop that connects a member's I/O-free protocol code to sockets and a clock.
 
 use crate::types::attributes::AttrValue;
 use crate::types::extension::Extension;
@@ -205,7 +197,7 @@ impl Group {
         self.ranks.contains_key(&m)
     }
 
-    /// Returns the position of `m` in the installed view.
+    /// Returns the [rank](crate::View::rank) of `m` in the installed view.
     #[must_use]
     pub fn rank(&self, m: Uuid) -> Option<usize> {
         self.ranks.get(&m).copied()

@@ -1,10 +1,5 @@
-//! Messages inside a stack: the wire message plus local bookkeeping.
-//!
-//! A *send token* notifies the sender when flow control has *admitted* the message (let it through)
-//! or the stack has refused it. A *receipt* records the flow-control credit and the acknowledgement
-//! that are due to the sender once a received message is consumed, that is, once the application
-//! has finished with it. The *admission layer* is the layer near the top of the stack that accepts
-//! the application's operations and queues them under backpressure.
+//! Messages inside a stack: the wire message plus local bookkeeping, such as its
+//! [send token](crate::SendToken) and its [receipt](crate::Receipt).
 
 use crate::types::send::SyncRequest;
 use crate::types::token::{Receipt, SendToken};

@@ -1,10 +1,4 @@
 //! The unit in which messages pass between the application and a stack, in both directions.
-//!
-//! A *run* is a sequence of consecutive messages of one sender that is processed as a unit. A
-//! *receipt* records the flow-control credit and the acknowledgement that are due to the sender
-//! once a received message is consumed, that is, once the application has finished with it. A
-//! `Consumed` report sums receipts for the stack. *Hints* are local flags of a message that are not
-//! sent.
 
 use crate::wire::Body;
 use crate::{Consumed, Message, MessageRun, Uuid, wire};

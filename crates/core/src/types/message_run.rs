@@ -1,18 +1,8 @@
-//! Message runs: regular messages of one sender that have one destination, byte payloads and
-//! consecutive sequence numbers, and differ in nothing else.
+//! The compact representation of a busy sender's traffic.
 //!
-//! Most traffic of a busy sender has this form, so a run passes through the layers as a unit,
-//! without a [`Message`] per payload. A layer that cannot process a run returns [`RunFlow::Split`]
-//! and receives the messages individually. A run is only a compact representation: it never behaves
-//! differently from its messages.
-//!
-//! A *receipt* records the flow-control credit and the acknowledgement that are due to the sender
-//! once a received message is consumed, that is, once the application has finished with it. A
-//! *pool* is a kind of flow-control credit: multicast (MFC) or unicast (UFC). A member has one
-//! credit *account* per peer and pool. `Pool::Exempt` marks messages that bypass flow control, for
-//! which no credit is owed. SEQUENCER *wraps* a multicast by serializing it into the payload of its
-//! own. A *synchronous send* completes only when its receivers have acknowledged it (RSVP). A
-//! message is *plain* if it has a non-empty byte payload and no flags or headers.
+//! Most such traffic forms [`MessageRun`]s, which pass through the layers as a unit, without a
+//! [`Message`] per payload. A layer that cannot process a run returns [`RunFlow::Split`] and
+//! receives the messages individually. A run never behaves differently from its messages.
 
 use super::message_batch::plain_payload;
 use crate::types::batch::ProtIdSet;
@@ -23,7 +13,10 @@ use alloc::boxed::Box;
 
 use bytes::Bytes;
 
-/// Consecutive messages that are processed as a unit. No payload is empty.
+/// A *run*: regular messages of one sender that have one destination, byte payloads and consecutive
+/// sequence numbers, and differ in nothing else. No payload is empty.
+///
+/// Only *plain* sends can join a run: those without flags, headers or send options.
 #[derive(Clone, Debug)]
 pub struct MessageRun {
     /// The sender.

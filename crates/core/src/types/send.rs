@@ -1,10 +1,4 @@
 //! Send requests, and the reasons for which a send is rejected.
-//!
-//! A message is *admitted* once flow control lets it through, after which it is sent. A
-//! *synchronous send* completes only when its receivers have acknowledged it (RSVP). The *admission
-//! layer* is the layer near the top of the stack that accepts the application's operations and
-//! queues them under backpressure. PRIMARY is the optional protocol that marks at most one view of
-//! a partitioned group as *primary*, that is, allowed to keep working.
 
 use crate::{OpId, ServiceId, SyncLevel, Time, Uuid, wire};
 use alloc::vec::Vec;

@@ -7,8 +7,8 @@
 //! Packet headers cannot distinguish all cluster names, so the extension also has an entry for a
 //! name that they do not represent exactly.
 //!
-//! A *voter* takes part in the decisions of a replicated store. It either requires a quorum or
-//! accepts split brain, and the two kinds cannot share a group.
+//! STORE's [partition policy](crate::services::store::Partitions) is part of the signature, because
+//! voters that require a quorum cannot share a group with voters that accept split brain.
 
 use super::capabilities::{QUORUM_VOTER, SPLIT_BRAIN_VOTER, capabilities};
 use super::extension::Extension;

@@ -1,8 +1,4 @@
 //! Suspicions raised by failure detection, and the evidence for them.
-//!
-//! A *monitor* connection or port is one of FD_SOCK2, which detects a crash when the connection
-//! breaks. A view change is *synchronous* if the members deliver the same multicasts before they
-//! install the new view (view synchrony).
 
 use crate::Uuid;
 use core::fmt;

@@ -1,13 +1,5 @@
 //! Send tokens, which track the admission of outgoing messages, and receipts, which track the
 //! consumption of incoming ones.
-//!
-//! A message is *admitted* once flow control lets it through, after which it is sent. An incoming
-//! message is *consumed* once the application has finished with it. Flow control keeps one credit
-//! *account* per peer and pool, and replaces it with a new *incarnation* (`epoch`) when it is
-//! reset. A *synchronous send* completes only when its receivers have acknowledged it (RSVP). A
-//! *flush* is an operation that waits until all members have delivered all multicasts sent before
-//! it. The *driver* is the event loop that connects a member's I/O-free protocol code to sockets
-//! and a clock.
 
 use crate::{SendRefusal, Uuid};
 use alloc::vec::Vec;
@@ -35,15 +27,18 @@ impl Withdrawal {
     }
 }
 
-/// Identifies an operation of the application. The driver assigns the ids.
+/// Identifies an *operation*: a request whose result the application awaits. The driver assigns the
+/// ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OpId(pub u64);
 
-/// Identifies a service, such as RPC or locks. By convention, the name of the layer that provides it.
+/// Identifies a *service*: a layer that handles typed requests, such as RPC or locks. By
+/// convention, the id is the name of that layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ServiceId(pub &'static str);
 
-/// The obligation to notify an owner when a message is admitted or refused.
+/// The obligation to notify an owner when a message is refused or *admitted*, that is, let through
+/// by flow control to be sent.
 ///
 /// The token travels in the message. A layer that queues the message keeps the token, and a layer
 /// that sends or drops it must call [`crate::Cx::resolve`]. Clones of a message have no token. The
@@ -73,7 +68,8 @@ pub(crate) enum Owner {
     Layer(u8),
 }
 
-/// The kind of flow-control account in which a received message was counted.
+/// The kind of flow-control account in which a received message was counted. A member has one
+/// credit account per peer and pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Pool {
     /// The message is exempt from flow control, so no credit is charged or returned for it.
@@ -146,8 +142,8 @@ pub enum Disposition {
     Failed,
 }
 
-/// A report that the application, or a layer that absorbs messages, has finished with messages of
-/// one sender.
+/// A report that messages of one sender are *consumed*: the application, or a layer that absorbs
+/// messages, has finished with them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Consumed {
     /// The sender.

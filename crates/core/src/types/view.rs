@@ -1,6 +1,4 @@
 //! Group views. Members are identified by UUID, and a view is cheap to clone.
-//!
-//! A member's *extension* holds the key-value entries, such as metadata, that accompany its UUID.
 
 use crate::types::extension::Extension;
 use crate::{Uuid, wire};
@@ -21,7 +19,8 @@ pub struct ViewId {
     pub creator: Uuid,
 }
 
-/// The ordered list of a group's members. The first member is always the coordinator.
+/// The ordered list of a group's members. The first member is the *coordinator*, which installs the
+/// next view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
     /// The view id.
@@ -86,7 +85,7 @@ impl View {
         self.rank(m).is_some()
     }
 
-    /// Returns the zero-based position of `m`.
+    /// Returns the *rank* of `m`: its zero-based position in the view.
     #[must_use]
     pub fn rank(&self, m: Uuid) -> Option<usize> {
         self.members.iter().position(|x| *x == m)

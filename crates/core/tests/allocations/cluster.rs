@@ -1,11 +1,4 @@
 //! A single-threaded cluster on a lossless network, under steady load.
-//!
-//! A *node* is one member's protocol stack together with its codecs and connection handling; it
-//! performs no I/O. A *turn* is one event-loop iteration: inputs, then timers, then all outputs. A
-//! *run* is a sequence of consecutive messages of one sender that is processed as a unit. A
-//! message is *consumed* once the application has finished with it; reporting that to the stack
-//! returns flow-control credit to its sender. `capabilities::tagged` builds a member UUID that
-//! advertises the protocol extensions of its stack.
 
 use bytes::Bytes;
 use rgroups_core::node::{Bound, DatagramDest, Node, NodeEnv, RawEvent, RawOp};

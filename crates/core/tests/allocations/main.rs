@@ -2,10 +2,7 @@
 //! codecs to delivery at every member, and to stability.
 //!
 //! A message must not need an allocation of its own. The remaining allocations are amortized over
-//! the messages of a packet, a chunk or a STABLE round.
-//!
-//! A multicast is *stable* once all members have delivered it, and is then purged. A *chunk* is a
-//! large buffer into which many packets are encoded. A *turn* is one event-loop iteration.
+//! the messages of a packet, an encoding buffer or a STABLE round.
 
 mod cluster;
 

@@ -1,7 +1,7 @@
 //! DNS_PING: discovery through the address or SRV records of DNS names.
 //!
-//! The *system resolver* is that of the C library, which also consults the hosts file. It cannot
-//! query SRV records or a given server; `client` does that.
+//! The C library's resolver also consults the hosts file, but cannot query SRV records or a given
+//! server; `client` does that.
 
 #[cfg(feature = "dns")]
 mod client;

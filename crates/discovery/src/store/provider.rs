@@ -1,9 +1,9 @@
 //! Keeps a store consistent with the view (decision 081).
 //!
 //! A member writes its item before its first read, so of two members that start together at least
-//! one finds the other. Every read is followed by a *repair*, which restores the member's items and
-//! deletes stale ones. Only items that were read are deleted, and only after the writes, so a
-//! deleted member has been found and the store is never empty.
+//! one finds the other. After every read, the provider repairs the store: it restores the member's
+//! items and deletes stale ones. Only items that were read are deleted, and only after the writes,
+//! so a deleted member has been found and the store is never empty.
 
 use super::listeners::{GRACE_PERIOD, ListenerProbe};
 use super::{Entry, Item, Layout, Store};

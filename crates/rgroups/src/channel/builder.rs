@@ -189,7 +189,7 @@ impl ChannelBuilder {
         self
     }
 
-    /// Limits the bytes of messages *without flow control* that are queued for the reader of
+    /// Limits the bytes of messages without flow control that are queued for the reader of
     /// [`Events`]. Default: 64 MB.
     ///
     /// Beyond the limit, unreliable messages are dropped. So are reliable messages from a sender

@@ -1,8 +1,7 @@
 //! The stream from which the application reads events.
 //!
-//! Each message carries a receipt, which records the flow control credit and the acknowledgement
-//! that are due once the application has consumed it. The stream collects the receipts and reports
-//! them to the driver (the member's event loop).
+//! The stream collects the [receipts](rgroups_core::Receipt) of consumed messages and reports them
+//! to the driver.
 
 use crate::channel::Owner;
 use crate::driver::command_queue::Caller;

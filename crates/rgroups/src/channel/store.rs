@@ -1,8 +1,5 @@
 //! The member's copy of what the STORE layer reports: its status, the lease, lost locks, and the
 //! content of the maps and elections that the application has opened.
-//!
-//! STORE replicates locks, counters, elections and maps on the *voters*. The *lease* is the time
-//! for which this member may rely on its locks. A *guard* is the application's handle to a held lock.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,5 +1,4 @@
-//! Builds a stack plan (the ordered protocols and their attributes) from parsed elements, and
-//! records the origin of each value.
+//! Builds a stack plan from parsed elements, and records the origin of each value.
 
 use super::ignored_attributes::Handling;
 use super::names::Resolution;

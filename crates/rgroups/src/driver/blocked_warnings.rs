@@ -1,6 +1,5 @@
-//! Rate limiting of blocked-send warnings: at most one per minute for each set of blocking members.
-//!
-//! A member *blocks* a send if it has not granted enough flow-control credit for it.
+//! Rate limiting of blocked-send warnings: at most one per minute for each set of members whose
+//! credit is exhausted.
 
 use crate::Address;
 use rgroups_core::Time;

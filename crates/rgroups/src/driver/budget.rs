@@ -1,8 +1,4 @@
 //! Compares the credit granted to other members with the application's memory budget.
-//!
-//! *Credit* is the number of bytes that flow control lets a peer send before this member has
-//! consumed them. `accounts` lists it per peer, for multicasts and for unicasts, and `max` is the
-//! most that an account can hold.
 
 use super::report::accounts;
 use crate::Address;

@@ -1,9 +1,4 @@
 //! The events that an application receives.
-//!
-//! PRIMARY is the optional protocol that marks at most one view of a partitioned group as
-//! *primary*, that is, allowed to keep working. In total order, the *sequencer* is the member that
-//! orders and relays all multicasts. With *uniform order*, a multicast is delivered only once all
-//! members have it.
 
 use crate::{Address, Message, PrimaryStatus, StateResponder, View, ViewId};
 

@@ -1,11 +1,7 @@
 //! The ordered queue of events from the driver to the application.
 //!
-//! The *driver* is the member's event loop, and the *reader* is the application's event stream. A
-//! *receipt* records the flow-control credit and the acknowledgement that are due to the sender
-//! once a received message is consumed, that is, once the application has finished with it. A
-//! `Consumed` record reports that to the stack, with a `Disposition` that says whether the messages
-//! were handled. `Pool::Exempt` marks messages that bypass flow control, for which no credit is
-//! owed. A *run* is a sequence of consecutive messages of one sender that is processed as a unit.
+//! Queued messages keep their [receipts](rgroups_core::Receipt), so their senders regain credit
+//! only as the application consumes them.
 
 use crate::log::log;
 use crate::{Address, Event};

@@ -1,10 +1,10 @@
 //! Lends a member to a tokio runtime, so that a message needs no second thread (decision 084).
 //!
 //! The member's thread owns it. While the application exchanges light traffic, the thread lends it
-//! out: a [task](super::task) runs the turns (event-loop iterations) for socket input and commands,
-//! and a sender that finds the member idle runs one itself. The thread then *stands by*: it runs the
-//! turns for timers, and takes the member back if the runtime stalls, the traffic stops, or the
-//! traffic becomes heavy enough to be worth a thread.
+//! out: a [task](super::task) runs the turns for socket input and commands, and a sender that finds
+//! the member idle runs one itself. The thread then stands by: it runs the turns for timers, and
+//! takes the member back if the runtime stalls, the traffic stops, or the traffic becomes heavy
+//! enough to be worth a thread.
 
 use super::member::{Member, Sockets, TurnSummary};
 use rgroups_core::Time;

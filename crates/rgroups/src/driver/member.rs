@@ -1,13 +1,8 @@
-//! The event loop of one member, which moves data between the sockets, the node (the I/O-free
-//! protocol stack and connection logic) and the application. One iteration of the loop is called a
-//! turn.
+//! The event loop of one member, which moves data between the sockets, the
+//! [node](rgroups_core::node::Node) and the application.
 //!
-//! Requests of the application arrive through the *command queue*, and events return through the
-//! *event queue*; both are in `Shared`. The node asks for socket operations with `RawOp`s and
-//! learns their results from `RawEvent`s. A `Pump` lets the application run this loop itself.
-//! `Providers` look up member addresses for discovery, and `Budget` warns if the credit granted to
-//! peers exceeds the application's memory budget. PRIMARY is the optional protocol that marks at
-//! most one view of a partitioned group as *primary*, that is, allowed to keep working.
+//! Requests of the application arrive through the [command queue](super::command_queue), and events
+//! return through the [event queue](super::event_queue).
 
 use super::blocked_warnings::BlockedWarnings;
 use super::budget::Budget;

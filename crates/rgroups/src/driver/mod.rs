@@ -1,11 +1,8 @@
 //! Runs a member: its node, its sockets, and the queues to and from the application.
 //!
-//! A [`Member`] works in turns (event-loop iterations) and never blocks inside one. Waiting between
-//! turns is left to a driver: [`thread`] blocks on a thread of its own, which can
-//! [lend](lender) the member to a tokio runtime, and [`Pump`](crate::Pump) lets the caller wait.
-//!
-//! A *node* is one member's protocol stack together with its codecs and connection handling; it
-//! performs no I/O.
+//! A [`Member`] works in [turns](rgroups_core::stack) and never blocks inside one. Waiting between
+//! turns is left to a driver: [`thread`] blocks on a thread of its own, which can [lend](lender)
+//! the member to a tokio runtime, and [`Pump`](crate::Pump) lets the caller wait.
 
 mod blocked_warnings;
 mod budget;

@@ -1,9 +1,7 @@
 //! The operations that wait for a result from the stack.
 //!
-//! An *operation* is a request of the application, identified by an `OpId`. Each flow control
-//! *queue* (multicast, or one unicast destination) has a *send window*: the bytes that can be sent
-//! without waiting. A window stays closed while sends of its queue are pending, so completed sends
-//! are counted per queue.
+//! A [send window](rgroups_core::node::SendWindows) stays closed while sends of its queue are
+//! pending, so completed sends are counted per queue.
 
 use super::command_queue::{Replies, Reply};
 use rgroups_core::node::QueueId;

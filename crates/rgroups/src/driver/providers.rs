@@ -1,8 +1,7 @@
 //! Connects a member to the threads of its discovery providers.
 //!
-//! A *discovery provider* is an external source of member addresses, such as DNS or a database. Its
-//! methods may block, so each runs on a `Worker` thread. A `Refresh` request publishes this
-//! member's address and looks up the others.
+//! The methods of a [provider](crate::discovery::DiscoveryProvider) may block, so each provider
+//! runs on its own thread.
 
 use super::shared::Shared;
 use crate::discovery::Worker;

@@ -1,13 +1,6 @@
 //! A member's inspection snapshot and operator-facing log messages.
 //!
-//! A *node* is one member's protocol stack together with its codecs and connection handling; it
-//! performs no I/O. `Shared` is the state that the application's channel handles share with the
-//! member's event loop (the driver). A *pool* is a kind of flow-control credit: multicast (MFC) or
-//! unicast (UFC). A member has one credit *account* per peer and pool. *Foreign traffic* is input
-//! from other clusters, other versions or non-members. A view change is *synchronous* if the
-//! members deliver the same multicasts before they install the new view (view synchrony). PRIMARY
-//! is the optional protocol that marks at most one view of a partitioned group as *primary*, that
-//! is, allowed to keep working. The `RG` codes identify entries in the catalogue of diagnostics.
+//! [`crate::codes`] lists the `RG` codes of the messages.
 
 use crate::Address;
 use crate::driver::shared::Shared;

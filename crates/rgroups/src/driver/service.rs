@@ -1,9 +1,4 @@
 //! The hooks through which services observe a member.
-//!
-//! `Shared` is the state that the application's channel handles share with the member's event loop
-//! (the driver). A *state* is the application snapshot that state transfer copies between members.
-//! The *primary status* says whether this member's view is the one partition that is allowed to
-//! keep working.
 
 use super::shared::Shared;
 use crate::{MemberReport, StateResponder};

@@ -1,9 +1,4 @@
 //! State shared between a channel's handles and its driver.
-//!
-//! The *driver* is the member's event loop. PRIMARY is the optional protocol that marks at most one
-//! view of a partitioned group as *primary*, that is, allowed to keep working. `Minority` selects what a member outside
-//! that view does: report it, refuse sends or leave. A *state* is the application snapshot that
-//! state transfer copies between members; STATE_SOCK sends it over a separate TCP connection.
 
 use super::Services;
 use super::runtime::{Clock, Spawner};

@@ -2,10 +2,6 @@
 //!
 //! A send within these limits may return `Ok` as soon as the message is queued. A larger message
 //! has to wait for the stack's reply, because the stack may refuse it as too large.
-//!
-//! A `QueueId` names the flow-control credit that a send needs: multicast, unicast to one member,
-//! or none (`Free`). `Stack::ask` queries the layers, and the `StackPlan` holds their
-//! configurations.
 
 use rgroups_core::node::QueueId;
 use rgroups_core::plan::StackPlan;

@@ -1,7 +1,7 @@
 //! Routes the messages of topics and fork channels to this member's subscriptions.
 //!
-//! Both carry the header of FORK, which names a *fork stack* and a *fork channel*. A topic is a
-//! channel of a reserved stack. A message's flow control credit returns to its sender once every
+//! Both carry the header of FORK, which names a fork stack and a fork channel. A topic is a channel
+//! of a reserved stack. A message's flow control credit returns to its sender once every
 //! subscription has consumed it, and immediately if there is none.
 
 use std::collections::{BTreeMap, VecDeque};

@@ -1,10 +1,10 @@
 //! Bounds the time for which liveness timers are deferred while input is pending.
 //!
-//! A turn (one event-loop iteration) processes a bounded amount of input. The remaining input may
-//! contain the very message whose absence a timer would detect, so such timers are deferred. Under
-//! continuous load, however, the member would then never send a heartbeat or exclude a crashed
-//! peer. The timers therefore fire after [`MAX_DEFERRAL`], by which time the input that was queued
-//! when they expired has been read.
+//! A turn processes a bounded amount of input. The remaining input may contain the very message
+//! whose absence a timer would detect, so such timers are deferred. Under continuous load, however,
+//! the member would then never send a heartbeat or exclude a crashed peer. The timers therefore
+//! fire after [`MAX_DEFERRAL`], by which time the input that was queued when they expired has been
+//! read.
 
 use rgroups_core::Time;
 use std::time::Duration;

@@ -1,9 +1,4 @@
 //! Tracks the state transfers in which this member is the requester or the provider.
-//!
-//! A state travels from a *provider* to a *requester*: in one message (STATE_TRANSFER), in chunks
-//! called *parts* (STATE), or over a separate TCP connection (STATE_SOCK). A `ChunkQueue` passes
-//! received chunks to the application's reader, and `SendProgress` tells its writer how much was
-//! sent. The *generation* of a state is the number of states fetched so far.
 
 use crate::driver::event_queue::Item;
 use crate::driver::shared::Shared;

@@ -1,13 +1,9 @@
-//! Rate-limited warnings about foreign traffic, grouped by cause. Foreign traffic is input from
-//! other clusters, incompatible versions or non-members, or input that cannot be decoded.
+//! Rate-limited warnings about [foreign traffic](rgroups_core::types::foreign_traffic), grouped by
+//! cause.
 //!
 //! The first occurrence of a cause is logged immediately, or after a grace period if it is normal
 //! during a view change. Later occurrences are counted and logged once a minute ("317 similar in
 //! the last minute").
-//!
-//! `ForeignTrafficLog` holds the stack's running counts for each source. A warning's `code`
-//! identifies an entry in the catalogue of diagnostics, and `jgrp` is the code of the equivalent
-//! JGroups message.
 
 use super::report::escaped;
 use crate::types::codes;

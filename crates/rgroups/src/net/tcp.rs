@@ -1,5 +1,5 @@
-//! The TCP listeners and connections of one member. They execute the operations of the node (the
-//! member's I/O-free protocol stack and connection logic) and report events to it.
+//! The TCP listeners and connections of one member. They execute the operations of the
+//! [node](rgroups_core::node::Node) and report events to it.
 //!
 //! No connection blocks another: each has its own write queue, and reads are round-robin. An accept
 //! error never stops a listener; when file descriptors run out, accepting pauses briefly.

@@ -1,7 +1,7 @@
 //! Services built on a channel.
 //!
-//! A service submits its requests with `Channel::request`. If it needs notices (unsolicited
-//! notifications from its protocol layer), views or the channel's state, it also registers a
+//! A service submits its requests with `Channel::request`. If it needs
+//! [notices](rgroups_core::Notice), views or the channel's state, it also registers a
 //! `driver::Service`.
 
 pub(crate) mod coordination;

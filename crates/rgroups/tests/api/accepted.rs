@@ -1,13 +1,5 @@
 //! A message that `send` has accepted is not dropped, either by an immediate close or for lack of
 //! capacity.
-//!
-//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
-//! members with it, and a `Member` is a channel (`ch`) with its events.
-//!
-//! `numbered(n, len)` is a payload of `len` bytes that starts with the number `n`. `inbound_limit`
-//! bounds the unread bytes that a receiver queues for messages outside flow control. `own_limit`
-//! bounds the bytes of a sender's *unstable* multicasts, which not all members are known to have
-//! delivered.
 
 use crate::common;
 

@@ -1,15 +1,4 @@
 //! A member is reported as acknowledged only if its application handled the messages.
-//!
-//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
-//! members with it, and a `Member` is a channel (`ch`) with its events.
-//!
-//! `numbered(n, len)` is a payload of `len` bytes that starts with the number `n`. The *driver*
-//! runs a member's event loop. A *pumped* member has no thread of its own, and runs only when the
-//! application calls its `Pump`. `inbound_limit` bounds the unread bytes that a receiver queues for
-//! messages outside flow control. The outcome of a synchronous send lists the members that have
-//! `acknowledged`, have `failed` to process a message, have `left`, or are `not_receiving` because
-//! they discard all messages by choice. A *flush* waits until all members have consumed the earlier
-//! multicasts.
 
 use crate::common;
 

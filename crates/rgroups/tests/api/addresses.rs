@@ -1,8 +1,5 @@
 //! Address selection: IPv6, a single IP version per group, and discovery on a separate multicast
 //! group (MPING).
-//!
-//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
-//! members with it, and a `Member` is a channel (`ch`) with its events.
 
 use crate::common;
 

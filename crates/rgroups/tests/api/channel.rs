@@ -1,9 +1,4 @@
 //! Channel guarantees, tested on every transport.
-//!
-//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
-//! members with it, and a `Member` is a channel (`ch`) with its events. `numbered(n, len)` is a
-//! payload of `len` bytes that starts with the number `n`. The *driver* runs a member's event loop.
-//! A *pumped* member has no thread of its own, and runs only when the application calls its `Pump`.
 
 use crate::common;
 

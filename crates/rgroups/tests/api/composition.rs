@@ -1,6 +1,4 @@
 //! Topics, RPCs, maps, locks, counters and elections on one channel, and the builder's settings.
-//!
-//! A *voter* is a member that stores locks, counters, elections and maps.
 
 use crate::common::{Kind, TIMEOUT, config};
 use crate::simulated::{

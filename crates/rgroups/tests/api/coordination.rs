@@ -1,8 +1,4 @@
 //! Locks, leaders, counters and maps under partitions, crashes and changes of the voters.
-//!
-//! A *voter* is a member that stores these objects, and the *leading voter* is the oldest one. A
-//! *lease* is the time for which a member may rely on its locks without reaching a quorum. A
-//! *fencing token* is a number that increases with every grant.
 
 use crate::common::{Kind, TIMEOUT, config};
 use crate::simulated::{

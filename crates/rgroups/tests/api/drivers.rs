@@ -1,8 +1,4 @@
 //! A test suite that runs against every driver.
-//!
-//! `numbered(n, len)` is a payload of `len` bytes that starts with the number `n`. The *driver*
-//! runs a member's event loop. A *pumped* member has no thread of its own, and runs only when the
-//! application calls its `Pump`.
 #![cfg(unix)]
 
 use crate::common::{Kind, TIMEOUT, config, number, numbered};

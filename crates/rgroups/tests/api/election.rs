@@ -1,4 +1,4 @@
-//! Leader elections. A leader's *term* is a number that increases with every new leader.
+//! Leader elections.
 
 use crate::simulated::{begin, secs, simulate, size, start, until, voter};
 use rgroups::{Address, Channel, Leaders};

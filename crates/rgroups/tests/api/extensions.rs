@@ -1,13 +1,4 @@
 //! Protocols and discovery providers written outside the library, on sockets and in the simulator.
-//!
-//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
-//! members with it, and a `Member` is a channel (`ch`) with its events.
-//!
-//! `numbered(n, len)` is a payload of `len` bytes that starts with the number `n`. A custom layer
-//! implements `Protocol`. Its `Spec` declares the traffic that it handles (`Interests`), and `Cx`
-//! is its handle to the stack. A layer can provide a *service*: it receives the application's
-//! request as an `Operation`, and returns the result through a `SendToken`. A *discovery provider*
-//! looks up the addresses of possible members. `Cluster` is a simulated group.
 
 #[path = "../../examples/custom_discovery.rs"]
 mod custom_discovery;

@@ -1,6 +1,4 @@
 //! The JGroups-compatible counter (COUNTER), over sockets and in process.
-//!
-//! `config(kind)` returns an isolated configuration for one transport, and a `Member` is a channel (`ch`) with its events.
 
 use crate::common;
 

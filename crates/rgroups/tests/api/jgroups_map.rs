@@ -1,8 +1,7 @@
 //! The JGroups-compatible map, in process and over sockets, across joins, crashes and merges.
 //!
 //! An update is a totally ordered multicast that every member applies to its replica. A merge keeps
-//! the replica of one partition (the `survivors`). Other members get the entries that differed as
-//! `lost`, with their own value (`ours`) and the surviving one (`theirs`).
+//! the replica of one partition, and the other members are told which entries they lost.
 
 use crate::common;
 

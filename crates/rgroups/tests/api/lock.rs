@@ -1,7 +1,4 @@
 //! Locks and semaphores, over sockets and in process.
-//!
-//! `config(kind)` returns an isolated configuration for one transport, and a `Member` is a channel
-//! (`ch`) with its events. A *voter* is a member that stores the locks.
 
 use crate::common;
 

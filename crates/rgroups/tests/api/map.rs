@@ -1,6 +1,4 @@
 //! Typed maps: operations, versions, expiry and change events.
-//!
-//! A *voter* is a member that stores the maps. A *replica* is a member's local copy of a map.
 
 use crate::simulated::{failure, join, ms, secs, simulate, size, start, until, voter};
 use futures_util::future::join_all;

@@ -1,8 +1,4 @@
 //! Member metadata, incompatible stacks, and messages of protocols that a member lacks.
-//!
-//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
-//! members with it, and a `Member` is a channel (`ch`) with its events. `numbered(n, len)` is a
-//! payload of `len` bytes that starts with the number `n`.
 
 use crate::common::{
     Kind, Member, TIMEOUT, await_view, cluster, config, join, message, number, numbered,

@@ -1,8 +1,5 @@
 //! Every payload either arrives unchanged or is refused, and a refusal does not affect later
 //! messages.
-//!
-//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
-//! members with it, and a `Member` is a channel (`ch`) with its events.
 
 use crate::common;
 

@@ -1,9 +1,9 @@
 //! All services on one channel, under random partitions, pauses, loss, crashes, evictions and
 //! restarts.
 //!
-//! Three of the five members are *voters*, which store locks, counters, elections and maps. A voter
-//! is restarted only while the other two have the state, so nothing may be lost. `RGROUPS_SEEDS`
-//! sets the number of seeds (default 20), and `RGROUPS_SEED` the first one (default 1).
+//! Three of the five members are voters. A voter is restarted only while the other two have the
+//! state, so nothing may be lost. `RGROUPS_SEEDS` sets the number of seeds (default 20), and
+//! `RGROUPS_SEED` the first one (default 1).
 
 use crate::simulated::{is_available, join, ms, secs, setting, size, until};
 use rgroups::rpc::{CallError, CallOptions, Method, RpcError, Targets};

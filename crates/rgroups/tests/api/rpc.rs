@@ -1,9 +1,4 @@
 //! RPC between members of one process.
-//!
-//! `config(kind)` returns an isolated configuration for one transport, `cluster_with` starts
-//! members with it, and a `Member` is a channel (`ch`) with its events. The *driver* runs a
-//! member's event loop. A *pumped* member has no thread of its own, and runs only when the
-//! application calls its `Pump`.
 
 use crate::common;
 

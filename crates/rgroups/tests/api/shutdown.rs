@@ -1,7 +1,4 @@
 //! Graceful shutdown: the drain of running work, the release of locks, and the end of streams.
-//!
-//! A *lease* is the time for which a member may rely on its locks without reaching the voters,
-//! which store them.
 
 use crate::simulated::{
     LEASE, begin, failure, join, ms, secs, simulate, size, start, until, voter,

@@ -1,7 +1,6 @@
 //! Helpers for tests that run on a [`TestNet`], in virtual time.
 //!
-//! A *voter* is a member that stores locks, counters, elections and maps. `RGROUPS_SEED` selects
-//! the seed of the network (default 1).
+//! `RGROUPS_SEED` selects the seed of the network (default 1).
 
 use rgroups::testing::{Host, TestNet};
 use rgroups::{

@@ -1,7 +1,4 @@
 //! State transfer, tested on every transport.
-//!
-//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
-//! members with it, and a `Member` is a channel (`ch`) with its events.
 
 use crate::common;
 

@@ -1,8 +1,5 @@
 //! Streaming state transfer with STATE (chunks), STATE_SOCK (a separate connection) and
 //! STATE_TRANSFER (a single message).
-//!
-//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
-//! members with it, and a `Member` is a channel (`ch`) with its events.
 
 use crate::common;
 

@@ -1,8 +1,5 @@
 //! Tests that the application receives `FlushIncomplete` if the surviving members cannot agree on
 //! the last multicasts of a crashed member.
-//!
-//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
-//! members with it, and a `Member` is a channel (`ch`) with its events.
 
 use crate::common;
 

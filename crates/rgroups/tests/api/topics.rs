@@ -1,6 +1,4 @@
 //! Typed topics: delivery, ordering and backpressure.
-//!
-//! A sender's *credit* is the number of bytes that it may have unread at a receiver.
 
 use crate::simulated::{begin, join, ms, secs, simulate, size, start, until};
 use crate::warnings;

@@ -1,10 +1,4 @@
 //! View synchrony through the public API.
-//!
-//! `config(kind)` returns an isolated configuration for one transport, `join` and `cluster` start
-//! members with it, and a `Member` is a channel (`ch`) with its events. With view synchrony,
-//! members that install the same two consecutive views deliver the same multicasts between them.
-//! `NotSynchronous` reports a view change without that guarantee, here because B has not enabled
-//! it.
 
 use crate::common;
 

@@ -1,7 +1,4 @@
 //! Measures the overhead of the stack's dispatch loop, using no-op layers (decision 047).
-//!
-//! A layer's `Interests` select the traffic and callbacks that the stack dispatches to it.
-//! `measured` runs a closure with valgrind's instruction counting enabled.
 
 use super::{CLUSTER, SRC, measured};
 use rgroups_core::plan::StackPlan;

@@ -6,11 +6,6 @@
 //! cargo test --release -p rgroups --test instructions              # compare
 //! RGROUPS_RECORD=1 cargo test --release -p rgroups --test instructions   # record
 //! ```
-//!
-//! `Cluster` is a group of stacks in this process; the second argument of `formed` enables total
-//! order. Its `separate_commands` submits each multicast individually, which prevents message runs
-//! (consecutive messages processed as a unit). `RunStart` holds the fields that the messages of a
-//! run share.
 
 #[path = "../../../core/tests/allocations/cluster.rs"]
 mod cluster;

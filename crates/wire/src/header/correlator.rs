@@ -1,6 +1,4 @@
 //! The header of RPC requests and responses (JGroups `RequestCorrelator`).
-//!
-//! Layout notation: `clong` is a compressed i64, `addrs` is an address list.
 
 use super::kinds::wire_kinds;
 use crate::address_codec::{decode_addrs, encode_addrs};

@@ -1,7 +1,5 @@
 //! The headers of SYM_ENCRYPT, ASYM_ENCRYPT and DH_KEY_EXCHANGE. Only payloads are encrypted; these
 //! headers are sent in the clear.
-//!
-//! Layout notation: `addr` is an address, `buf` is nullable bytes.
 
 use super::kinds::wire_kinds;
 use crate::address_codec::{decode_addr, encode_addr};

@@ -1,7 +1,4 @@
 //! The headers of the socket-based failure detectors FD_SOCK and FD_SOCK2.
-//!
-//! Layout notation: `addr` is an address, `str` is a nullable string, `opt` is a presence byte
-//! before an optional value.
 
 use super::kinds::wire_kinds;
 use crate::address_codec::{decode_addr, decode_addr_seq, encode_addr};

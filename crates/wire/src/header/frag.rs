@@ -1,6 +1,4 @@
 //! The headers of the fragmentation protocols FRAG2, FRAG3 and FRAG4.
-//!
-//! Layout notation: `cint` is a compressed i32, `clong` is a compressed i64.
 
 use crate::primitive::WriteExt;
 use crate::{Decode, Decoded, Encode, Header, Headers, Reader, Writer};

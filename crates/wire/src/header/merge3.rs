@@ -1,7 +1,4 @@
 //! The header of MERGE3, which detects partitions that need to be merged.
-//!
-//! Layout notation: `addr` is an address, `str` is a nullable string, `opt` is a presence byte
-//! before an optional value.
 
 use crate::address_codec::{decode_ip_addr, encode_ip_addr};
 use crate::error::DecodeErrorKind;

@@ -1,6 +1,4 @@
 //! The header of the reliable multicast protocols NAKACK2, NAKACK3 and NAKACK4.
-//!
-//! Layout notation: `clong` is a compressed i64, `addr` is an address.
 
 use crate::address_codec::{decode_addr, encode_addr};
 use crate::error::DecodeErrorKind;

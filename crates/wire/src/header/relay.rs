@@ -1,6 +1,4 @@
 //! The header of RELAY2 and RELAY3, which relay messages between sites.
-//!
-//! Layout notation: `addr` is an address, `str` is a nullable string.
 
 use crate::address_codec::{decode_addr, encode_addr};
 use crate::primitive::WriteExt;

@@ -1,6 +1,4 @@
 //! The headers of the total order protocols SEQUENCER and SEQUENCER2.
-//!
-//! Layout notation: `clong` is a compressed i64.
 
 use super::kinds::wire_kinds;
 use crate::primitive::WriteExt;

@@ -1,6 +1,4 @@
 //! The header of STABLE, which determines the messages that all members have delivered.
-//!
-//! Layout notation: `opt` is a presence byte before an optional value.
 
 use super::kinds::wire_kinds;
 use crate::primitive::WriteExt;

@@ -1,6 +1,4 @@
 //! The headers of the state transfer protocols STATE_TRANSFER, STATE and STATE_SOCK.
-//!
-//! Layout notation: `opt` is a presence byte before an optional value.
 
 use super::kinds::wire_kinds;
 use crate::primitive::WriteExt;

@@ -1,6 +1,4 @@
 //! The transport header, which carries the cluster name and round-trip probes.
-//!
-//! Layout notation: `astr` is an ASCII string.
 
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;

@@ -1,6 +1,4 @@
 //! The header of the reliable unicast protocols UNICAST3 and UNICAST4.
-//!
-//! Layout notation: `cint` is a compressed i32, `clong` is a compressed i64.
 
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;

@@ -1,7 +1,4 @@
-//! Tests of message runs (packets of multicasts with consecutive seqnos): a run encodes like a
-//! message list, and no other packet decodes as a run.
-//!
-//! A *run* is a sequence of consecutive messages that is processed as a unit.
+//! Tests that a message run encodes like a message list, and that no other packet decodes as a run.
 #![allow(clippy::unwrap_used, reason = "the packets are built by the test")]
 
 use bytes::{Bytes, BytesMut};

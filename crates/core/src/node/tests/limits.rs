@@ -1,12 +1,7 @@
 //! Tests of a node's packet I/O and connection handling without a network: their exact limits, and
 //! the format of their output.
 //!
-//! A *node* is one member's protocol stack together with its codecs and connection handling; it
-//! performs no I/O. `Links` manages the TCP connections of one listener, one per peer. `Mesh` sends
-//! packets over them, and `Datagrams` over UDP. `Out` collects the requested socket operations
-//! (`RawOp`), and the tests supply the socket events (`RawEvent`). `Port::MONITOR` is the listener
-//! of FD_SOCK2. A handshake starts with JGroups' cookie "bela", followed by the version and the
-//! sender's address.
+//! The tests act as the driver: they supply the socket events and inspect the requested operations.
 
 use crate::node::datagrams::{Datagrams, MAX_DATAGRAM};
 use crate::node::frames::Packet;

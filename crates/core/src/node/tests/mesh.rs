@@ -1,10 +1,7 @@
 //! Tests of TCP connection management, on a network with delays.
 //!
 //! `Net` simulates the network in virtual time, and identifies members by index; a higher index has
-//! a higher address. The *mesh* is the set of transport connections, one per pair of members.
-//! `kill(i, true)` crashes a member without notifying its peers, which leaves their connections
-//! half-open. The `foreign_*` methods act as a client that is not a member. A handshake starts with
-//! JGroups' cookie "bela".
+//! a higher address.
 
 use crate::node::tests::pipe::{Net, transport};
 use crate::node::{Port, RawEvent};

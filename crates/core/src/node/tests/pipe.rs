@@ -1,11 +1,7 @@
 //! A small deterministic network for node tests. It has streams and datagrams with random delays,
 //! crashes, restarts on the same address, half-open connections and paused members.
 //!
-//! A *node* is one member's protocol stack together with its codecs and connection handling; it
-//! performs no I/O. `Net` takes the place of its sockets: it carries out the node's `RawOp`s and
-//! feeds it `RawEvent`s. A *stream* is a TCP connection, an *incarnation* is one start of a member,
-//! and a `Probe` is a layer that records the events that pass it. A *turn* is one event-loop
-//! iteration: inputs, then timers, then all outputs.
+//! [`Net`] acts as the driver of every node.
 
 use crate::node::{
     Bound, Closing, DatagramDest, LinkConfig, Node, NodeEnv, Port, RawEvent, RawOp, TransportKind,

@@ -1,8 +1,4 @@
 //! Tests of members built from the in-process preset, on a simulated network without delay.
-//!
-//! The *in-process preset* is the standard stack for members of one process, which exchange
-//! datagrams in memory. A *node* is one member's protocol stack together with its codecs and
-//! connection handling; it performs no I/O. `Hub` carries out its socket operations (`RawOp`).
 
 use crate::node::*;
 use crate::plan::StackPlan;

@@ -1,13 +1,6 @@
-//! Tests that message runs (consecutive messages processed as a unit) are equivalent to
-//! individual messages. A cluster multicasts the same packets and delivers the same messages
-//! whether its sends are submitted as runs or one by one, also under packet loss.
-//!
-//! A *node* is one member's protocol stack together with its codecs and connection handling; it
-//! performs no I/O. A multicast is *plain*, and can join a run, if it has a non-empty byte payload
-//! and no flags, headers or send options. A *receipt* records the flow-control credit and the
-//! acknowledgement that are due to the sender once a received message is consumed, that is, once
-//! the application has finished with it. `capabilities::tagged` builds a member UUID that
-//! advertises the protocol extensions of its stack.
+//! Tests that message runs are equivalent to individual messages. A cluster multicasts the same
+//! packets and delivers the same messages whether its sends are submitted as runs or one by one,
+//! also under packet loss.
 
 use crate::node::{Bound, DatagramDest, Node, NodeEnv, RawEvent, RawOp};
 use crate::plan::StackPlan;

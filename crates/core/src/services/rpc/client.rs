@@ -5,14 +5,8 @@
 //! targets are resolved, when its [`Wait`] mode is satisfied, at its deadline, or when the channel
 //! closes. Later responses are dropped and counted.
 //!
-//! A target is *resolved* once its result is final. An `OpId` identifies the application's request
-//! for an RPC, and `token` is the handle through which its result is reported. Each request message
-//! has its own token, which reports to `sent` whether flow control *admitted* the message (let it
-//! pass) or it was refused. Until then the message can be *withdrawn*.
-//!
-//! The *rgroups format* is a payload format that JGroups members cannot read. The *primary* view is
-//! the only view of a partitioned group that may act, as decided by the optional PRIMARY protocol.
-//! A `Mutant` is a deliberate bug that tests enable to check that it is detected.
+//! Each request message has its own [send token](crate::SendToken), separate from the one that
+//! reports the RPC's result. The message can be withdrawn until flow control has admitted it.
 
 use super::forms::PayloadFormat;
 use super::{

@@ -2,15 +2,6 @@
 //!
 //! It sits above admission, so requests wait in the same queues as all other messages and keep
 //! their order with them.
-//!
-//! *Admission* is the layer that queues the application's sends under backpressure. An *operation*
-//! is an application request that awaits its result. Its `token` is the handle through which that
-//! result is reported. A *control* RPC uses the method number reserved for services that are built
-//! on RPC, such as the replicated map. The *primary* view is the only view of a partitioned group
-//! that may act, as decided by the optional PRIMARY protocol.
-//!
-//! A received message's `receipt` records the flow control credit and acknowledgement owed to its
-//! sender. `mark_consumed` releases them. `absorb` combines several such reports into one.
 
 use super::client::RpcClient;
 use super::server::RpcServer;

@@ -16,10 +16,8 @@
 //! | 1 | RSP: 1 bytes, 2 value; EXC_RSP: 0 error, 1 no such method, 2 overloaded, 3 malformed, 4 covered by the state, 5 missing from the state, 6 shutting down, 7 typed error |
 //! | … | 1: the bytes; 2: the value in stream encoding; error: str kind, str message; typed error: its bytes |
 //!
-//! A `clong` is JGroups' variable-length encoding of a 64-bit integer, and a `Value` is a value in
-//! JGroups' encoding. The *state* is a snapshot that the target fetched by state transfer instead
-//! of executing the request. The request is *covered* by it if it contains the request's effect,
-//! and *missing* from it if it contains only later messages of the caller.
+//! docs/reference/wire-format.md describes the notation. Error codes 4 and 5 answer requests that
+//! state transfer marked with `Hints::IN_STATE` and `Hints::MISSING_FROM_STATE`.
 
 use super::{CallAnswer, Failure, Invocation, Reply};
 use crate::wire::header::CorrelatorKind;

@@ -10,10 +10,6 @@
 //!
 //! The [`Correlator`] layer owns both sides. It sits above admission, so requests share the
 //! admission queues with all other messages.
-//!
-//! *Admission* is the layer that queues the application's sends under backpressure. A *notice* is
-//! an event that a service emits to the application. A *state* is a snapshot of the application
-//! that a member fetches from another by state transfer.
 
 pub(crate) mod client;
 mod correlator;

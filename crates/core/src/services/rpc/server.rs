@@ -4,11 +4,9 @@
 //! arrives twice. Requests beyond the concurrency limits get an `Overloaded` response, which bounds
 //! memory use.
 //!
-//! A request is *running* from its emission as a `Notice` (an event for the application) until the
-//! application responds. State transfer marks the requests that a fetched snapshot supersedes:
-//! `IN_STATE` if the snapshot contains their effect, and `MISSING_FROM_STATE` if it lacks it but
-//! contains later messages of the caller. Neither kind is executed, except for *control* requests,
-//! which services built on RPC exchange and which no snapshot contains.
+//! A request counts against those limits until the application responds. Requests that a fetched
+//! state supersedes (`Hints::IN_STATE`, `Hints::MISSING_FROM_STATE`) are not executed. The control
+//! requests of services built on RPC are exempt, because no state contains them.
 
 use super::client::correlator;
 use super::forms::PayloadFormat;

@@ -1,11 +1,4 @@
 //! Tests of RPC completion and request execution, in virtual time.
-//!
-//! `rgroups_uuid(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
-//!
-//! `Cluster` members are indexed from 0. `c.requested[i]` holds the requests that member `i`'s
-//! application has yet to answer, `c.step()` delivers the messages in flight, and `c.gauge` reads a
-//! layer's metric. A member whose `consuming` entry is false reads no messages, and so returns no
-//! flow control credit, until `c.resume`.
 
 use super::client::correlator;
 use super::*;

@@ -1,8 +1,4 @@
 //! The requests that an application submits to STORE, and their results and notices.
-//!
-//! A *voter* is a member that stores the replicated state. A *lease* is the time for which this
-//! member may rely on its locks without hearing from a quorum of voters. A *generation* is one
-//! unbroken history of the state; a state loss starts a new one.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -308,7 +304,8 @@ pub struct Status {
     pub quorum: u32,
     /// The voters in the view.
     pub voters: Vec<Uuid>,
-    /// The id of the generation: its start, in microseconds since 1970. 0 if none is known yet.
+    /// The id of the *generation*, which is one unbroken history of the state; a state loss starts
+    /// a new one. The id is its start in microseconds since 1970, or 0 if none is known yet.
     pub generation: u64,
 }
 

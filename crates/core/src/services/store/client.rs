@@ -1,10 +1,8 @@
 //! The role of every member: it submits the application's operations to the leader, repeats them
 //! when the leader changes, and tracks its locks.
 //!
-//! The *leader* is the first voter of the view. A *session* holds this member's locks, and the
-//! results of its recent requests so that a repeated request is not executed twice. It ends when the
-//! member is removed from the view. An *epoch* is the period of one leader with one set of voters,
-//! and a *generation* is one unbroken history of the state.
+//! Repeating a request is safe, because the member's [session](super::state::Session) retains
+//! recent results. The session ends when the member is removed from the view.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;

@@ -1,9 +1,8 @@
 //! The role of a replica that copies the leader's log: a voter, or a non-voter that watches a map or
 //! an election.
 //!
-//! The *leader* is the first voter of the view. An *epoch* is the period of one leader with one set
-//! of voters, and its *ballot* orders it. A voter that has promised a ballot accepts entries from
-//! that epoch only, even after the view has changed.
+//! A voter that has promised a ballot accepts entries from that epoch only, even after the view has
+//! changed.
 
 use super::Io;
 use super::api::StoreNotice;

@@ -1,4 +1,5 @@
-//! A member's lease on its locks.
+//! A member's *lease*: the time for which it may rely on its locks without hearing from a quorum of
+//! voters.
 //!
 //! The member renews the lease directly with the voters, so that it survives the failure of their
 //! leader. The lease counts from the moment at which the member sent a renewal that a quorum then

@@ -1,7 +1,7 @@
 //! The lock table of the replicated state: the holders and the FIFO queue of each lock.
 //!
-//! A *session* represents one member. A fencing token is the log time of its grant, in
-//! microseconds.
+//! Locks belong to [sessions](super::state::Session). Each grant uses its log time as the fencing
+//! token.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;

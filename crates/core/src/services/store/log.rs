@@ -1,9 +1,6 @@
 //! One member's replica: the committed state, and the log entries around it.
 //!
-//! An entry is *committed* once a quorum of voters has it, and only then applied to the state. The
-//! *tail* holds the entries that are not known to be committed. A *ballot* orders the epochs, each
-//! of which is the period of one leader with one set of voters. A *generation* is one unbroken
-//! history of the state.
+//! An entry is *committed* once a quorum of voters has it, and only then applied to the state.
 
 use alloc::borrow::Cow;
 use alloc::collections::VecDeque;

@@ -3,10 +3,6 @@
 //! They are reliable unicasts under COUNTER's header, sent only to members that run STORE. The
 //! payload is the byte 4, which JGroups never sends, a format version, and a [`Payload`] in the
 //! postcard format. The order of variants and fields is therefore part of the wire format.
-//!
-//! The *leader* is the first voter of the view. An *epoch* is one attempt of a leader to lead a set
-//! of voters; it has a random id and a *ballot* number that orders it. A *session* holds a member's
-//! locks and the results of its recent requests.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -1,11 +1,11 @@
 //! STORE: locks, counters, elections and maps in one replicated state machine (not in JGroups;
 //! decision 077).
 //!
-//! The *voters* are the members that store the state. The first voter of the view is the *leader*,
-//! which orders all operations in a log ([`leader`]); the other voters copy it ([`follower`]). An
-//! entry is applied to the state ([`state`]) once a quorum has it. Every member that runs STORE is a
-//! *client* ([`client`]), and a non-voter that watches a map or an election also copies the log. The
-//! voters never wait for a non-voter, and members without STORE receive none of its messages.
+//! The first [voter](Partitions) of the view is the *leader*, which orders all operations in a log
+//! ([`leader`]); the other voters copy it ([`follower`]). An entry is applied to the state
+//! ([`state`]) once a quorum has it. Every member that runs STORE submits operations ([`client`]),
+//! and a non-voter that watches a map or an election also copies the log. The voters never wait for
+//! a non-voter, and members without STORE receive none of its messages.
 //!
 //! Lock holders renew a lease directly with the voters ([`lease`]), so they keep their locks while
 //! the leader changes. Nothing is stored on disk.

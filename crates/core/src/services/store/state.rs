@@ -2,9 +2,7 @@
 //!
 //! *Log time* is in microseconds. It starts from the wall clock, advances with the leader's
 //! monotonic clock and never repeats, so it also serves as session id, entry version and fencing
-//! token. A *session* holds a member's locks, and the results of its recent requests so that a
-//! repeated request is not executed twice. A *generation* is one unbroken history of the state. An
-//! *epoch* is the period of one leader with one set of voters.
+//! token.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -82,6 +80,8 @@ pub(super) struct Claim {
     pub(super) token: u64,
 }
 
+/// One member in the replicated state. A *session* holds its locks, and the results of its recent
+/// requests so that a repeated request is not executed twice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Session {
     #[serde(with = "super::message::uuid")]

@@ -2,11 +2,6 @@
 //!
 //! The stacks consist of scripted layers that record every call in a shared log. The body of a
 //! message is a number that identifies it.
-//!
-//! A layer's `Interests` select the inputs for which it is called. A *send token* travels down with
-//! a message, and is *resolved* to notify its owner that the message was admitted (accepted for
-//! sending) or refused. A *turn* is one event-loop iteration: inputs, then timers, then all
-//! outputs.
 
 mod order;
 mod passing;
@@ -166,6 +161,9 @@ const NOTHING: Interests = Interests {
 };
 
 /// A stack under construction, bottom first.
+///
+/// The scripted layers sit above layer "0". Each call is logged as the layer's name, the hook and
+/// the number of the message, such as "1 down 5".
 #[derive(Default)]
 struct Builder {
     layers: Vec<Box<dyn Protocol>>,

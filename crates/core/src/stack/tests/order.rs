@@ -1,9 +1,4 @@
 //! The order in which the run loop processes work.
-//!
-//! `Builder` stacks scripted layers, bottom first, above layer "0". Each call of a layer is logged
-//! as its name, the hook and the number that identifies the message, such as "1 down 5". A
-//! `passive` layer passes everything on. `EVERYTHING` and `NOTHING` select the inputs for which a
-//! layer is called. An *emission* is a message or event that a layer creates while it runs.
 
 use super::*;
 use crate::{FlowEvent, MembershipEvent};

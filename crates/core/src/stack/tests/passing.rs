@@ -1,11 +1,4 @@
 //! Which layers are called, and the effects of passing and stopping.
-//!
-//! `Builder` stacks scripted layers, bottom first, above layer "0". Each call of a layer is logged
-//! as its name, the hook and the number that identifies the message, such as "1 down 5". A
-//! `passive` layer passes everything on. `EVERYTHING` and `NOTHING` select the inputs for which a
-//! layer is called. An *emission* is a message or event that a layer creates while it runs.
-//! `Flow::Stop` keeps an input from travelling on. `Consumed` reports that the application has
-//! finished with messages.
 
 use super::*;
 use crate::{FlowEvent, MembershipEvent};

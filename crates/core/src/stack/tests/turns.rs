@@ -1,14 +1,4 @@
 //! Tokens, timers, group state, and starting and stopping a stack.
-//!
-//! `Builder` stacks scripted layers, bottom first, above layer "0". Each call of a layer is logged
-//! as its name, the hook and the number that identifies the message, such as "1 down 5". A
-//! `passive` layer passes everything on. `EVERYTHING` and `NOTHING` select the inputs for which a
-//! layer is called. An *emission* is a message or event that a layer creates while it runs.
-//!
-//! A *send token* travels down with a message, and is *resolved* to notify its owner that the
-//! message was admitted (accepted for sending) or refused. A *turn* is one event-loop iteration:
-//! inputs, then timers, then all outputs. `advance(seconds, input_left)` fires the due timers;
-//! *deferrable* ones wait while received input is left unprocessed.
 
 use super::*;
 use crate::MembershipEvent;

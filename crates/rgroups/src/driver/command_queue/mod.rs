@@ -1,12 +1,7 @@
-//! The command queue, which carries requests from the application to the driver (the member's event
-//! loop).
+//! The command queue, which carries requests from the application to the driver.
 //!
-//! The same lock protects the [`SendWindows`], which track how many bytes may be sent to each
-//! destination without waiting. Checking that a message fits its window (admitting it) and queueing
+//! The same lock protects the [`SendWindows`]. Checking that a message fits its window and queueing
 //! it are therefore one atomic step.
-//!
-//! An *operation* is a request whose caller waits for the stack's result. A `Charge` is the window
-//! that a send uses (`QueueId`) and its *cost*: the bytes of flow-control credit that it needs.
 
 mod replies;
 mod request;

@@ -4,9 +4,6 @@
 //! the driver, finds no other work and sleeps again, which costs two context switches per result.
 //! Each woken caller therefore helps to deliver the remaining results. This is only an
 //! optimization: the driver continues until the queue is empty.
-//!
-//! An *operation* is a request whose caller waits for the protocol stack's result. The *driver* is
-//! the member's event loop, which produces the results.
 
 use rgroups_core::OpResult;
 use std::collections::VecDeque;

@@ -1,8 +1,4 @@
 //! The entries of the command queue.
-//!
-//! The command queue carries requests from the application to the *driver*, the member's event
-//! loop, which runs the protocol stack. A *state* is the application snapshot that state transfer
-//! copies between members.
 
 use crate::Inspection;
 use crate::driver::state::{ChunkQueue, SendProgress};

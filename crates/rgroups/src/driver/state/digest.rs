@@ -1,8 +1,4 @@
 //! Records which multicasts a fetched state already includes, so that they are not delivered again.
-//!
-//! A *state* is the application snapshot that state transfer copies from another member. `Contents`
-//! lists its multicasts by sender and sequence number. The *event reader* is the application's
-//! event stream.
 
 use rgroups_core::Uuid;
 use rgroups_core::types::state_contents::{Contents, Inclusion};

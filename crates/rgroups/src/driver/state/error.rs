@@ -1,9 +1,7 @@
 //! Converts the failure of a state transfer into the public error.
 //!
-//! The requester tries one *provider* (a member that may send its state) after another. The stack's
-//! `StateFailure` holds the outcome of each attempt (`tried`) and the final cause (`end`).
-//! `NotTaken` means that the application stopped reading the chunks, and `Overflow` that too many
-//! multicasts arrived during the transfer.
+//! The requester tries one provider after another, so the error has the outcome of each attempt as
+//! well as the final cause.
 
 use crate::driver::shared::Shared;
 use crate::{Address, StateAttempt, StateError, View};

@@ -3,9 +3,6 @@
 //! The protocol in the stack determines how the state is transmitted ([`TransferMode`]), but does
 //! not affect the API. An application can fetch or provide a state either whole or as a stream of
 //! chunks.
-//!
-//! The *driver* is the member's event loop. The *provider* is the member that sends its application
-//! state, and the *requester* the one that fetches it.
 
 mod digest;
 mod error;

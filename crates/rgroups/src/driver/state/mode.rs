@@ -1,8 +1,4 @@
 //! The state transfer mode of a stack.
-//!
-//! The *driver* is the member's event loop. `takeover_after` is the time for which a requester
-//! waits for a silent provider before it tries another member. An *external* address is announced
-//! to peers instead of the bound one, for example behind NAT.
 
 use crate::config::Config;
 use crate::net::External;

@@ -1,9 +1,6 @@
 //! The provider side of state transfer.
 //!
-//! A state travels from a *provider* to a *requester*: in one message (STATE_TRANSFER), in chunks
-//! called *parts* (STATE), or over a separate TCP connection (STATE_SOCK). `TransferMode` names
-//! these `Whole`, `Parts` and `Socket`. Each step of a response is a `StateAnswer`, which reaches
-//! the stack through the command queue of the member's event loop (the driver).
+//! In every transfer mode, the steps of a response reach the stack through the command queue.
 
 use super::socket::SocketWriter;
 use super::{TransferMode, socket};

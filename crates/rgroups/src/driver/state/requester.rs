@@ -1,10 +1,5 @@
 //! The requester side of state transfer. Passes chunks from the driver or a socket to the
 //! application.
-//!
-//! A state travels from a *provider* to a *requester*: in one message (STATE_TRANSFER), in chunks
-//! called *parts* (STATE), or over a separate TCP connection (STATE_SOCK). The *driver* is the
-//! member's event loop. The *digest* of a fetched state records which multicasts it includes, so
-//! that they are not delivered again.
 
 use super::State;
 use crate::driver::command_queue::{Caller, Request};

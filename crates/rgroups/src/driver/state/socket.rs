@@ -5,11 +5,6 @@
 //! confirms it through the stack.
 //!
 //! Each connection has its own thread, because blocking reads and writes provide the backpressure.
-//!
-//! The *provider* is the member that sends its application state, and the *requester* the one that
-//! fetches it. A `RequestHandle` sends the provider's responses (`StateAnswer`) through the stack,
-//! and `SendProgress` tells the application's writer how much was sent or why the transfer was
-//! aborted.
 
 use super::mode::SocketSettings;
 use super::provider::{MAX_BUFFERED, RequestHandle, SendProgress};

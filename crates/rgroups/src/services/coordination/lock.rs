@@ -1,8 +1,4 @@
 //! FIFO locks and semaphores with fencing tokens.
-//!
-//! A *fencing token* is a number that increases with every grant, so that a resource can reject a
-//! holder that has lost its lock. The *lease* is the time for which a member may rely on its locks
-//! without hearing from a quorum of voters.
 
 use std::fmt;
 use std::future::poll_fn;

@@ -1,5 +1,5 @@
 //! Locks, semaphores, elections, counters and maps, which the STORE layer replicates on the group's
-//! *voters*. These handles submit its operations.
+//! [voters](crate::Partitions). These handles submit its operations.
 
 mod counter;
 mod election;

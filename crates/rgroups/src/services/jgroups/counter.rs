@@ -1,8 +1,6 @@
 //! Distributed counters.
 //!
-//! The COUNTER protocol layer does the work; this module submits operations to it. PRIMARY is the
-//! optional protocol that marks at most one view of a partitioned group as *primary*, that is,
-//! allowed to keep working.
+//! The COUNTER protocol layer does the work; this module submits operations to it.
 
 use crate::types::error::Diagnose;
 use crate::types::names::Named;

@@ -1,7 +1,7 @@
 //! The channel's methods for making RPCs.
 //!
-//! Arguments are *typed* (encoded with a codec), raw bytes, or *JGroups values* (`ObjectValue`, the
-//! encoding that Java members understand).
+//! Arguments are encoded with a [codec](crate::codec), passed as raw bytes, or given as
+//! [JGroups values](crate::ObjectValue) for Java members.
 
 use bytes::Bytes;
 use rgroups_core::SendRefusal;

@@ -1,7 +1,4 @@
 //! Response filters.
-//!
-//! The *driver thread* runs the channel's event loop. A *typed* RPC encodes its result with serde,
-//! and *JGroups values* are the encoding that Java members understand.
 
 use super::service::value_of;
 use crate::panic::contain;

@@ -1,8 +1,4 @@
 //! Options, responses and errors of an RPC.
-//!
-//! A *target* is a member to which the request is addressed. A *state* is the application snapshot
-//! that a joining member fetches from another member. *Typed* arguments are encoded with serde,
-//! which only rgroups members can decode.
 
 use crate::codec::printable;
 use crate::types::error::Diagnose;

@@ -1,8 +1,7 @@
 //! Dispatches incoming requests to a channel's handlers.
 //!
-//! The *driver* is the member's event loop. The RPC layer of the stack announces each request with
-//! a `Requested` notice, and is answered with a `Respond` command. Arguments are either bytes, which
-//! also carry typed arguments, or *JGroups values*, the encoding that Java members understand.
+//! The RPC layer of the stack announces each request with a `Requested` notice, and is answered
+//! with a `Respond` command.
 
 use std::collections::BTreeMap;
 use std::fmt;

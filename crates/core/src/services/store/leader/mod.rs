@@ -1,9 +1,11 @@
-//! The role of the first voter of the view, which orders all operations.
+//! The role of the leader, which orders all operations.
 //!
-//! Whenever the voters change, the leader starts an *epoch*: it collects a promise from every voter,
-//! adopts the most recent log ([`plan`]), appends `Begin` and copies the log to the voters
-//! ([`peer`]). Once `Begin` is committed, it serves the clients ([`serving`]). This is the view
-//! change of Viewstamped Replication (Liskov and Cowling, 2012), with GMS as the failure detector.
+//! An *epoch* is the period of one leader with one set of voters, and *ballot* numbers order the
+//! epochs. Whenever the voters change, the leader starts a new one: it collects a promise from
+//! every voter, adopts the most recent log ([`plan`]), appends `Begin` and copies the log to the
+//! voters ([`peer`]). Once `Begin` is committed, it serves the clients ([`serving`]). This is the
+//! view change of Viewstamped Replication (Liskov and Cowling, 2012), with GMS as the failure
+//! detector.
 
 mod peer;
 pub(super) mod plan;

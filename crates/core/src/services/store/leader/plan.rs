@@ -1,9 +1,10 @@
 //! Decides, from the logs of all voters in the view, whether and from which log an epoch starts.
 //!
-//! A voter *has the state* if it has copied the log of a leader; a restarted voter is a new member
-//! and has not. With a quorum of N, at most 2N − 1 voters are alive at a time. Any N voters that have
-//! the state of one *generation* (an unbroken history) therefore include one that has each
-//! committed entry. Fewer cannot prove that, so they start a new generation and report a state loss.
+//! A voter has the state only once it has copied the log of a leader; a restarted voter is a new
+//! member and has not. With a quorum of N, at most 2N − 1 voters are alive at a time. Any N voters
+//! that have the state of one [generation](crate::services::store::Status::generation) therefore
+//! include one that has each committed entry. Fewer cannot prove that, so they start a new
+//! generation and report a state loss.
 
 use alloc::vec::Vec;
 

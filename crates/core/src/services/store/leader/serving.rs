@@ -1,10 +1,10 @@
 //! The leader's work within an epoch: it appends the clients' requests, commits them, responds, and
 //! ends the sessions of members that have left.
 //!
-//! A *session* holds a member's locks. Its member renews a *lease* on them directly with the voters.
-//! To take the locks away, the leader first commits a `Fence`, after which no quorum renews the
-//! lease, then waits for one lease, and only then commits `Close`. A new *generation* of the state
-//! likewise waits for one lease before it grants anything.
+//! A member renews its [lease](crate::services::store::lease) directly with the voters. To take its
+//! locks away, the leader therefore first commits a `Fence`, after which no quorum renews the
+//! lease, then waits for one lease, and only then commits `Close`. A new generation likewise waits
+//! for one lease before it grants anything.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -1,6 +1,6 @@
 //! A test group whose members run STORE on a zero-delay network with scripted message loss.
 //!
-//! Members are identified by their index. `TestStack` runs one member's layers in virtual time.
+//! Members are identified by their index.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;

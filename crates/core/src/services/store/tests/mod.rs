@@ -1,6 +1,4 @@
 //! Tests of STORE with several members. The simulator tests it under randomized faults.
-//!
-//! Members are identified by their index, and the first voter of a view is the leader.
 
 mod group;
 mod hostile;

@@ -1,7 +1,4 @@
 //! Tests of the state machine, the log, the plan of an epoch and the lease, each on its own.
-//!
-//! A *generation* is one unbroken history of the state. An *epoch* is the period of one leader with
-//! one set of voters, and its *ballot* orders it.
 
 use alloc::vec::Vec;
 

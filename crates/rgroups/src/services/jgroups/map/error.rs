@@ -1,8 +1,4 @@
 //! Errors of replicated maps.
-//!
-//! Every member holds a *replica* of the map. A change is sent to all members as an RPC, and
-//! SEQUENCER makes them apply changes in the same order. The *state* is the snapshot of a replica
-//! that a joining member fetches.
 
 use crate::services::rpc::RpcError;
 use crate::types::error::Diagnose;

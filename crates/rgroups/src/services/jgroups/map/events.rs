@@ -1,4 +1,4 @@
-//! Change notifications of a JGroups-compatible map. Every member holds a *replica* of the entries.
+//! Change notifications of a JGroups-compatible map.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The handle of a JGroups-compatible map, and its builder.
 //!
-//! Every member holds a *replica* (`MapReplica`) of the entries. Changes are sent to all members as
-//! RPCs, and a joining member fetches a snapshot, the *state*.
+//! Changes are sent to all members as RPCs, and a joining member fetches the entries by state
+//! transfer.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

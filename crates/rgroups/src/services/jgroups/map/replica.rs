@@ -1,12 +1,8 @@
 //! The local replica of a map. The driver feeds it requests, views and fetched states in delivery
 //! order.
 //!
-//! The *driver* is the member's event loop, a *request* is an incoming RPC such as a change of the
-//! map, and a *state* is a snapshot of another member's replica. After a view change, the members
-//! report on their replicas, and those that differ fetch the surviving one. The `Replicator`
-//! decides all this, and returns `ReplicatorAction`s for this module to perform; its `take`
-//! installs a fetched state. PRIMARY is the optional protocol that marks at most one view of a
-//! partitioned group as *primary*, that is, allowed to keep working.
+//! The `Replicator` makes the decisions, and returns `ReplicatorAction`s for this module to
+//! perform.
 
 use super::events::{EventQueue, LostEntry, MapEvent};
 use crate::driver::Service;
