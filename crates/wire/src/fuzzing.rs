@@ -15,8 +15,8 @@ use core::fmt::Debug;
 /// Maximum frame size that [`tcp_stream`] accepts, in bytes.
 const MAX_FRAME: usize = 1 << 16;
 
-/// Decodes a packet, and checks that the fast-path decoder for message runs (messages with
-/// consecutive seqnos) agrees with the general decoder.
+/// Decodes a packet, and checks that the fast-path decoder for message runs agrees with the general
+/// decoder.
 pub fn frame(data: &[u8]) {
     let packet = Bytes::copy_from_slice(data);
     if let Some((start, payloads)) = crate::RunStart::decode(Context::default(), &packet) {

@@ -12,7 +12,7 @@ use crate::{Decode, Decoded, Encode, Reader, Writer};
 /// The extension identified by the first byte of a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StablePayloadKind {
-    /// 1: repair of the tails (last messages) of departed members.
+    /// 1: repair of the tails of departed members.
     TailRepair,
     /// 2: a member's stability report.
     Report,

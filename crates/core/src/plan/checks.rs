@@ -407,8 +407,8 @@ fn check_windows(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
 }
 
 fn check_durations(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-    // With a zero interval, every turn (one event-loop iteration) would send a heartbeat and every
-    // heartbeat would cause a turn.
+    // With a zero interval, every turn would send a heartbeat and every heartbeat would cause a
+    // turn.
     let intervals = [
         ("FD_ALL3", "interval", "heartbeats would be sent"),
         ("FD_ALL", "interval", "heartbeats would be sent"),

@@ -362,11 +362,10 @@ impl StackPlan {
         }
     }
 
-    /// Returns the limit, in bytes, on this member's multicasts that are not stable yet, that is,
-    /// not known to be delivered by all members. The limit allows for the data of three STABLE
-    /// rounds (one complete, one in progress and one lost), plus twice the multicast credit for
-    /// data in flight. Returns 0, for no limit, if `STABLE.max_bytes` is 0 or the plan has no
-    /// STABLE.
+    /// Returns the limit, in bytes, on this member's multicasts that are not stable yet. The limit
+    /// allows for the data of three STABLE rounds (one complete, one in progress and one lost),
+    /// plus twice the multicast credit for data in flight. Returns 0, for no limit, if
+    /// `STABLE.max_bytes` is 0 or the plan has no STABLE.
     fn own_limit(&self) -> u64 {
         let round = self.config::<StableConfig>().map_or(0, |c| c.max_bytes.0);
         let credits = self.config::<MfcConfig>().map_or(0, |c| c.max_credits.0);

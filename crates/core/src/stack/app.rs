@@ -42,7 +42,7 @@ pub enum Command {
     Consumed(Vec<Consumed>),
     /// Reports how far the driver is behind the application, so that a flush can cover messages
     /// that were accepted but not yet submitted. A driver that submits every accepted message
-    /// within one turn (one event-loop iteration) need not send it.
+    /// within one turn need not send it.
     Backlog(Backlog),
     /// Fetches the state of another member. Completes with [`AppEvent::StateFetched`].
     FetchState(FetchState),
@@ -405,8 +405,8 @@ impl OpResult {
     }
 }
 
-/// Running totals of the requests in the queue of a driver (the event loop that runs the stack).
-/// `accepted - submitted` requests are still waiting in that queue.
+/// Running totals of the requests in the queue of a driver. `accepted - submitted` requests are
+/// still waiting in that queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
     /// Requests that the driver has accepted from the application.

@@ -106,9 +106,8 @@ impl Cx<'_> {
 
     /// Loops a message of this member back, starting at the layer above this one.
     ///
-    /// The message is queued as a new input of this turn (one event-loop iteration), like one from
-    /// the network, so that it cannot overtake other work. Consecutive regular multicasts are
-    /// combined into one batch.
+    /// The message is queued as a new input of this turn, like one from the network, so that it
+    /// cannot overtake other work. Consecutive regular multicasts are combined into one batch.
     pub fn loopback(&mut self, m: impl Into<Message>) {
         let (layer, m) = (self.me + 1, m.into());
         match self.inner.loopback.back_mut() {
@@ -122,7 +121,7 @@ impl Cx<'_> {
         }
     }
 
-    /// Like [`Cx::loopback`], for a message run (consecutive messages processed as a unit).
+    /// Like [`Cx::loopback`], for a [message run](crate::MessageRun).
     pub(crate) fn loopback_run(&mut self, run: MessageRun) {
         self.inner.loopback.push_back((self.me + 1, Loopback::Run(run)));
     }
@@ -271,7 +270,7 @@ impl Cx<'_> {
         SendToken { owner: Owner::Layer(self.me as u8), key, op }
     }
 
-    /// Returns whether the mutant (a deliberate bug for mutation testing) `m` is enabled.
+    /// Returns whether the mutant `m` is enabled.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn mutant(&self, m: crate::stack::mutants::Mutant) -> bool {

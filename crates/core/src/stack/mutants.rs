@@ -18,8 +18,7 @@ pub enum Mutant {
     ViewSkipped,
     /// GMS applies a delta view to its current view, even if that is not the delta's base.
     DeltaOnWrongBase,
-    /// GMS installs views immediately, without tail repair (agreement on the last multicasts of
-    /// departed members).
+    /// GMS installs views immediately, without tail repair.
     TailsNotRepaired,
     /// The member that decides the outcome of a tail repair does so immediately, without the other
     /// members' reports.

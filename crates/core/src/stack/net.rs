@@ -25,8 +25,7 @@ pub struct ConnId(pub u64);
 pub enum NetOp {
     /// Sends messages in one packet.
     Frame(OutFrame),
-    /// Sends a run (consecutive messages processed as a unit) in one
-    /// packet.
+    /// Sends a [message run](crate::MessageRun) in one packet.
     Run(OutRun),
     /// An operation on the streams of the layer with this protocol id.
     Stream(ProtId, StreamOp),

@@ -38,8 +38,8 @@ struct Changed {
     flow: Flow,
 }
 
-/// Visits the payloads of a run (consecutive messages processed as a unit). If the result is no
-/// longer a valid run, its messages are emitted individually and `run` is left empty.
+/// Visits the payloads of a run. If the result is no longer a valid run, its messages are emitted
+/// individually and `run` is left empty.
 pub(super) fn run(
     layer: &mut dyn Protocol,
     dir: Dir,

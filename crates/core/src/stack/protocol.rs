@@ -66,8 +66,7 @@ pub struct Interests {
     pub frequent_events: FrequentEvents,
     /// Consumption by the application or by layers above.
     pub consumed: bool,
-    /// A call at the end of every turn (one event-loop iteration), before the transport closes its
-    /// frames.
+    /// A call at the end of every [turn](crate::stack), before the transport closes its frames.
     pub end_turn: bool,
     /// Whether the layer's timers are deferred in a turn that leaves received input unprocessed.
     /// Set it if the timers detect failures of peers, because that input may show that a peer is
@@ -150,8 +149,8 @@ pub trait Protocol: core::fmt::Debug + Send + 'static {
     /// here.
     fn up(&mut self, _batch: &mut Batch, _cx: &mut Cx<'_>) {}
 
-    /// Handles a run (consecutive messages processed as a unit) going down. Implement it to avoid
-    /// splitting the run. The effect must equal that of [`Protocol::down`] on each message.
+    /// Handles a [message run](crate::MessageRun) going down. Implement it to avoid splitting the
+    /// run. The effect must equal that of [`Protocol::down`] on each message.
     fn run_down(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
         RunFlow::Split
     }

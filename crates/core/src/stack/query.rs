@@ -151,9 +151,8 @@ pub enum Query<'a> {
     ///
     /// Admission numbers the application's messages consecutively, and the first value is the
     /// number that the next one will get ([`Message::serial`](crate::Message::serial)). The second
-    /// value counts the requests that the driver (the event loop that runs the stack) has accepted
-    /// from the application, and those that it has passed to the stack. The difference is still in
-    /// the driver's queue.
+    /// value counts the requests that the driver has accepted from the application, and those that
+    /// it has passed to the stack. The difference is still in the driver's queue.
     Submissions(&'a Reply<(u64, Backlog)>),
     /// The confirmations that are still missing after
     /// [`AckEvent::Confirm`](super::event::AckEvent::Confirm), with which a leaving member asks the
@@ -295,9 +294,7 @@ pub struct Outstanding {
 
 /// The progress of the stability protocol.
 ///
-/// A multicast is stable once every member has delivered it, and can then be purged from the
-/// retransmission buffers. In each round, the members report to the coordinator what they have
-/// delivered.
+/// In each round, the members report to the coordinator what they have delivered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StabilityGauge {
     /// At the coordinator: the members that have not reported in the current round.

@@ -38,7 +38,7 @@ pub struct Timers {
 
 impl Timers {
     /// Arms `(layer, key)` for `at`, replacing any other deadline. An unchanged deadline keeps its
-    /// position, so that a timer that is due still fires in this turn (one event-loop iteration).
+    /// position, so that a timer that is due still fires in this turn.
     pub fn arm(&mut self, layer: usize, key: TimerKey, at: Time) {
         match self.armed(layer, key) {
             Some(armed) if armed == at => return,

@@ -188,8 +188,7 @@ pub enum Trace {
         /// "started", "installed", "cancelled" …
         step: &'static str,
     },
-    /// A step of tail repair (agreement on the last multicasts of departed members): "frozen",
-    /// "repaired".
+    /// A step of tail repair: "frozen", "repaired".
     TailRepair {
         /// The pending view.
         view: ViewId,

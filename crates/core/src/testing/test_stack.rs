@@ -219,7 +219,7 @@ impl TestStack {
         self.stack.receive(self.now, NetEvent::Frame { frame, from: None });
     }
 
-    /// Advances time by `d`, running a turn (one event-loop iteration) whenever a timer is due.
+    /// Advances time by `d`, running a turn whenever a timer is due.
     pub(crate) fn run(&mut self, d: Duration) {
         let end = self.now + d;
         self.stack.end_turn(self.now);

@@ -57,9 +57,8 @@ pub fn repairs_tails(m: Uuid) -> bool {
     capabilities(m) & TAIL_REPAIR != 0
 }
 
-/// Returns whether `a` and `b` exchange reports about the tails (last multicasts) of departed
-/// members. Members that retain messages repair the differences; members that retain none only
-/// detect them.
+/// Returns whether `a` and `b` exchange reports about the tails of departed members. Members that
+/// retain messages repair the differences; members that retain none only detect them.
 #[must_use]
 pub fn exchange_tail_reports(a: Uuid, b: Uuid) -> bool {
     is_rgroups(a) && is_rgroups(b) && repairs_tails(a) == repairs_tails(b)

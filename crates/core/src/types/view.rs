@@ -73,7 +73,7 @@ impl View {
         Extension::address(m, self.extension(m))
     }
 
-    /// Returns the coordinator, which is the first member.
+    /// Returns the coordinator.
     #[must_use]
     pub fn coordinator(&self) -> Uuid {
         self.members[0]

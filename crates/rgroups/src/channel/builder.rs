@@ -37,8 +37,7 @@ use tokio::sync::oneshot;
 /// The maximum length of a cluster name in bytes. The wire format has a signed 16-bit length.
 const CLUSTER_NAME_LIMIT: usize = 32_767;
 /// A fallback timeout for outgoing connections, enforced by the socket layer. It rarely expires,
-/// because the node (the protocol stack and its connection logic) has its own, normally shorter,
-/// connect timeout.
+/// because the node has its own, normally shorter, connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Default of [`ChannelBuilder::inbound_limit`].
 const INBOUND_LIMIT: u64 = 64_000_000;

@@ -71,14 +71,14 @@ pub struct Events {
     /// The set of multicasts included in a state that was fetched while earlier messages were still
     /// unread.
     state_digest: Option<Arc<StateDigest>>,
-    /// The generation (a count of the states fetched so far) of the last state digest that this
-    /// reader loaded. If the shared generation differs, a newer state has been fetched.
+    /// The value of `Shared::generation` when this reader last loaded a state digest. If the shared
+    /// generation differs, a newer state has been fetched.
     digest_generation: u64,
     /// Whether a report may run a turn of the member, which it does only from an `async` method.
     caller: Caller,
 }
 
-/// A message run (consecutive messages delivered as a unit) that is being read.
+/// A message run that is being read.
 #[derive(Debug)]
 struct RunReader {
     from: Uuid,
@@ -294,9 +294,8 @@ impl Events {
         }
     }
 
-    /// Checks whether a new state has been fetched, and if so loads its digest (the set of
-    /// multicasts that it includes). Unread multicasts in that set are then skipped, so that the
-    /// application does not apply them twice.
+    /// Checks whether a new state has been fetched, and if so loads its digest. Unread multicasts
+    /// in that set are then skipped, so that the application does not apply them twice.
     fn refresh_state_digest(&mut self) {
         let latest_state_digest = &self.owner.shared.latest_state_digest;
         if latest_state_digest.generation() != self.digest_generation {

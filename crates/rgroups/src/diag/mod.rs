@@ -130,9 +130,9 @@ impl RequestHandler {
         Some(snapshot.answer(&request))
     }
 
-    /// Requests a snapshot of the protocols' state from the driver (the member's event loop). The
-    /// wait must be bounded: a driver that is shutting down waits for this thread to exit, so an
-    /// unbounded wait would deadlock.
+    /// Requests a snapshot of the protocols' state from the driver. The wait must be bounded: a
+    /// driver that is shutting down waits for this thread to exit, so an unbounded wait would
+    /// deadlock.
     fn inspect(&self, shared: &Shared) -> Option<Inspection> {
         let (reply, mut answer) = oneshot::channel();
         if !shared.commands.push(DriverRequest::Inspect(reply)) {

@@ -127,9 +127,8 @@ pub(crate) struct Member {
     /// Messages that the driver discarded without passing them to the application. They are
     /// reported to the stack as consumed, so that their credit is returned.
     released: Vec<Consumed>,
-    /// The send queues whose window (the bytes that can be sent without waiting) may have changed,
-    /// and is therefore published to the channel's handles after this turn. `max` caches the
-    /// maximum credit of each queue.
+    /// The send queues whose window may have changed, and is therefore published to the channel's
+    /// handles after this turn. `max` caches the maximum credit of each queue.
     dirty_queues: Vec<QueueId>,
     max: BTreeMap<QueueId, u64>,
     /// The count of credit grants when the multicast window was last published with ample credit. It is
@@ -331,8 +330,8 @@ impl Member {
         for ev in self.received.drain(..) {
             self.node.receive(now, ev);
         }
-        // Pass the stack's notices to services (such as RPC) before taking requests from the
-        // command queue. A reply that a service queues immediately is then sent in this turn.
+        // Pass the stack's notices to services before taking requests from the command queue. A
+        // reply that a service queues immediately is then sent in this turn.
         let mut woken_tasks = 0;
         while let Some(ev) = self.node.stack_mut().poll_app_if(is_for_service) {
             woken_tasks += usize::from(matches!(ev, AppEvent::Notice(_)));
@@ -895,8 +894,8 @@ fn is_from_peer(ev: &RawEvent) -> bool {
     matches!(ev, RawEvent::Datagram { .. } | RawEvent::Received { .. })
 }
 
-/// Returns whether the event is addressed to a service (such as RPC), which may respond to it
-/// within the same turn.
+/// Returns whether the event is addressed to a service, which may respond to it within the same
+/// turn.
 fn is_for_service(ev: &AppEvent) -> bool {
     matches!(ev, AppEvent::Notice(_) | AppEvent::Resolved { result: OpResult::Service(_), .. })
 }

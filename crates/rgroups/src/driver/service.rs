@@ -8,9 +8,8 @@ use std::any::Any;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The part of a service (such as RPC, locks or maps) that runs in the member's event loop. It
-/// receives views, fetched states and notices (unsolicited notifications from a protocol layer) in
-/// delivery order. No method may block. The service is dropped when the member ends.
+/// The part of a service that runs in the member's event loop. It receives views, fetched states
+/// and notices in delivery order. No method may block. The service is dropped when the member ends.
 pub(crate) trait Service: Any + Debug + Send + Sync {
     /// Handles a notice, or returns it for the next service.
     fn on_notice(&self, _shared: &Arc<Shared>, notice: Notice) -> Option<Notice> {

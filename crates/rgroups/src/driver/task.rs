@@ -13,7 +13,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::Handle;
 
-/// The number of turns (event-loop iterations) after which the task yields to others.
+/// The number of turns after which the task yields to others.
 const TURNS_PER_POLL: usize = 4;
 
 /// Spawns the task of `member`. Returns `None` if the runtime cannot watch sockets.

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
 /// Maximum bytes queued for one receiver. Further datagrams are dropped.
 const QUEUE_LIMIT: usize = 64_000_000;
-/// Maximum datagrams received per turn (event-loop iteration).
+/// Maximum datagrams received per turn.
 const PER_TURN: usize = 64;
 
 type Hubs = HashMap<String, Arc<Hub>>;

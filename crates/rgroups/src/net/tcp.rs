@@ -33,7 +33,7 @@ const MAX_CONNECTIONS: usize = 4096;
 /// Maximum write queue of one connection, in bytes. The node applies backpressure well below this
 /// limit; a connection that exceeds it is aborted.
 const QUEUE_LIMIT: usize = 256_000_000;
-/// Maximum connections accepted per listener and turn (event-loop iteration).
+/// Maximum connections accepted per listener and turn.
 const ACCEPTS_PER_TURN: usize = 32;
 /// Pause after an accept error, such as running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -15,7 +15,7 @@ use std::time::Instant;
 
 /// Slices per system call.
 const SLICES: usize = 64;
-/// Maximum bytes read from one connection per turn (event-loop iteration).
+/// Maximum bytes read from one connection per turn.
 pub(crate) const READ_CHUNK: usize = 256 * 1024;
 /// Reads smaller than this many bytes are copied out of the shared read buffer, so that they do not
 /// keep the whole buffer allocated.

@@ -23,8 +23,7 @@ use std::io;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// Maximum receive calls per socket and turn (event-loop iteration), which bounds the input of a
-/// turn.
+/// Maximum receive calls per socket and turn, which bounds the input of a turn.
 const RECEIVES_PER_TURN: usize = 4;
 /// The number of datagrams that a receive call is prepared for under light traffic. Preparing all
 /// slots takes longer than receiving one datagram.

@@ -56,7 +56,7 @@ impl View {
         &self.members
     }
 
-    /// Returns the coordinator, which is the first member.
+    /// Returns the coordinator.
     #[must_use]
     pub fn coordinator(&self) -> Address {
         self.members[0]

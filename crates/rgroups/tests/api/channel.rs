@@ -105,8 +105,8 @@ fn stalled_reader_blocks_senders_without_loss(kind: Kind) {
 }
 
 /// Each member reads one message for every one it sends, while two arrive. The unread backlog
-/// therefore exceeds the 2 MB credit. A member that is blocked in `send` grants an overdraft (extra
-/// credit that prevents a deadlock), which allows a backlog of up to 4 MB.
+/// therefore exceeds the 2 MB credit. A member that is blocked in `send` grants an overdraft, which
+/// allows a backlog of up to 4 MB.
 fn sending_from_the_receive_loop_does_not_hang(kind: Kind) {
     const EACH: usize = 64;
     let config = config(kind).set("MFC", "max_credits", "2M").expect("valid");

@@ -20,7 +20,7 @@ fn eventually(description: &str, done: impl Fn() -> bool) {
     }
 }
 
-/// Checks that idle members run few turns (event-loop iterations).
+/// Checks that idle members run few turns.
 fn idle_members_sleep(kind: Kind) {
     let members = cluster(&config(kind), 3);
     // Let the work that follows the joins finish.

@@ -13,7 +13,7 @@ const TIMES: u64 = 1000;
 const BATCH: u64 = 32;
 
 /// A no-op layer. The top one sends a message per command; the bottom one delivers a batch per
-/// turn (event-loop iteration).
+/// turn.
 #[derive(Debug)]
 struct NoOpLayer {
     interests: Interests,

@@ -33,8 +33,7 @@ const CLUSTER: Bytes = Bytes::from_static(b"steady");
 /// returns the number of operations performed.
 type Workload = (&'static str, fn() -> u64);
 
-/// The workloads. A message run is a series of consecutive messages processed as a unit, and a
-/// turn is one event-loop iteration.
+/// The workloads.
 const WORKLOADS: [Workload; 19] = [
     ("encode 64 B: in a message run", write_run),
     ("decode 64 B: in a message run", read_run),
@@ -161,8 +160,8 @@ fn read_list() -> u64 {
     messages.len() as u64
 }
 
-/// Has four members each send `messages` multicasts per turn (event-loop iteration), measured after
-/// a warm-up that grows the buffers.
+/// Has four members each send `messages` multicasts per turn, measured after a warm-up that grows
+/// the buffers.
 fn measure_steady_state(size: usize, messages: usize, separate_commands: bool) -> u64 {
     let mut cluster = Cluster::formed(4, false);
     cluster.separate_commands = separate_commands;

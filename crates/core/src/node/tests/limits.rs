@@ -97,6 +97,7 @@ fn handshake_with_the_local_address_is_rejected() {
     let conn = ConnId(RawOp::ACCEPTED);
     let accepted = RawEvent::Accepted { conn, port: Port::Transport, from: at(4000) };
     links.on_event(Time::ZERO, accepted, &mut out, &mut |_| {});
+    // A handshake: the JGroups cookie "bela", the version and the address of the sender.
     let bytes = Bytes::from_static(b"bela\x29\x46\x00\x07\x04\x7f\x00\x00\x01\x00\x09");
     let mut events = Vec::new();
     let mut sink = |ev: LinkEvent| events.push(ev);

@@ -141,6 +141,7 @@ fn huge_frame_length_closes_the_connection() {
     let mut n = net(2, 3);
     let s = n.foreign_connect(transport(1), Port::Transport);
     n.run(ms(5));
+    // A handshake: the JGroups cookie "bela", the version and the address of the sender.
     n.foreign_write(s, b"bela\x29\x46\x00\x07\x04\x7f\x00\x00\x01\x1e\xff\x7f\xff\xff\xff");
     n.run(ms(20));
     assert!(n.foreign_events.iter().any(|(_, ev)| matches!(ev, RawEvent::Closed { .. })));

@@ -372,8 +372,7 @@ impl Net {
         self.schedule(at, Arrival::Stream(stream, end, ev));
     }
 
-    /// Ends the turn (one event-loop iteration) of member `i`, performs its network operations, and
-    /// collects its other output.
+    /// Ends the turn of member `i`, performs its network operations, and collects its other output.
     fn finish_turn(&mut self, i: usize) {
         let now = self.now;
         let Some(node) = &mut self.nodes[i] else { return };

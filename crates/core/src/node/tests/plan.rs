@@ -59,7 +59,7 @@ impl Hub {
         self.now = end;
     }
 
-    /// Runs turns (event-loop iterations) until no packet is in flight.
+    /// Runs turns until no packet is in flight.
     fn settle(&mut self) {
         let mut packets: VecDeque<(usize, RawEvent)> = VecDeque::new();
         for i in 0..self.nodes.len() {

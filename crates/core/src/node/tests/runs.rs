@@ -18,7 +18,7 @@ use core::time::Duration;
 
 const MEMBERS: usize = 3;
 
-/// The way in which the sends of a turn (one event-loop iteration) are submitted.
+/// The way in which the sends of a turn are submitted.
 #[derive(Clone, Copy, PartialEq)]
 enum Submit {
     InRuns,

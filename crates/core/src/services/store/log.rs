@@ -26,6 +26,7 @@ pub(super) struct Log {
     /// The most recently applied entries, with their sizes.
     applied: VecDeque<(Entry, usize)>,
     applied_bytes: usize,
+    /// The entries that are not known to be committed.
     tail: VecDeque<Entry>,
     /// The ballot in which this voter last copied a leader's log; 0 if it has no vote yet.
     pub(super) ballot: u64,

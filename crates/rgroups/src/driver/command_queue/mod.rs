@@ -28,8 +28,7 @@ use tokio::sync::oneshot;
 /// queued, but waits until the stack has accepted it. Credit already limits the bytes queued per
 /// destination, so only traffic without flow control or to many destinations reaches this size.
 const LIMIT: u64 = 8_000_000;
-/// Maximum cost of a run (consecutive messages queued as a unit), in bytes. Once a run reaches
-/// it, the next message starts a new one.
+/// Maximum cost of a run, in bytes. Once a run reaches it, the next message starts a new one.
 const MAX_RUN_COST: u64 = 256_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +78,7 @@ pub(crate) enum Attempt {
     Closed,
 }
 
-/// Whether the caller may run the turn (event-loop iteration) for its own request.
+/// Whether the caller may run the turn for its own request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Caller {
     /// An `async` method, which holds no lock that a turn could need.
@@ -207,8 +206,7 @@ impl CommandQueue {
         Attempt::Admitted
     }
 
-    /// Like [`CommandQueue::attempt`] for a plain multicast (non-empty bytes without flags). Takes
-    /// `payload` if it is admitted.
+    /// Like [`CommandQueue::attempt`] for a plain multicast. Takes `payload` if it is admitted.
     pub(crate) fn attempt_plain(&self, payload: &mut Bytes) -> bool {
         let cost = send_cost(payload.len());
         let mut state = self.lock();

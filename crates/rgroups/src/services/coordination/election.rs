@@ -1,4 +1,4 @@
-//! Named leader elections. The leader is the holder of a lock, and its *term* is the fencing token.
+//! Named leader elections. Each is built on a lock, whose holder is the leader.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -274,7 +274,7 @@ impl Semaphore {
 }
 
 impl LockGuard {
-    /// Returns the fencing token.
+    /// Returns the *fencing token*, a number that increases with every grant of the lock.
     ///
     /// Pass it to the protected resource, and make the resource reject any token below the highest
     /// that it has seen. This stops a paused holder that has not noticed its loss yet.

@@ -20,8 +20,9 @@ pub struct QuorumStatus {
     pub quorum: Option<u32>,
     /// The members of the view that are configured as voters.
     pub voters: Vec<Address>,
-    /// Identifies an unbroken history of the state by its start, in microseconds since 1970. It
-    /// changes with a state loss or a restart of the whole group. `None` until one is known.
+    /// The start of the store's [generation](rgroups_core::services::store::Status::generation), in
+    /// microseconds since 1970. It changes with a state loss or a restart of the whole group.
+    /// `None` until one is known.
     pub generation: Option<u64>,
     /// How often this member has learned that acknowledged updates may have been lost.
     pub state_losses: u64,
