@@ -1,8 +1,6 @@
 //! The member processes of a run, and their history so far.
 //!
-//! A *run* is one execution of a test scenario. Its *history* holds the calls, deliveries and views
-//! that each member process has logged. A *host* is one of `HOSTS` network addresses, and runs one
-//! member at a time.
+//! Each of the `HOSTS` network addresses runs one member at a time.
 
 use crate::history::{History, MemberLog};
 use crate::member::{Command, Setup};

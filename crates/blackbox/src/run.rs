@@ -1,11 +1,4 @@
 //! One run: forms a group, injects faults under load, lets the group recover and checks it.
-//!
-//! The `Cluster` starts one member process on each host (a network address) and collects their logs
-//! into a *history*, which the checker compares with the documented guarantees. The group has
-//! *converged* when all live members share one view. *Tail repair* makes the surviving members
-//! deliver the same last multicasts of a departed member. A *flush* is an operation that waits
-//! until all members have delivered all multicasts sent before it. `Report::expect` records a
-//! violation of a rule unless the given condition is true.
 
 use crate::check::{Report, Rule};
 use crate::cluster::Cluster;

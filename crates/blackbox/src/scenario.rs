@@ -1,8 +1,7 @@
 //! The parameters of one run.
 //!
-//! A *run* is one execution of the black-box fault test. The stacks are named after JGroups' stack
-//! files: `udp` and `tcp` use NAKACK2, while `udp-new` and `tcp-new` use NAKACK4, where only the
-//! sender keeps copies of its multicasts.
+//! The stacks are named after JGroups' stack files: `udp` and `tcp` use NAKACK2, while `udp-new`
+//! and `tcp-new` use NAKACK4, where only the sender keeps copies of its multicasts.
 
 use crate::network::HOSTS;
 use clap::{Args, ValueEnum};

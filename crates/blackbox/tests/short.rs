@@ -1,8 +1,6 @@
 //! The short form of the black-box test: one run per stack, on the loopback interface.
 //!
-//! A run injects faults into a group of member processes under load, and then checks their logs
-//! against *rules*, each of which is one documented guarantee. Its report lists how often each rule
-//! was applied, as `Rule=count`.
+//! The report of a run lists how often each rule was applied, as `Rule=count`.
 
 use std::process::{Command, Stdio};
 

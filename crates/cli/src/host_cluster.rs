@@ -1,8 +1,7 @@
 //! Joins the cluster that hosts a lock, counter or map, under the partition policy of `--quorum`.
 //!
-//! A *voter* stores the objects of a group, and a *quorum* is the number of voters that must store
-//! an update. The commands that use this module are short-lived, so they vote only in a group that
-//! accepts split brain, where every partition continues on its own.
+//! The commands that use this module are short-lived, so they vote only in a group that accepts
+//! split brain.
 
 use crate::args::{HostClusterArgs, Quorum};
 use crate::failure::Failure;

@@ -1,4 +1,4 @@
-//! `node`: a long-running *voter*, which stores the locks, counters, elections and maps of a group.
+//! `node`: runs a long-lived voter.
 
 use crate::args::{NodeArgs, Quorum};
 use crate::failure::Failure;

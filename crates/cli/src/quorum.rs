@@ -1,7 +1,4 @@
 //! `quorum`: shows the state of a cluster's voters, or changes their quorum.
-//!
-//! A *voter* stores the locks, counters, elections and maps of a group. The *quorum* is the number
-//! of voters that must store an update.
 
 use crate::args::QuorumArgs;
 use crate::failure::Failure;

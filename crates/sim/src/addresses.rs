@@ -3,9 +3,7 @@
 //! Each host has an address in 10.0.0.0/8. As in the default stacks, its transport uses port 7800
 //! and its failure detector port 7900.
 //!
-//! A `StackPlan` is the configuration of a protocol stack. Protocols with a listener of their own,
-//! such as the failure detector (the *monitor*), give its port as an offset from the transport's.
-//! `Bound` lists the resulting addresses.
+//! Protocols with a listener of their own give its port as an offset from the transport's.
 
 use crate::network::Host;
 use rgroups_core::node::Bound;

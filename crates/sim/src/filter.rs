@@ -2,9 +2,6 @@
 //! from A to B".
 //!
 //! Dropping a message does not affect the other messages in its packet.
-//!
-//! A packet decodes to a `Frame`, the JGroups wire format, which holds a single message or a list
-//! of bundled messages.
 
 use crate::headers::kind_of;
 use crate::network::Host;

@@ -1,11 +1,10 @@
-//! Applies filter rules to byte streams.
+//! Applies [filter rules](crate::filter) to byte streams.
 //!
 //! Each write to a connection is decoded into frames, filtered and encoded again. A write that does
 //! not consist of whole frames passes unchanged.
 //!
-//! A *filter rule* drops or delays selected protocol messages on the simulated network. A *frame*
-//! is a length-prefixed packet. The side that opens a connection first writes the JGroups
-//! handshake, which starts with the cookie `bela`; such a write needs the acceptor's decoder.
+//! The side that opens a connection first writes the JGroups handshake, which starts with the
+//! cookie `bela`; such a write needs the acceptor's decoder.
 
 use crate::network::{Host, Network};
 use bytes::{Bytes, BytesMut};

@@ -1,7 +1,7 @@
 //! A fuzz target that feeds packet sequences to a whole member of a running group.
 //!
 //! The group always forms in the same way, so packets that [`seed_records`] recorded have valid
-//! addresses, view ids and sequence numbers. A `Node` is a member's protocol stack with its codecs.
+//! addresses, view ids and sequence numbers.
 
 use crate::addresses;
 use crate::network::Host;

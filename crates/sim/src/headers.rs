@@ -1,7 +1,5 @@
-//! Names of message kinds, as used in filter rules and transcripts.
-//!
-//! A *filter rule* drops or delays selected messages on the simulated network. A *transcript* is
-//! the text log of a simulation run.
+//! Names of message kinds, as used in [filter rules](crate::filter) and
+//! [transcripts](crate::transcript).
 
 use rgroups_core::wire::header::{
     FcHeader, FdSock2Kind, GmsKind, Header, Merge3Header, NakAckHeader, PingKind, RsvpKind,

@@ -3,9 +3,6 @@
 //! The network decides whether and when each packet arrives, but stores no packets. The cluster
 //! schedules datagrams, and [`crate::connections`] schedules stream data. The network knows only
 //! host indices, not the processes that run on the hosts.
-//!
-//! A *filter rule* (`Rule`) drops or delays selected protocol messages within a packet. An
-//! *incarnation* is one process on a host, from its start to its exit.
 
 use crate::filter::{Rule, Verdict};
 use crate::message_counter::MessageCounter;

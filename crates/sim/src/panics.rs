@@ -2,10 +2,6 @@
 //!
 //! Such a panic is a violation and must not abort the simulator. Its message and location are
 //! captured for the report instead of being printed.
-//!
-//! A *stack* is the protocol code of one simulated member, and a *violation* is a test failure that
-//! the simulator reports. A *swarm* is a batch of randomized simulation runs, each determined by a
-//! seed.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};

@@ -1,8 +1,6 @@
 //! The deployment of STORE in a simulation, and the requests of simulated applications.
 //!
-//! A *voter* stores the replicated state. A *generation* is one unbroken history of that state. A
-//! *lease* is the time for which a member may rely on its locks without reaching a quorum. Map keys
-//! are numbers, and a value is identified by the index of the operation that wrote it.
+//! Map keys are numbers, and a value is identified by the index of the operation that wrote it.
 
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::store::{Failure, LockKind, LockLoss, LockName, Status, VoterRefusal};

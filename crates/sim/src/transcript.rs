@@ -1,18 +1,5 @@
-//! Renders a run as text, one line per event, and hashes it. Equal seeds must produce equal hashes.
-//!
-//! A *run* is one simulation, and its `History` is the record of its events. An *incarnation* is
-//! one process on a simulated host, from its start to its exit. A `Trace` is a diagnostic event
-//! from inside a protocol stack.
-//!
-//! Terms in the events: an application *consumes* a message when it finishes processing it.
-//! `Resolved` is the result of a send. An *object* is a COUNTER counter. A *flush* is an
-//! application operation that waits until all members have consumed the multicasts that any member
-//! sent before it. *Tail repair* is the survivors' agreement on the last multicasts (the *tail*) of
-//! a departed member; `FlushIncomplete` warns that it could not be confirmed. A view is
-//! *synchronous* if view synchrony holds for it, and *primary* if it is the side of a partition
-//! that may act. *Uniform* delivery waits until all members have a message. A `Pool` is the flow
-//! control account of a message: multicast, unicast, the sequencer's (`Ordered`) or none
-//! (`Exempt`). A `Phase` is a stage of a randomized run.
+//! The *transcript* of a run: its [history](crate::history) as text, one line per event, and the
+//! hash of that text. Equal seeds must produce equal hashes.
 
 use crate::cluster::{StateTransferResult, object_op_index, rpc_index};
 use crate::history::{EventKind, History, HistoryEntry, MessageId, Phase, RpcResult};

@@ -1,16 +1,9 @@
-//! Mutation tests for the swarm (randomized simulation) and its oracles (invariant checkers). Each
-//! mutant (a deliberate protocol bug) must be detected within 500 seeds; most are detected within
-//! ten.
+//! Mutation tests for the swarm and its oracles. Each mutant must be detected within 500 seeds;
+//! most are detected within ten.
 //!
 //! `DeltaOnWrongBase` needs a member that missed a view, which reliable multicast normally
 //! prevents. It shows only at a member that was excluded and still receives from the members that
 //! excluded it.
-//!
-//! A *seed* determines one run. A `RunSpec` names the kinds of faults (the *profile*), the group
-//! size, the stack and the optional features of a run. The features used here include `primary`
-//! (selection of the one side of a partition that may act, which a member trusts for a limited
-//! *lease*), `vsync` (view synchrony), `calls` (RPCs), `order` (total order) and `sends`
-//! (synchronous sends).
 //!
 //! Most tests are named after the bug. The less obvious mutants are:
 //!

@@ -1,17 +1,8 @@
 //! Checks the guarantees of `send_and_wait` and `flush`: a member that is reported to have
 //! acknowledged a call must have consumed the messages that the call covers.
 //!
-//! A *history* holds the log of every member process of a test run: its *calls* (sends and flushes,
-//! with start and end times), deliveries and views. A send's `Level` is the point at which a
-//! receiver acknowledges it: on receipt, once all earlier messages have arrived too, or once the
-//! application has consumed it (`Deliver`). A call *covers* the earlier messages that its
-//! acknowledgement vouches for too: the caller's own for a send, and all members' multicasts for a
-//! flush.
-//!
-//! `guaranteed_until` returns the time from which a receiver may lack a message, because it was
-//! separated from the sender or the sequencer's last multicasts may have been lost.
-//! `shared_view_until` returns when two members stopped sharing a view. `Report::expect` records a
-//! violation of a rule unless the given condition is true.
+//! A send vouches for the caller's own earlier messages, and a flush for the earlier multicasts of
+//! all members, within the limits that [`super::separation`] computes.
 
 use super::separation::{guaranteed_until, shared_view_until};
 use super::{Report, Rule};

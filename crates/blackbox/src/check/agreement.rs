@@ -1,17 +1,5 @@
 //! Checks the guarantees that compare two receivers, `a` and `b`: total order, view synchrony and
-//! agreement on the tail (the last multicasts of a departed member). The sequencer is the
-//! coordinator, which relays all totally ordered multicasts.
-//!
-//! A *history* holds the log of every member process of a test run: its *calls* (sends and flushes,
-//! with start and end times), deliveries and views. A `Notice` is an event by which a member
-//! reports a weakened guarantee: `FlushIncomplete` (survivors may differ in the last messages of
-//! the listed members), `NotSynchronous` (a view was installed without view synchrony) or
-//! `Rejoining` (the member was excluded).
-//!
-//! `separates` returns whether a view shows that two members are or were separated by an exclusion,
-//! a partition or a rejoin. `loses_sequencer_tail` returns whether a view change may have lost the
-//! last multicasts of the old sequencer. `Report::expect` records a violation of a rule unless the
-//! given condition is true.
+//! agreement on the tail.
 
 use super::separation::{loses_sequencer_tail, separates};
 use super::{Report, Rule, is_ordered};

@@ -1,15 +1,6 @@
 //! Checks the delivery guarantees between one sender and one receiver.
 //!
-//! A *history* holds the log of every member process of a test run: its *calls* (sends and flushes,
-//! with start and end times), deliveries and views. A send is *accepted* if the channel took it for
-//! sending, and a member *survived* if it ran until the end of the run.
-//!
-//! `guaranteed_until` returns the time from which a receiver may lack a message, because it was
-//! separated from the sender or the sequencer's last multicasts may have been lost. `separates`
-//! returns whether a view shows that two members are or were separated by an exclusion, a partition
-//! or a rejoin. `unread_view_time` is set if the channel installed a view that the member never
-//! read from its events. `Report::expect` records a violation of a rule unless the given condition
-//! is true.
+//! [`super::separation`] determines when they stop applying.
 
 use super::separation::{guaranteed_until, separates};
 use super::{Report, Rule, is_ordered};

@@ -1,10 +1,7 @@
-//! Checks a history against `docs/reference/guarantees.md`.
+//! Checks a [history](crate::history) against `docs/reference/guarantees.md`.
 //!
 //! That document lists named limits: situations in which a guarantee does not apply. Each exemption
 //! in the checker has a comment that describes the situation.
-//!
-//! A *history* holds the log of every member process of a test run: its *calls* (sends and flushes,
-//! with start and end times), deliveries and views.
 
 mod acknowledgements;
 mod agreement;

@@ -1,8 +1,4 @@
 //! The rules, and the result of applying them.
-//!
-//! A flush is a call that waits until all members have consumed all earlier multicasts. An
-//! *outcome* is the result of a flush or a synchronous send, and lists which members acknowledged.
-//! At level `OnDeliver`, a member acknowledges only once its application has consumed the message.
 
 use std::collections::BTreeMap;
 use std::fmt;

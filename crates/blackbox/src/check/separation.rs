@@ -1,13 +1,5 @@
 //! Determines for how long a message is guaranteed to be delivered to a member. The guarantee ends
-//! when a view separates sender and receiver, or when the sequencer's tail (its last multicasts
-//! before it departed) may have been lost.
-//!
-//! The sequencer is the first member of a view, and relays all totally ordered multicasts. A
-//! `Notice` is an event by which a member reports a weakened guarantee: `FlushIncomplete`
-//! (survivors may differ in the last messages of the listed members), `NotSynchronous` (a view was
-//! installed without view synchrony) or `Rejoining` (the member was excluded). The `notices` of a
-//! view are those that preceded it. `unread_view_time` is the time at which the channel installed a
-//! view that the member never read from its events.
+//! when a view separates sender and receiver, or when the sequencer's tail may have been lost.
 
 use super::is_ordered;
 use crate::history::{History, LoggedCall, LoggedView, MemberLog};

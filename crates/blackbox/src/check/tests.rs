@@ -1,15 +1,4 @@
 //! Each rule rejects a bad history, and accepts a good one that differs in one detail.
-//!
-//! A "tail" is the last multicasts of a departed member.
-//!
-//! A *history* holds the log of every member process of a test run: its *calls* (sends and flushes,
-//! with start and end times), deliveries and views. A member *survives* if it runs until the end. A
-//! send's `Level` is the point at which a receiver acknowledges it: on receipt, once all earlier
-//! messages have arrived too, or once the application has consumed it (`Deliver`). A `Notice` is an
-//! event by which a member reports a weakened guarantee: `FlushIncomplete` (survivors may differ in
-//! the last messages of the listed members), `NotSynchronous` (a view was installed without view
-//! synchrony) or `Rejoining` (the member was excluded). `Stack::UdpNew` uses NAKACK4, with which
-//! survivors cannot retransmit a tail to each other.
 
 use super::{Rule, check};
 use crate::history::{History, MemberLog};

@@ -1,8 +1,4 @@
 //! The membership guarantees.
-//!
-//! A *history* holds the log of every member process of a test run: its *calls* (sends and flushes,
-//! with start and end times), deliveries and views. `Report::expect` records a violation of a rule
-//! unless the given condition is true.
 
 use super::{Report, Rule};
 use crate::history::History;

@@ -1,7 +1,4 @@
 //! One member's operations on locks, counters and maps, indexed for the checker.
-//!
-//! A *generation* is one unbroken history of the replicated state. A *hold* is the period in which
-//! a lock's guard promises exclusive access.
 
 use crate::record::{CoordinationRecord, Generation, OperationId, Request, Response, Time};
 use std::collections::BTreeMap;

@@ -1,9 +1,7 @@
 //! The logs of all members of a run, indexed for the checker.
 //!
-//! A *run* is one execution of a test scenario. Each member process logs a `Record` for every call,
-//! delivery and view. The *manifest* (`run.json`) names the scenario and the members. A `Notice` is
-//! an event by which a member reports a weakened guarantee; `FlushIncomplete`, for example, means
-//! that survivors may differ in the last messages of a departed member.
+//! Each member process logs a [record](crate::record) for every call, delivery and view. `run.json`
+//! names the scenario and the members.
 
 mod coordination;
 

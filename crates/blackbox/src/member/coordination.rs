@@ -1,8 +1,7 @@
 //! The load on locks, counters and maps: random operations, each of which is logged.
 //!
-//! A *generation* is one unbroken history of the replicated state. The counter's name and the map's
-//! keys contain the generation that the member reports, so they start afresh exactly when it
-//! reports a new one. The locks are the same in all generations.
+//! The counter's name and the map's keys contain the generation that the member reports, so they
+//! start afresh exactly when it reports a new one. The locks are the same in all generations.
 
 use super::log::Log;
 use super::member_id;

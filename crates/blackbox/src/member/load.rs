@@ -1,10 +1,5 @@
 //! The load generator of a member: random calls to `send`, `send_and_wait` and `flush`, each of
 //! which is logged.
-//!
-//! `send_and_wait` is a synchronous send, which waits for acknowledgements. A send's `Level` is the
-//! point at which a receiver acknowledges it: on receipt, once all earlier messages have arrived
-//! too, or once the application has consumed it (`Deliver`). A *flush* is an operation that waits
-//! until all members have delivered all multicasts sent before it.
 
 use super::log::Log;
 use super::{member_id, member_ids, payload, view_id};

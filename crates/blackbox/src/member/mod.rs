@@ -1,10 +1,7 @@
 //! A member process: generates load, reads events and logs both.
 //!
 //! The test controls the process through `Command`s on its standard input. Each observation is
-//! logged as a `Record`, which the checker later compares with those of the other members. A
-//! `Notice` is an event by which a member reports a weakened guarantee: `FlushIncomplete`
-//! (survivors may differ in the last messages of the listed members), `NotSynchronous` (a view was
-//! installed without view synchrony) or `Rejoining` (the member was excluded).
+//! logged as a `Record`, which the checker later compares with those of the other members.
 
 mod coordination;
 mod keys;

@@ -1,6 +1,5 @@
 //! The log records of locks, counters and maps.
 //!
-//! A *generation* is one unbroken history of the replicated state; a state loss starts a new one.
 //! Each generation has its own counter and map keys, while the locks are the same in all of them.
 
 use super::Time;

@@ -1,10 +1,4 @@
 //! The lines of a member's log. Each line is a JSON array of a [`Time`] and a [`Record`].
-//!
-//! A `Notice` is an event by which a member reports a weakened guarantee: `FlushIncomplete`
-//! (survivors may differ in the last messages of the listed members), `NotSynchronous` (a view was
-//! installed without view synchrony) or `Rejoining` (the member was excluded). A synchronous send
-//! (`send_and_wait`) waits for acknowledgements. A *flush* is an operation that waits until all
-//! members have delivered all multicasts sent before it.
 
 mod coordination;
 

@@ -5,11 +5,6 @@
 //!
 //! A batch is a sequence of messages. Each has a header of [`FRAME_HEADER_LEN`] bytes: its length,
 //! padded to the size of the protocol headers of a small message.
-//!
-//! A *worker* is a child process of `rgroups bench`, the *parent*. The parent sends it an
-//! `Instruction` on standard input for each *round* (one measured repetition of the workload), and
-//! it responds with `Report`s on standard output. `RoundVerifier` checks the order and contents of
-//! the received messages, and is complete once each sender's final message has arrived.
 
 use super::load::{
     HEADER_LEN, Header, Instruction, Measurements, Report, Round, RoundVerifier, write_message,

@@ -1,10 +1,7 @@
 //! The TCP baseline: one connection per pair of workers, and one write per batch and receiver. A
 //! batch is sent once the previous one has been written to all receivers.
 //!
-//! The baseline shows the throughput of plain sockets, without any group protocol. A *worker* is a
-//! child process of `rgroups bench` (the *parent*), and a *batch* is up to `BATCH` bytes of
-//! length-prefixed messages. `bare_sockets::serve` runs the benchmark over the sockets defined
-//! here, and `split` passes each complete message in a buffer to a callback.
+//! [`super::bare_sockets`] runs the benchmark over the sockets defined here.
 
 use super::bare_sockets;
 use super::bare_sockets::{BATCH, BareSockets, OnMessage, split};

@@ -1,10 +1,7 @@
 //! The UDP baseline: one multicast datagram per batch. Receivers periodically acknowledge the bytes
 //! they have consumed, so that no socket buffer overflows.
 //!
-//! The baseline shows the throughput of plain sockets, without any group protocol. A *worker* is a
-//! child process of `rgroups bench` (the *parent*), and a *batch* is up to `BATCH` bytes of
-//! length-prefixed messages. `bare_sockets::serve` runs the benchmark over the sockets defined
-//! here, and `split` passes each complete message in a buffer to a callback.
+//! [`super::bare_sockets`] runs the benchmark over the sockets defined here.
 
 use super::bare_sockets;
 use super::bare_sockets::{BATCH, BareSockets, FRAME_HEADER_LEN, OnMessage, split};

@@ -1,13 +1,5 @@
 //! The worker process of `bench rtt` (unicast round trips) and `bench rsvp` (synchronous
 //! multicasts): a member that makes these calls one at a time, or replies to them.
-//!
-//! A *worker* is a child process of `rgroups bench`, the *parent*. The parent sends it an
-//! `Instruction` on standard input for each *round* (one measured repetition of the workload), and
-//! it responds with `Report`s on standard output.
-//!
-//! A synchronous multicast completes when every member has acknowledged it. Its *level* selects
-//! when a member does so: on arrival (`Receive`), once it also has the sender's earlier messages
-//! (`Contiguous`), or once its application has consumed them (`Deliver`).
 
 use super::load::{Instruction, LatencyRound, Measurements, Report, histogram, recorded};
 use super::machine;

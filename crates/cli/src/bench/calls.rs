@@ -3,11 +3,6 @@
 //!
 //! Each round runs on a pool of worker processes that are rgroups members, and optionally on two
 //! baselines: bare sockets (`--floor`) and JGroups members.
-//!
-//! A *call* is one round trip or one multicast that waits for all acknowledgements, and a *round*
-//! is a measured series of calls. The *level* selects when a receiver acknowledges, such as on
-//! arrival or on consumption. *Pumped* members run their event loop on the application's thread.
-//! The output calls the bare-socket baseline `floor`.
 
 use super::baseline::NamedMetric;
 use super::comparison::Comparison;

@@ -1,9 +1,8 @@
 //! The parent process of `join` and `crash`: kills and starts members, and measures when the others
 //! install the new view.
 //!
-//! Each member is a *worker*: a child process that reports its join time and every view to this
-//! process. A *round* kills one member and starts a replacement. `--peer` repeats the rounds with
-//! JGroups members for comparison.
+//! Each round kills one [worker](super::watcher) and starts a replacement. `--peer` repeats the
+//! rounds with JGroups members for comparison.
 
 use super::comparison::Comparison;
 use super::load::Report;

@@ -1,10 +1,6 @@
 //! The bare-socket baseline for `rtt` and `rsvp`. Each process has one thread, which polls for
 //! readiness and then reads. Process 0 has a connected socket to every other process, writes to
 //! those it calls, and reads their replies.
-//!
-//! A *worker* is a child process of `rgroups bench`, the *parent*. The parent sends it an
-//! `Instruction` on standard input for each *round* (one measured repetition of the workload), and
-//! it responds with `Report`s on standard output.
 
 use super::bare_sockets::wait;
 use super::load::{Instruction, LatencyRound, Measurements, Report, histogram, recorded};

@@ -1,9 +1,5 @@
 //! The worker process of `rpc`: a member that invokes and serves two methods. `get` returns a
 //! payload and `put` accepts one. Nothing is stored, since only the messaging cost is measured.
-//!
-//! A *worker* is a child process of `rgroups bench`, the *parent*. The parent sends it an
-//! `Instruction` on standard input for each *round* (one measured repetition of the workload), and
-//! it responds with `Report`s on standard output.
 
 use super::load::{Instruction, Measurements, Report, RpcRound, histogram, recorded};
 use super::machine;

@@ -1,8 +1,5 @@
 //! Runs the same rounds on JGroups members: the local `java` runs `Bench.java` from source, with
 //! the stack files shipped with JGroups.
-//!
-//! A *round* is one measured repetition of a benchmark's workload. `WorkerSpec` holds the settings
-//! common to the benchmark's member processes; its `role` selects the benchmark that they run.
 
 use super::process::WorkerSpec;
 use crate::args::{MulticastOrder, Transport};

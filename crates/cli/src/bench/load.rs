@@ -4,10 +4,6 @@
 //! message with the number of messages it sent. A sender's messages must arrive in order and
 //! without gaps. Receivers verify the length of every message, and the full contents of one in
 //! [`SAMPLE_INTERVAL`].
-//!
-//! A *worker* is a child process of `rgroups bench` (the *parent*), and a *round* is one measured
-//! repetition of the workload. A worker is a group member or uses *bare sockets*, a baseline
-//! without any protocol.
 
 use super::clock;
 use crate::args::Level;

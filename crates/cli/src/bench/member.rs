@@ -1,9 +1,5 @@
 //! The worker process of `mcast`: a member that joins, waits for the others, then sends and
 //! receives multicasts in rounds.
-//!
-//! A *worker* is a child process of `rgroups bench`, the *parent*. The parent sends it an
-//! `Instruction` on standard input for each *round* (one measured repetition of the workload), and
-//! it responds with `Report`s on standard output.
 
 use super::load::{Instruction, Measurements, Report, Round, Update};
 use super::machine;

@@ -1,6 +1,9 @@
 //! `bench`: measures performance with one process per member. Bare sockets provide a baseline
 //! (`--floor`) on the same machine in the same run ([`bare_udp`], [`bare_tcp`]).
 //!
+//! The command's own process is the *parent*, and its child processes are the *workers*. A *round*
+//! is one measured repetition of the workload.
+//!
 //! The parent starts the worker processes ([`workers`]), starts each round on all of them at once,
 //! and aggregates their reports: throughput ([`mcast`], [`result`]), round-trip latency
 //! ([`calls`]), RPCs ([`rpc`]) and membership changes ([`changes`]). A worker is either a group

@@ -1,8 +1,6 @@
 //! Aggregates the workers' measurements into the result of a multicast benchmark.
 //!
-//! A *worker* is a child process of the benchmark, and a *round* is one measured repetition of the
-//! workload. The output calls the baseline of plain sockets `floor`, and the JGroups baseline
-//! `java`.
+//! The output calls the baseline of plain sockets `floor`, and the JGroups baseline `java`.
 
 use super::baseline::NamedMetric;
 use super::load::{Measurements, histogram};

@@ -1,10 +1,9 @@
 //! The parent process of `bench rpc`: runs rounds of RPCs on a pool of worker processes and reports
 //! throughput and latency.
 //!
-//! A *round* is one measured repetition of the workload. A *read* fetches a payload from one
-//! member, and a *write* sends one to `--copies` other members. `--clients` members make RPCs, each
-//! with `--callers` concurrent tasks. `--peer` repeats the rounds with JGroups members for
-//! comparison.
+//! Reads fetch a payload from one member, and writes send one to `--copies` other members.
+//! `--clients` members make RPCs, each with `--callers` concurrent tasks. `--peer` repeats the
+//! rounds with JGroups members for comparison.
 
 use super::baseline::NamedMetric;
 use super::comparison::Comparison;

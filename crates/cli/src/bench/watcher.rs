@@ -1,7 +1,4 @@
 //! The worker process of `join` and `crash`: a member that reports its join time and each view.
-//!
-//! A *worker* is a child process of `rgroups bench` (the *parent*), which reads its `Report`s from
-//! standard output.
 
 use super::clock;
 use super::load::Report;

@@ -1,9 +1,4 @@
 //! Starts and coordinates the worker processes that run a benchmark together.
-//!
-//! `WorkerRole` selects the program of a worker: a group member for the multicast (`Member`, or
-//! `Publisher` for a typed topic), latency (`Caller`, or `Pumped` if the application's thread runs
-//! the event loop), RPC (`Invoker`) or view change (`Watcher`) benchmark; a baseline of plain
-//! sockets for throughput (`BareSockets`) or latency (`Echo`); or a JGroups member (`Java`).
 
 use super::clock::{self, ClockOffsets};
 use super::hosts::{self, Hosts};

@@ -1,9 +1,4 @@
 //! `decode`: decodes capture files and hex input, and prints each packet as a tree.
-//!
-//! A JGroups TCP connection starts with a handshake from the connecting side, whose first bytes are
-//! `COOKIE`, followed by length-prefixed *frames*. `StreamDecoder::acceptor` expects that
-//! handshake, and `StreamDecoder::connector` expects only frames. An `Item` is one decoded unit,
-//! such as a packet, a handshake or a diagnostics request.
 
 mod capture;
 mod classify;

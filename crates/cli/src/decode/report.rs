@@ -1,7 +1,4 @@
 //! Prints decoded items, followed by a summary of the traffic that was not decoded.
-//!
-//! An *item* is one decoded unit of JGroups traffic, such as a packet, a TCP handshake, or a
-//! request to the diagnostics port (a *probe*).
 
 use super::capture::Timestamp;
 use super::classify::{Item, fd_sock2_message};

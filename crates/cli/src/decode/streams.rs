@@ -3,10 +3,8 @@
 //! If the start of a stream or some of its segments were not captured, decoding resumes at the next
 //! segment that begins with a frame. The skipped bytes are counted.
 //!
-//! A JGroups TCP connection starts with a handshake from the connecting side, whose first bytes are
-//! `COOKIE`, followed by length-prefixed *frames*. `StreamDecoder::acceptor` expects that
-//! handshake, and `StreamDecoder::connector` expects only frames. An `Item` is one decoded unit,
-//! such as a packet, a handshake or a diagnostics request.
+//! Only the connecting side starts with a handshake, whose first bytes are `COOKIE`, so the two
+//! directions need different decoders.
 
 use super::classify;
 use super::classify::Item;

@@ -1,7 +1,4 @@
 //! Converts decoded items to JSON, with the same structure as the text form.
-//!
-//! An *item* is one decoded unit of JGroups traffic, such as a packet, a TCP handshake, or a
-//! request to the diagnostics port (a *probe*).
 
 use super::classify::{Item, fd_sock2_message};
 use rgroups_wire::show::describe_payload;

@@ -1,9 +1,5 @@
 //! `decode --wireshark`: generates a Lua dissector from the tables in `rgroups-wire` (protocol ids,
 //! header classes and layouts, message types, flags), so that none of them is duplicated here.
-//!
-//! A *layout* lists the fields of the header class with a given JGroups *magic* number. A field's
-//! *form* is its encoding. Its `Presence` states whether it is always present, only for some values
-//! of the header's kind field, or only if a bit is set in the preceding numeric field.
 
 use rgroups_wire::header::class;
 use rgroups_wire::layout::{Field, FieldEncoding, LAYOUTS, Presence, ValueNames};

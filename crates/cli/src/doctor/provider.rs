@@ -1,5 +1,4 @@
-//! Checks the discovery provider of a stack: an external source of member addresses, such as DNS or
-//! a database. The check only reads from it.
+//! Checks the discovery provider of a stack. The check only reads from it.
 
 use super::RESPONSE_TIMEOUT;
 use super::finding::{Finding, Findings, Kind};

@@ -1,5 +1,5 @@
 //! Starts, signals and waits for the command that runs under a lock. All of this goes through the
-//! *supervisor*, a child process that outlives `lock run` if that is killed.
+//! [supervisor](super::supervisor), which outlives `lock run` if that is killed.
 
 use super::descendants::{self, Process, Scope};
 use super::supervisor::{CANNOT_RUN, FORWARDED, KILL_REQUEST, POLL_INTERVAL};

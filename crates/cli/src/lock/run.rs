@@ -1,7 +1,6 @@
 //! `lock run`: runs a command only while a lock, or the leadership of an election, is held.
 //!
-//! The *lease* is the time for which the lock is certain to remain held without contact with the
-//! *voters*, the members that store it. The command is ended before the lease runs out.
+//! The command is ended before the lock's lease runs out.
 
 use super::child::{Child, is_from_keyboard};
 use super::{describe, supervisor};

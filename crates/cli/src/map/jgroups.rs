@@ -1,4 +1,4 @@
-//! `map --jgroups`: a JGroups `ReplicatedHashMap`, of which every member holds a *replica*.
+//! `map --jgroups`: a JGroups `ReplicatedHashMap`, of which every member holds a replica.
 
 use super::{Action, Printer};
 use crate::args::MapArgs;

@@ -1,7 +1,7 @@
 //! `map`: reads, changes or watches a replicated map.
 //!
-//! A *native* map is stored by the group's voters, and holds CBOR values. A *JGroups* map
-//! (`--jgroups`) is a `ReplicatedHashMap`, and holds Java values. Both are printed as JSON values.
+//! By default the map is stored by the group's voters, and holds CBOR values. With `--jgroups` it
+//! is a `ReplicatedHashMap`, and holds Java values. Both are printed as JSON values.
 
 mod cbor;
 mod jgroups;

@@ -1,10 +1,6 @@
 //! Reports how many cases of each invariant the simulator checked, and how many it exempted because
 //! a documented limit of the guarantees applied. Also enforces the minimum counts and shares of
 //! checked cases that are given with `--floors`.
-//!
-//! A `Tally` holds these counts for each invariant. An exempted case is *needed* if it would
-//! otherwise have been a violation. An exemption's `anchor` identifies its limit in
-//! docs/reference/guarantees.md.
 
 use super::output;
 use crate::failure::Failure;

@@ -1,13 +1,7 @@
 //! `sim`: runs clusters in the deterministic simulator.
 //!
-//! A *seed* determines the stack, network, workload and faults of one randomized run, and `swarm`
-//! runs many seeds and checks invariants on each. A `Generator` maps a seed to its *run spec*: the
-//! stack, the optional features and the *profile* (the kinds of faults to inject). `--floors` sets
-//! minimum counts of checked cases per invariant.
-//!
-//! `explore` instead tries every interleaving of *tail repair*, in which the survivors agree on the
-//! last multicasts of a crashed member (the `Victim`). A run ends with *agreement unknown* if a
-//! survivor could not determine whether all delivered the same ones.
+//! Randomized runs use [`rgroups_sim::swarm`]. `explore` instead tries every interleaving of tail
+//! repair, with [`rgroups_sim::explore`].
 
 mod checks;
 mod coverage;

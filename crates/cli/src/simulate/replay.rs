@@ -1,10 +1,6 @@
 //! `sim replay`: reruns one seed or saved scenario.
 //!
-//! A *seed* determines a randomized simulation run, given a *run spec* (the stack, features and
-//! kinds of faults). The workload and fault *events* of the run are drawn from the seed at random.
-//! A *selection* keeps only some of these events, and a *quiet* one also disables packet loss,
-//! duplication, reordering and clock drift. `swarm` is the simulator's runner. Exit code 6 means
-//! that an invariant was violated.
+//! Exit code 6 means that an invariant was violated.
 
 use super::{Failure, output, report};
 use rgroups_sim::swarm;

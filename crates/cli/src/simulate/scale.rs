@@ -1,8 +1,4 @@
 //! `sim scale`: prints the cost of membership changes as Markdown tables or JSON objects.
-//!
-//! A *step* is one membership change in a simulated group. In its `StepCost`, `took` is the
-//! simulated time until all members had the expected view (`None` after a timeout), and `real` is
-//! the wall-clock time of the simulation.
 
 use super::output;
 use rgroups_sim::scale;

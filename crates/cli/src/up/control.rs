@@ -1,9 +1,5 @@
 //! The control socket between `up` and `up-ctl`. Each connection carries one JSON line in each
 //! direction.
-//!
-//! `rgroups up` runs a local cluster for experiments, and `rgroups up-ctl` sends it requests, such
-//! as to kill or pause a member. The `up` process (the *parent*) sends `Instruction`s to its
-//! members and receives `Report`s from them.
 
 use crate::args::{UpAction, UpCtlArgs};
 use crate::failure::Failure;

@@ -1,8 +1,4 @@
 //! Runs a member, either as a child process or as a task in this process.
-//!
-//! `rgroups up` runs a local cluster for experiments, and `rgroups up-ctl` sends it requests, such
-//! as to kill or pause a member. The `up` process (the *parent*) sends `Instruction`s to its
-//! members and receives `Report`s from them.
 
 use super::member::{MemberSettings, serve};
 use super::{Instruction, Report};

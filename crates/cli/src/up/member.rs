@@ -1,8 +1,4 @@
 //! A member of `up`: joins, multicasts at a steady rate, reports events and follows instructions.
-//!
-//! `rgroups up` runs a local cluster for experiments, and `rgroups up-ctl` sends it requests, such
-//! as to kill or pause a member. The `up` process (the *parent*) sends `Instruction`s to its
-//! members and receives `Report`s from them.
 
 use super::{Instruction, Report, ResolvedView};
 use crate::args::UpMemberArgs;

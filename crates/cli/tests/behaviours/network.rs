@@ -1,9 +1,5 @@
 //! Catalogue entries for concurrency, discovery and the network environment. Each row gives a
 //! behaviour's id, its description and the tests that cover it.
-//!
-//! The coverage is `Full`, `Partial` (with a description of the gap) or `Missing` (with the
-//! reason). Tests named `swarm_*` run randomized simulations. A name that starts with a behaviour's
-//! id is a test or simulator script written for that behaviour.
 
 use crate::catalogue::Coverage::{Full, Missing, Partial};
 use crate::catalogue::{Behaviour, row};

@@ -1,8 +1,5 @@
 //! Catalogue entries for locks, counters and total order. Each row gives a behaviour's id, its
 //! description and the tests that cover it.
-//!
-//! The coverage is `Full`, `Partial` (with a description of the gap) or `Missing` (with the
-//! reason).
 
 use crate::catalogue::Coverage::Full;
 use crate::catalogue::{Behaviour, row};

@@ -1,8 +1,4 @@
 //! `bench`: benchmarks of members and bare sockets in separate processes, and result comparison.
-//!
-//! `--floor` also measures the baseline that bare sockets achieve with the same workload; the JSON
-//! output calls that baseline `floor`. With `--pumped`, the application's thread drives the
-//! member's event loop.
 
 use crate::common;
 

@@ -1,7 +1,4 @@
 //! Commands share a cluster with default options, and members with incompatible stacks are refused.
-//!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process. A *node* is a voter, which stores locks, counters and maps.
 
 use crate::common::{Net, Proc, TIMEOUT, names, run};
 use crate::nodes::{LEASE, error, node};

@@ -1,9 +1,7 @@
 //! `counter`: a value persists across processes while a node, or with `--jgroups` any member, holds it.
 //!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
-//! for a view of the given members. Exit code 6 means that a compare-and-swap failed, and RG0904
-//! that the coordinator refused an operation.
+//! Exit code 6 means that a compare-and-swap failed, and RG0904 that the coordinator refused an
+//! operation.
 
 use crate::common::{CommandOutput, Net, Proc, TIMEOUT};
 use crate::nodes::{error, node};

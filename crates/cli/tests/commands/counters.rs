@@ -1,13 +1,5 @@
 //! Checks that docs/reference/metrics.md lists every counter and gauge, and that each can be read
 //! under the listed name through the API and through `probe`.
-//!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
-//! for a view of the given members.
-//!
-//! A *layer* is one protocol of the stack. `EDGE` (connection handling), `CHANNEL` and `DROPPED`
-//! (discarded traffic) are further groups of metrics. `rgroups probe` reads metrics from a member's
-//! diagnostics port.
 
 #[allow(dead_code, reason = "only the `requirements` test uses the whole catalogue")]
 #[path = "../requirements/catalogue.rs"]

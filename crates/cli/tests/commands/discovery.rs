@@ -1,7 +1,6 @@
 //! `--discovery`, and the search for members of other JGroups versions.
 //!
-//! `Net` holds transport settings that isolate a test's group. A `Proc` is a running command. RG0440
-//! reports a packet of an incompatible version.
+//! RG0440 reports a packet of an incompatible version.
 
 use crate::common::{Net, Proc, TIMEOUT, run};
 

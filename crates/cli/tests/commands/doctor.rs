@@ -1,13 +1,8 @@
 //! `doctor`: diagnoses forged traffic on the loopback interface, and misconfigured network
 //! namespaces.
 //!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
-//! for a view of the given members.
-//!
 //! Each output line has a `topic` and a `kind` (`ok`, `note`, `seen`, `warn` or `fail`), and exit
-//! code 6 means that a check failed. `forge::multicast` builds a JGroups packet with the given
-//! cluster name and payload.
+//! code 6 means that a check failed.
 
 use crate::{common, forge};
 

@@ -1,9 +1,5 @@
 //! `send` reports success only for data that every addressed `recv` has written out.
 //!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
-//! for a view of the given members.
-//!
 //! The summary of `send` gives each recipient a status: `confirmed`, `left` (it left the view
 //! before confirming), `failed` (it did not process a message) or `not_receiving` (it discards all
 //! messages by choice). Exit code 5 means partial success.

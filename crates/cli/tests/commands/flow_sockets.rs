@@ -5,10 +5,7 @@
 //! By default the tests send 2 MB with reduced credit. `RGROUPS_FLOW_MB=60` sends 60 MB with the
 //! presets' credit, which shows that memory does not depend on the amount sent.
 //!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
-//! for a view of the given members. *Credit* is the number of bytes that a sender may still send to
-//! a receiver. Ids such as S0-1 refer to docs/reference/requirements.md.
+//! Ids such as S0-1 refer to docs/reference/requirements.md.
 
 use crate::common;
 

@@ -1,9 +1,6 @@
 //! Discovery options and log output of a joining member.
 //!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
-//! for a view of the given members. RG0302 is the notice that a member found no group and founded
-//! its own.
+//! RG0302 is the notice that a member found no group and founded its own.
 
 use crate::common;
 

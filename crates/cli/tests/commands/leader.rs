@@ -1,8 +1,6 @@
 //! `leader`: prints the leader of an election without joining the cluster.
 //!
-//! `Net` holds transport settings that isolate a test's group. A `Proc` is a running `rgroups`
-//! command, whose `find` waits for a matching line of its JSON output. The members run in the test
-//! process.
+//! The members run in the test process.
 
 use crate::common;
 

@@ -1,9 +1,7 @@
 //! `lock`: commands run under mutual exclusion, even when holders fail.
 //!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
-//! for a view of the given members. `lock run` exits with 121 if it did not acquire the lock, 122
-//! if it lost the lock, and 123 if it failed to join or too few members joined.
+//! `lock run` exits with 121 if it did not acquire the lock, 122 if it lost the lock, and 123 if it
+//! failed to join or too few members joined.
 
 use crate::common::{Net, Proc, TIMEOUT, names};
 use crate::nodes::{LEASE, error, node, three_nodes};

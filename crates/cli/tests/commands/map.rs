@@ -1,8 +1,4 @@
 //! `map`: a member's changes are visible to readers and watchers.
-//!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
-//! for a view of the given members.
 
 use crate::common::{self, CommandOutput, Net, TIMEOUT};
 use crate::nodes::node;

@@ -1,4 +1,4 @@
-//! Helpers for tests that need *nodes*, the voters that store locks, counters and maps.
+//! Helpers for tests that need `rgroups node` processes.
 
 use crate::common::{CommandOutput, Net, Proc, TIMEOUT};
 

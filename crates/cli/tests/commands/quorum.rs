@@ -1,7 +1,4 @@
 //! `node`, `quorum` and `--quorum`: the partition policy of the commands.
-//!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process. A *node* is a voter, which stores locks, counters and maps.
 
 use crate::common::{CommandOutput, Net, Proc, TIMEOUT, run};
 use crate::nodes::{error, node, three_nodes};

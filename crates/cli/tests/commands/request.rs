@@ -1,9 +1,7 @@
 //! `serve` and `request`: a program handles RPCs, and the output has a result row for each member.
 //!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
-//! for a view of the given members. RG0806 means that the member has no such method, and RG0807
-//! that its handler failed. Exit code 5 means partial success.
+//! RG0806 means that the member has no such method, and RG0807 that its handler failed. Exit code 5
+//! means partial success.
 
 use crate::common;
 

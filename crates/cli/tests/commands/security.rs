@@ -1,6 +1,4 @@
 //! `keygen`, `key` and `--key-file`, and how `doctor` and `probe` treat a cluster key.
-//!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in it.
 
 use crate::common::{Net, Proc, TIMEOUT, run};
 use std::os::unix::fs::PermissionsExt as _;

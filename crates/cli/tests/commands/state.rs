@@ -1,8 +1,6 @@
 //! `state`: transfers a file between two processes.
 //!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
-//! for a view of the given members. RG0602 means that no member provided a state.
+//! RG0602 means that no member provided a state.
 
 use crate::common;
 

@@ -1,10 +1,6 @@
 //! Transfers a large state between processes, to test memory usage and the loss of the provider
 //! during the transfer. The default size is 100 MB; `RGROUPS_STATE_BYTES=2000000000` is the full
 //! size.
-//!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
-//! for a view of the given members.
 
 #![cfg(target_os = "linux")]
 

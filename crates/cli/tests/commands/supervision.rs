@@ -1,8 +1,4 @@
 //! `lock run` ends its command, with all descendants, before another member acquires the lock.
-//!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process. A *node* is a voter, which stores the locks. The *supervisor* is
-//! the process between `lock run` and its command.
 #![cfg(target_os = "linux")]
 
 use crate::common::{Net, Proc, TIMEOUT};

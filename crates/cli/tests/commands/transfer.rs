@@ -1,8 +1,4 @@
 //! `send` and `recv`: every message arrives exactly once and in order, within the memory bound.
-//!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
-//! for a view of the given members.
 
 use crate::common;
 

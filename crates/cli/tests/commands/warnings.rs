@@ -1,10 +1,6 @@
 //! Warnings on standard error about foreign traffic.
 //!
-//! `Net` holds transport settings that isolate a test's group, and starts `rgroups` subcommands in
-//! it. A `Proc` is such a process: `find` waits for a matching line of its JSON output, and `view`
-//! for a view of the given members. RG0440 reports a packet of an incompatible version, and RG0441
-//! one of another cluster. `forge::multicast` builds a JGroups packet with the given cluster name
-//! and payload.
+//! RG0440 reports a packet of an incompatible version, and RG0441 one of another cluster.
 
 use crate::{common, forge};
 

@@ -1,8 +1,4 @@
 //! The JGroups Chat demo and `rgroups chat` in one group.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors.
 
 use crate::peer::Peer;
 use crate::test_group::TestGroup;

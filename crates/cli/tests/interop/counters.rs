@@ -1,9 +1,5 @@
 //! COUNTER between a JGroups `CounterService` and rgroups. Every increment counts with either side
 //! as coordinator, and the value survives the coordinator's leave.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors.
 
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::{Report, versions};

@@ -1,12 +1,4 @@
 //! Flow control between members with different `max_credits`.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors.
-//!
-//! Commands: `mcastn N SIZE` multicasts N numbered messages; `ucastn TO N SIZE` unicasts N numbered
-//! messages; `expect KIND FROM N` prints a `got` line once N messages have arrived. A *stock*
-//! member or file uses a configuration that JGroups ships, such as udp.xml.
 
 use crate::peer::Peer;
 use crate::test_group::TestGroup;

@@ -1,10 +1,4 @@
 //! Mixed groups on stacks that differ from the stock files in ways that deployed files do.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors. Commands: `mcastn N SIZE` and
-//! `ucastn TO N SIZE` send N numbered messages, and `expect KIND FROM N` prints a `got` line with
-//! their hash once N messages have arrived.
 
 use crate::peer::{Peer, TIMEOUT};
 use crate::test_group::TestGroup;

@@ -1,4 +1,5 @@
-//! Mixed groups of JGroups and rgroups members, over UDP and TCP.
+//! Mixed groups of JGroups and rgroups members, over UDP and TCP. A [`test_group::TestGroup`]
+//! starts the members, and the tests drive them with the commands that [`member`] lists.
 //!
 //! The tests need a JDK and the class path of a compiled JGroups 5.5 in `RGROUPS_JGROUPS_CP`.
 //! Those with older members need `RGROUPS_JGROUPS_5_3_CP` and `RGROUPS_JGROUPS_5_4_CP` instead.

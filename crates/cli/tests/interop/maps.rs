@@ -1,9 +1,5 @@
 //! A map shared by two JGroups `ReplicatedHashMap` members and two rgroups members: state transfer,
 //! every operation, every value type, and concurrent writes to the same keys.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors.
 
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::{Report, versions};

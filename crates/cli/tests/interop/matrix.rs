@@ -1,17 +1,6 @@
 //! Runs two Java and two Rust members through messaging, state transfer, stability, flow control
 //! and departures. The members use the stock JGroups configuration files and lose 1 % of all
 //! packets.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors.
-//!
-//! Commands: `mcastn N SIZE` multicasts N numbered messages; `ucastn TO N SIZE` unicasts N numbered
-//! messages; `expect KIND FROM N` prints a `got` line once N messages have arrived; `tally` prints
-//! message counts and hashes for each sender and destination; `kept` prints the bytes retained for
-//! retransmission; `lossy P` drops packets with probability P; `pause` stops consuming messages;
-//! `state SIZE` generates the state to provide. A *stock* member or file uses a configuration that
-//! JGroups ships, such as udp.xml.
 
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::{Report, versions, warnings};

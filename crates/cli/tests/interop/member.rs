@@ -20,6 +20,9 @@
 //! | `counter NAME`, `credits`, `memory` | prints a metric, the waits for credit, or memory usage |
 //! | `zones` | prints the metadata entry `zone` of each member |
 //! | `leave` | leaves the group and exits |
+//!
+//! `Peer.java` also has `lossy P`, which drops packets with probability P, and `rsvp TEXT`, which
+//! multicasts and waits for acknowledgements.
 
 use crate::partition_filter::PartitionFilter;
 use rgroups::{Address, Channel, Config, ConfigLoader, Event, Events, Flags, Message, SendError};

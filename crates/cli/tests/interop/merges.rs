@@ -4,16 +4,6 @@
 //! ```text
 //! RGROUPS_MERGES=20 cargo test -p rgroups-cli --features full --test interop merges
 //! ```
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors.
-//!
-//! Commands: `steady MS SIZE TO...` sends a multicast, and a unicast to each TO, every MS
-//! milliseconds; `tally` prints message counts and hashes for each sender and destination;
-//! `ignore NAME...` drops all messages from exactly these members; `beyond TO TEXT` unicasts to a
-//! member outside the view. A *stock* member or file uses a configuration that JGroups ships, such
-//! as udp.xml.
 
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::{Report, versions, warnings};

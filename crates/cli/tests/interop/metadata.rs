@@ -1,8 +1,7 @@
 //! Member metadata in a group with a Java coordinator.
 //!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. The setting `zone=VALUE` gives a Rust member that metadata entry, and
-//! the command `zones` prints the entry of each member of the view, or `-`.
+//! The setting `zone=VALUE` gives a Rust member that metadata entry, and the command `zones` prints
+//! the entry of each member of the view, or `-`.
 
 use crate::test_group::TestGroup;
 

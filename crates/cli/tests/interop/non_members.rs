@@ -2,15 +2,6 @@
 //! same ports, one that is still joining, and one bound to the port of a crashed rgroups member.
 //! They must be able to parse every packet, including the extensions that only rgroups members
 //! exchange (docs/reference/wire-extensions.md).
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors.
-//!
-//! Commands: `steady MS SIZE TO...` sends a multicast, and a unicast to each TO, every MS
-//! milliseconds; `tries FROM` fetches a state and prints the result; `state SIZE` generates the
-//! state to provide. A *stock* member or file uses a configuration that JGroups ships, such as
-//! udp.xml.
 
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::warnings;

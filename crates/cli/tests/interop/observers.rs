@@ -1,7 +1,4 @@
 //! Observing a group of Java members.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A *stock* member uses a configuration that JGroups ships.
 
 use crate::peer::TIMEOUT;
 use crate::report::warnings;

@@ -1,10 +1,5 @@
 //! Features that only one side has, in a mixed group: rgroups' topics, locks, counters and maps,
 //! and JGroups' FORK. Their messages must never reach the other side's application.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors. A *voter* is a member that stores
-//! locks, counters and maps.
 
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::warnings;

@@ -1,15 +1,4 @@
 //! SEQUENCER: two Java and two Rust members multicast concurrently, and the sequencer is killed.
-//! The "tail" is the last multicasts that the sequencer sent before it died.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors.
-//!
-//! Commands: `mcastn N SIZE` multicasts N numbered messages; `steady MS SIZE TO...` sends a
-//! multicast, and a unicast to each TO, every MS milliseconds; `tally` prints message counts and
-//! hashes for each sender and destination; `ignore NAME...` drops all messages from exactly these
-//! members. `FlushIncomplete` is the event with which an rgroups member reports that the survivors
-//! may not have delivered the same tail.
 
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::{Report, versions, warnings};

@@ -1,12 +1,4 @@
 //! Groups of one Java and one Rust member.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors.
-//!
-//! Commands: `mcastn N SIZE` multicasts N numbered messages; `expect KIND FROM N` prints a `got`
-//! line once N messages have arrived; `lossy P` drops packets with probability P; `rsvp TEXT`
-//! multicasts and waits for acknowledgements.
 
 use crate::peer::Peer;
 use crate::test_group::TestGroup;

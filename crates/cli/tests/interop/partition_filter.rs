@@ -1,8 +1,5 @@
 //! A protocol that drops all messages from selected members, like `ignored_members` of JGroups'
 //! DISCARD.
-//!
-//! Its `Spec` names the layer and subscribes it to incoming unicasts and multicasts, which `up`
-//! receives as a `Batch` from one sender.
 
 use rgroups::Address;
 use rgroups_core::plan::ProtocolConfig;

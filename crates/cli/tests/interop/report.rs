@@ -1,7 +1,4 @@
 //! The printed report of a test run, and the check for unexpected warnings.
-//!
-//! A `Peer` is a member process whose output is recorded; the names of Java members start with J. A
-//! sequencer's *tail* is the last multicasts that it sent before it crashed.
 
 use crate::peer::Peer;
 use std::collections::BTreeMap;

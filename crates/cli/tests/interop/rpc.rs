@@ -1,9 +1,5 @@
 //! RPCs in both directions between a JGroups `RpcDispatcher` and an rgroups channel, with
 //! every value type, null and exceptions.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors.
 
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::{Report, versions};

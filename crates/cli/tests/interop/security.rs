@@ -1,9 +1,4 @@
 //! Mixed groups with TLS, SYM_ENCRYPT, ASYM_ENCRYPT and AUTH, with either side as the coordinator.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events; the
-//! names of Java members start with J. `steady MS SIZE TO...` sends a multicast, and a unicast to each
-//! TO, every MS milliseconds, and `expect KIND FROM N` prints `got` once N messages have arrived.
 
 use crate::matrix::compare_streams;
 use crate::peer::{Peer, TIMEOUT};

@@ -1,9 +1,4 @@
 //! `rgroups send` to a Java member, on stacks without RSVP.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line. Commands: `pause` stops the application from consuming messages, and `tally` prints
-//! the number of messages and bytes that it has consumed.
 
 use crate::peer::Peer;
 use crate::test_group::TestGroup;

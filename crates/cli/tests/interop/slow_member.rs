@@ -1,12 +1,6 @@
 //! An rgroups member that grants no credit, in a group with a JGroups coordinator. With
 //! `slow_member="exclude"`, the sender asks the coordinator to exclude the member, using messages
 //! that JGroups understands. JGroups verifies the suspicion, so it excludes only a paused member.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors. Commands: `mcastn N SIZE` multicasts N
-//! numbered messages; `pause` stops consuming messages. A *stock* member or file uses a
-//! configuration that JGroups ships, such as udp.xml.
 
 use crate::peer::Peer;
 use crate::test_group::TestGroup;

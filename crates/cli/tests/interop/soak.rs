@@ -7,15 +7,6 @@
 //!
 //! `RGROUPS_SOAK_CONTROL=1` uses only Java members, to identify warnings that rgroups does not
 //! cause.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors.
-//!
-//! Commands: `expect KIND FROM N` prints a `got` line once N messages have arrived;
-//! `steady MS SIZE TO...` sends a multicast, and a unicast to each TO, every MS milliseconds;
-//! `tally` prints message counts and hashes for each sender and destination. A *stock* member or
-//! file uses a configuration that JGroups ships, such as udp.xml.
 
 use crate::matrix::{compare_streams, named};
 use crate::peer::{Peer, TIMEOUT};

@@ -1,10 +1,4 @@
 //! State transfer with STATE and STATE_SOCK between Java and Rust members, in both directions.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors. Commands: `steady MS SIZE TO...` sends
-//! a multicast, and a unicast to each TO, every MS milliseconds; `state SIZE` generates the state
-//! to provide.
 
 use crate::member::{single_payload_summary, test_payload};
 use crate::peer::{Peer, TIMEOUT};

@@ -1,7 +1,4 @@
 //! `status` and `evict` in a group with Java members.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A *stock* member uses a configuration that JGroups ships.
 
 use crate::test_group::TestGroup;
 

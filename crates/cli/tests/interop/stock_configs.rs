@@ -1,12 +1,5 @@
 //! Runs one Java and one Rust member, in both join orders, with the remaining stock JGroups files
 //! that rgroups can load. The members exchange and compare messages, and then the first one leaves.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors.
-//!
-//! Commands: `mcastn N SIZE` multicasts N numbered messages; `ucastn TO N SIZE` unicasts N numbered
-//! messages; `expect KIND FROM N` prints a `got` line once N messages have arrived.
 
 use crate::matrix::compare_streams;
 use crate::peer::{Peer, TIMEOUT};

@@ -1,15 +1,7 @@
 //! Synchronous sends between Java and Rust members.
 //!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events,
-//! one per line; in a line pattern, `^` and `$` are anchors.
-//!
-//! Commands: `rsvp TEXT` multicasts and waits for acknowledgements. A synchronous send waits until
-//! each receiver acknowledges it: on arrival (`OnReceive`), once it also has the sender's earlier
-//! messages (`OnContiguous`), or once its application has consumed them (`OnDeliver`).
-//! `by_stability` lists members without RSVP that count as acknowledged because STABLE or the
-//! reliable layer confirmed receipt. The last argument of `java_with` is the interval of STABLE's
-//! rounds.
+//! Members without RSVP must appear in `by_stability` once STABLE or the reliable layer has
+//! confirmed receipt.
 
 use crate::peer::Peer;
 use crate::test_group::TestGroup;

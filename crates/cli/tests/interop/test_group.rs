@@ -1,8 +1,7 @@
 //! The ports and stack of a test group, and functions that start Java and Rust members in it.
 //!
-//! A *stock* member or file uses a configuration that JGroups ships, such as udp.xml. A `Peer` is a
-//! member process that is controlled through its standard input and observed through its output.
-//! `Peer.java` (in tests/java) is the Java program behind most of them.
+//! A *stock* member or file uses a configuration that JGroups ships, such as udp.xml. Most Java
+//! members run `Peer.java` (in tests/java), and their names start with J.
 
 use crate::peer::Peer;
 use std::collections::BTreeMap;

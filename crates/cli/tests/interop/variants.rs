@@ -1,9 +1,5 @@
 //! Mixed groups with FRAG3, FRAG4, COMPRESS, FD_ALL, FD_SOCK, FORK, NON_BLOCKING_SENDS and the
 //! attribute `id`, with either side as the coordinator.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! JGroups is not installed. A `Peer` is a member process that reads commands and prints events;
-//! the names of Java members start with J.
 
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::warnings;

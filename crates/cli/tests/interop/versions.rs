@@ -1,10 +1,4 @@
 //! Groups with members of JGroups 5.3 and 5.4, which need `wire_version`. `rpc` covers their RPCs.
-//!
-//! A `TestGroup` (`world`) reserves the ports of one group and starts its members, or is `None` if
-//! that version of JGroups is not installed. A `Peer` is a member process that reads commands and
-//! prints events, one per line; in a line pattern, `^` and `$` are anchors. Commands: `state SIZE`
-//! generates the state to provide, `fetch FROM` fetches one, and `ignore NAME...` drops all messages
-//! from exactly these members.
 
 use crate::field_stacks::{exchange_messages, start_pair};
 use crate::report::warnings;

@@ -1,12 +1,7 @@
 //! Firewalls, NAT and switches that block only some of a group's traffic.
 //!
-//! A `Topology` (`world`) is five network namespaces: hosts 1 to 3 on one bridge, and hosts 4 and 5
-//! on another. Host n has the address 10.77.0.n and normally runs the nth of the members A to E, as
-//! an `rgroups` process (`Proc`) with JSON output.
-//!
-//! The *monitor connection* is the TCP connection with which FD_SOCK2 detects a neighbour's crash.
-//! It uses port 7900, and the transport uses 7800. Warning RG0213 reports an unreachable monitor
-//! port, and RG0212 that multicasts do not arrive.
+//! FD_SOCK2 uses port 7900, and the transport uses 7800. Warning RG0213 reports an unreachable
+//! monitor port, and RG0212 that multicasts do not arrive.
 
 use crate::common::TIMEOUT;
 use crate::members::{await_warning, expect_message, form_group, three_members};

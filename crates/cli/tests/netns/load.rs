@@ -1,12 +1,8 @@
 //! A rolling restart of all members while all of them send.
 //!
-//! A `Topology` (`world`) is five network namespaces: hosts 1 to 3 on one bridge, and hosts 4 and 5
-//! on another. Host n has the address 10.77.0.n and normally runs the nth of the members A to E, as
-//! an `rgroups` process (`Proc`) with JSON output.
-//!
-//! `world.sum` adds up a metric over all members. Each member multicasts numbered messages between
-//! the commands `go` and `quiet`. On `tally` it prints, for each sender, the message count, the
-//! last number and the `breaks` (gaps or duplicates).
+//! Each member multicasts numbered messages between the commands `go` and `quiet`. On `tally` it
+//! prints, for each sender, the message count, the last number and the `breaks` (gaps or
+//! duplicates).
 
 use crate::common::{Proc, names};
 use crate::topology::{GROUP_FORMATION_TIMEOUT, NAMES, Topology};

@@ -1,8 +1,4 @@
 //! Members with the presets' own timers and sizes on hosts 1 to 3, and assertions about them.
-//!
-//! A `Topology` (`world`) is five network namespaces: hosts 1 to 3 on one bridge, and hosts 4 and 5
-//! on another. Host n has the address 10.77.0.n and normally runs the nth of the members A to E, as
-//! an `rgroups` process (`Proc`) with JSON output.
 
 use crate::common::{Proc, names};
 use crate::topology::{GROUP_FORMATION_TIMEOUT, NAMES, Topology, await_view};

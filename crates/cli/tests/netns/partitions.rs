@@ -1,8 +1,4 @@
 //! Network partitions and their healing.
-//!
-//! A `Topology` (`world`) is five network namespaces: hosts 1 to 3 on one bridge, and hosts 4 and 5
-//! on another. Host n has the address 10.77.0.n and normally runs the nth of the members A to E, as
-//! an `rgroups` process (`Proc`) with JSON output. `world.sum` adds up a metric over all members.
 
 use crate::topology::{NAMES, Topology, await_view, exchange_messages};
 use std::time::{Duration, Instant};

@@ -1,4 +1,7 @@
 //! Five hosts on two bridges: hosts 1 to 3 on bridge `here`, hosts 4 and 5 on bridge `there`.
+//!
+//! Each host is a network namespace. Host n has the address 10.77.0.n and normally runs the nth of
+//! the members A to E, as an `rgroups` process with JSON output.
 
 use crate::common::{Proc, names};
 use serde_json::Value;

@@ -1,8 +1,4 @@
 //! Bulk transfers over lossy, slow and partly broken paths. C sends to A and B.
-//!
-//! A `Topology` (`world`) is five network namespaces: hosts 1 to 3 on one bridge, and hosts 4 and 5
-//! on another. Host n has the address 10.77.0.n and normally runs the nth of the members A to E, as
-//! an `rgroups` process (`Proc`) with JSON output.
 
 use crate::common::{Proc, TIMEOUT};
 use crate::members::{self, eventually, form_group};

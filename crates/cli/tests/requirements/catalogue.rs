@@ -1,11 +1,5 @@
 //! The requirements, in four groups: S0 flow control, S1 per-sender flush, S2 digests and S4
 //! synchronous messages.
-//!
-//! A *digest* holds the highest delivered and received seqno of each sender. A *full* digest names
-//! the senders by address, and a *reference* digest lists only the seqnos, in the order of a view.
-//! A stability *report* is the digest that a member sends so that messages delivered everywhere can
-//! be purged. A *flush* waits until the other members have earlier messages. An acknowledgement is
-//! *contiguous* if the receiver also has all earlier messages of the sender.
 
 /// Returns an error for each requirement without a test, and for each reference to an unknown
 /// requirement or test.

@@ -1,10 +1,4 @@
 //! Simulated groups, and helpers that observe synchronous sends in them.
-//!
-//! A `Cluster` is a simulated group in virtual time. Its *history* records every event, tagged with
-//! the *incarnation* (one run of a member's process) at which it occurred. A `StackPlan` is the
-//! configuration of a protocol stack. `Resolved` is the event that completes a send. A message is
-//! *delivered* when it is queued for the application, and *consumed* when the application has
-//! processed it.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::stack::app::{SyncEnd, SyncOutcome};

@@ -1,4 +1,5 @@
-//! The requirements of rgroups, each with the tests that verify it.
+//! The requirements of rgroups, each with the tests that verify it. Most run on a simulated
+//! [`rgroups_sim::Cluster`] in virtual time.
 //!
 //! Every requirement has an id ([`catalogue`]), and each module lists its tests with the ids that
 //! they cover. The tests support filters and run in parallel like any others:

@@ -1,14 +1,8 @@
 //! Simulates how a channel admits multicasts, using the same [`SendWindows`] as a real channel.
 //!
 //! A multicast is admitted if enough flow control credit is available. Its send then completes at
-//! once, before the stack sees the message. Consecutive admitted messages enter the stack as one
-//! message run, which the stack processes as a unit.
-//!
-//! A *channel* is the application's handle to the group. `SendWindows` is its local copy of the
-//! credit that it may spend without waiting for the stack; `Node::window_update` refreshes the copy
-//! after each event-loop iteration. A send's *cost* is the credit that it uses, in bytes. Its `op`
-//! is the id under which the stack reports the result, so a send without one has already been
-//! admitted.
+//! once, before the stack sees the message, and so has no `op` for the stack to report on.
+//! Consecutive admitted messages enter the stack as one message run.
 
 use rgroups_core::node::{Node, QueueId, SendWindows, send_cost};
 use rgroups_core::types::send;

@@ -2,12 +2,6 @@
 //!
 //! A request contains the RPC's id and the behaviour expected of the handler. A return value
 //! contains the RPC's id and the responder's UUID.
-//!
-//! An *incarnation* is one process on a simulated host, from its start to its exit. The *history*
-//! is the recorded list of the simulation's events, which the *oracles* (invariant checkers)
-//! examine afterwards. An `OpId` identifies an application operation until the stack reports its
-//! result. `wake` schedules the node's next event-loop iteration, which processes its queued
-//! commands and inputs.
 
 use super::{Cluster, SimEvent};
 use crate::connections::Incarnation;

@@ -1,9 +1,4 @@
-//! Collects traffic and coverage counters during a run.
-//!
-//! *Coverage* counts which kinds of message were hit by which network fault (`MessageFault`), to
-//! show which situations the randomized tests exercised. `InFlight` carries the packet, its sender
-//! and the receiver's view from departure to arrival. An *incarnation* is one process on a
-//! simulated host, from its start to its exit.
+//! Collects [traffic](crate::traffic) and [coverage](crate::coverage) counters during a run.
 
 use super::{Cluster, InFlight};
 use crate::coverage::MessageFault;

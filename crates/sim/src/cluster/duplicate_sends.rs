@@ -1,8 +1,7 @@
-//! Checks that an unreliable message is sent at most once per destination.
+//! Checks that a message with `NO_RELIABILITY` is sent at most once per destination.
 //!
-//! An *unreliable* message has the `NO_RELIABILITY` flag and must never be retransmitted. Every
-//! simulated payload embeds its `MessageId`, so the check finds messages by scanning the bytes of a
-//! packet.
+//! Every simulated payload embeds its `MessageId`, so the check finds messages by scanning the
+//! bytes of a packet.
 
 use crate::history::MessageId;
 use crate::payload;

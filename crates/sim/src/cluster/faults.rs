@@ -1,17 +1,4 @@
 //! Node lifecycle and fault injection: starts, leaves, crashes, pauses, delays and partitions.
-//!
-//! An *incarnation* is one process on a simulated host, from its start to its exit. A `Node` is a
-//! member's protocol stack with its codecs and connection handling; it performs no I/O itself. A
-//! `StackPlan` is the configuration of a protocol stack. `streams` holds the simulated TCP
-//! connections. A `Port` says which listener of a member a connection belongs to: the transport's
-//! (`Port::Transport`), or that of a protocol with its own socket (`Port::Layer`), such as the
-//! failure detector FD_SOCK2 (`Port::MONITOR`). A `RawOp` is an I/O operation that a node requests,
-//! and a `RawEvent` is an I/O event that is reported to it.
-//!
-//! `record` adds an event to the history that the invariant checkers read. `wake` schedules the
-//! node's next event-loop iteration, which processes its queued commands and inputs. A *mutant* is
-//! a deliberate protocol bug that can be enabled to check that tests detect it. *Capability flags*
-//! are bits in a member's UUID that advertise the rgroups extensions to the JGroups protocols.
 
 use super::Cluster;
 use super::maps::{STATE_TIMEOUT, SharedMap};

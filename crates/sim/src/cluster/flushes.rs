@@ -1,9 +1,6 @@
 //! Flush operations of simulated applications.
 //!
-//! A *flush* is an application operation that waits until all members have consumed the multicasts
-//! that any member sent before it. The stack reports its result under its `OpId`; each kind of
-//! operation has its own id range, so that results can be told apart. An *incarnation* is one
-//! process on a simulated host, from its start to its exit.
+//! Each kind of operation has its own range of `OpId`s, so that results can be told apart.
 
 use super::Cluster;
 use crate::history::EventKind;

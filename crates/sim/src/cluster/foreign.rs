@@ -1,8 +1,6 @@
 //! Foreign traffic from another cluster on the same network.
 //!
-//! A `Node` is a member's protocol stack with its codecs and connection handling; it performs no
-//! I/O itself. The datagrams are obtained by running a temporary node for one event-loop iteration
-//! (a *turn*) and collecting the I/O operations (`RawOp`) that it requests.
+//! The datagrams are obtained by running a temporary node for one turn and collecting its output.
 
 use super::Cluster;
 use bytes::Bytes;

@@ -7,10 +7,6 @@
 //! says in which view the replica is in sync with the others; `NotInStep` means that a change was
 //! never sent because the replicas did not get in sync in time. The *primary status* says whether
 //! this side of a partition is the one that may act.
-//!
-//! An *incarnation* is one process on a simulated host, from its start to its exit. The *history*
-//! is the recorded list of the simulation's events, which the *oracles* (invariant checkers)
-//! examine afterwards.
 
 use super::Cluster;
 use crate::connections::Incarnation;

@@ -1,12 +1,4 @@
 //! A simulated node: its host, and the process currently running there.
-//!
-//! An *incarnation* is one process on a simulated host, from its start to its exit. A `Node` is a
-//! member's protocol stack with its codecs and connection handling; it performs no I/O itself. It
-//! reads I/O events (`inputs`) and application `commands`. A *receipt* (`Consumed`) tells the stack
-//! that the application has finished with a message, so that the stack can return flow control
-//! credit and acknowledge it. `Admission` accepts multicasts ahead of the stack while credit is
-//! available, `Providers` are the sources of member addresses for discovery, and `StatePolicy` sets
-//! whether the application responds to state requests.
 
 use super::admission::Admission;
 use super::calls::{IncomingRpc, RpcHandlerMode};

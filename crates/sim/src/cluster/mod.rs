@@ -11,15 +11,8 @@
 //! cluster.partition(&[&["A"], &["B"]]);
 //! ```
 //!
-//! A `Node` is a member's protocol stack with its codecs and connection handling; it performs no
-//! I/O itself. A `StackPlan` is the configuration of a protocol stack. An *incarnation* is one
-//! process on a simulated host, from its start to its exit. A *turn* is one event-loop iteration of
-//! a node. The *history* is the recorded list of the simulation's events, which the *oracles*
-//! (invariant checkers) examine afterwards. The *transcript* is its text form. *Gauges* are
-//! measurements such as buffer sizes and credit balances, and *coverage* counts the situations that
-//! a run exercised. A *channel* is a real application's handle to the group. A *flush* is an
-//! application operation that waits until all members have consumed the multicasts that any member
-//! sent before it.
+//! The cluster records every event in a [history](crate::history), for the [oracles](crate::oracle)
+//! to check afterwards.
 
 mod admission;
 mod calls;

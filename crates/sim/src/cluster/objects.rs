@@ -1,8 +1,4 @@
 //! COUNTER operations of simulated applications.
-//!
-//! An *object* is a named cluster-wide counter. `within` is an operation's timeout. An
-//! *incarnation* is one process on a simulated host, from its start to its exit. `record` adds an
-//! event to the history that the invariant checkers read.
 
 use super::Cluster;
 use crate::connections::Incarnation;

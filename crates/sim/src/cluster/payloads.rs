@@ -1,8 +1,7 @@
 //! Creates the bodies that applications send and recognises them on delivery.
 //!
 //! A body normally embeds its `MessageId`, which takes `MIN_LEN` bytes. A shorter body is all zeros
-//! and is recognised by its *shape* (`ShortMessageKey`). `Kind` is the type of a body: bytes,
-//! object, composite or empty. The *history* is the simulator's record of all events.
+//! and is recognised by its [`ShortMessageKey`].
 
 use crate::history::MessageId;
 use crate::payload;

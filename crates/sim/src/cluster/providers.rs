@@ -1,10 +1,6 @@
 //! Runs the discovery providers of simulated members.
 //!
-//! A *discovery provider* is a source of member addresses, such as DNS or a shared store. The
-//! protocol that owns it (`owner`) issues requests; only `Refresh`, which looks up the members, has
-//! a result for the node. An *incarnation* is one process on a simulated host, from its start to
-//! its exit. `wake` schedules the node's next event-loop iteration, which processes its queued
-//! commands and inputs.
+//! Of the requests that a protocol makes to its provider, only `Refresh` has a result for the node.
 
 use super::{Cluster, SimEvent};
 use crate::connections::Incarnation;

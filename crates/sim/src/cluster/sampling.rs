@@ -1,12 +1,4 @@
-//! Samples the gauges of running nodes for the oracles.
-//!
-//! A *gauge* is a current measurement, such as a buffer size or a credit balance. The *history* is
-//! the recorded list of the simulation's events, which the *oracles* (invariant checkers) examine
-//! afterwards. `Stack::ask` sends a read-only `Query` to the protocol layers. A `Pool` selects the
-//! credit accounts of multicast (MFC) or unicast (UFC) flow control. A *window* holds one sender's
-//! messages for ordering and retransmission; to *purge* them is to discard them once all members
-//! should have delivered them. A *token* stands for a send whose result has not been reported. An
-//! *incarnation* is one process on a simulated host, from its start to its exit.
+//! Samples the buffer sizes, credit balances and other gauges of running nodes for the oracles.
 
 use super::{Cluster, SimEvent};
 use crate::connections::Incarnation;

@@ -1,8 +1,7 @@
 //! The cluster key in a simulation: the datagrams are sealed by the real code, and the key is rotated.
 //!
-//! Keys and sender ids come from the operating system. They change the bytes of a packet but not its
-//! length or its fate, so a seed still determines the run. TLS on connections is not simulated. An
-//! *incarnation* is one process on a simulated host, from its start to its exit.
+//! Keys and sender ids come from the operating system. They change the bytes of a packet but not
+//! its length or its fate, so a seed still determines the run. TLS on connections is not simulated.
 
 use super::{Cluster, SimEvent};
 use crate::addresses;

@@ -3,13 +3,8 @@
 //! An application's state is the list of multicasts it has delivered, in order, followed by its map
 //! replica or by optional padding.
 //!
-//! A *provider* sends its state to a *requester*: in one message with STATE_TRANSFER, or in chunks
-//! with STATE. A chunked transfer restarts with a new `attempt` number if its provider fails, and
-//! the application reports its progress with `TakeState`. `unread` queues the items (messages,
-//! state requests and chunks) that the application has yet to *consume*, that is, process. A
-//! message's *receipt* tells the stack that it was consumed. An *incarnation* is one process on a
-//! simulated host, from its start to its exit. `wake` schedules the node's next event-loop
-//! iteration, which processes its queued commands and inputs.
+//! State requests and chunks share the `unread` queue with messages. A chunked transfer restarts
+//! with a new `attempt` number if its provider fails.
 
 use super::member::Unread;
 use super::{Cluster, Member};

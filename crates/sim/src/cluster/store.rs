@@ -1,10 +1,8 @@
 //! The STORE operations of simulated applications, and the operator who configures their processes.
 //!
-//! A *voter* stores the replicated state, and a *generation* is one unbroken history of it. The
-//! operator never runs more voters than the quorum allows: *spare* hosts vote only after a higher
-//! quorum has been acknowledged, and the quorum is lowered only once none of them votes. An
-//! *incarnation* is one process on a simulated host. `record` adds an event to the history that the
-//! invariant checkers read.
+//! The operator never runs more voters than the quorum allows: [spare](crate::store::Role::Spare)
+//! hosts vote only after a higher quorum has been acknowledged, and the quorum is lowered only once
+//! none of them votes.
 
 use super::{Cluster, SimEvent};
 use crate::connections::Incarnation;

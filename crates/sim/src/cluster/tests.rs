@@ -1,9 +1,4 @@
 //! Tests of the simulator itself, using a minimal stack without membership or reliability.
-//!
-//! A `StackPlan` is the configuration of a protocol stack. An *incarnation* is one process on a
-//! simulated host, from its start to its exit. The *history* is the simulator's record of all
-//! events. The *transcript* is its text form. `Cluster::freeze` pauses a process while its kernel
-//! keeps running. A *turn* is one event-loop iteration of a node.
 
 use super::*;
 use rgroups_core::plan::ProtocolConfig;

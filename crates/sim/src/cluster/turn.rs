@@ -1,19 +1,9 @@
-//! Runs one turn (event-loop iteration) of a node: pending inputs, then timers, then the node's
-//! outputs.
+//! Runs one turn of a node: pending inputs, then timers, then the node's outputs.
 //!
-//! A `Node` is a member's protocol stack with its codecs and connection handling; it performs no
-//! I/O itself. Its outputs are diagnostic `Trace`s, events for the application (`AppEvent`) and I/O
-//! requests (`RawOp`). `record` adds them to the *history*, which the invariant checkers read. An
-//! *incarnation* is one process on a simulated host, from its start to its exit. `local` is the
-//! time on the node's own, drifting clock, and `wake` schedules a turn.
+//! The node sees the time of its own, drifting clock.
 //!
-//! Delivered messages wait in `unread` until the application *consumes* (finishes processing) them.
-//! Their *receipts* then go back to the stack, which returns flow control credit and
-//! acknowledgements. With `bursts`, multicasts that have credit are *admitted*: their sends
-//! complete before the stack sees them. An *object op* is a COUNTER operation, and a
-//! *token* stands for a send whose result has not been reported. A *flush* is an application
-//! operation that waits until all members have consumed the multicasts that any member sent before
-//! it.
+//! Delivered messages wait in `unread` until the application consumes them. Only then do their
+//! receipts go back to the stack, so a slow application withholds credit and acknowledgements.
 
 use super::calls::is_rpc;
 use super::duplicate_sends::Route;

@@ -5,13 +5,8 @@
 //! The kernel closes the connections of a killed process. A powered-off host does not respond, so a
 //! writer detects the failure only after a timeout. Packet loss delays data but never drops it.
 //!
-//! A *stream* is one connection, with an `Opener` and an `Acceptor` end. A `RawOp` is an I/O
-//! operation that a node requests, and a `RawEvent` is an I/O event that is reported to it. A
-//! `Port` says which listener of a member a connection belongs to: the transport's
-//! (`Port::Transport`), or that of a protocol with its own socket (`Port::Layer`), such as the
-//! failure detector FD_SOCK2 (`Port::MONITOR`). A segment is *held* while a partition or a
-//! powered-off host keeps it from arriving, and is retransmitted after a *heal* (the end of the
-//! partition).
+//! A segment that a partition or a powered-off host keeps from arriving is held, and is
+//! retransmitted when the partition heals.
 
 mod stream;
 

@@ -1,10 +1,7 @@
 //! A single connection: its two ends, and the data in flight in each direction.
 //!
-//! This is part of the simulator's TCP model. An *incarnation* is one process on a simulated host,
-//! from its start to its exit. It knows a connection by a `ConnId`. `Port` says whether the
-//! connection belongs to the transport or to another protocol, such as the failure detector.
-//! `Kernel` holds the buffer size (`window`) and the timeouts. Methods perform no I/O: they push
-//! `Effect`s to the `Context`, which schedule a later event or notify a process.
+//! Methods perform no I/O: they push `Effect`s to the `Context`, which schedule a later event or
+//! notify a process.
 
 use super::{ConnectionEvent, Context, Effect, Incarnation, Kernel};
 use crate::network::{Host, Network};

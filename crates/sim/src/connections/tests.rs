@@ -1,6 +1,4 @@
-//! Tests of the simulated TCP connections (`Streams`). An `Incarnation` identifies a process, which
-//! requests I/O with a `RawOp` and is notified with a `RawEvent`. The model returns `Effect`s,
-//! which either schedule a later step or notify a process.
+//! Tests of the simulated TCP connections.
 
 use super::*;
 use crate::addresses;

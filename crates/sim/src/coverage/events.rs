@@ -1,7 +1,4 @@
 //! Counts pairs of membership changes that occurred in sequence or concurrently.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process, and a `Trace` is a diagnostic event of a protocol layer.
 
 use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Time, Trace};

@@ -1,11 +1,8 @@
 //! Coverage counters: the network faults that affected each kind of message, how blocking
 //! operations ended, and which membership changes followed each other.
 //!
-//! A swarm (a batch of randomized runs) sums the counters of its seeds into tables. An empty cell
-//! is a case that no seed tested (O3).
-//!
-//! A *wait* is a blocking operation, such as a send that waits for credit. A *history* is the event
-//! log of one run. `label` names a message's kind by its protocol and header type.
+//! A swarm sums the counters of its seeds into tables. An empty cell is a case that no seed tested
+//! (O3).
 
 mod events;
 mod waits;

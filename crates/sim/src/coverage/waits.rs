@@ -1,11 +1,7 @@
-//! Counts how waits in the stack ended, such as a send that waits for credit. A swarm (a batch of
-//! randomized runs) should cover every outcome.
+//! Counts how waits in the stack ended, such as a send that waits for credit. A swarm should cover
+//! every outcome.
 //!
-//! The outcomes are read from the `History`, the event log of a simulated run, in which `Blocked`
-//! marks a send that waits for flow control credit and `Resolved` carries a send's result. A
-//! *synchronous send* waits for its receivers' acknowledgements. In *tail repair*, the survivors of
-//! a view change agree on the last multicasts of the departed members; `FlushIncomplete` reports
-//! that they could not.
+//! The outcomes are read from the [history](crate::history) after the run.
 
 use crate::cluster::StateTransferResult;
 use crate::history::{EventKind, History, MessageId};

@@ -3,11 +3,7 @@
 //! A node's response to an input is computed once per state and time, regardless of the path that
 //! led to that state.
 //!
-//! The cache serves the explorer, which enumerates all interleavings of a small group. A `Node` is
-//! one member's protocol stack without I/O. It cannot be cloned, so a state whose node is not
-//! cached is rebuilt by replaying its inputs. An `Input` is a packet, a timer tick, a suspicion or
-//! an application command. `FlushIncomplete` is a member's warning that the survivors may disagree
-//! on the last multicasts of a departed member.
+//! A node cannot be cloned, so a state whose node is not cached is rebuilt by replaying its inputs.
 
 use super::input::{Input, process_input};
 use crate::addresses;

@@ -1,12 +1,8 @@
 //! The global state of an exploration: the nodes and the packets in flight. It changes only through
 //! an explicit [`Choice`].
 //!
-//! An *exploration* enumerates all interleavings of a small group. A *node* is one member's
-//! protocol stack. The `StateCache` runs the nodes and interns their states (`StateId`) and inputs
-//! (`InputId`); a packet is an input for its receiver. A `Transition` is a node's response to one
-//! input: its next state, its events and the packets that it sends. A `History` is the event log
-//! that the oracles (invariant checkers) read; its `Incarnation` (process id) is the node index
-//! here.
+//! Node states and packets are held as ids that the [cache](super::cache) has interned. In the
+//! history of an exploration, a node's index serves as its `Incarnation`.
 
 use super::cache::{InputId, StateCache, StateId, Transition};
 use super::input::Input;

@@ -1,11 +1,4 @@
 //! The inputs of an explored node, and the outputs that the explorer observes.
-//!
-//! The *explorer* enumerates all interleavings of a small group. A `Node` is one member's protocol
-//! stack without I/O. `end_turn` ends a batch of inputs and flushes deferred output, which is then
-//! polled as traces (diagnostic events), application events and `RawOp`s (socket operations).
-//! `MessageBatch::Run` is a compact form of consecutive messages. `FlushIncomplete` warns that
-//! the survivors may disagree on the last multicasts of a departed member. `payload::make` encodes
-//! a message id in a payload, and `payload::read` recovers it.
 
 use crate::headers::kind_of;
 use crate::history::{EventKind, MessageId};

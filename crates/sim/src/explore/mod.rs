@@ -6,19 +6,19 @@
 //! The search is depth-first and expands each state once. A state consists of everything that can
 //! affect the future: each node's serialized state
 //! ([`Node::write_state`](rgroups_core::node::Node::write_state)), the events reported to the
-//! oracles (invariant checkers), the packets and crash notifications in flight, and the time.
-//! Interleavings that reach the same state are merged. States are compared by 64-bit hashes.
+//! oracles, the packets and crash notifications in flight, and the time. Interleavings that reach
+//! the same state are merged. States are compared by 64-bit hashes.
 //!
 //! Nodes cannot be cloned. Instead, each node's response to an input is memoized, so every step of
 //! a node runs once regardless of the state of the other nodes.
 //!
 //! These bounds make the search finite. It does not find bugs that require exceeding them:
 //!
-//! - Packets have no latency. Timers fire when nothing is in flight, and up to
-//!   [`Limits::delays`] times while packets are in flight, which then arrive after the timers.
+//! - Packets have no latency. Timers fire when nothing is in flight, and up to [`Limits::delays`]
+//!   times while packets are in flight, which then arrive after the timers.
 //! - The stack has no MERGE3, failure detection, flow control or fragmentation.
-//! - Every surviving member eventually learns of a crash, in any order and at any point of the
-//!   tail repair (agreement on the last multicasts of the crashed member).
+//! - Every surviving member eventually learns of a crash, in any order and at any point of the tail
+//!   repair.
 //! - A run ends when the surviving members have installed a view of exactly themselves, or after
 //!   [`CONVERGENCE_TIMEOUT`], which counts as an unfinished membership change (invariant B2).
 

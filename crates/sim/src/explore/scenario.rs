@@ -4,10 +4,7 @@
 //! real nodes up to that crash and returns the resulting `InitialState`.
 //!
 //! The search enumerates all interleavings from that state, to check that the survivors agree on
-//! the crashed member's last multicasts. A *node* is one member's protocol stack, built from a
-//! `StackPlan` (list of protocols). `capabilities` are the feature flags encoded in a member's
-//! UUID, and `Bound` holds its socket addresses. An *incarnation* is the id of a process in the
-//! `History` (event log).
+//! the crashed member's last multicasts.
 
 use super::cache::StateCache;
 use super::global::{GlobalState, record};

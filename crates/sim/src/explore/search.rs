@@ -1,13 +1,7 @@
 //! Depth-first search over all choices, expanding each state once.
 //!
 //! A run is one sequence of choices, from the initial state until the survivors share a view or
-//! time out. Its outcome is the events that the nodes reported, which the oracles (invariant
-//! checkers) examine.
-//!
-//! A `Choice` is one step: a packet arrives or is lost, a node crashes or learns of a crash, or
-//! time advances. A `GlobalState` holds all nodes and the packets in flight. A `History` is the
-//! event log that the oracles read. `FlushIncomplete` is the event by which a member reports that
-//! the survivors may have delivered different messages.
+//! time out. Its outcome is the events that the nodes reported, which the oracles examine.
 
 use super::Limits;
 use super::global::{Choice, GlobalState, NodeEvent, record};

@@ -1,11 +1,5 @@
-//! Checks that tail repair (agreement on the last multicasts of a departed member) passes
-//! exploration, and that the explorer detects mutants (deliberate protocol bugs).
+//! Checks that tail repair passes exploration, and that the explorer detects mutants.
 //! `rgroups sim explore tail-repair` runs larger searches.
-//!
-//! An *exploration* enumerates all interleavings of a group of four after one member, the `Victim`,
-//! has crashed. In tail repair, each survivor *reports* which of the victim's multicasts it has,
-//! and one member decides which ones all must deliver before the pending view is installed.
-//! `agreement_unknown_runs` counts the runs in which a member could not confirm that agreement.
 
 use super::search::Search;
 use super::*;

@@ -1,9 +1,4 @@
 //! The entries of a history, indexed by incarnation.
-//!
-//! A *history* is the event log of a simulated run, and a *history index* is a position in it. An
-//! *incarnation* is one lifetime of a member's process. *Oracles* are the invariant checkers that
-//! read the history. A `Phase` is a stage of the run, such as the period after all faults have
-//! ended.
 
 use super::{EventKind, HistoryEntry, Phase};
 use crate::connections::Incarnation;

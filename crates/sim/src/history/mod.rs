@@ -1,17 +1,8 @@
-//! The history of a simulated run: a chronological list of timestamped entries, one per event. The
-//! oracles (invariant checkers) read it. An event is identified by its *history index*, which is
-//! its index in that list.
+//! The *history* of a simulated run: a chronological list of timestamped entries, one per event,
+//! which the [oracles](crate::oracle) read. An event's position in that list is its *history
+//! index*, which also orders the events of one instant.
 //!
-//! "At rest" means after all faults have ended and all messages have had time to arrive.
-//!
-//! An *incarnation* is one lifetime of a member's process; a restart creates a new one. A *sample*
-//! is a snapshot of a member's internal state that the simulator records. A `Trace` is a diagnostic
-//! event that a protocol layer emits. A message is *admitted* when it passes the sender's flow
-//! control and *counted* when the receiver's flow control accounts for it; a `Pool` selects
-//! multicast or unicast credit. A message is *delivered* when it is queued for the application, and
-//! *consumed* when the application takes it. A *flush* waits until all members have processed the
-//! earlier multicasts. PRIMARY is the protocol that decides which partition may make progress; that
-//! partition's view is *primary*.
+//! Besides events, the simulator records *samples*: snapshots of a member's internal state.
 
 mod entries;
 

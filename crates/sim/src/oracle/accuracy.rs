@@ -4,18 +4,6 @@
 //! In a run without loss, delays or paused processes, no live member may ever be suspected. In
 //! other runs this holds for every member that had time to respond, because a suspicion is passed
 //! on only after verification, and a response withdraws it.
-//!
-//! `Conditions::lossless_and_timely` marks a run of the first kind. `bounds.verification` is how
-//! long a suspect is probed, and `bounds.reconnection` is the longest delay before a peer is
-//! reconnected.
-//!
-//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
-//! it. An *incarnation* is one lifetime of a member's process. A `Trace` is a diagnostic event of a
-//! protocol layer. A member's *departure* is the start of its leave, or its crash. `Conditions` is
-//! the run's configuration, and its `bounds` are time limits derived from the stack's timeouts.
-//! `Faults` lists the periods of the injected faults. `tally::violates(id, holds, exemption)`
-//! counts one check of invariant `id`, and returns true if `holds` is false and no `Exemption`
-//! (documented exception) applies.
 
 use super::faults::{FaultKind, FaultSpan, Faults};
 use super::time_bounds::TimeBounds;

@@ -1,8 +1,7 @@
 //! Tests that the table of invariants in `invariants.md` is complete and accurate.
 //!
-//! Each row has an invariant id (a group letter and a number, such as C2 for FIFO delivery), the
-//! *oracle* (module that checks the invariant on a simulated run) and a test in which that oracle
-//! reports a violation.
+//! Each row must name the oracle that checks the invariant, and a test in which that oracle reports
+//! a violation.
 
 use std::path::{Path, PathBuf};
 

@@ -2,17 +2,6 @@
 //!
 //! Once all faults have ended and the group has had time to recover, the live members share one
 //! view that contains exactly them, and no protocol has work in progress.
-//!
-//! A run passes through these phases in order: `Converged` (the recovery time has elapsed),
-//! `AtRest` (the last messages have had time to arrive), `End` (every member is asked to leave) and
-//! `Closed` (all have had time to leave). A send is *admitted* when it passes flow control, and
-//! `Resolved` when it returns.
-//!
-//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
-//! it. An *incarnation* is one lifetime of a member's process. A `Trace` is a diagnostic event of a
-//! protocol layer. A member's *departure* is the start of its leave, or its crash.
-//! `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and returns true if
-//! `holds` is false and no `Exemption` (documented exception) applies.
 
 use super::{Violation, tally};
 use crate::connections::Incarnation;

@@ -1,21 +1,8 @@
 //! Checks that acknowledgements are cumulative: a member that acknowledges a synchronous send or a
-//! flush has also processed the *earlier* messages, or reports that it failed to (invariants H5 to
+//! flush has also processed the earlier messages, or reports that it failed to (invariants H5 to
 //! H7).
 //!
-//! A *synchronous send* waits until each receiver acknowledges at its `SyncLevel`: on receipt
-//! (`OnReceive`), once all earlier messages have arrived too (`OnContiguous`), or once the
-//! application has *consumed* (taken) it (`OnDeliver`). A *flush* waits likewise for the earlier
-//! multicasts of all members. `Obligations` knows which members must receive each accepted message,
-//! and which exemption excuses a loss. `Transfers` indexes the run's state transfers. A received
-//! state *covers* the multicasts that it contains, which then count as delivered.
-//! `merges_from_different_views(a, b)` is true for a view that merges `a` and `b` from different
-//! partitions.
-//!
-//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
-//! it. An *incarnation* is one lifetime of a member's process. Its *departure* is the start of its
-//! leave, or its crash. *At rest* (`Phase::AtRest`) means that faults and sends have ended and no
-//! message is in flight. `tally::violates(id, holds, exemption)` counts one check of invariant
-//! `id`, and returns true if `holds` is false and no `Exemption` (documented exception) applies.
+//! A message that a [transferred state](super::transfers) contains counts as processed.
 
 use super::validity::Obligations;
 use super::{Exemption, Violation, tally};

@@ -5,18 +5,8 @@
 //! applications have no callbacks and take their messages from one stream, so the oracle checks
 //! that they take them in delivery order.
 //!
-//! A message is *delivered* when it is queued for the application, and *consumed* when the
-//! application takes it. It is *ordered* unless it is out of band or unreliable. `Obligations`
-//! knows which members must receive each accepted message, and checks that they do (C5 to C8).
-//! `Transfers` indexes the run's state transfers. A received state *covers* the multicasts that it
-//! contains, which then count as delivered; `Transfers::exemption` excuses one that the state's
-//! provider never had, if the loss was reported.
-//!
-//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
-//! it. An *incarnation* is one lifetime of a member's process. `Conditions` is the run's
-//! configuration. *At rest* (`Phase::AtRest`) means that faults and sends have ended and no message
-//! is in flight. `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and
-//! returns true if `holds` is false and no `Exemption` (documented exception) applies.
+//! The `validity` module checks that accepted messages arrive (C5 to C8). A multicast that a
+//! transferred state contains counts as delivered.
 
 use super::transfers::{ViewFilter, in_stack_order};
 use super::validity::Obligations;

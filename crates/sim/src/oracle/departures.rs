@@ -1,16 +1,8 @@
 //! Checks that crashes and leaves are handled by the fast paths, not by the fallback timeouts (A13
 //! and A14).
 //!
-//! A crash is *witnessed* if a member sees its connection to the killed process close; a power-off
-//! closes no connection. `Evidence::Silence` means that a suspicion came from missed heartbeats
-//! instead. A leave is *confirmed* when the coordinator acknowledges it.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. A `Trace` is a diagnostic event of a protocol layer. `Conditions` is the
-//! run's configuration, and its `bounds` are time limits derived from the stack's timeouts.
-//! `Faults` lists the periods of the injected faults. `tally::violates(id, holds, exemption)`
-//! counts one check of invariant `id`, and returns true if `holds` is false and no `Exemption`
-//! (documented exception) applies.
+//! A crash is *witnessed* if a member sees its connection to the killed process close. A power-off
+//! closes no connection, so only missed heartbeats reveal it.
 
 use super::faults::{FaultKind, Faults, member_violation};
 use super::time_bounds::TimeBounds;

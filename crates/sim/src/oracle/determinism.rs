@@ -2,13 +2,6 @@
 //!
 //! The same stack must produce the same run. Different bundling and fragmentation (smaller packets,
 //! more fragments) produce a different run with the same deliveries.
-//!
-//! A *transcript* is the textual log of a run's events. `Transfers::replaces` tells whether a state
-//! transfer took the place of a message's delivery.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. `tally::violates(id, holds, exemption)` counts one check of invariant `id`,
-//! and returns true if `holds` is false and no `Exemption` (documented exception) applies.
 
 use super::transfers::Transfers;
 use super::{Violation, tally};

@@ -1,13 +1,7 @@
 //! Tracks which receivers a sender's flow control does not wait for.
 //!
-//! A sender has *excluded* a receiver if it has installed a view without it. The receiver may still
-//! get its multicasts, so its buffers can exceed their bounds. A *sample* is a recorded snapshot of
-//! a member's buffers: `UnreadBytes` lists the bytes that the application has not read, by sender,
-//! and `Windows` lists the retransmission buffers, whose `low` is the highest purged seqno.
-//!
-//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
-//! it. An *incarnation* is one lifetime of a member's process. An `Exemption` is a documented
-//! exception to an invariant.
+//! A receiver that is no longer in the sender's view may still get its multicasts, so its buffers
+//! can exceed their bounds.
 
 use super::Exemption;
 use crate::connections::Incarnation;

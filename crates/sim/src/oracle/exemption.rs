@@ -1,12 +1,4 @@
-//! The documented exemptions that an oracle may cite when it exempts a case.
-//!
-//! An *oracle* checks an invariant on a simulated run, and a *case* is one obligation, such as one
-//! message at one receiver. A *tail* is the last multicasts of a departed member, on which the
-//! survivors try to agree. `NotSynchronous` warns that members may have delivered different
-//! multicasts before a view. `NotUniform` warns that a message may be delivered before all members
-//! have received it. A *primary* view is the one that the PRIMARY protocol allows to make progress
-//! during a partition, by default the majority. A *credit account* is the flow control state
-//! between one sender and one receiver.
+//! The documented exemptions that an oracle may cite when it exempts a [case](super::tally).
 
 use std::fmt;
 

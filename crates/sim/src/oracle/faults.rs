@@ -1,15 +1,10 @@
 //! Records when each fault was active.
 //!
-//! A time bound applies to periods without faults, and restarts after each fault that interrupts
-//! it.
+//! A [time bound](super::time_bounds) applies to periods without faults, and restarts after each
+//! fault that interrupts it.
 //!
-//! A *time bound* is the longest that an invariant allows an activity, such as a view change, to
-//! take. An `EventKind::Network` entry that names an incarnation records a reset of that process's
+//! An `EventKind::Network` entry that names an incarnation records a reset of that process's
 //! connections.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. `tally::violates(id, holds, exemption)` counts one check of invariant `id`,
-//! and returns true if `holds` is false and no `Exemption` (documented exception) applies.
 
 use super::{Exemption, Violation, tally};
 use crate::connections::Incarnation;

@@ -6,19 +6,10 @@
 //! - Every handle is closed (F5).
 //!
 //! The leak check counts the handles that an I/O driver would hold for a process: its connections
-//! and its single timer (there are no tasks). Two checks on each incarnation (one start of a
-//! process) rule out leaks over many connects and disconnects. The incarnation must have no handles
-//! when it ends. Once faults and sends have ended, it must have no more handles than its peers
-//! require, however many peers have joined and left.
-//!
-//! A *sample* is a recorded snapshot of a member's buffers and handles. A `WindowGauge` is a
-//! snapshot of one retransmission buffer; `low` is the highest seqno purged from it. Multicasts are
-//! *retained* there until STABLE finds that all members have them. `Phase::Quiet` is the idle
-//! period, and `Phase::End` follows it.
-//!
-//! The input is a `History`, the event log of a simulated run. `Conditions` is the run's
-//! configuration. `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and
-//! returns true if `holds` is false and no `Exemption` (documented exception) applies.
+//! and its single timer (there are no tasks). Two checks on each incarnation rule out leaks over
+//! many connects and disconnects. The incarnation must have no handles when it ends. Once faults
+//! and sends have ended, it must have no more handles than its peers require, however many peers
+//! have joined and left.
 
 use super::faults::member_violation;
 use super::{Conditions, Exemption, Violation, exclusions, tally};

@@ -1,4 +1,4 @@
-//! Oracles that check the history of a simulated run against the invariants.
+//! The *oracles*: functions that check the history of a simulated run against the invariants.
 //!
 //! Each oracle reads the [`History`] and reports violations by invariant id. No oracle depends on
 //! the internals of a protocol. The letter of an id names its group: A views, B convergence, C
@@ -6,15 +6,8 @@
 //! RPC, K shared objects, M transport, N reporting to the application, O the simulator itself, P
 //! primary views.
 //!
-//! A *history index* is the index of a recorded event in `History::entries`. A run is
-//! *at rest* once faults and sends have ended and no message is in flight.
-//!
-//! An *incarnation* is one lifetime of a member's process. A *tail* is the last multicasts of a
-//! departed member, on which the survivors agree by *tail repair*. A *primary* view is the one that
-//! the PRIMARY protocol allows to make progress during a partition, by default the majority. A
-//! credit *pool* is the flow control of either multicasts or unicasts. A *swarm* is a batch of
-//! randomized runs. `tally` counts the cases that each oracle checked, and an `Exemption` is a
-//! documented exception to an invariant.
+//! [`Conditions`] tells the oracles which guarantees and bounds apply to the run. They report each
+//! case to [`tally`], with the [`Exemption`] that excuses it, if any.
 //!
 #![doc = include_str!("invariants.md")]
 

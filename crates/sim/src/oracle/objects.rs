@@ -1,15 +1,5 @@
 //! Checks shared by the oracles for STORE, counters and maps: timeouts, availability and
 //! linearizability.
-//!
-//! An *oracle* checks invariants on a simulated run. A *primary* view is the one that the PRIMARY
-//! protocol allows to make progress during a partition, by default the majority. An object is
-//! *reset* when the group loses its state, for example because a quorum of processes restarted.
-//! `within` is an operation's timeout.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. `Faults` lists the periods of the injected faults.
-//! `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and returns true if
-//! `holds` is false and no `Exemption` (documented exception) applies.
 
 use super::faults::Faults;
 use super::{Exemption, primary, tally};

@@ -3,13 +3,8 @@
 //! An exclusion is preceded by a suspicion event, every affected member sees a merge, and a blocked
 //! sender learns which members it is waiting for.
 //!
-//! An *exclusion* is the removal of a member from the view. `Trace::Blocked` and `Trace::Unblocked`
-//! mark a wait for flow control credit in one *pool* (multicast or unicast), and `Trace::Credited`
-//! the arrival of credit. `EventKind::Blocked` is the notification that the application receives.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. `tally::violates(id, holds, exemption)` counts one check of invariant `id`,
-//! and returns true if `holds` is false and no `Exemption` (documented exception) applies.
+//! The waits for credit are taken from the stack's traces, and compared with the
+//! `EventKind::Blocked` notifications that the application received.
 
 use super::faults::{member_violation, run_lasted_until};
 use super::{Exemption, Violation, tally};

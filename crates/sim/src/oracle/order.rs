@@ -4,15 +4,8 @@
 //! sequence of views. Loss and duplication are covered by the `delivery` (C1 to C6) and `sequencer`
 //! (D2) oracles.
 //!
-//! `FlushIncomplete` is the event by which a member warns that the survivors may have delivered
-//! different *tails* (last multicasts of a departed member). Members for which
-//! `capabilities::repairs_tails` holds exchange the missing messages; the others (NAKACK4) keep no
-//! copies and cannot.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. A `Trace` is a diagnostic event of a protocol layer.
-//! `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and returns true if
-//! `holds` is false and no `Exemption` (documented exception) applies.
+//! Members that use NAKACK4 keep no copies of a departed member's multicasts, so they cannot repair
+//! a difference in its tail.
 
 use super::{Exemption, Violation, tally};
 use crate::connections::Incarnation;

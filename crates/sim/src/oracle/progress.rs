@@ -1,13 +1,5 @@
 //! Checks that each side of a partition converges on its own (B3), and that no fault causes a storm
 //! of views (B4).
-//!
-//! A `Partitioned` event lists the blocked links as (from, to); an empty list heals the network.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. `Conditions` is the run's configuration, and its `bounds` are time limits
-//! derived from the stack's timeouts. `Faults` lists the periods of the injected faults.
-//! `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and returns true if
-//! `holds` is false and no `Exemption` (documented exception) applies.
 
 use super::convergence::alive_at;
 use super::faults::{FaultKind, Faults, index_after, member_violation, run_lasted_until};

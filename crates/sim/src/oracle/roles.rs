@@ -1,16 +1,7 @@
 //! Checks the coordinator role: a coordinator has only one successor (A7), and there is exactly one
 //! coordinator once faults have ended and the group has converged (A16).
 //!
-//! A *successor* is the member that takes over as coordinator. Two different views with the same
-//! number show that two members did so. `Phase::Converged`, `AtRest` and `End` are successive
-//! checkpoints after the last fault.
-//!
-//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
-//! it. An *incarnation* is one lifetime of a member's process. A `Trace` is a diagnostic event of a
-//! protocol layer. `Conditions` is the run's configuration, and its `bounds` are time limits
-//! derived from the stack's timeouts. `Faults` lists the periods of the injected faults.
-//! `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and returns true if
-//! `holds` is false and no `Exemption` (documented exception) applies.
+//! Two different views with the same number show that two members took over as coordinator.
 
 use super::convergence::alive_at;
 use super::faults::{Faults, member_violation};

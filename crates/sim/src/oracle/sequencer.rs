@@ -6,22 +6,6 @@
 //! - No message is delivered twice, even if its sender was excluded and has returned.
 //! - Members that move together to a view with a new sequencer have delivered the same part of the
 //!   old sequencer's stream, regardless of which members sent the messages.
-//!
-//! The *sequencer* is the coordinator, which orders all multicasts. `FlushIncomplete` is the event
-//! by which a member warns that the survivors may have delivered different *tails* (last multicasts
-//! of a departed member). *View synchrony* means that members deliver the same multicasts between
-//! the same two views. `c.windows.is_some()` identifies a NAKACK4 stack, which lacks it.
-//! `Transfers` indexes the run's state transfers. A received state *covers* the multicasts that it
-//! contains, which then count as delivered; `Transfers::exemption` excuses one that the state's
-//! provider never had, if the loss was reported. `merges_from_different_views(a, b)` is true for a
-//! view that merges `a` and `b` from different partitions.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. A `Trace` is a diagnostic event of a protocol layer. A member's *departure*
-//! is the start of its leave, or its crash. `Conditions` is the run's configuration, and its
-//! `bounds` are time limits derived from the stack's timeouts. `Faults` lists the periods of the
-//! injected faults. `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and
-//! returns true if `holds` is false and no `Exemption` (documented exception) applies.
 
 use super::faults::{Faults, run_lasted_until};
 use super::synchrony::sending_views;

@@ -1,15 +1,7 @@
 //! Checks stability and digests (invariants G1 to G3): no message is purged while a member may
 //! still need it.
 //!
-//! A multicast is *stable*, and may be purged, once all members have delivered it. The simulator
-//! records `PurgedTooEarly` when a purge precedes that. `Windows` is a snapshot of a member's
-//! retransmission buffers, one per sender, each with its highest purged (`low`), `delivered` and
-//! `received` seqno.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. A `Trace` is a diagnostic event of a protocol layer.
-//! `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and returns true if
-//! `holds` is false and no `Exemption` (documented exception) applies.
+//! The simulator detects a premature purge during the run, and records it as `PurgedTooEarly`.
 
 use super::{Violation, tally};
 use crate::connections::Incarnation;

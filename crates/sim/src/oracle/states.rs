@@ -3,20 +3,7 @@
 //! A state request ends in time, and the state together with the later deliveries contains each
 //! multicast exactly once.
 //!
-//! A simulated application's *state* is the list of multicasts that it has. The *requester* fetches
-//! it from a *provider*. `MissingFromState` is the requester's report that it skipped multicasts
-//! which the state does not contain. `ViewHeld` marks a view that is withheld from the application
-//! until the transfer ends. `FlushIncomplete` is the event by which a member warns that the
-//! survivors may have delivered different *tails* (last multicasts of a departed member).
-//! `OrderedTailDiscarded` reports that a totally ordered multicast of a removed member was dropped.
-//!
-//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
-//! it. An *incarnation* is one lifetime of a member's process. A `Trace` is a diagnostic event of a
-//! protocol layer. A member's *departure* is the start of its leave, or its crash. `Faults` lists
-//! the periods of the injected faults. *At rest* (`Phase::AtRest`) means that faults and sends have
-//! ended and no message is in flight. `Phase::FinalRound` is the last round of traffic, after all
-//! faults have ended. `tally::violates(id, holds, exemption)` counts one check of invariant `id`,
-//! and returns true if `holds` is false and no `Exemption` (documented exception) applies.
+//! This can be checked because a simulated application's state lists the multicasts that it has.
 
 use super::faults::{Faults, member_violation};
 use super::{Exemption, Violation, tally};

@@ -1,21 +1,7 @@
 //! Checks synchronous sends (H1 to H4): they end in time, and their outcome states accurately which
 //! members have the message.
 //!
-//! A *synchronous send* waits until each receiver acknowledges at its `SyncLevel`: on receipt
-//! (`OnReceive`), once all earlier messages have arrived too (`OnContiguous`), or once the
-//! application has *consumed* (taken) it (`OnDeliver`). Its *outcome* puts each addressee in one
-//! list, such as `acknowledged`, `left` or `missing` (no acknowledgement when the send ended).
-//! `TAIL_REPAIR` is the time that survivors may need to agree on a departed member's last
-//! multicasts. `Transfers` indexes the run's state transfers, which delay or replace deliveries.
-//! `merges_from_different_views(a, b)` is true for a view that merges `a` and `b` from different
-//! partitions.
-//!
-//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
-//! it. An *incarnation* is one lifetime of a member's process. `Conditions` is the run's
-//! configuration, and its `bounds` are time limits derived from the stack's timeouts. `Faults`
-//! lists the periods of the injected faults. `tally::violates(id, holds, exemption)` counts one
-//! check of invariant `id`, and returns true if `holds` is false and no `Exemption` (documented
-//! exception) applies.
+//! The checks allow for tail repair and for state transfers, which delay or replace deliveries.
 
 use super::faults::{Faults, run_lasted_until};
 use super::time_bounds::TimeBounds;

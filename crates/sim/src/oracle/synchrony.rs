@@ -9,21 +9,6 @@
 //! - `check` compares the deliveries of every such pair of members.
 //! - `check_events` looks for false alarms, that is, `NotSynchronous` events that were raised
 //!   although the deliveries were equal and no documented exemption applied.
-//!
-//! The history is a chronological list of entries, so comparing two history indices tells which
-//! event happened first. An `Incarnation` is one lifetime of a member's process, from its start
-//! until it crashes or leaves.
-//!
-//! `FlushIncomplete` is the event by which a member warns that the survivors may have delivered
-//! different *tails* (last multicasts of a departed member). Before it installs a view, a member
-//! waits for the others' reports of what they have received; a wait of at least `MIN_REPORT_WAIT`
-//! counts as a timeout. `capabilities::synchronizes` reads the view synchrony flag in a member's
-//! UUID.
-//!
-//! A `Trace` is a diagnostic event of a protocol layer. `Conditions` is the run's configuration.
-//! `Faults` lists the periods of the injected faults. `tally::violates(id, holds, exemption)`
-//! counts one check of invariant `id`, and returns true if `holds` is false and no `Exemption`
-//! (documented exception) applies.
 
 use super::convergence::alive_at;
 use super::faults::Faults;

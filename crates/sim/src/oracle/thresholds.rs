@@ -1,10 +1,6 @@
-//! Minimum numbers of cases that the oracles must check in a batch of randomized simulation runs.
+//! Minimum numbers of [cases](super::tally) that the oracles must check in a swarm.
 //!
-//! Without them, a batch would pass unnoticed if an oracle checked nothing or exempted every case.
-//!
-//! An *oracle* checks an invariant, which has an id such as `C5`. A *case* is one obligation, such
-//! as one message at one receiver. It is *exempted* if a documented exception to the invariant
-//! applies. A `Tally` holds the counts of checked and exempted cases.
+//! Without them, a swarm would pass unnoticed if an oracle checked nothing or exempted every case.
 
 use super::tally::Tally;
 use std::str::FromStr;

@@ -1,9 +1,6 @@
 //! The time bounds of the invariants, derived from the timeouts of a stack.
 //!
-//! A *time bound* is the longest that an activity may take in a simulated run without faults. In a
-//! *synchronous view change*, members hold back new multicasts until all have delivered the same
-//! ones in the old view (view synchrony). The *admission* of a message is the moment at which it
-//! passes flow control.
+//! A *time bound* is the longest that an activity may take in a simulated run without faults.
 
 use rgroups_core::Duration;
 

@@ -2,13 +2,6 @@
 //! and a joining member is admitted (A15).
 //!
 //! A *cold start* is the simultaneous start of the first processes, without an existing group.
-//!
-//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
-//! it. An *incarnation* is one lifetime of a member's process. Its *departure* is the start of its
-//! leave, or its crash. `Conditions` is the run's configuration, and its `bounds` are time limits
-//! derived from the stack's timeouts. `Faults` lists the periods of the injected faults.
-//! `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and returns true if
-//! `holds` is false and no `Exemption` (documented exception) applies.
 
 use super::faults::{
     FaultKind, FaultSpan, Faults, index_after, member_violation, run_lasted_until,

@@ -3,16 +3,6 @@
 //! A multicast that a transferred state contains counts as delivered through that state. While a
 //! member waits for a state, its stack installs views and receives multicasts that the application
 //! only sees when the transfer ends.
-//!
-//! The *oracles* are the invariant checkers. A simulated application's *state* is the list of
-//! multicasts that it has; a requester *fetches* it from a *provider*. `MissingFromState` is the
-//! requester's report that it skipped multicasts which the state does not contain.
-//! `ViewReachedLayer` traces the stack's installation of a view, and `ViewHeld` that the view is
-//! withheld from the application.
-//!
-//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
-//! it. An *incarnation* is one lifetime of a member's process. An `Exemption` is a documented
-//! exception to an invariant.
 
 use super::Exemption;
 use crate::cluster::StateTransferResult;

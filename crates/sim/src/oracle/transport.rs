@@ -1,12 +1,8 @@
 //! Checks the state of the transport: one connection per pair of members (M3), and no state for
 //! foreign traffic (M4).
 //!
-//! *Foreign traffic* comes from an address that belongs to no process of the run. `ConnectedTo` and
-//! `KnownPeers` are *samples*: snapshots of a member's connections, and of the peers for which it
-//! keeps state.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. `tally::checked` only counts checks of an invariant id, for statistics.
+//! Both checks read samples taken at rest. An address counts as foreign if it belongs to no process
+//! of the run.
 
 use super::faults::member_violation;
 use super::{Violation, tally};

@@ -4,15 +4,8 @@
 //! those members therefore delivers it too, unless it crashes or leaves before the next view. This
 //! holds even if the member that delivered first crashes, and on every side of a partition.
 //!
-//! `NotUniform` warns the application that this guarantee is suspended for the rest of the view.
-//! `in_stack_order` moves the views that a state transfer withheld to the point at which the stack
-//! installed them. `Transfers` indexes the run's state transfers. A received state *covers* the
-//! multicasts that it contains, which then count as delivered; `Transfers::exemption` excuses one
-//! that the state's provider never had, if the loss was reported.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. `tally::violates(id, holds, exemption)` counts one check of invariant `id`,
-//! and returns true if `holds` is false and no `Exemption` (documented exception) applies.
+//! A `NotUniform` event suspends the check for the rest of the view. Views are taken in the order
+//! of the stack, because a state transfer may withhold them from the application.
 
 use super::transfers::{Transfers, ViewFilter, in_stack_order};
 use super::{Exemption, Violation, tally};

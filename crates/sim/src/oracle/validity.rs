@@ -2,29 +2,8 @@
 //! its sender, by delivery or in a transferred state.
 //!
 //! The message arrives within ten retransmission rounds after the last fault, wait for credit or
-//! state transfer that could delay it. In any case it arrives before the run is at rest, which is
-//! the phase after all faults and sends have ended.
-//!
-//! An `Exemption` names a documented case in which these guarantees do not apply.
-//!
-//! A message is *accepted* when it passes the sender's flow control. A `MemberLog` holds one
-//! member's views and deliveries. `FlushIncomplete` is the event by which a member warns that the
-//! survivors may have delivered different *tails* (last multicasts of a departed member).
-//! `NotSynchronous` warns that members may have delivered different multicasts before a view.
-//! `TAIL_REPAIR` is the time that agreeing on a tail may take. A *primary* view is the one that the
-//! PRIMARY protocol allows to make progress during a partition, by default the majority. With
-//! `Minority::Leave`, a member outside it leaves the group. `Transfers` indexes the run's state
-//! transfers. A received state *covers* the multicasts that it contains, which then count as
-//! delivered; `Transfers::exemption` excuses one that the state's provider never had, if the loss
-//! was reported.
-//!
-//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
-//! it. An *incarnation* is one lifetime of a member's process. A `Trace` is a diagnostic event of a
-//! protocol layer. A member's *departure* is the start of its leave, or its crash. `Conditions` is
-//! the run's configuration, and its `bounds` are time limits derived from the stack's timeouts.
-//! `Faults` lists the periods of the injected faults. `tally::violates(id, holds, exemption)`
-//! counts one check of invariant `id`, and returns true if `holds` is false and no `Exemption`
-//! (documented exception) applies.
+//! state transfer that could delay it. In any case it arrives before the run is [at
+//! rest](crate::history::Phase::AtRest).
 
 use super::delivery::{MemberLog, violation};
 use super::faults::{Faults, index_after, run_lasted_until};

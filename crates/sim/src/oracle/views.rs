@@ -1,13 +1,7 @@
 //! Checks the views that members install (invariant group A).
 //!
-//! A view id consists of a number (`id.id`) and the member that created the view. The *subgroups*
-//! of a merged view are the views that it merges. `ViewReachedLayer` traces a protocol layer's
-//! receipt of a view. `Trace::Merge` has the step "started" at the merge leader and "asked" at a
-//! member that contributes its subgroup.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. Its *departure* is the start of its leave, or its crash. `tally::checked`
-//! only counts checks of an invariant id, for statistics.
+//! Merges are followed through `Trace::Merge`, which has the step "started" at the merge leader and
+//! "asked" at a member that contributes its subgroup.
 
 use super::{Violation, is_after, tally};
 use crate::connections::Incarnation;

@@ -3,16 +3,7 @@
 //! The window capacity bounds both the unacknowledged messages and the messages that the
 //! application has not read.
 //!
-//! A `WindowGauge` is a snapshot of one retransmission buffer; `low` is the highest seqno purged
-//! from it. *Control messages* are the protocols' own traffic, such as views and state transfers.
-//! `NO_FC` is the flag by which an application's message bypasses flow control. `state_padding` is
-//! the size of a simulated state beyond its list of messages.
-//!
-//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
-//! it. An *incarnation* is one lifetime of a member's process. A `Trace` is a diagnostic event of a
-//! protocol layer. `Conditions` is the run's configuration. `Faults` lists the periods of the
-//! injected faults. `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and
-//! returns true if `holds` is false and no `Exemption` (documented exception) applies.
+//! The bounds allow for control traffic and `NO_FC` messages, which bypass flow control.
 
 use super::faults::Faults;
 use super::{Conditions, Exemption, Violation, WindowCapacity, exclusions, tally};

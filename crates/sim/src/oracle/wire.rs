@@ -3,17 +3,8 @@
 //! Seqnos have no gaps, an idle group is quiet, retransmissions are few, only available messages
 //! are requested, and no packet exceeds the maximum size.
 //!
-//! A message is *refused* if its send returns an error. `Phase::Quiet` is the period in which
-//! applications send nothing; it lasts until `Phase::End`. *Control* messages are the protocols'
-//! own traffic; like messages flagged `NO_FC`, they ignore flow control. `c.windows.is_some()`
-//! identifies a stack with bounded windows (NAKACK4), whose receivers drop messages beyond the
-//! window as `OverLimit`. A *synchronous send* waits for its receivers' acknowledgements.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. A `Trace` is a diagnostic event of a protocol layer. `Conditions` is the
-//! run's configuration. `Faults` lists the periods of the injected faults.
-//! `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and returns true if
-//! `holds` is false and no `Exemption` (documented exception) applies.
+//! Control traffic and `NO_FC` messages ignore flow control, so a NAKACK4 receiver may drop them as
+//! beyond its window (`OverLimit`).
 
 use super::faults::{Faults, member_violation};
 use super::transfers::Transfers;

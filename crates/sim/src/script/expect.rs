@@ -1,11 +1,7 @@
 //! The `expect` command. `language.md` lists all expectations.
 //!
-//! A scenario script uses `expect` to assert a condition on the simulated cluster, optionally
-//! `within` a timeout. Most conditions are read from the *history*, the record of all events, in
-//! which `Resolved` marks the completion of a send. An *incarnation* is one process on a simulated
-//! host, from its start to its exit. Others are read from a node's protocols with a `Query`. A
-//! *window* holds one sender's messages for ordering and retransmission, and a `Pool` selects
-//! multicast (MFC) or unicast (UFC) flow control.
+//! Most conditions are read from the [history](crate::history), and the others by querying a node's
+//! protocols.
 
 use super::parse::Words;
 use crate::cluster::Cluster;

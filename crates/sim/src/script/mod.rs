@@ -15,11 +15,8 @@
 //!
 //! The oracles also check every scenario. [`Script::run`] describes the language.
 //!
-//! The *transcript* is the text log of what the simulated nodes did; the indented lines are the
-//! part expected after a command. The *history* is the recorded list of the simulation's events,
-//! which the *oracles* (invariant checkers) examine afterwards. `Conditions` tells the oracles
-//! which limits apply. A script may configure any limits, so the byte limits passed here are too
-//! large to be reached. A `StackPlan` is the configuration of a protocol stack.
+//! The indented lines are the transcript expected after a command. A script may configure any
+//! limits, so the byte limits passed to the oracles are too large to be reached.
 
 mod expect;
 mod parse;

@@ -2,12 +2,6 @@
 //!
 //! Indented lines are the transcript expected after the preceding command, and `#` starts a
 //! comment. `language.md` lists all commands.
-//!
-//! A *scenario* is a scripted test of a simulated cluster, and its *transcript* is the log of the
-//! resulting events. `cut` partitions the network or blocks one direction of a link, `freeze`
-//! pauses a process, `reset` resets a node's connections, and `consume` sets how fast an
-//! application processes messages. A send with `try` fails instead of blocking, and one with
-//! `noloop` is not delivered to its sender.
 
 use super::expect::Expectation;
 use crate::network::Link;

@@ -1,14 +1,7 @@
-//! The transcript of a scenario: its significant events, grouped by node.
+//! The transcript of a [scenario](super), grouped by node: membership changes, suspicions, errors
+//! and the results of most operations. A send that simply succeeds is omitted.
 //!
 //! Timestamps are omitted, so that irrelevant timing changes do not alter it.
-//!
-//! A *scenario* is a scripted test of a simulated cluster, which compares these lines with those in
-//! its script. The *history* is the simulator's record of all events. An *incarnation* is one
-//! process on a simulated host, from its start to its exit. *Significant* events are membership
-//! changes, suspicions, errors and the results of most operations. `Resolved` is the result of a
-//! send, which is omitted for a plain success. An *incomplete flush* (`FlushIncomplete`) is a
-//! member's warning that it cannot confirm that all survivors delivered the same last multicasts of
-//! a departed member.
 
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, HistoryEntry};

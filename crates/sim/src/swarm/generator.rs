@@ -1,15 +1,5 @@
-//! Chooses the run specification (fault profile, stack and features) for each simulator seed. A
-//! choice is either drawn (picked at random from the seed) or pinned (fixed by the caller).
-//!
-//! A *profile* (`Profile`) is a named selection of the faults that a run injects, such as packet
-//! loss or partitions. A `Feature` adds a protocol, a workload or a kind of fault.
-//! `Stack::CreditBased` is NAKACK2 with MFC and UFC, and `Stack::WindowBased` is NAKACK4 with
-//! bounded send windows. PRIMARY is the protocol that selects the *primary* view: the only side of
-//! a partitioned group that may act. `PRIMARY.policy` is the rule for that choice.
-//! `PRIMARY.minority` sets what a member outside that view does: `report` its status, also `refuse`
-//! sends, or `leave` the group. With *uniform* order (`SEQUENCER.uniform`), a member delivers a
-//! multicast only after all members have received it. `Configuration::draw` expands a seed and its
-//! specification into a complete run.
+//! Chooses the [`RunSpec`] for each seed. Each choice is drawn from the seed unless the caller has
+//! pinned it.
 
 use super::{Configuration, Feature, Profile, RunSpec, Stack, Transport};
 use rgroups_core::Rng;

@@ -1,17 +1,9 @@
-//! Swarm testing: many randomized simulation runs, each with its own subset of features. A seed
-//! determines the protocol stack, the network, the workload and the fault schedule of a run.
+//! Swarm testing. A *swarm* is a batch of randomized simulation runs, each with its own subset of
+//! features. A run's *seed* determines its protocol stack, network, workload and fault schedule.
 //!
 //! A run applies the load and faults, ends the faults, waits for a common view, runs a final round
-//! in which all members send to each other, idles, and makes all members leave. The oracles
-//! (invariant checkers) then check the recorded history.
-//!
-//! To *draw* a value is to choose it pseudo-randomly from the seed. The *history* is the list of
-//! all events of a run. An application *consumes* a message when it finishes processing it. PRIMARY
-//! is the protocol that selects the *primary* view: the only side of a partitioned group that may
-//! act. `PRIMARY.policy` is the rule for that choice. `PRIMARY.minority` sets what a member outside
-//! that view does: `report` its status, also `refuse` sends, or `leave` the group. With *uniform*
-//! order (`SEQUENCER.uniform`), a member delivers a multicast only after all members have received
-//! it.
+//! in which all members send to each other, idles, and makes all members leave. The oracles then
+//! check the recorded history.
 
 mod action;
 mod draw;

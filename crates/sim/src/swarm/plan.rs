@@ -1,16 +1,7 @@
-//! The protocol stacks that randomized simulation runs (swarms) use.
+//! The protocol stacks that swarms use.
 //!
 //! They are the presets with small buffers and short timeouts, so that a one-minute run reaches
 //! conditions that would take a day in production.
-//!
-//! A *preset* is a built-in stack configuration (`StackPlan`); `udp_new` and `tcp_new` are those
-//! with NAKACK4 and UNICAST4. To *draw* a value is to choose it pseudo-randomly from the run's
-//! seed. A `Configuration` describes one run, and its `run_spec` has a flag per optional feature,
-//! such as `names` (host names in TCPPING) and `vsync` (view synchrony). PRIMARY is the protocol
-//! that selects the *primary* view: the only side of a partitioned group that may act.
-//! `PRIMARY.minority` sets what a member outside that view does: `report` its status, also `refuse`
-//! sends, or `leave` the group. With *uniform* order (`SEQUENCER.uniform`), a member delivers a
-//! multicast only after all members have received it.
 
 use super::Configuration;
 use crate::cluster::transport_addresses;

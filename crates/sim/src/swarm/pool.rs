@@ -1,8 +1,4 @@
 //! Runs seeds on a thread pool. Each simulation is single-threaded and independent of the others.
-//!
-//! A *seed* determines one randomized simulation run, and a `RunSpecSource` chooses its faults and
-//! features. The run's `Outcome` lists the invariants that it violated. An oracle *exempts* a case
-//! to which its invariant does not apply. `turns` counts the nodes' event-loop iterations.
 
 use super::{Outcome, RunSpecSource, Stats, run_seed};
 use crate::coverage::Coverage;

@@ -1,19 +1,9 @@
-//! Executes one randomized simulation run and checks its history with the oracles (invariant
-//! checkers).
+//! Executes one randomized simulation run and checks its history with the oracles.
 //!
 //! The phases are: scheduled load and faults, convergence on one view, a final round of traffic
 //! without faults, an idle period, and the departure of all members.
 //!
-//! A `RunSpec` names the kinds of faults (the *profile*), the group size, the stack and the
-//! optional features of a run. A `Configuration` is the complete run that is *drawn* (generated
-//! pseudo-randomly) from a seed and a `RunSpec`: stack parameters, network conditions and a
-//! schedule of timed events (`Action`s). The *history* is the record of all events, and `note`
-//! marks the start of each phase in it. `tally::collect` counts the cases that the oracles check or
-//! exempt. Ids such as O1 name invariants; the id `PLAN` reports an invalid stack configuration.
-//! `stack_params.windows` is set only for stacks with NAKACK4, which use send windows instead of
-//! credit. With *uniform* order (`SEQUENCER.uniform`), a member delivers a multicast only after all
-//! members have received it. A *mutant* is a deliberate protocol bug that can be enabled to check
-//! that tests detect it.
+//! An invalid stack configuration is reported as a violation with the id `PLAN`.
 
 use super::draw::{Action, COUNTERS, Configuration, KEYS, STORE_COUNTERS, STORE_KEYS, max_nesting};
 use super::plan::{FAILURE_TIMEOUT, HEARTBEAT, MERGE_INTERVAL, STABLE_INTERVAL, VERIFICATION};

@@ -4,14 +4,10 @@
 //! The format has one setting per line, then one event per line, prefixed by its time. `#` starts a
 //! comment. Omitted settings have their defaults.
 //!
-//! A configuration consists of a `RunSpec` (the *profile*, which names the kinds of faults, the
-//! group size and the optional features), stack parameters, network conditions and a schedule of
-//! timed events. `primary` gives the `policy` and `minority` attributes of the PRIMARY protocol,
-//! which selects the side of a partition that may act. `uniform` delays ordered delivery until all
-//! members have a message. `metadata` gives the members random metadata.
-//! `windows` selects NAKACK4 and UNICAST4, with their capacity in messages
-//! and bytes. `drift` lists each node's clock rate error in parts per million. `store` gives
-//! STORE's quorum and timeouts, then the role of each host and the lead of its wall clock.
+//! Most settings are named after the field that they set. `windows` selects NAKACK4 and UNICAST4,
+//! with their capacity in messages and bytes. `drift` lists each node's clock rate error in parts
+//! per million. `store` gives STORE's quorum and timeouts, then the role of each host and the lead
+//! of its wall clock.
 
 use super::action::{Seconds, seconds};
 use super::plan::StackParams;

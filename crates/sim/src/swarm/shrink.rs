@@ -3,12 +3,6 @@
 //! Events are removed as long as the same invariant is still violated: first all events of a node,
 //! then ever smaller ranges. The result is a short script that fails like the seed, and is replayed
 //! by listing the indices of its events.
-//!
-//! A `RunSpec` names the kinds of faults (the *profile*), the group size, the stack and the
-//! optional features of a run. A `Configuration` is the complete run that is *drawn* (generated
-//! pseudo-randomly) from a seed and a `RunSpec`: stack parameters, network conditions and a
-//! schedule of timed events (`Action`s). An event is a fault or an application operation. A
-//! *mutant* is a deliberate protocol bug that can be enabled to check that tests detect it.
 
 use super::action::Seconds;
 use super::draw::{Action, Configuration};

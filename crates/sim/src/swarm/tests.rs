@@ -1,7 +1,4 @@
-//! Tests of the swarm: randomized simulation runs, each determined by a seed. A `RunSpec` names a
-//! run's kinds of faults (the *profile*), group size and optional features. `Configuration::draw`
-//! generates the run from it, and the *transcript* is the log of the run's events. A *mutant* is a
-//! deliberate protocol bug.
+//! Tests of the swarm itself.
 
 use super::*;
 

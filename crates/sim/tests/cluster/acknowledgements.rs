@@ -2,21 +2,7 @@
 //! acknowledging member has consumed those messages too. This must also hold if they travelled
 //! differently, for example out of band, through the sequencer or in fragments.
 //!
-//! A *flush* is an application operation that waits until all members have consumed the multicasts
-//! that any member sent before it. Its outcome, like that of a synchronous send, lists as `failed`
-//! the members that dropped or failed to process a covered message; `Cluster::failing` makes an
-//! application fail in this way. The *history* is the simulator's record of all events. `Resolved`
-//! records the result of a send, which is `Synced` for one that waited for acknowledgements.
-//! `Undelivered` records that a leaving member gave up on its last messages. A message is
-//! *delivered* when the stack hands it to the simulated application, and *consumed* when the
-//! application has finished with it. `Cluster::consumption` slows or stops consumption, which
-//! withholds flow control credit from the senders.
-//!
-//! A *preset* is a built-in protocol stack (`StackPlan`). `udp` and `tcp` use NAKACK2 and UNICAST3
-//! with credit-based flow control; `udp_new` and `tcp_new` use NAKACK4 and UNICAST4, which have
-//! bounded send windows instead. With *uniform* order (`SEQUENCER.uniform`), a member delivers a
-//! multicast only after all members have received it. PRIMARY is the protocol that selects the
-//! *primary* view: the only side of a partitioned group that may act.
+//! A member that dropped or failed to process a covered message must be listed as `failed`.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::primary::PrimaryConfig;

@@ -1,10 +1,4 @@
 //! Behaviours that no other test covers: mixed message flags, returning senders and slow hosts.
-//!
-//! A message is *delivered* when the stack hands it to the simulated application, and *consumed*
-//! when the application has finished with it. `Cluster::consumption` slows or stops consumption,
-//! which withholds flow control credit from the senders. A multicast *window* retains one sender's
-//! messages for retransmission until they are *stable* (delivered by all members) and can be
-//! purged.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::types::send::AckOptions;

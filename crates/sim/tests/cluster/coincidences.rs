@@ -1,20 +1,8 @@
 //! Races that randomized simulation runs found, each reproduced deliberately. A seed is not a
 //! lasting regression test, because any protocol change makes it produce a different run.
 //!
-//! A tail is the last multicasts of a departed member. The decider is the surviving member that
-//! decides where it ends.
-//!
-//! The decider collects a report from each survivor; with view synchrony it does so before every
-//! view, which is *pending* until then. Reports travel with a STABLE header of type `STABLE_GOSSIP`
-//! and decisions with one of type `STABILITY`, so the tests drop those types to stall the
-//! agreement.
-//!
-//! A message is *delivered* when the stack hands it to the simulated application, and *consumed*
-//! when the application has finished with it. `Cluster::consumption` slows or stops consumption,
-//! which withholds flow control credit from the senders. `Cluster::contents` lists the multicasts
-//! that an application has, by delivery or through a state transfer. `Cluster::freeze` pauses a
-//! process while its kernel keeps running. `StackPlan::udp_new` is the stack with NAKACK4 and
-//! UNICAST4. With `bursts`, consecutive multicasts pass through the stack as one batch.
+//! Reports travel with a STABLE header of type `STABLE_GOSSIP` and decisions with one of type
+//! `STABILITY`, so the tests drop those types to stall the agreement.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;

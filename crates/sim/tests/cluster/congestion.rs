@@ -1,9 +1,6 @@
 //! Congestion control and path MTU discovery of the default UDP stack on switched Ethernet.
 //!
-//! `Link::ethernet(megabits, queue)` models a switch port with that rate in Mbit/s and a queue of
-//! that many bytes. `check_amplification` reports a violation if more than 1.25 bytes were sent per
-//! byte delivered. The *history* is the simulator's record of all events. A *gauge* is a named
-//! metric of a node.
+//! `check_amplification` reports a violation if more than 1.25 bytes were sent per byte delivered.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng};

@@ -1,10 +1,8 @@
 //! Tests that members find each other through discovery providers (a shared address store, or host
 //! names that must be resolved), and that only members with the same wire version form a group.
 //!
-//! `Store` is an in-memory address store that can be made to fail. `named_endpoint` gives the name
-//! of a simulated host, which resolves only once that host exists; hosts are numbered in start
-//! order. A `StackPlan` is the configuration of a protocol stack. The *wire version* is the JGroups
-//! version that packets carry.
+//! The name of a simulated host resolves only once that host exists. Hosts are numbered in start
+//! order.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng, View};

@@ -1,11 +1,5 @@
 //! Accuracy of failure detection. A member that is late, or unreachable over one path, is not
 //! considered dead, and every exclusion has an accuser and evidence.
-//!
-//! A suspicion is first *unverified*; VERIFY_SUSPECT2 then probes the suspect, and
-//! `Trace::Suspected` records that it did not respond. The *accuser* is the member that raised the
-//! suspicion. The *evidence* is its reason, such as missing heartbeats (`Silence`) or a report from
-//! another member (`ReportedByPeer`). A *preset* is a built-in protocol stack. `Cluster::freeze`
-//! pauses a process while its kernel keeps running.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Evidence, Rng, Trace};

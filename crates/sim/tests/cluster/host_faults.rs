@@ -1,11 +1,4 @@
 //! Faults of hosts and firewalls, with the presets' timers.
-//!
-//! A *preset* is a built-in protocol stack (`StackPlan`). `udp` and `tcp` use NAKACK2 and UNICAST3
-//! with credit-based flow control; `udp_new` and `tcp_new` use NAKACK4 and UNICAST4, which have
-//! bounded send windows instead. `Cluster::freeze` pauses a process while its kernel keeps running.
-//! A *black-holed* connection silently loses all packets, as behind a firewall that has lost its
-//! state. The *monitor connection* is the one on which FD_SOCK2 detects a neighbour's crash.
-//! `Cluster::contents` lists the multicasts that a member has delivered.
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;

@@ -1,11 +1,9 @@
 //! Delivery of the messages that a member sends immediately before it leaves (decision 048).
 //!
-//! A leaving member waits a limited time for the others to receive the messages that it has
-//! *accepted* for sending. If it gives up, it emits `Undelivered` with the members that may lack
-//! them. The tests cover credit-based flow control, with and without total order, and the bounded
-//! send windows of NAKACK4 (`udp_new`). `Cluster::freeze` pauses a process while its kernel keeps
-//! running. `Consumption::Stopped` makes an application stop processing messages. With `bursts`, a
-//! send that has credit completes before the stack sees it.
+//! A leaving member waits a limited time for the others to receive its accepted messages. If it
+//! gives up, it emits `Undelivered` with the members that may lack them. The tests cover
+//! credit-based flow control, with and without total order, and the bounded send windows of NAKACK4
+//! (`udp_new`).
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;

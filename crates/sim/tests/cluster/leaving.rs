@@ -1,9 +1,4 @@
 //! Concurrent leaves: every leaving member receives a confirmation, in whichever order they leave.
-//!
-//! A leave is *confirmed* if the group acknowledges it before the member stops waiting. A *preset*
-//! is a built-in protocol stack (`StackPlan`). `udp` and `tcp` use NAKACK2 and UNICAST3 with
-//! credit-based flow control; `udp_new` and `tcp_new` use NAKACK4 and UNICAST4, which have bounded
-//! send windows instead.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng};

@@ -1,8 +1,7 @@
 //! Loss recovery takes round trips rather than timer intervals.
 //!
-//! A *probe* is a request for an acknowledgement that a sender issues soon after its last unicast,
-//! because the receiver cannot detect the loss of that message on its own. `Cluster::contents`
-//! lists the multicasts that a member has delivered.
+//! A receiver cannot detect the loss of the last unicast on its own, so that case depends on the
+//! sender's probe.
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;

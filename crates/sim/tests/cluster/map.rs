@@ -1,12 +1,8 @@
 //! The replicated map on total order. Replicas stay equal and each race has one winner while the
 //! sequencer crashes, members join, and the group is partitioned and merges.
 //!
-//! Every member holds a replica, and a *change* is a totally ordered update of all replicas. It
-//! ends as `Done` (with its return value), `NotDone` (never applied) or `Unknown` (possibly
-//! applied). After a merge, all members adopt the replica of the *surviving* subgroup, by default
-//! the largest (`surviving_partition`). PRIMARY is the protocol that selects the *primary* view:
-//! the only side of a partitioned group that may act. With it, the primary side's replica survives,
-//! and `minority = refuse` makes the other side refuse sends.
+//! After a merge, all members must adopt the replica of the subgroup that `surviving_partition`
+//! selects.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::primary::PrimaryConfig;

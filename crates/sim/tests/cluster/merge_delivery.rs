@@ -1,20 +1,7 @@
 //! Message delivery around a merge, and the events that report differences in delivery, such as
-//! differing tails (the last multicasts of a departed member).
+//! differing tails.
 //!
-//! An *incomplete flush* (`FlushIncomplete`) is a member's warning that it cannot confirm that all
-//! survivors delivered the same last multicasts of a departed member. A view is *synchronous* if
-//! its members deliver the same multicasts in it; a member emits `NotSynchronous` where that does
-//! not hold. To achieve it, members agree before each view on the multicasts that precede it, and
-//! the decision travels as a STABLE `STABILITY` message. With total order, a member *forwards* its
-//! multicast to the sequencer, which *orders* it by multicasting it.
-//!
-//! A *preset* is a built-in protocol stack (`StackPlan`). `udp` and `tcp` use NAKACK2 and UNICAST3
-//! with credit-based flow control; `udp_new` and `tcp_new` use NAKACK4 and UNICAST4, which have
-//! bounded send windows instead. A message is *delivered* when the stack hands it to the simulated
-//! application, and *consumed* when the application has finished with it. `Cluster::consumption`
-//! slows or stops consumption, which withholds flow control credit from the senders.
-//! `Cluster::freeze` pauses a process while its kernel keeps running. `Resolved` records the result
-//! of a send, which is `Synced` for one that waited for acknowledgements.
+//! The tests stall view synchrony by dropping its decision, a STABLE `STABILITY` message.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;

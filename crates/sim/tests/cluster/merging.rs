@@ -1,8 +1,4 @@
 //! Merges during which a subgroup crashes, and merges after one-way cuts.
-//!
-//! A *one-way cut* (`block_link`) drops all packets in one direction between two members. A
-//! *subgroup* is one of the views that a merge combines. `views::check` checks the recorded events
-//! against the view invariants, such as that views with equal ids are equal.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng, Trace};

@@ -1,7 +1,4 @@
 //! Members whose protocol stacks or metadata differ.
-//!
-//! A `StackPlan` is the configuration of a member's stack. A member's *extension* holds the
-//! metadata that accompanies its UUID in views.
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;

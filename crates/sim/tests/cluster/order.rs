@@ -1,13 +1,5 @@
-//! Total order on full stacks: loss of the sequencer at each point of a burst, its tail (its last
-//! multicasts), and uniform order.
-//!
-//! With *uniform* order (`SEQUENCER.uniform`), a member delivers a multicast only after all members
-//! have received it. It emits `NotUniform` if it cannot guarantee this for the rest of the view. An
-//! *incomplete flush* (`FlushIncomplete`) is a member's warning that it cannot confirm that all
-//! survivors delivered the same last multicasts of a departed member. `Cluster::contents` lists the
-//! multicasts that an application has, by delivery or through a state transfer. `Cluster::freeze`
-//! pauses a process while its kernel keeps running. `start_java` starts a member that emulates
-//! JGroups and so takes no part in these rgroups extensions.
+//! Total order on full stacks: loss of the sequencer at each point of a burst, its tail, and
+//! uniform order.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;

@@ -4,13 +4,6 @@
 //!
 //! By default every eleventh case runs. `RGROUPS_WHOLE_MATRIX=1` runs all cases and compares the
 //! result with `docs/reference/partition-matrix.md`; `RGROUPS_REWRITE=1` regenerates that page.
-//!
-//! PRIMARY is the protocol that selects the *primary* view: the only side of a partitioned group
-//! that may act. A member's primary status expires after the time `lasts` unless it is renewed. The
-//! *history* is the recorded list of the simulation's events, which the *oracles* (invariant
-//! checkers) examine afterwards. `Conditions` tells them the stack's limits, and `note` marks the
-//! phases after which they check stronger properties: `Healed` (faults have ended), `Converged`
-//! (views must agree) and `AtRest` (all messages have had time to arrive).
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::primary::PrimaryConfig;

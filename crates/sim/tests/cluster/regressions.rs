@@ -1,8 +1,4 @@
 //! Replays the swarm failures saved in `regressions/`. See `docs/internals/simulator.md`.
-//!
-//! A *swarm* is a batch of randomized simulation runs, each determined by a seed. A *scenario* is
-//! the text form of one run (`Configuration`): its settings and its timed faults and operations.
-//! Replaying it yields the ids of the invariants that it violates.
 
 use rgroups_sim::swarm;
 use rgroups_sim::swarm::Configuration;

@@ -1,10 +1,5 @@
 //! RPCs while members crash, hang, are partitioned and merge. Every RPC must end by its deadline,
 //! with a status for each target that matches the events at that target.
-//!
-//! `Wait` says which responses complete an RPC; the targets still outstanding then are
-//! `NotAwaited`. `TimedOut { sent }` says whether the request had been sent by the deadline, and
-//! `Left` means that the target left the view. The *history* is the simulator's record of all
-//! events. An *incarnation* is one process on a simulated host, from its start to its exit.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::services::rpc::{MemberResponse, Status, Wait};

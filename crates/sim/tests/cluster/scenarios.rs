@@ -1,8 +1,5 @@
 //! Runs every scenario in `scenarios/`. `RGROUPS_REWRITE=1` replaces the transcripts in the files
 //! with the actual ones; review the diff before committing it.
-//!
-//! A *scenario* is a script of commands for a simulated cluster. Its *transcript* is the log of
-//! events that is expected after each command.
 
 use rgroups_sim::script;
 use std::path::PathBuf;

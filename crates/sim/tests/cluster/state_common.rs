@@ -1,10 +1,5 @@
 //! Helpers for the state transfer tests. The state of a simulated application is the list of all
 //! multicasts that it has received.
-//!
-//! `Cluster::contents` lists the multicasts that an application has, by delivery or through a state
-//! transfer. To *fetch* is to request another member's state. *Credit* is the number of bytes that
-//! flow control (MFC, UFC) lets a sender send before the receiver grants more. The *history* is the
-//! simulator's record of all events.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Uuid};

@@ -1,15 +1,6 @@
 //! STATE: streaming state transfer under load and across membership changes.
 //!
-//! A *provider* sends its state to a *requester* in chunks, and the *window* limits the bytes that
-//! the requester has not read yet. `pad_states` enlarges every state so that a transfer takes many
-//! chunks. A failed transfer lists the providers that it `tried`; `NotTaken` means that the
-//! requester's application stopped reading.
-//!
-//! The simulated application's state is the list of multicasts that it has. From `state_common`,
-//! `traffic` makes members multicast for a while, `fetch_results` lists the results of a member's
-//! transfers, and `assert_states_converge` checks that all members end up with each message once,
-//! in order. `provide_state` makes a provider refuse requests or never respond (`Silent`), and
-//! `consumption` limits the bytes per second that an application processes.
+//! `pad_states` enlarges every state so that a transfer takes many chunks.
 
 use crate::state_common;
 

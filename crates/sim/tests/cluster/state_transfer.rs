@@ -1,20 +1,11 @@
 //! Tests of STATE_TRANSFER: a member that fetches the application state ends up with exactly the
 //! provider's messages.
 //!
-//! The provider takes a snapshot of its state, and records which multicasts the snapshot includes.
-//! That boundary is called the "cut". The requester must skip the included multicasts and deliver
-//! all others.
+//! The requester must skip the multicasts before the cut, and deliver all others.
 //!
-//! The simulated application's state is the list of multicasts that it has. From `state_common`,
-//! `traffic` makes members multicast for a while, `fetch_results` lists the results of a member's
-//! transfers, and `assert_states_converge` checks that all members end up with each message once,
-//! in order. `provide_state` makes a provider refuse requests or never respond (`Silent`), and
-//! `consumption` limits the bytes per second that an application processes.
-//!
-//! A requester holds back messages and views until its transfer ends. A multicast is *overtaken* if
-//! the state lacks it but contains a later one of the same sender. It can then no longer be
-//! delivered in order, so the requester drops it and reports `MissingFromState`. A *mutant* is a
-//! deliberate protocol bug that can be enabled to check that tests detect it.
+//! A requester holds back messages and views until its transfer ends. If the state lacks a
+//! multicast but contains a later one of the same sender, the earlier one can no longer be
+//! delivered in order, so the requester drops it and reports `MissingFromState`.
 
 use crate::state_common;
 

@@ -1,7 +1,6 @@
 //! Directed scenarios of STORE: restarts, changes of the quorum and departures of lock holders.
 //!
-//! A *voter* stores the replicated state. A *spare* host votes only while the quorum is raised.
-//! Every scenario also passes the oracles (invariant checkers) of STORE.
+//! Every scenario also passes the oracles of STORE.
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;

@@ -1,19 +1,12 @@
-//! Corner cases of tail repair (decision 018), in which the surviving members agree on the tail
-//! (the last multicasts) of a departed member. One member, the decider, collects their reports and
-//! decides where the tail ends. A holder is a member that received the tail.
+//! Corner cases of tail repair (decision 018).
 //!
 //! Each check runs with rgroups members only, and with a JGroups coordinator, which does not take
 //! part in the repair.
 //!
 //! K is the coordinator, A, B and C follow it in the view, and S is the departed member.
 //!
-//! The view without the departed member is *pending* (not yet installed) until the repair ends.
 //! Reports travel with a STABLE header of type `STABLE_GOSSIP` and decisions with one of type
-//! `STABILITY`, so the tests drop those types to stall the agreement. An *incomplete flush*
-//! (`FlushIncomplete`) is a member's warning that it cannot confirm that all survivors delivered
-//! the same last multicasts of a departed member. `tails::check` and `views::check` are *oracles*:
-//! they check the recorded events against the invariants of tails and views. `Cluster::freeze`
-//! pauses a process while its kernel keeps running.
+//! `STABILITY`, so the tests drop those types to stall the agreement.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::wire::{Header, ProtId, StablePayloadKind};

@@ -2,9 +2,6 @@
 //! random point of a burst on a lossy network. All survivors must deliver the same messages from
 //! it, and none may report an incomplete flush.
 //!
-//! The tail is the last multicasts of the crashed sender. A holder is a survivor that received it,
-//! and the decider is the survivor that decides where it ends.
-//!
 //! The full run takes half an hour on one core, of which
 //! `survivors_agree_on_tail_of_crashed_sender` takes 16 minutes:
 //!
@@ -14,11 +11,6 @@
 //!
 //! `RGROUPS_TAIL_FIRST` sets the first seed. With `RGROUPS_TAIL_SEEDS=1`, a failing seed prints its
 //! transcript.
-//!
-//! An *incomplete flush* (`FlushIncomplete`) is a member's warning that it cannot confirm that all
-//! survivors delivered the same last multicasts of a departed member. `tails::check` checks the
-//! recorded events (the *history*) for survivors that disagree. The *transcript* is the history as
-//! text.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng, Trace};

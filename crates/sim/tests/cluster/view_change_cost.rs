@@ -6,11 +6,8 @@
 //! RGROUPS_REWRITE=1 cargo test --profile swarm -p rgroups-sim --test cluster view_change_cost::
 //! ```
 //!
-//! With view synchrony (*synchronous* views, as opposed to *plain* ones), members first agree on
-//! the multicasts of the old view, and hold back new multicasts until they install the next one. A
-//! member traces the start of this agreement as `Trace::TailRepair` with the step `"frozen"`. The
-//! same mechanism, *tail repair*, settles the last multicasts of a departed member in plain views.
-//! An *incarnation* is one process on a simulated host, from its start to its exit.
+//! A member holds back new multicasts from `Trace::TailRepair` with the step `"frozen"` until it
+//! installs the next view.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Time, Trace, View};

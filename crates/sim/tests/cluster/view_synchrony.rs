@@ -1,19 +1,12 @@
-//! Tests of view synchrony (decision 029): members that install the same two consecutive views
-//! deliver the same multicasts between them. Where the option changes the outcome, a scenario also
+//! Tests of view synchrony (decision 029). Where the option changes the outcome, a scenario also
 //! runs with it disabled.
-//!
-//! Before a view is installed, each member reports which multicasts it has. One member, the
-//! decider, collects these reports and decides which multicasts belong to the old view. Until then
-//! the new view is pending.
 //!
 //! A is the coordinator, the other members follow in alphabetical order, and J joins. One link is
 //! slow, so a view overtakes the messages sent before it unless its installation is delayed.
 //!
 //! Reports travel with a STABLE header of type `STABLE_GOSSIP` and decisions with one of type
-//! `STABILITY`, so the tests drop those types to stall the agreement. The agreement extends *tail
-//! repair*, which settles the last multicasts of a departed member, so the metric
-//! `tail_repair_running` shows a pending view. A member emits `NotSynchronous` for a view in which
-//! the guarantee does not hold. `Cluster::freeze` pauses a process while its kernel keeps running.
+//! `STABILITY`, so the tests drop those types to stall the agreement. The agreement extends tail
+//! repair, so the metric `tail_repair_running` shows a pending view.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Trace, View, ViewId};

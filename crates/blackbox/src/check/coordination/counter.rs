@@ -1,8 +1,7 @@
-//! Checks that the counter of one generation (an unbroken history of the state) is linearizable.
+//! Checks that the counter of one generation is linearizable.
 //!
 //! The counter starts at 0 and is only incremented, so the results determine the order of the
-//! operations. A value that no increment returned must stem from an *uncertain* increment: one
-//! that failed but may have been applied, or that never completed.
+//! operations. A value that no increment returned must stem from an [uncertain](super) increment.
 
 use super::{Logged, Report, Rule, check_real_time_order};
 use crate::record::{Request, Response, Time};

@@ -1,8 +1,8 @@
 //! Checks that the state is lost only when the faults justify it, and never silently.
 //!
-//! A *generation* is one unbroken history of the replicated state. A *replica* of a generation is a
-//! voter process that has reported it as available, and so has its state. With 2N − 1 voters, N of
-//! them have lost their memory when fewer than N replicas are alive.
+//! A voter process counts as a replica of a generation once it has reported it as available, and so
+//! has its state. With 2N − 1 voters, N of them have lost their memory when fewer than N replicas
+//! are alive.
 
 use super::{Logged, Report, Rule, check_real_time_order};
 use crate::history::{History, MemberLog};

@@ -1,7 +1,8 @@
 //! Checks mutual exclusion and the fencing tokens of one lock, across all state losses.
 //!
-//! A *hold* lasts from the grant until the release, or until the end of the last period that the
-//! guard's `valid_for` promised. The hold of a killed or paused member therefore runs to that end.
+//! A member counts as the holder from the grant until the release, or until the end of the last
+//! period that the guard's `valid_for` promised. A killed or paused member therefore holds the lock
+//! to that end.
 
 use super::{Logged, Report, Rule, check_real_time_order};
 use crate::record::Response;

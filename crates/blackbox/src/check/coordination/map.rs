@@ -1,9 +1,9 @@
-//! Checks that one map key is linearizable within a generation (an unbroken history of the state).
+//! Checks that one map key is linearizable within a generation.
 //!
-//! Values are unique and a write reveals the value that it replaced, so the writes form *chains*
+//! Values are unique and a write reveals the value that it replaced, so the writes form chains
 //! whose order is known. One chain starts with the absent key. Each other starts with an
-//! *uncertain* `put` (one without a result) whose value was observed. An uncertain write that
-//! nobody observed is treated as not applied.
+//! [uncertain](super) `put` whose value was observed. An uncertain write that nobody observed is
+//! treated as not applied.
 //!
 //! The history is linearizable if and only if each chain agrees with real time and no two chains
 //! must each precede the other (Gibbons and Korach, "Testing Shared Memories", 1997).

@@ -1,8 +1,9 @@
 //! Checks locks, counters and maps under a quorum.
 //!
-//! A *generation* is one unbroken history of the replicated state. Counters and maps are checked
-//! within each generation, and locks across all of them. Every check decides every history: none
-//! searches for an order, so none can time out.
+//! Counters and maps are checked within each generation, and locks across all of them. Every check
+//! decides every history: none searches for an order, so none can time out.
+//!
+//! An operation is *uncertain* if it failed but may have been applied, or never completed.
 
 mod counter;
 mod generations;

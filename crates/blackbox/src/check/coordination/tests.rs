@@ -1,7 +1,4 @@
 //! Each rule rejects a history with a planted violation, and accepts one that differs in a detail.
-//!
-//! A *generation* is one unbroken history of the replicated state. An *uncertain* operation is one
-//! that may or may not have been applied.
 
 use super::{MIN_SUCCESSES_PER_ROUND, Report, Rule, check};
 use crate::history::{History, MemberLog};

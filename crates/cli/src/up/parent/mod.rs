@@ -1,8 +1,4 @@
 //! The parent process of `up`: starts members, prints their reports and serves `up-ctl`.
-//!
-//! `rgroups up` runs a local cluster for experiments, and `rgroups up-ctl` sends it requests, such
-//! as to kill or pause a member. The `up` process (the *parent*) sends `Instruction`s to its
-//! members and receives `Report`s from them.
 
 mod page;
 mod pausing;

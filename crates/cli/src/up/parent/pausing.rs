@@ -1,8 +1,4 @@
 //! Pauses and resumes members.
-//!
-//! `rgroups up` runs a local cluster for experiments, and `rgroups up-ctl` sends it requests, such
-//! as to kill or pause a member. The `up` process (the *parent*) sends `Instruction`s to its
-//! members and receives `Report`s from them.
 
 use super::{Parent, Reply, State, error_reply, ok_reply};
 use serde_json::json;

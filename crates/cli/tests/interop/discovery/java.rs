@@ -1,6 +1,6 @@
 //! Java and Rust members that share a directory, a DNS name or a table.
 //!
-//! A member whose name begins with J runs JGroups. In a line pattern, `^` and `$` are anchors.
+//! A member whose name begins with J runs JGroups.
 
 use super::services::Services;
 use super::{eventually, scratch};

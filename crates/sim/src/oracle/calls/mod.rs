@@ -3,22 +3,8 @@
 //! An RPC ends in time, with one result per target that matches the events at that target. No
 //! member executes an RPC twice, and every response arrives.
 //!
-//! A *nested* RPC is issued by the handler of another RPC, and `RpcBehaviour` is what the simulated
-//! handler is asked to do. `within` is an RPC's timeout, and `Wait` selects how many responses it
-//! waits for. A *primary* view is the one that the PRIMARY protocol allows to make progress during
-//! a partition, by default the majority. With `Minority::Leave`, a member outside it leaves the
-//! group. `has_taken_effect` accepts a target that returned a value or received the RPC's effect by
-//! state transfer; `MissingFromState` means that the transferred state lacked it.
-//!
-//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
-//! it. An *incarnation* is one lifetime of a member's process. A `Trace` is a diagnostic event of a
-//! protocol layer. A member's *departure* is the start of its leave, or its crash. `Conditions` is
-//! the run's configuration, and its `bounds` are time limits derived from the stack's timeouts.
-//! `Faults` lists the periods of the injected faults. *At rest* (`Phase::AtRest`) means that faults
-//! and sends have ended and no message is in flight. `Phase::FinalRound` is the last round of
-//! traffic, after all faults have ended. `tally::violates(id, holds, exemption)` counts one check
-//! of invariant `id`, and returns true if `holds` is false and no `Exemption` (documented
-//! exception) applies.
+//! A target counts as having applied an RPC if it returned a value, or received the RPC's effect by
+//! state transfer.
 
 mod results;
 

@@ -1,17 +1,8 @@
 //! Checks the per-target results of an RPC (J2 to J4): they are accurate, and they justify the end
 //! of the RPC.
 //!
-//! A *row* is one target's result. `Executions` records when each target executed the RPC and
-//! responded. A simulated handler returns `value(op, member)` or fails with the text "asked for". A
-//! target that receives a state transfer meanwhile may skip the RPC, and reports whether the state
-//! includes its effect (`CoveredByState`) or not (`MissingFromState`). `NotAwaited` means that the
-//! RPC ended without needing that target's response. `merges_from_different_views(a, b)` is true
-//! for a view that merges `a` and `b` from different partitions.
-//!
-//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
-//! it. An *incarnation* is one lifetime of a member's process.
-//! `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and returns true if
-//! `holds` is false and no `Exemption` (documented exception) applies.
+//! A target that receives a state transfer meanwhile may skip the RPC, and reports whether the
+//! state includes its effect (`CoveredByState`) or not (`MissingFromState`).
 
 use super::super::faults::{index_after, timing_tolerance};
 use super::super::transfers::Transfers;

@@ -1,15 +1,6 @@
 //! Tests of the RPC oracle, with histories that are correct or have exactly one defect.
 //!
-//! The *oracle* checks these invariants: an RPC ends by its deadline (J1), has one accurate result
-//! (*row*) per target (J2), does not wait for a removed target (J3), ends early only on successful
-//! responses (J4), and executes at most once, only at its targets, whose responses arrive (J5);
-//! nested RPCs complete (J6).
-//!
-//! The fixtures build a `History` (event log of a simulated run) by hand. `A`, `B` and `C` are its
-//! processes, `push` appends an event, `install(h, member, number, creator, members)` records a
-//! view, and `names` lists the ids of the violated invariants. A *turn* is one event-loop
-//! iteration, which `Slowed` delays. A `Network("on")` event only advances the time. *At rest*
-//! (`Phase::AtRest`) means that faults and sends have ended and no message is in flight.
+//! A `Network("on")` event only advances the time.
 
 use super::super::fixtures::*;
 use super::*;

@@ -1,6 +1,5 @@
 //! Checks that no credit is duplicated (E2), lost (E4) or used by protocol messages (E6), by
-//! comparing both ends of every credit account at rest: after faults and sends have ended, when no
-//! message is in flight.
+//! comparing both ends of every credit account [at rest](crate::history::Phase::AtRest).
 //!
 //! At rest, the sender's balance and the bytes that the receiver has not granted back add up to the
 //! maximum, with five exceptions. Four of them arise when an account begins, that is, when a join
@@ -10,31 +9,20 @@
 //! to which account a message belongs.
 //!
 //! The sum can exceed the maximum (E2) because of:
-//! - *Messages that were sent before the account had begun at both ends and counted after it began
-//!   at the receiver.* This happens in a burst around a join, or between the exchange of digests in
+//! - Messages that were sent before the account had begun at both ends and counted after it began
+//!   at the receiver. This happens in a burst around a join, or between the exchange of digests in
 //!   a merge and the merged view.
-//! - *Grants of the old account that arrive in the new one*, while part of the new one is in use.
+//! - Grants of the old account that arrive in the new one, while part of the new one is in use.
 //!
 //! The sum can fall below the maximum (E4) because of:
-//! - *Messages that were charged after the account began at the sender and before it began at the
-//!   receiver*, which may have skipped them or counted them in its old account.
-//! - *Grants that were lost, or that arrived before the account began at the sender.*
-//! - *Multicasts that the receiver skipped at a merge*, although the merged view lists both members
+//! - Messages that were charged after the account began at the sender and before it began at the
+//!   receiver, which may have skipped them or counted them in its old account.
+//! - Grants that were lost, or that arrived before the account began at the sender.
+//! - Multicasts that the receiver skipped at a merge, although the merged view lists both members
 //!   in one subgroup, so that their account continues.
 //!
 //! Neither error accumulates. An excess disappears as soon as the sender's balance reaches the
 //! maximum, and the first credit request repairs a deficit (decision 008).
-//!
-//! An *account* is the flow control credit that a member keeps for one peer in one *pool*
-//! (multicast or unicast). Its `balance` is the credit left for sending. `unconsumed` is the
-//! received bytes that the application has not read, and `ungranted` is those read but not yet
-//! granted back. `charged` is the total cost of the messages sent. The *meter* lists the messages
-//! that senders *admitted* (passed through flow control) and receivers *counted*; `unwrapped` omits
-//! those of RPCs, state transfers and total order.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. `tally::violates(id, holds, exemption)` counts one check of invariant `id`,
-//! and returns true if `holds` is false and no `Exemption` (documented exception) applies.
 
 use super::super::{Exemption, Violation, tally};
 use super::grants::{Grant, Grants};

@@ -1,11 +1,7 @@
 //! Checks credit grants (E9): a sender applies only the credit that the receiver granted, and only
 //! once.
 //!
-//! A *grant* returns flow control credit to a sender, in the multicast or the unicast *pool*. The
-//! receiver traces it as `Granted`, and the sender as `Credited` when it applies it.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. `tally::checked` only counts checks of an invariant id, for statistics.
+//! The receiver traces a grant as `Granted`, and the sender as `Credited` when it applies it.
 
 use super::super::{Violation, tally};
 use crate::history::{EventKind, History};

@@ -1,5 +1,5 @@
-//! Measures the traffic that passed flow control at both ends of each credit account. The sender
-//! *admits* a message when it has the credit for it, and the receiver *counts* it on arrival.
+//! Measures the traffic that passed flow control at both ends of each credit account:
+//! `Trace::Admitted` at the sender and `Trace::Counted` at the receiver.
 //!
 //! The traffic is taken from the stack's trace, because it includes RPCs, state transfers and total
 //! order messages, whose sizes applications do not know.
@@ -7,13 +7,6 @@
 //! All events of one event-loop iteration have the same time. Traffic in the event-loop iteration
 //! in which an account is opened may therefore precede or follow the opening, and the checks allow
 //! for both.
-//!
-//! An *account* is the flow control credit that a member keeps for one peer in one *pool*
-//! (multicast or unicast). A join or a merge *opens* it with full credit.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. `tally::violates(id, holds, exemption)` counts one check of invariant `id`,
-//! and returns true if `holds` is false and no `Exemption` (documented exception) applies.
 
 use super::super::{Violation, tally};
 use crate::connections::Incarnation;

@@ -1,18 +1,8 @@
 //! Checks flow control (invariants E1 to E9): credit stays within its bounds, and so does the data
 //! queued at a receiver.
 //!
-//! A member has one credit *account* per peer in each *pool* (multicast and unicast). Sending uses
-//! up the account's balance, and the receiver grants the credit back as its application reads. A
-//! run is *at rest* once faults and sends have ended and no message is in flight.
-//!
-//! `Credits` entries are *samples* (snapshots) of a member's accounts. The *meter* totals the
-//! traffic that passed flow control, and `no_fc_bytes` bounds the traffic that bypassed it with the
-//! `NO_FC` flag.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. `Conditions` is the run's configuration.
-//! `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and returns true if
-//! `holds` is false and no `Exemption` (documented exception) applies.
+//! The checks compare samples of the accounts with the traffic that passed flow control, and allow
+//! for the traffic that bypassed it with the `NO_FC` flag.
 
 mod conservation;
 mod grants;

@@ -1,13 +1,8 @@
 //! Derives from the history how much flow control credit the application's messages cost, and when
 //! each credit account began, that is, was opened with full credit by a join or a merge.
 //!
-//! An *account* is the flow control credit that a member keeps for one peer in one *pool*
-//! (multicast or unicast). `Pool::Exempt` marks messages that bypass flow control, and
-//! `Pool::Ordered` those that are counted in the sequencer's account; neither has accounts of its
-//! own. `from_same_view(a, b)` is false if a view merges `a` and `b` from different partitions.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. `Conditions` is the run's configuration.
+//! `Pool::Exempt` and `Pool::Ordered` have no accounts of their own: the first bypasses flow
+//! control, and the second is counted in the sequencer's account.
 
 use super::super::Conditions;
 use super::meter::MIN_MESSAGE_COST;

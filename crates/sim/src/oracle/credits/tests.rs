@@ -1,21 +1,4 @@
 //! Tests of the credit oracle, with hand-built histories that each violate one invariant.
-//!
-//! The *oracle* checks flow control: credit stays within its bounds (E1), is never duplicated (E2)
-//! or lost (E4), and is kept only for members (E3). New accounts are full, and no sender waits for
-//! a departed member (E5). Protocol messages use no credit (E6), unread bytes are bounded (E7), and
-//! a grant is applied once (E9).
-//!
-//! An *account* is the flow control credit that a member keeps for one peer in one *pool*
-//! (multicast or unicast). Its `balance` is the credit left for sending. `unconsumed` is the
-//! received bytes that the application has not read, and `ungranted` is those read but not yet
-//! granted back. `charged` is the total cost of the messages sent. A sender *admits* a message
-//! through flow control, and the receiver *counts* it. A *sample* is a snapshot of a member's
-//! accounts. *Drift* is the tolerated error from traffic in flight when a join or a merge reopens
-//! an account.
-//!
-//! The fixtures build a `History` (event log of a simulated run) by hand. `A`, `B` and `C` are its
-//! processes, `push` appends an event, `install(h, member, number, creator, members)` records a
-//! view, and `names` lists the ids of the violated invariants.
 
 use super::super::fixtures::*;
 use super::*;

@@ -2,14 +2,6 @@
 //!
 //! Both ends of a new account start with the maximum credit, and a send stops waiting for a member
 //! that has departed.
-//!
-//! An *account* is the flow control credit that a member keeps for one peer in one *pool*
-//! (multicast or unicast). A join or a merge opens a new one. `balance` is the credit left for
-//! sending, and `unconsumed + ungranted` is the received bytes not yet granted back. A *sample* is
-//! a recorded snapshot of the accounts, and the *meter* lists the traffic that passed flow control.
-//!
-//! The input is a `History`, the event log of a simulated run. An *incarnation* is one lifetime of
-//! a member's process. `tally::checked` only counts checks of an invariant id, for statistics.
 
 use super::super::{Violation, tally};
 use super::meter::{FlowControlTraffic, cost_between};

@@ -1,9 +1,7 @@
 //! Checks that state is lost only when that is unavoidable (K8), and never silently (K13).
 //!
-//! A *voter* stores the replicated state, and a *generation* is one unbroken history of it. A
-//! generation *begins* when the first voter, its leader, has it in its memory. It is *reported* once
-//! an application has seen it in a status. `tally::violates(id, holds, exemption)` counts one check
-//! of invariant `id`, and returns true if `holds` is false.
+//! The checks distinguish when a generation begins, in the memory of the leading voter, from when
+//! an application first sees it in a status.
 
 use super::liveness::final_round_with_quorum;
 use super::timeline::{Event, Timeline};

@@ -1,9 +1,9 @@
 //! Checks that counters and map keys are linearizable within each generation (K7).
 //!
-//! A *generation* is one unbroken history of the state; it outlasts restarts of the voters. In a
-//! later generation a key starts with an unknown value, and a counter starts at 0 or fails until it
-//! is set. A value is identified by the operation that wrote it. An *indeterminate* operation may
-//! take effect in any generation that its member was in while it was pending, or never.
+//! A generation outlasts restarts of the voters. In a later generation a key starts with an unknown
+//! value, and a counter starts at 0 or fails until it is set. A value is identified by the
+//! operation that wrote it. An [indeterminate](crate::linearizability) operation may take effect in
+//! any generation that its member was in while it was pending, or never.
 
 use super::timeline::{Operation, Timeline};
 use crate::linearizability::models::{Counter, CounterOp};

@@ -1,10 +1,8 @@
 //! Checks that operations end in time (K4), that they succeed after the faults (K3) but never in a
 //! minority (K11), and that watched objects converge (K10).
 //!
-//! A *voter* stores the replicated state. The *final round* follows the end of all faults and of all
-//! earlier operations; it acquires every lock and reads the counters and keys.
-//! `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and returns true if
-//! `holds` is false.
+//! To show this, the [final round](crate::history::Phase::FinalRound) acquires every lock and reads
+//! the counters and keys, after all faults and earlier operations have ended.
 
 use super::timeline::{NEVER, Operation, Timeline};
 use crate::history::{EventKind, Phase};

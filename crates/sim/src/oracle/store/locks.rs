@@ -1,9 +1,4 @@
 //! Checks locks, semaphores and elections (K1, K2, K9, K12).
-//!
-//! A *hold* lasts from a grant until its release, the notice of its loss, the end of its process or
-//! the end of the last lease that the application was told, whichever is first. A *voter* stores the
-//! replicated state. `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and
-//! returns true if `holds` is false.
 
 use super::timeline::{Event, NEVER, Operation, Timeline};
 use crate::oracle::faults::FaultKind;

@@ -1,9 +1,8 @@
 //! Checks STORE's locks, counters and maps (K1 to K4, K7 to K13).
 //!
-//! A *voter* stores the replicated state, and a *generation* is one unbroken history of it. The
-//! checks assume that at most 2N − 1 voters run at a time under a quorum of N, and that wall clocks
-//! differ by less than one lease. They use only what applications were told, the faults that the
-//! simulator injected, and which generation each voter has in its memory.
+//! The checks assume that at most 2N − 1 voters run at a time under a quorum of N, and that wall
+//! clocks differ by less than one lease. They use only what applications were told, the faults that
+//! the simulator injected, and which generation each voter has in its memory.
 
 mod generations;
 mod linearizable;

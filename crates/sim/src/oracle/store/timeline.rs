@@ -1,8 +1,4 @@
 //! The STORE events of a history, arranged for the checks.
-//!
-//! A *voter* stores the replicated state, and a *generation* is one unbroken history of it. An
-//! *incarnation* is one lifetime of a member's process. A *history index* is the position of an
-//! event in the history, which orders the events of one instant.
 
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};

@@ -1,5 +1,5 @@
-//! Checks tail repair (C11a): the survivors of a view change have delivered the same tail (the last
-//! multicasts of a departed member), or raise `FlushIncomplete`.
+//! Checks tail repair (C11a): the survivors of a view change have delivered the same tail, or raise
+//! `FlushIncomplete`.
 //!
 //! Before they install the view, the survivors report which multicasts of the departed member they
 //! have, and repair the differences from the copies that they keep. Members that use NAKACK4 keep
@@ -10,20 +10,7 @@
 //! member as a case, with or without the event. The share of exempted cases therefore shows how
 //! often a false alarm would go unnoticed.
 //!
-//! `FlushIncomplete` warns the application that the survivors may have delivered different tails. A
-//! view is *pending* from its announcement (the trace step "frozen") until it is installed.
-//! `capabilities` reads the feature flags in a member's UUID: `is_rgroups` (not a JGroups member),
-//! `repairs_tails` (keeps copies) and `exchange_tail_reports` (two members compare their tails).
-//! With total order, the coordinator is the *sequencer*, which multicasts on behalf of all members.
-//! `Transfers::replaces` tells whether a state transfer took the place of a delivery.
-//! `merges_from_different_views(a, b)` is true for a view that merges `a` and `b` from different
-//! partitions.
-//!
-//! The input is a `History`, the event log of a simulated run; a *history index* is a position in
-//! it. An *incarnation* is one lifetime of a member's process. Its *departure* is the start of its
-//! leave, or its crash. `Conditions` is the run's configuration. `Faults` lists the periods of the
-//! injected faults. `tally::violates(id, holds, exemption)` counts one check of invariant `id`, and
-//! returns true if `holds` is false and no `Exemption` (documented exception) applies.
+//! A member's wait for the repair lasts from the trace step "frozen" until it installs the view.
 
 use super::faults::{FaultKind, Faults};
 use super::transfers::Transfers;

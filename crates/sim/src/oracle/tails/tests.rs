@@ -1,6 +1,4 @@
-//! Tests of the check that the survivors of a view change have delivered the same *tail* (the last
-//! multicasts of a departed member), or else warn of a difference with `FlushIncomplete` (invariant
-//! C11a). A warning without cause is a violation too.
+//! Tests of the tail repair oracle, with hand-built histories.
 //!
 //! The trace step "frozen" marks the start of a member's wait for the survivors' reports before a
 //! view; a wait of `MIN_REPORT_WAIT` counts as a timeout. `RECOVERY` is how long a fault has
@@ -8,10 +6,7 @@
 //! They trace their last seqnos as `DeliveryStoppedAt`, and a dropped totally ordered multicast as
 //! `OrderedTailDiscarded`.
 //!
-//! The fixtures build a `History` (event log of a simulated run) by hand. `A`, `B` and `C` are its
-//! processes, `push` appends an event, `install(h, member, number, creator, members)` records a
-//! view, and `names` lists the ids of the violated invariants. A `ConsumptionRate(None)` event only
-//! advances the time.
+//! A `ConsumptionRate(None)` event only advances the time.
 
 use super::super::fixtures::{
     A, B, C, deliver, id, install, names, now, push, push_at, send, three_members_in_one_view, view,

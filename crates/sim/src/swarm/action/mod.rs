@@ -1,16 +1,7 @@
 //! The text form of the events that a simulation run schedules, as used in saved scenarios. It uses
 //! the scenario language (`script/language.md`) where that has a matching command.
 //!
-//! An `Action` is one such event: a fault, or an operation of a node's application. A *saved
-//! scenario* is a text file that reproduces a randomized run. `cut` partitions the network or
-//! blocks one direction of a link, `freeze` pauses a process, `consume` sets how fast an
-//! application processes messages, `fail` makes that processing fail, `garbage` sends traffic from
-//! a non-member, and `state` sets whether the application responds to state requests. `within`
-//! gives a timeout, and `among` restricts a send to the named members. A *flush* is an application
-//! operation that waits until all members have consumed the multicasts that any member sent before
-//! it. A synchronous send waits for acknowledgements. Its `SyncLevel` says when a receiver
-//! acknowledges: on receipt (`OnReceive`), once it also has the sender's earlier messages
-//! (`OnContiguous`), or once its application has consumed them all (`OnDeliver`).
+//! The variants of [`Action`] describe what each event does.
 
 mod read;
 mod store;

@@ -1,12 +1,5 @@
 //! Parses the scheduled events of a saved simulation scenario, such as `send A to B 100 oob`. This
 //! is the inverse of `Display` for [`Action`].
-//!
-//! A *saved scenario* is a text file that reproduces a randomized run. An `Action` is a fault or an
-//! application operation, and `Words` is a cursor over the words of its line. `garbage` is traffic
-//! from a non-member, `consume` sets how fast an application processes messages, `fail` makes that
-//! processing fail, and `state` sets whether it responds to state requests. `within` gives a
-//! timeout, `among` restricts a send to the named members, and `LEVELS` names the points at which a
-//! receiver may acknowledge a send. `COUNTERS` are the only valid names of COUNTER's counters.
 
 use super::{Action, LEVELS, seconds};
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};

@@ -1,8 +1,7 @@
 //! The text form of STORE's operations and deployment in saved scenarios.
 //!
 //! An operation is a request followed by `within` (a timeout) or `cancel` (the time after which the
-//! application cancels it), such as `lock door for 1s within 5s`. `Words` is a cursor over the words
-//! of a line.
+//! application cancels it), such as `lock door for 1s within 5s`.
 
 use super::read::{after, count, one_of, time};
 use super::{Seconds, write_count};

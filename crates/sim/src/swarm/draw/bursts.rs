@@ -2,10 +2,6 @@
 //!
 //! Most bursts start within milliseconds of another scheduled event, such as a crash or a join, so
 //! that messages are in flight during that event or during the view change that it causes.
-//!
-//! `ScheduleBuilder` collects the run's timed events (`Action`s), chosen with a seeded random
-//! number generator; its `at` method adds one. Faults are scheduled between the simulated times
-//! `FAULTS_FROM` and `FAULTS_UNTIL`.
 
 use super::{Action, FAULTS_FROM, FAULTS_UNTIL, ScheduleBuilder};
 use crate::cluster::Outgoing;

@@ -1,13 +1,6 @@
 //! Adds correlated faults ("cascades") to the schedule of a randomized simulation run: several
 //! members depart in quick succession, or many links fail in one direction at once. Faults that are
 //! chosen independently almost never coincide like this.
-//!
-//! `ScheduleBuilder` collects the run's timed events (`Action`s), chosen with a seeded random
-//! number generator; its `at` method adds one. Faults are scheduled between the simulated times
-//! `FAULTS_FROM` and `FAULTS_UNTIL`. A *profile* (`Profile`) is a named selection of the faults
-//! that a run injects, such as packet loss or partitions. `Star` lets nodes reach only one hub
-//! node, and `ColdStart` starts them all at once. A *one-way cut* drops all packets in one
-//! direction of a link until `Heal`.
 
 use super::{Action, FAULTS_FROM, FAULTS_UNTIL, ScheduleBuilder};
 use crate::swarm::Profile;

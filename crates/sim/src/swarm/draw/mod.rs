@@ -1,18 +1,9 @@
 //! Generates the configuration of one randomized simulation run: the stack parameters, the network
 //! conditions, and a schedule of application load and faults.
 //!
-//! To "draw" a value is to choose it with a random number generator that is seeded with the run's
-//! seed, so a seed always yields the same run. The run's `Profile` selects the kinds of faults. The
-//! whole schedule is generated before the run starts.
-//!
-//! `RunSpec` gives the profile and the optional features, one flag each: for example `sends`
-//! (synchronous sends), `calls` (RPCs), `states` (state transfers) and `cascades` (correlated
-//! faults). With *uniform* order (`SEQUENCER.uniform`), a member delivers a multicast only after
-//! all members have received it. A *flush* is an application operation that waits until all members
-//! have consumed the multicasts that any member sent before it. An application *consumes* a message
-//! when it finishes processing it. A synchronous send waits for acknowledgements. Its `SyncLevel`
-//! says when a receiver acknowledges: on receipt (`OnReceive`), once it also has the sender's
-//! earlier messages (`OnContiguous`), or once its application has consumed them all (`OnDeliver`).
+//! To *draw* a value is to choose it with a random number generator that is seeded with the run's
+//! seed, so a seed always yields the same run. The [`RunSpec`] selects the kinds of faults and the
+//! optional features. The whole schedule is generated before the run starts.
 
 mod bursts;
 mod cascades;

@@ -1,10 +1,5 @@
 //! Adds operations on data that the members share to the schedule of a randomized simulation run:
 //! counter operations, changes to the replicated map and state transfers.
-//!
-//! `ScheduleBuilder` collects the run's timed events (`Action`s), chosen with a seeded random
-//! number generator; its `at` method adds one. Faults are scheduled between the simulated times
-//! `FAULTS_FROM` and `FAULTS_UNTIL`. `COUNTERS` are the names in use, and `KEYS` is the
-//! number of map keys.
 
 use super::{Action, COUNTERS, FAULTS_FROM, FAULTS_UNTIL, KEYS, ScheduleBuilder};
 use crate::cluster::StatePolicy;

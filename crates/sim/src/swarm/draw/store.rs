@@ -1,10 +1,5 @@
 //! Adds STORE to a randomized simulation run: its deployment, the operations of the applications,
 //! changes of the quorum, and the faults that cost voters their memory.
-//!
-//! `ScheduleBuilder` collects the run's timed events (`Action`s), chosen with a seeded random
-//! number generator; its `at` method adds one. Faults are scheduled between the simulated times
-//! `FAULTS_FROM` and `FAULTS_UNTIL`. A *voter* stores the replicated state, and a *spare* host votes
-//! only while the quorum is raised.
 
 use super::{Action, FAULTS_FROM, FAULTS_UNTIL, ScheduleBuilder};
 use crate::store::{CLEARED_KEYS, Condition, Lock, Role, StoreCall, StoreRequest, StoreSetup};

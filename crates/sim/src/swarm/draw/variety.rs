@@ -1,10 +1,5 @@
 //! Randomizes the flags, payload kinds and sizes of the messages that are already in the schedule
 //! of a simulation run, so that the run covers edge cases such as empty and fragmented payloads.
-//!
-//! `ScheduleBuilder` holds the run's timed events and its seeded random number generator. The flags
-//! are those of JGroups messages; an *unreliable* message (`NO_RELIABILITY`) is never
-//! retransmitted, and `sync` is set for a send that waits for acknowledgements. `MIN_LEN` is the
-//! smallest payload that can hold a message id, in bytes.
 
 use super::{Action, ScheduleBuilder};
 use crate::payload::{Kind, MIN_LEN};
