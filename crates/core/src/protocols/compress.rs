@@ -2,8 +2,6 @@
 //!
 //! A byte payload is compressed as it is. Any other message is encoded, and its encoding is
 //! compressed. A message that would not shrink is sent unchanged.
-//!
-//! A *run* is a sequence of consecutive messages that is processed as a unit.
 
 use crate::stack::size::framed_payload_len;
 use crate::types::attributes::ByteSize;

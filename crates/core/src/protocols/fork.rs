@@ -1,8 +1,7 @@
 //! FORK: lets the messages of fork channels pass to the driver, which routes them like those of
 //! topics.
 //!
-//! A *fork channel* is a named stream of messages that shares the membership of the *main channel*.
-//! The *driver* is the event loop that connects a member's protocol code to its application.
+//! A *fork channel* is a named stream of messages that shares the membership of the main channel.
 
 use crate::types::message::fork_of;
 use crate::wire::ProtId;

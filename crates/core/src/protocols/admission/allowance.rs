@@ -7,9 +7,8 @@
 //! [`ALLOWANCE`] plus a quarter of its flow-controlled backlog. This needs no acknowledgement, and
 //! so works with every stack and with JGroups.
 //!
-//! An *operation* is an application request that awaits its result. Its message can be *withdrawn*
-//! (cancelled or timed out) while it waits for credit. Every message counts as at least
-//! `MIN_MESSAGE_COST` bytes, so that empty messages are bounded too.
+//! Every message counts as at least `MIN_MESSAGE_COST` bytes, so that empty messages are bounded
+//! too.
 
 use crate::protocols::reliable::MIN_MESSAGE_COST;
 use crate::{OpId, Uuid, View};

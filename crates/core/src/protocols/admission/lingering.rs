@@ -1,13 +1,11 @@
-//! The phase between closing the channel and leaving the group (decision 048).
+//! *Lingering*: the phase between closing the channel and leaving the group (decision 048).
 //!
 //! Members do not deliver the messages of a sender that has left. A closing member therefore delays
 //! its leave: it first sends the messages that it has already accepted from the application, and
 //! then waits for their receivers to confirm that they have arrived.
 //!
-//! This phase is called *lingering*. A message is *accepted* once its send has been reported to the
-//! application as successful. A message that has a `token` (the handle for reporting that result)
-//! is not accepted yet, and is refused on close. `Outstanding` counts the unsent messages or
-//! missing confirmations, and its field `by` lists the members that are being waited for.
+//! A message counts as accepted once its send has been reported as successful. One that still has
+//! its [`SendToken`](crate::SendToken) is refused on close.
 
 use super::queues::{QueueKey, QueuedMessage};
 use super::{Admission, State};

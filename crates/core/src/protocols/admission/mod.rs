@@ -4,21 +4,6 @@
 //! below have no capacity, and enforces the deadlines of operations. A message that was passed down
 //! can only be withdrawn by the layers below, and only until flow control admits it. Without
 //! backpressure from below, messages are not queued here.
-//!
-//! An *operation* is an application request that awaits its result. Its *token* is the handle
-//! through which a layer reports that result. A *service* is a layer that executes operations, such
-//! as RPC, STORE or COUNTER. A *synchronous* send (`sync`) completes when its receivers have
-//! acknowledged it, and may address a *subset* of the members. A *flush* waits for the
-//! acknowledgement of earlier sends. The *driver* is the code that connects the stack to the
-//! application, sockets and a clock.
-//!
-//! A message's `Path` is its route through the layers below: through the sequencer (`Ordered`), out
-//! of band, or `Regular`. Messages on different paths can overtake each other. A `Filter` selects
-//! queued messages by destination, path and `serial`, which numbers the application's sends in
-//! order.
-//!
-//! The *primary* view is the only view of a partitioned group that may act, as decided by the
-//! optional PRIMARY protocol. Sends may be *suspended* while the view is not known to be primary.
 
 mod allowance;
 mod lingering;
@@ -86,9 +71,8 @@ pub struct Admission {
     expired: u64,
     /// Whether an operation was pending at the end of the last turn.
     reported_pending: bool,
-    /// Whether too many of this member's multicasts are unstable (not yet known to be delivered by
-    /// all members). While this is set, new multicasts wait here, even those that are exempt from
-    /// flow control.
+    /// Whether too many of this member's multicasts are unstable. While this is set, new multicasts
+    /// wait here, even those that are exempt from flow control.
     window_full: bool,
     /// How long a multicast (index 0) and a unicast (index 1) may wait for credit before the send
     /// fails. `None` unless the `slow_member` policy of flow control is `fail`.
@@ -605,8 +589,7 @@ impl Protocol for Admission {
         self.close_immediately(cx);
     }
 
-    /// Passes a run (consecutive messages) down as a unit if each of its messages would be passed
-    /// down immediately.
+    /// Passes a run down as a unit if each of its messages would be passed down immediately.
     fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
         let to = run.to();
         let key = (to.map_or(Destination::All, Destination::One), false);
@@ -730,7 +713,7 @@ impl Protocol for Admission {
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
         self.refuse_to_departed(cx);
         // A synchronous send may be queued until earlier messages have sequence numbers. No event
-        // reports when that happens, so retry at the end of every event-loop iteration.
+        // reports when that happens, so retry at the end of every turn.
         let heads = || self.waiting.values().filter_map(VecDeque::front);
         if !self.waiting.is_empty() && heads().any(|w| acks_cover_earlier(&w.msg)) {
             self.retry(cx);

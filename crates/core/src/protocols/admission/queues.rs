@@ -1,19 +1,9 @@
 //! The queues in which messages wait above the protocols.
 //!
-//! Each queue is FIFO and independent of the others, with an exception for messages to a subset.
-//! They are sent as unicasts, so they keep their order relative to the unicasts to each addressee.
-//!
-//! A *subset* is an explicit list of addressees of a synchronous send (`sync`), which completes
-//! when they have acknowledged it. An acknowledgement *covers* earlier messages if it also confirms
-//! them, so the message must not overtake those.
-//!
-//! A message's `Path` is its route through the layers below: through the sequencer (`Ordered`), out
-//! of band, or `Regular`. Messages on different paths can overtake each other. A `Filter` selects
-//! queued messages by destination, path and `serial`, which numbers the application's sends in
-//! order.
-//!
-//! `window_full` means that too many of this member's multicasts are not yet stable (delivered by
-//! all members). `stability_blockers` returns the members that cause this.
+//! Each queue is FIFO and independent of the others, with an exception for messages to a subset of
+//! the members. They are sent as unicasts, so they keep their order relative to the unicasts to
+//! each addressee. A synchronous message whose acknowledgement also confirms earlier messages must
+//! not overtake them.
 
 use crate::protocols::rsvp::MAX_OUTSTANDING;
 use crate::protocols::stable::stability_blockers;

@@ -1,11 +1,4 @@
 //! Tests of early refusals and of the order of queued messages.
-//!
-//! `rgroups_uuid(n)` is the UUID of rgroups member `n`, which has index `n - 1` in a cluster.
-//!
-//! `c.unicast(from, to, bytes, fill)` sends `bytes` bytes of value `fill` and returns the id of the
-//! send operation. A member whose `consuming` entry is false reads no messages, and so returns no
-//! flow control credit. `c.gauge` reads a layer's metric. `calls_pending` is true while an
-//! operation of the application is incomplete.
 
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};

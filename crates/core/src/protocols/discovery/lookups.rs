@@ -1,10 +1,8 @@
 //! Tracks the lookups of a [`DiscoveryProvider`], an external source of member addresses. Also
 //! defines the provider that resolves host names.
 //!
-//! The layer performs no I/O. It emits a `NetOp::Provider` request, and the *driver* (the code that
-//! owns the sockets and the clock) calls the provider and returns the result. `Refresh` publishes
-//! this member's record and looks up the others. `owner` is the protocol id of the requesting
-//! layer.
+//! The layer performs no I/O. It emits a `NetOp::Provider` request, and the driver calls the
+//! provider and returns the result.
 
 use crate::stack::net::NetOp;
 use crate::stack::provider::{

@@ -5,10 +5,8 @@
 //! it receives. GMS decides whether a record is stale and which coordinator to join. Responses
 //! state this member's role in the installed view, never a cached role.
 //!
-//! A *joiner* is a member that has not joined a group yet. A `Purpose` states why another layer
-//! requests discovery: to join, to find partitions to merge, or to learn physical addresses. A
-//! *provider* is an external source of candidate addresses, such as DNS, and `lookups` holds its
-//! state. In contrast, `address_lookup` asks the group for the address of a known UUID.
+//! [`lookups`] gets candidate addresses from an external source such as DNS, whereas
+//! [`address_lookup`] asks the group for the address of a known UUID.
 
 mod address_lookup;
 mod config;

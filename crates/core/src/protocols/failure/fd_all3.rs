@@ -4,18 +4,12 @@
 //! since the last one. Any message counts as a sign of life. Silence is measured in
 //! [`Cx::running_time`], which excludes pauses of this process, so a late local timer is not
 //! mistaken for a dead peer. Only the member that would be coordinator without the suspects reports
-//! them. The protocol never excludes a member itself.
+//! them. The others ask VERIFY_SUSPECT2 whether only their own links to the suspects have failed.
+//! The protocol never excludes a member itself.
 //!
 //! A member whose heartbeats are overdue by half the timeout is probed by unicast, through
 //! VERIFY_SUSPECT2. Its response keeps it in the view if only multicast has failed, or if it is a
 //! JGroups member with a longer heartbeat interval (decision 076).
-//!
-//! A *run* is a sequence of consecutive messages that is processed as a unit.
-//!
-//! `is_rgroups` distinguishes members that run this library from JGroups (Java) members.
-//! `report_suspects` passes the suspects up only if this member is the one to act on them.
-//! Otherwise `CheckLinks` asks VERIFY_SUSPECT2 to find out whether only this member's links to them
-//! have failed.
 
 use super::report_suspects;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};

@@ -2,9 +2,6 @@
 //!
 //! With a spread of 0 the order is preserved. Otherwise messages may overtake each other, as in a
 //! network.
-//!
-//! A message's `token` is the handle through which the outcome of its send is reported to the
-//! sender.
 
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::{Batch, Cx, Flow, Message, SendRefusal, Time, TimerKey, attributes};

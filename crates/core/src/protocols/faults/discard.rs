@@ -2,9 +2,6 @@
 //!
 //! It is usually placed directly above the transport, where the reliable protocols repair the loss.
 //! Loopback messages pass unless `excludes_self` is false.
-//!
-//! A message's `token` is the handle through which the outcome of its send is reported to the
-//! sender.
 
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::{Batch, Cx, DropReason, Flow, Message, attributes};

@@ -2,9 +2,6 @@
 //!
 //! In JGroups the filters are set programmatically. Here they are protocol names, so that a
 //! configuration file can set them too.
-//!
-//! A message's `token` is the handle through which the outcome of its send is reported to the
-//! sender.
 
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::types::attributes::AttrValue;

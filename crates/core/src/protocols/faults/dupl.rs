@@ -1,7 +1,6 @@
 //! DUPL: duplicates messages, like a network that delivers packets more than once.
 //!
-//! A message's `token` is the handle through which the outcome of its send is reported to the
-//! sender. Copies have none.
+//! Only the original carries the send token.
 
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::{Batch, Cx, Flow, Message, attributes};

@@ -1,7 +1,4 @@
 //! SHUFFLE: reorders messages, like a network with several paths.
-//!
-//! A message's `token` is the handle through which the outcome of its send is reported to the
-//! sender.
 
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::{Batch, Cx, Flow, Message, SendRefusal, TimerKey, attributes};

@@ -4,18 +4,7 @@
 //! message is withdrawn, or when the stack stops. After one second the application is notified of
 //! the blocking members.
 //!
-//! The *heads* of a queue are its first regular and its first out-of-band message.
-//!
-//! A *run* is a sequence of consecutive messages that is processed as a unit.
-//!
-//! A *pool* is the kind of traffic that is accounted together: multicast or unicast. This layer
-//! never has the pools `Exempt` (not flow-controlled) or `Ordered` (totally ordered). An *account*
-//! holds the credit, in bytes, between this member and one peer; sending *charges* it, and the peer
-//! *grants* credit back as its application consumes. An *operation* is a pending request of the
-//! application, such as a blocked send. While one waits (`CallsPending`), the application may
-//! consume nothing, so credit is granted ahead of consumption, as an *overdraft*. A message is
-//! *withdrawn* when its operation is cancelled or expires. Messages beyond the capacity of the
-//! queues wait in a layer above, until `Writable` is raised.
+//! Messages beyond the capacity of the queues wait in a layer above, until `Writable` is raised.
 
 use super::credits::Account;
 use super::grants::are_multicasts_held;
@@ -68,8 +57,8 @@ pub struct FlowControl {
     pub(super) waiting_messages: u64,
     /// The incarnation number of the most recently opened account.
     epoch: u32,
-    /// Whether too many of this member's multicasts are unstable (not yet known to be delivered by
-    /// all members). The multicast queue is paused while this is set.
+    /// Whether too many of this member's multicasts are unstable. The multicast queue is paused
+    /// while this is set.
     pub(super) window_full: bool,
     /// The last refused message, whose remaining fragments are discarded.
     pub(super) refused: FragmentRefusal,

@@ -6,11 +6,6 @@
 //!
 //! The *overdraft* is credit granted ahead of consumption while a local operation is waiting, so
 //! that applications that send from their receive loops do not deadlock.
-//!
-//! A *pool* is either the multicast or the unicast traffic. Bytes are *consumed* once the
-//! application has taken their message, which it reports with the message's *receipt*. An
-//! *operation* is a pending request of the application, such as a blocked send. An *rgroups member*
-//! runs this library rather than JGroups.
 
 use crate::Time;
 use core::time::Duration;

@@ -1,14 +1,13 @@
 //! The receive side of flow control: counts incoming messages, grants credit for consumed bytes,
 //! and handles credit requests.
 //!
-//! An *account* holds the credit, in bytes, between this member and one peer, in one *pool*:
-//! multicast (MFC) or unicast (UFC). A delivered message carries a *receipt* with its cost, which
-//! comes back as `Consumed` when the application has taken the message. Its `epoch` identifies the
-//! account, so that a reset account ignores old receipts. `calls_pending` means that the local
-//! application is waiting for one of its own requests, such as a blocked send, and may consume
-//! nothing meanwhile. *Resynchronisation* grants a request in full once it proves that credit was
-//! lost. The *windows* are the message buffers of the reliable layers below. An *rgroups member*
-//! (`is_rgroups`) runs this library rather than JGroups.
+//! Consumption is reported through each message's [receipt]. An account that was reset ignores
+//! older receipts. While a local operation waits, the application may consume nothing, so requests
+//! are granted as [overdraft]. A request that proves that credit was lost is granted in full, which
+//! resynchronises the account.
+//!
+//! [overdraft]: crate::protocols::flow::credits
+//! [receipt]: crate::Receipt
 
 use super::control::{FlowControl, RESYNC};
 use super::credits::{Account, AckState};
@@ -68,8 +67,8 @@ impl FlowControl {
         self.grant_on_arrival(src, cx);
     }
 
-    /// If a local operation is waiting, grants a pending request of `src` as overdraft (credit ahead
-    /// of consumption), which the data that has just arrived may allow.
+    /// If a local operation is waiting, grants a pending request of `src` as overdraft, which the
+    /// data that has just arrived may allow.
     pub(super) fn grant_on_arrival(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         if cx.group().calls_pending {
             self.overdraw(src, cx);

@@ -1,10 +1,10 @@
 //! Credit-based flow control: a sender may send only as much as its receivers can buffer.
 //!
-//! MFC (multicasts) and UFC (unicasts) are the same layer, [`FlowControl`], with different targets.
-//! A message is charged its length on the account of every target (`credits`). Without credit it
-//! waits in a queue (`send_queue`). Receivers grant credit for the bytes that their application has
-//! consumed. The layer never drops a message: one that cannot be sent is refused before it has a
-//! sequence number.
+//! *Credit* is the number of bytes that a sender may still send to a receiver. MFC (multicasts) and
+//! UFC (unicasts) are the same layer, [`FlowControl`], with different targets. A message is charged
+//! its length on the account of every target (`credits`). Without credit it waits in a queue
+//! (`send_queue`). Receivers grant credit for the bytes that their application has consumed. The
+//! layer never drops a message: one that cannot be sent is refused before it has a sequence number.
 
 mod control;
 mod credits;

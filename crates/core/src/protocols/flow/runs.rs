@@ -1,13 +1,6 @@
-//! Flow control for message runs: consecutive messages that are charged and counted as a unit.
+//! Flow control for [message runs], which are charged and counted without being split.
 //!
-//! An *account* holds the credit, in bytes, between this member and one peer. Sending *charges* a
-//! message's cost to the account of every member, and receiving *counts* it as unconsumed. The
-//! *receipt* (`run.account`) identifies the account that gets the credit back on consumption.
-//! `window_full` pauses multicasts while too many are not yet delivered by all members.
-//!
-//! A run is *wrapped* (`Order::Wrapped`) if its sender is the sequencer, and each payload is an
-//! encoded multicast that it has totally ordered. `RunFlow::Split` makes the stack process the
-//! run's messages individually.
+//! [message runs]: crate::MessageRun
 
 use super::FragmentRefusal;
 use super::control::FlowControl;

@@ -5,9 +5,6 @@
 //! until their total cost equals the cost of that head; after that, the two heads are sent in order
 //! of arrival. A large regular message therefore cannot starve, and an out-of-band reply is not
 //! stuck behind bulk data.
-//!
-//! A message's *cost* is its payload length, but at least `MIN_MESSAGE_COST` bytes. An *operation*
-//! (`OpId`) is the application request that sent a message; the message's `token` names it.
 
 use super::credits::MIN_MESSAGE_COST;
 use super::fragment_of;

@@ -5,11 +5,8 @@
 //! whole timeout is effectively dead to its senders, even if it responds to failure detection, so
 //! the coordinator is asked to exclude it.
 //!
-//! A member *blocks* a message if this member lacks the flow control credit to send to it. A
-//! *reminder* (`AckEvent::Unacknowledged`) makes reliable multicast announce its last sequence
-//! number again, so that receivers detect lost multicasts. An *account* holds the credit with one
-//! peer; its `requests` field tracks whether the peer has acknowledged the credit requests sent to
-//! it.
+//! A reminder (`AckEvent::Unacknowledged`) makes reliable multicast announce its last sequence
+//! number again, so that receivers detect lost multicasts.
 
 use super::control::FlowControl;
 use super::credits::AckState;

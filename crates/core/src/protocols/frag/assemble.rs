@@ -4,17 +4,15 @@
 //! A message whose first fragments were sent before this member joined or merged may never be
 //! completed. Its last fragment has the highest sequence number, so it is discarded once the
 //! reliable layer has delivered everything up to that fragment. A message whose remaining fragments
-//! will never arrive is discarded once the stream that carried it is interrupted (decision 060).
+//! will never arrive is discarded once the receiver skips part of the multicast stream or
+//! connection that carried it, or replaces it (decision 060). For a totally ordered message, that
+//! is the stream of the [sequencer].
 //!
-//! Each fragment's *receipt* records the flow control credit that its sender spent on it (none for
-//! `Pool::Exempt`). *Returning* that credit, as a `Consumed`, lets the sender continue. It is
-//! *withheld* while an earlier complete message has not been consumed by the application, which
-//! bounds memory.
+//! The [credit] for a fragment is withheld while the application has not consumed an earlier
+//! complete message, which bounds memory.
 //!
-//! A *stream* is one member's sequence of multicasts. A totally ordered message (`m.ordered`)
-//! travels in the stream of the *sequencer*, the member that orders it. A stream or connection is
-//! *interrupted* if the receiver has skipped part of it or replaced it. An *rgroups member*
-//! (`is_rgroups`) runs this library rather than JGroups.
+//! [credit]: crate::protocols::flow
+//! [sequencer]: crate::protocols::sequencer
 
 use super::add;
 use crate::protocols::reliable::{connection_id, copy_seqno_headers, sequence_number};

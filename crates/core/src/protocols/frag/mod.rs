@@ -1,8 +1,8 @@
 //! FRAG2, FRAG3 and FRAG4: split messages that are too large for a packet, and reassemble them.
 //!
 //! A large message is split into slices of its own buffer, without copying. All fragments are sent
-//! down consecutively, so no other message comes between them. The send completes when the first
-//! fragment is admitted, and from then on the whole message is sent. At the receiver, the
+//! down consecutively, so no other message comes between them. The send completes when flow control
+//! admits the first fragment, and from then on the whole message is sent. At the receiver, the
 //! reassembled message takes the place of the fragment that completes it.
 //!
 //! Fragments stored for reassembly count as consumed; otherwise a message larger than the credit
@@ -10,16 +10,9 @@
 //! fragments behind it is withheld. A receiver therefore holds at most one large message plus
 //! `max_credits` per sender and class (multicast or unicast, regular or out-of-band).
 //!
-//! If SEQUENCER is above this layer, its messages (*envelopes*) are fragmented. An envelope counts
-//! as sent only with its last fragment, so a view change can still withdraw it before that. A
-//! *cancellation* then makes the receivers discard its first fragments (decision 083).
-//!
-//! A *run* is a sequence of consecutive messages that is processed as a unit.
-//!
-//! A fragment is *admitted* when flow control lets it pass. A *token* (`SendToken`) reports the
-//! outcome of a send to its originator when it is resolved. A *receipt* records the credit that a
-//! received message cost, and `mark_consumed` returns that credit. The *sequencer* is the
-//! coordinator in its role of totally ordering multicasts, which it *wraps* in messages of its own.
+//! If SEQUENCER is above this layer, its messages (envelopes) are fragmented. An envelope counts as
+//! sent only with its last fragment, so a view change can still withdraw it before that. A
+//! cancellation then makes the receivers discard its first fragments (decision 083).
 
 mod assemble;
 mod config;
@@ -294,8 +287,8 @@ impl Protocol for Frag2 {
     }
 
     /// Discards the incomplete messages that can no longer be completed. This runs at the end of a
-    /// turn (one event-loop iteration), because only then has every fragment that the reliable
-    /// layers report as delivered reached this layer.
+    /// turn, because only then has every fragment that the reliable layers report as delivered
+    /// reached this layer.
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
         if self.assembler.is_idle() {
             return;

@@ -1,8 +1,5 @@
 //! Splits a message into fragments. Byte payloads are sliced; any other message is encoded once and
 //! its encoding is sliced.
-//!
-//! A fragment is *admitted* when flow control lets it pass. `Hints` are local send options that are
-//! not transmitted; `DONT_BLOCK` refuses a message instead of queueing it.
 
 use super::config::Variant;
 use crate::wire::header::{Frag3Header, FragHeader};

@@ -1,11 +1,4 @@
 //! Tests that fragmentation is transparent, except for memory use and packet sizes.
-//!
-//! Members of a `Cluster` are identified by index. `multicast_filled(from, length, fill)` and
-//! `unicast(from, to, length, fill)` send `length` bytes of value `fill`. Clearing `consuming[i]`
-//! stops the application of member `i` from reading, until `resume(i)` or, for one delivery,
-//! `take_one(i)`. A fragment is *admitted* when flow control lets it pass, and its *receipt*
-//! records the credit that it cost. A `TestStack` is one member: `arrive(from, m)` passes it a
-//! message, `sent()` drains its outgoing messages, and `run` advances its time.
 
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};

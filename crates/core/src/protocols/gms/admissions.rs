@@ -1,7 +1,9 @@
 //! Remembers where the latest joiners must start to receive, in case this member has to respond to
 //! them. A coordinator can crash after it has announced a view, but before it has responded to the
 //! view's joiners. The other members multicast to those joiners from then on, so the successor's
-//! response needs the *digest* (the multicast seqnos of each member) at the start of that view.
+//! response needs the [digest] at the start of that view.
+//!
+//! [digest]: crate::Digest
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -1,12 +1,9 @@
 //! Processes incoming batches: extracts GMS messages and splits a batch at each view change.
 //!
-//! A *batch* is a list of received messages from one sender. `like` creates an empty batch of the
-//! same sender and kind, and `up_again` passes a batch to GMS again once the view change has taken
-//! effect.
+//! Multicasts that belong to a [pending] view are deferred until it is installed, as are views that
+//! follow a pending merged view. Unicasts from non-members go to [`super::holding`].
 //!
-//! A *pending* view is accepted but not installed yet. Multicasts that belong to it are *deferred*
-//! until it is installed, as are views that follow a pending merged view. Unicasts from non-members
-//! are *held* until a view contains their sender.
+//! [pending]: crate::protocols::gms::pending
 
 use super::Gms;
 use crate::types::capabilities;

@@ -1,7 +1,6 @@
 //! Keeps members with incompatible stacks out of a group, at joins and at merges (decision 078).
 //!
-//! A member's *signature* lists the protocols that all members must have in common; see
-//! [`signature`]. Its *extension* holds the key-value entries that accompany its UUID in views.
+//! Stacks are compared by their [`signature`].
 
 use super::{Gms, payload};
 use crate::types::extension::Extension;

@@ -3,15 +3,6 @@
 //! The first surviving member acts as coordinator, so a member takes over as soon as it suspects
 //! all members before it. The coordinator first installs its view, then multicasts it, then
 //! responds to the joiners. No member can therefore be in a view that its creator does not have.
-//!
-//! A *pending* view is accepted but not installed yet, normally because it waits for *tail repair*,
-//! in which the surviving members agree on the last multicasts of the departed ones. A view change
-//! is *synchronous* if all members of the new view enable view synchrony. They then first agree on
-//! the messages of the old view, from every sender.
-//!
-//! A member is *departing* if it is leaving or suspected, and *surviving* otherwise. A joiner's
-//! *digest* gives the seqno from which it receives each member's multicasts. An *ack round* is the
-//! wait for the acknowledgements of one view.
 
 use super::member::ReceiveWindowUpdate;
 use super::requests::NextView;
@@ -98,8 +89,7 @@ impl Gms {
                 < self.config.join_timeout / 2
     }
 
-    /// Responds to the joiners of a pending view (accepted but not installed) once that view, or
-    /// its replacement, is installed.
+    /// Responds to the joiners of a pending view once that view, or its replacement, is installed.
     ///
     /// An earlier response would put a joiner in a view that no other member has installed. The
     /// joiner could then be the only member to receive some messages from a sender that departs

@@ -1,9 +1,8 @@
 //! Records the discovery results and attempts of a join. The joiner bases its decisions on them,
 //! and uses them to explain why a join failed or ended in a new group.
 //!
-//! A *joiner* is a member that is not in a group yet. `Found` is discovery's report about one
-//! member. It is *first-hand* if that member sent it, and *second-hand*, and possibly stale, if
-//! another member did. Its `server` flag means that the member has joined a group.
+//! A discovery report is *first-hand* if the member that it describes sent it. A second-hand report
+//! may be stale.
 
 use crate::stack::event::Found;
 use crate::{Cx, Query, Time, Uuid};

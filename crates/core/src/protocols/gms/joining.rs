@@ -7,11 +7,6 @@
 //! forming a second group would create a partition, so the request is repeated until the join
 //! succeeds or fails. Every join thus ends in bounded time, even if discovery returns stale
 //! records.
-//!
-//! `Found` is discovery's report about one member. It is *second-hand* if another member sent it,
-//! and its `server` flag means that the member has joined a group. `self.join` records the reports
-//! and requests of this join. Its `founder` is the joiner with the lowest UUID, which is expected
-//! to form the group. `BecomeServer` notifies the layers below that the join is complete.
 
 use super::compatibility::{MISMATCH_PREFIX, join_difference};
 use super::join_history::label;

@@ -4,10 +4,6 @@
 //! partitions start. A member that missed it and accepted the next view as a regular one would wait
 //! forever for messages that were sent during the partition and may have been purged since. The
 //! merged view is therefore sent first to any member that needs a later view.
-//!
-//! A *merged view* reunites partitions, and its *digest* holds those starting seqnos. A
-//! `ReferenceDigest` is a digest that omits the members' addresses and lists its entries in the
-//! order of a view.
 
 use super::{Gms, payload};
 use crate::wire::Flags;

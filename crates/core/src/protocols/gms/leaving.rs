@@ -8,15 +8,6 @@
 //! other leavers stays until they acknowledge the response, because it may be the last member that
 //! can respond (decision 057). After [`AppEvent::Disconnected`](crate::AppEvent::Disconnected) the
 //! driver stops the stack.
-//!
-//! A *leaver* is a member that has requested to leave. A member is *departing* if it is leaving or
-//! suspected. The *acting coordinator* is the first member of the view that is not departing.
-//! `self.acks` is set while the last view that this member announced awaits acknowledgements.
-//! `is_rgroups` distinguishes members that run this library from JGroups (Java) members. Only the
-//! former exchange a `LeaveNotice`, which reports a request as queued or acknowledges a response.
-//!
-//! PRIMARY is the optional protocol that decides by vote which partition may act.
-//! `capabilities::votes` tells whether a member runs it.
 
 use super::payload::{EvictionNotice, LeaveNotice};
 use super::{Gms, LEAVE, Role, payload};

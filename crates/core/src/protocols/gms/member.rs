@@ -1,16 +1,5 @@
 //! View handling common to all members: accepts newer views that contain this member, installs and
 //! acknowledges them, and sends views to members that missed one.
-//!
-//! An *announcement* is a VIEW message, with either the full view or a *delta* to the previous one.
-//! A *pending* view is accepted but not installed yet. `latest_view` returns it if there is one,
-//! and the installed view otherwise. A merged view lists the partitions that it reunites as
-//! *subgroups*. A member *contributes* to a merge by reporting its seqnos for the merged view's
-//! digest.
-//!
-//! `overtaking` tracks whether a view arrived ahead of the coordinator's earlier multicasts. *Held*
-//! unicasts came from senders that were not in the view yet. *Blockers* are members that were
-//! suspected only because they delayed a pending view. A `Mutant` is a deliberate bug that tests
-//! enable to check that it is detected.
 
 use super::admissions::Admissions;
 use super::last_merge::may_have_missed_merge;

@@ -6,10 +6,7 @@
 //! A partition that does not respond is left out and merged in a later round. Every participant has
 //! its own timeout, so a leader that crashes blocks no other member.
 //!
-//! A partition's *contribution* is the view and digest (each member's multicast seqnos) that its
-//! representative submits. The *leader* is the lowest representative, preferring those that are
-//! coordinators. `self.acks` is set while a view awaits acknowledgements, and `self.pending` while
-//! a view is accepted but not installed. A *departing* member is leaving or suspected.
+//! The *merge leader* is the lowest representative, preferring those that are coordinators.
 
 use super::compatibility::MergeCandidates;
 use super::merge_plan::Partition;

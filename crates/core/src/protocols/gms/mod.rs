@@ -16,21 +16,12 @@
 //! - [`leaving`], [`leave_responses`]: leaving the group.
 //! - [`eviction`]: removing another member on request.
 //! - [`merging`], [`merge_plan`], [`subgroup`]: merging partitions.
-//! - [`pending`]: views that wait for tail repair (agreement on the last multicasts of departed
-//!   members).
+//! - [`pending`]: views that wait for tail repair.
 //! - [`synchrony`]: view synchrony.
 //! - [`overtaking`]: views that overtake multicasts.
 //! - [`batches`], [`holding`]: incoming batches, and unicasts that arrive before their sender's
 //!   view.
 //! - [`payload`]: message encoding.
-//!
-//! A *run* is a sequence of consecutive messages that is processed as a unit.
-//!
-//! A *pending* view is accepted but not installed yet. A view change is *synchronous* if all
-//! members of the new view enable view synchrony. They then first agree on the messages of the old
-//! view, from every sender. A *digest* lists the multicast seqnos of each member. A *merged view*
-//! reunites partitions, which it lists as *subgroups*. A member *contributes* to a merge by
-//! reporting its seqnos for that view's digest.
 
 mod admissions;
 mod batches;
@@ -116,8 +107,8 @@ attributes! {
         /// ms.
         all_clients_retry_timeout: Duration = Duration::from_millis(100),
         /// How long the coordinator waits for further requests to include in the same view.
-        /// Default 0. Requests that arrive in one turn (one event-loop iteration), or while a view
-        /// is being acknowledged, are always combined.
+        /// Default 0. Requests that arrive in one turn, or while a view is being acknowledged,
+        /// are always combined.
         max_bundling_time: Duration = Duration::ZERO,
         /// Whether views are announced as a delta to the previous view. Default true.
         use_delta_views: bool = true,
@@ -203,8 +194,7 @@ pub struct Gms {
     overtaking: overtaking::OvertakeTracker,
     /// Outstanding acknowledgements of the last view that this member announced.
     acks: Option<AckRound>,
-    /// As coordinator: the digest (the seqno from which to receive each member's multicasts) sent
-    /// to each joiner, kept until the joiner acknowledges a view.
+    /// As coordinator: the digest sent to each joiner, kept until the joiner acknowledges a view.
     joiner_digests: BTreeMap<Uuid, Arc<Digest>>,
     /// The same for the latest joiners of other coordinators.
     admissions: Admissions,
@@ -590,14 +580,13 @@ impl Protocol for Gms {
                 self.counters.held_dropped += self.held.expire(cx.now) as u64;
                 self.schedule_expiry(cx);
             }
-            // BUNDLE only triggers an event-loop iteration, after which `end_turn` processes the
-            // requests.
+            // BUNDLE only triggers a turn, after which `end_turn` processes the requests.
             _ => {}
         }
     }
 
-    /// Processes the queued requests at the end of every turn (one event-loop iteration). Requests
-    /// of the same turn thus share one view, and no handler has to trigger the processing itself.
+    /// Processes the queued requests at the end of every turn. Requests of the same turn thus share
+    /// one view, and no handler has to trigger the processing itself.
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
         self.process_requests(cx);
     }

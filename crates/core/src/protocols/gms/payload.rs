@@ -1,11 +1,5 @@
 //! Builds GMS messages and decodes their payloads (JGroups `GMS`, `JoinRsp`, `DeltaView`). The
 //! decoding functions return `None` for invalid input, which the caller drops and counts.
-//!
-//! A *digest* lists the multicast seqnos of each member. A `ReferenceDigest` omits the members'
-//! addresses and lists its entries in the order of a view. `ViewDigest` is the wire payload that
-//! holds a view, a digest or both. A *subgroup* is one of the partitions in a merge. A member has
-//! *resigned* if it announced its leave to PRIMARY, the protocol that decides by vote which
-//! partition may act.
 
 use crate::types::extension::Extension;
 use crate::wire::address_codec::{decode_addrs, encode_addrs};

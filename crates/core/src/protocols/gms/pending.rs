@@ -1,21 +1,11 @@
-//! Views that are accepted but not installed yet. If a view excludes members, reliable multicast
-//! first agrees with the other surviving members on the last messages of the excluded ones (tail
-//! repair).
+//! *Pending* views, which are accepted but not installed yet. If a view excludes members,
+//! `FlushEvent::Freeze` first has reliable multicast run tail repair.
 //!
 //! Until then the installed view remains in effect, and multicasts that the sender of the new view
 //! sent after it are deferred here. A newer view replaces the pending one, which this member then
 //! never installs. A merged view is never skipped, because nothing else notifies the layers above
 //! and the application of the partition. Views that follow it are deferred until it is installed
-//! (decision 041).
-//!
-//! Such a view is *pending*. `FlushEvent::Freeze` asks reliable multicast to start the agreement.
-//! `ViewOvertaken` asks it to shorten its wait, because a further view change waits behind a merged
-//! view. `capabilities::exchange_tail_reports` tells whether two members can run tail repair with
-//! each other.
-//!
-//! A view change is *synchronous* if all members of the new view enable view synchrony. They then
-//! first agree on the messages of the old view, from every sender. A `Mutant` is a deliberate bug
-//! that tests enable to check that it is detected.
+//! (decision 041), and `ViewOvertaken` asks reliable multicast to shorten its wait.
 
 use super::last_merge::LastMerge;
 use super::member::ReceiveWindowUpdate;
@@ -29,7 +19,7 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// A view that is accepted but not installed yet.
+/// The state of the pending view.
 #[derive(Debug)]
 pub(super) struct PendingView {
     view: Arc<View>,

@@ -1,14 +1,7 @@
 //! The partition's side of a merge. Its representative (normally its coordinator) collects the
-//! digest of its members, submits the view and digest to the merge leader as the partition's
-//! *contribution*, and installs the merged view. The other members reply with their own digest
-//! entry.
-//!
-//! A *digest entry* holds a member's highest delivered and received multicast seqnos. The *merge
-//! leader* combines the contributions of all partitions. *Tail repair* is the surviving members'
-//! agreement on the last multicasts of departed ones. A view that needs it stays *pending*
-//! (accepted but not installed) until it ends. `announces_unreliably` holds during a view change
-//! with view synchrony, which would hold back a reliable announcement. A `Mutant` is a deliberate
-//! bug that tests enable to check that it is detected.
+//! digest of its members, submits the view and digest to the [merge leader](super::merging) as the
+//! partition's *contribution*, and installs the merged view. The other members reply with their own
+//! digest entry.
 
 use super::compatibility::MergeCandidates;
 use super::member::ReceiveWindowUpdate;

@@ -3,12 +3,6 @@
 //! The failed coordinator's last view may have reached some members but not its successor. The
 //! successor then gives its first view the same or a lower number. Members that have the other view
 //! reject it, because view numbers must increase.
-//!
-//! The *successor* is the first member of the view that survives the coordinator. A view id
-//! consists of a number (`id`) and the member that created the view (`creator`). A *departing*
-//! member is leaving or suspected. `end_round` stops waiting for the acknowledgements of the
-//! previous announcement, and `deferred_joiners` are the admitted members that have not been sent a
-//! join response yet.
 
 use super::payload::ViewAnnouncement;
 use super::requests::NextView;
@@ -32,9 +26,9 @@ fn succeeds(announced: &ViewAnnouncement, ours: &View) -> bool {
 
 impl Gms {
     /// Returns whether `announced` comes from the successor of a failed coordinator and replaces
-    /// that coordinator's pending view (accepted but not installed) with the same number. The
-    /// pending view must give way because it cannot complete: members that already wait for the
-    /// successor's view will never install it.
+    /// that coordinator's pending view with the same number. The pending view must give way because
+    /// it cannot complete: members that already wait for the successor's view will never install
+    /// it.
     pub(super) fn replaces_pending(&self, announced: &ViewAnnouncement) -> bool {
         let id = announced.id();
         let Some(waiting) = self.pending.as_ref().map(|p| p.view()) else { return false };

@@ -1,13 +1,13 @@
-//! View synchrony: view changes in which all members first agree on the delivered messages. Such a
-//! view change, and the view that it installs, is called *synchronous*.
+//! The part of GMS in view synchrony.
 //!
-//! The reliable multicast layer runs that agreement. This module decides which view changes are
-//! synchronous, and records the digest (each member's multicast seqnos) at the start of each view,
-//! so that a joiner receives exactly the multicasts sent from that point on.
+//! The reliable multicast layer runs the agreement on the delivered messages. This module decides
+//! which view changes are synchronous, and records the [digest] at the start of each view, so that
+//! a joiner receives exactly the multicasts sent from that point on.
 //!
-//! A *pending* view is accepted but not installed yet. `capabilities::synchronizes` reads the flag
-//! in a member's UUID that advertises view synchrony. A *blocker* is a member that has not
-//! responded during the agreement within `view_synchrony_timeout`.
+//! A member that does not respond within `view_synchrony_timeout` blocks the agreement, and is
+//! suspected.
+//!
+//! [digest]: crate::Digest
 
 use super::Gms;
 use super::member::ReceiveWindowUpdate;

@@ -4,9 +4,6 @@
 //! acknowledged it. If the lost announcement was the coordinator's last multicast, no seqno gap
 //! reveals the loss. This member instead notices it when another member reports a newer view id, or
 //! when an unknown sender's message arrives, and then requests the view.
-//!
-//! `excluded` holds the members that an earlier view removed. `first_surviving` returns the acting
-//! coordinator: the first member of the view that is neither leaving nor suspected.
 
 use super::{Gms, Role, VIEW_RECOVERY, payload};
 use crate::{Cx, Uuid};

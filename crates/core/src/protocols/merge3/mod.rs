@@ -14,14 +14,8 @@
 //!   heartbeat reveals a healed network.
 //! - The coordinator keeps announcing its view to lost members ([`lost_member_probe`]).
 //!
-//! MERGE3 never changes a view. It discards all reports at each check and each view change, so it
-//! keeps no outdated ones.
-//!
-//! A *run* is a sequence of consecutive messages that is processed as a unit.
-//!
-//! A *report* is the view id that a member has announced. The *merge leader* is the coordinator
-//! that runs a merge. A *lost* member is one that a view excluded although it did not request to
-//! leave. The *presets* are the built-in stack configurations.
+//! MERGE3 never changes a view. It discards all announced view ids at each check and each view
+//! change, so it keeps no outdated ones.
 
 mod lost_member_probe;
 #[cfg(test)]

@@ -1,13 +1,4 @@
 //! Tests of MERGE3 on a single member.
-//!
-//! `TestStack` runs one member's layers in virtual time. `arrive(n, m)` injects a message from
-//! member `n`, whose UUID is `id(n)`, and `sent` takes the outgoing messages. `above` and `below`
-//! record the events that reach the top and the bottom of the stack. `view(n, members)` builds view
-//! number `n`.
-//!
-//! A *check* compares the announced view ids and requests the full views if they differ. The
-//! *prospective leader* of a merge, normally the coordinator with the lowest UUID, checks first. A
-//! *lost* member was excluded without having requested to leave.
 
 use super::*;
 use crate::testing::test_stack::{TestStack, id, view};

@@ -2,9 +2,9 @@
 //!
 //! An *observer* is a process whose stack has only a transport, discovery and the [`Observer`]
 //! layer. Its UUID [marks it](crate::types::capabilities::is_observer), so that members never take
-//! it for a joiner. A *round* ([`round`]) serves one [`Observe`] request: discovery finds the
-//! members, and they are asked for their views and for the leader. A JGroups member responds through
-//! MERGE3, and an rgroups member through its [`Responder`].
+//! it for a joiner. A round ([`round`]) serves one [`Observe`] request: discovery finds the
+//! members, and they are asked for their views and for the leader. A JGroups member responds
+//! through MERGE3, and an rgroups member through its [`Responder`].
 
 mod payload;
 mod responder;

@@ -1,7 +1,6 @@
 //! The messages between an observer and a member, under MERGE3's VIEW_REQ and VIEW_RSP headers.
 //!
-//! An *observer* reads the state of a cluster without joining it, in numbered *rounds*. The layouts
-//! are specified in `docs/reference/wire-extensions.md`.
+//! The layouts are specified in `docs/reference/wire-extensions.md`.
 
 use crate::protocols::merge3;
 use crate::types::capabilities::is_rgroups;

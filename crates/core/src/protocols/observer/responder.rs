@@ -1,4 +1,4 @@
-//! A member's responses to observers, which read the state of a cluster without joining it.
+//! A member's responses to [observers](super).
 //!
 //! The discovery layer owns the responder, because every stack that can be found has that layer, and
 //! because no layer above it then sees a message of a non-member.

@@ -1,9 +1,8 @@
 //! One round of an observer: the requests and responses that serve one [`Observe`] operation.
 //!
-//! An *observer* reads the state of a cluster without joining it. All messages are unreliable, so a
-//! round repeats its unanswered requests at every *tick*. Each coordinator is asked for its view.
-//! Another member is asked only if no reported view contains it, so a round normally transfers each
-//! view once. A round that collects reports asks every member. A *voter* is a member that stores the state of elections.
+//! All messages are unreliable, so a round repeats its unanswered requests at every tick. Each
+//! coordinator is asked for its view. Another member is asked only if no reported view contains it,
+//! so a round normally transfers each view once. A round that collects reports asks every member.
 
 use super::payload::{Request, Response};
 use super::{Observation, Observe, TICK};

@@ -1,7 +1,8 @@
 //! Acknowledgement accounting for the protocols without credits (NAKACK4, UNICAST4).
 //!
-//! A receiver acknowledges only the messages that its application has consumed. A sender blocks
-//! when its window is full, so the sender's window bounds the memory for unconsumed messages.
+//! A receiver acknowledges only the messages that its application has consumed, as reported by each
+//! message's [receipt]. A sender blocks when its window is full, so the sender's window bounds the
+//! memory for unconsumed messages.
 //!
 //! Unconsumed messages are counted, not listed: if three are outstanding, the last three sequence
 //! numbers stay unacknowledged, whichever messages they are.
@@ -11,10 +12,7 @@
 //! one window of messages before they are consumed. Afterwards, the acknowledgement advances again
 //! only once the application has consumed those messages.
 //!
-//! A delivered message carries a *receipt* with its cost, which comes back as `Consumed` when the
-//! application has taken the message. The receipt names a *pool* (multicast or unicast traffic) and
-//! an *epoch*, a counter that distinguishes successive windows of one sender. In a send `Window`,
-//! `low` is the highest sequence number purged and `received` the highest sent.
+//! [receipt]: crate::Receipt
 
 use super::window::Window;
 use crate::types::message::is_membership_message;

@@ -6,10 +6,8 @@
 //! members that block them. Unlike flow control, the backlog treats regular and out-of-band
 //! messages alike, because both need a sequence number.
 //!
-//! NAKACK4 and UNICAST4 use the backlog; their *send window* holds a limited number of
-//! unacknowledged messages. An *operation* (`OpId`) is the application request that sent a message.
-//! The *admission layer*, near the top of the stack, holds further sends while the backlog is full,
-//! and resumes on `FlowEvent::Writable`. A *pool* is either the multicast or the unicast traffic.
+//! NAKACK4 and UNICAST4 use the backlog. While it is full, the admission layer holds further sends
+//! until `FlowEvent::Writable`.
 
 use crate::protocols::flow::{FragmentRefusal, fragment_of};
 use crate::stack::query::{Outstanding, SendCapacity};

@@ -1,20 +1,17 @@
-//! The missing sequence numbers of a window, as ascending ranges with their detection times.
+//! The missing sequence numbers of a [window], as ascending ranges with their detection times.
 //!
 //! An out-of-order message opens at most one range, so the list is never longer than the number of
 //! messages received.
 //!
 //! A range is first requested early, after a short delay. The request is repeated with exponential
-//! backoff, starting at twice the average response time. Each periodic round also requests the
-//! ranges that have been missing for a full interval.
+//! backoff, starting at twice the average response time. Each periodic [round](super::retransmit)
+//! also requests the ranges that have been missing for a full interval.
 //!
 //! A gap that closes without a request indicates reordering rather than loss, so the early delay
 //! grows to three times the longest such gap seen recently. JGroups has no early request and waits
 //! one or two full rounds (JGRP-1539).
 //!
-//! A *window* is the receive buffer for one sender's messages. A *round* is one `xmit_interval`. A
-//! *list* (`SeqnoList`) is the bitmap of sequence numbers in one retransmission request. A
-//! *synchronous* message is one whose sender waits, in the RSVP layer, until the receivers
-//! acknowledge it.
+//! [window]: crate::protocols::reliable::window
 
 use crate::wire::SeqnoList;
 use crate::{Duration, Time};

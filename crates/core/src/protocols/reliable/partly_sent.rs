@@ -4,11 +4,6 @@
 //! happens. Members that the merge brings back never received its first fragments, or discarded
 //! them when they excluded the sender. The reliable layers therefore keep a message's fragments
 //! until the last one has a sequence number, and after a merge resend them ahead of the rest.
-//!
-//! With total order, a message's *author* forwards it to the *sequencer* (the coordinator), which
-//! multicasts it inside a message of its own. `ordered_fragment` returns the author and fragment
-//! header of such a message. `from_same_view` is false for two members that a merge has just
-//! reunited. A *mutant* is a deliberate bug that tests enable to check that it is detected.
 
 use crate::protocols::frag::is_cancellation;
 use crate::protocols::sequencer::ordered_fragment;
@@ -21,8 +16,8 @@ use alloc::vec::Vec;
 /// The messages to one destination whose last fragment has not been sent.
 #[derive(Debug, Default)]
 pub(super) struct PartlySentMessages {
-    /// By author and message id. The author is the original sender; it differs from this member
-    /// only if this member is the sequencer.
+    /// By author and message id. The author differs from this member only if this member is the
+    /// sequencer.
     messages: BTreeMap<(Uuid, i64), SentFragments>,
 }
 

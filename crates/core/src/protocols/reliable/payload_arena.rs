@@ -1,11 +1,9 @@
-//! Copies small payloads out of their receive buffer before a window stores them.
+//! Copies small payloads out of their receive buffer before a [window] stores them.
 //!
 //! A slice of a few bytes would otherwise keep the whole buffer alive. The copies share chunks, so
 //! a copy needs no allocation of its own.
 //!
-//! A *window* is the buffer in which a reliable layer keeps one sender's messages for ordering and
-//! retransmission. Its entries are `StoredMessage`s: `Plain` holds little more than the payload,
-//! `Encoded` is a copy already, and `Full` holds a whole message.
+//! [window]: crate::protocols::reliable::window
 
 use super::stored_message::{SharedFields, StoredMessage};
 use crate::wire;
@@ -15,8 +13,8 @@ use bytes::{Bytes, BytesMut};
 /// Payloads up to this length, in bytes, are copied. Larger ones use enough of their buffer to
 /// justify keeping it.
 const SMALL: usize = 1024;
-/// Message runs (consecutive messages processed as a unit) with at least this many payload bytes
-/// are not copied, because together they use enough of their buffer to justify keeping it.
+/// Message runs with at least this many payload bytes are not copied, because together they use
+/// enough of their buffer to justify keeping it.
 const LONG_RUN: usize = 16 * 1024;
 /// The size of a chunk, in bytes.
 const CHUNK: usize = 16 * 1024;
@@ -67,9 +65,8 @@ impl PayloadArena {
         stored
     }
 
-    /// Returns the payloads of a message run (consecutive messages processed as a unit), ready
-    /// for storage. The small payloads of a short run are copied into one contiguous block, and all
-    /// others stay in place.
+    /// Returns the payloads of a message run, ready for storage. The small payloads of a short run
+    /// are copied into one contiguous block, and all others stay in place.
     pub(super) fn detach_run(&mut self, payloads: &[Bytes]) -> impl Iterator<Item = Bytes> {
         let is_long = payloads.iter().map(Bytes::len).sum::<usize>() >= LONG_RUN;
         let small = move |p: &&Bytes| !is_long && p.len() <= SMALL;

@@ -1,12 +1,8 @@
 //! Retransmission requests, and the two timers that schedule them in the reliable layers.
 //!
-//! A gap is first requested *early*, shortly after its detection, and then in periodic *rounds*.
-//! The early timer tracks the gap that is due first. The tick starts a round once per interval
-//! while there is work to do, and does not fire in an idle group.
-//!
-//! A *window* is the receive buffer for one sender's messages, and a *gap* is a range of sequence
-//! numbers missing from it. An *rgroups member* (`is_rgroups`) runs this library rather than
-//! JGroups.
+//! A gap is first requested early, shortly after its detection, and then in periodic *rounds*, one
+//! per `xmit_interval`. The early timer tracks the gap that is due first. The tick starts a round
+//! once per interval while there is work to do, and does not fire in an idle group.
 
 use super::gaps;
 use super::gaps::{Gaps, RequestLimits};
@@ -28,7 +24,7 @@ pub(super) const MAX_RESENT: usize = 8192;
 /// Maximum payload retransmitted for one request, in bytes.
 pub(super) const MAX_RESENT_BYTES: usize = 2_000_000;
 
-/// Limits the retransmissions of one turn (event-loop iteration).
+/// Limits the retransmissions of one turn.
 ///
 /// Each request has its own limit, but a packet may contain any number of requests. A requester
 /// whose request exceeds the budget repeats it later.

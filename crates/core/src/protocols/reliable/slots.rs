@@ -3,10 +3,6 @@
 //! Only segments that contain a message are allocated, so a sequence number far above the others
 //! costs one segment plus 8 bytes per skipped segment. Growing the ring moves pointers, never
 //! messages. One segment is kept for reuse, so a steady flow does not allocate.
-//!
-//! A *window* is the buffer in which a reliable layer keeps one sender's messages, by sequence
-//! number, for ordering and retransmission. Its `low` is the highest sequence number purged, and
-//! `received` the highest stored.
 
 use super::stored_message::StoredMessage;
 use alloc::boxed::Box;

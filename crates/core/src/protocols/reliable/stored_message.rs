@@ -1,15 +1,11 @@
-//! Compact storage for the messages in a window.
+//! Compact storage for the messages in a [window].
 //!
 //! Nearly all messages of a sender differ only in payload, flags and sequence number. For those,
 //! nothing else is stored, and the message is rebuilt on demand. Every window retains thousands of
 //! messages until they are stable, so the size of an entry determines its memory, cache and time
 //! cost.
 //!
-//! A *window* is the buffer in which a reliable layer keeps one sender's messages for ordering and
-//! retransmission. A message is *stable* once the STABLE protocol has found that all members
-//! delivered it. `Hints` are local send options that are not transmitted. SEQUENCER, the total
-//! order layer, *wraps* a multicast by encoding it as the payload of its own; `message_of` builds
-//! the message for a wrapped or ordinary payload.
+//! [window]: crate::protocols::reliable::window
 
 use crate::types::message_run::message_of;
 use crate::wire;

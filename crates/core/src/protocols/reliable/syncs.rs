@@ -1,12 +1,10 @@
-//! Tracks synchronous sends for RSVP, which sits above the reliable layers.
+//! Tracks [synchronous sends] for RSVP, which sits above the reliable layers.
 //!
 //! The receiver detects when a synchronous message is completely in its window. The sender records
 //! the sequence numbers of its synchronous messages. A fragmented message is complete when all its
 //! fragments are, and only the first fragment carries the RSVP id.
 //!
-//! A send is *synchronous* if it completes only when the receivers have acknowledged it. RSVP
-//! identifies it by an *RSVP id*. A *window* is the buffer in which a reliable layer keeps one
-//! sender's messages.
+//! [synchronous sends]: crate::protocols::rsvp
 
 use crate::wire;
 use crate::wire::header::{FragHeader, RsvpKind, UnicastHeader};

@@ -3,18 +3,6 @@
 //! Credit must return to the sequencer, which sent the multicast, although the application consumes
 //! a message of the author. Receipts therefore refer to an entry of [`Accounts`], through which
 //! their consumption is attributed to the sequencer.
-//!
-//! The *sequencer* is the first member of the view. The other members send it their multicasts as
-//! unicasts (*forwards*), and it multicasts them in one total order, its *stream*. A message's
-//! *author* is its original sender. A *term* is a period during which one member is the sequencer.
-//! A *void* message is one that a replaced sequencer has marked for receivers to discard.
-//!
-//! A received message carries a `receipt`, which records the flow-control credit and the
-//! acknowledgement that are due once the message is *consumed* (processed or discarded). An
-//! *account* is flow control's credit balance with one sender, and its `epoch` distinguishes it
-//! from earlier accounts with that sender. The receipt's `Pool` is the kind of account: `Multicast`
-//! for the sender's, `Ordered` for an entry of `Accounts`, and `Exempt` for none. `Event::skipped`
-//! tells state transfer that a seqno will not reach the application.
 
 use super::Sequencer;
 use super::fragments::is_non_final_fragment;

@@ -1,16 +1,9 @@
 //! The sender's side: keeps this member's multicasts from submission until they come back in the
-//! ordered stream, that is, until this member receives the sequencer's multicast of them.
+//! ordered stream.
 //!
 //! They form one list in seqno order: first those that were sent to the sequencer (or, at the
 //! sequencer, to all members), then the unsent ones. With a new sequencer, sending restarts at the
 //! front of the list. The application's operation completes when its message is first sent.
-//!
-//! The *sequencer* is the first member of the view, which multicasts all totally ordered messages.
-//! A *forward* is the unicast that carries a message to it. `Wrapped` is the serialized form of a
-//! forwarded message, with its sender and the sender's seqno. A `SendToken` travels with an
-//! outgoing message and is resolved when flow control *admits* the message (lets it pass) or the
-//! message is refused. `capabilities::is_rgroups` tells from flags in a member's UUID whether it
-//! runs rgroups or JGroups.
 
 use super::fragments::is_non_final_fragment;
 use super::{

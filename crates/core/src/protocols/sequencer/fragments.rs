@@ -2,12 +2,6 @@
 //!
 //! A fragmented message counts as ordered only with its last fragment. The earlier ones may be
 //! ordered again after a merge or a change of sequencer, and FRAG2 discards the duplicates.
-//!
-//! The *sequencer* is the first member of the view. The other members send it their multicasts as
-//! unicasts (*forwards*), and it multicasts them in one total order, its *stream*. A message's
-//! *author* is its original sender. A `WrappedBcast` carries another member's serialized message as
-//! its payload, which `unwrap` decodes. A *void* message is one that a replaced sequencer has
-//! marked for receivers to discard.
 
 use super::delivering::unwrap;
 use super::stale_order::is_void;

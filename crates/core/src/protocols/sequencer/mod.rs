@@ -1,32 +1,21 @@
 //! SEQUENCER: total order of multicasts (`org.jgroups.protocols.SEQUENCER`, decision 035).
 //!
-//! Members forward their multicasts to the first member of the view, the sequencer, which
-//! multicasts them. Its stream defines the order. Every member unwraps that stream and delivers
-//! each message as a message of its author (the original sender). A member keeps a forwarded
-//! message until it comes back in that stream. When the sequencer changes, the remaining messages
-//! are forwarded to the next one, in order and before any new message, and receivers detect
-//! duplicates by the authors' own seqnos (`seen`).
+//! Members send their multicasts as unicasts (*forwards*) to the first member of the view, the
+//! *sequencer*, which multicasts them. Its stream defines the order. Every member unwraps that
+//! stream and delivers each message as a message of its *author*, the original sender. A member
+//! keeps a forwarded message until it comes back in that stream. When a sequencer's term ends, the
+//! remaining messages are forwarded to the next one, in order and before any new message, and
+//! receivers detect duplicates by the authors' own seqnos (`seen`).
 //!
-//! A lower layer ensures that the surviving members deliver the same part of a departed sequencer's
-//! stream (tail repair). This layer keeps the streams of two sequencers apart. A member holds the
-//! multicasts of the next sequencer until it has installed the view that makes their sender the
-//! sequencer (`delivering`). Likewise, the next sequencer holds the messages forwarded to it until
-//! it has installed that view (`ordering`).
+//! Tail repair ensures that the surviving members deliver the same part of a departed sequencer's
+//! stream. This layer keeps the streams of two sequencers apart. A member holds the multicasts of
+//! the next sequencer until it has installed the view that makes their sender the sequencer
+//! (`delivering`). Likewise, the next sequencer holds the messages forwarded to it until it has
+//! installed that view (`ordering`).
 //!
 //! Flow control works end to end: a forwarded message counts as consumed once the sequencer has
 //! multicast it, and the sequencer sends only as much as its slowest receiver has granted. At most
 //! one message is queued in flow control, so that the others can still be withdrawn (`forwarding`).
-//!
-//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
-//!
-//! A *forward* is the unicast that carries a message to the sequencer, and a message *comes back*
-//! when its author receives it in the stream. A *term* is a period during which one member is the
-//! sequencer. A merged view *reunites* two members if they were in different views before it
-//! (`merges_from_different_views`). A `SendToken` travels with an outgoing message and is resolved
-//! when flow control *admits* the message (lets it pass) or the message is refused. A message's
-//! *cost* is the credit that flow control charges for it. The rgroups extensions of this protocol
-//! borrow the header of SEQUENCER2. `capabilities::is_rgroups` tells from flags in a member's UUID
-//! whether it runs rgroups or JGroups.
 
 mod delivering;
 mod forwarding;

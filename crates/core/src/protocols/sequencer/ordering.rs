@@ -3,18 +3,6 @@
 //! The sequencer's own messages share one queue with the forwarded ones. A member that is not the
 //! sequencer yet can receive forwards from a sender that has already installed the next view. It
 //! holds them until it installs that view, or until they are delivered through another sequencer.
-//!
-//! The *sequencer* is the first member of the view. The other members send it their multicasts as
-//! unicasts (*forwards*), and it multicasts them in one total order, its *stream*. A message's
-//! *author* is its original sender. It *comes back* when the author receives it in that stream. A
-//! *term* is a period during which one member is the sequencer. A merged view *reunites* two
-//! members if they were in different views before it (`merges_from_different_views`). A sender
-//! *restarts its forwarding* by resending, in order, all its messages that have not come back.
-//!
-//! A received message carries a `receipt`, which records the flow-control credit and the
-//! acknowledgement that are due once the message is *consumed* (processed or discarded).
-//! `Pool::Exempt` in a receipt means that flow control did not count the message. `Wrapped` is the
-//! serialized form of a forwarded message, with its author and the author's seqno.
 
 use super::{CreditBudget, Origin, Sequencer, forwarding, runs};
 use crate::types::capabilities;
@@ -31,8 +19,7 @@ use bytes::{Bytes, BytesMut};
 /// messages.
 const MAX_HELD: usize = 1 << 20;
 
-/// The payload bytes after which a run (consecutive multicasts processed as a unit) ends and the
-/// next one begins.
+/// The payload bytes after which a run ends and the next one begins.
 const MAX_RUN_BYTES: usize = 256_000;
 
 /// The messages that wait to be ordered.
@@ -315,9 +302,8 @@ impl Sequencer {
     }
 
     /// Drops the held forwards whose messages were delivered through another sequencer in the
-    /// meantime, provided that their sender supports tail repair (the agreement on the last
-    /// multicasts of departed members). Such a sender has delivered the message too, and no longer
-    /// waits for it.
+    /// meantime, provided that their sender supports tail repair. Such a sender has delivered the
+    /// message too, and no longer waits for it.
     ///
     /// Any other sender may still need the message to be ordered again, so its forward is kept,
     /// unless it was meant for an earlier term of this member as the sequencer. The credit is

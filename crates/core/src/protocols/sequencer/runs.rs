@@ -1,20 +1,10 @@
-//! Total order for message runs (consecutive multicasts processed as a unit; decision 045).
+//! Total order for [message runs] (decision 045).
 //!
-//! Plain multicasts that are queued together are concatenated into one forward to an rgroups
-//! sequencer. The sequencer multicasts each separately, as JGroups does, but they pass through the
-//! layers as a run.
+//! Plain multicasts (without flags or headers) that are queued together are concatenated into one
+//! forward to an rgroups sequencer. The sequencer multicasts each separately, as JGroups does, but
+//! they pass through the layers as a run.
 //!
-//! The *sequencer* is the first member of the view. The other members send it their multicasts as
-//! unicasts (*forwards*), and it multicasts them in one total order, its *stream*. A message's
-//! *author* is its original sender.
-//!
-//! A *plain* multicast has only a payload, without flags or headers. `Wrapped` is its serialized
-//! form, with the author and the author's seqno, and `Order::Wrapped` marks a run of such payloads.
-//! `Order::By` marks a run that has been unwrapped. `run.numbers` holds the reliable multicast
-//! protocol's id and the run's first seqno. `run.account` and a `receipt` record the flow-control
-//! credit to return once a run or a message is consumed. `RunFlow::Split` makes the stack pass the
-//! run's messages one by one instead. `self.uniform` passes messages up, if so configured only
-//! after all members have received them.
+//! [message runs]: crate::MessageRun
 
 use super::delivering::return_credit;
 use super::{CreditBudget, Sequencer};

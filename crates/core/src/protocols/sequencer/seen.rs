@@ -1,13 +1,9 @@
-//! Duplicate detection: records the delivered messages by their author's seqnos.
+//! Duplicate detection: records the delivered messages by their author's seqnos. Duplicates arise
+//! when an author forwards a message again after a change of sequencer.
 //!
 //! An rgroups member forwards in seqno order, so its highest seqno is enough. In JGroups, the
 //! threads of a sender can overtake each other between assigning a seqno and forwarding, so its
 //! latest seqnos are recorded individually.
-//!
-//! A message's *author* is its original sender, which numbers it and *forwards* it to the
-//! sequencer, the member that multicasts all totally ordered messages. After a change of sequencer,
-//! the author may forward it again, which causes the duplicates. `capabilities::is_rgroups` tells
-//! from flags in a member's UUID whether it runs rgroups or JGroups.
 
 use crate::types::capabilities;
 use crate::{Uuid, View};

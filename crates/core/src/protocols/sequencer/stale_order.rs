@@ -1,16 +1,11 @@
-//! Marks as void the messages that a sequencer ordered during a view change. The layers below hold
-//! such messages until the new view is installed, and that view may have another sequencer.
+//! Marks as *void* the messages that a sequencer ordered during a view change. The layers below
+//! hold such messages until the new view is installed, and that view may have another sequencer.
 //!
 //! Flow control has already charged these messages, so they are still sent, and their receivers
 //! discard them and return the credit. Without the mark, a member that is still in the previous
 //! view would deliver them. Their authors forward them to the next sequencer.
 //!
-//! The *sequencer* is the first member of the view. The other members send it their multicasts as
-//! unicasts (*forwards*), and it multicasts them in one total order, its *stream*. A message's
-//! *author* is its original sender. A *term* is a period during which one member is the sequencer.
-//! A merged view *reunites* two members if they were in different views before it
-//! (`merges_from_different_views`). The mark is an rgroups extension that borrows the header of
-//! SEQUENCER2, and is used only if no member of the view runs JGroups.
+//! The mark is an rgroups extension, and is used only if no member of the view runs JGroups.
 
 use super::Sequencer;
 use super::delivering::origin;

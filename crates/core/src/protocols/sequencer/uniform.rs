@@ -2,16 +2,13 @@
 //! 039; "safe" delivery in Totem and Spread).
 //!
 //! A member's *position* is the highest seqno up to which it has received the sequencer's
-//! multicasts. Members report their position to the sequencer once per turn (one event-loop
-//! iteration), and the sequencer multicasts the minimum. Reporting is on demand: a member with
-//! `uniform` set reports first in each view, and the others follow. Messages that are still held
-//! when the view ends are delivered after [`AppEvent::NotUniform`].
+//! multicasts. Members report their position to the sequencer once per turn, and the sequencer
+//! multicasts the minimum. Reporting is on demand: a member with `uniform` set reports first in
+//! each view, and the others follow. Messages that are still held when the view ends are delivered
+//! after [`AppEvent::NotUniform`].
 //!
-//! The *sequencer* is the first member of the view. The other members send it their multicasts as
-//! unicasts (*forwards*), and it multicasts them in one total order, its *stream*. A message's
-//! *author* is its original sender. The reports are an rgroups extension that borrows the header of
-//! SEQUENCER2. In a view with a JGroups member, messages are therefore delivered without this
-//! guarantee.
+//! The reports are an rgroups extension. In a view with a JGroups member, messages are therefore
+//! delivered without this guarantee.
 
 use crate::types::capabilities;
 use crate::types::message::multicast_seqno;
@@ -120,7 +117,7 @@ impl UniformDelivery {
         self.held.push_back(HeldMessages { messages: OrderedMessages::Batch(batch), first, last });
     }
 
-    /// Like [`UniformDelivery::deliver`], for a run (consecutive multicasts processed as a unit).
+    /// Like [`UniformDelivery::deliver`], for a run.
     pub(super) fn deliver_run(&mut self, run: MessageRun, cx: &mut Cx<'_>) {
         match run.span().filter(|_| self.enabled) {
             Some((_, first, last)) => self.held.push_back(HeldMessages {

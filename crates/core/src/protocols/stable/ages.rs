@@ -1,13 +1,8 @@
 //! Tracks the age of each sender's oldest unstable multicast.
 //!
-//! A multicast is *stable* once all members have reported its delivery to the coordinator, which
-//! announces this in a STABLE result. Arrival times are not stored per message, but only for the
-//! first multicast after such a result and the first one after this member's last report. Later
-//! multicasts are assumed to be as old as those. An age is therefore never too low, and too high by
-//! at most the time between two reports.
-//!
-//! A `ReferenceDigest` is a digest without addresses: the highest delivered and received seqno of
-//! each sender, in view order.
+//! Arrival times are not stored per message, but only for the first multicast after a STABLE result
+//! and the first one after this member's last report. Later multicasts are assumed to be as old as
+//! those. An age is therefore never too low, and too high by at most the time between two reports.
 
 use crate::stack::query::Unstable;
 use crate::{ReferenceDigest, Time, Uuid, View};

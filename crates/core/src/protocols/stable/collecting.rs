@@ -1,17 +1,7 @@
-//! The coordinator's role: collects reports and distributes the stability vector.
+//! The coordinator's role: collects reports and distributes the [stability vector](super).
 //!
 //! The vector is resent to members that appear to have missed it. Any member that has the vector
 //! can resend it.
-//!
-//! The stability vector lists, per sender, the messages that all members have delivered. A member's
-//! report is its *vote*, and `base` is the number of the earlier vector against which the report is
-//! encoded as a delta (0: none).
-//!
-//! A *round* collects one vote from each member, and its *result* is the next vector. A
-//! `ReferenceDigest` is a digest without addresses: the highest delivered and received seqno of
-//! each sender, in view order. `resolve` adds the addresses back. `WireFormat::Reference` is the
-//! compact format with deltas, used if all members support it. `WireFormat::JGroups` always carries
-//! the full digest with addresses.
 
 use super::round::Round;
 use super::wire_format::WireFormat;

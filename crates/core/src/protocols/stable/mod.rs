@@ -1,12 +1,12 @@
 //! Agreement on the multicasts that all members have delivered, so that they can be purged (JGroups
 //! `STABLE`).
 //!
-//! Every member reports its digest to the coordinator at random intervals, and whenever it has
-//! received `max_bytes` of multicasts. Once all members of the view have reported, the coordinator
-//! distributes the *stability vector*: the lowest delivered and the highest received sequence
-//! number of each sender. All members then purge their windows. Reports and results for another
-//! view are ignored, and each view starts a new round. Below, a report is also called a *vote*, and
-//! the distributed vector a *result* or a *stability*.
+//! Such a multicast is *stable*. Every member reports its digest to the coordinator at random
+//! intervals, and whenever it has received `max_bytes` of multicasts. Once all members of the view
+//! have reported, the coordinator distributes the *stability vector*: the lowest delivered and the
+//! highest received sequence number of each sender. All members then purge their windows. Reports
+//! and results for another view are ignored, and each view starts a new round. The code also calls
+//! a report a vote, and the distributed vector a result or a stability.
 //!
 //! If all members of the view support it, a report contains only sequence numbers, as a delta
 //! against a numbered vector ([`vectors`]). The new vector is then unicast to each member, as a
@@ -19,18 +19,9 @@
 //! last vector is resent to a member that repeats a report, uses a base that is no longer retained,
 //! or requests stable messages.
 //!
-//! The compact format with deltas is `WireFormat::Reference`, so named because it refers to a view
-//! instead of listing addresses. A `ReferenceDigest` is a digest without addresses: the highest
-//! delivered and received seqno of each sender, in view order. `resolve` adds the addresses back.
-//! The *windows* are the per-sender message buffers of reliable multicast, below this layer. The
-//! *send window* holds this member's own unstable multicasts, and blocks further ones when it is
-//! full.
-//!
-//! Each result is passed down as `StabilityEvent::Stable`, which purges the windows.
-//! `StableEverywhere` carries the same digest up to RSVP, for *flush*: the operation that waits
-//! until all members have delivered the multicasts sent so far. It is raised only if some member
-//! cannot reply to flush requests itself (`capabilities::flushes` is false, as for JGroups
-//! members), because stability then substitutes for that reply.
+//! Each result is passed down as `StabilityEvent::Stable`, which purges the windows. If some member
+//! cannot reply to flush requests, as JGroups members cannot, `StableEverywhere` also carries the
+//! result up to RSVP, where it substitutes for that reply.
 
 mod ages;
 mod collecting;

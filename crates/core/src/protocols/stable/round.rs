@@ -1,12 +1,5 @@
 //! The coordinator's tally of one round: the lowest delivered and the highest received sequence
 //! number of each sender. This is the only digest that STABLE retains between messages.
-//!
-//! A multicast is *stable*, and can be purged, once all members have delivered it. In each *round*,
-//! every member sends its digest to the coordinator (a *report* or *vote*), which then distributes
-//! the stable seqnos of each sender (the *result* or *stability vector*). A `ReferenceDigest` is a
-//! digest without addresses: the highest delivered and received seqno of each sender, in view
-//! order. A member's *rank* is its index in the view. Stability vectors are numbered, and a vote
-//! may be encoded as a delta against an earlier one, its *base*.
 
 use crate::stack::query::HeldBack;
 use crate::wire::SeqnoPair;

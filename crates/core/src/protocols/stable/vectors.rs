@@ -1,15 +1,8 @@
 //! The numbered stability vectors of a view, which serve as bases for deltas.
 //!
-//! A report names the vector that it is based on. The coordinator retains the last two, because a
-//! member that missed the last vector still uses the previous one. Other members retain only the
-//! last vector they received.
-//!
-//! A multicast is *stable*, and can be purged, once all members have delivered it. In each *round*,
-//! every member sends its digest to the coordinator (a *report* or *vote*), which then distributes
-//! the stable seqnos of each sender (the *result* or *stability vector*). A `ReferenceDigest` is a
-//! digest without addresses: the highest delivered and received seqno of each sender, in view
-//! order. `Changes` is its wire encoding, either in full (base 0) or as the differences from an
-//! earlier vector, the *base*.
+//! A report names the vector that it is based on, or 0 if it is encoded in full. The coordinator
+//! retains the last two, because a member that missed the last vector still uses the previous one.
+//! Other members retain only the last vector they received.
 
 use crate::wire::Changes;
 use crate::{ReferenceDigest, View};

@@ -1,15 +1,9 @@
-//! The two wire formats of STABLE's reports (a member's digest) and results (the stability vector).
+//! The two wire formats of STABLE's reports and results, which JGroups calls `Gossip` and
+//! `Stability`.
 //!
 //! The JGroups format is a digest object that names all members. The reference format
-//! (`StablePayload` in the wire crate) contains only numbers. It is used if every member of the
-//! view supports it, and is always sent by unicast.
-//!
-//! The *stability vector* lists the seqnos that all members have delivered, which the coordinator
-//! computes from the reports. JGroups calls a report `Gossip` and a result `Stability`. A
-//! `ReferenceDigest` is a digest without addresses: the highest delivered and received seqno of
-//! each sender, in view order. `Changes` encodes one, in full or as a delta against an earlier
-//! vector. Members advertise support for the reference format by a flag in their UUID
-//! (`has_reference_digests`).
+//! (`StablePayload` in the wire crate) refers to a view instead, and contains only numbers. It is
+//! used if every member of the view supports it, and is always sent by unicast.
 
 use crate::types::capabilities;
 use crate::wire::header::{StableHeader, StableKind};

@@ -1,15 +1,12 @@
 //! Tracks which totally ordered messages the application has applied, by the seqno that the
 //! original sender gave each message (decision 049).
 //!
-//! A sender that lost contact with the sequencer forwards its undelivered messages again, and the
+//! A sender that lost contact with the [sequencer] forwards its undelivered messages again, and the
 //! sequencer multicasts them under new seqnos. The digest of a fetched state lists only the
 //! sequencer's seqnos, so it cannot show that the state already contains such a message. The
 //! original sender's seqno does not change, so it identifies the duplicate.
 //!
-//! The *sequencer* is the member that establishes total order: senders *forward* their multicasts
-//! to it, and it multicasts them. A *fetched state* is an application snapshot received from
-//! another member. `capabilities::is_rgroups` tells from flags in a member's UUID whether it runs
-//! rgroups or JGroups.
+//! [sequencer]: crate::protocols::sequencer
 
 use crate::types::capabilities;
 use crate::wire::SeqnoPair;

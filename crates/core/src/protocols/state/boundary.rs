@@ -1,12 +1,11 @@
 //! Decides when the provider of a state can fix the snapshot boundary, and encodes it in its
 //! response.
 //!
-//! In a state transfer, one member (the requester) fetches the application state of another (the
-//! provider). The *snapshot boundary* (a consistent cut) separates the multicasts that this state
-//! includes from those that the requester must deliver afterwards. It is expressed as a digest: one
-//! seqno per sender, meaning that the state contains that sender's messages up to this seqno and no
-//! others. The provider postpones the snapshot while this would be untrue, or while the requester
-//! would be unable to receive a message that follows the snapshot boundary.
+//! The *snapshot boundary* (a consistent cut) separates the multicasts that the state includes from
+//! those that the requester must deliver afterwards. It is expressed as a digest: one seqno per
+//! sender, meaning that the state contains that sender's messages up to this seqno and no others.
+//! The provider postpones the snapshot while this would be untrue, or while the requester would be
+//! unable to receive a message that follows the snapshot boundary.
 //!
 //! # Extension headers
 //!
@@ -139,8 +138,8 @@ impl PartialMessages {
     }
 }
 
-/// A snapshot of the provider's delivery progress at the end of a turn (one event-loop iteration).
-/// It determines whether a snapshot is possible now, and the digest of its boundary.
+/// A snapshot of the provider's delivery progress at the end of a turn. It determines whether a
+/// snapshot is possible now, and the digest of its boundary.
 #[derive(Debug)]
 pub(super) struct DeliveryProgress {
     /// The highest seqno that this member has delivered in order, for each sender.

@@ -1,8 +1,4 @@
 //! Configuration of STATE_TRANSFER, STATE and STATE_SOCK.
-//!
-//! The *requester* fetches the application state of another member, the *provider*. Meanwhile the
-//! requester *holds* (buffers) incoming multicasts, so that its application receives them after the
-//! state.
 
 use super::variant::ProtocolVariant;
 use crate::types::attributes::ByteSize;

@@ -7,17 +7,10 @@
 //!
 //! A streamed transfer completes when the application has consumed the whole state
 //! ([`super::receive`]). If the provider leaves, refuses or stops responding, the transfer restarts
-//! from the beginning with the next member, because that member's state has a different snapshot
-//! boundary (the seqnos that the state includes).
+//! from the beginning with the next member, because that member's state has a different
+//! [snapshot boundary].
 //!
-//! The *requester* fetches the application state of another member, the *provider*. To *hold* a
-//! message or view is to buffer it instead of passing it to the application. The state travels in
-//! one message (`SingleMessage`, STATE_TRANSFER), in chunks (`Streamed`, STATE) or over its own TCP
-//! connection (`Socket`, STATE_SOCK). A received message carries a `receipt`, which records the
-//! flow-control credit and the acknowledgement that are due once the message is *consumed*
-//! (processed or discarded). With total order, one member (the *sequencer*) multicasts the messages
-//! of all senders under its own seqnos. `capabilities::is_rgroups` tells from flags in a member's
-//! UUID whether it runs rgroups or JGroups.
+//! [snapshot boundary]: crate::protocols::state::boundary
 
 use super::applied::AppliedOrderedSeqnos;
 use super::boundary::{PartialMessages, SnapshotBoundary};

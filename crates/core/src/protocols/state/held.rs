@@ -1,16 +1,5 @@
-//! Buffers ("holds") multicasts and views, in order, while this member fetches a state. Afterwards,
-//! filters out the multicasts that the fetched state already contains.
-//!
-//! A received message carries a `receipt`, which records the flow-control credit and the
-//! acknowledgement that are due once the message is *consumed* (processed or discarded).
-//! `Pool::Exempt` in a receipt means that flow control did not count the message. The receipt's
-//! `rsvp` and `segment_id` serve the acknowledgement of synchronous sends.
-//!
-//! With total order, one member (the *sequencer*) multicasts the messages of all senders under its
-//! own seqnos. `m.ordered` is set on such a message, and `m.numbered` returns the member that
-//! assigned a message's seqno, with that seqno. `Contents` is the set of multicasts that a state
-//! contains. Relative to it, a multicast is `Included`, `Later` (to be delivered), or `Missing`:
-//! the state lacks it but has a later one of its sender, so it cannot be delivered in order.
+//! Holds multicasts and views, in order, while this member fetches a state. Afterwards, filters out
+//! the multicasts that the fetched state already contains.
 
 use super::applied::AppliedOrderedSeqnos;
 use crate::types::state_contents::{Contents, Inclusion};
@@ -146,8 +135,7 @@ impl FetchBuffer {
 pub(super) struct FetchedStateFilter {
     /// The highest seqno in the state, for each sender whose messages are still filtered.
     highest_in_state: BTreeMap<Uuid, i64>,
-    /// Senders from which a regular message beyond the state arrived in this turn (one event-loop
-    /// iteration).
+    /// Senders from which a regular message beyond the state arrived in this turn.
     caught_up_senders: Vec<Uuid>,
     /// The totally ordered messages that were applied, by their original senders' seqnos.
     pub(super) applied: AppliedOrderedSeqnos,

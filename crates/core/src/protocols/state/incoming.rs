@@ -1,12 +1,7 @@
 //! The requester's accounting for a streamed state: bytes received, bytes consumed by the
-//! application, and the window granted to the provider.
+//! application, and the [window](super::window) granted to the provider.
 //!
-//! The *requester* fetches the application state of another member, the *provider*. It arrives in
-//! chunks (STATE) or over its own TCP connection (STATE_SOCK). A *window update* tells an rgroups
-//! provider the byte offset up to which it may send. A `Consumed` value stands for a chunk's
-//! flow-control credit, which is returned once the application has read the chunk.
-//! `capabilities::is_rgroups` tells from flags in a member's UUID whether it runs rgroups or
-//! JGroups.
+//! A chunk's flow-control credit is returned once the application has read the chunk.
 
 use super::boundary::SnapshotBoundary;
 use super::window::{WindowAction, WindowUpdate};

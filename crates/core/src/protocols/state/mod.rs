@@ -1,9 +1,10 @@
 //! State transfer: JGroups `STATE_TRANSFER`, `STATE` and `STATE_SOCK`.
 //!
-//! The provider fixes the *snapshot boundary*, the point in each sender's multicasts up to which
-//! the state includes them: at the end of a turn (one event-loop iteration), it takes the digest of
-//! the delivered messages and appends the request to the event queue. When the application reads
-//! the request, it has therefore seen exactly the messages in the digest ([`serve`]). [`boundary`]
+//! One member, the *requester*, fetches the application state of another, the *provider*.
+//!
+//! The provider fixes the snapshot boundary at the end of a turn: it takes the digest of the
+//! delivered messages and appends the request to the event queue. When the application reads the
+//! request, it has therefore seen exactly the messages in the digest ([`serve`]). [`boundary`]
 //! decides when a snapshot is possible.
 //!
 //! The requester holds multicasts and views from the time of its request. It discards the messages
@@ -17,15 +18,6 @@
 //!
 //! JGroups members act as providers and requesters in the same way, except that a JGroups requester
 //! overwrites its receive windows with the digest.
-//!
-//! A *run* is a sequence of consecutive messages that is processed as a unit.
-//!
-//! The *requester* fetches the application state of another member, the *provider*. The state
-//! travels in one message (`SingleMessage`, STATE_TRANSFER), in chunks (`Streamed`, STATE) or over
-//! its own TCP connection (`Socket`, STATE_SOCK). A received message carries a `receipt`, which
-//! records the flow-control credit and the acknowledgement that are due once the message is
-//! *consumed* (processed or discarded). `capabilities::is_rgroups` tells from flags in a member's
-//! UUID whether it runs rgroups or JGroups.
 
 mod applied;
 mod boundary;

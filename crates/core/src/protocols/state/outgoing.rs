@@ -1,15 +1,9 @@
 //! The provider's side of a streamed state transfer.
 //!
-//! An rgroups requester advertises a window, and its chunks are exempt from flow control. A slow
-//! reader of the state therefore delays no other messages, and unread messages do not delay the
-//! state. Chunks for a JGroups requester are ordinary messages that wait for its credit.
-//!
-//! The *requester* fetches the application state of another member, the *provider*. The *window* is
-//! the byte offset up to which the requester currently allows the provider to send. The *snapshot
-//! boundary* lists, per sender, the multicast seqnos that the state includes. A `SendToken` travels
-//! with an outgoing message and is resolved when flow control *admits* the message (lets it pass)
-//! or the message is refused. `capabilities::is_rgroups` tells from flags in a member's UUID
-//! whether it runs rgroups or JGroups.
+//! An rgroups requester advertises a [window](super::window), and its chunks are exempt from flow
+//! control. A slow reader of the state therefore delays no other messages, and unread messages do
+//! not delay the state. Chunks for a JGroups requester are ordinary messages that wait for its
+//! credit.
 
 use super::StateTransfer;
 use super::serve::RequestPhase;

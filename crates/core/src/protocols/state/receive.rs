@@ -1,16 +1,8 @@
 //! The requester's side of a streamed state transfer.
 //!
 //! Each chunk is passed to the application, which reports how many bytes it has consumed. The
-//! provider sends at most one window beyond that, so the window bounds the memory for a state of
-//! any size.
-//!
-//! The *requester* fetches the application state of another member, the *provider*. Each request to
-//! a provider is an *attempt*; `fail_over` ends it and tries the next member. The *snapshot
-//! boundary* lists, per sender, the multicast seqnos that the state includes. The state travels in
-//! one message (`SingleMessage`, STATE_TRANSFER), in chunks (`Streamed`, STATE) or over its own TCP
-//! connection (`Socket`, STATE_SOCK). A message's `receipt` records its flow-control credit, which
-//! `mark_consumed` returns to the sender. `capabilities::is_rgroups` tells from flags in a member's
-//! UUID whether it runs rgroups or JGroups.
+//! provider sends at most one [window](super::window) beyond that, so the window bounds the memory
+//! for a state of any size.
 
 use super::boundary::SnapshotBoundary;
 use super::fetch::{Fetch, FetchPhase};

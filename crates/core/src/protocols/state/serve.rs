@@ -1,21 +1,17 @@
 //! The provider's side of a state transfer.
 //!
-//! A request waits until the provider can fix the snapshot boundary, that is, the seqnos that the
-//! state includes ([`super::boundary`]). It also waits while this member is fetching a state
-//! itself, because its application has not yet seen the messages buffered during that fetch. Both
-//! waits have a timeout. The provider then fixes the boundary and requests the state from the
-//! application.
+//! A request waits until the provider can fix the [snapshot boundary]. It also waits while this
+//! member is fetching a state itself, because its application has not yet seen the messages
+//! buffered during that fetch. Both waits have a timeout. The provider then fixes the boundary and
+//! requests the state from the application.
 //!
 //! Several requesters are served concurrently, each with its own snapshot boundary and at most one
 //! request. [`super::outgoing`] sends streamed states.
 //!
-//! The *requester* fetches the application state of another member, the *provider*. The state
-//! travels in one message (`SingleMessage`, STATE_TRANSFER), in chunks (`Streamed`, STATE) or over
-//! its own TCP connection (`Socket`, STATE_SOCK). A `SendToken` travels with an outgoing message
-//! and is resolved when flow control *admits* the message (lets it pass) or the message is refused.
 //! Suspending STABLE keeps the multicasts after the boundary from being purged, so that a JGroups
-//! requester can still have them retransmitted. `capabilities::is_rgroups` tells from flags in a
-//! member's UUID whether it runs rgroups or JGroups.
+//! requester can still have them retransmitted.
+//!
+//! [snapshot boundary]: crate::protocols::state::boundary
 
 use super::boundary::{DelayReason, DeliveryProgress, PartialMessages, SnapshotBoundary};
 use super::fetch::Fetch;
@@ -160,7 +156,7 @@ impl StateTransfer {
     }
 
     /// Fixes the snapshot boundary for each waiting request that is ready. Runs at the end of a
-    /// turn (one event-loop iteration).
+    /// turn.
     pub(super) fn serve_ready_requests(&mut self, cx: &mut Cx<'_>) {
         if self.serving.open.is_empty()
             || !self.serving.open.values().any(|s| matches!(s, RequestPhase::Waiting { .. }))

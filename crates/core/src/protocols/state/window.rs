@@ -1,12 +1,10 @@
 //! Window updates, with which the requester of a streamed state limits how much the provider sends.
+//! Each gives the byte offset up to which the provider may send.
 //!
 //! This is an rgroups extension that is used only between rgroups members. An update is an
 //! unreliable STATE_PART from the requester to the provider, a direction that JGroups never uses
 //! (docs/reference/wire-extensions.md). Updates are repeated while no data arrives, so they may be
 //! lost.
-//!
-//! The *requester* fetches the application state of another member, the *provider*. A *streamed*
-//! state is sent in chunks, each a STATE_PART message.
 
 use super::variant::ProtocolVariant;
 use crate::wire::header::StreamingKind;

@@ -1,15 +1,8 @@
-//! Bundles messages into frames.
+//! Bundles messages into frames, each of which becomes one packet to one destination.
 //!
 //! Each destination has one open frame, which is closed when the next message would make it exceed
-//! `max_size`, or at the end of the turn (one event-loop iteration). There is no timer: an idle
-//! member sends each message immediately, and under load, longer turns produce larger frames.
-//!
-//! A *frame* is the content of one packet: one or more messages for one destination. The *message
-//! list format* is the JGroups encoding of a bundle. `RunStart` holds the fields that the
-//! multicasts of a run share; its `wrapped` flag (`Order::Wrapped`) means that each payload is an
-//! encoded multicast that the sequencer has totally ordered. A message's `Priority` sets its
-//! treatment by congestion control: `Control` is sent immediately, `Retransmission` goes ahead of
-//! queued data, and `Data` is sent in order.
+//! `max_size`, or at the end of the turn. There is no timer: an idle member sends each message
+//! immediately, and under load, longer turns produce larger frames.
 
 use crate::Priority;
 use crate::stack::spare_lists::SpareLists;
@@ -45,9 +38,8 @@ pub(super) struct ClosedFrame {
     pub(super) size: usize,
 }
 
-/// The messages of a frame: either individual messages, or a run (consecutive messages of one
-/// sender that differ only in payload and seqno). A run is stored as the fields that its messages
-/// share, plus their payloads.
+/// The messages of a frame: either individual messages, or a run. A run is stored as the fields
+/// that its messages share, plus their payloads.
 #[derive(Debug)]
 pub(super) enum Content {
     Messages(Vec<Message>),

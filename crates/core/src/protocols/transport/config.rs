@@ -1,10 +1,7 @@
 //! Transport configuration, with JGroups' attribute names.
 //!
-//! Socket settings are read by [`Node`](crate::node::Node) and by the driver (the code that owns
-//! the sockets and performs the I/O). The transport protocol itself uses only the size limits and
-//! whether IP multicast is enabled.
-//!
-//! A *frame* is the content of one packet: one or more messages for one destination.
+//! Socket settings are read by [`Node`](crate::node::Node) and by the driver. The transport
+//! protocol itself uses only the size limits and whether IP multicast is enabled.
 
 use crate::attributes;
 use crate::stack::net::TransportKind;
@@ -219,8 +216,8 @@ attributes! {
         /// The timeout for a connecting peer to send its address, in milliseconds. Default 1 s.
         peer_addr_read_timeout: Duration = Duration::from_secs(1),
         /// Whether to disable Nagle's algorithm. Default true (JGroups: false). The bundler already
-        /// fills frames, so Nagle's algorithm would only delay the last frame of a turn (one
-        /// event-loop iteration), by up to 40 ms if the peer delays its acknowledgements.
+        /// fills frames, so Nagle's algorithm would only delay the last frame of a turn, by up to
+        /// 40 ms if the peer delays its acknowledgements.
         tcp_nodelay: bool = true,
         /// The idle time after which a connection is closed, in milliseconds. Default 0: never.
         conn_expire_time: Duration = Duration::ZERO,

@@ -2,24 +2,20 @@
 //! its bundler).
 //!
 //! For outgoing messages, it sets the source and cluster, loops back those addressed to this
-//! member, and bundles the rest into frames (a frame is the content of one packet). For incoming
-//! messages, it drops those that are not for this member and groups the rest into batches.
+//! member, and bundles the rest into [frames]. For incoming messages, it drops those that are not
+//! for this member and groups the rest into batches.
 //!
-//! Consecutive multicasts that differ only in payload and sequence number travel as one
-//! [`MessageRun`] ("run"), which avoids per-message work. A [`Batch`](crate::Batch) holds arbitrary
-//! messages of one sender. A "turn" is one iteration of the event loop; partly filled frames are
-//! sent when it ends.
+//! Where possible, multicasts travel as one [`MessageRun`], which avoids per-message work. Partly
+//! filled frames are sent at the end of the turn.
 //!
 //! Over UDP, the `paths` module keeps packets within the path MTU and applies congestion control,
-//! which may queue them.
+//! which may queue them according to their [priority].
 //!
 //! The transport never retransmits and never blocks. Messages that cannot be sent are dropped and
 //! counted, and the reliable protocols above retransmit them.
 //!
-//! A message's `Priority` sets its treatment by congestion control: `Control` is sent immediately,
-//! `Retransmission` goes ahead of queued data, and `Data` is sent in order. A *token* reports the
-//! outcome of a send to its originator when it is resolved. A *probe* is a small request that a
-//! peer must answer.
+//! [frames]: crate::protocols::transport::bundler
+//! [priority]: crate::Priority
 
 mod bundler;
 mod config;

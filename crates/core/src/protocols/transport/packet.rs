@@ -1,10 +1,6 @@
-//! A complete frame together with its network destination.
+//! A complete [frame] together with its network destination.
 //!
-//! A *frame* is the content of one packet: one or more messages for one destination. Its `Content`
-//! is either individual messages or a *run*: consecutive messages stored as shared fields plus
-//! payloads. The `Target` is the logical destination, and the `Route` lists the socket addresses or
-//! selects IP multicast. A message's `Priority` sets its treatment by congestion control: `Control`
-//! is sent immediately, `Retransmission` goes ahead of queued data, and `Data` is sent in order.
+//! [frame]: crate::protocols::transport::bundler
 
 use super::bundler::{ClosedFrame, Content, Target};
 use super::frame_writer;

@@ -1,15 +1,9 @@
 //! The receive path: validates each message's destination, cluster and sender, and groups the
 //! messages into batches.
 //!
-//! The delivery order matches JGroups' `TP.handleSingleMessage` and `TP.handleMessageBatch`:
-//! out-of-band (OOB) messages, which are exempt from ordering, are delivered before regular ones,
-//! and OOB messages with the DONT_BUNDLE flag are delivered individually. Traffic of other clusters
-//! does not affect protocol state.
-//!
-//! A *frame* is the content of one packet: one or more messages for one destination. A *batch*
-//! holds messages of one sender that go up the stack together. `paths` is the congestion control
-//! and path MTU state, present only over UDP. `foreign_traffic()` records packets of other clusters
-//! and versions for diagnostics.
+//! The delivery order matches JGroups' `TP.handleSingleMessage` and `TP.handleMessageBatch`: OOB
+//! messages are delivered before regular ones, and OOB messages with the DONT_BUNDLE flag are
+//! delivered individually. Traffic of other clusters does not affect protocol state.
 
 use super::Transport;
 use super::packet::Packet;
@@ -139,7 +133,7 @@ impl Transport {
         }
     }
 
-    /// Handles a packet that holds a message run (consecutive messages processed as a unit).
+    /// Handles a packet that holds a message run.
     ///
     /// A run from another member of this cluster is passed up as a whole. Any other run (this
     /// member's own, or one from another cluster) is split into messages and takes the normal

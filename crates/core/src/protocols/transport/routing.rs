@@ -1,10 +1,5 @@
 //! Routes outgoing messages: to loopback, to the group, to a member's physical address, or into the
 //! queue for unresolved addresses.
-//!
-//! A *frame* is the content of one packet: one or more messages for one destination. The *bundler*
-//! keeps one open frame per `Target` and closes it when it is full. `unresolved` queues unicasts
-//! until discovery has found the destination's socket address, and `foreign_traffic()` records such
-//! members for diagnostics. `paths` is the congestion control state, present only over UDP.
 
 use super::bundler::{ClosedFrame, Target};
 use super::packet::Packet;
@@ -101,8 +96,8 @@ impl Transport {
         }
     }
 
-    /// Adds a message run (consecutive messages processed as a unit) to the frames addressed to
-    /// `target`, and transmits the frames that become full. The run must already have its seqnos.
+    /// Adds a message run to the frames addressed to `target`, and transmits the frames that become
+    /// full. The run must already have its seqnos.
     pub(super) fn route_run(&mut self, target: Target, run: MessageRun, cx: &mut Cx<'_>) {
         for full in self.bundler.add_run(target, run, &cx.group().cluster) {
             self.transmit(full, cx);

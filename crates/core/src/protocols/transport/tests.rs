@@ -1,13 +1,7 @@
 //! Tests of the transport in isolation. The stack has two layers: the transport, and above it a
 //! `Probe` layer that records events.
 //!
-//! The member under test is member 1. `id(n)` is the UUID of member `n`, and `at(n)` is its socket
-//! address. A "turn" is one event-loop iteration, at the end of which the transport sends its
-//! partly filled frames.
-//!
-//! A *frame* is the content of one packet: one or more messages for one destination. A *list* is a
-//! frame in the JGroups encoding for bundled messages. A `NetOp` is an I/O request from the stack.
-//! A send's *token* is resolved when the send completes.
+//! The member under test is member 1.
 
 use super::*;
 use crate::stack::net::{OutFrame, Route};

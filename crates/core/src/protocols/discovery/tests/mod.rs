@@ -1,10 +1,4 @@
 //! Tests of discovery in isolation.
-//!
-//! `TestStack` runs one member's layers in virtual time. `arrive(n, m)` injects a message from
-//! member `n`, whose UUID is `id(n)`, and `sent` takes the outgoing messages. `above` and `below`
-//! record the events that reach the top and the bottom of the stack. A *joiner* (in JGroups, a
-//! *client*) has not joined a group yet, and a *server* has. A *search* is one discovery round of a
-//! joiner.
 
 mod vectors;
 

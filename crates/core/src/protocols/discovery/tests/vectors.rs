@@ -1,10 +1,6 @@
 //! Checks that discovery sends the same bytes as JGroups 5.5.6. Uses the vectors `dgram_ping_req`,
 //! `dgram_ping_rsp` and `dgram_tcpping_req`, and the request in the stream capture
 //! `tcp3-join-leave`.
-//!
-//! A *vector* is a recorded JGroups packet. A `Node` is a protocol stack with its codecs. It
-//! performs no I/O: it takes `RawEvent`s and emits `RawOp`s. `end_turn` completes one event-loop
-//! iteration, which produces the output. `Probe` is a test layer that records events.
 
 use crate::node::{Bound, LinkConfig, Node, NodeEnv, RawEvent, RawOp};
 use crate::protocols::discovery::*;

@@ -1,8 +1,9 @@
 //! FD_SOCK, the predecessor of FD_SOCK2. It differs only in how a member is located.
 //!
-//! A member's *monitor port* is the TCP port on which it accepts the connection that watches it.
-//! With FD_SOCK, a member announces that port, instead of deriving it from the transport's. The
-//! connection carries no request, so a member is taken to listen if its port accepts.
+//! With FD_SOCK, a member announces its [monitor port] instead of deriving it from the transport's.
+//! The connection carries no request, so a member is taken to listen if its port accepts.
+//!
+//! [monitor port]: crate::protocols::failure::fd_sock2
 
 use super::{FdSock2, FdSock2Config};
 use crate::wire::header::{FdSock2Header, FdSock2Kind, FdSockCache, FdSockHeader};

@@ -1,5 +1,6 @@
 //! FD_SOCK2: each member keeps a connection to its right-hand neighbour in the view, and suspects
-//! that neighbour when the connection breaks.
+//! that neighbour when the connection breaks. The view thus forms a ring. A member listens on one
+//! of its *monitor ports*, which start at `offset` above its transport's port.
 //!
 //! Two things count as evidence of failure: a connection that closes without notice, and monitor
 //! ports that all refuse the connection or belong to other members. The following do not count:
@@ -12,20 +13,16 @@
 //! The protocol never blocks on the network and never excludes a member. Only the member that would
 //! be coordinator without the suspects passes them up for verification.
 //!
-//! A member that skips a suspect in the ring takes over the accusation and repeats it, so a
-//! suspicion outlives its first accuser (decision 056).
+//! A member accuses its neighbour by multicasting the suspicion. A member that skips a suspect in
+//! the ring takes over the accusation and repeats it, so a suspicion outlives its first accuser
+//! (decision 056).
 //!
-//! During verification, the suspect's ports are probed again. If it listens on none of them,
-//! verification ends without waiting for its timeout. A firewall can refuse connections on behalf
-//! of a live member, so this applies only if the port has accepted a connection before, from this
-//! member or from the accuser (decision 076).
+//! While VERIFY_SUSPECT2 verifies a suspect, its ports are probed again. If it listens on none of
+//! them, verification ends without waiting for its timeout. A firewall can refuse connections on
+//! behalf of a live member, so this applies only if the port has accepted a connection before, from
+//! this member or from the accuser (decision 076).
 //!
 //! The same layer implements FD_SOCK, whose members announce their ports; see `announced`.
-//!
-//! A member's *monitor ports* are the TCP ports on which it may listen for that connection. They
-//! start at `offset` above its transport's port. The *ring* is the view, with the last member
-//! followed by the first. To *accuse* a member is to multicast a suspicion of it. *Verification* is
-//! VERIFY_SUSPECT2's check of a suspect before it is excluded.
 
 mod announced;
 mod search;
@@ -431,9 +428,8 @@ impl FdSock2 {
         }
     }
 
-    /// Probes the acting coordinator (the first member that is not suspected) after a suspicion was
-    /// repeated. The repetition means that the coordinator has not excluded the suspect, or that
-    /// the view that does so did not arrive.
+    /// Probes the acting coordinator after a suspicion was repeated. The repetition means that the
+    /// coordinator has not excluded the suspect, or that the view that does so did not arrive.
     ///
     /// The coordinator may have crashed with no member watching it: its left neighbour may be dead
     /// too, or the accuser may have a view without it that did not reach this member.

@@ -1,8 +1,6 @@
-//! Searches for a member on the range of monitor ports, where its FD_SOCK2 may listen.
+//! Searches for a member on the range of [monitor ports], where its FD_SOCK2 may listen.
 //!
-//! A *monitor port* is the TCP port on which a member's FD_SOCK2 accepts the connection that
-//! watches it. The *acting coordinator* is the first member of the view that is neither suspected
-//! nor leaving.
+//! [monitor ports]: crate::protocols::failure::fd_sock2
 
 use crate::Uuid;
 use crate::stack::net::ConnId;

@@ -1,10 +1,4 @@
 //! Tests of FD_SOCK2, both on full nodes over a network with delays and in isolation.
-//!
-//! Each member *watches* the next member of the view (its right neighbour) through a TCP connection
-//! to that member's *monitor port*, and *accuses* it by multicasting a suspicion. `Net` is a
-//! simulated network of members, indexed from 0. `net.suspected(i)` lists the suspects that reached
-//! the top of member `i`'s stack, and `net.gauge` reads a metric. `frozen` pauses a member, and
-//! connection attempts to `filtered` ports get no response.
 
 use super::*;
 use crate::node::Port;

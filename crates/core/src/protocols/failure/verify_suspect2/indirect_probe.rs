@@ -1,10 +1,8 @@
 //! Probes a suspect through other members. Only members with the verification capability take part
 //! (docs/reference/wire-extensions.md).
 //!
-//! A *capability* is a flag in a member's UUID that advertises an extension of the JGroups
-//! protocols. A *probe* is an `AreYouDead` message, which a live member answers with `IAmNotDead`.
-//! A *helper* probes the suspect on behalf of a *requester* and reports a response, which shows
-//! that only the path between the requester and the suspect has failed.
+//! A helper sends `AreYouDead` to the suspect on behalf of the requester and reports a response,
+//! which shows that only the path between the requester and the suspect has failed.
 
 use super::{VerifySuspect2, probe};
 use crate::types::capabilities;

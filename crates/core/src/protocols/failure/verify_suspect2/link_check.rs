@@ -5,10 +5,6 @@
 //! acknowledgements from the other, which in time blocks the whole group. A member that receives
 //! nothing from a peer, or waits for its credit, therefore probes it and then asks others to. If the
 //! peer keeps responding to them, the member has one of the two removed from the view.
-//!
-//! A *probe* is a message that a live member must answer. The *older* of two members is the one
-//! that comes first in the view. *Running time* is a clock that excludes pauses of this process.
-//! `is_rgroups` distinguishes members that run this library from JGroups (Java) members.
 
 use super::indirect_probe::Payload;
 use super::{VerifySuspect2, probe};

@@ -4,19 +4,17 @@
 //! A suspicion from below is held while the suspect is probed, repeatedly, because probes and
 //! responses may be lost. A response clears the suspicion. Otherwise it is passed up when its own
 //! timeout expires, together with all others that are due. The wait ends early if the suspect's
-//! address refuses connections on every port. Responses are matched by UUID, so a new process at
-//! the same address cannot respond for its predecessor.
+//! address refuses connections on every [monitor port]. Responses are matched by UUID, so a new
+//! process at the same address cannot respond for its predecessor.
 //!
 //! A suspect that does not respond immediately is also probed through other members, because only
 //! the network path may have failed. If it responds to them, its timeout is extended, but only a
 //! limited number of times: a member that the coordinator cannot reach blocks the whole group
-//! (decision 032). Timeouts are measured in running time, which excludes pauses of this process.
+//! (decision 032). Timeouts are measured in [`Cx::running_time`].
 //!
-//! A *monitor port* is the TCP port on which a member's FD_SOCK2 accepts the connection that
-//! watches it. A *refusal* means that all such ports of the suspect refused a connection. A *link
-//! check* is run by a member that cannot reach a peer but is not the one to exclude it.
-//! `is_rgroups` distinguishes members that run this library from JGroups (Java) members. A `Mutant`
-//! is a deliberate bug that tests enable to check that it is detected.
+//! A member that cannot reach a peer, but is not the one to exclude it, runs a [`link_check`].
+//!
+//! [monitor port]: crate::protocols::failure::fd_sock2
 
 mod indirect_probe;
 mod link_check;

@@ -1,11 +1,4 @@
 //! Tests of probing, clearing and reporting suspects.
-//!
-//! `TestStack` runs one member's layers in virtual time. `arrive(n, m)` injects a message from
-//! member `n`, whose UUID is `id(n)`, and `sent` takes the outgoing messages. `above` and `below`
-//! record the events that reach the top and the bottom of the stack. The member under test is 1.
-//! `AllPortsRefused` is FD_SOCK2's report that a suspect listens on none of its ports. An *indirect
-//! probe* is sent by another member on behalf of the one that verifies. `capabilities::tagged`
-//! builds the UUID of an rgroups member with the given capability flags.
 
 use super::*;
 use crate::testing::test_stack::{TestStack, id, pass_time, view};

@@ -1,13 +1,4 @@
 //! Tests of message costs and the accounts that they are charged to.
-//!
-//! `cluster(n, max_credits, min_threshold)` creates `n` members, identified by index.
-//! `multicast_filled(from, length, fill)` and `unicast(from, to, length, fill)` send `length` bytes
-//! of value `fill`, and return the id of the send, whose `result` is `None` while it is blocked.
-//! `step` exchanges messages until the cluster is idle, and `run` advances time. Clearing
-//! `consuming[i]` stops the application of member `i` from reading, until `resume(i)` or, for one
-//! delivery, `take_one(i)`. `account(i, pool, peer)` is the credit account of member `i` with
-//! `peer` for multicasts or unicasts: `balance` is what `i` may still send, `unconsumed` what it
-//! has received and not read, and `ungranted` what it has read and not yet granted back.
 
 use super::*;
 

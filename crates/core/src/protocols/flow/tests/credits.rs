@@ -3,13 +3,6 @@
 //! They check that credit stays within its bounds (E1) and is neither duplicated (E2) nor lost
 //! (E4), that receiver memory is bounded (E7), and that duplicate grants and requests have no
 //! effect (E9).
-//!
-//! An *account* has a send side (`outgoing`), whose `balance` is the unused credit, and a receive
-//! side (`incoming`), which counts bytes as *unconsumed* until the application reads them and then
-//! as *ungranted* until it grants them back. It grants without a request at the *threshold*,
-//! `max - min` bytes. An *overdraft* is credit granted ahead of consumption. A *resync* grants a
-//! request in full once it proves that credit was lost. The last argument of `Account::new` is
-//! false if the peer is a JGroups member.
 
 use crate::protocols::flow::credits::{Account, AckState, CreditLimits};
 use crate::{Rng, Time};

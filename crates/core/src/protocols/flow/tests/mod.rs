@@ -1,8 +1,4 @@
 //! Tests of MFC and UFC in small groups, on a network without delay.
-//!
-//! Members are identified by their index. `multicast_filled(from, length, fill)` multicasts
-//! `length` bytes of value `fill`, and clearing `consuming[i]` stops the application of member `i`
-//! from reading. The two *pools* are the multicast credit (MFC) and the unicast credit (UFC).
 
 mod credits;
 

@@ -1,15 +1,4 @@
 //! Tests of blocked messages: reporting, overtaking and the end of the wait.
-//!
-//! `cluster(n, max_credits, min_threshold)` creates `n` members, identified by index.
-//! `multicast_filled(from, length, fill)` and `unicast(from, to, length, fill)` send `length` bytes
-//! of value `fill`, and return the id of the send, whose `result` is `None` while it is blocked.
-//! `step` exchanges messages until the cluster is idle, and `run` advances time. Clearing
-//! `consuming[i]` stops the application of member `i` from reading, until `resume(i)` or, for one
-//! delivery, `take_one(i)`.
-//!
-//! `blocked[i]` lists the sends of member `i` that were reported as blocked, each with the members
-//! whose credit was exhausted. The *head* is the first message of a queue. The *admission* layer,
-//! at the top of the stack, holds the sends that do not fit into the flow control queue.
 
 use super::*;
 

@@ -1,9 +1,4 @@
 //! Random partitions, crashes and message loss, after which all members must converge on one view.
-//!
-//! `Cluster::formed(n)` starts members 1 to `n` in one view, with 1 as coordinator. `c.at(m)` is
-//! the stack of member `m`, and `id(m)` its UUID. `c.suspect(m, list)` reports suspects to `m`.
-//! `c.settle()` delivers messages until none are in flight, and the `_losing` variants drop those
-//! that a predicate selects.
 
 use super::*;
 use crate::Rng;
@@ -39,6 +34,7 @@ pub(super) fn split_at_random(c: &mut Cluster, n: u64, rng: &mut Rng) {
     }
 }
 
+/// Runs rounds of 250 ms, in each of which the unreachable members are suspected.
 pub(super) fn run_with_detection(c: &mut Cluster, rounds: u64) {
     for _ in 0..rounds {
         detect_failures(c);

@@ -1,10 +1,4 @@
 //! Tests of the exclusion of crashed members and of coordinator succession.
-//!
-//! `Cluster::formed(n)` starts members 1 to `n` in one view, with 1 as coordinator. `c.at(m)` is
-//! the stack of member `m`, and `id(m)` its UUID. `c.suspect(m, list)` reports suspects to `m`.
-//! `c.settle()` delivers messages until none are in flight, and the `_losing` variants drop those
-//! that a predicate selects. `arrive(n, msg)` injects a message from member `n`. An *ack round* is
-//! the coordinator's wait for the acknowledgements of a view.
 
 use super::*;
 use crate::FailureEvent;

@@ -1,8 +1,4 @@
 //! Tests of address extensions and stack signatures with peers that behave like JGroups members.
-//!
-//! An *extension* holds the flags and key-value entries that accompany a UUID. A *signature* lists,
-//! in the UUID's capability bits, the protocols that all members must have in common. `id(m)` is the
-//! UUID of member `m`, which has no signature. `arrive(n, msg)` injects a message from member `n`.
 
 use super::*;
 use crate::protocols::gms::payload::{self, JoinResponse};

@@ -1,11 +1,7 @@
 //! Tests of messages from senders that are not in the view. GMS holds their unicasts until a view
 //! contains the sender.
 //!
-//! `Cluster::formed(n)` starts members 1 to `n` in one view, with 1 as coordinator. `c.at(m)` is
-//! the stack of member `m`, and `id(m)` its UUID. `c.suspect(m, list)` reports suspects to `m`.
-//! `c.settle()` delivers messages until none are in flight, and the `_losing` variants drop those
-//! that a predicate selects. `arrive(n, msg)` injects a message from member `n`. `view(n, members)`
-//! builds view number `n`. A held message counts as at least 128 bytes against the limits.
+//! A held message counts as at least 128 bytes against the limits.
 
 use super::*;
 use crate::protocols::gms::payload;

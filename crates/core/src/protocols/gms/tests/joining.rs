@@ -1,15 +1,4 @@
 //! Tests of joining a group and of forming a new one.
-//!
-//! `Cluster::formed(n)` starts members 1 to `n` in one view, with 1 as coordinator. `c.at(m)` is
-//! the stack of member `m`, and `id(m)` its UUID. `c.suspect(m, list)` reports suspects to `m`.
-//! `c.settle()` delivers messages until none are in flight, and the `_losing` variants drop those
-//! that a predicate selects. `arrive(n, msg)` injects a message from member `n`. `view(n, members)`
-//! builds view number `n`.
-//!
-//! `discovery_results` scripts what discovery finds. `found(m, joined, coordinator)` is a report
-//! about `m` from another member, and `responder` is one from `m` itself. A *turn* is one
-//! event-loop iteration. An *ack round* is the coordinator's wait for the acknowledgements of a
-//! view.
 
 use super::*;
 use crate::protocols::gms::payload;

@@ -1,10 +1,4 @@
 //! Tests of leaving a group.
-//!
-//! `Cluster::formed(n)` starts members 1 to `n` in one view, with 1 as coordinator. `c.at(m)` is
-//! the stack of member `m`, and `id(m)` its UUID. `c.suspect(m, list)` reports suspects to `m`.
-//! `c.settle()` delivers messages until none are in flight, and the `_losing` variants drop those
-//! that a predicate selects. `arrive(n, msg)` injects a message from member `n`. `c.left(m)` is
-//! `None` until `m` has left, and then tells whether its leave was confirmed.
 
 use super::*;
 use crate::MembershipEvent;
@@ -114,8 +108,7 @@ fn last_coordinator_confirms_pending_leaves() {
     let mut c = Cluster::formed(3);
     c.leave(2);
     c.leave(3);
-    // The requests arrive in the turn (one event-loop iteration) in which the coordinator starts
-    // its own leave.
+    // The requests arrive in the turn in which the coordinator starts its own leave.
     for m in [2, 3] {
         c.at(1).arrive(m, payload::leave_request(id(1), id(m)).wire);
     }

@@ -1,12 +1,4 @@
-//! Tests of merging partitions. `c.blocked_links.clear()` heals the network by restoring all
-//! blocked links.
-//!
-//! `Cluster::formed(n)` starts members 1 to `n` in one view, with 1 as coordinator. `c.at(m)` is
-//! the stack of member `m`, and `id(m)` its UUID. `c.suspect(m, list)` reports suspects to `m`.
-//! `c.settle()` delivers messages until none are in flight, and the `_losing` variants drop those
-//! that a predicate selects. `arrive(n, msg)` injects a message from member `n`. `view(n, members)`
-//! builds view number `n`. `c.split(list)` blocks the links between the listed members and all
-//! others.
+//! Tests of merging partitions.
 
 use super::*;
 use crate::protocols::gms::payload;

@@ -1,9 +1,5 @@
 //! Tests of GMS over a lossless network, with a stub for reliable multicast that only provides
 //! digests.
-//!
-//! `TestStack` runs one member's layers in virtual time, and `exchange` delivers the messages
-//! between such stacks. `id(m)` is the UUID of member `m`, and its field `lsb` is `m`. A *digest*
-//! lists the multicast seqnos of each member.
 
 mod churn;
 mod crash;

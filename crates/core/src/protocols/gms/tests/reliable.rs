@@ -1,10 +1,4 @@
 //! Tests of GMS over NAKACK2, UNICAST3 and STABLE on a lossy network.
-//!
-//! `Cluster::formed(n)` starts members 1 to `n` in one view, with 1 as coordinator. `c.at(m)` is
-//! the stack of member `m`, and `id(m)` its UUID. `c.suspect(m, list)` reports suspects to `m`.
-//! `c.settle()` delivers messages until none are in flight, and the `_losing` variants drop those
-//! that a predicate selects. `split_at_random` partitions the network, and `run_with_detection`
-//! runs rounds of 250 ms in which unreachable members are suspected.
 
 use super::churn::{expect_one_group, run_with_detection, split_at_random};
 use super::*;

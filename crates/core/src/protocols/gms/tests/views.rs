@@ -1,13 +1,4 @@
 //! Tests of announcing, accepting, acknowledging and recovering views.
-//!
-//! `Cluster::formed(n)` starts members 1 to `n` in one view, with 1 as coordinator. `c.at(m)` is
-//! the stack of member `m`, and `id(m)` its UUID. `c.suspect(m, list)` reports suspects to `m`.
-//! `c.settle()` delivers messages until none are in flight, and the `_losing` variants drop those
-//! that a predicate selects. `arrive(n, msg)` injects a message from member `n`. `view(n, members)`
-//! builds view number `n`.
-//!
-//! A *delta* announces a view as the difference to a *base* view. `id(m)` counts as a JGroups
-//! member, and `capabilities::tagged` builds the UUID of an rgroups member.
 
 use super::*;
 use crate::MembershipEvent;
@@ -173,8 +164,8 @@ fn huge_view_number_is_rejected() {
     assert_eq!(c.view(2).id.id, 1);
 }
 
-/// The `ViewSkipped` mutant (a deliberately injected bug) must leave the members with different
-/// views, so that the simulator has a disagreement to detect.
+/// The `ViewSkipped` mutant must leave the members with different views, so that the simulator has
+/// a disagreement to detect.
 #[cfg(feature = "mutants")]
 #[test]
 fn view_skipped_mutant_diverges() {

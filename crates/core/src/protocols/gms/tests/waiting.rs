@@ -1,6 +1,4 @@
-//! Tests of pending views, which are accepted but not installed yet. The tests signal the end of
-//! tail repair (agreement on the last multicasts of departed members) in place of reliable
-//! multicast.
+//! Tests of pending views. The tests signal the end of tail repair in place of reliable multicast.
 
 use super::*;
 use crate::protocols::gms::payload;

@@ -1,5 +1,5 @@
 //! NAKACK4 acknowledgements. Receivers acknowledge the messages they have consumed. The sender
-//! purges messages that every member of the view has acknowledged, and blocks when its window is
+//! purges messages that every member of the view has acknowledged, and blocks when its [window] is
 //! full.
 //!
 //! When a sender installs a view with a new member, it treats the messages that it has already
@@ -11,14 +11,7 @@
 //! coordinator has resumed can still purge such messages. It then instructs the new member to skip
 //! them.
 //!
-//! A *window* stores one sender's messages by sequence number. They are purged up to `low` and
-//! delivered up to `delivered`; `received` is the highest one received or, in a send window, sent.
-//! A delivered message carries a *receipt* with its cost, which comes back as `Consumed` when the
-//! application has taken the message. An `AckTracker` counts one sender's unconsumed messages and
-//! derives the sequence number that may be acknowledged. A *synchronous* message is one whose
-//! sender waits, in the RSVP layer, until the receivers acknowledge it. `SyncCovered` notifies RSVP
-//! that all members have it. An *rgroups member* (`is_rgroups`) runs this library rather than
-//! JGroups.
+//! [window]: crate::protocols::reliable::window
 
 use super::super::ack_tracker::{AckTracker, Capacity, in_window};
 use super::super::backlog::Backlog;

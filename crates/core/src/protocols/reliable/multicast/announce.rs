@@ -1,16 +1,14 @@
-//! The send window, and the announcement of the last sequence number after a burst. Receivers
+//! The send [window], and the announcement of the last sequence number after a burst. Receivers
 //! cannot detect the loss of a last message themselves.
 //!
 //! The sequence number is multicast shortly after the burst and then once per `xmit_interval`,
 //! three times in all. After that, each member is polled by unicast until it confirms that it has
 //! the message, so that no outage outlasts the announcements and a healthy group becomes quiet.
-//! JGroups members cannot be polled; for them the multicasts continue until the message is stable.
+//! JGroups members cannot be polled; for them the multicasts continue until the message is
+//! [stable].
 //!
-//! A *window* stores one sender's messages by sequence number. They are purged up to `low` and
-//! delivered up to `delivered`; `received` is the highest one received or, in a send window, sent.
-//! A message is *stable* once the STABLE protocol has found that all members delivered it. `acks`
-//! is `Some` only with NAKACK4. `own_limit` is the maximum of this member's unstable bytes with
-//! NAKACK2. An *rgroups member* (`is_rgroups`) runs this library rather than JGroups.
+//! [stable]: crate::protocols::stable
+//! [window]: crate::protocols::reliable::window
 
 use super::super::window::{MIN_MESSAGE_COST, Window};
 use super::ReliableMulticast;
@@ -84,8 +82,7 @@ impl SendState {
         }
     }
 
-    /// Records a sent multicast. `m` is `None` for a message run (consecutive multicasts processed
-    /// as a unit).
+    /// Records a sent multicast. `m` is `None` for a message run.
     pub(super) fn sent(&mut self, m: Option<&Message>, s: &MulticastSettings, cx: &mut Cx<'_>) {
         if m.is_none_or(|m| !is_membership_message(m)) {
             self.to_confirm = self.window.received();

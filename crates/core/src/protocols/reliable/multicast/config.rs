@@ -1,8 +1,4 @@
 //! The NAKACK2 and NAKACK4 configurations, and the settings derived from either.
-//!
-//! A *window* stores one sender's multicasts by sequence number. A message is *stable* once the
-//! STABLE protocol has found that all members delivered it. The *presets* are the built-in stack
-//! configurations.
 
 use super::super::ack_tracker::Capacity;
 use super::super::window::Limits;

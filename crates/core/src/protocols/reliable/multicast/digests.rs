@@ -1,22 +1,13 @@
 //! Handles events from the layers above. Views and digests create and remove windows, and stability
-//! purges them. A digest lists the highest delivered and received sequence number of each sender.
+//! purges them.
 //!
 //! A digest never moves the send window, because this member is the authority on the messages it
 //! has sent.
 //!
-//! A *window* stores one sender's messages by sequence number. They are purged up to `low` and
-//! delivered up to `delivered`; `received` is the highest one received or, in a send window, sent.
-//! `note_highest` marks the unseen messages up to a sequence number as missing, and
-//! `schedule.watch` arms the timers that request them. `acks` is `Some` only with NAKACK4.
+//! `Freeze` starts [tail repair] for a pending view and sets the windows of the excluded members
+//! aside. They are restored if another view keeps those members.
 //!
-//! *Tail repair* (`repair`) is the surviving members' agreement on the last multicasts of members
-//! that a view excludes. A view is *pending* from the time GMS accepts it until it is installed.
-//! `Freeze` starts the repair for a pending view and sets those members' windows aside;
-//! `restore_windows` brings them back if another view keeps the members. In a *synchronous view
-//! change* (view synchrony), multicasts are held back until the members have agreed on which ones
-//! to deliver before the new view. If that view is a merge, a sender's *boundary* is the last
-//! sequence number that it used before the view. A queued multicast is marked *void* if this member
-//! ordered it as the sequencer and the new view invalidates that order.
+//! [tail repair]: crate::protocols::reliable::multicast::repair
 
 use super::super::syncs::SyncArrivalTracker;
 use super::super::window::Window;

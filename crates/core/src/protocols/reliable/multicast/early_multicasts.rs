@@ -3,10 +3,6 @@
 //! Multicasts that arrive before the local join is complete are queued. For senders that are not
 //! members yet, only the highest sequence number is recorded, so that their messages can be
 //! requested once they join.
-//!
-//! A *window* is the receive buffer for one member's multicasts, and its *delivered watermark* is
-//! the sequence number up to which all are delivered. `arena.detach` copies a small payload, so
-//! that it does not keep the packet's buffer alive.
 
 use super::super::payload_arena::PayloadArena;
 use crate::wire::header::NakAckHeader;

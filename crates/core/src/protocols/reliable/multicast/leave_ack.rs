@@ -1,16 +1,11 @@
 //! Delivery confirmation for a leaving member (decision 048).
 //!
 //! Before it leaves, a member asks the others to confirm that they have delivered its last
-//! multicast. With total order, the sequencer multicasts messages on this member's behalf, so the
+//! multicast. With total order, the [sequencer] multicasts messages on this member's behalf, so the
 //! others are also asked to confirm the sequencer's multicasts. The request is repeated until it
 //! gets a response. JGroups members do not support it.
 //!
-//! The *sequencer* is the member that totally orders multicasts. A *window* stores one sender's
-//! messages by sequence number. They are purged up to `low` and delivered up to `delivered`;
-//! `received` is the highest one received or, in a send window, sent. `note_highest` marks the
-//! unseen messages up to a sequence number as missing, and `schedule.watch` arms the timers that
-//! request them. `acks` is `Some` only with NAKACK4. `repair.held_back()` holds the outgoing
-//! multicasts that wait for a view change to complete.
+//! [sequencer]: crate::protocols::sequencer
 
 use super::ReliableMulticast;
 use crate::stack::query::Outstanding;

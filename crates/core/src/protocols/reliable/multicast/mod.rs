@@ -11,14 +11,8 @@
 //! may refuse it. Multicasts from senders without a window are dropped and counted. Multicasts that
 //! arrive before the join is complete are queued, up to a limit.
 //!
-//! A *run* is a sequence of consecutive multicasts that is processed as a unit.
-//!
-//! A *window* stores one sender's multicasts by sequence number. A *synchronous* message is one
-//! whose sender waits, in the RSVP layer, until the receivers acknowledge it. A *round* is one
-//! `xmit_interval`. *Tail repair* (`repair`) is the surviving members' agreement on the last
-//! multicasts of members that a view excludes. If view synchrony is enabled, `repair` also *holds
-//! back* multicasts until the members have agreed on which ones to deliver before the new view. A
-//! *receipt* reports that the application has consumed a message.
+//! Before a view that excludes members is installed, [`repair`] makes the others agree on the last
+//! multicasts of those members. It also implements view synchrony.
 
 mod acks;
 mod announce;
@@ -83,11 +77,13 @@ pub struct ReliableMulticast {
     merged_at: BTreeMap<Uuid, i64>,
     /// The recent retransmissions by multicast.
     resent: RecentRetransmissions,
+    /// Limits the retransmissions per turn.
     budget: RetransmitBudget,
-    /// The state of tail repair (agreement on the last multicasts of departed members).
+    /// The state of tail repair.
     repair: Repair,
     /// The delivery confirmations that this member awaits before it leaves.
     leave_ack: Option<LeaveAck>,
+    /// Holds copies of small payloads, so that they do not keep packet buffers alive.
     arena: PayloadArena,
     /// The timers for retransmission requests.
     schedule: RequestSchedule,
@@ -197,8 +193,8 @@ impl ReliableMulticast {
         self.send_state.sent(Some(msg), &self.settings, cx);
     }
 
-    /// Sends the retransmission requests that are due, either early ones (shortly after a gap is
-    /// detected) or those of the periodic round.
+    /// Sends the retransmission requests that are due, either early ones or those of the periodic
+    /// round.
     fn request_missing(&mut self, cx: &mut Cx<'_>, early: bool) {
         let others_retain = self.acks.is_none();
         let mut requests = Vec::new();

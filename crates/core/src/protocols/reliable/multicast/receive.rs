@@ -1,18 +1,7 @@
-//! The receive path: inserts multicasts into the sender's window and delivers them in order. Single
-//! messages and batches both take this path.
+//! The receive path: inserts multicasts into the sender's [window] and delivers them in order.
+//! Single messages and batches both take this path.
 //!
-//! A *window* stores one sender's messages by sequence number. They are purged up to `low` and
-//! delivered up to `delivered`; `received` is the highest one received or, in a send window, sent.
-//! `note_highest` marks the unseen messages up to a sequence number as missing, and
-//! `schedule.watch` arms the timers that request them. A *synchronous* message is one whose sender
-//! waits, in the RSVP layer, until the receivers acknowledge it. In a *synchronous view change*
-//! (view synchrony), multicasts are held back until the members have agreed on which ones to
-//! deliver before the new view.
-//!
-//! *Tail repair* (`repair`) is the surviving members' agreement on the last multicasts of members
-//! that a view excludes. The window of an excluded member is *frozen*: it is set aside and accepts
-//! only retransmissions from survivors. A window *evicts* delivered messages at its memory limit,
-//! even if they are *unstable*: not yet known to be delivered by all members.
+//! [window]: crate::protocols::reliable::window
 
 use super::super::syncs;
 use super::super::window::Acceptance;

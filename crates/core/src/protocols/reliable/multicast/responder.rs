@@ -5,11 +5,6 @@
 //! it unchanged. This also reaches other members that miss it, so their requests in the next few
 //! milliseconds are ignored. A member that repeats its request has missed the multicast and gets a
 //! unicast.
-//!
-//! A *window* stores one sender's multicasts by sequence number; those up to `low` are purged.
-//! `repair.window` is the window retained for a member that a view has excluded. `budget` limits
-//! the retransmissions per event-loop iteration. `acks` is `Some` only with NAKACK4. An *rgroups
-//! member* (`is_rgroups`) runs this library rather than JGroups.
 
 use super::super::retransmit;
 use super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES};

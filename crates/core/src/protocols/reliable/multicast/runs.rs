@@ -1,13 +1,9 @@
-//! The fast path for message runs (consecutive multicasts processed as a unit).
+//! The fast path for [message runs].
 //!
 //! It applies when only the sequence numbers need processing: the run is next in order and its
 //! sender's window has no gaps. Any other run is split into single messages.
 //!
-//! A *window* stores one sender's multicasts by sequence number. At its memory limit it *evicts*
-//! delivered messages, even if they are *unstable*: not yet known to be delivered by all members.
-//! `acks` is `Some` only with NAKACK4. Multicasts are *held* during a view change while the members
-//! agree on which ones to deliver before the new view. A *mutant* is a deliberate bug that tests
-//! enable to check that it is detected.
+//! [message runs]: crate::MessageRun
 
 use super::{Phase, ReliableMulticast};
 use crate::{Cx, MessageRun, RunFlow, Trace};

@@ -1,9 +1,5 @@
-//! Support for synchronous multicasts, which are retransmitted to the members that have not
-//! acknowledged them.
-//!
-//! A *synchronous* message is one whose sender waits, in the RSVP layer, until the receivers
-//! acknowledge it. `id` is its RSVP id, and `syncs` maps that id to the sequence numbers of its
-//! first and last fragments. `budget` limits the retransmissions per event-loop iteration.
+//! Support for [synchronous multicasts](crate::protocols::rsvp), which are retransmitted to the
+//! members that have not acknowledged them.
 
 use super::ReliableMulticast;
 use crate::wire::header::NakAckHeader;

@@ -1,10 +1,5 @@
 //! Large messages over NAKACK4. A message larger than the window is sent completely or not at all,
 //! and a slow consumer blocks the following ones (S0-1, S0-16).
-//!
-//! The *window* is the limit of `CAPACITY` unacknowledged fragments. A *receipt* (`Consumed`) is
-//! submitted to report that the application has consumed a delivered message. `tokens_outstanding`
-//! counts the sends that have not completed. `pass_time` advances time and carries messages between
-//! the members; its closure selects messages to drop.
 
 use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::protocols::frag::{Frag2, Frag2Config};

@@ -3,11 +3,6 @@
 //! Despite loss, duplication and delay, every message is delivered exactly once, and regular
 //! messages in order. No message is purged before all members have delivered it, and all windows
 //! are empty at the end.
-//!
-//! A *window* stores one sender's messages; a `WindowGauge` is its snapshot, in which `low` is the
-//! highest purged sequence number. A `TestStack` is one member: `arrive(from, m)` passes it a
-//! message, `sent()` drains its outgoing messages, and `run` advances its time. A *receipt*
-//! (`Consumed`) is submitted to report that the application has consumed a delivered message.
 
 mod large;
 

@@ -1,16 +1,13 @@
 //! UNICAST4 backpressure. Receivers acknowledge the messages they have consumed, and a sender
-//! blocks when its window is full.
+//! blocks when its [window] is full.
 //!
 //! Messages that a member sends to itself have no window. They are limited by the number and size
 //! of those not yet consumed.
 //!
-//! A send *window* holds the unacknowledged messages to one peer. A delivered message carries a
-//! *receipt* with its cost, which comes back as `Consumed` when the application has taken the
-//! message. An `AckTracker` counts one sender's unconsumed messages and derives the sequence number
-//! that may be acknowledged. A *pool* is either the multicast or the unicast traffic.
-//! `calls_pending` means that the local application is waiting for one of its own requests, such as
-//! a blocked send, and may consume nothing meanwhile. The limits are then relaxed by one window, to
-//! avoid deadlock. An *rgroups member* (`is_rgroups`) runs this library rather than JGroups.
+//! While a local operation waits, the application may consume nothing. The limits are then relaxed
+//! by one window, to avoid deadlock.
+//!
+//! [window]: crate::protocols::reliable::window
 
 use super::super::ack_tracker::{AckTracker, Capacity, in_window};
 use super::super::backlog::Backlog;

@@ -1,8 +1,7 @@
 //! Buffers the messages of a connection until its first message arrives.
 //!
-//! A *connection* is one sender's numbered sequence of unicasts to this member. Delivery can start
-//! only at the message that is flagged as its first, which the receiver requests with
-//! SEND_FIRST_SEQNO.
+//! Delivery can start only at the message that is flagged as the first, which the receiver requests
+//! with SEND_FIRST_SEQNO.
 
 use crate::{Message, Time, Uuid};
 use alloc::collections::BTreeMap;

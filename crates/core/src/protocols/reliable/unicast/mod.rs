@@ -11,11 +11,6 @@
 //!
 //! UNICAST3 acknowledges messages on arrival and never blocks the sender. UNICAST4 acknowledges
 //! them on consumption and blocks the sender when its window is full ([`capacity`]).
-//!
-//! A *window* stores a connection's messages by sequence number. A *probe* requests an
-//! acknowledgement without retransmitting a message. A *receipt* reports that the application has
-//! consumed a message. `budget` limits the retransmissions per event-loop iteration, and `arena`
-//! holds copies of small payloads, so that they do not keep packet buffers alive.
 
 mod capacity;
 mod config;
@@ -73,7 +68,9 @@ pub struct ReliableUnicast {
     last_timestamp: i32,
     /// The timers for retransmission requests and acknowledgements.
     schedule: RequestSchedule,
+    /// Limits the retransmissions per turn.
     budget: RetransmitBudget,
+    /// Holds copies of small payloads, so that they do not keep packet buffers alive.
     arena: PayloadArena,
     /// Whether [`REAP`] is armed.
     reaping: bool,

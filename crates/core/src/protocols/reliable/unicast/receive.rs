@@ -1,13 +1,5 @@
 //! The receiving half of a connection: delivers messages in order, requests missing ones, and
-//! acknowledges at a threshold or in the next round (every `xmit_interval`).
-//!
-//! A *window* buffers a connection's messages by sequence number. `note_highest` marks the unseen
-//! messages up to a sequence number as missing, and `schedule.watch` arms the timers that request
-//! them. A *synchronous* message is one whose sender waits, in the RSVP layer, until the receivers
-//! acknowledge it. A *probe* carries the sender's highest sequence number and requests an
-//! acknowledgement. `settings.capacity` is `Some` only with UNICAST4, which acknowledges a message
-//! once the application has consumed it. `calls_pending` means that the local application is
-//! waiting for one of its own requests, such as a blocked send, and may consume nothing meanwhile.
+//! acknowledges at a threshold or in the next round.
 
 use super::super::ack_tracker::AckTracker;
 use super::super::syncs::{SyncArrivalTracker, SyncHeaders};
@@ -463,9 +455,9 @@ impl ReliableUnicast {
         }
     }
 
-    /// Sends the retransmission requests that are due, either early ones (shortly after a gap is
-    /// detected) or those of the periodic round. Drops connections with gaps whose peer is an
-    /// unresponsive non-member, because it has left or crashed.
+    /// Sends the retransmission requests that are due, either early ones or those of the periodic
+    /// round. Drops connections with gaps whose peer is an unresponsive non-member, because it has
+    /// left or crashed.
     pub(super) fn request_missing(&mut self, cx: &mut Cx<'_>, is_early: bool) {
         let (now, timeout) = (cx.now, self.settings.max_retransmit_time);
         self.receives.retain(|peer, conn| {

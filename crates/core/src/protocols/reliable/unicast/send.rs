@@ -3,14 +3,7 @@
 //!
 //! If the acknowledgement of the last message is overdue, that message is retransmitted so that the
 //! receiver can detect its gaps. JGroups instead waits for a round without progress, and one more
-//! round if there was progress. A round is one `xmit_interval`.
-//!
-//! The *window* stores the unacknowledged messages: `low` is the highest sequence number
-//! acknowledged, and `received` the highest sent. A *synchronous* message is one whose sender
-//! waits, in the RSVP layer, until the receivers acknowledge it. A *timestamp* is a counter by
-//! which the peer orders its acknowledgements. `backpressure` is `Some` only with UNICAST4. An
-//! *rgroups member* (`is_rgroups`) runs this library rather than JGroups. Only such a member
-//! understands probes.
+//! round if there was progress.
 
 use super::super::ack_tracker::is_control;
 use super::super::partly_sent::PartlySentMessages;

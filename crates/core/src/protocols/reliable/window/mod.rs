@@ -1,20 +1,15 @@
 //! The sliding window between one sender and one receiver, used at both ends.
 //!
-//! A window tracks missing messages, buffers messages that await in-order delivery, and retains
-//! messages for retransmission. Its watermarks satisfy `low <= delivered <= received`: messages up
-//! to `low` are purged, messages up to `delivered` are delivered, and `received` is the highest
-//! sequence number received. Sequence numbers are compared by wrapping difference, so a window may
-//! start anywhere (see JGroups' `Table` and JGRP-1950).
+//! A *window* stores one sender's messages by sequence number. It tracks missing messages, buffers
+//! messages that await in-order delivery, and retains messages for retransmission. Its watermarks
+//! satisfy `low <= delivered <= received`: messages up to `low` are purged, messages up to
+//! `delivered` are delivered, and `received` is the highest sequence number received or, in a send
+//! window, sent. Sequence numbers are compared by wrapping difference, so a window may start
+//! anywhere (see JGroups' `Table` and JGRP-1950).
 //!
 //! A message is refused if it is more than [`MAX_AHEAD`] ahead, or if it is out of order and
 //! [`Limits::max_buffered_bytes`] bytes are already buffered. It is recovered later by
 //! retransmission.
-//!
-//! A message is *stable* once the STABLE protocol has found that all members delivered it. A *run*
-//! is a sequence of consecutive messages that is processed as a unit. A run is *wrapped*
-//! (`Order::Wrapped`) if its sender is the sequencer, and each payload is an encoded multicast that
-//! it has totally ordered. The `PayloadArena` copies small payloads, so that stored messages do not
-//! keep packet buffers alive.
 
 use super::gaps::Gaps;
 use super::multicast::repair::{DeliverySet, Ranges, WindowSummary};
@@ -210,8 +205,8 @@ impl Window {
         seqno
     }
 
-    /// Appends an outgoing message run (consecutive messages processed as a unit) whose sequence
-    /// numbers go into the header of protocol `id`. Returns the first sequence number.
+    /// Appends an outgoing message run whose sequence numbers go into the header of protocol `id`.
+    /// Returns the first sequence number.
     pub(crate) fn append_run(&mut self, id: ProtId, run: &MessageRun) -> i64 {
         let wrapped = run.order == Order::Wrapped;
         let first = self.received.wrapping_add(1);

@@ -1,10 +1,4 @@
 //! Model-based and memory tests for the window, including sequence numbers that wrap.
-//!
-//! A *window* buffers one sender's messages by sequence number. They are purged up to `low` and
-//! delivered up to `delivered`, and `received` is the highest one received or sent. `accept` offers
-//! a message, and `release` returns the next buffered one that is in order. `note_highest` handles
-//! an *announcement* of the sender's highest sequence number; `known` is the highest one received
-//! or announced.
 
 use super::*;
 use crate::Rng;
@@ -43,8 +37,8 @@ fn offer_message(w: &mut Window, seqno: i64, oob: bool) -> Vec<i64> {
     out
 }
 
-/// Like [`offer_message`], for `n` messages starting at `first`. Uses a message run (consecutive
-/// messages processed as a unit) if the window accepts one.
+/// Like [`offer_message`], for `n` messages starting at `first`. Uses a message run if the window
+/// accepts one.
 fn offer_run(w: &mut Window, first: i64, n: i64, oob: bool) -> Vec<i64> {
     let numbers = (0..n).map(|i| first.wrapping_add(i));
     if oob || !w.can_accept_run(first) {

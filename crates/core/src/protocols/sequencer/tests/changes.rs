@@ -1,12 +1,4 @@
 //! Tests of sequencer changes.
-//!
-//! `rgroups_uuid(n)` is the UUID of rgroups member `n`, initially `g[n - 1]`. `multicast_text`
-//! multicasts a text, and `exchange(&mut g, no_loss)` delivers all messages in flight without loss.
-//!
-//! The *sequencer* is the first member of the view. The other members send it their multicasts as
-//! unicasts (*forwards*), and it multicasts them in one total order, its *stream*. A message's
-//! *author* is its original sender. A message *comes back* when its author receives it in that
-//! stream; until then it counts in the metric `forward_table_size`.
 
 use super::*;
 

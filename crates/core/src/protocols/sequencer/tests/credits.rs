@@ -1,17 +1,5 @@
 //! Tests of end-to-end flow control: queues are bounded, and a slow receiver slows the senders
-//! down. Member 0 starts as the sequencer; `c.multicast_filled(sender, length, fill_byte)`
-//! multicasts.
-//!
-//! The *sequencer* is the first member of the view. The other members send it their multicasts as
-//! unicasts (*forwards*), and it multicasts them in one total order, its *stream*. A message's
-//! *author* is its original sender.
-//!
-//! `Cluster` runs one stack per member on a simulated network and addresses members by index
-//! from 0. `step` exchanges messages until all members are idle, `run` also advances the time, and
-//! the network drops the messages for which `lose(from, to, message)` is true. With
-//! `consuming[i] = false`, the application of member `i` reads no messages until `resume(i)`.
-//! `c.account(i, pool, peer)` returns the credit of member `i` with `peer`, in multicast or unicast
-//! flow control.
+//! down. Member 0 starts as the sequencer.
 
 use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::testing::cluster::Cluster;

@@ -1,10 +1,4 @@
 //! Tests with JGroups members, which drop forwards that arrive before their view.
-//!
-//! The *sequencer* is the first member of the view. The other members send it their multicasts as
-//! unicasts (*forwards*), and it multicasts them in one total order, its *stream*. A message's
-//! *author* is its original sender. A `Flush` is a forward whose sender waits for it to be
-//! multicast before sending the next, and `WrappedBcast` is the sequencer's multicast of a forward.
-//! `id(n)` is the UUID of JGroups member `n`.
 
 use super::*;
 use crate::testing::test_stack::{id, view as jgroups_view};

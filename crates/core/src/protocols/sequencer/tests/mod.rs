@@ -1,11 +1,5 @@
 //! Tests that all members deliver each message once and in the same order, even if the sequencer
 //! changes.
-//!
-//! The *sequencer* is the first member of the view. The other members send it their multicasts as
-//! unicasts (*forwards*), and it multicasts them in one total order, its *stream*. A message's
-//! *author* is its original sender. A `TestStack` is one member's stack with a simulated clock:
-//! `arrive` feeds it a message, and `sent` takes the messages that it has sent. `Probe` is a test
-//! layer that records events.
 
 mod changes;
 mod credits;

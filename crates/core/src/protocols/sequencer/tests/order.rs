@@ -1,12 +1,4 @@
 //! Tests with a single sequencer.
-//!
-//! `rgroups_uuid(n)` is the UUID of rgroups member `n`, which is `g[n - 1]`. `multicast_text`
-//! multicasts a text, and `exchange(&mut g, no_loss)` delivers all messages in flight without loss.
-//!
-//! The *sequencer* is the first member of the view. The other members send it their multicasts as
-//! unicasts (*forwards*), and it multicasts them in one total order, its *stream*. A message's
-//! *author* is its original sender. The metric `forward_table_size` counts a member's messages that
-//! it has not yet received in that stream.
 
 use super::*;
 use crate::OpId;

@@ -1,16 +1,4 @@
 //! Tests of STABLE: votes, views, reports by volume and by time, and suspension.
-//!
-//! A multicast is *stable*, and can be purged, once all members have delivered it. In each *round*,
-//! every member sends its digest to the coordinator (a *report* or *vote*), which then distributes
-//! the stable seqnos of each sender (the *result* or *stability vector*). A report *by volume* is
-//! triggered by `max_bytes` of multicasts. A *suspension* pauses STABLE during a view change, merge
-//! or state transfer.
-//!
-//! A `TestStack` is one member's stack with a simulated clock: `arrive` feeds it a message, and
-//! `sent` takes the messages that it has sent. `exchange` delivers the messages in flight, and
-//! `pass_time` also advances the clocks; both drop the messages for which their closure returns
-//! true. `gauge` reads a metric by name. `BecomeServer` tells the layers that the member has
-//! joined.
 
 mod reference;
 

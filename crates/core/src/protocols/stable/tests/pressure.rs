@@ -1,15 +1,4 @@
 //! The loss of STABLE messages blocks the senders instead of exhausting memory (behaviour B01).
-//!
-//! A multicast is *stable*, and can be purged, once all members have delivered it. In each *round*,
-//! every member sends its digest to the coordinator (a *report* or *vote*), which then distributes
-//! the stable seqnos of each sender (the *result* or *stability vector*). A sender blocks when its
-//! *send window*, which holds its own unstable multicasts, is full.
-//!
-//! `Cluster` runs one stack per member on a simulated network and addresses members by index
-//! from 0. `step` exchanges messages until all members are idle, `run` also advances the time, and
-//! the network drops the messages for which `lose(from, to, message)` is true.
-//! `multicast_filled(sender, length, fill_byte)` multicasts, `sent` tells whether that message has
-//! been sent, and `blocked[i]` lists the reports of members that block member `i`.
 
 use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::protocols::reliable::{

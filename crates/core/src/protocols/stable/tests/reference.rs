@@ -1,15 +1,5 @@
 //! Tests of the reference format, in which STABLE encodes digests as deltas against an earlier
 //! stability vector (the base): choice of the base and recovery from loss.
-//!
-//! A multicast is *stable*, and can be purged, once all members have delivered it. In each *round*,
-//! every member sends its digest to the coordinator (a *report* or *vote*), which then distributes
-//! the stable seqnos of each sender (the *result* or *stability vector*). In the headers, a report
-//! is `Gossip` and a result `Stability`.
-//!
-//! A `TestStack` is one member's stack with a simulated clock: `arrive` feeds it a message, and
-//! `sent` takes the messages that it has sent. `exchange` delivers the messages in flight, and
-//! `pass_time` also advances the clocks; both drop the messages for which their closure returns
-//! true. `gauge` reads a metric by name.
 
 use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
 use crate::protocols::stable::*;

@@ -1,13 +1,5 @@
 //! Tests of STATE_TRANSFER messages and of the conditions that delay a snapshot. The simulator
 //! verifies that each snapshot's digest lists exactly the messages that it includes.
-//!
-//! `rgroups_uuid(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
-//!
-//! The *requester* fetches the application state of another member, the *provider*. The *snapshot
-//! boundary* lists, per sender, the multicast seqnos that the state includes. `FetchState` is the
-//! application's command to fetch a state, and `AnswerState` its response when asked to provide
-//! one. A `TestStack` is one member's stack with a simulated clock: `arrive` feeds it a message,
-//! and `sent` takes the messages that it has sent.
 
 mod stream;
 
@@ -77,7 +69,7 @@ fn fetched(m: &mut TestStack) -> Option<Result<Option<FetchedState>, StateFailur
     })
 }
 
-/// Ends the event-loop iteration, and returns the id and requester of each `StateRequested` event.
+/// Ends the turn, and returns the id and requester of each `StateRequested` event.
 fn requests(m: &mut TestStack) -> Vec<(u64, Uuid)> {
     m.stack.end_turn(m.now);
     let request = |ev| match ev {

@@ -1,13 +1,4 @@
 //! Tests of streamed state transfer (STATE): messages, windows and timeouts.
-//!
-//! `rgroups_uuid(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
-//!
-//! The *requester* fetches the application state of another member, the *provider*. An rgroups
-//! requester sends *window updates*, which give the byte offset up to which the provider may send.
-//! `FetchState` is the application's command to fetch a state, `TakeState` its report of how much
-//! it has read, and `AnswerState` its response when asked to provide one. A `TestStack` is one
-//! member's stack with a simulated clock: `arrive` feeds it a message, and `sent` takes the
-//! messages that it has sent.
 
 use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};

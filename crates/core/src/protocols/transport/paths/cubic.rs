@@ -1,9 +1,7 @@
 //! The CUBIC congestion window (RFC 9438), and the detector that separates congestion from random
 //! loss.
 //!
-//! The feedback comes from *probes*: requests that the sender inserts among its packets about four
-//! times per window, and whose responses acknowledge all earlier packets. The *probe interval* is
-//! the number of bytes between two of them.
+//! Its feedback comes from the responses to [probes](super).
 
 use super::rtt::RttEstimator;
 use crate::Time;

@@ -1,10 +1,7 @@
-//! Tracks the probes that one peer has to answer for one kind of traffic.
+//! Tracks the [probes](super) that one peer has to answer for one kind of traffic.
 //!
-//! It serves UDP congestion control. A *probe* is a small request that the sender inserts among its
-//! packets. The response acknowledges all earlier packets and gives a round-trip time sample. A
-//! `Checkpoint` records a probe's number, its send time, and the cumulative bytes and packets sent.
-//! A `Report` is the payload of a response, with the peer's count of received packets; JGroups
-//! members send none. The peer's *window* is its congestion window.
+//! The response of an rgroups member carries its count of received packets. That of a JGroups
+//! member is empty.
 
 use super::probe::Report;
 use super::queue::Checkpoint;

@@ -9,11 +9,7 @@
 //! Packets wait in one queue for the group and one per member. Retransmissions go first, but are
 //! charged to the same window. Control traffic never waits.
 //!
-//! A *path* is the state for one peer: its window, round-trip time, MTU and unicast queue. `Limits`
-//! are the byte limit, probe spacing and pacing rate that the windows impose on a queue. A packet
-//! that is too large for a path is split into *segments*. `BASE_SIZE` is the datagram size that
-//! every path is assumed to carry. A *turn* is one event-loop iteration. An *rgroups member*
-//! (`is_rgroups`) runs this library rather than JGroups.
+//! A packet that is too large for the path to its receiver is split into segments.
 
 mod cubic;
 mod delay;

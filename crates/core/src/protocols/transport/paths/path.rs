@@ -1,13 +1,5 @@
 //! The state of the network path to one peer. Multicasts and unicasts to the peer share its
 //! congestion window.
-//!
-//! A *probe* is a small request that the sender inserts among its packets. The response
-//! acknowledges all earlier packets and gives a round-trip time sample. A `Checkpoint` records a
-//! probe's position among the packets sent, and `Feedback` tracks the unanswered probes of one
-//! `TrafficKind` (multicast or unicast). A `Report` is the payload of a response: the peer's packet
-//! count and receive window. JGroups members send none. `Limits` are the cumulative bytes up to
-//! which a queue may send, the bytes between probes, and the pacing rate. The queue caches them, so
-//! setting `limits` to `None` forces their recomputation.
 
 use super::TrafficKind;
 use super::cubic::{Cubic, LossClassifier, MIN_WINDOW};

@@ -2,10 +2,6 @@
 //! (docs/reference/wire-extensions.md).
 //!
 //! All three are messages with the round-trip request or response of JGroups' `TpHeader`.
-//!
-//! A *probe* is a request that UDP congestion control or path MTU discovery sends to measure the
-//! path to a peer. A *segment* is one part of a packet that is too large for the path MTU.
-//! `TrafficKind` is multicast or unicast; each has its own probes.
 
 use super::TrafficKind;
 use crate::wire::header::{Rtt, TpHeader};

@@ -1,13 +1,7 @@
-//! Sends probes and handles their responses and timeouts. Probes provide the feedback for
+//! Sends [probes](super) and handles their responses and timeouts. Probes provide the feedback for
 //! congestion control, find the path MTU, and detect members that IP multicast does not reach.
 //!
-//! A *probe* is a message with JGroups' round-trip request header. A `Feedback` probe is answered
-//! with the number of packets received, an `Echo` with an empty response, and a `Segment` carries
-//! one part of a packet that is too large for its path. A *path* is the state for one peer, and a
-//! `dest` of `None` is the group. A *checkpoint* records a probe's position among the packets sent.
-//! Setting a queue's cached `limits` to `None` forces their recomputation from the congestion
-//! windows. `self.base_size` is the datagram size that every path is assumed to carry. An *rgroups
-//! member* (`is_rgroups`) runs this library rather than JGroups.
+//! A `dest` of `None` stands for the group.
 
 use super::mtu::{MtuDiscovery, SizeProbe};
 use super::path::MulticastRoute;

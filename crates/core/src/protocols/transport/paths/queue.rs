@@ -1,10 +1,7 @@
 //! The packets that wait for one destination, and the limits that release them.
 //!
-//! They wait for UDP congestion control: for the receivers' congestion *windows*, and for the
-//! *pacer*, which spreads packets over the round-trip time. A *probe* is a small request that the
-//! sender inserts among its packets. The response acknowledges all earlier packets and gives a
-//! round-trip time sample. A *run* (`Content::Run`) is a packet of consecutive messages, of which
-//! only the first seqno is stored.
+//! They wait for the receivers' congestion windows, and for the pacer, which spreads packets over
+//! the round-trip time.
 
 use super::probe::Probe;
 use crate::protocols::reliable;

@@ -1,9 +1,8 @@
 //! The receiving side of congestion control: counts the packets of each sender, answers probes and
 //! reassembles segmented packets.
 //!
-//! A *probe* is a sender's request for a `Report`: the number of its packets that have arrived, and
-//! its share of the socket's receive buffer. `TrafficKind` is multicast or unicast; each has its
-//! own probes. A *segment* is one part of a packet that is too large for the path MTU.
+//! A response tells the sender how many of its packets have arrived, and its share of the socket's
+//! receive buffer.
 
 use super::TrafficKind;
 use super::probe::{Report, Segment};

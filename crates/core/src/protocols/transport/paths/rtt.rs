@@ -1,7 +1,6 @@
 //! Round-trip time (RTT) estimation, as in RFC 9002, section 5.
 //!
-//! The samples come from *probes*: small requests that UDP congestion control sends and the peer
-//! answers immediately.
+//! The samples come from [probes](super), which the peer answers immediately.
 
 use core::time::Duration;
 

@@ -1,17 +1,11 @@
-//! The sequence numbers at which each sender's multicasts in a synchronous merged view begin
-//! (decision 059). A view is *synchronous* if its members agree on the messages to deliver before
-//! it.
+//! The sequence numbers at which each sender's multicasts in a [synchronous](super::synchrony)
+//! merged view begin (decision 059).
 //!
 //! The merge digest is collected before the members stop sending. A window that started at the
 //! digest would therefore deliver, in the merged view, multicasts that the sender's own subgroup
 //! delivered before that view. To prevent this, the members that a merge reunites exchange the last
 //! sequence number that each used before the merged view (its *boundary*), and start their windows
 //! for each other there.
-//!
-//! A view is *pending* from the time GMS accepts it until it is installed. `Repair` is the state of
-//! the agreement that precedes the installation; its `active` field is the agreement in progress. A
-//! *window* is the receive buffer for one sender's multicasts. Two members are *reunited* if they
-//! enter the merged view from different views.
 
 use super::super::ReliableMulticast;
 use super::payload;

@@ -1,15 +1,7 @@
-//! The decider's role in tail repair (agreement on the last multicasts of departed members).
+//! The decider's role in [tail repair](super).
 //!
-//! The decider is the survivor that collects the reports, fetches the messages it lacks, and
-//! decides once it no longer depends on any other member. The decision has one delivery set per
-//! sender: the messages that all survivors deliver. `repair.active` is the repair in progress, and
-//! `repair.frozen` holds the windows of the departed members.
-//!
-//! *Survivors* are the members of both the current and the pending view (accepted by GMS, not yet
-//! installed). A *report* summarizes a survivor's *windows*, its buffers of each departed member's
-//! multicasts. *Reunited* members are those that a merge brings back. `repairs_tails` is false for
-//! members that retain no delivered messages (NAKACK4), which can only compare their deliveries. In
-//! a *synchronous view change* (`synchrony`), the survivors also agree on each other's messages.
+//! The decider collects the reports, fetches the messages it lacks, and decides once it no longer
+//! depends on any other member.
 
 use super::super::super::retransmit;
 use super::super::ReliableMulticast;

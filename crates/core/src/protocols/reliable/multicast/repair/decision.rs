@@ -1,14 +1,6 @@
-//! The decision rule: computes from the survivors' reports which messages all of them deliver. The
-//! result for one sender is its *delivery set*.
-//!
-//! The rule is part of tail repair (agreement on the last multicasts of departed members). A
-//! [`WindowSummary`] is one survivor's summary of its window for one sender.
-//!
-//! *Survivors* are the members that remain in the next view. A *window* buffers one sender's
-//! multicasts. In its summary, messages are purged up to `low` and delivered up to `delivered`, and
-//! `ahead` lists the later ones that were delivered out of order. A delivery set consists of all
-//! messages up to `upto`, plus those in its `ahead`. It is *certain* if it is known to cover the
-//! deliveries of every survivor. An *rgroups member* runs this library rather than JGroups.
+//! The decision rule of [tail repair](super): computes from the survivors' reports which messages
+//! all of them deliver. For each sender, it turns one [`WindowSummary`] per survivor into a
+//! [`DeliverySet`].
 
 use super::super::Window;
 use super::payload::{DeliverySet, Report, WindowSummary};

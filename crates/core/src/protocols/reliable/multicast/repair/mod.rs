@@ -1,15 +1,17 @@
-//! Tail repair: agreement on the last messages of members that a view excludes.
+//! *Tail repair*: agreement on the last multicasts (the *tail*) of each member that a view
+//! excludes.
 //!
-//! The original sender can no longer retransmit. Before the view is installed, the surviving
-//! members therefore agree on which of its messages to deliver, and retransmit them to each other.
+//! The original sender can no longer retransmit. Before the view is installed, the *survivors*,
+//! which are in both the current and the new view, therefore agree on which of its messages to
+//! deliver, and retransmit them to each other.
 //!
 //! GMS passes down the accepted view ([`FlushEvent::Freeze`](crate::FlushEvent::Freeze)) and
-//! installs it on [`FlushEvent::Repaired`](crate::FlushEvent::Repaired). In between, messages of
-//! excluded members are accepted only as retransmissions from survivors. The first survivor in the
-//! view that supports this protocol is the *decider*. The others report the messages they hold. The
-//! decider computes the union, fetches the messages it lacks, and answers each report with the
-//! missing messages and the decision. The decision has one *delivery set* per sender: the messages
-//! that all survivors deliver.
+//! installs it on [`FlushEvent::Repaired`](crate::FlushEvent::Repaired). In between, the windows of
+//! excluded members are *frozen*: they are set aside and accept only retransmissions from
+//! survivors. The first survivor in the view that supports this protocol is the *decider*. The
+//! others report the messages they hold. The decider computes the union, fetches the messages it
+//! lacks, and answers each report with the missing messages and the decision. The decision has one
+//! [`DeliverySet`] per sender.
 //!
 //! Every member retains a decision and its messages until the first STABLE result in a later view,
 //! so a slow member, or the successor of a failed decider, learns the same decision. A member
@@ -27,15 +29,7 @@
 //! [`Trace::FlushIncomplete`].
 //!
 //! [`decision`] contains the rule, [`payload`] the wire format, and [`decider`] and [`survivor`]
-//! the two roles.
-//!
-//! A member's *tail* is its last multicasts. *Survivors* are the members of both the current and
-//! the pending view (accepted by GMS, not yet installed). A *window* buffers one sender's
-//! multicasts. The window of an excluded member is *frozen*: it is set aside and accepts only
-//! retransmissions from survivors. A view change is *synchronous* if view synchrony is enabled: the
-//! survivors then also agree on each other's messages, and hold back multicasts until the view is
-//! installed. `capabilities::repairs_tails` is true for members that retain delivered messages and
-//! so can supply them.
+//! the two roles. [`synchrony`] extends the agreement to the survivors' own messages.
 
 mod boundaries;
 mod decider;
@@ -167,8 +161,7 @@ enum RepairPhase {
 }
 
 impl ActiveRepair {
-    /// Returns whether this repair decides on the tail (the last multicasts) of `m`, an excluded or
-    /// reunited member.
+    /// Returns whether this repair decides on the tail of `m`, an excluded or reunited member.
     fn decides_on(&self, m: Uuid) -> bool {
         self.excluded.contains(&m) || self.reunited_to_decide().contains(&m)
     }

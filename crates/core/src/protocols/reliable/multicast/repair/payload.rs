@@ -1,13 +1,7 @@
-//! The wire format of tail repair (agreement on the last multicasts of departed members).
+//! The wire format of [tail repair](super).
 //!
 //! These payloads are an rgroups extension, exchanged only between members that advertise the
 //! capability. They use the STABLE header, under which JGroups never sends a byte payload.
-//!
-//! Each *survivor* (a member that remains in the next view) sends a `Report` on its *windows*, the
-//! buffers of each departed member's multicasts. One survivor, the *decider*, replies with a
-//! `Commit` that lists the messages to deliver. A view is *pending* until this exchange ends. It is
-//! *synchronous* if the survivors also agree on each other's messages. A *capability* is a feature
-//! flag encoded in a member's UUID.
 
 use super::ranges::{Ranges, is_after};
 use crate::protocols::reliable::window::MAX_AHEAD;
@@ -43,8 +37,7 @@ pub(super) struct SenderState {
     /// The last sequence number that the member used.
     pub(super) sent: i64,
     /// The survivors known to the member, including itself, as zero-based ranks in the pending
-    /// view. A decider (the survivor that collects the reports) that skipped a view may not know
-    /// all of them.
+    /// view. A decider that skipped a view may not know all of them.
     pub(super) survivor_ranks: Ranges,
 }
 

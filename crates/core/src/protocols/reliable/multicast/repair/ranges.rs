@@ -1,7 +1,6 @@
 //! Sets of sequence numbers as ranges, in ascending order.
 //!
-//! They are used in the *reports* in which members list the multicasts of a departed member that
-//! they lack or have delivered.
+//! Tail repair uses them to report the multicasts that a member lacks or has delivered.
 
 use crate::wire::{DecodeErrorKind, Decoded, Reader, Writer};
 use alloc::vec::Vec;

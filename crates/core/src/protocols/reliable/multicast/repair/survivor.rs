@@ -1,18 +1,7 @@
-//! The role of every survivor in tail repair (agreement on the last multicasts of departed
-//! members).
+//! The role of every survivor in [tail repair](super).
 //!
-//! A survivor reports to the decider (the survivor that collects the reports) until the decision
-//! arrives, retransmits requested messages, and answers late reports. A delivery set is the set of
-//! one sender's messages that all survivors deliver.
-//!
-//! *Survivors* are the members of both the current and the pending view (accepted by GMS, not yet
-//! installed). A *report* summarizes a survivor's *windows*, its buffers of each departed member's
-//! multicasts, and a `Commit` carries the decision. The window of an excluded member is *frozen*:
-//! it is set aside and accepts only retransmissions from survivors. `repair.active` is the repair
-//! in progress. In a *synchronous view change*, the survivors also agree on each other's messages,
-//! and a report then has an `own` part. `repairs_tails` is false for members that retain no
-//! delivered messages (NAKACK4), which can only compare their deliveries. `budget` limits the
-//! retransmissions per event-loop iteration.
+//! A survivor reports to the decider until the decision arrives, retransmits requested messages,
+//! and answers late reports.
 
 use super::super::super::payload_arena::PayloadArena;
 use super::super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES};

@@ -1,31 +1,23 @@
-//! View synchrony: members that enter a view from the same previous view deliver the same messages
-//! before they install it.
+//! *View synchrony*: members that enter a view from the same previous view deliver the same
+//! messages before they install it.
 //!
 //! This covers all senders, including the survivors, and applies if every member of the view
-//! enables it. The protocol is tail repair (agreement on the last multicasts of departed members)
-//! with three differences:
+//! enables it. Such a view, and the change to it, is called synchronous. The protocol is
+//! [tail repair](super) with three differences:
 //!
 //! - Once a member accepts the view, it neither assigns sequence numbers to its own multicasts nor
 //!   delivers those of others. Both wait behind a [`MulticastGate`], which opens when the view is
 //!   installed.
-//! - A report contains the last sequence number that the member used. Only the first survivor (the
-//!   decider) decides, and only when all have reported. A report also lists the member's fellow
+//! - A report contains the last sequence number that the member used. Only the first survivor acts
+//!   as decider. It decides only when all have reported. A report also lists the member's fellow
 //!   survivors, so that a decider that skipped a view learns of the members that joined with it.
-//! - The decision contains a delivery set (the messages to deliver) for each survivor, covering all
-//!   messages that it sent. Members request the missing ones from their senders as usual.
+//! - The decision contains a delivery set for each survivor, covering all messages that it sent.
+//!   Members request the missing ones from their senders as usual.
 //!
 //! A member that is unresponsive for too long is reported to GMS as a suspect, so that a view
 //! without it replaces the pending one. If that fails, a member eventually proceeds alone and
 //! reports that there was no agreement. A merged view is never replaced. There, the members that
 //! have reported agree among themselves and report that the agreement is incomplete.
-//!
-//! *Survivors* are the members of both the current and the pending view (accepted by GMS, not yet
-//! installed). In tail repair, each sends the decider a *report* on the messages that it holds, and
-//! the decider replies with the decision (`Commit`). `Repair::active` is the repair in progress. A
-//! *window* buffers one sender's multicasts; those of excluded members are set aside as *frozen*. A
-//! *rank* is a zero-based position in the view or among the survivors. The *sequencer* is the
-//! member that totally orders multicasts on behalf of their *authors*; a *void* multicast is one
-//! whose order no longer counts.
 
 use super::super::ReliableMulticast;
 use super::payload::{Commit, DeliverySet, Report, SenderState};
@@ -249,8 +241,7 @@ impl ReliableMulticast {
         self.repair.decided().into_iter().flatten().filter(lacks).map(|(m, _)| *m).collect()
     }
 
-    /// Completes the synchronous change if no more messages or boundaries (the last sequence
-    /// numbers that members of other subgroups used before a merge) are awaited.
+    /// Completes the synchronous change if no more messages or boundaries are awaited.
     pub(in super::super) fn try_complete_synchronous_change(&mut self, cx: &mut Cx<'_>) {
         if self.repair.decided().is_none() || !self.has_all_survivor_messages() {
             return;

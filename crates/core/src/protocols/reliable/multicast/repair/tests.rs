@@ -1,12 +1,4 @@
-//! Tests of tail repair (agreement on the last multicasts of departed members): its wire format,
-//! malformed input, and the distribution of decisions.
-//!
-//! `FlushEvent::Freeze` starts the repair for a view that is not installed yet, and *freezes* (sets
-//! aside) the *windows*, or message buffers, of the members that it excludes. Each *survivor* sends
-//! a `Report` on those windows to the first survivor in the view. That member replies with a
-//! decision (`Commit`): per sender, the *delivery set* of messages to deliver. The set is uncertain
-//! if a survivor did not report within `PEER_TIMEOUT`. A *boundary* is the last sequence number
-//! that a member used before a merged view. `view(n, creator, members)` builds view `n`.
+//! Tests of tail repair: its wire format, malformed input, and the distribution of decisions.
 
 use super::payload::{
     Boundary, Commit, DeliverySet, RepairPayload, Report, SenderState, WindowSummary,

@@ -1,13 +1,4 @@
 //! NAKACK4: acknowledgements purge the send window and apply backpressure (S0-1, S0-16, S0-20).
-//!
-//! A `TestStack` is one member: `arrive(from, m)` passes it a message, `sent()` drains its outgoing
-//! messages, and `run` advances its time. `exchange` and `pass_time` carry messages between
-//! members, and drop those for which the closure `(from, to, message)` returns true. `ROUND` is one
-//! `xmit_interval`, and `gauge` reads a metric. `windows(s, n)` is the state of the window in which
-//! `s` stores the multicasts of member `n`. Its `low` is the highest purged sequence number. A
-//! *receipt* (`Consumed`) is submitted to report that the application has consumed a delivered
-//! message. `tokens_outstanding` counts the sends that have not completed. An *announcement* is a
-//! multicast of the sender's highest sequence number.
 
 use super::*;
 use crate::stack::query::SendCapacity;

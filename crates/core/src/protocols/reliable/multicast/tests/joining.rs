@@ -1,12 +1,4 @@
 //! How joins, leaves, rejoins and merges create and position windows (R07, R08, R09).
-//!
-//! A `TestStack` is one member: `arrive(from, m)` passes it a message, `sent()` drains its outgoing
-//! messages, and `run` advances its time. `exchange` and `pass_time` carry messages between
-//! members, and drop those for which the closure `(from, to, message)` returns true. `tcp()` is a
-//! configuration that retransmits by unicast. `BecomeServer` completes a member's join.
-//! `numbered(n, m)` gives `m` the sequence number `n`. `digest_from` takes (member, highest
-//! delivered, highest received) entries. `windows(s, n)` is the state of the window in which `s`
-//! stores the multicasts of member `n`. `ROUND` is one `xmit_interval`, and `gauge` reads a metric.
 
 use super::*;
 use crate::{MembershipEvent, StabilityEvent};

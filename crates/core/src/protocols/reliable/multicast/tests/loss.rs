@@ -1,13 +1,6 @@
 //! Lost messages are recovered in time, after which traffic stops (R01, R05, S1-3, S1-4).
 //!
-//! A `TestStack` is one member: `arrive(from, m)` passes it a message, `sent()` drains its outgoing
-//! messages, and `run` advances its time. `exchange` and `pass_time` carry messages between
-//! members, and drop those for which the closure `(from, to, message)` returns true. `tcp()` is a
-//! configuration that retransmits by unicast. `BecomeServer` completes a member's join. `ROUND` is
-//! one `xmit_interval`, and `gauge` reads a metric. `digest_from` takes (member, highest delivered,
-//! highest received) entries. An *announcement* is a multicast of the sender's highest sequence
-//! number, which reveals the loss of its last message. The members of `group` have plain UUIDs, and
-//! so count as JGroups members.
+//! The members of `group` have plain UUIDs, and so count as JGroups members.
 
 use super::*;
 use crate::{AckEvent, MembershipEvent, StabilityEvent};

@@ -1,8 +1,4 @@
 //! Tests of reliable multicast between minimal stacks: loss, order, joining, leaving and stability.
-//!
-//! A `TestStack` is one member: `arrive(from, m)` passes it a message, `sent()` drains its outgoing
-//! messages, and `run` advances its time. `id(n)` is the UUID of member `n`. `BecomeServer`
-//! completes a member's join. A *window* stores one sender's multicasts by sequence number.
 
 use super::*;
 use crate::stack::query::WindowGauge;

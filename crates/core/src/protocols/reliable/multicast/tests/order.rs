@@ -1,10 +1,4 @@
 //! Exactly-once delivery on every path, with ordering only among regular messages (R04, R12, R19).
-//!
-//! A `TestStack` is one member: `arrive(from, m)` passes it a message, `sent()` drains its outgoing
-//! messages, and `run` advances its time. `tcp()` is a configuration that retransmits by unicast.
-//! `BecomeServer` completes a member's join. `numbered(n, m)` gives `m` the sequence number `n`.
-//! `windows(s, n)` is the state of the window in which `s` stores the multicasts of member `n`.
-//! `digest_from` takes (member, highest delivered, highest received) entries.
 
 use super::*;
 use crate::protocols::faults::{Discard, DiscardConfig};

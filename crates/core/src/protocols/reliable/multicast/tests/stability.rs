@@ -1,13 +1,4 @@
 //! Members retain exactly the messages that are not stable (S0-21, S0-22, G1).
-//!
-//! A message is *stable* once the STABLE protocol has found that all members delivered it. A
-//! `TestStack` is one member: `arrive(from, m)` passes it a message, `sent()` drains its outgoing
-//! messages, and `run` advances its time. `exchange` carries messages between members, and drops
-//! those for which the closure `(from, to, message)` returns true. `tcp()` is a configuration that
-//! retransmits by unicast. `windows(s, n)` is the state of the window in which `s` stores the
-//! multicasts of member `n`. Its `low` is the highest purged sequence number. `digest_from` takes
-//! (member, highest delivered, highest received) entries. A *mutant* is a deliberate bug that tests
-//! enable to check that it is detected.
 
 use super::*;
 use crate::StabilityEvent;

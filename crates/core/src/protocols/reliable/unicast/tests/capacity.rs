@@ -1,12 +1,7 @@
 //! UNICAST4: each send window is bounded, and messages are acknowledged on consumption (S0-1).
 //!
-//! A `TestStack` is one member: `arrive(from, m)` passes it a message, `sent()` drains its outgoing
-//! messages, and `run` advances its time. `text(to, payload)` builds a unicast. `ROUND` is one
-//! `xmit_interval`, and `gauge` reads a metric. A *receipt* (`Consumed`) is submitted to report
-//! that the application has consumed a delivered message. `tokens_outstanding` counts the sends
-//! that have not completed. Peers have plain UUIDs, and so count as JGroups members. A *grant* is
-//! the acknowledgement of one unconsumed message, which keeps a blocked JGroups sender from timing
-//! out.
+//! Peers have plain UUIDs, and so count as JGroups members. To keep such a sender from timing out
+//! while it is blocked, the receiver grants it the acknowledgement of one unconsumed message.
 
 use super::*;
 use crate::stack::query::SendCapacity;

@@ -1,11 +1,4 @@
 //! Opening, replacing and closing connections (R07, R17, R18, B04).
-//!
-//! A `TestStack` is one member: `arrive(from, m)` passes it a message, `sent()` drains its outgoing
-//! messages, and `run` advances its time. `exchange` and `pass_time` carry messages between
-//! members, and drop those for which the closure `(from, to, message)` returns true.
-//! `text(to, payload)` builds a unicast, and `data(m, seqno, conn_id, first)` adds its UNICAST3
-//! header. `conn_of_next` sends a message and returns its connection id. `ROUND` is one
-//! `xmit_interval`, and `gauge` reads a metric.
 
 use super::*;
 

@@ -1,11 +1,5 @@
 //! Recovery from the loss of first, middle and last messages, acknowledgements and requests, after
 //! which traffic stops (R01, R05).
-//!
-//! A `TestStack` is one member: `arrive(from, m)` passes it a message, `sent()` drains its outgoing
-//! messages, and `run` advances its time. `exchange` and `pass_time` carry messages between
-//! members, and drop those for which the closure `(from, to, message)` returns true.
-//! `lose_first(n, predicate)` drops the first `n` matching messages, and `traffic` counts the
-//! messages exchanged during a period. `ROUND` is one `xmit_interval`, and `gauge` reads a metric.
 
 use super::*;
 

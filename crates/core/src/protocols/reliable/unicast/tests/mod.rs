@@ -1,9 +1,4 @@
 //! Tests of reliable unicast between minimal stacks.
-//!
-//! A `TestStack` is one member: `arrive(from, m)` passes it a message, `sent()` drains its outgoing
-//! messages, and `run` advances its time. `exchange` and `pass_time` carry messages between
-//! members, and drop those for which the closure `(from, to, message)` returns true. `id(n)` is the
-//! UUID of member `n`.
 
 use super::*;
 use crate::testing::test_stack::{TestStack, exchange, id, pass_time, view};
@@ -36,10 +31,12 @@ fn group(all: &[u64]) -> Vec<TestStack> {
     all.iter().map(member).collect()
 }
 
+/// Builds a unicast with a text payload.
 fn text(to: u64, s: &str) -> wire::Message {
     wire::Message::unicast(id(to), Body::bytes(String::from(s).into_bytes()))
 }
 
+/// Adds a UNICAST3 data header to a message.
 fn data(m: wire::Message, seqno: i64, conn_id: i16, first: bool) -> wire::Message {
     let header = UnicastHeader::Data { seqno, conn_id, first };
     m.with_header(ProtId::UNICAST3, Header::Unicast(header))

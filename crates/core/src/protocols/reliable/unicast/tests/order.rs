@@ -1,9 +1,5 @@
 //! Exactly-once delivery, in order for regular messages and immediate for out-of-band ones (R04,
 //! C9).
-//!
-//! A `TestStack` is one member: `arrive(from, m)` passes it a message, `sent()` drains its outgoing
-//! messages, and `run` advances its time. `text(to, payload)` builds a unicast, and
-//! `data(m, seqno, conn_id, first)` adds its UNICAST3 header.
 
 use super::*;
 
