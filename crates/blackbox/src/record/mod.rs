@@ -66,7 +66,8 @@ pub(crate) struct View {
     pub(crate) subgroups: Vec<Vec<MemberId>>,
 }
 
-/// Mirrors the `rgroups::Event` variants of the same names.
+/// An event by which a member reports a weakened guarantee. Mirrors the `rgroups::Event` variants
+/// of the same names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Notice {
     FlushIncomplete(Vec<MemberId>),

@@ -1,15 +1,4 @@
-//! The guarantee and cost of a flush, which waits until every member has the earlier messages of
-//! all members (S1-1).
-//!
-//! The tests run on a simulated `Cluster` in virtual time, whose *history* records every event. The
-//! ids in `tests!` name the requirements that a test covers (docs/reference/requirements.md).
-//!
-//! The *level* of a synchronous send selects when a receiver acknowledges: on arrival
-//! (`OnReceive`), once it also has the sender's earlier messages (`OnContiguous`), or once its
-//! application has *consumed* (processed) them (`OnDeliver`). The outcome lists the members that
-//! have `acknowledged`, have `left` the view, or are still `missing`. `group(n, seed)` starts n
-//! members named A, B and so on, and `completion` returns the history index, time and result of a
-//! finished operation.
+//! The guarantee and cost of a flush (S1-1).
 
 use crate::helpers::*;
 use rgroups_core::stack::app::{SyncEnd, SyncOutcome};

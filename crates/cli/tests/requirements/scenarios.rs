@@ -1,7 +1,4 @@
-//! Requirements that simulator scenarios verify.
-//!
-//! A *scenario* is a text script in crates/sim/tests/scenarios that drives a simulated group and
-//! asserts on it. The ids in `tests!` refer to docs/reference/requirements.md.
+//! Requirements that the scripts in crates/sim/tests/scenarios verify.
 
 use rgroups_sim::script;
 use std::path::PathBuf;

@@ -1,13 +1,5 @@
 //! Stable messages are purged, stability rounds are triggered by time and by volume, and a lagging
 //! member is named (S0-22 to S0-25).
-//!
-//! The tests run on a simulated `Cluster` in virtual time, whose *history* records every event. The
-//! ids in `tests!` name the requirements that a test covers (docs/reference/requirements.md).
-//!
-//! A message is *stable* once every member has delivered it. In a round, each member sends a
-//! *report* of its seqnos (`Gossip`) to the coordinator, which responds with the *stability
-//! vector*: the stable seqnos (`Stability`). An `IsolatedMember` has only reliable multicast and
-//! STABLE, and the test carries its messages.
 
 use crate::digests::isolated::{IsolatedMember, member_uuid, view_of};
 use crate::digests::{

@@ -2,16 +2,6 @@
 //! group S1).
 //!
 //! An "announcement" is NAKACK2's HIGHEST_SEQNO message, which carries the sender's last seqno.
-//!
-//! The tests run on a simulated `Cluster` in virtual time, whose *history* records every event. The
-//! ids in `tests!` name the requirements that a test covers (docs/reference/requirements.md).
-//!
-//! The *level* of a synchronous send selects when a receiver acknowledges: on arrival
-//! (`OnReceive`), once it also has the sender's earlier messages (`OnContiguous`), or once its
-//! application has *consumed* (processed) them (`OnDeliver`). The outcome lists the members that
-//! have `acknowledged`, have `left` the view, or are still `missing`. `group(n, seed)` starts n
-//! members named A, B and so on, and `completion` returns the history index, time and result of a
-//! finished operation.
 
 use crate::helpers::*;
 use rgroups_core::plan::StackPlan;

@@ -1,12 +1,5 @@
-//! Members retain received messages and retransmit them after the sender has crashed (S0-21). The
-//! "tail" is the last multicasts of the crashed sender, and the "holder" is the only survivor that
-//! received them.
-//!
-//! The tests run on a simulated `Cluster` in virtual time, whose *history* records every event. The
-//! ids in `tests!` name the requirements that a test covers (docs/reference/requirements.md).
-//! Before they install the next view, the survivors *repair* the tail by exchanging the messages
-//! that some of them lack. `tails::check` verifies on the history that they delivered the same tail
-//! or reported that they might not have.
+//! Members retain received messages and retransmit them after the sender has crashed (S0-21), even
+//! if only one survivor received them.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng};

@@ -587,6 +587,7 @@ impl Cluster {
         true
     }
 
+    /// Appends an event to the history.
     fn record(&mut self, incarnation: Option<Incarnation>, event: EventKind) {
         if let EventKind::Resolved(message, _) = &event {
             self.pending_sends.remove(message);

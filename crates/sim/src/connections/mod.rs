@@ -20,7 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use stream::{Closing, End, Segment, Stream};
 
-/// One incarnation of a node: a process from its start to its exit.
+/// An *incarnation* of a node: one process, from its start to its exit. A restart creates a new
+/// one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub usize);
 

@@ -331,7 +331,8 @@ pub enum Phase {
     Converged,
     /// Every member sends multicasts, and unicasts to every member.
     FinalRound,
-    /// The messages of the final round have had time to arrive.
+    /// The run is *at rest*: faults and sends have ended, and the messages of the final round have
+    /// had time to arrive.
     AtRest,
     /// Applications send nothing, and the network must be quiet.
     Quiet,

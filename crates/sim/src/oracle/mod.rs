@@ -347,6 +347,7 @@ pub(crate) mod fixtures {
         push(h, at, EventKind::Delivered { message: m, from, multicast });
     }
 
+    /// Returns the violated invariants.
     pub(crate) fn names(found: &[super::Violation]) -> Vec<&'static str> {
         let mut names: Vec<&'static str> = found.iter().map(|v| v.invariant).collect();
         names.dedup();

@@ -1,11 +1,5 @@
 //! A single member with only reliable multicast and STABLE, between stubs for the network and the
 //! application. The test controls every message that it receives.
-//!
-//! A stack processes its input in *turns* (event-loop iterations), and `end_turn` releases the
-//! output that layers have deferred. A layer's `Spec` declares the traffic that it handles
-//! (`Interests`) and the services that it provides (`Facility`). A message's `token` is the handle
-//! through which the outcome of its send is reported. rgroups members advertise wire extensions as
-//! *capability* flags in their UUID.
 
 use bytes::Bytes;
 use rgroups_core::protocols::reliable::{Nakack2Config, ReliableMulticast};

@@ -1,11 +1,5 @@
 //! Digests in a merge: each member reports its own entry, each partition submits a full digest, and
-//! the merged view carries a reference digest (seqnos in view order, without member addresses).
-//!
-//! The tests run on a simulated `Cluster` in virtual time, whose *history* records every event. The
-//! ids in `tests!` name the requirements that a test covers (docs/reference/requirements.md). A
-//! *digest* holds the highest delivered and received seqno of each sender. A *full* digest names
-//! each member by address. `view_digests` decodes the view and digest of each captured GMS message
-//! of one kind.
+//! the merged view carries a reference digest.
 
 use super::*;
 use rgroups_core::wire::{DigestKind, Encode, RefDigest, View, ViewId, ViewKind};

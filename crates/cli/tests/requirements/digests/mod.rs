@@ -1,9 +1,5 @@
 //! Tests of the digest requirements (S2), with shared helpers for simulated groups and the messages
 //! captured from their network.
-//!
-//! A `Cluster` is a simulated group in virtual time. Its *history* records every event, tagged with
-//! the *incarnation* (one run of a member's process) at which it occurred. A `StackPlan` is the
-//! configuration of a protocol stack.
 
 pub(crate) mod isolated;
 mod merging;

@@ -5,14 +5,6 @@
 //! ```text
 //! cargo test -p rgroups-cli --features full --test requirements bytes_on_the_wire -- --nocapture
 //! ```
-//!
-//! A *digest* holds the highest delivered and received seqno of each sender.
-//!
-//! In a stability *round*, each member sends its digest in a *report* (`Gossip`) to the
-//! coordinator, which responds with the *vector* of seqnos that all have delivered (`Stability`).
-//! The *compact* encoding omits addresses, and its `Changes` are either complete (base 0) or a
-//! *delta* from an earlier numbered vector. An `IsolatedMember` has only reliable multicast and
-//! STABLE, and the test injects its messages.
 
 use super::isolated::{IsolatedMember, member_uuid, view_of};
 use super::*;

@@ -1,17 +1,5 @@
 //! STABLE: the view that reports refer to, the digests that members retain, and the resulting
 //! purges and requests.
-//!
-//! Each member sends a report of its seqnos to the coordinator, which responds with the stability
-//! vector: the seqnos that all members have delivered.
-//!
-//! The tests run on a simulated `Cluster` in virtual time, whose *history* records every event. The
-//! ids in `tests!` name the requirements that a test covers (docs/reference/requirements.md).
-//!
-//! A *digest* holds the highest delivered and received seqno of each sender. An `IsolatedMember`
-//! has only reliable multicast and STABLE, and the test injects its messages. Its `window` is the
-//! highest purged, delivered and received seqno of a sender. Reports are *named* (JGroups' format,
-//! with addresses), *whole* (all seqnos in view order) or *delta* (differences from an earlier
-//! vector).
 
 use super::isolated::{IsolatedMember, member_uuid, view_of};
 use super::*;

@@ -1,8 +1,5 @@
 //! The digest sent with a state transfer (the seqnos that the state includes) lists the member
 //! addresses, so it remains valid if the view changes during the transfer.
-//!
-//! The tests run on a simulated `Cluster` in virtual time, whose *history* records every event. The
-//! ids in `tests!` name the requirements that a test covers (docs/reference/requirements.md).
 
 use super::*;
 use rgroups_core::wire::header::{StateTransferHeader, StateTransferKind};

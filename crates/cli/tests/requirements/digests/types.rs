@@ -1,9 +1,4 @@
-//! Reference digests (seqnos in view order, without member addresses) and full digests are distinct
-//! types.
-//!
-//! A *digest* holds the highest delivered and received seqno of each sender. A stability *report*
-//! carries its seqnos in the same order, as `Changes`, which `apply` decodes for a given member
-//! count. The ids in `tests!` refer to docs/reference/requirements.md.
+//! Reference digests and full digests are distinct types.
 
 use super::isolated::{member_uuid, view_of};
 use rgroups_core::wire::{

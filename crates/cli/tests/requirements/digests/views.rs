@@ -1,11 +1,4 @@
 //! Digests and views: a joining member gets a digest, and existing members do not.
-//!
-//! The tests run on a simulated `Cluster` in virtual time, whose *history* records every event. The
-//! ids in `tests!` name the requirements that a test covers (docs/reference/requirements.md).
-//!
-//! A *digest* holds the highest delivered and received seqno of each sender. A *full* digest names
-//! each member by address. `view_digests` decodes the view and digest of each captured GMS message
-//! of one kind. A *reference* digest omits the addresses and lists the seqnos in view order.
 
 use super::*;
 use rgroups_core::wire;

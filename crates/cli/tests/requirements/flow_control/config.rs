@@ -5,13 +5,6 @@
 //! - `min_threshold` overrides `min_credits` (S0-10).
 //! - `min_block_time` and `max_block_time`, the time that a blocked sender waits before it requests
 //!   credit, are both accepted (S0-11).
-//!
-//! The tests run on a simulated `Cluster` in virtual time, whose *history* records every event. The
-//! ids in `tests!` name the requirements that a test covers (docs/reference/requirements.md).
-//!
-//! *Credit* is the number of bytes that a sender may still send to a receiver, which *grants* more
-//! as its application *consumes* (processes) delivered messages. A send is *admitted* once it has
-//! credit. `since` is the history index at which a measurement starts.
 
 use super::*;
 use rgroups::{Config, ConfigLoader, Severity};

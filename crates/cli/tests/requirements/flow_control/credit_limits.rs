@@ -1,14 +1,5 @@
 //! Tests that flow control works with a `max_credits` of any size (requirement S0-8), and that a
 //! group can omit flow control if all its calls are synchronous (S0-14).
-//!
-//! The tests run on a simulated `Cluster` in virtual time, whose *history* records every event. The
-//! ids in `tests!` name the requirements that a test covers (docs/reference/requirements.md).
-//!
-//! *Credit* is the number of bytes that a sender may still send to a receiver, which *grants* more
-//! as its application *consumes* (processes) delivered messages. A send is *admitted* once it has
-//! credit. `since` is the history index at which a measurement starts. `account(c, a, pool, b)` is
-//! the multicast or unicast credit account that a keeps for b, and its `balance` is the credit that
-//! a has left. `max_lead` is the most by which one byte total ever exceeded another.
 
 use super::*;
 use rgroups::{Channel, Config, Event, block_on};

@@ -1,14 +1,8 @@
 //! Tests of the flow control requirements (S0), with shared helpers for simulated groups, their
 //! credit accounts and byte totals.
 //!
-//! A `Cluster` is a simulated group in virtual time. Its *history* records every event, tagged with
-//! the *incarnation* (one run of a member's process) at which it occurred. A `StackPlan` is the
-//! configuration of a protocol stack.
-//!
-//! `Resolved` is the event that completes a send. A message is *delivered* when it is queued for
-//! the application, and *consumed* when the application has processed it. A `Trace` is an event
-//! internal to a protocol. *Credit* is the number of bytes that a sender may still send to a
-//! receiver, and a `Pool` selects the multicast (MFC) or unicast (UFC) credit.
+//! The `udp` stack of these tests has `MAX_CREDITS` bytes of credit, and grants more when 10 %
+//! remain.
 
 mod config;
 mod credit_limits;

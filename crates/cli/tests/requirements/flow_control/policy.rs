@@ -1,14 +1,7 @@
 //! The `slow_member` policies for senders that wait for a member that does not consume (S0-16).
 //!
-//! The tests run on a simulated `Cluster` in virtual time, whose *history* records every event. The
-//! ids in `tests!` name the requirements that a test covers (docs/reference/requirements.md).
-//!
-//! *Credit* is the number of bytes that a sender may still send to a receiver, which *grants* more
-//! as its application *consumes* (processes) delivered messages. A send is *admitted* once it has
-//! credit. `since` is the history index at which a measurement starts. The `udp` stack has
-//! `MAX_CREDITS` (1,000,000) bytes of credit, and grants more when 10 % remain. A sender waits
-//! indefinitely by default. After `slow_member_timeout`, `fail` fails the send and `exclude` asks
-//! for the member's exclusion.
+//! A sender waits indefinitely by default. After `slow_member_timeout`, `fail` fails the send and
+//! `exclude` asks for the member's exclusion.
 
 use super::*;
 use rgroups_core::SendRefusal;

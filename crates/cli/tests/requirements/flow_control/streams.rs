@@ -3,17 +3,6 @@
 //! - Connections open on demand, and a sender also receives its own multicasts (requirement S0-17).
 //! - A broken connection loses no message (S0-20).
 //! - A member that stops reading does not block the others (S0-26).
-//!
-//! The tests run on a simulated `Cluster` in virtual time, whose *history* records every event. The
-//! ids in `tests!` name the requirements that a test covers (docs/reference/requirements.md).
-//!
-//! *Credit* is the number of bytes that a sender may still send to a receiver, which *grants* more
-//! as its application *consumes* (processes) delivered messages. A send is *admitted* once it has
-//! credit. `since` is the history index at which a measurement starts. The `udp` stack has
-//! `MAX_CREDITS` (1,000,000) bytes of credit, and grants more when 10 % remain.
-//! `account(c, a, pool, b)` is the multicast or unicast credit account that a keeps for b, and its
-//! `balance` is the credit that a has left. `max_lead` is the most by which one byte total ever
-//! exceeded another.
 
 use super::*;
 use rgroups_core::plan::ProtocolConfig;

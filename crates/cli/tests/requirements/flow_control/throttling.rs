@@ -1,12 +1,4 @@
 //! Flow control throttles the sender to the slowest receiver (S0-1, S0-15, S0-16, S0-18, S0-19).
-//!
-//! The tests run on a simulated `Cluster` in virtual time, whose *history* records every event. The
-//! ids in `tests!` name the requirements that a test covers (docs/reference/requirements.md).
-//!
-//! *Credit* is the number of bytes that a sender may still send to a receiver, which *grants* more
-//! as its application *consumes* (processes) delivered messages. A send is *admitted* once it has
-//! credit. `since` is the history index at which a measurement starts. `max_lead` is the most by
-//! which one byte total ever exceeded another.
 
 use super::*;
 use rgroups_sim::cluster::Consumption;

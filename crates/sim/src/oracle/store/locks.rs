@@ -13,6 +13,8 @@ const RECONCILIATION: Duration = Duration::from_secs(3);
 /// The time after a fault in which retransmissions and view changes may still delay messages.
 const AFTERMATH: Duration = Duration::from_secs(15);
 
+/// A *hold* lasts from a grant until its release, the notice of its loss, the end of its process or
+/// the end of the last lease that the application was told, whichever is first.
 struct Hold<'a> {
     op: &'a Operation<'a>,
     lock: Lock,

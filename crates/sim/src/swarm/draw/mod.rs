@@ -254,7 +254,8 @@ impl Configuration {
     }
 }
 
-/// Builds a random schedule of events.
+/// Builds a random schedule of events. Faults are scheduled between [`FAULTS_FROM`] and
+/// [`FAULTS_UNTIL`].
 struct ScheduleBuilder {
     rng: Rng,
     /// The names of the nodes.
