@@ -88,8 +88,7 @@ struct Receiver<'a> {
     printer: Printer,
     stop: Stop,
     totals: BTreeMap<Address, Totals>,
-    /// Senders that have not yet sent a confirmation request (which asks this member to acknowledge
-    /// all their earlier messages) since their last data message.
+    /// Senders that have not yet sent a confirmation request since their last data message.
     unconfirmed: BTreeSet<Address>,
     first_message: Option<Instant>,
 }

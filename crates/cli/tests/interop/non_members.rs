@@ -48,8 +48,8 @@ fn take_over_port(dying: &Peer, successor: &Peer, world: &TestGroup) {
 }
 
 /// Runs a Rust-only group next to the same non-members, to exercise the rgroups wire extensions.
-/// The group uses reference digests (digests without member addresses) in STABLE, repairs the last
-/// multicasts of the crashed member, and transfers state in chunks.
+/// The group uses reference digests in STABLE, repairs the last multicasts of the crashed member,
+/// and transfers state in chunks.
 fn run_rust_only(transport: &'static str) {
     let Some(world) = TestGroup::new(transport) else { return };
     let often = ["STABLE.desired_avg_gossip=200", "STABLE.max_bytes=20000", "states=STATE"];

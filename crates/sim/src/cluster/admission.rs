@@ -16,7 +16,7 @@ pub(super) struct Admission {
     windows: SendWindows,
     /// Multicasts that are waiting for their result.
     waiting: BTreeSet<OpId>,
-    /// Number of waiting multicasts that completed since the last turn (event-loop iteration).
+    /// Number of waiting multicasts that completed since the last turn.
     completed: u32,
     /// Whether the application has asked to disconnect.
     closed: bool,

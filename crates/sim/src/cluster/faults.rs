@@ -249,7 +249,7 @@ impl Cluster {
         self.consume(incarnation);
     }
 
-    /// Delays every turn (event-loop iteration) of the node by `by`.
+    /// Delays every turn of the node by `by`.
     pub fn slow(&mut self, name: &str, by: Duration) {
         let Some(member) = self.member_mut(name) else { return };
         if member.processing_delay != by {

@@ -21,7 +21,7 @@ pub(super) struct Member {
     pub(super) incarnations: u32,
     /// The offset and rate error of the host's clock.
     pub(super) drift: ClockDrift,
-    /// Minimum delay between an input and the turn (event-loop iteration) that processes it.
+    /// Minimum delay between an input and the turn that processes it.
     pub(super) processing_delay: Duration,
     pub(super) consumption: Consumption,
     pub(super) state_policy: StatePolicy,

@@ -75,8 +75,7 @@ pub struct Settings {
     /// The deployment of STORE, which is added to `plan` according to the role of each host.
     pub store: Option<StoreSetup>,
     /// Whether multicasts that have credit are admitted immediately and enter the stack as message
-    /// runs (consecutive messages processed as a unit), as in a channel. Otherwise the stack
-    /// completes each send individually.
+    /// runs, as in a channel. Otherwise the stack completes each send individually.
     pub bursts: bool,
     /// Whether each process draws up to three metadata entries from the seed.
     pub metadata: bool,
@@ -86,7 +85,7 @@ pub struct Settings {
     pub link: Link,
     /// The properties of the simulated kernels.
     pub kernel: Kernel,
-    /// Delay between the arrival of an input and the turn (event-loop iteration) that processes it.
+    /// Delay between the arrival of an input and the turn that processes it.
     pub turn_delay: Duration,
     /// How long a discovery provider takes to look up members.
     pub lookup_delay: Duration,

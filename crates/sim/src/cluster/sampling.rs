@@ -42,9 +42,8 @@ impl Cluster {
         }
     }
 
-    /// Records the gauges that are checked at rest (after all faults have ended and all messages
-    /// have had time to arrive), such as each running node's unresolved sends and the requested
-    /// seqnos that it could not find.
+    /// Records the gauges that are checked at rest, such as each running node's unresolved sends
+    /// and the requested seqnos that it could not find.
     pub fn sample_quiescent(&mut self) {
         for i in 0..self.members.len() {
             let Some(process) = self.members[i].process.as_ref() else { continue };
@@ -86,9 +85,9 @@ impl Cluster {
         else {
             return Vec::new();
         };
-        // Trace events are read after the turn (event-loop iteration), so the current view may have
-        // been installed after the purge, in the same turn. A member that this view merges back in
-        // was not a member at the time of the purge, and therefore does not count as lagging.
+        // Trace events are read after the turn, so the current view may have been installed after
+        // the purge, in the same turn. A member that this view merges back in was not a member at
+        // the time of the purge, and therefore does not count as lagging.
         let precedes_view = || {
             !self.history.entries_of(incarnation).any(|(_, f)| {
                 matches!(f.event, EventKind::Trace(Trace::ViewReachedLayer { view: id, .. }) if id == view.id)

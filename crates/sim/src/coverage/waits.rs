@@ -44,7 +44,7 @@ pub enum Wait {
     StateNoProvider,
     /// A state transfer timed out.
     StateTimedOut,
-    /// Tails (the last multicasts of departed members) were repaired before a view.
+    /// Tails were repaired before a view.
     TailRepaired,
     /// Tail repair could not be completed.
     FlushIncomplete,

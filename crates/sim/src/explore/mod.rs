@@ -46,8 +46,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Returns the budget that tail repair (agreement on the last multicasts of a departed member)
-    /// must tolerate: two losses and one crash.
+    /// Returns the budget that tail repair must tolerate: two losses and one crash.
     #[must_use]
     pub fn two_losses_one_crash() -> Self {
         Self { losses: 2, crashes: 1, delays: 0, max_states: None }

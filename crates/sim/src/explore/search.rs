@@ -30,7 +30,7 @@ pub struct Exploration {
     /// Number of states that end a run.
     pub runs: u64,
     /// Number of runs in which a member could not determine whether all members delivered the same
-    /// tail (the last multicasts of the crashed member).
+    /// tail.
     pub agreement_unknown_runs: u64,
     /// Number of runs that violated an invariant.
     pub violating_runs: u64,

@@ -235,7 +235,7 @@ pub enum EventKind {
     /// An event of the replicated map.
     Map(MapHistoryEvent),
     /// The application was notified that the remaining deliveries in this view are not guaranteed
-    /// to be uniform (received by all members before any member delivers them).
+    /// to be uniform.
     NotUniform,
     /// The application started an operation on a counter of COUNTER.
     ObjectOpStarted(ObjectOperation),

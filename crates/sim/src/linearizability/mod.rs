@@ -8,11 +8,11 @@
 //! depth-first over the operations that may come next. A *search node* is the set of completed
 //! operations linearized so far, together with the resulting state of the object.
 //!
-//! An indeterminate operation (it timed out, or its caller crashed) may take effect at any time
+//! An *indeterminate* operation (it timed out, or its caller crashed) may take effect at any time
 //! after its invocation, or never. This allows two kinds of pruning. A path is abandoned if an
-//! earlier path reached the same node using only a subset of its indeterminate operations,
-//! because the earlier path can still apply the others later. And of two equal indeterminate
-//! operations, only the one invoked first needs to be tried.
+//! earlier path reached the same node using only a subset of its indeterminate operations, because
+//! the earlier path can still apply the others later. And of two equal indeterminate operations,
+//! only the one invoked first needs to be tried.
 //!
 //! A [`Model`] gives the sequential specification; [`models`] has a counter, a register and a
 //! map. Check independent objects separately: a history is linearizable if it is linearizable

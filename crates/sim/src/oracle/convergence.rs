@@ -139,8 +139,7 @@ fn no_transient_state(h: &History, history_index: usize) -> Vec<Violation> {
     found
 }
 
-/// B2: at rest (after faults and sends have ended, with no message in flight), no member has a
-/// pending membership request.
+/// B2: at rest, no member has a pending membership request.
 fn no_requests(h: &History) -> Vec<Violation> {
     let pending = h.entries.iter().filter_map(|f| match f.event {
         EventKind::RequestsPending(n) if n > 0 => Some((f.incarnation?, n)),

@@ -45,8 +45,7 @@ exemptions! {
     LostSuspicion = "lost-suspicion",
     /// A survivor raised `FlushIncomplete`: it may lack the last multicasts of a departed member.
     FlushIncompleteReported = "unknown-tail",
-    /// NAKACK4 receivers keep no copies, so survivors cannot repair a tail (the last multicasts of
-    /// a departed member).
+    /// NAKACK4 receivers keep no copies, so survivors cannot repair a tail.
     NoTailRepair = "no-tail-repair-with-nakack4",
     /// The last messages that a departed sequencer had ordered were lost, and an event reported the
     /// loss.

@@ -18,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 struct ViewPeriod {
     view: ViewId,
     delivered: Vec<MessageId>,
-    /// Whether the member keeps no copies with which to repair a tail (the last multicasts of a
-    /// departed member), and ended the view with `FlushIncomplete`.
+    /// Whether the member keeps no copies with which to repair a tail, and ended the view with
+    /// `FlushIncomplete`.
     unrepaired: bool,
 }
 

@@ -173,8 +173,7 @@ fn difference(
 }
 
 /// D3: a send that overlaps a sequencer change ends within the combined bounds of a view change,
-/// tail repair (agreement on the last multicasts of a departed member) and delivery. Each further
-/// fault restarts the period.
+/// tail repair and delivery. Each further fault restarts the period.
 fn delayed_sends(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
     let allowed = bounds.view_change() + TAIL_REPAIR + bounds.delivery(true);

@@ -28,8 +28,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     found
 }
 
-/// The time that tail repair (agreement on the last multicasts of a departed member) may add to a
-/// view change.
+/// The time that tail repair may add to a view change.
 pub(super) const TAIL_REPAIR: Duration = Duration::from_secs(3);
 
 /// A13: a member that was killed, or paused beyond the deadline, is in no surviving member's view.

@@ -22,8 +22,7 @@ const CONTROL_BYTES: u64 = 20_000;
 /// leader, each exceeded by at most one operation.
 const STORE_BYTES: u64 = 2 * (1_000_000 + MAX_OPERATION_BYTES as u64);
 
-/// Checks the size of each window (F1) and the unread bytes of each sender (F2) in every sample. A
-/// sample is a snapshot of a member's buffers that the simulator recorded in the history.
+/// Checks the size of each window (F1) and the unread bytes of each sender (F2) in every sample.
 #[must_use]
 pub fn check(h: &History, c: &Conditions, w: &WindowCapacity) -> Vec<Violation> {
     let mut found = Vec::new();

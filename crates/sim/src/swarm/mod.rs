@@ -87,8 +87,7 @@ impl Profile {
     ];
 
     /// Parses a comma-separated list of profile names. `sends` stands for the profiles that
-    /// exercise flow control, synchronous sends, stability and tail repair (agreement on the last
-    /// multicasts of a departed member).
+    /// exercise flow control, synchronous sends, stability and tail repair.
     ///
     /// # Errors
     ///
@@ -184,7 +183,7 @@ pub struct RunSpec {
     /// a map.
     pub maps: bool,
     /// Applications send bursts of multicasts around every fault, which pass through the stack as
-    /// message runs (consecutive messages processed as a unit).
+    /// message runs.
     pub bursts: bool,
     /// Messages carry random combinations of all message flags.
     pub flags: bool,

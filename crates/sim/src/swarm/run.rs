@@ -32,7 +32,7 @@ pub struct Outcome {
     pub seed: u64,
     /// The violations. Empty if the seed passed.
     pub violations: Vec<Violation>,
-    /// The hash of the transcript (the log of the run), used to check determinism.
+    /// The hash of the transcript, used to check determinism.
     pub transcript_hash: u64,
     /// The statistics of the run.
     pub stats: Stats,
@@ -51,7 +51,7 @@ pub struct Stats {
     pub deliveries: u64,
     /// Views installed.
     pub views: u64,
-    /// Turns (event-loop iterations) of all nodes.
+    /// Turns of all nodes.
     pub turns: u64,
     /// Simulated time.
     pub time: Duration,

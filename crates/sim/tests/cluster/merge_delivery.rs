@@ -374,7 +374,6 @@ fn late_delivery_from_skipped_view_is_reported() {
     ] {
         let mut c = group(1, plan.clone(), &["A", "B", "C", "D"]);
         // D misses the decision on the next view, which adds a joiner or changes the sequencer.
-        // The decider is the member that decides which multicasts precede that view.
         let (decider, members) = if sender == Joiner { ("A", 5) } else { ("B", 3) };
         drop_messages(&mut c, decider, "D", "STABLE", "STABILITY");
         match sender {

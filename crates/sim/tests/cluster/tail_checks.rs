@@ -321,10 +321,9 @@ fn messages_after_unrecoverable_gap_are_dropped(coordinator: Coordinator) {
     g.assert_no_violations();
 }
 
-/// Only the coordinator K has the last two multicasts of S. D then joins with a digest (its
-/// starting seqnos) that already counts those multicasts, and S crashes. An rgroups coordinator
-/// sends A the missing messages. A JGroups coordinator gets no request for them, and A reports an
-/// incomplete flush.
+/// Only the coordinator K has the last two multicasts of S. D then joins with a digest that already
+/// counts those multicasts, and S crashes. An rgroups coordinator sends A the missing messages. A
+/// JGroups coordinator gets no request for them, and A reports an incomplete flush.
 fn tail_held_only_by_coordinator_is_repaired_or_reported(coordinator: Coordinator) {
     let mut g = Group::of(coordinator, &["A", "S"]);
     let known = g.multicast_only_to("S", TAIL, &["K", "A"]);

@@ -17,8 +17,8 @@ use rgroups_core::{
 };
 use std::sync::Arc;
 
-/// Returns the UUID of test member `n`, which carries the capability flag for reference digests
-/// (digests without member addresses). These UUIDs sort by `n`.
+/// Returns the UUID of test member `n`, which carries the capability flag for reference digests.
+/// These UUIDs sort by `n`.
 pub(crate) fn member_uuid(n: u64) -> Uuid {
     capabilities::tagged(n << 32, n, capabilities::REFERENCE_DIGESTS)
 }

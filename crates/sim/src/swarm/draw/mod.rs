@@ -66,7 +66,7 @@ pub enum Action {
     Freeze(String),
     /// Resumes the node.
     Resume(String),
-    /// Delays the node's turns (event-loop iterations).
+    /// Delays the node's turns.
     Slow(String, Duration),
     /// Sets the consumption rate of the node's application.
     Consumption(String, Consumption),
