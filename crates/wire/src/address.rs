@@ -14,11 +14,13 @@ use core::net::{IpAddr, SocketAddr};
 ///
 /// Both halves compare as signed integers, as in Java, so that rgroups and JGroups members reach
 /// the same result in elections.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub struct Uuid {
     /// Most significant half.
+    #[serde(with = "postcard::fixint::be")]
     pub msb: u64,
     /// Least significant half.
+    #[serde(with = "postcard::fixint::be")]
     pub lsb: u64,
 }
 

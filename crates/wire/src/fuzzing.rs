@@ -5,8 +5,8 @@
 
 use crate::tcp::{StreamDecoder, StreamItem};
 use crate::{
-    Context, CounterPayload, Decode, Decoded, Encode, Exception, Frame, Header, JoinRsp, Message,
-    MethodCall, PingData, ProtId, Reader, StablePayload, Value, View, ViewDigest,
+    Context, CounterPayload, Decode, Decoded, Encode, Exception, Extension, Frame, Header, JoinRsp,
+    Message, MethodCall, PingData, ProtId, Reader, StablePayload, Value, View, ViewDigest,
 };
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -104,6 +104,13 @@ pub fn header(data: &[u8]) {
         let redecoded = read(&mut Reader::new(Bytes::from(out)));
         assert_eq!(redecoded, Ok((prot, header)), "header does not round-trip");
     }
+}
+
+/// Decodes the contents of an envelope, which may hold any kind of [`Extension`].
+pub fn envelope(data: &[u8]) {
+    let extension = Extension::from_contents(data);
+    let redecoded = Extension::from_bytes(extension.to_bytes());
+    assert_eq!(redecoded, Ok(extension), "extension does not round-trip");
 }
 
 /// Runs every protocol payload decoder on the same bytes.

@@ -1,9 +1,10 @@
 //! The headers of one message, kept in insertion order as in JGroups.
 
-use crate::{Header, ProtId};
+use crate::{Extension, Header, ProtId};
+use core::mem::discriminant;
 use smallvec::SmallVec;
 
-/// The headers of a message, at most one per protocol.
+/// The headers of a message: at most one per protocol, and one per kind of [`Extension`].
 ///
 /// Two headers are stored inline, which suffices for a reliability protocol and one more, such as
 /// that of an RPC or a synchronous send. Members do not store the transport header: it is added
@@ -28,13 +29,53 @@ impl Headers {
         self.list.iter_mut().find(|(i, _)| *i == id).map(|(_, h)| h)
     }
 
-    /// Adds a header. An existing header of the same protocol is replaced in place.
+    /// Adds a header. An existing header of the same protocol, or an envelope of the same kind, is
+    /// replaced in place.
     #[inline]
     pub fn put(&mut self, id: ProtId, header: Header) {
-        match self.get_mut(id) {
-            Some(h) => *h = header,
+        match self.position_of(id, &header) {
+            Some(at) => self.list[at].1 = header,
             None => self.list.push((id, header)),
         }
+    }
+
+    /// Adds a header unless [`put`](Self::put) would replace one.
+    #[inline]
+    pub(crate) fn put_if_absent(&mut self, id: ProtId, header: Header) {
+        if self.position_of(id, &header).is_none() {
+            self.list.push((id, header));
+        }
+    }
+
+    #[inline]
+    fn position_of(&self, id: ProtId, header: &Header) -> Option<usize> {
+        let is_same_kind = |other: &Header| match (header, other) {
+            (Header::Envelope(a), Header::Envelope(b)) => discriminant(a) == discriminant(b),
+            _ => true,
+        };
+        self.list.iter().position(|(i, other)| *i == id && is_same_kind(other))
+    }
+
+    /// Adds an envelope with `extension`, replacing one of the same kind.
+    #[inline]
+    pub fn put_extension(&mut self, extension: Extension) {
+        self.put(ProtId::ENVELOPE, Header::Envelope(extension));
+    }
+
+    /// Returns the extensions in insertion order.
+    #[inline]
+    pub fn extensions(&self) -> impl Iterator<Item = &Extension> {
+        self.list.iter().filter_map(|(_, header)| match header {
+            Header::Envelope(extension) => Some(extension),
+            _ => None,
+        })
+    }
+
+    /// Returns the first extension whose [owner](crate::envelope::Kind::owner) is `owner`.
+    #[must_use]
+    #[inline]
+    pub fn extension_of(&self, owner: ProtId) -> Option<&Extension> {
+        self.extensions().find(|extension| extension.kind().owner == owner)
     }
 
     /// Removes the header of protocol `id`.

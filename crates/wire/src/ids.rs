@@ -1,6 +1,6 @@
 //! Protocol ids, which precede each header and identify the protocol that owns it.
 
-/// The id of the protocol that owns a header. A message has at most one header per id.
+/// The id of the protocol that owns a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProtId(pub i16);
 
@@ -39,4 +39,5 @@ prot_ids! {
     FRAG4 = 69, FD_ALL3 = 70, FD_SOCK2 = 71, VERIFY_SUSPECT2 = 72, BATCH2 = 74, NAKACK3 = 76,
     NAKACK4 = 77, UNICAST4 = 78, REQUEST_CORRELATOR = 200, FORK = 203,
     DNS_PING = 61, JDBC_PING2 = 75, S3_PING = 790, KUBE_PING = 2017,
+    ENVELOPE = 21063,
 }

@@ -1,6 +1,6 @@
 //! Messages: destination, source, flags, headers, and a body of one of eight built-in types.
 
-use crate::{Address, Flags, Headers, Hints, Object};
+use crate::{Address, Extension, Flags, Headers, Hints, Object};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -141,6 +141,23 @@ impl Message {
     pub fn with_header(mut self, id: crate::ProtId, header: crate::Header) -> Self {
         self.headers.put(id, header);
         self
+    }
+
+    /// Adds an [envelope](crate::envelope) with `extension`.
+    #[must_use]
+    #[inline]
+    pub fn with_extension(mut self, extension: Extension) -> Self {
+        self.headers.put_extension(extension);
+        self
+    }
+
+    /// Creates an empty unicast that carries a [control](crate::envelope::Role::Control) extension.
+    /// It bypasses ordering, retransmission and flow control.
+    #[must_use]
+    pub fn of_extension(to: impl Into<Address>, extension: Extension) -> Self {
+        Self::unicast(to, Body::Empty)
+            .with_flags(Flags::OOB | Flags::NO_RELIABILITY | Flags::NO_FC)
+            .with_extension(extension)
     }
 
     /// Returns whether any of `flags` is set.

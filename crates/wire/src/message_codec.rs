@@ -266,9 +266,7 @@ impl Headers {
             let header = Header::decode(prot, magic, r)?;
             // Drop duplicates: JGroups keeps both headers, but its lookup only ever finds the
             // first.
-            if headers.get(prot).is_none() {
-                headers.put(prot, header);
-            }
+            headers.put_if_absent(prot, header);
         }
         Ok(headers)
     }

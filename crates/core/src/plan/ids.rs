@@ -74,7 +74,7 @@ impl StackPlan {
         let uses_id = |p: &&ProtocolConfig| {
             p.name() != name && [p.id, p.build().spec().id].contains(&Some(id))
         };
-        let implicit = [ProtId::TP, ProtId::REQUEST_CORRELATOR, ProtId::SEQUENCER2, ProtId::FORK];
+        let implicit = [ProtId::TP, ProtId::REQUEST_CORRELATOR, ProtId::ENVELOPE, ProtId::FORK];
         let owner = self.protocols.iter().find(uses_id).map(ProtocolConfig::name);
         let owner = owner.or(id.name().filter(|_| implicit.contains(&id)))?;
         Some(format!("{owner} uses this id; choose one above 512"))

@@ -8,6 +8,7 @@ use super::LayerInfo;
 use crate::types::batch::ProtIdSet;
 use crate::types::capabilities::is_rgroups;
 use crate::types::metadata::RESERVED_PREFIX;
+use crate::wire::envelope::Role;
 use crate::wire::header::{RsvpKind, SequencerKind};
 use crate::wire::{Header, ProtId};
 use crate::{Batch, Consumed, Cx, DropReason, Receipt, Uuid};
@@ -69,6 +70,7 @@ fn is_rider(header: &Header, src: Uuid) -> bool {
         Header::Sequencer(h) => h.kind == SequencerKind::Bcast,
         // rgroups members use this header to add stream positions to application messages.
         Header::Sequencer2(h) => h.kind == SEQUENCER2_BCAST || is_rgroups(src),
+        Header::Envelope(extension) => extension.kind().role == Role::Annotation,
         Header::Relay(h) => h.kind == RELAY_DATA,
         // The driver routes the messages of topics by this header.
         Header::Fork(h) => h.stack.as_deref().is_some_and(|s| s.starts_with(RESERVED_PREFIX)),

@@ -4,7 +4,8 @@
 //! A layer is called for a batch that contains its header. A layer that drops a message must
 //! consume its [receipt](crate::Receipt), or the sender loses credit.
 
-use crate::wire::ProtId;
+use crate::wire::envelope::Role;
+use crate::wire::{Extension, Header, ProtId};
 use crate::{Message, Uuid};
 use alloc::vec::Vec;
 
@@ -18,6 +19,26 @@ impl ProtIdSet {
     pub fn of(id: ProtId) -> ProtIdSet {
         let bit = u32::try_from(id.0).unwrap_or(127).min(127);
         ProtIdSet(1 << bit)
+    }
+
+    /// Adds the protocols that must see `m`.
+    #[inline]
+    fn add_headers_of(&mut self, m: &Message) {
+        for (id, header) in m.headers.iter() {
+            match header {
+                Header::Envelope(extension) => self.add_owner_of(extension),
+                _ => self.add(Self::of(id)),
+            }
+        }
+    }
+
+    fn add_owner_of(&mut self, extension: &Extension) {
+        let kind = extension.kind();
+        self.add(Self::of(kind.owner));
+        if kind.role == Role::Control {
+            // No layer has this id, so the stack drops the message if its owner passes it on.
+            self.add(Self::of(ProtId::ENVELOPE));
+        }
     }
 
     /// Returns a set that contains every id that is not in `ids`. It has the shared bit in any case.
@@ -94,14 +115,8 @@ impl Batch {
     /// Appends a message.
     #[inline]
     pub fn push(&mut self, m: Message) {
-        self.record_header_ids(&m);
+        self.header_ids.add_headers_of(&m);
         self.messages.push(m);
-    }
-
-    fn record_header_ids(&mut self, m: &Message) {
-        for (id, _) in m.headers.iter() {
-            self.header_ids.add(ProtIdSet::of(id));
-        }
     }
 
     /// Returns the messages.
@@ -118,13 +133,9 @@ impl Batch {
     /// Recomputes the set of header ids.
     pub fn recompute_header_ids(&mut self) {
         self.header_ids = ProtIdSet::default();
-        let mut header_ids = ProtIdSet::default();
         for m in &self.messages {
-            for (id, _) in m.headers.iter() {
-                header_ids.add(ProtIdSet::of(id));
-            }
+            self.header_ids.add_headers_of(m);
         }
-        self.header_ids = header_ids;
     }
 
     /// Returns the protocols that have a header in this batch.

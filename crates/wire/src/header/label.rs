@@ -49,6 +49,7 @@ impl Header {
             Header::Relay(_) => ProtId::RELAY2,
             Header::Fork(_) => ProtId::FORK,
             Header::Encrypt(_) => ProtId::SYM_ENCRYPT,
+            Header::Envelope(_) => ProtId::ENVELOPE,
             Header::Dh(_) => ProtId::DH_KEY_EXCHANGE,
             Header::Perf(_) | Header::RoundTrip(_) | Header::Info(_) | Header::Custom(_) => {
                 ProtId(0)
@@ -97,6 +98,7 @@ impl Header {
             }
             Header::Perf(_) => f.write_str("PERF"),
             Header::Encrypt(h) => f.write_str(h.kind.name()),
+            Header::Envelope(extension) => f.write_str(extension.kind().name),
             Header::Dh(_) => f.write_str("DH"),
             Header::RoundTrip(_) => f.write_str("RTT"),
             Header::Info(h) => write!(f, "{} entries", h.entries.len()),

@@ -58,7 +58,7 @@ pub use verify::{VerifyHeader, VerifyKind};
 
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
-use crate::{Decode, Decoded, Encode, ProtId, Reader, Writer};
+use crate::{Decode, Decoded, Encode, Extension, ProtId, Reader, Writer};
 use alloc::boxed::Box;
 
 /// A protocol header.
@@ -134,6 +134,8 @@ pub enum Header {
     Info(InfoHeader),
     /// An encoded [`CustomHeader`] (magic 21063).
     Custom(Box<bytes::Bytes>),
+    /// An [envelope](crate::envelope) (magic 88 under [`ProtId::ENVELOPE`]).
+    Envelope(Extension),
 }
 
 impl Header {
@@ -167,7 +169,7 @@ impl Header {
             Header::Fork(_) => class::FORK,
             Header::Perf(_) => class::PERF,
             Header::Sequencer2(_) => class::SEQUENCER2,
-            Header::Encrypt(_) => class::ENCRYPT,
+            Header::Encrypt(_) | Header::Envelope(_) => class::ENCRYPT,
             Header::Frag3(_) => class::FRAG3,
             Header::Dh(_) => class::DH_KEY_EXCHANGE,
             Header::FdSock2(_) => class::FD_SOCK2,
@@ -225,6 +227,7 @@ impl Header {
             Header::Fork(h) => h.encode(w),
             Header::Perf(start) => w.i64(*start),
             Header::Encrypt(h) => h.encode(w),
+            Header::Envelope(h) => h.encode(w),
             Header::Dh(h) => h.encode(w),
             Header::RoundTrip(times) => times.iter().for_each(|t| w.i64(*t)),
             Header::Info(h) => h.encode(w),
@@ -233,8 +236,7 @@ impl Header {
         }
     }
 
-    /// Reads the body of the header class `magic`. The layout does not depend on `prot`, which is
-    /// used only in errors.
+    /// Reads the body of the header class `magic`, as a header of protocol `prot`.
     ///
     /// An unknown class is an error, because the end of its body cannot be determined.
     #[inline]
@@ -247,6 +249,7 @@ impl Header {
             class::RSVP => Header::Rsvp(Decode::decode(r)?),
             class::NAKACK2 | class::NAKACK4 => Header::NakAck(Decode::decode(r)?),
             class::UNICAST3 | class::UNICAST4 => Header::Unicast(Decode::decode(r)?),
+            class::ENCRYPT if prot == ProtId::ENVELOPE => Header::Envelope(Decode::decode(r)?),
             _ => Self::decode_other(prot, magic, r)?,
         })
     }

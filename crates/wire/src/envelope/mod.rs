@@ -1,0 +1,96 @@
+//! The *envelope*: the header in which rgroups members exchange an [`Extension`] (decision 090).
+//!
+//! JGroups cannot skip a header of an unknown class, but it ignores a known class under an unknown
+//! protocol id. The envelope is therefore an `EncryptHeader`, which has a byte array, under the
+//! private id [`ProtId::ENVELOPE`](crate::ProtId::ENVELOPE).
+//!
+//! | bytes | field |
+//! |-------|-------|
+//! | 3 | `00 00 01` |
+//! | 4 | the length of the next three fields |
+//! | 1 | [`VERSION`] |
+//! | varint | kind: the index of the [`Extension`] variant |
+//! | … | the variant's fields, in the [postcard] format |
+//! | 2 | `01 00` |
+
+mod extension;
+mod kind;
+pub mod ranges;
+pub mod repair;
+
+pub use extension::{Extension, StateContents, ViewRef};
+pub use kind::{Kind, Role};
+
+use crate::{Decode, DecodeErrorKind, Decoded, Encode, Reader, Writer};
+use alloc::boxed::Box;
+
+/// The version of the envelope's contents. Adding a kind does not change it.
+pub const VERSION: u8 = 1;
+
+/// The fields of `EncryptHeader` before the array: type 0, no deserialization, array present.
+const CARRIER_START: [u8; 3] = [0, 0, 1];
+/// The fields of `EncryptHeader` after the array: no server, no initialisation vector.
+const CARRIER_END: [u8; 2] = [1, 0];
+/// The size in bytes up to which contents are encoded without an allocation.
+const INLINE_LEN: usize = 64;
+
+impl Extension {
+    /// Decodes the contents of an envelope. Anything that this version cannot read becomes
+    /// [`Extension::Unreadable`], so that the other messages of the packet are not lost.
+    #[must_use]
+    pub fn from_contents(contents: &[u8]) -> Self {
+        if let [VERSION, body @ ..] = contents
+            && let Ok((extension, [])) = postcard::take_from_bytes(body)
+        {
+            return extension;
+        }
+        Extension::Unreadable(contents.into())
+    }
+
+    /// Returns the contents of this extension's envelope: the version, the kind and the fields.
+    #[must_use]
+    pub fn to_contents(&self) -> Box<[u8]> {
+        match self {
+            Extension::Unreadable(contents) => contents.clone(),
+            known => postcard::to_allocvec(&(VERSION, known))
+                .expect("postcard supports the fields of every kind")
+                .into(),
+        }
+    }
+
+    /// Encodes the contents into `buffer`. Returns `None` if they are too long or unreadable.
+    fn encode_inline<'a>(&self, buffer: &'a mut [u8; INLINE_LEN]) -> Option<&'a mut [u8]> {
+        postcard::to_slice(&(VERSION, self), buffer).ok()
+    }
+}
+
+fn write_envelope(contents: &[u8], w: &mut impl Writer) {
+    w.put(&CARRIER_START);
+    w.u32(contents.len() as u32);
+    w.put(contents);
+    w.put(&CARRIER_END);
+}
+
+impl Encode for Extension {
+    fn encode(&self, w: &mut impl Writer) {
+        match self.encode_inline(&mut [0; INLINE_LEN]) {
+            Some(contents) => write_envelope(contents, w),
+            None => write_envelope(&self.to_contents(), w),
+        }
+    }
+}
+
+impl Decode for Extension {
+    fn decode(r: &mut Reader) -> Decoded<Self> {
+        const FIELD: &str = "envelope";
+        if r.take(CARRIER_START.len(), FIELD)? != CARRIER_START {
+            return Err(r.error(FIELD, DecodeErrorKind::BadValue));
+        }
+        let length = r.u32(FIELD)? as usize;
+        let extension = Self::from_contents(r.take(length, FIELD)?);
+        if r.take(CARRIER_END.len(), FIELD)? != CARRIER_END {
+            return Err(r.error(FIELD, DecodeErrorKind::BadValue));
+        }
+        Ok(extension)
+    }
+}

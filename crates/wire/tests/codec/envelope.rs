@@ -1,0 +1,158 @@
+//! Golden vectors and hostile input for the envelope and every kind of extension.
+
+use crate::common::unhex;
+use rgroups_wire::envelope::repair::{Commit, DeliverySet, Report, SenderState, WindowSummary};
+use rgroups_wire::envelope::{StateContents, VERSION, ViewRef};
+use rgroups_wire::header::EncryptHeader;
+use rgroups_wire::{Body, Decode, Encode, Extension, Message, Uuid, fuzzing};
+
+const MEMBER: Uuid = Uuid::new(1, 2);
+const VIEW: ViewRef = ViewRef { creator: MEMBER, id: 7 };
+
+/// One value of each kind, in order, with its encoding after the version. `M` is [`MEMBER`].
+fn vectors() -> Vec<(Extension, &'static str)> {
+    vec![
+        (Extension::LeaderRequest { round: 5, election: "db".into() }, "00 05 02 6462"),
+        (
+            Extension::LeaderResponse { round: 5, leader: Some(Box::new((MEMBER, 7))) },
+            "01 05 01 M 07",
+        ),
+        (Extension::ReportRequest { round: 5 }, "02 05"),
+        (Extension::ReportResponse { round: 5 }, "03 05"),
+        (Extension::SuspectsWereReachable, "04"),
+        (Extension::ProbeSuspect(MEMBER), "05 M"),
+        (Extension::SuspectAlive(MEMBER), "06 M"),
+        (Extension::RemoveMember(MEMBER), "07 M"),
+        (Extension::ConfirmDelivery { sender: MEMBER, last: 9 }, "08 M 12"),
+        (Extension::DeliveryConfirmed { sender: MEMBER, last: 9 }, "09 M 12"),
+        (Extension::MulticastsPurged { last: 9 }, "0a 12"),
+        (
+            Extension::RepairReport(VIEW, Box::new(report())),
+            "0b M 07 01 M 02 04 0c 01 06 08 00 00 01 12 01 00 02",
+        ),
+        (Extension::RepairCommit(VIEW, Box::new(commit())), "0c M 07 01 M 04 01 0c 0c 01"),
+        (Extension::MergeBoundary { view: VIEW, last: 258, is_request: true }, "0d M 07 8404 01"),
+        (Extension::UnicastProbe { conn_id: 3, highest: 9 }, "0e 06 12"),
+        (Extension::LeaveQueued, "0f"),
+        (Extension::LeaveAcknowledged, "10"),
+        (Extension::Eviction(MEMBER), "11 M"),
+        (Extension::FirstForward { view: 7 }, "12 0e"),
+        (Extension::Void, "13"),
+        (Extension::EndOfTerm { view: 7 }, "14 0e"),
+        (Extension::UniformProgress { view: 7, seqno: -1 }, "15 07 01"),
+        (Extension::StateWindow { attempt: 3, limit: 2_000_000 }, "16 03 80897a"),
+        (Extension::StateStop { attempt: 3 }, "17 03"),
+        (Extension::StateDelayed, "18"),
+        (Extension::StateReassembling(vec![(MEMBER, 9)]), "19 01 M 12"),
+        (Extension::StateContents(Box::new(contents())), "1a 01 M 12 01 M 00 08"),
+        (Extension::StateOrdered(vec![(MEMBER, 9)]), "1b 01 M 12"),
+    ]
+}
+
+fn report() -> Report {
+    let window = WindowSummary {
+        of: MEMBER,
+        low: 1,
+        delivered: 2,
+        received: 6,
+        missing: (3..=4).collect(),
+        ahead: Default::default(),
+        delivery_set: None,
+    };
+    let own = SenderState { sent: 9, survivor_ranks: (0..=1).collect() };
+    Report { windows: vec![window], own: Some(own) }
+}
+
+fn commit() -> Commit {
+    let set = DeliverySet { upto: 2, ahead: (6..=6).collect(), certain: true };
+    Commit { delivery_sets: vec![(MEMBER, set)] }
+}
+
+fn contents() -> StateContents {
+    StateContents { highest: vec![(MEMBER, 9)], gaps: vec![(MEMBER, 0, 4)] }
+}
+
+fn bytes_of(hex: &str) -> bytes::Bytes {
+    unhex(&hex.replace('M', "0000000000000001 0000000000000002").replace(' ', ""))
+}
+
+fn is_unreadable(contents: &[u8]) -> bool {
+    Extension::from_contents(contents) == Extension::Unreadable(contents.into())
+}
+
+#[test]
+fn every_kind_matches_its_vector() {
+    for (extension, hex) in vectors() {
+        let contents = bytes_of(&format!("01 {hex}"));
+        assert_eq!(extension.to_contents()[..], contents[..], "{extension:?}");
+        assert_eq!(Extension::from_contents(&contents), extension);
+    }
+}
+
+#[test]
+fn every_kind_has_a_vector() {
+    // Some number of zeros is a valid body of any kind.
+    let exists =
+        |kind: &u8| (0..100).any(|n| !is_unreadable(&[vec![VERSION, *kind], vec![0; n]].concat()));
+    let existing: Vec<u8> = (0..128).filter(exists).collect();
+    let mut covered: Vec<u8> = vectors().iter().map(|(e, _)| e.to_contents()[1]).collect();
+    covered.dedup();
+    assert_eq!(covered, existing);
+}
+
+#[test]
+fn reference_lists_every_kind() {
+    let page = include_str!("../../../../docs/reference/wire-extensions.md");
+    for (extension, _) in vectors() {
+        let kind = extension.kind();
+        let number = extension.to_contents()[1];
+        let owner = kind.owner.name().expect("a known protocol");
+        let role = format!("{:?}", kind.role).to_lowercase();
+        let row = format!("| {number} | `{}` | {owner} | {role} |", kind.name);
+        assert!(page.contains(&row), "missing row: {row}");
+    }
+}
+
+#[test]
+fn envelope_is_an_encrypt_header_under_a_private_id() {
+    let extension = Extension::ReportRequest { round: 5 };
+    let carrier = EncryptHeader::from_bytes(extension.to_bytes()).unwrap();
+    assert_eq!(carrier.key_version, Some(bytes_of("01 02 05")));
+    let message = Message::multicast(Body::Empty).with_extension(extension);
+    assert_eq!(message.headers.to_bytes(), bytes_of("0001 5247 0058 000001 00000003 010205 0100"));
+}
+
+#[test]
+fn message_keeps_the_latest_extension_of_each_kind() {
+    let long = Extension::StateOrdered(vec![(MEMBER, 9); 100]);
+    let message = Message::multicast(Body::Empty)
+        .with_extension(Extension::FirstForward { view: 1 })
+        .with_extension(long.clone())
+        .with_extension(Extension::FirstForward { view: 2 });
+    let decoded = Message::from_bytes(message.to_bytes()).unwrap();
+    assert!(decoded.headers.extensions().eq(&[Extension::FirstForward { view: 2 }, long]));
+}
+
+#[test]
+fn truncated_extended_or_newer_contents_are_unreadable() {
+    for (extension, _) in vectors() {
+        let contents = extension.to_contents();
+        assert!((0..contents.len()).all(|n| is_unreadable(&contents[..n])), "{extension:?}");
+        assert!(is_unreadable(&[&contents[..], &[0]].concat()), "{extension:?}");
+        assert!(is_unreadable(&[&[VERSION + 1], &contents[1..]].concat()), "{extension:?}");
+    }
+}
+
+#[test]
+fn mutated_vectors_pass_the_fuzz_target() {
+    for (extension, _) in vectors() {
+        let original = extension.to_contents();
+        for at in 0..original.len() {
+            for byte in 0..=u8::MAX {
+                let mut contents = original.clone();
+                contents[at] = byte;
+                fuzzing::envelope(&contents);
+            }
+        }
+    }
+}
