@@ -20,8 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use stream::{Closing, End, Segment, Stream};
 
-/// An *incarnation* of a node: one process, from its start to its exit. A restart creates a new
-/// one.
+/// Identifies a simulated process, and thus one [incarnation](rgroups_core::Uuid) of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub usize);
 

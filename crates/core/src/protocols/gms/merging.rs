@@ -6,7 +6,7 @@
 //! A partition that does not respond is left out and merged in a later round. Every participant has
 //! its own timeout, so a leader that crashes blocks no other member.
 //!
-//! The *merge leader* is the lowest representative, preferring those that are coordinators.
+//! The *merge leader* is the representative that runs the merge.
 
 use super::compatibility::MergeCandidates;
 use super::merge_plan::Partition;

@@ -1,11 +1,10 @@
 //! GMS: group membership. Handles joins, leaves, the exclusion of suspected members, and merges.
 //!
-//! There is no election. The coordinator is the first member of the view that is neither leaving
-//! nor suspected, and every member derives that from the same view. The coordinator combines all
-//! queued requests into one view, installs it, multicasts it, and collects acknowledgements before
-//! it creates the next. A member accepts a view by its view number alone, and only if the view
-//! contains it. Invalid or stale messages are dropped and counted, and every wait for a peer has a
-//! timeout.
+//! There is no election. The coordinator's role passes over members that are leaving or suspected,
+//! and every member derives that from the same view. The coordinator combines all queued requests
+//! into one view, installs it, multicasts it, and collects acknowledgements before it creates the
+//! next. A member accepts a view by its view number alone, and only if the view contains it.
+//! Invalid or stale messages are dropped and counted, and every wait for a peer has a timeout.
 //!
 //! - [`joining`], [`join_history`]: the client side of a join.
 //! - [`coordinator`], [`requests`]: queueing requests, creating views, collecting acknowledgements.

@@ -40,8 +40,7 @@ impl OvertakeTracker {
     }
 
     /// Records that this member has accepted `view`, which removes members. If it `replaces` a
-    /// pending view (accepted but not installed), it also overtakes the multicasts that were
-    /// deferred for that one.
+    /// pending view, it also overtakes the multicasts that were deferred for that one.
     pub(super) fn on_removal(&mut self, view: ViewId, replaces: bool) {
         match self.announced.filter(|(id, ..)| *id == view) {
             None => self.lag = Lag::Behind(view.id),

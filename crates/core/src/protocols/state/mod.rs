@@ -324,8 +324,8 @@ fn own_digest(cx: &Cx<'_>) -> Digest {
         return Digest::default();
     };
     // With `SEQUENCER.uniform`, SEQUENCER holds multicasts back until all members have them,
-    // although the receive window already counts them as delivered. For the sequencer, which is the
-    // first member, use the seqno up to which they were actually passed up.
+    // although the receive window already counts them as delivered. For the sequencer, use the
+    // seqno up to which they were actually passed up.
     if let Some(&of) = cx.group().members().first()
         && let Some(pair) = digest.get(of)
         && let Some(delivered) =

@@ -523,9 +523,8 @@ impl Window {
         WindowGauge { peer, kind, low, delivered, received, known, bytes, messages }
     }
 
-    /// Returns the tail repair report for this window, whose sender is `of`. Tail repair is the
-    /// agreement on the last multicasts of a departed member, and `delivery_set` is its earlier decision on
-    /// that sender, if any.
+    /// Returns the tail repair report for this window, whose sender is `of`. `delivery_set` is tail
+    /// repair's earlier decision on that sender, if any.
     pub(crate) fn summary(&self, of: Uuid, delivery_set: Option<DeliverySet>) -> WindowSummary {
         let (mut missing, mut ahead) = (Ranges::default(), Ranges::default());
         let mut received = self.delivered;
