@@ -59,9 +59,6 @@ async fn show(ch: &Channel, ev: &Event, json: bool) {
                 output::line(&format!("[{from}] {}", output::contents(m)));
             }
         }
-        Event::Primary { view, primary_status } => {
-            output::primary_status(*view, *primary_status, json)
-        }
         _ => {}
     }
 }

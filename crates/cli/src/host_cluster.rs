@@ -145,14 +145,11 @@ pub(crate) fn jgroups_builder(
     a: &HostClusterArgs,
     config: Config,
 ) -> Result<ChannelBuilder, Failure> {
-    let has_primary = config.protocols().contains(&"PRIMARY");
     let builder = join::builder_with(&a.join, config)?;
     match a.quorum {
-        _ if has_primary => Ok(builder),
         Some(Quorum::None) => Ok(builder.partitions(Partitions::AllowSplitBrain)),
         Some(Quorum::Voters(_)) | None => Err(Failure::usage(
-            "--jgroups cannot use voters: pass `--quorum none` to accept split brain, or a stack \
-             with PRIMARY",
+            "--jgroups cannot use voters: pass `--quorum none` to accept split brain",
         )
         .coded("RG0920")),
     }

@@ -1,7 +1,7 @@
 //! Output as human-readable text or as JSON lines. Text received from the network is escaped
 //! wherever it is displayed.
 
-use rgroups::{Address, Channel, Message, PrimaryStatus, View, ViewId};
+use rgroups::{Address, Channel, Message, View};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -152,25 +152,6 @@ pub(crate) async fn print_view(ch: &Channel, v: &View, json: bool) {
     } else {
         line(&format!("** view {}", view(ch, v)));
     }
-}
-
-/// Prints the primary status of a view: `** primary: yes (view 3)`.
-pub(crate) fn primary_status(view: ViewId, primary_status: PrimaryStatus, json: bool) {
-    if json {
-        object("primary", primary_status_json(view, primary_status));
-    } else {
-        line(&primary_status_text(view, primary_status));
-    }
-}
-
-/// Returns the line that [`primary_status`] prints as text.
-pub(crate) fn primary_status_text(view: ViewId, primary_status: PrimaryStatus) -> String {
-    format!("** primary: {primary_status} (view {})", view.id)
-}
-
-/// Returns the primary status of a view as JSON fields.
-pub(crate) fn primary_status_json(view: ViewId, primary_status: PrimaryStatus) -> Value {
-    json!({"view": view.id, "primary": primary_status.to_string()})
 }
 
 /// Formats a view as `[A|2] (3) [A, B, C]`; merge views have the prefix `MergeView::`.

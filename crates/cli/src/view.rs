@@ -3,7 +3,6 @@
 use crate::args::ViewArgs;
 use crate::failure::Failure;
 use crate::observe::{self, Line, name};
-use crate::output;
 use rgroups::ObservedView;
 use serde_json::{Map, Value, json};
 
@@ -11,14 +10,14 @@ use serde_json::{Map, Value, json};
 pub(crate) async fn run(a: &ViewArgs, json: bool) -> Result<u8, Failure> {
     observe::run(&a.cluster, &a.observe, json, async |observer, timeout| {
         let views = observer.views(timeout).await?;
-        let lines = views.iter().enumerate().flat_map(|(i, v)| lines(v, i + 1, views.len()));
+        let lines = views.iter().enumerate().map(|(i, v)| line(v, i + 1, views.len()));
         Ok((lines.collect(), 0))
     })
     .await
 }
 
 /// Returns the output for one view, which is that of group number `group` of `groups`.
-fn lines(observed: &ObservedView, group: usize, groups: usize) -> impl Iterator<Item = Line> {
+fn line(observed: &ObservedView, group: usize, groups: usize) -> Line {
     let (view, id) = (observed.view(), observed.view().id());
     let names: Vec<String> = view.members().iter().map(|m| name(observed, *m)).collect();
     let metadata = |m| view.metadata_of(m).map(|(k, v)| (k.to_owned(), Value::from(v)));
@@ -32,10 +31,5 @@ fn lines(observed: &ObservedView, group: usize, groups: usize) -> impl Iterator<
         1 => observed.to_string(),
         _ => format!("{observed} (group {group} of {groups})"),
     };
-    let primary = observed.primary_status().map(|status| Line {
-        kind: "primary",
-        fields: output::primary_status_json(id, status),
-        text: output::primary_status_text(id, status),
-    });
-    [Line { kind: "view", fields, text }].into_iter().chain(primary)
+    Line { kind: "view", fields, text }
 }

@@ -34,9 +34,7 @@ pub use stack::trace::{DropReason, Trace};
 pub use stack::{Env, Stack};
 pub use types::batch::Batch;
 pub use types::digest::{Digest, ReferenceDigest};
-pub use types::group::{
-    AddressBook, Group, GroupChange, PrimaryClaim, PrimaryStatus, SocketLimits,
-};
+pub use types::group::{AddressBook, Group, GroupChange, SocketLimits};
 pub use types::message::{Message, Ordered, Priority};
 pub use types::message_run::{MessageRun, RunFlow};
 pub use types::rejection::Rejection;

@@ -124,7 +124,6 @@ pub use types::member_report::{
     Directions, MemberReport, NotReady, PeerReport, QuorumReport, Removal, ViewChange,
 };
 pub use types::message::{Flags, Message, ObjectValue, Payload};
-pub use types::primary_status::PrimaryStatus;
 pub use types::state_error::{StateAttempt, StateError};
 pub use types::stats::{
     Credit, ForeignTraffic, Gauges, Inspection, SendWindow, Stability, Stats, Suspicion, Window,

@@ -233,10 +233,6 @@ fn write_trace(w: &mut String, t: &Trace, h: &History) -> std::fmt::Result {
         Trace::NotSynchronous { view } => {
             write!(w, "{} is not synchronous", view_id(view, h))
         }
-        Trace::Primary { view, primary_status, lasts } => {
-            write!(w, "{} is primary: {primary_status:?}, for {lasts:?}", view_id(view, h))
-        }
-        Trace::PrimaryFormed { view } => write!(w, "{} has become primary", view_id(view, h)),
         Trace::Stability { view } => write!(w, "stability in {}", view_id(view, h)),
         Trace::UnverifiedSuspicion { member, by, why } => {
             write!(w, "{} accused by {}: {why}", n(member), n(by))

@@ -88,12 +88,6 @@ fn unverified_exclusion_is_detected() {
 }
 
 #[test]
-fn primary_minority_is_detected() {
-    let run_spec = RunSpec { primary: true, ..RunSpec::new(Profile::Partition, 5) };
-    assert!(is_detected_with(Mutant::MinorityIsPrimary, run_spec));
-}
-
-#[test]
 fn lock_granted_within_a_lease_is_detected() {
     // The bug shows only if a holder is excluded while its lease is still valid. Few drawn leases
     // outlast failure detection, so this test uses a fixed scenario.
@@ -130,18 +124,6 @@ fn quorum_of_empty_voters_is_detected() {
 fn lock_outliving_lease_is_detected() {
     let run_spec = RunSpec { store: true, ..RunSpec::new(Profile::Partition, 3) };
     assert!(is_detected_with(Mutant::LockOutlivesLease, run_spec));
-}
-
-#[test]
-fn counter_reply_before_backup_is_detected() {
-    let run_spec = RunSpec { counters: true, ..RunSpec::new(Profile::Partition, 5) };
-    assert!(is_detected_with(Mutant::AnsweredBeforeBackup, run_spec));
-}
-
-#[test]
-fn counter_request_applied_twice_is_detected() {
-    let run_spec = RunSpec { counters: true, ..RunSpec::new(Profile::Slow, 5) };
-    assert!(is_detected_with(Mutant::RequestsForgotten, run_spec));
 }
 
 #[test]

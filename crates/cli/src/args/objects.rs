@@ -118,7 +118,7 @@ pub(crate) struct MapArgs {
     #[arg(long, value_parser = duration, value_name = "TIME", conflicts_with = "jgroups")]
     pub(crate) ttl: Option<Duration>,
     /// Use JGroups' ReplicatedHashMap, which every member must open. A cluster has only one, so
-    /// NAME is ignored. Needs --quorum none, or PRIMARY in the stack. Without SEQUENCER in the
+    /// NAME is ignored. Needs --quorum none. Without SEQUENCER in the
     /// stack, replicas may diverge if two members change the same key concurrently.
     #[arg(long)]
     pub(crate) jgroups: bool,
@@ -143,8 +143,7 @@ pub(crate) struct CounterArgs {
     /// Initial value, if the counter does not exist yet.
     #[arg(long, default_value_t = 0, value_name = "N", allow_negative_numbers = true)]
     pub(crate) initial: i64,
-    /// Use JGroups' COUNTER protocol, which the coordinator must run. Needs --quorum none, or
-    /// PRIMARY in the stack.
+    /// Use JGroups' COUNTER protocol, which the coordinator must run. Needs --quorum none.
     #[arg(long)]
     pub(crate) jgroups: bool,
     /// Timeout of the operation.

@@ -126,9 +126,6 @@ pub(crate) struct ScenarioOptions {
     /// Use many synchronous sends, at all levels, and unusual credit settings.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) sends: Option<bool>,
-    /// Enable primary views (docs/guide/partitions.md).
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub(crate) primary: Option<bool>,
     /// Enable view synchrony (docs/guide/view-synchrony.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) vsync: Option<bool>,
@@ -138,7 +135,7 @@ pub(crate) struct ScenarioOptions {
     /// Make applications invoke RPCs on each other (docs/guide/rpc.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) calls: Option<bool>,
-    /// Add COUNTER and PRIMARY to the stack, and use counters.
+    /// Add COUNTER to the stack, and use counters.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) counters: Option<bool>,
     /// Transfer state to joining members, and make members request state
@@ -151,7 +148,7 @@ pub(crate) struct ScenarioOptions {
     /// Like `--store`, but the voters accept split brain instead of requiring a quorum.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) split_brain: Option<bool>,
-    /// Add SEQUENCER and PRIMARY to the stack, and use a replicated map (docs/guide/java.md).
+    /// Add SEQUENCER to the stack, and use a replicated map (docs/guide/java.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) maps: Option<bool>,
     /// Send bursts of multicasts around every fault, which the stack processes as message runs.
@@ -185,12 +182,6 @@ pub(crate) struct ScenarioOptions {
     /// Make total order uniform (default: in half of the seeds that use total order).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) uniform: Option<bool>,
-    /// Policy of PRIMARY: `keep_majority`, `static_quorum` or `keep_oldest`.
-    #[arg(long)]
-    pub(crate) policy: Option<String>,
-    /// Behaviour of a member outside the primary view: report, refuse or leave.
-    #[arg(long)]
-    pub(crate) minority: Option<String>,
     /// Transport: udp, tcp or inproc (default: drawn for each seed).
     #[arg(long)]
     pub(crate) transport: Option<String>,

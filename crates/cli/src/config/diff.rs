@@ -7,12 +7,10 @@ use rgroups::{Config, Setting};
 use serde_json::json;
 
 /// Attributes that must be equal on all members, and the consequence if they differ.
-const MUST_MATCH: [(&str, &str, &str); 8] = [
+const MUST_MATCH: [(&str, &str, &str); 6] = [
     ("UDP", "mcast_addr", "members do not receive each other's multicasts"),
     ("UDP", "mcast_port", "members do not receive each other's multicasts"),
     ("UDP", "ip_mcast", "members of one side do not find those of the other"),
-    ("PRIMARY", "policy", "no view with members of both sides can be primary"),
-    ("PRIMARY", "quorum", "no view with members of both sides can be primary"),
     ("FD_SOCK2", "offset", "members monitor each other on the wrong ports"),
     ("FD_SOCK2", "min_port", "members monitor each other on the wrong ports"),
     ("FD_SOCK2", "max_port", "members monitor each other on the wrong ports"),
@@ -27,13 +25,12 @@ const SHOULD_MATCH: [(&str, &str, &str); 1] =
     [("GMS", "view_synchrony", "views with members of both sides lack view synchrony")];
 
 /// Protocols that some members may lack, and the consequence if they do.
-const OPTIONAL: [(&str, &str); 15] = [
+const OPTIONAL: [(&str, &str); 14] = [
     ("FORK", "fork channels reach only one side"),
     ("MERGE3", "only one side detects partitions"),
     ("STABLE", "messages of the other side become stable later"),
     ("VERIFY_SUSPECT2", "suspects of one side are excluded without verification"),
     ("RSVP", "the other side never acknowledges synchronous sends"),
-    ("PRIMARY", "members of one side have no vote on primary views"),
     ("BARRIER", "not visible to other members"),
     ("STATE_TRANSFER", "the other side cannot provide state"),
     ("STATE", "the other side cannot provide state"),

@@ -88,13 +88,6 @@ impl Printer {
                     self.stderr.push_line(&format!("** view {}", output::view(ch, view)));
                 }
             }
-            Event::Primary { view, primary_status } if self.json => {
-                let fields = output::primary_status_json(*view, *primary_status);
-                self.stdout.push_line(&output::object_line("primary", fields));
-            }
-            Event::Primary { primary_status, .. } => {
-                self.stderr.push_line(&format!("** primary: {primary_status}"));
-            }
             _ => {}
         }
     }

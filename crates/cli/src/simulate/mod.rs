@@ -86,7 +86,6 @@ fn generator(scenario_options: &ScenarioOptions) -> Result<Generator, Failure> {
             Feature::SyncSends,
             scenario_options.sends.or((scenario_options.profile == "sends").then_some(true)),
         ),
-        (Feature::Primary, scenario_options.primary),
         (Feature::ViewSynchrony, scenario_options.vsync),
         (Feature::TotalOrder, scenario_options.order),
         (Feature::Rpcs, scenario_options.calls),
@@ -115,8 +114,6 @@ fn generator(scenario_options: &ScenarioOptions) -> Result<Generator, Failure> {
         transport: parsed(scenario_options.transport.as_ref(), str::parse)?,
         features: features.into_iter().filter_map(|(f, on)| Some((f, on?))).collect(),
         uniform: scenario_options.uniform,
-        policy: parsed(scenario_options.policy.as_ref(), swarm::attribute)?,
-        minority: parsed(scenario_options.minority.as_ref(), swarm::attribute)?,
         #[cfg(feature = "mutants")]
         mutant: scenario_options.mutant.clone(),
         #[cfg(not(feature = "mutants"))]

@@ -47,7 +47,6 @@ pub(super) struct Group {
     /// The view id, such as `A|3`.
     pub(super) view: String,
     size: usize,
-    primary: Option<String>,
     /// A sentence on the voters; `None` if no member has a partition policy.
     pub(super) coordination: Option<String>,
 }
@@ -161,7 +160,6 @@ impl Snapshot {
         let group = |observed: &ObservedView| Group {
             view: names.of_view(observed.view().id()),
             size: observed.view().members().len(),
-            primary: observed.primary_status().map(|status| status.to_string()),
             coordination: coordination(observed, &names),
         };
         let groups: Vec<Group> = views.iter().map(group).collect();

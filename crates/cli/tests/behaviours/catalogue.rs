@@ -317,7 +317,6 @@ const MEMBERSHIP: &[Behaviour] = &[
             "stability_result_is_accepted_only_from_current_coordinator",
             "ack_of_earlier_view_does_not_count_for_current",
             "repair_decision_is_not_sent_for_another_partitions_view",
-            "leaving_leader_declares_no_later_view_primary",
         ]),
     ),
 ];

@@ -24,7 +24,7 @@ pub(crate) const MERGE: &[Behaviour] = &[
             "healed_partition_creates_one_merged_view",
             "random_partitions_heal",
             "partitions_merge_under_message_loss",
-            "every_partition_heals_with_at_most_one_primary",
+            "every_partition_heals",
         ]),
     ),
     row(
@@ -81,7 +81,7 @@ pub(crate) const MERGE: &[Behaviour] = &[
          data",
         Full(&[
             "merged_view_lists_both_subgroups",
-            "minority_refuses_sends_until_the_merge",
+            "minority_loses_its_locks_and_cannot_write",
             "merge_keeps_replica_of_surviving_subgroup",
             "merge_keeps_larger_partition_and_reports_lost_entries",
         ]),

@@ -34,11 +34,10 @@ pub(crate) const LOCKS: &[Behaviour] = &[
         "an acknowledged operation counts once, even if the coordinator fails; a merge keeps the \
          value of one partition",
         Full(&[
-            "increments_apply_once_across_coordinator_crashes",
-            "executed_request_is_not_repeated_after_failover",
+            "increments_continue_across_coordinator_crashes",
+            "repeated_request_is_executed_once",
             "merge_keeps_the_counter_with_the_higher_version",
             "replicas_agree_and_changes_succeed_after_sequencer_crash",
-            "merge_prefers_primary_replica_over_larger_subgroup",
         ]),
     ),
 ];

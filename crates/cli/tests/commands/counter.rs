@@ -1,6 +1,6 @@
 //! `counter`: a value persists across processes while a node, or with `--jgroups` any member, holds it.
 //!
-//! Exit code 6 means that a compare-and-swap failed, and RG0904 that the coordinator refused an
+//! Exit code 6 means that a compare-and-swap failed, and RG0902 that the coordinator refused an
 //! operation.
 
 use crate::common::{CommandOutput, Net, Proc, TIMEOUT};
@@ -75,13 +75,13 @@ fn jgroups_counter_names_a_coordinator_without_counter() {
     let net = Net::udp();
     let mut other = net.start("chat", "A", &[]);
     other.view(TIMEOUT, &["A"]);
-    let ended = counter(&net, &[&["add", "1"][..], &JGROUPS].concat());
+    let ended = counter(&net, &[&["add", "1", "--within=1s"][..], &JGROUPS].concat());
     assert_eq!(ended.code, Some(1), "{ended:?}");
     let error = &ended.objects()[0]["error"];
     assert_eq!(error["code"], "RG0904", "{error}");
     let message = error["message"].as_str().unwrap();
     assert!(
-        message.contains("tickets") && message.contains("A does not have COUNTER"),
+        message.contains("tickets") && message.contains("waiting for coordinator A"),
         "{message}"
     );
 }

@@ -30,7 +30,6 @@ const RETIRED: &[(&str, &str)] = &[
     ("who stays", "surviving members"),
     ("for ever", "forever"),
     ("entry layer", "admission layer"),
-    ("primacy", "primary status"),
     ("patience", "timeout"),
     ("outbox", "event queue"),
     ("curiosity", "view recovery"),

@@ -17,9 +17,6 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::time::Duration;
 
-/// The minimum lease of PRIMARY. Heartbeats are sent five times per lease, and need time to arrive.
-const SHORTEST_LEASE: Duration = Duration::from_millis(100);
-
 pub(super) fn check(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     let specs: Vec<Spec> = plan.protocols.iter().map(|p| p.build().spec()).collect();
     for (config, spec) in plan.protocols.iter().zip(&specs) {
@@ -106,7 +103,6 @@ fn may_share(service: Facility) -> bool {
         | Facility::SyncSends
         | Facility::Barrier
         | Facility::StateTransfer
-        | Facility::PrimaryViews
         | Facility::TotalOrder
         | Facility::Admission
         | Facility::Service(_) => false,
@@ -454,26 +450,6 @@ fn check_durations(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
             );
             problems.push(PlanProblem::BadSetting { what });
         }
-    }
-}
-
-/// Checks PRIMARY. The quorum has no default: if it were too small, two groups that start
-/// separately could both become primary.
-pub(super) fn primary(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-    let Some(quorum) = value::<u32>(plan, "PRIMARY", "quorum") else { return };
-    if quorum == 0 {
-        let what = "PRIMARY.quorum is not set: set it to the minimum size of the first primary \
-                    view, a majority of all members that are ever started (2 of 3, 3 of 5)";
-        problems.push(PlanProblem::BadSetting { what: what.into() });
-    }
-    let lease = value::<Duration>(plan, "PRIMARY", "lease");
-    if let Some(lease) = lease.filter(|l| *l < SHORTEST_LEASE) {
-        let what = format!(
-            "PRIMARY.lease={} is below {}: leases would expire between heartbeats",
-            lease.show(),
-            SHORTEST_LEASE.show()
-        );
-        problems.push(PlanProblem::BadSetting { what });
     }
 }
 

@@ -23,7 +23,6 @@ use crate::protocols::fork::{Fork, ForkConfig};
 use crate::protocols::frag::{Frag2, Frag2Config, Frag3Config, Frag4Config};
 use crate::protocols::gms::{Gms, GmsConfig};
 use crate::protocols::merge3::{Merge3, Merge3Config};
-use crate::protocols::primary::{Primary, PrimaryConfig};
 use crate::protocols::reliable::{
     Nakack2Config, Nakack4Config, ReliableMulticast, ReliableUnicast, Unicast3Config,
     Unicast4Config,
@@ -150,15 +149,6 @@ built_in! {
             checks::synchrony(plan, problems);
         }
     },
-    PrimaryConfig => Primary {
-        fn capabilities(&self) -> u32 {
-            capabilities::PRIMARY
-        }
-
-        fn check(&self, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-            checks::primary(plan, problems);
-        }
-    },
     MfcConfig => FlowControl {
         fn check(&self, _plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
             checks::overrides(self.protocol(), self.overridden(), problems);
@@ -191,11 +181,7 @@ built_in! {
     StateTransferConfig => StateTransfer,
     StateConfig => StateTransfer,
     StateSockConfig => StateTransfer,
-    CounterConfig => Counter {
-        fn capabilities(&self) -> u32 {
-            capabilities::COUNTER_REPLICATION
-        }
-    },
+    CounterConfig => Counter,
     StoreConfig => Store {
         fn capabilities(&self) -> u32 {
             self.capability_bits()

@@ -2,8 +2,7 @@
 //!
 //! The default stacks are, from bottom to top: transport, discovery, MERGE3, FD_SOCK2, FD_ALL3,
 //! VERIFY_SUSPECT2, BARRIER, NAKACK2, UNICAST3, STABLE, GMS, MFC, UFC, FRAG2, RSVP, STATE_TRANSFER,
-//! admission and the RPC correlator. The optional PRIMARY goes directly above GMS, and the optional
-//! SEQUENCER below FRAG2.
+//! admission and the RPC correlator. The optional SEQUENCER goes below FRAG2.
 
 pub mod admission;
 pub mod barrier;
@@ -17,7 +16,6 @@ pub mod frag;
 pub mod gms;
 pub mod merge3;
 pub mod observer;
-pub mod primary;
 pub mod reliable;
 pub mod rsvp;
 pub mod sequencer;

@@ -2,8 +2,8 @@
 
 use crate::types::send::SendRequest;
 use crate::{
-    AnyValue, Consumed, MessageBatch, Notice, OpId, Operation, PrimaryStatus, SendRefusal,
-    ServiceRequest, Suspicion, Time, Uuid, View, ViewId,
+    AnyValue, Consumed, MessageBatch, Notice, OpId, Operation, SendRefusal, ServiceRequest,
+    Suspicion, Time, Uuid, View, ViewId,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -357,20 +357,6 @@ pub enum AppEvent {
     /// A synchronous send is about to wait for a JGroups member that has never acknowledged one and
     /// may not run RSVP. Emitted once.
     MayHaveNoRsvp {
-        /// The member.
-        member: Uuid,
-    },
-    /// The primary status of this member's view changed. A view starts as
-    /// [`PrimaryStatus::Unknown`].
-    Primary {
-        /// The view.
-        view: ViewId,
-        /// The new status.
-        primary_status: PrimaryStatus,
-    },
-    /// Another member uses different rules for primary views, so no primary view that includes it
-    /// can be agreed on.
-    PrimaryRulesDiffer {
         /// The member.
         member: Uuid,
     },

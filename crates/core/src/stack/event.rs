@@ -88,16 +88,13 @@ pub enum MembershipEvent {
     /// Up, from MERGE3, STABLE and reliable multicast: the given member has a newer view, or sends
     /// although it is not in the installed view.
     NewerView(Uuid),
-    /// Up and down, from GMS: the given member has requested to leave the group voluntarily, and is
-    /// still in the view. If this member learned that from another leaving member, the event
-    /// travels only up.
+    /// Down, from GMS: the given member has requested to leave the group voluntarily, and is
+    /// still in the view.
     Leaves(Uuid),
     /// Requests that the coordinator exclude these members. Down, from flow control: they have
     /// granted no credit for longer than the configured limit. Up, from VERIFY_SUSPECT: this member's
     /// link to another has failed, and the coordinator is a JGroups member.
     Exclude(Vec<Uuid>),
-    /// Up, from PRIMARY: the primary status of the installed view has changed.
-    Primary(crate::PrimaryStatus),
 }
 
 /// Finding members and their physical addresses.

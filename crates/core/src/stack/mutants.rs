@@ -44,23 +44,17 @@ pub enum Mutant {
     SuspicionKept,
     /// VERIFY_SUSPECT2 does not wait for a response.
     SuspicionUnverified,
-    /// PRIMARY declares any view primary on which all its members agree.
-    MinorityIsPrimary,
     /// SEQUENCER does not forward again the messages that the previous sequencer left unordered.
     ForwardedOnce,
     /// With SEQUENCER, every member multicasts its own messages, and all deliver them in arrival
     /// order.
     EverybodyOrders,
-    /// COUNTER responds before its backups have the update.
-    AnsweredBeforeBackup,
     /// An RPC keeps waiting for members that a merge brought back.
     MergedTargetsAwaited,
     /// An error response counts as one of the values that an RPC waits for.
     ErrorCountsAsValue,
     /// An RPC to most of the members is sent as a multicast, which joining members receive too.
     SubsetIsMulticast,
-    /// COUNTER executes a repeated request again.
-    RequestsForgotten,
     /// The first fragments of a message that straddles a merge are not retransmitted.
     FragmentsNotRepeated,
     /// STORE grants the locks of a removed member without waiting for its lease to expire.
@@ -81,7 +75,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Mutant; 30] = [
+    pub const ALL: [Mutant; 27] = [
         Mutant::CreditsGrantedTwice,
         Mutant::WindowPurgedTooEarly,
         Mutant::ViewSkipped,
@@ -97,14 +91,11 @@ impl Mutant {
         Mutant::StateCutTooLate,
         Mutant::SuspicionKept,
         Mutant::SuspicionUnverified,
-        Mutant::MinorityIsPrimary,
         Mutant::ForwardedOnce,
         Mutant::EverybodyOrders,
-        Mutant::AnsweredBeforeBackup,
         Mutant::MergedTargetsAwaited,
         Mutant::ErrorCountsAsValue,
         Mutant::SubsetIsMulticast,
-        Mutant::RequestsForgotten,
         Mutant::FragmentsNotRepeated,
         Mutant::LeaseNotAwaited,
         Mutant::CommittedWithoutQuorum,
@@ -133,14 +124,11 @@ impl Mutant {
             Mutant::StateCutTooLate => "state-cut-too-late",
             Mutant::SuspicionKept => "suspicion-kept",
             Mutant::SuspicionUnverified => "suspicion-unverified",
-            Mutant::MinorityIsPrimary => "minority-is-primary",
             Mutant::ForwardedOnce => "forwarded-once",
             Mutant::EverybodyOrders => "everybody-orders",
-            Mutant::AnsweredBeforeBackup => "answered-before-backup",
             Mutant::MergedTargetsAwaited => "merged-targets-awaited",
             Mutant::ErrorCountsAsValue => "error-counts-as-value",
             Mutant::SubsetIsMulticast => "subset-is-multicast",
-            Mutant::RequestsForgotten => "requests-forgotten",
             Mutant::FragmentsNotRepeated => "fragments-not-repeated",
             Mutant::LeaseNotAwaited => "lease-not-awaited",
             Mutant::CommittedWithoutQuorum => "committed-without-quorum",

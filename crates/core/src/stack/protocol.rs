@@ -94,7 +94,6 @@ pub enum Facility {
     Faults,
     Barrier,
     StateTransfer,
-    PrimaryViews,
     TotalOrder,
     Admission,
     Service(ServiceId),

@@ -252,12 +252,6 @@ pub enum Query<'a> {
     SuspicionDelay(&'a Reply<Duration>),
     /// The level and timeout that apply to a message flagged `RSVP` (RSVP).
     SyncDefaults(&'a Reply<(SyncLevel, Duration)>),
-    /// The members for which this member is waiting before its view can be agreed to be primary,
-    /// that is, the one partition that may continue to operate (PRIMARY).
-    PrimaryAwaits(&'a Reply<Vec<Uuid>>),
-    /// Members of earlier primary views, or attempted ones, that have announced that they are
-    /// leaving and no longer count as voters (PRIMARY).
-    DepartedVoters(&'a Reply<Vec<Uuid>>),
     /// The leader and term of the named election according to the local replica, or `None` if it has
     /// no leader. There is no reply unless the replica is current (STORE).
     ElectionLeader(&'a str, &'a Reply<Option<(Uuid, u64)>>),

@@ -3,7 +3,7 @@
 
 use crate::stack::query::WindowKind;
 use crate::wire::ProtId;
-use crate::{Evidence, Pool, PrimaryStatus, Uuid, ViewId};
+use crate::{Evidence, Pool, Uuid, ViewId};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -240,20 +240,6 @@ pub enum Trace {
         from: Uuid,
         /// The number of messages.
         count: u64,
-    },
-    /// The primary status of this member's view changed or was renewed.
-    Primary {
-        /// The view.
-        view: ViewId,
-        /// The status.
-        primary_status: PrimaryStatus,
-        /// For [`PrimaryStatus::Yes`], the remaining lease unless it is renewed.
-        lasts: Duration,
-    },
-    /// This member has learned that all members of the view agreed that it is primary.
-    PrimaryFormed {
-        /// The view.
-        view: ViewId,
     },
     /// This member's send window became full of unstable multicasts, or has capacity again.
     SendWindowStatus {

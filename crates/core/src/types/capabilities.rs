@@ -83,15 +83,6 @@ pub fn flushes(m: Uuid) -> bool {
     capabilities(m) & FLUSH != 0
 }
 
-/// The member takes part in the agreement on primary views.
-pub const PRIMARY: u32 = 8;
-
-/// Returns whether `m` has a vote in the agreement on primary views.
-#[must_use]
-pub fn votes(m: Uuid) -> bool {
-    capabilities(m) & PRIMARY != 0
-}
-
 /// The member probes suspects on behalf of other members.
 pub const INDIRECT_PROBES: u32 = 16;
 
@@ -109,16 +100,6 @@ pub const VIEW_SYNCHRONY: u32 = 32;
 #[must_use]
 pub fn synchronizes(m: Uuid) -> bool {
     capabilities(m) & VIEW_SYNCHRONY != 0
-}
-
-/// The member runs COUNTER: it acknowledges updates as a backup, and records executed requests so
-/// that a duplicate is not executed again.
-pub const COUNTER_REPLICATION: u32 = 64;
-
-/// Returns whether `m` acknowledges counter updates and remembers requests.
-#[must_use]
-pub fn replicates_counters(m: Uuid) -> bool {
-    capabilities(m) & COUNTER_REPLICATION != 0
 }
 
 /// The member runs STORE.

@@ -3,12 +3,11 @@
 //! Each field has a designated writer. A write is staged while a layer runs and applied before the
 //! next layer runs, so the state never changes during a call.
 
-use crate::types::attributes::AttrValue;
 use crate::types::extension::Extension;
 use crate::wire::IpAddress;
 use crate::{Time, Uuid, View};
 use alloc::collections::BTreeMap;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -35,9 +34,6 @@ pub struct Group {
     pub addresses: AddressBook,
     /// Whether an operation of the local application is pending. Written by the admission layer.
     pub calls_pending: bool,
-    /// The primary status of the installed view; `None` without PRIMARY in the stack. Written by
-    /// PRIMARY.
-    pub primary: Option<PrimaryClaim>,
     /// The wall-clock time at [`Time::ZERO`], in microseconds since 1970. Written by the driver.
     pub(crate) wall_clock_origin: u64,
     /// The wire format that this member uses.
@@ -66,101 +62,7 @@ pub struct SocketLimits {
     pub overhead: usize,
 }
 
-/// Whether a view is the primary view of its group, as known to one of its members.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PrimaryStatus {
-    /// The members have not agreed yet, or this member has lost contact with too many of them.
-    Unknown,
-    /// The view is the only primary view.
-    Yes,
-    /// The view is not primary.
-    No,
-}
-
-/// The behaviour of a member outside the primary partition.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Minority {
-    /// Reports the status and leaves the decision to the application.
-    #[default]
-    Report,
-    /// Reports the status and refuses sends. Sends wait while the status is unknown.
-    Refuse,
-    /// Leaves the group. Until it knows of a primary view, the member stays and refuses sends.
-    Leave,
-}
-
-impl AttrValue for Minority {
-    const KIND: &'static str = "report, refuse or leave";
-    fn parse(text: &str) -> Option<Self> {
-        match text.trim().to_ascii_lowercase().as_str() {
-            "report" => Some(Minority::Report),
-            "refuse" => Some(Minority::Refuse),
-            "leave" => Some(Minority::Leave),
-            _ => None,
-        }
-    }
-    fn show(&self) -> String {
-        match self {
-            Minority::Report => "report",
-            Minority::Refuse => "refuse",
-            Minority::Leave => "leave",
-        }
-        .to_string()
-    }
-}
-
-/// The primary status of a member's view, and its expiry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PrimaryClaim {
-    /// The status, regardless of expiry; see [`PrimaryClaim::at`].
-    pub primary_status: PrimaryStatus,
-    /// The time at which [`PrimaryStatus::Yes`] expires, unless contact with other members renews
-    /// it.
-    pub until: Time,
-    /// This member's behaviour outside the primary view.
-    pub minority: Minority,
-    /// Whether the view is the first of its chain of primary views, so that no earlier state exists.
-    pub is_first: bool,
-}
-
-impl PrimaryClaim {
-    /// Returns the status at `now`. Call this at the point of use, so that a process that was
-    /// paused beyond its lease sees [`PrimaryStatus::Unknown`] as soon as it resumes.
-    #[must_use]
-    pub fn at(self, now: Time) -> PrimaryStatus {
-        match self.primary_status {
-            PrimaryStatus::Yes if self.until <= now => PrimaryStatus::Unknown,
-            status => status,
-        }
-    }
-
-    /// Returns whether this member must leave the group.
-    #[must_use]
-    pub fn must_leave(self) -> bool {
-        self.minority == Minority::Leave && self.primary_status == PrimaryStatus::No
-    }
-}
-
 impl Group {
-    /// Returns whether a service that has installed `view` may grant locks or answer requests. With
-    /// PRIMARY that view must be the primary one. The service's view lags behind the group's while
-    /// a state transfer holds views back.
-    pub(crate) fn may_serve(&self, view: Option<&View>, now: Time) -> bool {
-        let is_current = view.map(|v| v.id) == self.view.as_ref().map(|v| v.id);
-        self.primary.is_none_or(|claim| is_current && claim.at(now) == PrimaryStatus::Yes)
-    }
-
-    /// Returns the status of the view if sends are suspended because it is not known to be primary.
-    pub(crate) fn sends_suspended(&self, now: Time) -> Option<PrimaryStatus> {
-        let claim = self.primary.filter(|c| c.minority == Minority::Refuse)?;
-        Some(claim.at(now)).filter(|s| *s != PrimaryStatus::Yes)
-    }
-
-    /// Whether PRIMARY has confirmed the installed view.
-    pub(crate) fn is_primary(&self, now: Time) -> bool {
-        self.primary.is_some_and(|claim| claim.at(now) == PrimaryStatus::Yes)
-    }
-
     /// Returns the wall-clock time at `now`, in microseconds since 1970.
     pub fn wall_clock(&self, now: Time) -> u64 {
         self.wall_clock_origin.saturating_add(now.0 / 1_000)
@@ -181,7 +83,6 @@ impl Group {
             view: None,
             addresses,
             calls_pending: false,
-            primary: None,
             wall_clock_origin: 0,
             wire: crate::wire::Context::default(),
             socket: SocketLimits::default(),
@@ -238,9 +139,6 @@ impl Group {
             }
             GroupChange::PacketPayload(bytes) => self.packet_payload = bytes,
             GroupChange::CallsPending(p) => self.calls_pending = p,
-            GroupChange::Primary(claim) => {
-                self.primary = Some(claim);
-            }
         }
     }
 }
@@ -261,8 +159,6 @@ pub enum GroupChange {
     },
     /// From the admission layer: sets [`Group::calls_pending`].
     CallsPending(bool),
-    /// From PRIMARY: sets [`Group::primary`].
-    Primary(PrimaryClaim),
     /// From the transport: sets [`Group::packet_payload`].
     PacketPayload(usize),
 }

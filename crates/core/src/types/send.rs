@@ -87,6 +87,4 @@ pub enum SendRefusal {
     NoRsvp,
     /// No layer of this stack provides the service.
     NoService(ServiceId),
-    /// This member's view is not primary, and PRIMARY is configured to refuse sends.
-    NotPrimary,
 }

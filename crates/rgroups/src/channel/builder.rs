@@ -28,7 +28,6 @@ use rgroups_core::types::capabilities;
 use rgroups_core::{Command, Uuid};
 use std::any::Any;
 use std::fmt::Debug;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -459,8 +458,6 @@ impl ChannelBuilder {
             stats: Mutex::default(),
             blocked: Mutex::default(),
             latest_state_digest: LatestStateDigest::default(),
-            claim: Mutex::default(),
-            primary_lease_expiry: AtomicU64::new(u64::MAX),
             transfer_mode,
             acceptor: Mutex::default(),
             services: crate::driver::Services::default(),

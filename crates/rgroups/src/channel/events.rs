@@ -528,8 +528,6 @@ mod tests {
             stats: std::sync::Mutex::default(),
             blocked: std::sync::Mutex::default(),
             latest_state_digest: crate::driver::shared::LatestStateDigest::default(),
-            claim: std::sync::Mutex::default(),
-            primary_lease_expiry: std::sync::atomic::AtomicU64::new(u64::MAX),
             transfer_mode: crate::driver::state::TransferMode::Whole,
             acceptor: std::sync::Mutex::default(),
             services: crate::driver::Services::default(),

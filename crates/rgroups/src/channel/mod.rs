@@ -26,10 +26,10 @@ use crate::driver::command_queue::Request;
 use crate::driver::runtime::first;
 use crate::driver::shared::Shared;
 use crate::types::stats::{Gauges, Inspection, SendWindow, Stats};
-use crate::{Address, Config, PrimaryStatus, SendError, View};
+use crate::{Address, Config, SendError, View};
 use rgroups_core::node::QueueId;
 use rgroups_core::{OpId, SendRefusal, ServiceRequest};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -137,16 +137,6 @@ impl Channel {
     #[must_use]
     pub fn views(&self) -> Views {
         Views::new(self.shared())
-    }
-
-    /// Returns the primary status of the view, or `None` if the stack has no PRIMARY.
-    ///
-    /// The status is checked against the current time. A process that was paused therefore does not
-    /// report an expired status, even if it has not read its sockets since.
-    #[must_use]
-    pub fn primary_status(&self) -> Option<PrimaryStatus> {
-        let claim = *self.shared().claim.lock().unwrap_or_else(PoisonError::into_inner);
-        claim.map(|c| c.at(self.shared().clock.now()).into())
     }
 
     /// Returns how many bytes can be sent to `to` without waiting, and which member would block a

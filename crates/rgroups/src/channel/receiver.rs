@@ -2,9 +2,7 @@
 
 use crate::channel::events::Delivery;
 use crate::panic::contain;
-use crate::{
-    Address, Event, Events, Message, PrimaryStatus, StateResponder, View, ViewId, block_on,
-};
+use crate::{Address, Event, Events, Message, StateResponder, View, ViewId, block_on};
 use bytes::Bytes;
 use std::future::Future;
 use std::{io, thread};
@@ -106,16 +104,6 @@ pub trait Receiver: Send + 'static {
         async {}
     }
 
-    /// Called when the primary status of the installed view changes ([`Event::Primary`]).
-    fn primary(
-        &mut self,
-        view: ViewId,
-        primary_status: PrimaryStatus,
-    ) -> impl Future<Output = ()> + Send {
-        let _ = (view, primary_status);
-        async {}
-    }
-
     /// Called when another member requests the state. The state must reflect exactly the earlier
     /// callbacks. The default implementation refuses the request.
     fn get_state(&mut self, request: StateResponder) -> impl Future<Output = ()> + Send {
@@ -162,9 +150,6 @@ async fn dispatch<R: Receiver>(delivery: Delivery, receiver: &mut R) -> Result<(
         Delivery::Event(Event::NotUniform) => receiver.not_uniform().await,
         Delivery::Event(Event::Suspected { member, by, reason }) => {
             receiver.suspected(member, by, reason).await;
-        }
-        Delivery::Event(Event::Primary { view, primary_status }) => {
-            receiver.primary(view, primary_status).await;
         }
         Delivery::Event(Event::StateRequested(r)) => receiver.get_state(r).await,
     }

@@ -3,7 +3,7 @@
 use super::Channel;
 use crate::driver::command_queue::Attempt;
 use crate::types::error::{SendError, TrySendError, refusal};
-use crate::{Address, Message, PrimaryStatus};
+use crate::{Address, Message};
 use rgroups_core::node::{QueueId, send_cost};
 use rgroups_core::stack::size::framed_payload_len;
 use rgroups_core::types::send;
@@ -55,7 +55,6 @@ impl Channel {
         let shared = self.shared();
         if let Some(payload) = message.plain_payload_mut()
             && payload.len() <= shared.size_limits.of(QueueId::Multicast)
-            && !shared.is_refusing_sends()
             && shared.commands.attempt_plain(payload)
         {
             return Ok(());
@@ -84,11 +83,9 @@ impl Channel {
     ) -> Result<(), SendError> {
         let commands = &self.shared().commands;
         // The fast path returns `Ok` without waiting for the stack's reply. Skip it if the reply
-        // matters: the message needs acknowledgements, may be too large, or may be refused because
-        // the view is not primary.
+        // matters: the message needs acknowledgements or may be too large.
         if !message.has(Flags::RSVP)
             && framed_payload_len(&message) <= self.shared().size_limits.of(queue)
-            && !self.shared().is_refusing_sends()
         {
             match commands.attempt((queue, cost), message, false) {
                 Attempt::Admitted => return Ok(()),
@@ -132,14 +129,6 @@ impl Channel {
         let (queue, cost) = queue_of(&message);
         if let Some(non_member) = self.non_member(queue, &message) {
             return Err(SendError::NotMember(non_member).into());
-        }
-        if self.shared().is_refusing_sends() {
-            return Err(match self.primary_status() {
-                Some(PrimaryStatus::No) => SendError::NotPrimary.into(),
-                Some(PrimaryStatus::Unknown | PrimaryStatus::Yes) | None => {
-                    TrySendError::NoCredits { blocked_on: None, message: Box::new(message) }
-                }
-            });
         }
         let original = message.clone();
         let message = message.into_sent()?;

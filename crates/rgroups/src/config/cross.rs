@@ -278,7 +278,6 @@ fn describe(service: Facility) -> String {
         Facility::Faults => "fault injection",
         Facility::Barrier => "a barrier",
         Facility::StateTransfer => "state transfer",
-        Facility::PrimaryViews => "primary view agreement",
         Facility::TotalOrder => "total order",
         // Fallback for facilities that have no description yet.
         #[allow(unreachable_patterns)]

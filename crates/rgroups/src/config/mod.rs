@@ -228,7 +228,7 @@ impl Config {
     }
 
     /// Inserts the protocol `name` with its default attributes directly above `below`, for example
-    /// `insert_above("GMS", "PRIMARY")`.
+    /// `insert_above("MFC", "SEQUENCER")`.
     ///
     /// The position is validated later, by [`Config::check`].
     ///

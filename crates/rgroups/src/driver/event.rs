@@ -1,6 +1,6 @@
 //! The events that an application receives.
 
-use crate::{Address, Message, PrimaryStatus, StateResponder, View, ViewId};
+use crate::{Address, Message, StateResponder, View, ViewId};
 
 /// An event of a channel. Events are returned in delivery order.
 ///
@@ -90,14 +90,6 @@ pub enum Event {
         /// A human-readable reason, such as "no heartbeat for 41.2 s". It does not mention
         /// verification, because an excluded member has always failed to respond.
         reason: String,
-    },
-    /// The primary status of the installed view changed. Raised only if the stack has PRIMARY.
-    /// Every view starts as [`PrimaryStatus::Unknown`].
-    Primary {
-        /// The installed view.
-        view: ViewId,
-        /// The new status.
-        primary_status: PrimaryStatus,
     },
     /// A state transfer completed, but its future or [`StateReader`](crate::StateReader) was dropped
     /// before it returned. The multicasts that the state contains are not delivered, and some may

@@ -34,8 +34,8 @@ use rgroups_core::protocols::observer::{MAX_REPORT, ReportRequested, SendReport}
 use rgroups_core::stack::app::Backlog;
 use rgroups_core::types::send;
 use rgroups_core::{
-    AppEvent, Command, Consumed, MessageBatch, Notice, OpId, OpResult, Operation, PrimaryClaim,
-    ServiceRequest, Time, Uuid,
+    AppEvent, Command, Consumed, MessageBatch, Notice, OpId, OpResult, Operation, ServiceRequest,
+    Time, Uuid,
 };
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
@@ -152,8 +152,6 @@ pub(crate) struct Member {
     /// reported to the stack.
     backlog: Backlog,
     transfers: StateTransfers,
-    /// The last published primary status of this member's view, with its expiry time.
-    claim: Option<PrimaryClaim>,
     /// When the periodic checks are due next.
     next_check: Time,
     stalled_reader: StalledReader,
@@ -202,7 +200,6 @@ impl Member {
             backlog: Backlog::default(),
             work_remaining: false,
             transfers: StateTransfers::default(),
-            claim: None,
             next_check: Time::ZERO,
             stalled_reader: StalledReader::default(),
             last_turn: TurnSummary::default(),
@@ -519,7 +516,7 @@ impl Member {
 
     #[cold]
     fn handle_rare_event(&mut self, now: Time, ev: AppEvent) {
-        if let AppEvent::View(_) | AppEvent::Primary { .. } | AppEvent::Rejoining { .. } = ev {
+        if let AppEvent::View(_) | AppEvent::Rejoining { .. } = ev {
             self.shared.services.all().iter().for_each(|s| s.on_membership(&self.shared, &ev));
         }
         match ev {
@@ -580,16 +577,6 @@ impl Member {
                 self.reporter.suspected(now, &s);
                 let (member, by) = (Address(s.member), Address(s.by));
                 self.emit(Event::Suspected { member, by, reason: s.why.to_string() });
-            }
-            AppEvent::Primary { view, primary_status } => {
-                report::primary_status(&self.shared, view, primary_status);
-                self.emit(Event::Primary {
-                    view: view.into(),
-                    primary_status: primary_status.into(),
-                });
-            }
-            AppEvent::PrimaryRulesDiffer { member } => {
-                report::primary_rules_differ(&self.shared, Address(member));
             }
             AppEvent::Network(notice) => report::network(&self.shared, notice),
             AppEvent::UnstableEvicted { of } => report::unstable_evicted(&self.shared, Address(of)),
@@ -743,18 +730,13 @@ impl Member {
         });
     }
 
-    /// Publishes the send windows and the primary status to the channel's handles.
+    /// Publishes the send windows to the channel's handles.
     fn publish(&mut self) {
         if self.grants_published.take_if(|count| *count != self.node.grants_received()).is_some() {
             self.dirty_queues.push(QueueId::Multicast);
         }
         if !self.dirty_queues.is_empty() || self.pending.has_completed() {
             self.publish_windows();
-        }
-        let claim = self.node.stack().group().primary;
-        if self.claim != claim {
-            self.claim = claim;
-            self.shared.set_claim(claim);
         }
         if !self.pending.has_sends() && std::mem::take(&mut self.is_blocked) {
             *self.shared.blocked.lock().unwrap_or_else(PoisonError::into_inner) = None;

@@ -259,38 +259,6 @@ pub(crate) fn suspected(shared: &Shared, s: &core::Suspicion) {
     );
 }
 
-/// Logs the primary status of a view.
-pub(crate) fn primary_status(
-    shared: &Shared,
-    view: core::ViewId,
-    primary_status: core::PrimaryStatus,
-) {
-    let view = view.id;
-    match primary_status {
-        core::PrimaryStatus::Yes => {
-            log!(info, shared, view = view; "the view is primary");
-        }
-        core::PrimaryStatus::No => {
-            let code = "RG0306";
-            log!(warn, shared, code = code, view = view;
-                "the view is not primary: this member is outside the partition that the PRIMARY \
-                 policy allows to continue"
-            );
-        }
-        core::PrimaryStatus::Unknown => {
-            log!(info, shared, view = view; "the primary status of the view is unknown");
-        }
-    }
-}
-
-/// Logs that no primary view can include `other`, because its PRIMARY settings differ.
-pub(crate) fn primary_rules_differ(shared: &Shared, other: Address) {
-    log!(warn, shared, code = "RG0307";
-        "{} has a different PRIMARY policy or quorum: no view that includes it can be primary",
-        shared.label(other)
-    );
-}
-
 /// Logs that delivered messages from `of` were evicted before they became stable.
 pub(crate) fn unstable_evicted(shared: &Shared, of: Address) {
     log!(warn, shared, code = "RG0416";

@@ -8,7 +8,7 @@ use crate::types::member_report::{Directions, MemberReport, NotReady, PeerReport
 use crate::{Address, Credit, Inspection, Removal, View, ViewChange};
 use rgroups_core::node::Node;
 use rgroups_core::protocols::gms::Departing;
-use rgroups_core::{Evidence, PrimaryStatus, Suspicion, Time};
+use rgroups_core::{Evidence, Suspicion, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_PEERS: usize = 256;
@@ -77,12 +77,10 @@ impl Reporter {
             sent: sum(layers, &format!("{name}_sent")),
             received: sum(layers, &format!("{name}_received")),
         };
-        let primary_status = node.stack().group().primary.map(|claim| claim.at(now));
         let conditions = [
             (shared.work.is_draining() || !shared.commands.is_open(), NotReady::ShuttingDown),
             (self.is_rejoining, NotReady::Rejoining),
             (is_fetching_state, NotReady::AwaitingState),
-            (primary_status.is_some_and(|s| s != PrimaryStatus::Yes), NotReady::NotPrimary),
         ];
         let accounts = inspection.multicast_credits.iter().chain(&inspection.unicast_credits);
         let unconsumed: u64 = accounts.map(|account| account.unconsumed).sum();

@@ -16,7 +16,7 @@ pub(crate) trait Service: Any + Debug + Send + Sync {
         Some(notice)
     }
 
-    /// Observes a view, a change of the primary status or an exclusion.
+    /// Observes a view or an exclusion.
     fn on_membership(&self, _shared: &Shared, _event: &AppEvent) {}
 
     /// Handles a request for the channel's state, or returns it for the application.

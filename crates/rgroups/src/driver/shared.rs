@@ -12,10 +12,9 @@ use crate::types::error::CloseError;
 use crate::types::stats::{Gauges, Stats};
 use crate::watch::Watch;
 use crate::{Address, Evicted, View};
+use rgroups_core::Uuid;
 use rgroups_core::node::QueueId;
-use rgroups_core::types::group::Minority;
 use rgroups_core::types::state_contents::Contents;
-use rgroups_core::{PrimaryClaim, PrimaryStatus, Uuid};
 use std::collections::HashMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -70,13 +69,6 @@ pub(crate) struct Shared {
     /// The members that block a send, set once it has been blocked for a second.
     pub(crate) blocked: Mutex<Option<Blocked>>,
     pub(crate) latest_state_digest: LatestStateDigest,
-    /// The primary status of this member's view and its expiry time, if the stack has PRIMARY.
-    pub(crate) claim: Mutex<Option<PrimaryClaim>>,
-    /// The [`Clock`] time, in nanoseconds, at which this member's primary status expires. Until
-    /// then, a send can be accepted without asking the stack whether the view is primary. It is
-    /// `u64::MAX` if sends never depend on the primary status, and 0 if they do and the view is not
-    /// known to be primary.
-    pub(crate) primary_lease_expiry: AtomicU64,
     /// How states are transferred. With STATE_SOCK, requesters connect to `acceptor`.
     pub(crate) transfer_mode: TransferMode,
     pub(crate) acceptor: Mutex<ListenerState>,
@@ -133,30 +125,6 @@ pub(crate) struct Blocked {
 }
 
 impl Shared {
-    /// Returns whether sends are refused because the view is not known to be primary.
-    pub(crate) fn is_refusing_sends(&self) -> bool {
-        let until = self.primary_lease_expiry.load(Ordering::Relaxed);
-        until != u64::MAX && until <= self.clock.now().0
-    }
-
-    /// Publishes this member's primary claim: the primary status of its view and when it expires.
-    pub(crate) fn set_claim(&self, claim: Option<PrimaryClaim>) {
-        let until = match claim {
-            Some(PrimaryClaim {
-                minority: Minority::Refuse,
-                primary_status: PrimaryStatus::Yes,
-                until,
-                ..
-            }) => until.0,
-            Some(PrimaryClaim { minority: Minority::Refuse, .. }) => 0,
-            Some(PrimaryClaim { minority: Minority::Report | Minority::Leave, .. }) | None => {
-                u64::MAX
-            }
-        };
-        self.primary_lease_expiry.store(until, Ordering::Relaxed);
-        *self.claim.lock().unwrap_or_else(PoisonError::into_inner) = claim;
-    }
-
     /// Returns the counters as of the driver's last event-loop iteration.
     pub(crate) fn stats(&self) -> Stats {
         let mut s = *self.stats.lock().unwrap_or_else(PoisonError::into_inner);

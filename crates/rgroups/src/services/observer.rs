@@ -1,9 +1,7 @@
 //! Reads the views and election leaders of a cluster without joining it.
 
 use crate::types::error::ObserveError;
-use crate::{
-    Address, Channel, ChannelBuilder, ConnectError, Leader, MemberReport, PrimaryStatus, View,
-};
+use crate::{Address, Channel, ChannelBuilder, ConnectError, Leader, MemberReport, View};
 use rgroups_core::Uuid;
 use rgroups_core::protocols::observer::{Observation, Observe};
 use std::collections::BTreeMap;
@@ -145,7 +143,6 @@ impl Observer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObservedView {
     view: View,
-    primary_status: Option<PrimaryStatus>,
     names: BTreeMap<Uuid, Arc<str>>,
     addresses: BTreeMap<Uuid, SocketAddr>,
     respondents: BTreeMap<Address, Option<MemberReport>>,
@@ -153,13 +150,12 @@ pub struct ObservedView {
 
 impl ObservedView {
     fn new(observation: Observation) -> Self {
-        let Observation { view, primary_status, names, addresses, respondents, .. } = observation;
+        let Observation { view, names, addresses, respondents, .. } = observation;
         let decode = |(member, report): (Uuid, Option<bytes::Bytes>)| {
             (Address(member), report.as_deref().and_then(MemberReport::decode))
         };
         Self {
             view: View::from_core(&view),
-            primary_status: primary_status.map(Into::into),
             names,
             addresses,
             respondents: respondents.into_iter().map(decode).collect(),
@@ -185,11 +181,6 @@ impl ObservedView {
     /// [`View::is_merge`] is always `false`.
     pub fn view(&self) -> &View {
         &self.view
-    }
-
-    /// Returns the primary status of the view, or `None` if the reporting member has no PRIMARY.
-    pub fn primary_status(&self) -> Option<PrimaryStatus> {
-        self.primary_status
     }
 
     /// Returns the logical name of a member, of the view's creator or of the leader. It is unknown if

@@ -216,21 +216,6 @@ pub const ALL: &[Code] = &[
         "no action needed: the other members will detect that it is gone and remove it",
     ),
     code(
-        "RG0306",
-        None,
-        "this member is not in the primary partition (the members allowed to keep working after \
-         a network split)",
-        "restore connectivity and wait for the partitions to merge (see \
-         docs/guide/partitions.md)",
-    ),
-    code(
-        "RG0307",
-        None,
-        "members have different settings for PRIMARY, the protocol that decides which members \
-         keep working after a network split",
-        "configure the same policy and quorum on every member",
-    ),
-    code(
         "RG0308",
         None,
         "a member appears to have failed and is being removed from the cluster",
@@ -366,14 +351,6 @@ pub const ALL: &[Code] = &[
         "a message was not sent: it timed out in flow control because a receiver has not \
          processed earlier messages",
         "speed up the named member, or change slow_member or slow_member_timeout in MFC and UFC",
-    ),
-    code(
-        "RG0418",
-        None,
-        "a message was not sent because this member is not in the primary partition (the members \
-         allowed to keep working after a network split)",
-        "send again after Event::Primary; PRIMARY.minority controls whether such sends are \
-         refused",
     ),
     code(
         "RG0419",
@@ -725,17 +702,9 @@ pub const ALL: &[Code] = &[
     code(
         "RG0902",
         None,
-        "a counter operation got no response in time; if its request was sent, it may still be \
-         applied",
+        "a counter operation got no response in time; it may still be applied",
         "check that the coordinator (the member that manages the counters) has the COUNTER \
          protocol, is responsive and is not cut off by a network split",
-    ),
-    code(
-        "RG0903",
-        None,
-        "a counter operation may or may not have been applied: the coordinator (the member that \
-         manages the counters) left before it responded",
-        "read the counter before repeating the operation",
     ),
     code(
         "RG0904",
@@ -849,13 +818,6 @@ pub const ALL: &[Code] = &[
         None,
         "a map change was applied on this member, but some other members have not confirmed it",
         "do not repeat the change: it is still in flight to the members that the message lists",
-    ),
-    code(
-        "RG1005",
-        None,
-        "a map change was not applied: it timed out while the members were synchronising their \
-         replicas after a membership change",
-        "retry; every member of the cluster must have opened the map",
     ),
     code(
         "RG1006",

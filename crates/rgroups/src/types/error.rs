@@ -303,13 +303,6 @@ pub enum SendError {
         /// The maximum number of pending requests.
         limit: u64,
     },
-    /// This member's view is not the primary one, and PRIMARY is configured with
-    /// `minority="refuse"`.
-    #[error(
-        "message was not sent: this member is not in the primary partition (the members allowed \
-         to keep working after a network split)"
-    )]
-    NotPrimary,
     /// The send waited `slow_member_timeout` for credit, and flow control is configured with
     /// `slow_member="fail"`. No part of the message was sent.
     #[error(
@@ -334,7 +327,6 @@ impl Diagnose for SendError {
             SendError::NoRsvp => "RG0431",
             SendError::Dropped | SendError::NoService(_) => "RG0436",
             SendError::TooManyRequests { .. } => "RG0801",
-            SendError::NotPrimary => "RG0418",
             SendError::SlowMember { .. } => "RG0417",
         }
     }
@@ -357,9 +349,6 @@ impl Diagnose for SendError {
                  MFC and UFC"
                     .into(),
             ),
-            SendError::NotPrimary => {
-                Some("wait for Event::Primary, or change PRIMARY.minority".into())
-            }
             SendError::Closed | SendError::NotMember(_) => None,
         }
     }
@@ -492,7 +481,6 @@ pub(crate) fn refusal(r: SendRefusal) -> SendError {
         SendRefusal::NoService(id) => SendError::NoService(id.0),
         SendRefusal::TooManyCalls { limit } => SendError::TooManyRequests { limit },
         SendRefusal::NoRsvp => SendError::NoRsvp,
-        SendRefusal::NotPrimary => SendError::NotPrimary,
         SendRefusal::NotSent { by } => {
             SendError::SlowMember { by: by.into_iter().map(Address).collect() }
         }

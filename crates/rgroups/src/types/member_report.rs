@@ -181,8 +181,6 @@ pub enum NotReady {
     AwaitingState,
     /// The view has too few voters.
     NoQuorum,
-    /// The stack has PRIMARY, and the view is not known to be primary.
-    NotPrimary,
     /// A reason that a later version has reported.
     #[serde(other)]
     Other,
@@ -199,7 +197,6 @@ impl fmt::Display for NotReady {
             Self::Rejoining => "rejoining",
             Self::AwaitingState => "waiting for state",
             Self::NoQuorum => "no quorum",
-            Self::NotPrimary => "not primary",
             Self::Other => "not ready",
         })
     }

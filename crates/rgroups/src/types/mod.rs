@@ -8,7 +8,6 @@ pub(crate) mod eviction;
 pub(crate) mod member_report;
 pub(crate) mod message;
 pub(crate) mod names;
-pub(crate) mod primary_status;
 mod serialization;
 pub(crate) mod state_error;
 pub(crate) mod stats;

@@ -122,9 +122,9 @@ fn only_the_jgroups_counter_depends_on_the_coordinator() {
         assert_eq!(b.counter("n").add_and_get(5).await, Ok(5));
         assert!(b.lock("l").try_lock(secs(5)).await.is_ok());
 
-        let counter = jgroups::Counter::new(&b, "n");
+        let counter = jgroups::Counter::new(&b, "n").timeout(secs(5));
         let error = counter.increment().await.unwrap_err().to_string();
-        assert!(error.contains("A does not have COUNTER"), "{error}");
+        assert!(error.contains("timed out waiting for coordinator A"), "{error}");
         a.close().await.unwrap();
         until(|| size(&b) == 1).await;
         assert_eq!(counter.increment().await, Ok(1));

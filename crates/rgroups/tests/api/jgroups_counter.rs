@@ -87,7 +87,7 @@ fn jgroups_counter_requires_a_partition_policy() {
     let error = block_on(Counter::new(&members[0].ch, "c").increment()).expect_err("no policy");
     assert_eq!((&error, error.code()), (&CounterError::NoPolicy, "RG0920"));
     let text = error.to_string();
-    assert!(text.contains("AllowSplitBrain") && text.contains("PRIMARY"), "{text}");
+    assert!(text.contains("AllowSplitBrain"), "{text}");
 }
 
 #[test]

@@ -7,11 +7,8 @@ use crate::common;
 
 use common::{Kind, TIMEOUT, config};
 use rgroups::jgroups::{Changes, LostEntry, MapError, MapEvent, ReplicatedMap};
-use rgroups::rpc::{Method, RpcError};
-use rgroups::{
-    Channel, ChannelBuilder, Config, Diagnose, ObjectValue, Partitions, PrimaryStatus, SendError,
-    block_on,
-};
+use rgroups::rpc::Method;
+use rgroups::{Channel, ChannelBuilder, Config, Diagnose, ObjectValue, Partitions, block_on};
 use std::net::SocketAddr;
 use std::sync::mpsc;
 use std::thread;
@@ -331,18 +328,10 @@ fn jgroups_map_shares_its_channel_with_rpcs_and_typed_maps() {
 }
 
 #[test]
-fn jgroups_map_refuses_changes_without_a_policy_or_in_a_minority() {
-    let put = |config: Config| {
-        let builder = ReplicatedMap::builder(Channel::builder(config));
-        let map = block_on(builder.open("map")).expect("joins");
-        wait_until(|| map.channel().primary_status() != Some(PrimaryStatus::Unknown));
-        let error = block_on(map.put("k", 1)).expect_err("the change is refused");
-        assert!(map.is_empty());
-        error
-    };
-    let error = put(total_order_config(Kind::InProcess));
+fn jgroups_map_refuses_changes_without_a_policy() {
+    let builder = ReplicatedMap::builder(Channel::builder(total_order_config(Kind::InProcess)));
+    let map = block_on(builder.open("map")).expect("joins");
+    let error = block_on(map.put("k", 1)).expect_err("the change is refused");
     assert!(matches!(error, MapError::NoPolicy), "{error}");
-    let config = total_order_config(Kind::InProcess).insert_above("GMS", "PRIMARY");
-    let error = put(config.and_then(|c| c.set("PRIMARY", "quorum", "2")).expect("valid"));
-    assert!(matches!(error, MapError::Call(RpcError::Send(SendError::NotPrimary))), "{error}");
+    assert!(map.is_empty());
 }

@@ -31,7 +31,6 @@ mod monitor;
 mod observer;
 mod panics;
 mod payloads;
-mod primary;
 mod prometheus;
 mod random_faults;
 mod rpc;

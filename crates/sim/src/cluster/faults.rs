@@ -149,9 +149,7 @@ impl Cluster {
         process.sealing = self.start_sealing(host);
         process.providers.0 = plan.providers().collect();
         process.commands.push_back(Command::Connect { cluster: Bytes::from_static(CLUSTER) });
-        process.map = self.settings.map.then(|| {
-            SharedMap::new(Replicator::new(id, |name| self.settings.plan.find(name).is_some()))
-        });
+        process.map = self.settings.map.then(|| SharedMap::new(Replicator::new(id)));
         self.members[host.0].process = Some(process);
         self.record(Some(incarnation), EventKind::Started);
         if self.votes(incarnation) {

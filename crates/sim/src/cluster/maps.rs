@@ -1,23 +1,16 @@
 //! Simulated applications that share a map ([`Settings::map`](super::Settings::map)), using the
 //! same state machines as real applications.
-//!
-//! Every member holds a replica of the map. A change is a totally ordered RPC to all members, and a
-//! `Commit` evaluates the responses. A `Replicator` applies incoming changes to the local replica,
-//! and fetches another member's replica by state transfer after a join or merge. Its `sync_status`
-//! says in which view the replica is in sync with the others; `NotInStep` means that a change was
-//! never sent because the replicas did not get in sync in time. The *primary status* says whether
-//! this side of a partition is the one that may act.
 
 use super::Cluster;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, MapChangeResult, MapHistoryEvent};
-use rgroups_core::services::map::{
-    Change, Commit, CommitFailure, Next, Replica, Replicator, ReplicatorAction,
+use rgroups_core::services::map::{Change, Replica, Replicator, ReplicatorAction};
+use rgroups_core::services::rpc::{
+    Call, Failure, Invocation, MemberResponse, Reply, Requested, Respond, Status, Wait,
 };
-use rgroups_core::services::rpc::{Call, Invocation, Requested, Respond, Wait};
 use rgroups_core::stack::app::StateEnd;
 use rgroups_core::wire::Flags;
-use rgroups_core::{AppEvent, Command, Duration, OpId, OpResult, ServiceRequest, Time};
+use rgroups_core::{AppEvent, Command, Duration, OpId, OpResult, ServiceRequest, Uuid};
 use std::collections::BTreeMap;
 
 /// The base operation id of map RPCs. Each kind of operation has its own id range.
@@ -32,20 +25,10 @@ pub(super) struct SharedMap {
     /// Whether the map accepts changes. It does once its initial state transfer has completed, or
     /// has found that no other member exists.
     open: bool,
-    /// Pending changes, keyed by their current RPC.
-    pub(super) changes: BTreeMap<OpId, PendingChange>,
+    /// The ids of the pending changes, keyed by their RPC.
+    pub(super) changes: BTreeMap<OpId, usize>,
     /// Number of RPCs issued, from which the next operation id is derived.
     calls: u64,
-}
-
-/// A map change that has not ended.
-#[derive(Debug)]
-pub(super) struct PendingChange {
-    change_id: usize,
-    /// The state machine that decides whether the change has ended or needs another RPC.
-    commit: Commit,
-    /// The deadline.
-    deadline: Time,
 }
 
 impl SharedMap {
@@ -64,17 +47,18 @@ impl Cluster {
     /// Returns `None` if the map is not open or the change is invalid.
     pub fn change(&mut self, name: &str, change: &Change, within: Duration) -> Option<usize> {
         let incarnation = self.incarnation(name)?;
-        let sync_status = self.map_of(incarnation).filter(|m| m.open)?.replicator.sync_status();
-        let commit = Commit::new(self.history.id(incarnation), change, sync_status).ok()?;
+        let invocation = Invocation::Values(change.to_call().ok()?);
         let change_id = self.history.entries.len();
+        let map = self.map_of(incarnation).filter(|m| m.open)?;
+        let op = map.next_rpc_op();
+        map.changes.insert(op, change_id);
         self.record(
             Some(incarnation),
             EventKind::Map(MapHistoryEvent::ChangeStarted(change_id, change.clone())),
         );
-        self.send_change_rpc(
-            incarnation,
-            PendingChange { change_id, commit, deadline: self.now + within },
-        );
+        let call =
+            Call { to: None, invocation, wait: Wait::All, flags: Flags::empty(), filter: None };
+        self.submit(incarnation, call.command(op, Some(within)));
         Some(change_id)
     }
 
@@ -82,16 +66,6 @@ impl Cluster {
     #[must_use]
     pub fn replica(&self, name: &str) -> Option<&Replica> {
         Some(self.process(name)?.map.as_ref()?.replicator.replica())
-    }
-
-    /// Records the map replica of `name` in the history.
-    pub fn sample_replica(&mut self, name: &str) {
-        if let Some(replica) = self.replica(name).cloned() {
-            self.record(
-                self.incarnation(name),
-                EventKind::Map(MapHistoryEvent::ReplicaSampled(replica)),
-            );
-        }
     }
 
     fn map_of(&mut self, incarnation: Incarnation) -> Option<&mut SharedMap> {
@@ -105,10 +79,6 @@ impl Cluster {
             AppEvent::View(view) => {
                 self.update_map(incarnation, |replicator| replicator.installed(view))
             }
-            AppEvent::Primary { view, primary_status } => self
-                .update_map(incarnation, |replicator| {
-                    replicator.primary_status(*view, *primary_status)
-                }),
             AppEvent::Rejoining { .. } => self.update_map(incarnation, Replicator::excluded),
             AppEvent::Notice(notice) => {
                 let request = notice.body.get::<Requested>();
@@ -156,22 +126,13 @@ impl Cluster {
     /// Applies `input` to the replicator, and performs the actions that it requests.
     fn update_map(&mut self, incarnation: Incarnation, input: impl FnOnce(&mut Replicator)) {
         let Some(map) = self.map_of(incarnation) else { return };
-        let before = map.replicator.sync_status().in_sync_view;
         input(&mut map.replicator);
-        if let Some(view) = map.replicator.sync_status().in_sync_view.filter(|v| Some(*v) != before)
-        {
-            self.record(Some(incarnation), EventKind::Map(MapHistoryEvent::InSync(view)));
-        }
         while let Some(map) = self.map_of(incarnation)
             && let Some(action) = map.replicator.poll()
         {
             match action {
                 ReplicatorAction::Answer(request, answer) => {
                     self.submit(incarnation, Respond { request, answer }.detached())
-                }
-                ReplicatorAction::Call(call) => {
-                    let command = call.command(map.next_rpc_op(), None);
-                    self.submit(incarnation, command);
                 }
                 ReplicatorAction::Fetch(from) => {
                     self.request_state(incarnation, Some(from), STATE_TIMEOUT)
@@ -183,35 +144,16 @@ impl Cluster {
         }
     }
 
-    fn send_change_rpc(&mut self, incarnation: Incarnation, pending: PendingChange) {
-        let timeout = pending.deadline.since(self.now);
-        let Some(map) = self.map_of(incarnation) else { return };
-        let (op, invocation) = (map.next_rpc_op(), Invocation::Values(pending.commit.call()));
-        map.changes.insert(op, pending);
-        let call =
-            Call { to: None, invocation, wait: Wait::All, flags: Flags::empty(), filter: None };
-        self.submit(incarnation, call.command(op, Some(timeout)));
-    }
-
     fn map_call_ended(&mut self, incarnation: Incarnation, op: OpId, result: &OpResult) {
         let Some(map) = self.map_of(incarnation) else { return };
-        let Some(mut pending) = map.changes.remove(&op) else { return };
+        let Some(change_id) = map.changes.remove(&op) else { return };
         let end = match result.clone().output::<Call>() {
-            Ok(outcome) => {
-                match pending.commit.ended(&outcome.responses, map.replicator.sync_status()) {
-                    Next::Call => return self.send_change_rpc(incarnation, pending),
-                    Next::End(Ok(answer)) => MapChangeResult::Done(answer),
-                    Next::End(Err(CommitFailure::NotInStep)) => MapChangeResult::NotDone,
-                    Next::End(Err(_)) => MapChangeResult::Unknown,
-                }
-            }
-            Err(rgroups_core::SendRefusal::Closed) => MapChangeResult::Unknown,
-            _ if pending.commit.was_applied() => MapChangeResult::Unknown,
-            _ => MapChangeResult::NotDone,
+            Ok(outcome) => change_result(self.history.id(incarnation), &outcome.responses),
+            Err(_) => MapChangeResult::Unanswered,
         };
         self.record(
             Some(incarnation),
-            EventKind::Map(MapHistoryEvent::ChangeEnded(pending.change_id, end)),
+            EventKind::Map(MapHistoryEvent::ChangeEnded(change_id, end)),
         );
     }
 
@@ -221,4 +163,19 @@ impl Cluster {
             self.wake(incarnation, self.settings.turn_delay);
         }
     }
+}
+
+fn change_result(local: Uuid, responses: &[MemberResponse]) -> MapChangeResult {
+    let mut result = MapChangeResult::Unknown;
+    for response in responses {
+        match &response.status {
+            Status::Answered(Reply::Value(value)) if response.member == local => {
+                result = MapChangeResult::Done(value.clone());
+            }
+            Status::Answered(_) | Status::Left | Status::Failed(Failure::CoveredByState) => {}
+            Status::Failed(Failure::MissingFromState) => return MapChangeResult::Unknown,
+            _ => return MapChangeResult::Unanswered,
+        }
+    }
+    result
 }

@@ -53,7 +53,6 @@ pub use objects::object_op_index;
 use payloads::Payloads;
 use rgroups_core::node::{Node, RawEvent};
 use rgroups_core::plan::StackPlan;
-use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::rsvp::RsvpConfig;
 use rgroups_core::types::send;
 use rgroups_core::wire::{Flags, Hints};
@@ -274,9 +273,6 @@ impl Cluster {
         }
         let mut history = History::default();
         history.store.clone_from(&settings.store);
-        if let Some(primary) = settings.plan.config::<PrimaryConfig>() {
-            history.primary = primary.clone();
-        }
         Self {
             now: Time::ZERO,
             rng: Rng::new(settings.seed),

@@ -13,16 +13,14 @@ use crate::connections::Incarnation;
 use crate::network::Host;
 use crate::store::{StoreEvent, StoreSetup};
 use rgroups_core::protocols::admission::NO_FC_ALLOWANCE;
-use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::services::counter::{CounterAction, CounterFailure};
-use rgroups_core::services::map::{Change, Replica};
+use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::{CallOutcome, Wait};
 use rgroups_core::stack::query::{CreditAccount, WindowGauge};
 use rgroups_core::types::extension::Extension;
-use rgroups_core::types::group::Minority;
 use rgroups_core::wire::Value;
 use rgroups_core::{
-    Duration, OpId, OpResult, Pool, SendRefusal, SyncLevel, Time, Trace, Uuid, View, ViewId,
+    Duration, OpId, OpResult, Pool, SendRefusal, SyncLevel, Time, Trace, Uuid, View,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,8 +46,6 @@ pub struct History {
     /// Every [`Trace::Admitted`] and [`Trace::Counted`]. They are kept apart from the history
     /// entries because they are numerous and only the credit oracle reads them.
     pub flow_control_entries: Vec<HistoryEntry>,
-    /// The configuration of PRIMARY, or the defaults if the stack has no PRIMARY.
-    pub primary: PrimaryConfig,
     /// The deployment of STORE, if the run has one.
     pub store: Option<StoreSetup>,
     by_identity: BTreeMap<Uuid, Incarnation>,
@@ -139,11 +135,6 @@ pub enum MapHistoryEvent {
     ChangeStarted(usize, Change),
     /// The change with this id ended.
     ChangeEnded(usize, MapChangeResult),
-    /// The replica is known to be current in this view.
-    InSync(ViewId),
-    /// The content of the replica, sampled after all faults have ended and all messages have had
-    /// time to arrive.
-    ReplicaSampled(Replica),
 }
 
 /// The result of a map change.
@@ -151,9 +142,9 @@ pub enum MapHistoryEvent {
 pub enum MapChangeResult {
     /// The change was applied and returned this value.
     Done(Value),
-    /// The change was not applied and never will be.
-    NotDone,
-    /// The change may have been applied, or may be applied later.
+    /// The RPC was refused, or a member did not execute it in time.
+    Unanswered,
+    /// A state transfer replaced the change, so it has no result.
     Unknown,
 }
 
@@ -438,18 +429,12 @@ impl History {
             .map(|(i, _)| i)
     }
 
-    /// Returns the history index at which the incarnation began to leave, either at the
-    /// application's request or because its view is not primary and `PRIMARY.minority` is `leave`.
+    /// Returns the history index at which the incarnation was asked to leave.
     #[must_use]
     pub fn leave_of(&self, incarnation: Incarnation) -> Option<usize> {
-        let automatic = self.primary.minority == Minority::Leave;
         self.entries
             .lifecycle_of(incarnation)
-            .find(|(_, f)| match f.event {
-                EventKind::LeaveRequested => true,
-                EventKind::Trace(Trace::Membership { state: "leaving" }) => automatic,
-                _ => false,
-            })
+            .find(|(_, f)| matches!(f.event, EventKind::LeaveRequested))
             .map(|(i, _)| i)
     }
 

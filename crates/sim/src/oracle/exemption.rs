@@ -99,15 +99,6 @@ exemptions! {
     DelayedByStateTransfer = "delivery-during-a-state-transfer",
     /// The response to a failed state request was taken as the response to the next one.
     LateStateResponse = "late-state-response",
-    /// With `minority="leave"`, the member closed its channel outside the primary view.
-    LeavingMinority = "leaving-a-minority",
-    /// Half or more of the last primary view crashed.
-    LostMajority = "lost-majority",
-    /// A quorum of restarted processes formed a primary view that does not succeed the previous
-    /// one.
-    QuorumRestart = "quorum-restart",
-    /// Every up-to-date replica of a map was lost.
-    LostReplicas = "lost-replicas",
 }
 
 impl fmt::Display for Exemption {

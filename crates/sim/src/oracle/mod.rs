@@ -3,8 +3,7 @@
 //! Each oracle reads the [`History`] and reports violations by invariant id. No oracle depends on
 //! the internals of a protocol. The letter of an id names its group: A views, B convergence, C
 //! delivery, D order, E credit, F memory, G stability, H synchronous sends, I state transfer, J
-//! RPC, K shared objects, M transport, N reporting to the application, O the simulator itself, P
-//! primary views.
+//! RPC, K shared objects, M transport, N reporting to the application, O the simulator itself.
 //!
 //! [`Conditions`] tells the oracles which guarantees and bounds apply to the run. They report each
 //! case to [`tally`], with the [`Exemption`] that excuses it, if any.
@@ -28,7 +27,6 @@ pub mod memory;
 mod objects;
 pub mod observability;
 pub mod order;
-pub mod primary;
 pub mod progress;
 pub mod roles;
 pub mod sequencer;
@@ -155,8 +153,8 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
         found.extend(order::check(h));
         found.extend(sequencer::check(seen, c));
     }
-    found.extend(counters::check(h, c.members));
-    found.extend(maps::check(h, c.members));
+    found.extend(counters::check(h));
+    found.extend(maps::check(h));
     found.extend(store::check(h, c.loss == 0.0 && c.dropped_by_path == 0));
     found.extend(wire::check(h, c));
     if c.flow_control {
@@ -168,7 +166,6 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
     }
     found.extend(stability::check(h));
     found.extend(calls::check(installed, c));
-    found.extend(primary::check(installed, c.members));
     limit_per_invariant(found)
 }
 

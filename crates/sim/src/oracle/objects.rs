@@ -2,7 +2,7 @@
 //! linearizability.
 
 use super::faults::Faults;
-use super::{Exemption, primary, tally};
+use super::tally;
 use crate::connections::Incarnation;
 use crate::history::{History, Phase};
 use crate::linearizability::Verdict;
@@ -39,44 +39,22 @@ impl<'a> Timeouts<'a> {
 pub(super) struct Availability {
     /// The time of convergence, if the run reached it.
     since: Option<Time>,
-    /// The documented exemption that excuses failures, if no primary view can form.
-    exemption: Option<Exemption>,
 }
 
 impl Availability {
-    pub(super) fn of(h: &History, members: u64) -> Self {
+    pub(super) fn of(h: &History) -> Self {
         let since = h.phase(Phase::Converged).map(|i| h.entries[i].at);
-        Self { since, exemption: primary::lost_majority(h, members) }
+        Self { since }
     }
 
     /// Returns whether the outcome of an operation that began at `begun` is a violation.
-    pub(super) fn violates(&self, invariant: &'static str, begun: Time, succeeded: bool) -> bool {
-        self.since.is_some_and(|at| begun >= at)
-            && tally::violates(invariant, succeeded, self.exemption)
+    pub(super) fn violates(&self, begun: Time, succeeded: bool) -> bool {
+        self.since.is_some_and(|at| begun >= at) && tally::violates("J5", succeeded, None)
     }
 }
 
-/// Checks the history of one object for linearizability, and describes a violation.
-///
-/// `check` evaluates the operations before a given time. If the object was reset, the operations
-/// before the reset must still be linearizable.
-pub(super) fn not_linearizable(
-    invariant: &'static str,
-    reset: Option<(Time, Exemption)>,
-    check: impl Fn(Time) -> Verdict,
-) -> Option<String> {
-    let full_verdict = check(Time(u64::MAX));
-    let verdict = match reset {
-        Some((at, exemption)) if !matches!(full_verdict, Verdict::Linearizable) => {
-            tally::violates(invariant, false, Some(exemption));
-            check(at)
-        }
-        Some((_, exemption)) => {
-            tally::violates(invariant, true, Some(exemption));
-            full_verdict
-        }
-        None => full_verdict,
-    };
+/// Counts the linearizability check of one object, and describes a violation.
+pub(super) fn not_linearizable(invariant: &'static str, verdict: Verdict) -> Option<String> {
     tally::checked(invariant, 1);
     match verdict {
         Verdict::Linearizable => None,

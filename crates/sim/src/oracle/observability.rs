@@ -125,16 +125,13 @@ mod tests {
     use super::super::fixtures::*;
     use super::*;
     use rgroups_core::Pool;
-    use rgroups_core::types::group::Minority;
 
     #[test]
-    fn unrequested_leave_violates_n1_unless_minority_leaves() {
+    fn unrequested_leave_violates_n1() {
         let mut h = three_members_in_one_view();
         push(&mut h, C, EventKind::Trace(Trace::Membership { state: "leaving" }));
         install(&mut h, A, 4, A, &[A, B]);
         assert_eq!(names(&check(&h)), ["N1"]);
-        h.primary.minority = Minority::Leave;
-        assert_eq!(check(&h), []);
     }
 
     #[test]

@@ -13,7 +13,6 @@ use super::transfers::Transfers;
 use super::{Conditions, Exemption, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId, Phase};
-use rgroups_core::types::group::Minority;
 use rgroups_core::{Duration, Time, Trace, Uuid, View};
 use std::collections::BTreeMap;
 
@@ -163,11 +162,6 @@ impl<'a> Obligations<'a> {
             // The way in which the member ended decides whether it may lose messages. A crash
             // without a preceding leave is checked in `undelivered_at_rest` instead.
             let exemption = match h.entries[end].event {
-                EventKind::Left { .. }
-                    if end == leave_began && h.primary.minority == Minority::Leave =>
-                {
-                    Some(Exemption::LeavingMinority)
-                }
                 EventKind::Left { confirmed } => {
                     (reported || !confirmed).then_some(Exemption::IncompleteClose)
                 }
@@ -217,7 +211,7 @@ impl<'a> Obligations<'a> {
         // by this time.
         const RECOVERY: Duration = Duration::from_secs(1);
         let h = self.h;
-        let (credit_waits, refusals) = (credit_waits(h), super::primary::non_primary_periods(h));
+        let credit_waits = credit_waits(h);
         let time =
             |history_index: usize| h.entries.get(history_index).map_or(Time(u64::MAX), |f| f.at);
         let mut found = Vec::new();
@@ -234,12 +228,6 @@ impl<'a> Obligations<'a> {
             let credit_waits =
                 credit_waits.iter().filter(|w| senders.contains(&w.of)).map(|w| (w.from, w.to));
             let faults = faults.spans().iter().map(|s| (s.from, s.to + recovery));
-            // A synchronous send is timed from its submission, but is accepted only in a primary
-            // view. Periods in which the sender's view was not primary therefore extend the
-            // deadline.
-            let non_primary_periods =
-                refusals.iter().filter(|r| r.0 == sent.sender && sent.sync.is_some());
-            let credit_waits = credit_waits.chain(non_primary_periods.map(|r| (r.1, r.2)));
             let delays: Vec<(Time, Time)> =
                 credit_waits.chain(faults).filter(|d| d.1 >= at).collect();
             for to in self.addressees(*m, *accepted) {

@@ -11,8 +11,6 @@ pub enum Feature {
     /// Synchronous sends, which wait for acknowledgements from the receivers. Also adds flushes,
     /// application failures and unusual flow control settings.
     SyncSends,
-    /// The PRIMARY protocol, which decides which side of a network partition is the primary one.
-    Primary,
     /// View synchrony: members that install the same next view deliver the same multicasts before
     /// it.
     ViewSynchrony,
@@ -20,13 +18,13 @@ pub enum Feature {
     TotalOrder,
     /// RPCs between the members.
     Rpcs,
-    /// Operations on cluster-wide counters. Implies `Primary`.
+    /// Operations on cluster-wide counters.
     Counters,
     /// State transfer: members fetch the application state when they start and at random times.
     StateTransfer,
     /// The STORE protocol, with locks, semaphores, elections, counters and maps.
     Store,
-    /// Concurrent updates of a replicated map. Implies `TotalOrder` and `Primary`.
+    /// Concurrent updates of a replicated map. Implies `TotalOrder`.
     Maps,
     /// Bursts of small multicasts, mostly sent close in time to a fault or another event.
     Bursts,
@@ -56,9 +54,8 @@ pub enum Feature {
 
 impl Feature {
     /// All features.
-    pub const ALL: [Feature; 19] = [
+    pub const ALL: [Feature; 18] = [
         Feature::SyncSends,
-        Feature::Primary,
         Feature::ViewSynchrony,
         Feature::TotalOrder,
         Feature::Rpcs,
@@ -83,7 +80,6 @@ impl Feature {
     pub fn name(self) -> &'static str {
         match self {
             Feature::SyncSends => "sends",
-            Feature::Primary => "primary",
             Feature::ViewSynchrony => "vsync",
             Feature::TotalOrder => "order",
             Feature::Rpcs => "calls",
@@ -125,7 +121,6 @@ impl RunSpec {
     pub(super) fn feature_flag_mut(&mut self, feature: Feature) -> &mut bool {
         match feature {
             Feature::SyncSends => &mut self.sends,
-            Feature::Primary => &mut self.primary,
             Feature::ViewSynchrony => &mut self.vsync,
             Feature::TotalOrder => &mut self.order,
             Feature::Rpcs => &mut self.calls,

@@ -3,8 +3,6 @@
 
 use super::{Configuration, Feature, Profile, RunSpec, Stack, Transport};
 use rgroups_core::Rng;
-use rgroups_core::protocols::primary::PrimaryPolicy;
-use rgroups_core::types::group::Minority;
 use std::collections::BTreeMap;
 
 /// Maps seeds to run specifications.
@@ -38,10 +36,6 @@ pub struct Generator {
     pub features: BTreeMap<Feature, bool>,
     /// `SEQUENCER.uniform`. `true` implies total order.
     pub uniform: Option<bool>,
-    /// `PRIMARY.policy`. Implies PRIMARY.
-    pub policy: Option<PrimaryPolicy>,
-    /// `PRIMARY.minority`. Implies PRIMARY.
-    pub minority: Option<Minority>,
     /// The name of a deliberate protocol bug to enable, to test that the simulator detects it.
     pub mutant: Option<String>,
 }
@@ -52,12 +46,8 @@ const DEFAULT_MEMBERS: usize = 5;
 const MEMBERS: [usize; 16] = [2, 2, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5, 6, 7, 8, 9];
 
 /// Pairs of a feature and another feature that it requires.
-const REQUIRES: [(Feature, Feature); 4] = [
-    (Feature::SplitBrain, Feature::Store),
-    (Feature::Maps, Feature::TotalOrder),
-    (Feature::Maps, Feature::Primary),
-    (Feature::Counters, Feature::Primary),
-];
+const REQUIRES: [(Feature, Feature); 2] =
+    [(Feature::SplitBrain, Feature::Store), (Feature::Maps, Feature::TotalOrder)];
 
 /// Returns the fraction of seeds that have `feature`.
 fn feature_probability(feature: Feature) -> f64 {
@@ -73,7 +63,7 @@ fn feature_probability(feature: Feature) -> f64 {
         | Feature::DiscoveryStore
         | Feature::ClusterKey
         | Feature::Ethernet => 0.25,
-        Feature::Primary | Feature::Counters | Feature::Maps | Feature::Variants => 0.15,
+        Feature::Counters | Feature::Maps | Feature::Variants => 0.15,
         Feature::SplitBrain => 0.08,
     }
 }
@@ -94,30 +84,15 @@ impl Generator {
         if self.uniform == Some(true) && pinned(Feature::TotalOrder, false) {
             return Err("--uniform requires --order".into());
         }
-        if self.configures_primary() && pinned(Feature::Primary, false) {
-            return Err("--policy and --minority require --primary".into());
-        }
-        if pinned(Feature::Maps, true) && !self.allows(Feature::Maps, Stack::CreditBased) {
-            return Err("--maps requires --minority refuse".into());
-        }
         // Drawn choices never conflict with pinned ones, so checking one seed suffices.
         Configuration::draw(0, &self.run_spec(0)).validate()
-    }
-
-    /// Returns whether an attribute of the PRIMARY protocol is pinned.
-    fn configures_primary(&self) -> bool {
-        self.policy.is_some() || self.minority.is_some()
     }
 
     /// Returns whether `feature` is compatible with the pinned choices.
     fn allows(&self, feature: Feature, stack: Stack) -> bool {
         let mut needed = REQUIRES.iter().filter(|(f, _)| *f == feature);
         needed.all(|(_, n)| self.features.get(n) != Some(&false))
-            && match feature {
-                Feature::ViewSynchrony => stack == Stack::CreditBased,
-                Feature::Maps => self.minority.is_none_or(|m| m == Minority::Refuse),
-                _ => true,
-            }
+            && (feature != Feature::ViewSynchrony || stack == Stack::CreditBased)
     }
 
     /// Draws the spec of `seed`. Every choice consumes its random number even if it is pinned, so
@@ -142,10 +117,6 @@ impl Generator {
             *run_spec.feature_flag_mut(feature) =
                 rng.chance(feature_probability(feature)) && self.allows(feature, run_spec.stack);
         }
-        use Minority::*;
-        use PrimaryPolicy::*;
-        run_spec.policy = pick(rng, &[KeepMajority, KeepMajority, StaticQuorum, KeepOldest]);
-        run_spec.minority = pick(rng, &[Report, Report, Refuse, Leave]);
         // Drawn last, so that the other choices of a seed do not depend on them.
         run_spec.names = rng.chance(feature_probability(Feature::HostNames));
         run_spec.ethernet = rng.chance(feature_probability(Feature::Ethernet));
@@ -172,20 +143,11 @@ impl RunSpecSource for Generator {
             *run_spec.feature_flag_mut(*feature) = *on;
         }
         run_spec.order |= self.uniform == Some(true);
-        run_spec.primary |= self.configures_primary();
-        if run_spec.maps {
-            run_spec.minority = Minority::default();
-        }
-        if !run_spec.has_primary() {
-            (run_spec.policy, run_spec.minority) = Default::default();
-        }
         RunSpec {
             members: self.members.unwrap_or(run_spec.members),
             stack: self.stack.unwrap_or(run_spec.stack),
             transport: self.transport,
             uniform: self.uniform,
-            policy: self.policy.unwrap_or(run_spec.policy),
-            minority: self.minority.unwrap_or(run_spec.minority),
             mutant: self.mutant.clone(),
             ..run_spec
         }

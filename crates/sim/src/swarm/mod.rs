@@ -24,13 +24,9 @@ pub(crate) use run::is_one_group;
 pub use run::{
     Outcome, Stats, check_packet_size_independence, replay, run_configuration, run_seed,
 };
-pub use saved::attribute;
 
 pub use shrink::{Selection, ShrinkResult, shrink};
 
-use rgroups_core::protocols::primary::PrimaryPolicy;
-use rgroups_core::types::attributes::AttrValue;
-use rgroups_core::types::group::Minority;
 use std::fmt;
 use std::str::FromStr;
 
@@ -157,12 +153,6 @@ pub struct RunSpec {
     /// Many sends are synchronous, at all acknowledgement levels, and flow control has unusual
     /// settings.
     pub sends: bool,
-    /// The stack has PRIMARY, which decides which side of a partition is the primary one.
-    pub primary: bool,
-    /// `PRIMARY.policy`, if the stack has PRIMARY.
-    pub policy: PrimaryPolicy,
-    /// `PRIMARY.minority`, if the stack has PRIMARY. Maps always use `refuse`.
-    pub minority: Minority,
     /// View synchrony (`GMS.view_synchrony`) is enabled.
     pub vsync: bool,
     /// The stack has SEQUENCER, which delivers multicasts in total order.
@@ -171,7 +161,7 @@ pub struct RunSpec {
     pub uniform: Option<bool>,
     /// Applications issue RPCs.
     pub calls: bool,
-    /// The stack has COUNTER and PRIMARY, and applications use counters.
+    /// The stack has COUNTER, and applications use counters.
     pub counters: bool,
     /// Members fetch state on start and on demand.
     pub states: bool,
@@ -179,7 +169,7 @@ pub struct RunSpec {
     pub store: bool,
     /// As `store`, but the voters accept split brain instead of requiring a quorum.
     pub split_brain: bool,
-    /// The stack has SEQUENCER and PRIMARY with `minority` set to `refuse`, and applications share
+    /// The stack has SEQUENCER, and applications share
     /// a map.
     pub maps: bool,
     /// Applications send bursts of multicasts around every fault, which pass through the stack as
@@ -215,7 +205,6 @@ impl RunSpec {
             members,
             stack: Stack::default(),
             sends: false,
-            primary: false,
             vsync: false,
             order: false,
             calls: false,
@@ -235,15 +224,8 @@ impl RunSpec {
             ping_store: false,
             transport: None,
             uniform: None,
-            policy: PrimaryPolicy::default(),
-            minority: Minority::default(),
             mutant: None,
         }
-    }
-
-    /// Returns whether the stack has PRIMARY.
-    fn has_primary(&self) -> bool {
-        self.primary || self.counters || self.maps
     }
 
     /// Returns whether the stack has SEQUENCER.
@@ -263,12 +245,6 @@ impl RunSpec {
         words.extend(self.transport.map(|t| format!("--transport {}", t.name())));
         words.extend(self.features().into_iter().map(|f| format!("--{}", f.name())));
         words.extend(self.uniform.map(|uniform| format!("--uniform={uniform}")));
-        if self.policy != PrimaryPolicy::default() {
-            words.push(format!("--policy {}", self.policy.show()));
-        }
-        if self.minority != Minority::default() && !self.maps {
-            words.push(format!("--minority {}", self.minority.show()));
-        }
         words.extend(self.mutant.iter().map(|m| format!("--mutant {m}")));
         words.join(" ")
     }

@@ -11,12 +11,10 @@ use crate::oracle::WindowCapacity;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::failure::{FdAllConfig, FdSockConfig};
 use rgroups_core::protocols::frag::{Frag3Config, Frag4Config};
-use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::protocols::state::StateConfig;
 use rgroups_core::services::counter::CounterConfig;
 use rgroups_core::types::attributes::{AttrValue, ByteSize};
-use rgroups_core::types::group::Minority;
 use rgroups_core::{Duration, Rng};
 use std::str::FromStr;
 
@@ -253,14 +251,6 @@ impl Configuration {
         if run_spec.names && plan.find("TCPPING").is_some() {
             let hosts: Vec<_> = (0..run_spec.members).map(|i| named_endpoint(Host(i))).collect();
             plan = plan.with("TCPPING", "initial_hosts", &hosts.show());
-        }
-        if run_spec.has_primary() {
-            let minority = if run_spec.maps { Minority::Refuse } else { run_spec.minority };
-            plan = plan
-                .insert_above("GMS", PrimaryConfig::default())
-                .with("PRIMARY", "quorum", &(run_spec.members / 2 + 1).to_string())
-                .with("PRIMARY", "policy", &run_spec.policy.show())
-                .with("PRIMARY", "minority", &minority.show());
         }
         if run_spec.is_ordered() {
             let uniform = self.stack_params.uniform;

@@ -429,7 +429,6 @@ impl Run {
         self.cluster.note(EventKind::Phase(Phase::AtRest));
         self.cluster.sample();
         self.cluster.sample_quiescent();
-        names.iter().for_each(|name| self.cluster.sample_replica(name));
         names.iter().for_each(|name| self.cluster.sample_store(name));
     }
 

@@ -16,7 +16,6 @@ use crate::network::Link;
 use crate::oracle::WindowCapacity;
 use crate::script::Words;
 use crate::store::StoreSetup;
-use rgroups_core::types::attributes::AttrValue;
 use std::fmt;
 use std::str::FromStr;
 
@@ -34,9 +33,6 @@ impl fmt::Display for Configuration {
         let features: Vec<&str> = run_spec.features().into_iter().map(Feature::name).collect();
         if !features.is_empty() {
             writeln!(f, "features {}", features.join(" "))?;
-        }
-        if run_spec.has_primary() {
-            writeln!(f, "primary {} {}", run_spec.policy.show(), run_spec.minority.show())?;
         }
         if self.metadata {
             writeln!(f, "metadata")?;
@@ -141,10 +137,6 @@ impl Configuration {
                     *run_spec.feature_flag_mut(name.parse()?) = true;
                 }
             }
-            "primary" => {
-                run_spec.policy = attribute(w.next("the policy")?)?;
-                run_spec.minority = attribute(w.next("the minority setting")?)?;
-            }
             "metadata" => self.metadata = true,
             "store" => self.store = Some(StoreSetup::read(w)?),
             "uniform" => t.uniform = true,
@@ -185,15 +177,6 @@ impl Configuration {
         }
         w.end()
     }
-}
-
-/// Parses the value of a protocol attribute, such as a primary policy.
-///
-/// # Errors
-///
-/// Returns a message that lists the accepted values.
-pub fn attribute<T: AttrValue>(text: &str) -> Result<T, String> {
-    T::parse(text).ok_or_else(|| format!("expected {}, found {text:?}", T::KIND))
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@
 //! A member that dropped or failed to process a covered message must be listed as `failed`.
 
 use rgroups_core::plan::StackPlan;
-use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::stack::app::{SyncEnd, SyncOutcome};
 use rgroups_core::types::send;
@@ -296,28 +295,6 @@ fn close_waits_for_ordered_messages_to_arrive() {
             |(_, f): (usize, &HistoryEntry)| matches!(f.event, EventKind::Undelivered(_));
         let reported = c.history().entries_of(b).any(reported);
         assert_eq!(reported, consumed_at(&c, "C", last).is_none(), "preset {i}");
-    }
-}
-
-#[test]
-fn member_leaving_minority_reports_queued_messages() {
-    for queued in [false, true] {
-        let plan = StackPlan::udp()
-            .with("MFC", "max_credits", "200000")
-            .insert_above("GMS", PrimaryConfig::default())
-            .with("PRIMARY", "quorum", "3")
-            .with("PRIMARY", "minority", "leave");
-        let mut c = group(23, plan);
-        let b = c.incarnation("B").expect("member should be running");
-        // B's application does not consume its own multicasts, so B returns no credit to itself.
-        // The large message therefore stays queued even after B has excluded the others.
-        c.consumption("B", Consumption::Stopped);
-        send_all(&mut c, "B", usize::from(queued), &multicast(false, 1_000_000));
-        c.partition(&[&["A", "C"], &["B"]]);
-        assert!(c.run_until(120 * SECOND, |c| c.history().end_of(b).is_some()));
-        let reported =
-            |(_, f): (usize, &HistoryEntry)| matches!(f.event, EventKind::Undelivered(_));
-        assert_eq!(c.history().entries_of(b).any(reported), queued);
     }
 }
 

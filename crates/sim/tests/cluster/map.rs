@@ -5,7 +5,6 @@
 //! selects.
 
 use rgroups_core::plan::StackPlan;
-use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::services::map::{Change, surviving_partition};
 use rgroups_core::wire::Value;
@@ -23,12 +22,8 @@ fn key(n: usize) -> Value {
 }
 
 fn group(seed: u64, names: &[&str]) -> Cluster {
-    group_with(StackPlan::udp(), seed, names)
-}
-
-fn group_with(plan: StackPlan, seed: u64, names: &[&str]) -> Cluster {
     let link = Link { loss: 0.02, ..Link::lan() };
-    let plan = plan.insert_below("FRAG2", SequencerConfig::default());
+    let plan = StackPlan::udp().insert_below("FRAG2", SequencerConfig::default());
     let mut c = Cluster::new(Settings { link, map: true, ..Settings::new(seed, plan) });
     for name in names {
         c.start(name);
@@ -175,42 +170,4 @@ fn merge_keeps_replica_of_surviving_subgroup() {
         c.run_for(CHANGE_TIMEOUT + SECOND);
         assert_replicas_equal(&c, &NAMES, &format!("seed {seed}"));
     }
-}
-
-fn five_with_primary() -> (Cluster, [&'static str; 5]) {
-    let names = ["A", "B", "C", "D", "E"];
-    let plan = StackPlan::udp().insert_above("GMS", PrimaryConfig::default());
-    let plan = plan.with("PRIMARY", "quorum", "3").with("PRIMARY", "minority", "refuse");
-    (group_with(plan, 1, &names), names)
-}
-
-/// Puts `value` and returns the outcome of the change.
-fn put(c: &mut Cluster, writer: &str, value: i32) -> MapChangeResult {
-    let change = Change::Put { key: key(0), value: Value::Int(value) };
-    let change_id = c.change(writer, &change, 100 * SECOND).expect("member should be running");
-    c.run_for(101 * SECOND);
-    outcomes(c).find(|(n, _)| *n == change_id).expect("the change has ended").1.clone()
-}
-
-#[test]
-fn isolated_sequencer_does_not_report_change_as_done() {
-    let (mut c, names) = five_with_primary();
-    c.partition(&[&names[..1], &names[1..]]);
-    assert_eq!(put(&mut c, "A", 1), MapChangeResult::Unknown);
-    assert_eq!(put(&mut c, "A", 2), MapChangeResult::NotDone);
-    assert_eq!(put(&mut c, "B", 3), MapChangeResult::Done(Value::Null));
-}
-
-#[test]
-fn merge_prefers_primary_replica_over_larger_subgroup() {
-    let (mut c, names) = five_with_primary();
-    c.partition(&[&names[..3], &names[3..]]);
-    c.run_for(100 * SECOND);
-    c.partition(&[&names[..2], &names[2..]]);
-    await_view(&mut c, &names[2..]);
-    assert_eq!(put(&mut c, "A", 1), MapChangeResult::Done(Value::Null));
-    c.heal();
-    await_view(&mut c, &names);
-    assert_eq!(put(&mut c, "E", 2), MapChangeResult::Done(Value::Int(1)));
-    assert_replicas_equal(&c, &names, "merged");
 }

@@ -1,13 +1,12 @@
 //! Every partition of five members into two sides, symmetric or one-way, optionally with a crash.
-//! The group must converge to one view within 15 s of healing, never have two primary views, and
+//! The group must converge to one view within 15 s of healing, and
 //! pass all oracles.
 //!
 //! By default every eleventh case runs. `RGROUPS_WHOLE_MATRIX=1` runs all cases and compares the
 //! result with `docs/reference/partition-matrix.md`; `RGROUPS_REWRITE=1` regenerates that page.
 
+use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
-use rgroups_core::protocols::primary::PrimaryConfig;
-use rgroups_core::{Duration, PrimaryStatus, Trace};
 use rgroups_sim::cluster::{Cluster, Outgoing, Settings, transport_addresses};
 use rgroups_sim::history::{EventKind, Phase};
 use rgroups_sim::oracle;
@@ -81,10 +80,7 @@ fn cases() -> Vec<Case> {
 
 fn plan(udp: bool) -> StackPlan {
     let base = if udp { StackPlan::udp() } else { StackPlan::tcp(transport_addresses(5)) };
-    base.with("FD_ALL3", "interval", "1000")
-        .with("FD_ALL3", "timeout", "5000")
-        .insert_above("GMS", PrimaryConfig::default())
-        .with("PRIMARY", "quorum", "3")
+    base.with("FD_ALL3", "interval", "1000").with("FD_ALL3", "timeout", "5000")
 }
 
 fn conditions() -> Conditions {
@@ -114,20 +110,6 @@ fn share_a_view(c: &Cluster, of: &[&str]) -> bool {
         && of.iter().all(|n| c.view(n) == first)
 }
 
-/// Returns whether the member considers its view primary, according to its latest trace event.
-fn considers_itself_primary(c: &Cluster, name: &str) -> bool {
-    let incarnation = c.incarnation(name);
-    let reported = c.history().entries.iter().rev().find_map(|f| match &f.event {
-        EventKind::Trace(Trace::Primary { primary_status, lasts, .. })
-            if f.incarnation == incarnation =>
-        {
-            Some(*primary_status == PrimaryStatus::Yes && f.at + *lasts > c.now())
-        }
-        _ => None,
-    });
-    incarnation.is_some() && reported == Some(true)
-}
-
 /// Makes every member multicast once every 100 ms for `duration`.
 fn run_traffic(c: &mut Cluster, duration: Duration) {
     let until = c.now() + duration;
@@ -141,8 +123,6 @@ fn run_traffic(c: &mut Cluster, duration: Duration) {
 
 /// The result of one case, as a row of the table.
 struct Row {
-    /// The side that is primary at the end of the partition.
-    primary: &'static str,
     /// Number of view installations, summed over all members.
     views: usize,
     /// Time from the heal until all members share one view.
@@ -172,13 +152,6 @@ fn run(case: &Case, udp: bool, seed: u64) -> Row {
         c.crash(name);
     }
     run_traffic(&mut c, SECOND * 12);
-    let has_primary = |side: &[&str]| side.iter().any(|n| considers_itself_primary(&c, n));
-    let primary = match (has_primary(&case.smaller), has_primary(&case.larger)) {
-        (true, true) => "both",
-        (true, false) => "smaller",
-        (false, true) => "larger",
-        (false, false) => "none",
-    };
     c.note(EventKind::Phase(Phase::Healed));
     c.heal();
     let began = c.now();
@@ -204,7 +177,7 @@ fn run(case: &Case, udp: bool, seed: u64) -> Row {
     let views =
         c.history().entries.iter().filter(|f| matches!(f.event, EventKind::View(_))).count();
     problems.extend(oracle::check_all(c.history(), &conditions()).iter().map(ToString::to_string));
-    Row { primary, views, convergence, problems }
+    Row { views, convergence, problems }
 }
 
 /// Returns whether all cases run, which is needed to generate the page.
@@ -221,9 +194,8 @@ fn stride() -> usize {
 fn matrix(udp: bool) -> (String, Vec<String>) {
     let (mut table, mut failures) = (String::new(), Vec::new());
     let transport = if udp { "UDP" } else { "TCP" };
-    let _ =
-        writeln!(table, "| {transport}: partition | cut | crash | primary | views | convergence |");
-    let _ = writeln!(table, "|---|---|---|---|---|---|");
+    let _ = writeln!(table, "| {transport}: partition | cut | crash | views | convergence |");
+    let _ = writeln!(table, "|---|---|---|---|---|");
     for (i, case) in cases().iter().enumerate().step_by(stride()) {
         let row = run(case, udp, 100 + i as u64);
         let victim = match case.crash {
@@ -232,10 +204,10 @@ fn matrix(udp: bool) -> (String, Vec<String>) {
             Crash::OnLarger => "larger side",
         };
         let partition = format!("{} / {}", case.smaller.join(""), case.larger.join(""));
-        let (cut, primary, views) = (case.cut.label(), row.primary, row.views);
+        let cut = case.cut.label();
+        let views = row.views;
         let seconds = row.convergence.as_secs_f64();
-        let line =
-            format!("| {partition} | {cut} | {victim} | {primary} | {views} | {seconds:.1} s |");
+        let line = format!("| {partition} | {cut} | {victim} | {views} | {seconds:.1} s |");
         failures.extend(row.problems.iter().map(|f| format!("{transport} {line} {f}")));
         let _ = writeln!(table, "{line}");
     }
@@ -243,7 +215,7 @@ fn matrix(udp: bool) -> (String, Vec<String>) {
 }
 
 #[test]
-fn every_partition_heals_with_at_most_one_primary() {
+fn every_partition_heals() {
     let (udp, mut failures) = matrix(true);
     let (tcp, more) = matrix(false);
     failures.extend(more);
@@ -270,17 +242,16 @@ is generated; do not edit it. To regenerate it, run:
 RGROUPS_REWRITE=1 cargo test --release -p rgroups-sim --test cluster partition_matrix::
 ```
 
-The members run the UDP or TCP preset with a failure detection timeout of 5 s and PRIMARY with
-`keep_majority`, and multicast continuously. The partition lasts 20 s. In cases with a crash, a
+The members run the UDP or TCP preset with a failure detection timeout of 5 s,
+and multicast continuously. The partition lasts 20 s. In cases with a crash, a
 member crashes 8 s into the partition.
 
 - *cut*: the direction in which packets are dropped.
 - *crash*: the side on which a member crashes.
-- *primary*: the side that is primary at the end of the partition.
 - *views*: the number of view installations, summed over all members.
 - *convergence*: the time from the end of the partition until all members share one view.
 
-The test fails if convergence takes longer than 15 s, if two views are primary at the same time, or
+The test fails if convergence takes longer than 15 s or
 if an oracle reports a violation. By default, and in CI, it runs every eleventh case.
 `RGROUPS_WHOLE_MATRIX=1` runs all cases and also fails if this page is stale.
 ";

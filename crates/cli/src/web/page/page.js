@@ -169,7 +169,7 @@ function ring(group, index) {
     .filter(j => j !== i && indices.includes(j)).map(j => arrow(at(i), at(j), size + 3)));
   const label = 8 * Math.max(1, ...indices.map(i => shorten(snapshot.members[i].name).length));
   const [w, h] = [Math.max(radius, 54) + size + 14 + label, Math.max(radius, 54) + size + 22 + (dense ? label : 0)];
-  const caption = `View ${group.view}, ${plural(group.size, 'member')}${group.primary ? `, primary: ${group.primary}` : ''}`;
+  const caption = `View ${group.view}, ${plural(group.size, 'member')}`;
   return html('figure', { class: dense ? 'large' : '' },
     svg('svg', { viewBox: `${-w} ${-h} ${2 * w} ${2 * h}`, role: 'img', 'aria-label': printable(caption) },
       svg('circle', { class: 'ring', r: radius }), waits, indices.map(node)),

@@ -113,7 +113,7 @@ impl Admission {
 
     /// Returns the number of accepted messages that are still queued and the members that block
     /// them.
-    pub(super) fn unsent(&self, cx: &Cx<'_>) -> Option<Outstanding> {
+    fn unsent(&self, cx: &Cx<'_>) -> Option<Outstanding> {
         // A lower queue may drain while the nearest one waits, which is progress too.
         let queues = cx.ask_all_below(|reply| Query::Unsent(reply)).into_iter();
         let below = queues

@@ -25,9 +25,9 @@ use crate::types::small_map::SmallMap;
 use crate::wire::{Address, Flags, Hints};
 use crate::{
     AckEvent, AppEvent, Command, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, GroupChange,
-    Interests, MembershipEvent, Message, MessageRun, OpId, Operation, Pool, PrimaryStatus,
-    Protocol, Query, Replied, RunFlow, SendRefusal, SendToken, Spec, StateEvent, TimerKey, Traffic,
-    Uuid, ViewId, Withdrawal,
+    Interests, MembershipEvent, Message, MessageRun, OpId, Operation, Pool, Protocol, Query,
+    Replied, RunFlow, SendRefusal, SendToken, Spec, StateEvent, TimerKey, Traffic, Uuid, ViewId,
+    Withdrawal,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -204,11 +204,7 @@ impl Admission {
         let key = key_of(&msg);
         let bytes = msg.length() as u64;
         let behind = self.waiting.contains_key(&key);
-        let mut capacity = self.capacity_for(&msg, cx);
-        if msg.token.is_some() && suspended(cx).is_some() {
-            capacity.queue_open = false;
-            capacity.limited_by = primary_blockers(cx);
-        }
+        let capacity = self.capacity_for(&msg, cx);
         let enters = !behind && capacity.queue_open;
         if !enters && (try_only || self.count >= self.config.max_waiting) {
             return cx.discard(&mut msg, SendRefusal::WouldBlock { by: capacity.limited_by });
@@ -290,9 +286,6 @@ impl Admission {
         }
         if let Some(refusal) = too_large(&send.message, cx) {
             return Some(refusal);
-        }
-        if send.op.is_some() && suspended(cx) == Some(PrimaryStatus::No) {
-            return Some(SendRefusal::NotPrimary);
         }
         let no_rsvp =
             send.sync.is_some() && cx.ask_below(|reply| Query::PendingSyncSends(reply)).is_none();
@@ -377,7 +370,6 @@ impl Admission {
         // they report does not reflect them yet. Count the bytes and messages passed down here.
         let (mut bytes, mut messages) = (0u64, 0u64);
         let mut paths: Vec<Path> = Vec::new();
-        let suspended = suspended(cx).is_some();
         let mut free_rsvp_ids = match cx.ask_below(|reply| Query::PendingSyncSends(reply)) {
             Some(open) => (MAX_OUTSTANDING as u64).saturating_sub(open),
             _ => u64::MAX,
@@ -391,13 +383,9 @@ impl Admission {
                 capacity.free_bytes = capacity.free_bytes.min(left);
             }
             let mut open = capacity.queue_open;
-            // While sends are suspended because the view is not known to be primary, messages with
-            // a pending operation stay queued. Messages without one were already accepted while the
-            // view was primary, and are passed down.
             while open
                 && free_rsvp_ids > 0
                 && let Some(next) = queue.front()
-                && (next.op().is_none() || !suspended)
                 && blocked_by_earlier(&self.waiting, &next.msg).is_none()
             {
                 let path = Path::of(&next.msg, key.0 == Destination::All, cx);
@@ -459,10 +447,7 @@ impl Admission {
         }
         if let Some(mut w) = taken {
             self.count -= 1;
-            let why = cause.refusal(|| match suspended(cx) {
-                Some(_) => primary_blockers(cx),
-                None => self.capacity_for(&w.msg, cx).limited_by,
-            });
+            let why = cause.refusal(|| self.capacity_for(&w.msg, cx).limited_by);
             cx.discard(&mut w.msg, why);
         }
         // The message may have blocked another queue.
@@ -517,36 +502,12 @@ impl Admission {
         self.rearm(cx);
     }
 
-    /// Handles a change of the view's primary status: sends wait, resume or are refused, or this
-    /// member leaves.
-    #[cold]
-    fn primary_status_changed(&mut self, cx: &mut Cx<'_>) {
-        match (suspended(cx), cx.group().primary) {
-            (Some(PrimaryStatus::No), _) => {
-                let not_primary =
-                    |_: QueueKey, w: &QueuedMessage| w.op().map(|_| SendRefusal::NotPrimary);
-                self.refuse_waiting(not_primary, cx);
-            }
-            (_, Some(claim)) if claim.must_leave() && self.state == State::Open => {
-                // A minority must stop sending, so the leave does not wait for queued messages.
-                if let Some(unsent) = self.unsent(cx) {
-                    cx.notify_app(AppEvent::Undelivered { by: unsent.by });
-                }
-                self.leave(cx);
-            }
-            _ => self.retry(cx),
-        }
-    }
-
     /// Emits `Blocked` once for each queue head that has waited for [`REPORT_AFTER`].
     fn report(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now;
         let due = |w: &QueuedMessage| !w.reported && w.head_since + REPORT_AFTER <= now;
         for w in self.waiting.values().filter_map(VecDeque::front).filter(|w| due(w)) {
-            let by = match suspended(cx) {
-                Some(_) => primary_blockers(cx),
-                None => self.capacity_for(&w.msg, cx).limited_by,
-            };
+            let by = self.capacity_for(&w.msg, cx).limited_by;
             cx.notify_app(AppEvent::Blocked { op: w.op(), by, since: w.head_since });
         }
         for w in self.waiting.values_mut().filter_map(VecDeque::front_mut) {
@@ -680,9 +641,6 @@ impl Protocol for Admission {
                 self.window_full = *full;
                 self.retry(cx);
             }
-            (Dir::Up, Event::Membership(MembershipEvent::Primary(_))) => {
-                self.primary_status_changed(cx)
-            }
             (Dir::Up, Event::Flow(FlowEvent::Writable)) if !self.waiting.is_empty() => {
                 self.retry(cx)
             }
@@ -752,17 +710,6 @@ impl Protocol for Admission {
         out("pending_calls", self.operations.len() as u64);
         out("calls_expired", self.expired);
     }
-}
-
-/// Returns the view's primary status if sends are suspended because the view is not known to be the
-/// primary partition (the one that may keep sending). Returns `None` if sends may proceed.
-fn suspended(cx: &Cx<'_>) -> Option<PrimaryStatus> {
-    cx.group().sends_suspended(cx.now)
-}
-
-/// Returns the members for which the agreement on the primary view waits.
-fn primary_blockers(cx: &Cx<'_>) -> Vec<Uuid> {
-    cx.ask_below(|reply| Query::PrimaryAwaits(reply)).unwrap_or_default()
 }
 
 /// Returns how long a send may wait for credit in this pool, if such sends are to fail.

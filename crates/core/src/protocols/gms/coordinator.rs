@@ -14,8 +14,8 @@ use crate::types::suspensions::Suspension;
 use crate::wire::header::GmsHeader;
 use crate::wire::{Address, Flags, SeqnoPair};
 use crate::{
-    Cx, Digest, Dir, DropReason, Event, MembershipEvent, Message, Query, StabilityEvent, Time,
-    Uuid, View, ViewId,
+    Cx, Digest, Dir, DropReason, Event, MembershipEvent, Query, StabilityEvent, Time, Uuid, View,
+    ViewId,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -370,13 +370,7 @@ impl Gms {
     }
 
     /// Handles LEAVE_REQ, sent by the leaver itself or forwarded by another member.
-    pub(super) fn receive_leave(
-        &mut self,
-        src: Uuid,
-        h: &GmsHeader,
-        msg: &Message,
-        cx: &mut Cx<'_>,
-    ) {
+    pub(super) fn receive_leave(&mut self, src: Uuid, h: &GmsHeader, cx: &mut Cx<'_>) {
         let Some(leaver) = h.member.as_ref().and_then(Address::uuid) else {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         };
@@ -389,13 +383,6 @@ impl Gms {
         let is_coordinator =
             latest_view.coordinator() == cx.local() || self.is_acting_coordinator(cx.local());
         let (installed, stays) = (self.is_member(leaver), latest_view.contains(leaver));
-        if leaver == src && (installed || stays || self.excluded.contains(&src)) {
-            let local = cx.local();
-            let resigned = payload::read_members(&msg.body).unwrap_or_default();
-            for m in resigned.into_iter().filter(|m| *m != local) {
-                cx.raise(Dir::Up, MembershipEvent::Leaves(m));
-            }
-        }
         if !stays {
             self.requests.withdraw_join(leaver);
             if installed || self.excluded.contains(&leaver) {
@@ -414,7 +401,6 @@ impl Gms {
             self.report_queued(leaver, cx);
         }
         if leaver == src {
-            cx.raise(Dir::Up, MembershipEvent::Leaves(leaver));
             cx.raise(Dir::Down, MembershipEvent::Leaves(leaver));
         }
         self.queue_leave(leaver, src, cx);

@@ -12,7 +12,7 @@
 use super::payload::{EvictionNotice, LeaveNotice};
 use super::{Gms, LEAVE, Role, payload};
 use crate::types::capabilities;
-use crate::{AppEvent, Cx, DropReason, Message, Query, Time, Uuid};
+use crate::{AppEvent, Cx, DropReason, Message, Time, Uuid};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -121,7 +121,7 @@ impl Gms {
         leave.phase = LeavePhase::Requested { target, retransmit_at, fanout: 2 };
         leave.give_up_at = leave.deadline.min(cx.now + self.config.leave_timeout);
         leave.notified.insert(target);
-        send_request(target, payload::leave_request, cx);
+        cx.send_down(payload::leave_request(target, cx.local()));
         self.arm_leave_timer(cx);
     }
 
@@ -148,7 +148,7 @@ impl Gms {
         let Role::Leaving(leave) = &mut self.role else { return };
         let phase = leave.phase;
         if leave.notified.insert(leaver) {
-            send_request(leaver, payload::leave_request, cx);
+            cx.send_down(payload::leave_request(leaver, local));
         }
         if !matches!(phase, LeavePhase::Requested { .. }) && self.successor(local).is_none() {
             self.respond_to_all_leavers(cx);
@@ -300,23 +300,9 @@ impl Gms {
         let Role::Leaving(leave) = &mut self.role else { return };
         for m in targets {
             leave.notified.insert(m);
-            send_request(m, payload::leave_retry, cx);
+            cx.send_down(payload::leave_retry(m, local));
         }
     }
-}
-
-/// Sends this member's leave request to `to`. If other members have resigned (announced their leave
-/// to the PRIMARY protocol), the request lists them; otherwise `plain` builds it. This member may
-/// be the only one that knows of those leaves. Without the list, PRIMARY on the remaining members
-/// would treat them as crashes and still count the departed members as voters.
-fn send_request(to: Uuid, plain: fn(Uuid, Uuid) -> Message, cx: &mut Cx<'_>) {
-    let request = match cx.ask_above(|reply| Query::DepartedVoters(reply)) {
-        Some(resigned) if !resigned.is_empty() && capabilities::votes(to) => {
-            payload::leave_with_resigned(to, cx.local(), &resigned)
-        }
-        _ => plain(to, cx.local()),
-    };
-    cx.send_down(request);
 }
 
 /// Notifies `to` that this member needs no further response. Sends nothing to JGroups members.

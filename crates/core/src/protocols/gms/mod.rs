@@ -347,7 +347,7 @@ impl Gms {
             // Whether the joiner will request state is irrelevant to membership.
             GmsKind::JoinReq | GmsKind::JoinReqWithState => self.receive_join(src, h, cx),
             GmsKind::JoinRsp => self.receive_join_response(src, msg, cx),
-            GmsKind::LeaveReq => self.receive_leave(src, h, msg, cx),
+            GmsKind::LeaveReq => self.receive_leave(src, h, cx),
             GmsKind::LeaveRsp => self.receive_leave_response(src, msg, cx),
             GmsKind::View => self.receive_view(src, msg, cx),
             GmsKind::ViewAck => self.receive_ack(src, cx),

@@ -87,14 +87,6 @@ pub(super) fn leave_retry(to: Uuid, leaver: Uuid) -> Message {
     message(Some(to), of_member(GmsKind::LeaveReq, leaver), Body::Empty, flags)
 }
 
-/// Builds a LEAVE_REQ that lists the members which `leaver` knows to have left
-/// (docs/reference/wire-extensions.md).
-pub(super) fn leave_with_resigned(to: Uuid, leaver: Uuid, resigned: &[Uuid]) -> Message {
-    let mut request = leave_retry(to, leaver);
-    request.wire.body = member_list(resigned.iter().map(|m| (*m).into()));
-    request
-}
-
 fn member_list(members: impl IntoIterator<Item = wire::Address>) -> Body {
     let list: Vec<wire::Address> = members.into_iter().collect();
     let mut b = BytesMut::new();

@@ -21,8 +21,8 @@ use crate::wire::header::Merge3Header;
 use crate::wire::{Header, ProtId};
 use crate::{
     AppEvent, Batch, Command, Cx, Dir, DiscoveryEvent, DropReason, Event, Facility, Flow,
-    Interests, MembershipEvent, Operation, PrimaryStatus, Protocol, SendRefusal, ServiceId,
-    ServiceRequest, Spec, TimerKey, Traffic, Uuid, View,
+    Interests, MembershipEvent, Operation, Protocol, SendRefusal, ServiceId, ServiceRequest, Spec,
+    TimerKey, Traffic, Uuid, View,
 };
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -60,8 +60,6 @@ impl ServiceRequest for Observe {
 pub struct Observation {
     /// The view, without subgroups.
     pub view: View,
-    /// Its primary status, if the reporting member runs PRIMARY.
-    pub primary_status: Option<PrimaryStatus>,
     /// The known logical names of its members, its creator and the leader.
     pub names: BTreeMap<Uuid, Arc<str>>,
     /// The leader and term of the requested election, if a voter of this view reported one.
@@ -123,7 +121,7 @@ impl Protocol for Observer {
                 (&mut self.round, m.headers.get(ProtId::MERGE3))
                 && **header == Merge3Header::ViewResponse
             {
-                match Response::decode(src, &m.body) {
+                match Response::decode(&m.body) {
                     Some(response) => round.receive(src, response),
                     None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
                 }

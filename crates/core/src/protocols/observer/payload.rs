@@ -3,10 +3,9 @@
 //! The layouts are specified in `docs/reference/wire-extensions.md`.
 
 use crate::protocols::merge3;
-use crate::types::capabilities::is_rgroups;
 use crate::wire::header::Merge3Header;
 use crate::wire::{Body, Reader, Writer};
-use crate::{Message, PrimaryStatus, Uuid, View};
+use crate::{Message, Uuid, View};
 use alloc::string::String;
 use bytes::{Bytes, BytesMut};
 
@@ -14,9 +13,6 @@ use bytes::{Bytes, BytesMut};
 const LEADER: u8 = 2;
 /// The first byte of a report request or response.
 const REPORT: u8 = 3;
-/// The primary statuses, indexed by their encoding.
-const STATUSES: [Option<PrimaryStatus>; 4] =
-    [None, Some(PrimaryStatus::Unknown), Some(PrimaryStatus::Yes), Some(PrimaryStatus::No)];
 
 /// A request of an observer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +28,7 @@ pub(super) enum Request {
 /// The response of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Response {
-    View(View, Option<PrimaryStatus>),
+    View(View),
     Leader { round: u32, leader: Option<(Uuid, u64)> },
     Report { round: u32, report: Bytes },
 }
@@ -66,11 +62,7 @@ impl Request {
 impl Response {
     pub(super) fn to(&self, observer: Uuid) -> Message {
         let b = match self {
-            Response::View(view, status) => {
-                let mut b = merge3::encode_view(view);
-                b.u8(STATUSES.iter().position(|s| s == status).unwrap_or_default() as u8);
-                b
-            }
+            Response::View(view) => merge3::encode_view(view),
             Response::Leader { round, leader } => {
                 let mut b = prefix(LEADER, *round);
                 if let Some((member, term)) = leader {
@@ -87,17 +79,13 @@ impl Response {
         merge3::message(Some(observer.into()), Merge3Header::ViewResponse, Body::bytes(b.freeze()))
     }
 
-    pub(super) fn decode(src: Uuid, body: &Body) -> Option<Self> {
+    pub(super) fn decode(body: &Body) -> Option<Self> {
         if let Some((round, mut r)) = read_prefix(REPORT, body) {
             return (r.remaining() <= super::MAX_REPORT)
                 .then(|| Response::Report { round, report: r.rest() });
         }
         let Some((round, mut r)) = read_prefix(LEADER, body) else {
-            let status = match is_rgroups(src) {
-                true => *STATUSES.get(usize::from(*body.as_bytes()?.last()?))?,
-                false => None,
-            };
-            return Some(Response::View(merge3::read_view(body)?, status));
+            return merge3::read_view(body).map(Response::View);
         };
         if r.remaining() == 0 {
             return Some(Response::Leader { round, leader: None });

@@ -60,10 +60,7 @@ impl Responder {
         };
         let response = match request {
             None => return cx.drop_from_peer(DropReason::Malformed, Some(observer)),
-            Some(Request::View) => {
-                let status = cx.group().primary.map(|claim| claim.at(cx.now));
-                cx.group().view.as_deref().map(|view| Response::View(view.clone(), status))
-            }
+            Some(Request::View) => cx.group().view.as_deref().cloned().map(Response::View),
             Some(Request::Leader { round, election }) => cx
                 .ask_above_with(election.as_str(), |name, reply| Query::ElectionLeader(name, reply))
                 .map(|leader| Response::Leader { round, leader }),

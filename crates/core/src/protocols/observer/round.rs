@@ -7,7 +7,7 @@
 use super::payload::{Request, Response};
 use super::{Observation, Observe, TICK};
 use crate::types::capabilities::{QUORUM_VOTER, SPLIT_BRAIN_VOTER, capabilities, is_rgroups};
-use crate::{Cx, Dir, DiscoveryEvent, Found, PrimaryStatus, Purpose, SendToken, Time, Uuid};
+use crate::{Cx, Dir, DiscoveryEvent, Found, Purpose, SendToken, Time, Uuid};
 use crate::{View, ViewId};
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,7 @@ pub(super) struct Round {
     settle_ticks: u32,
     /// The members that have responded to discovery.
     members: BTreeMap<Uuid, Progress>,
-    views: BTreeMap<ViewId, (View, Option<PrimaryStatus>)>,
+    views: BTreeMap<ViewId, View>,
     /// The leader and term that each voter has reported.
     leaders: BTreeMap<Uuid, Option<(Uuid, u64)>>,
     reports: BTreeMap<Uuid, Bytes>,
@@ -96,9 +96,9 @@ impl Round {
     pub(super) fn receive(&mut self, src: Uuid, response: Response) {
         let Some(progress) = self.members.get_mut(&src) else { return };
         match response {
-            Response::View(view, status) if !matches!(progress, Progress::Reported(_)) => {
+            Response::View(view) if !matches!(progress, Progress::Reported(_)) => {
                 *progress = Progress::Reported(view.id);
-                self.views.entry(view.id).or_insert((view, status));
+                self.views.entry(view.id).or_insert(view);
             }
             Response::Leader { round, leader } if round == self.number => {
                 self.leaders.insert(src, leader);
@@ -157,7 +157,7 @@ impl Round {
 
     /// Returns the members of all reported views.
     fn listed(&self) -> BTreeSet<Uuid> {
-        self.views.values().flat_map(|(view, _)| view.members.iter().copied()).collect()
+        self.views.values().flat_map(|view| view.members.iter().copied()).collect()
     }
 
     /// Returns the members whose view is still needed.
@@ -189,7 +189,7 @@ impl Round {
         let is_known = |view: &View| {
             self.leader_report(view).is_some() || !view.members.iter().copied().any(is_voter)
         };
-        self.request.election.is_none() || self.views.values().all(|(view, _)| is_known(view))
+        self.request.election.is_none() || self.views.values().all(is_known)
     }
 
     fn lacks_report(&self, member: Uuid) -> bool {
@@ -204,7 +204,7 @@ impl Round {
 
     /// Returns the results, largest view first.
     fn observations(&self, cx: &Cx<'_>) -> Vec<Observation> {
-        let observe = |(view, primary_status): &(View, Option<PrimaryStatus>)| {
+        let observe = |view: &View| {
             let leader = self.leader_report(view).flatten();
             let others = [view.id.creator].into_iter().chain(leader.map(|(member, _)| member));
             let named = view.members.iter().copied().chain(others);
@@ -214,7 +214,6 @@ impl Round {
                 self.members.iter().filter(|(_, p)| **p == Progress::Reported(view.id));
             Observation {
                 view: view.clone(),
-                primary_status: *primary_status,
                 names: names.collect(),
                 leader,
                 addresses: view.members.iter().filter_map(address).collect(),

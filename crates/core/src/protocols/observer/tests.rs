@@ -7,7 +7,7 @@ use crate::testing::test_stack::{TestStack, id, view};
 use crate::types::capabilities;
 use crate::wire::header::{Header, PingHeader, PingKind};
 use crate::wire::{self, Body, PingData, ProtId};
-use crate::{Batch, Cx, DiscoveryEvent, Duration, MembershipEvent, PrimaryStatus, Protocol};
+use crate::{Batch, Cx, DiscoveryEvent, Duration, MembershipEvent, Protocol};
 use crate::{Purpose, Spec, Uuid};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -25,9 +25,9 @@ fn leader_messages_match_the_specified_vectors() {
     for (leader, bytes) in [(None, &named[..5]), (Some((Uuid::new(1, 2), 7)), &named[..])] {
         let response = Response::Leader { round: 5, leader };
         assert_eq!(response.to(id(1)).wire.body, Body::bytes(bytes));
-        assert_eq!(Response::decode(id(1), &Body::bytes(bytes)), Some(response));
+        assert_eq!(Response::decode(&Body::bytes(bytes)), Some(response));
     }
-    assert_eq!(Response::decode(id(1), &Body::bytes(&named[..20])), None);
+    assert_eq!(Response::decode(&Body::bytes(&named[..20])), None);
 }
 
 #[test]
@@ -39,19 +39,10 @@ fn report_messages_match_the_specified_vectors() {
     let response = Response::Report { round: 5, report: b"\xa0"[..].into() };
     let body = response.to(id(1)).wire.body;
     assert_eq!(body, Body::bytes(&b"\x03\0\0\0\x05\xa0"[..]));
-    assert_eq!(Response::decode(id(1), &body), Some(response));
+    assert_eq!(Response::decode(&body), Some(response));
     let oversized =
         Response::Report { round: 5, report: alloc::vec![0; super::MAX_REPORT + 1].into() };
-    assert_eq!(Response::decode(id(1), &oversized.to(id(1)).wire.body), None);
-}
-
-#[test]
-fn only_rgroups_members_report_a_primary_status() {
-    let view = (*view(3, &[1, 2])).clone();
-    let response = Response::View(view.clone(), Some(PrimaryStatus::No));
-    let body = response.to(id(9)).wire.body;
-    assert_eq!(Response::decode(capabilities::tagged(1, 1, 0), &body), Some(response));
-    assert_eq!(Response::decode(Uuid::new(1, 2), &body), Some(Response::View(view, None)));
+    assert_eq!(Response::decode(&oversized.to(id(1)).wire.body), None);
 }
 
 /// A layer that makes the test stack's messages from member 9 come from an observer.

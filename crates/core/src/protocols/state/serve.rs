@@ -423,7 +423,6 @@ impl StateTransfer {
             | SendRefusal::NoRsvp
             | SendRefusal::NoService(_)
             | SendRefusal::Dropped
-            | SendRefusal::NotPrimary
             | SendRefusal::TooManyCalls { .. } => {
                 self.refuse(to, "the provider's application abandoned the response", cx)
             }

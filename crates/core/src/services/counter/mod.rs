@@ -1,56 +1,40 @@
 //! COUNTER: distributed counters (JGroups `COUNTER`).
 //!
 //! The view's coordinator owns the counters, and members send it their requests ([`client`]). It
-//! executes them one at a time, replicates the changes to its backups, and responds once the
-//! backups have acknowledged them ([`server`]). A change that got a response therefore survives the
-//! coordinator.
+//! executes them one at a time, and sends each change to its backups without waiting for them
+//! ([`server`]). Every client also keeps the last value that it received.
 //!
-//! A new coordinator first merges the members' tables, then asks the members to resend their
-//! pending requests. Backups record which requests were executed, so none is executed twice. With
-//! PRIMARY, every member is a backup, and requests are executed only in the primary view.
-//!
-//! Acknowledgements and request deduplication are an rgroups extension ([`payload`]); JGroups
-//! members do neither. A JGroups backup is sent a reconciliation request, whose response implies
-//! that it has all earlier updates. A JGroups coordinator may execute a duplicate request twice, so
-//! it is sent each change only once. If a former coordinator may have executed such a change, its
-//! outcome is [`CounterFailure::Unknown`].
-//!
-//! The *primary* view is the only view of a partitioned group that may act, as decided by the
-//! optional PRIMARY protocol. A member's *table* holds its copy of the counters. An *operation* is
-//! an application request that awaits its result. A received message's `receipt` records the flow
-//! control credit and acknowledgement owed to its sender. `mark_consumed` releases them. STORE
-//! shares COUNTER's header, so its payloads are passed on.
+//! A new coordinator first reconciles: it collects the latest version of each counter from the
+//! members. It then asks them to resend their pending requests. As in JGroups, a change can
+//! therefore be lost or applied twice when the coordinator changes (decision 036).
 
 mod client;
-mod payload;
 mod server;
 mod table;
 #[cfg(test)]
 mod tests;
 
 use self::client::Client;
-use self::payload::{ExtensionMessage, ExtensionPayload};
 use self::server::Server;
 use crate::services::store::is_store_payload;
-use crate::wire::{CounterPayload, Decode, ProtId};
+use crate::wire::{Body, CounterPayload, Decode, Encode, Header, Message, ProtId};
 use crate::{
     Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, FlowEvent, Interests,
-    MembershipEvent, Operation, PrimaryStatus, Protocol, SendRefusal, ServiceId, ServiceRequest,
-    Spec, TimerKey, Uuid, View,
+    MembershipEvent, Operation, Protocol, SendRefusal, ServiceId, ServiceRequest, Spec, TimerKey,
+    Uuid, View,
 };
+use alloc::collections::VecDeque;
 use alloc::string::String;
-use alloc::sync::Arc;
 use core::time::Duration;
 
 crate::attributes! {
     /// Settings of COUNTER, which provides distributed counters (JGroups `COUNTER`).
     pub struct CounterConfig for "COUNTER" {
-        /// The number of members, in view order, that replicate the coordinator's counters. A
-        /// change completes when all of them have it. With PRIMARY, all members are backups
-        /// regardless of this setting. Default 1.
+        /// The number of members, in view order, to which the coordinator sends each change. It does
+        /// not wait for them. Default 1.
         num_backups: u32 = 1,
-        /// How long a new coordinator waits for the counters of JGroups members, which may not run
-        /// COUNTER. It waits for rgroups members as long as they are in the view. Default 10 s.
+        /// How long a new coordinator waits for the counters of the other members, which may not
+        /// run COUNTER. Default 10 s.
         reconciliation_timeout: Duration = Duration::from_secs(10),
         /// The timeout of an operation that does not specify one. Default 60 s.
         timeout: Duration = Duration::from_secs(60),
@@ -116,17 +100,9 @@ pub enum CounterFailure {
     NotInStack,
     /// The channel is closed. A request in flight may still be executed.
     Closed,
-    /// The view is not primary. The operation was not executed.
-    NotPrimary,
     /// No response arrived before the timeout.
     TimedOut {
-        /// The coordinator that was sent the request and may still execute it, or `None` if the
-        /// request was not sent.
-        asked: Option<Uuid>,
-    },
-    /// The coordinator became unavailable, and it is unknown whether it executed the request.
-    Unknown {
-        /// The coordinator that was sent the request.
+        /// The coordinator that was sent the request and may still execute it.
         asked: Uuid,
     },
     /// The coordinator refused the request.
@@ -150,9 +126,11 @@ pub enum CounterFailure {
 
 /// The earliest deadline of a pending request.
 const DEADLINE: TimerKey = TimerKey(0);
-/// Retransmits messages that have no response yet.
-const RETRY: TimerKey = TimerKey(1);
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The end of a new coordinator's wait for the counters of the other members.
+const RECONCILIATION: TimerKey = TimerKey(1);
+
+/// Payloads to send, each with its destination, which may be this member.
+type Outbox = VecDeque<(Uuid, CounterPayload)>;
 
 /// Maximum length of a name, in bytes.
 pub const MAX_NAME: usize = 32_768;
@@ -162,6 +140,7 @@ pub const MAX_NAME: usize = 32_768;
 pub struct Counter {
     client: Client,
     server: Server,
+    outbox: Outbox,
     /// The number of malformed payloads received.
     unreadable: u64,
 }
@@ -170,73 +149,60 @@ impl Counter {
     /// Creates the protocol with the given settings.
     #[must_use]
     pub fn new(config: CounterConfig) -> Self {
-        Self { client: Client::new(config.timeout), server: Server::new(config), unreadable: 0 }
-    }
-
-    fn install(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) {
-        self.client.install(view, cx);
-        self.server.install(view, cx);
-        // State transfer may have held this view back until after PRIMARY declared it primary. No
-        // further event reports that status, so check it now.
-        if cx.group().is_primary(cx.now) {
-            self.server.primary_status_changed(cx);
+        Self {
+            client: Client::new(config.timeout),
+            server: Server::new(config),
+            outbox: Outbox::new(),
+            unreadable: 0,
         }
-        self.process_loopback(cx);
     }
 
-    /// Exchanges the messages between the local client and the local server, then updates the
-    /// timers.
-    fn process_loopback(&mut self, cx: &mut Cx<'_>) {
-        let local = cx.local();
-        loop {
-            if self.server.take_resend() {
-                self.client.resend(local, cx);
-            }
-            let (requests, responses) = (self.client.take_loopback(), self.server.take_loopback());
-            if requests.is_empty() && responses.is_empty() {
-                break;
-            }
-            for (owner, name, ask) in requests {
-                self.server.request(local, owner, name, ask, cx);
-            }
-            for response in responses {
-                self.client.on_response(response, cx);
+    fn install(&mut self, view: &View, cx: &mut Cx<'_>) {
+        self.client.install(view.coordinator(), &mut self.outbox, cx);
+        self.server.install(view, &mut self.outbox, cx);
+        self.flush(cx);
+    }
+
+    /// Sends the queued payloads, or handles them if they are for this member.
+    fn flush(&mut self, cx: &mut Cx<'_>) {
+        while let Some((to, payload)) = self.outbox.pop_front() {
+            if to == cx.local() {
+                self.dispatch(to, payload, cx);
+            } else {
+                cx.send_down(message(to, &payload));
             }
         }
         self.client.rearm(cx);
-        if cx.armed(RETRY).is_none() && (self.server.is_waiting() || self.client.is_waiting()) {
-            cx.arm(RETRY, cx.now + RETRY_INTERVAL);
-        }
     }
 
-    fn dispatch(&mut self, from: Uuid, bytes: &bytes::Bytes, cx: &mut Cx<'_>) {
-        if ExtensionPayload::is_extension(bytes) {
-            match ExtensionPayload::from_bytes(bytes.clone()) {
-                Ok(payload) => self.server.on_extension_message(from, payload, cx),
-                Err(_) => self.drop_malformed(from, cx),
+    fn dispatch(&mut self, from: Uuid, payload: CounterPayload, cx: &mut Cx<'_>) {
+        let Self { client, server, outbox, .. } = self;
+        match payload {
+            // These two can overtake the merge view that makes their sender a member.
+            CounterPayload::Reconcile(theirs) => {
+                let newer = server.table.newer_than(&theirs);
+                outbox.push_back((from, CounterPayload::ReconcileResponse(newer)));
             }
-            return;
-        }
-        match CounterPayload::from_bytes(bytes.clone()) {
-            Ok(CounterPayload::Ask { owner, name, ask }) => {
-                self.server.request(from, owner, name, ask, cx);
+            CounterPayload::ResendPending => client.resend(from, outbox, cx),
+            // A joiner can receive its backup copy before its first view.
+            _ if cx.group().view.is_some() && !cx.is_member(from) => {}
+            CounterPayload::Update(counter) => server.table.update(counter),
+            CounterPayload::Ask { owner, name, ask } => {
+                server.on_request(from, owner, &name, ask, outbox);
             }
-            Ok(CounterPayload::Update(c)) => self.server.update(from, &c, cx),
-            Ok(CounterPayload::Reconcile(list)) => self.server.reconcile(from, &list, cx),
-            Ok(CounterPayload::ReconcileResponse(list)) => {
-                self.server.on_reconcile_response(from, list, cx)
+            CounterPayload::ReconcileResponse(newer) => {
+                server.on_reconcile_response(from, newer, outbox, cx);
             }
-            Ok(CounterPayload::ResendPending) => self.client.resend(from, cx),
-            Ok(
-                response @ (CounterPayload::Value { .. }
-                | CounterPayload::Failed { .. }
-                | CounterPayload::FunctionResult { .. }),
-            ) => {
-                if Some(from) == cx.group().coordinator() {
-                    self.client.on_response(response, cx);
-                }
+            CounterPayload::Value { owner, value, version } => {
+                let result = Ok((value, version));
+                client.on_response(from, &owner, result, &mut server.table, outbox, cx);
             }
-            Err(_) => self.drop_malformed(from, cx),
+            CounterPayload::Failed { owner, error } => {
+                let result = Err(error.unwrap_or_default());
+                client.on_response(from, &owner, result, &mut server.table, outbox, cx);
+            }
+            // This member never sends a function.
+            CounterPayload::FunctionResult { .. } => self.drop_malformed(from, cx),
         }
     }
 
@@ -260,7 +226,7 @@ impl Protocol for Counter {
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
         self.client.close(cx);
-        self.server.close();
+        self.server.close(cx);
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
@@ -275,22 +241,23 @@ impl Protocol for Counter {
             cx.mark_consumed(Consumed::one(from, m.receipt));
             false
         });
-        if !cx.is_member(from) {
-            return;
+        for bytes in taken {
+            match CounterPayload::from_bytes(bytes) {
+                Ok(payload) => self.dispatch(from, payload, cx),
+                Err(_) => self.drop_malformed(from, cx),
+            }
         }
-        for bytes in &taken {
-            self.dispatch(from, bytes, cx);
-        }
-        self.server.acknowledge(cx);
-        self.process_loopback(cx);
+        self.flush(cx);
     }
 
     fn on_operation(&mut self, operation: Operation, cx: &mut Cx<'_>) {
         match (operation.op, operation.body.get()) {
-            (Some(op), Some(call)) => self.client.call(op, operation.timeout, call, cx),
+            (Some(op), Some(call)) => {
+                self.client.call(op, operation.timeout, call, &mut self.outbox, cx)
+            }
             (op, _) => cx.reject(op, SERVICE),
         }
-        self.process_loopback(cx);
+        self.flush(cx);
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
@@ -306,13 +273,6 @@ impl Protocol for Counter {
                 | Event::Membership(MembershipEvent::Disconnect),
             ) => self.client.close(cx),
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => self.install(view, cx),
-            (Dir::Up, Event::Membership(MembershipEvent::Primary(primary_status))) => {
-                if *primary_status == PrimaryStatus::No {
-                    self.client.fail_not_primary(cx);
-                }
-                self.server.primary_status_changed(cx);
-                self.process_loopback(cx);
-            }
             _ => {}
         }
         Flow::Pass
@@ -320,13 +280,10 @@ impl Protocol for Counter {
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
-            RETRY => {
-                self.server.retry(cx);
-                self.client.retry(cx);
-            }
+            RECONCILIATION => self.server.serve(&mut self.outbox),
             _ => self.client.expire(cx),
         }
-        self.process_loopback(cx);
+        self.flush(cx);
     }
 
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
@@ -336,14 +293,10 @@ impl Protocol for Counter {
     }
 }
 
-impl ExtensionMessage {
-    /// Returns whether the message is addressed to a coordinator.
-    fn is_for_coordinator(&self) -> bool {
-        match self {
-            ExtensionMessage::SnapshotResponse(_) | ExtensionMessage::Acked(_) => true,
-            ExtensionMessage::SnapshotRequest
-            | ExtensionMessage::FullSync { .. }
-            | ExtensionMessage::Replicate { .. } => false,
-        }
-    }
+/// Builds a COUNTER message. It is exempt from flow control, because the receiver consumes it on
+/// arrival.
+fn message(to: Uuid, payload: &CounterPayload) -> Message {
+    Message::unicast(to, Body::bytes(payload.to_bytes()))
+        .into_control()
+        .with_header(ProtId::COUNTER, Header::Counter)
 }

@@ -99,14 +99,6 @@ const REPLACE_IF_EQUALS: i16 = 7;
 const CLEAR: i16 = 8;
 
 impl Change {
-    /// Returns an RPC that every replica executes without effect: it replaces a value with itself.
-    pub(super) fn probe() -> MethodCall {
-        MethodCall {
-            method: Method::Numbered(REPLACE_IF_EQUALS),
-            args: vec![Value::Str("rgroups: probe".into()); 3],
-        }
-    }
-
     /// Returns the range of method numbers that carry changes.
     #[must_use]
     pub fn methods() -> core::ops::RangeInclusive<i16> {

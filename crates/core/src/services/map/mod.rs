@@ -6,16 +6,12 @@
 //! joining member starts from another member's state and applies the changes that the state does
 //! not contain.
 //!
-//! Replicas differ after a merge, and may differ after any view change that was not virtually
-//! synchronous. Members therefore compare them in every view ([`comparison`]). A [`Replicator`]
-//! does this for one replica, and fetches the surviving replica if necessary. A [`Commit`] tracks a
-//! change until it is certain to persist (decision 043).
+//! After a merge, each member's [`Replicator`] adopts the replica of the [`surviving_partition`]
+//! (decision 037).
 //!
 //! Keys are compared by their encoding, so the int 1 and the long 1 are different keys, as in Java.
 
 mod change;
-mod commit;
-mod comparison;
 mod merging;
 mod replica;
 mod replicator;
@@ -23,7 +19,6 @@ mod replicator;
 mod tests;
 
 pub use change::{Change, Unusable};
-pub use commit::{Commit, CommitFailure, Next};
 pub use merging::{Partition, surviving_partition};
 pub use replica::{Applied, Difference, Lost, Replica, SnapshotError};
-pub use replicator::{Replicator, ReplicatorAction, SyncStatus};
+pub use replicator::{Replicator, ReplicatorAction};

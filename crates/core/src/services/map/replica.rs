@@ -7,7 +7,6 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
-use xxhash_rust::xxh64::xxh64;
 
 /// The entries of the map at one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,8 +19,6 @@ pub struct Replica {
 struct Entry {
     key: Value,
     value: Value,
-    /// The hash of the key and the value.
-    hash: u64,
 }
 
 /// The result of applying a change.
@@ -105,12 +102,6 @@ impl Replica {
         self.entries.values().map(|e| (&e.key, &e.value))
     }
 
-    /// Returns a hash of all entries. Different replicas collide with a probability of 2^-64.
-    #[must_use]
-    pub fn fingerprint(&self) -> u64 {
-        self.entries.values().fold(0, |sum, e| sum.wrapping_add(e.hash))
-    }
-
     /// Applies a change.
     pub fn apply(&mut self, change: Change) -> Applied {
         let mut differences = Vec::new();
@@ -166,9 +157,7 @@ impl Replica {
         let encoded_key = encoding(&key);
         let before = match &now {
             Some(value) => {
-                let hash = hash(&encoded_key, value);
-                self.entries
-                    .insert(encoded_key, Entry { key: key.clone(), value: value.clone(), hash })
+                self.entries.insert(encoded_key, Entry { key: key.clone(), value: value.clone() })
             }
             None => self.entries.remove(&encoded_key),
         };
@@ -228,12 +217,6 @@ fn encoding(key: &Value) -> Vec<u8> {
     let mut out = Vec::new();
     key.encode_stream(&mut out);
     out
-}
-
-/// Hashes one entry. Members compare sums of these hashes, so the function is part of the wire
-/// format (docs/reference/wire-extensions.md).
-fn hash(encoded_key: &[u8], value: &Value) -> u64 {
-    xxh64(&encoding(value), xxh64(encoded_key, 0))
 }
 
 fn or_null(value: Option<Value>) -> Value {

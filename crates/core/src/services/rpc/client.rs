@@ -222,10 +222,7 @@ impl RpcClient {
             Err(why) => why,
         };
         let none_sent = !pending.targets.iter().any(|t| matches!(t.state, State::Sent));
-        let affects_all = matches!(
-            refused,
-            SendRefusal::Closed | SendRefusal::NotPrimary | SendRefusal::TooLarge { .. }
-        );
+        let affects_all = matches!(refused, SendRefusal::Closed | SendRefusal::TooLarge { .. });
         if none_sent && affects_all {
             if let Some(pending) = self.remove(id, cx) {
                 cx.resolve(pending.token, Err(refused));

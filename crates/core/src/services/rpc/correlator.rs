@@ -11,7 +11,7 @@ use crate::wire::header::CorrelatorKind;
 use crate::wire::{Header, ProtId};
 use crate::{
     Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Interests, MembershipEvent, OpId,
-    Operation, PrimaryStatus, Protocol, Query, SendRefusal, Spec, TimerKey, Withdrawal,
+    Operation, Protocol, Query, SendRefusal, Spec, TimerKey, Withdrawal,
 };
 use core::time::Duration;
 
@@ -29,7 +29,7 @@ pub struct Correlator {
 impl Correlator {
     fn call(&mut self, op: OpId, timeout: Duration, call: Call, cx: &mut Cx<'_>) {
         let token = cx.app_token(op);
-        if let Some(why) = self.refusal(&call, cx) {
+        if let Some(why) = self.refusal(cx) {
             return cx.resolve(token, Err(why));
         }
         cx.arm(TimerKey(op.0), cx.now + timeout);
@@ -41,15 +41,7 @@ impl Correlator {
         }
     }
 
-    fn refusal(&self, call: &Call, cx: &Cx<'_>) -> Option<SendRefusal> {
-        if cx.group().sends_suspended(cx.now) == Some(PrimaryStatus::No) {
-            return Some(SendRefusal::NotPrimary);
-        }
-        // Control RPCs are exempt from the limits below. The pending RPCs that have reached a limit
-        // may be unable to complete until this one does, so refusing it could deadlock.
-        if call.invocation.is_control() {
-            return None;
-        }
+    fn refusal(&self, cx: &Cx<'_>) -> Option<SendRefusal> {
         if !self.client.has_capacity() {
             return Some(SendRefusal::TooManyCalls { limit: MAX_CALLS as u64 });
         }

@@ -31,10 +31,6 @@ pub use correlator::Correlator;
 /// The id of the RPC service.
 pub const SERVICE: ServiceId = ServiceId("RPC");
 
-/// The method number reserved for the control traffic of services built on RPC. Such a request is
-/// exempt from [`MAX_CALLS`], and no transferred state contains its effect.
-pub const CONTROL_METHOD: i16 = 0x5247;
-
 /// Maximum number of pending RPCs of one member. Further RPCs are refused with
 /// [`SendRefusal::TooManyCalls`](crate::SendRefusal).
 pub const MAX_CALLS: usize = 16_384;
@@ -126,10 +122,6 @@ impl Invocation {
             Invocation::Values(MethodCall { method: Method::Numbered(n), .. }) => Some(*n),
             Invocation::Values(_) | Invocation::Bytes { .. } => None,
         }
-    }
-
-    fn is_control(&self) -> bool {
-        self.number() == Some(CONTROL_METHOD)
     }
 }
 

@@ -100,7 +100,7 @@ impl RpcServer {
             return caller.answer(CallAnswer::Failed(Failure::Unreadable), cx);
         };
         let replaced = Hints::IN_STATE | Hints::MISSING_FROM_STATE;
-        if m.hints.intersects(replaced) && !invocation.is_control() {
+        if m.hints.intersects(replaced) {
             let included = m.hints.contains(Hints::IN_STATE);
             let failure =
                 if included { Failure::CoveredByState } else { Failure::MissingFromState };

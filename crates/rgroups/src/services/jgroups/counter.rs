@@ -5,19 +5,17 @@
 use crate::types::error::Diagnose;
 use crate::types::names::Named;
 use crate::{Address, Channel, SendError};
-use rgroups_core::Uuid;
 use rgroups_core::services::counter::{CounterAction, CounterCall, CounterFailure};
-use rgroups_core::types::capabilities;
 use std::time::Duration;
 
 /// A 64-bit counter shared by all members of a group (JGroups `CounterService`).
 ///
-/// Every member that uses it needs COUNTER in its stack: `config.on_top("COUNTER")`.
+/// Every member needs COUNTER in its stack: `config.on_top("COUNTER")`.
 ///
-/// The coordinator stores the value, so each operation is a round trip to the coordinator. An
-/// operation that received a response was applied exactly once, and survives a failure of the
-/// coordinator as long as a backup survives (`COUNTER.num_backups`). A new counter starts at its
-/// [initial value](Counter::initially).
+/// The coordinator stores the value, so each operation is a round trip to the coordinator. The next
+/// coordinator recovers the value from the backups (`COUNTER.num_backups`) and the clients. As in
+/// JGroups, an update can be lost or applied twice when the coordinator changes. A new counter
+/// starts at its [initial value](Counter::initially).
 ///
 /// ```
 /// use rgroups::{Channel, Config, Partitions, jgroups};
@@ -60,26 +58,12 @@ pub enum CounterError {
     /// The channel is closed. An operation in flight may have been applied.
     #[error("counter operation failed: the connection to the cluster is closed")]
     Closed,
-    /// This member's view is not primary. The operation had no effect.
+    /// No response arrived in time. The operation may still be applied.
     #[error(
-        "counter operation was refused: this member is not in the primary partition (the members \
-         allowed to keep working after a network split)"
+        "counter operation timed out waiting for coordinator {}; the update may have been applied",
+        Named(*asked)
     )]
-    NotPrimary,
-    /// No response arrived in time. If the request was sent, it may still be applied.
-    #[error("counter operation timed out{}", match asked {
-        Some(coordinator) => format!(" waiting for coordinator {}; the update may have been applied", Named(*coordinator)),
-        None => " before its request was sent".to_owned(),
-    })]
     Timeout {
-        /// The coordinator that the request was sent to, or `None` if it was not sent.
-        asked: Option<Address>,
-    },
-    /// The coordinator left before it responded, and the operation may or may not have been
-    /// applied. This happens when a JGroups member is or was the coordinator, because JGroups keeps
-    /// no record of requests.
-    #[error("the outcome of the counter operation is unknown: coordinator {} has left", Named(*asked))]
-    Unknown {
         /// The coordinator that the request was sent to.
         asked: Address,
     },
@@ -109,9 +93,7 @@ impl Diagnose for CounterError {
             CounterError::NoPolicy => "RG0920",
             CounterError::NotInStack => "RG0901",
             CounterError::Closed => SendError::Closed.code(),
-            CounterError::NotPrimary => SendError::NotPrimary.code(),
             CounterError::Timeout { .. } => "RG0902",
-            CounterError::Unknown { .. } => "RG0903",
             CounterError::Refused { .. } => "RG0904",
             CounterError::TooMany { .. } | CounterError::NameTooLong { .. } => "RG0905",
         }
@@ -184,8 +166,7 @@ impl Counter {
 
     /// Deletes the counter, so that its next use starts from the initial value.
     ///
-    /// A backup on a JGroups member may restore the counter when that member becomes the
-    /// coordinator.
+    /// Other members keep their copies, which can restore the old value when the coordinator changes.
     pub async fn delete(&self) -> Result<(), CounterError> {
         self.execute(CounterAction::Delete).await.map(|_| ())
     }
@@ -193,13 +174,6 @@ impl Counter {
     async fn execute(&self, action: CounterAction) -> Result<i64, CounterError> {
         if !super::has_policy(&self.channel) {
             return Err(CounterError::NoPolicy);
-        }
-        // Only an rgroups member reveals whether it runs COUNTER.
-        let lacks_counter = |m: Address| m.is_rgroups() && !capabilities::replicates_counters(m.0);
-        let coordinator = self.channel.view().coordinator();
-        if lacks_counter(coordinator) && !lacks_counter(self.channel.address()) {
-            let why = format!("{} does not have COUNTER in its stack", Named(coordinator));
-            return Err(CounterError::Refused { why });
         }
         let call = CounterCall { name: self.name.clone(), initial: self.initial, action };
         let op = self.channel.shared().commands.next_op();
@@ -209,12 +183,9 @@ impl Counter {
 }
 
 fn failure(f: CounterFailure) -> CounterError {
-    let address = |m: Uuid| Address(m);
     match f {
         CounterFailure::NotInStack => CounterError::NotInStack,
-        CounterFailure::NotPrimary => CounterError::NotPrimary,
-        CounterFailure::TimedOut { asked } => CounterError::Timeout { asked: asked.map(address) },
-        CounterFailure::Unknown { asked } => CounterError::Unknown { asked: Address(asked) },
+        CounterFailure::TimedOut { asked } => CounterError::Timeout { asked: Address(asked) },
         CounterFailure::Refused { why } => CounterError::Refused { why },
         CounterFailure::TooMany { limit } => CounterError::TooMany { limit },
         CounterFailure::NameTooLong { limit } => CounterError::NameTooLong { limit },

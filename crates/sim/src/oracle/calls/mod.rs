@@ -11,14 +11,13 @@ mod results;
 use super::faults::{Faults, member_violation, run_lasted_until};
 use super::transfers::Transfers;
 use super::validity::credit_waits;
-use super::{Conditions, Exemption, Violation, primary, tally};
+use super::{Conditions, Exemption, Violation, tally};
 use crate::cluster::{RpcBehaviour, has_taken_effect, rpc_index};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase, ResponseKind, RpcRecord, RpcResult};
 use results::EndedRpc;
 use rgroups_core::services::rpc::{Failure, MemberResponse, Status, Wait};
-use rgroups_core::types::group::Minority;
-use rgroups_core::{Duration, OpId, PrimaryStatus, SendRefusal, Time, Trace, Uuid, View};
+use rgroups_core::{Duration, OpId, SendRefusal, Time, Uuid, View};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -61,7 +60,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
             Some((_, result)) => found.extend(refused(h, rpc, result)),
             None => {}
         }
-        found.extend(completes_at_rest(h, c, rpc));
+        found.extend(completes_at_rest(h, rpc));
     }
     found.extend(at_most_once(h, &rpcs, &executions));
     found.extend(responses_arrive(h, c, &rpcs, &executions, &faults));
@@ -120,8 +119,7 @@ fn not_after_leaving(h: &History, c: &Rpc<'_>) -> Option<Violation> {
     pending_after_leave.then(|| violation(h, c, "J1", "still pending when its caller left"))
 }
 
-/// J2: an RPC is refused only if the caller is not yet or no longer a member, or if the PRIMARY
-/// protocol refuses it because the caller's view is not primary.
+/// J2: an RPC is refused only if the caller is not yet or no longer a member.
 fn refused(h: &History, c: &Rpc<'_>, result: &RpcResult) -> Option<Violation> {
     let end = c.ended.map_or(usize::MAX, |(i, _)| i);
     let known = || h.entries_of(c.record.caller).take_while(|(i, _)| *i <= end);
@@ -130,21 +128,8 @@ fn refused(h: &History, c: &Rpc<'_>, result: &RpcResult) -> Option<Violation> {
         known().any(|(_, f)| matches!(f.event, EventKind::LeaveRequested | EventKind::Rejoining(_)))
             || !known().any(|(i, f)| matches!(f.event, EventKind::View(_)) && i < c.began)
     };
-    let in_minority = |event: &EventKind| {
-        matches!(event, EventKind::Trace(Trace::Primary { primary_status: PrimaryStatus::No, .. }))
-    };
-    let leaves_minority = matches!(result, Err(SendRefusal::Closed))
-        && h.primary.minority == Minority::Leave
-        && known().any(|(_, f)| in_minority(&f.event));
-    let justified = match result {
-        Err(SendRefusal::Closed) => is_non_member(),
-        Err(SendRefusal::NotPrimary) => {
-            h.entries.iter().any(|f| matches!(f.event, EventKind::Trace(Trace::Primary { .. })))
-        }
-        _ => false,
-    };
-    let exemption = leaves_minority.then_some(Exemption::LeavingMinority);
-    tally::violates("J2", justified, exemption)
+    let justified = matches!(result, Err(SendRefusal::Closed)) && is_non_member();
+    tally::violates("J2", justified, None)
         .then(|| violation(h, c, "J2", &format!("refused without cause: {result:?}")))
 }
 
@@ -261,7 +246,7 @@ fn stay_in_common_view(h: &History, a: Incarnation, b: Incarnation, from: Time, 
 
 /// J5, and J6 for nested RPCs: all targets respond to an RPC that begins after all faults have
 /// ended.
-fn completes_at_rest(h: &History, conditions: &Conditions, c: &Rpc<'_>) -> Option<Violation> {
+fn completes_at_rest(h: &History, c: &Rpc<'_>) -> Option<Violation> {
     let rest = h.phase(Phase::FinalRound)?;
     let invariant = match c.record.behaviour {
         RpcBehaviour::Respond => "J5",
@@ -281,9 +266,7 @@ fn completes_at_rest(h: &History, conditions: &Conditions, c: &Rpc<'_>) -> Optio
     let all = all_rows(has_taken_effect);
     let missing = !all
         && all_rows(|s| has_taken_effect(s) || *s == Status::Failed(Failure::MissingFromState));
-    let refused = matches!(c.ended, Some((_, Err(SendRefusal::NotPrimary))));
-    let exemption = refused.then(|| primary::lost_majority(h, conditions.members)).flatten();
-    let exemption = exemption.or(missing.then_some(Exemption::IncompleteProvider));
+    let exemption = missing.then_some(Exemption::IncompleteProvider);
     tally::violates(invariant, all, exemption)
         .then(|| violation(h, c, invariant, "lacks responses although no fault was active"))
 }

@@ -89,12 +89,12 @@ pub(super) fn check(t: &Timeline<'_>) -> Vec<Violation> {
     let mut problems = wrong_entries(t);
     for generation in generations {
         for (counter, calls) in counter_calls(t, generation) {
-            let why = not_linearizable("K7", None, |_| linearizability::check(&Counter(0), &calls));
+            let why = not_linearizable("K7", linearizability::check(&Counter(0), &calls));
             problems.extend(why.map(|why| format!("counter {counter} in {generation} {why}")));
         }
         let model = Key { starts_absent: Some(generation) == first };
         for (key, calls) in key_calls(t, generation) {
-            let why = not_linearizable("K7", None, |_| linearizability::check(&model, &calls));
+            let why = not_linearizable("K7", linearizability::check(&model, &calls));
             problems.extend(why.map(|why| format!("key {key} in generation {generation} {why}")));
         }
     }

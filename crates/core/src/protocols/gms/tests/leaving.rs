@@ -243,15 +243,6 @@ fn leave_notices_have_the_documented_bytes() {
 }
 
 #[test]
-fn earlier_leaves_in_a_request_have_the_documented_bytes() {
-    let m = payload::leave_with_resigned(id(2), id(3), &[Uuid::new(1, 2)]);
-    let bytes = [&[0, 1, 2][..], &2u64.to_be_bytes(), &1u64.to_be_bytes()].concat();
-    assert_eq!(m.body.as_bytes().map(|b| &b[..]), Some(&bytes[..]));
-    assert_eq!(payload::read_members(&m.body), Some([Uuid::new(1, 2)].into()));
-    assert!(m.has(Flags::NO_RELIABILITY));
-}
-
-#[test]
 fn eviction_notice_matches_the_specified_vector() {
     use payload::EvictionNotice;
     let bytes = b"RGL-\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x01slow";

@@ -1,12 +1,7 @@
 //! A test group that runs COUNTER on a zero-delay network with scripted message loss.
-//!
-//! `TestStack` runs one member's layers in virtual time. `exchange` delivers the messages between
-//! such stacks, and `pass_time` also advances their clocks. An `OpId` identifies a counter
-//! operation. The *primary* view is the only view of a partitioned group that may act, as decided
-//! by the optional PRIMARY protocol. `claim` injects that decision.
 
 use super::*;
-use crate::{MembershipEvent, OpId, ServiceRequest};
+use crate::{OpId, ServiceRequest};
 
 /// Decides from its sender and receiver whether a message is dropped.
 pub(super) type Loss = Box<dyn FnMut(Uuid, Uuid, &Message) -> bool>;
@@ -127,15 +122,6 @@ impl Group {
 
     pub(super) fn heal(&mut self) {
         self.lose = Box::new(|_, _, _| false);
-    }
-
-    /// Sets the primary status of member `i`'s view.
-    pub(super) fn claim(&mut self, i: usize, primary_status: PrimaryStatus) {
-        let until = self.members[i].now + 3600 * SECOND;
-        let claim =
-            PrimaryClaim { primary_status, until, minority: Minority::Report, is_first: false };
-        self.members[i].stack.inject_change(GroupChange::Primary(claim));
-        self.members[i].event_up(Event::Membership(MembershipEvent::Primary(primary_status)));
     }
 
     pub(super) fn gauge(&self, i: usize, name: &str) -> u64 {

@@ -11,26 +11,24 @@
 
 mod group;
 
-use super::payload::{ExtensionMessage, ExtensionPayload, Snapshot};
-use super::table::{Change, State, Table};
 use super::*;
 use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::testing::test_stack::{TestStack, exchange, id, pass_time};
 use crate::types::capabilities;
-use crate::types::group::Minority;
 use crate::wire::{
     Body, CounterOperation, CounterOwner, Encode, Flags, Header, Message, NamedCounter,
 };
-use crate::{AppEvent, Command, GroupChange, OpId, PrimaryClaim, Time, View, ViewId, wire};
+use crate::{AppEvent, Command, OpId, Time, View, wire};
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use group::Group;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Returns the UUID of an rgroups member that runs COUNTER.
+/// Returns the UUID of an rgroups member.
 fn rgroups_id(n: u64) -> Uuid {
-    capabilities::tagged(n << 32, n, capabilities::COUNTER_REPLICATION)
+    capabilities::tagged(n << 32, n, 0)
 }
 
 #[test]
@@ -73,24 +71,38 @@ fn compare_and_swap_requires_the_expected_value() {
 }
 
 #[test]
-fn response_waits_for_backup_acknowledgement() {
+fn new_coordinator_recovers_the_value_from_a_client() {
     let mut g = Group::new(3);
-    g.get(0);
     g.block_link(0, 1);
-    let (remote, local) = (g.add(2), g.add(0));
-    let read = g.start(0, CounterAction::Get);
-    g.run(3 * SECOND);
-    assert_eq!((g.result(2, remote), g.result(0, local), g.result(0, read)), (None, None, None));
-    g.heal();
-    g.run(2 * SECOND);
-    assert_eq!(
-        (g.value(2, remote), g.value(0, local), g.value(0, read)),
-        (Some(1), Some(2), Some(2))
-    );
+    let op = g.start(2, CounterAction::CompareAndSwap { expected: 0, update: 7 });
+    assert_eq!(g.value(2, op), Some(0), "the response does not wait for the backup");
+    g.install(2, &[1, 2]);
+    assert_eq!(g.get(1), 7);
 }
 
 #[test]
-fn executed_request_is_not_repeated_after_failover() {
+fn new_backup_receives_all_counters() {
+    let mut g = Group::new(3);
+    g.add(0);
+    g.install(2, &[0, 2]);
+    g.install(3, &[2]);
+    assert_eq!(g.get(2), 1);
+}
+
+#[test]
+fn resend_request_may_overtake_its_view() {
+    let mut g = Group::new(3);
+    g.block_link(2, 0);
+    let op = g.add(2);
+    g.install_view(g.view(2, &[1, 2]), &[1]);
+    assert_eq!(g.result(2, op), None);
+    g.install_view(g.view(2, &[1, 2]), &[2]);
+    assert_eq!(g.value(2, op), Some(1));
+    assert_eq!(g.get(1), 1);
+}
+
+#[test]
+fn unanswered_request_is_executed_again_after_failover() {
     let mut g = Group::new(3);
     g.add(2);
     // The backup B receives the second increment, but C does not receive the response.
@@ -99,8 +111,7 @@ fn executed_request_is_not_repeated_after_failover() {
     assert_eq!(g.result(2, op), None);
     g.heal();
     g.install(2, &[1, 2]);
-    assert_eq!(g.value(2, op), Some(2));
-    assert_eq!(g.get(1), 2);
+    assert_eq!(g.value(2, op), Some(3));
 }
 
 #[test]
@@ -112,59 +123,6 @@ fn lost_request_is_executed_by_the_next_coordinator() {
     g.heal();
     g.install(2, &[1, 2]);
     assert_eq!(g.value(2, op), Some(2));
-}
-
-#[test]
-fn duplicate_counter_request_is_executed_once() {
-    let mut g = Group::new(2);
-    let owner = CounterOwner { member: Some(g.id(1).into()), request: 77 };
-    let ask = |ask| CounterPayload::Ask { owner: owner.clone(), name: "c".into(), ask };
-    g.start(0, CounterAction::Set(3));
-    for _ in 0..3 {
-        let m = payload::message(g.id(0), ask(CounterOperation::AddAndGet(1)).to_bytes());
-        let mut m = m;
-        m.src = Some(g.id(1).into());
-        g.members[0].arrive(0, m);
-        g.step();
-    }
-    assert_eq!(g.get(0), 4);
-    assert_eq!(g.gauge(0, "requests_known"), 2);
-}
-
-#[test]
-fn late_duplicate_after_not_found_is_executed_once() {
-    let mut g = Group::new(3);
-    g.block_link(1, 0);
-    let op = g.add(1);
-    let owner = CounterOwner { member: Some(g.id(1).into()), request: 1 };
-    let (a, b) = (g.id(0), g.id(1));
-    let inject = |g: &mut Group, from: Uuid, to: usize, payload: &CounterPayload| {
-        let mut m = payload::message(g.id(to), payload.to_bytes());
-        m.src = Some(from.into());
-        g.members[to].arrive(0, m);
-        g.step();
-    };
-    // The first request found no counter. On this response, B tries to create it.
-    let error = Some(client::not_found("c"));
-    inject(&mut g, a, 1, &CounterPayload::Failed { owner: owner.clone(), error });
-    let other = g.add(2);
-    // A duplicate arrives after C has created the counter.
-    let ask = CounterOperation::AddAndGet(1);
-    inject(&mut g, b, 0, &CounterPayload::Ask { owner, name: "c".into(), ask });
-    g.heal();
-    g.run(3 * SECOND);
-    assert_eq!((g.value(1, op), g.value(2, other)), (Some(1), Some(2)));
-    assert_eq!(g.get(2), 2);
-}
-
-#[test]
-fn deleted_counter_stays_deleted_after_failover() {
-    let mut g = Group::new(3);
-    g.start(2, CounterAction::Set(9));
-    let op = g.start(2, CounterAction::Delete);
-    assert_eq!(g.value(2, op), Some(9));
-    g.install(2, &[1, 2]);
-    assert_eq!(g.get(2), 0, "the counter restarts at its initial value");
 }
 
 #[test]
@@ -187,7 +145,7 @@ fn merge_keeps_the_counter_with_the_higher_version() {
 }
 
 #[test]
-fn new_coordinator_waits_for_all_snapshots() {
+fn new_coordinator_waits_for_all_members() {
     let mut g = Group::new(4);
     g.add(3);
     g.block_link(2, 1);
@@ -195,8 +153,7 @@ fn new_coordinator_waits_for_all_snapshots() {
     let op = g.add(3);
     g.run(3 * SECOND);
     assert_eq!(g.result(3, op), None);
-    g.heal();
-    g.run(2 * SECOND);
+    g.install(3, &[1, 3]);
     assert_eq!(g.value(3, op), Some(2));
 }
 
@@ -208,7 +165,7 @@ fn counter_request_times_out() {
     g.run(Duration::from_millis(4_999));
     assert_eq!(g.result(1, op), None);
     g.run(Duration::from_millis(1));
-    assert_eq!(g.result(1, op), Some(&Err(CounterFailure::TimedOut { asked: Some(g.id(0)) })));
+    assert_eq!(g.result(1, op), Some(&Err(CounterFailure::TimedOut { asked: g.id(0) })));
 }
 
 #[test]
@@ -224,10 +181,10 @@ fn cancelled_counter_request_ends_immediately() {
 }
 
 #[test]
-fn pending_requests_are_limited_to_retained_outcomes() {
+fn pending_requests_are_limited() {
     let mut g = Group::new(2);
     g.block_link(1, 0);
-    for _ in 0..table::MAX_OUTCOMES {
+    for _ in 0..client::MAX_PENDING {
         let op = g.add(1);
         assert_eq!(g.result(1, op), None);
     }
@@ -259,58 +216,6 @@ fn operation_fails_without_counter_protocol() {
     assert_eq!(g.result(0, op), Some(&Err(CounterFailure::NotInStack)));
 }
 
-#[test]
-fn counter_operations_require_primary_view() {
-    let mut g = Group::new(3);
-    for i in 0..3 {
-        g.claim(i, PrimaryStatus::Unknown);
-    }
-    let op = g.add(2);
-    assert_eq!(g.result(2, op), None, "the view is not known to be primary");
-    for i in 0..3 {
-        g.claim(i, PrimaryStatus::Yes);
-    }
-    g.step();
-    assert_eq!(g.value(2, op), Some(1));
-    g.block_link(0, 2);
-    let executed = g.add(2);
-    g.claim(2, PrimaryStatus::No);
-    g.step();
-    let unknown = CounterFailure::Unknown { asked: g.id(0) };
-    assert_eq!(g.result(2, executed), Some(&Err(unknown)));
-    let op = g.add(2);
-    assert_eq!(g.result(2, op), Some(&Err(CounterFailure::NotPrimary)));
-}
-
-#[test]
-fn unacknowledged_minority_changes_are_discarded() {
-    let mut g = Group::new(3);
-    let all = |g: &mut Group, indices: &[usize], primary_status| {
-        indices.iter().for_each(|i| g.claim(*i, primary_status))
-    };
-    all(&mut g, &[0, 1, 2], PrimaryStatus::Yes);
-    g.add(1);
-    // A executes three increments that reach no other member.
-    let a = g.id(0);
-    g.lose = Box::new(move |f, t, _| f == a || t == a);
-    let lost: Vec<OpId> = (0..3).map(|_| g.add(0)).collect();
-    all(&mut g, &[1, 2], PrimaryStatus::Unknown);
-    g.install(2, &[1, 2]);
-    all(&mut g, &[1, 2], PrimaryStatus::Yes);
-    let op = g.start(2, CounterAction::AddAndGet(100));
-    assert_eq!(g.value(2, op), Some(101));
-    assert!(lost.iter().all(|op| g.result(0, *op).is_none()));
-    g.heal();
-    let subgroups = [g.view(1, &[0, 1, 2]), g.view(2, &[1, 2])];
-    let merged = View { subgroups: subgroups.into(), ..g.view(3, &[0, 1, 2]) };
-    all(&mut g, &[0, 1, 2], PrimaryStatus::Unknown);
-    g.install_view(merged, &[0, 1, 2]);
-    all(&mut g, &[0, 1, 2], PrimaryStatus::Yes);
-    g.step();
-    // A's three requests never got a response, and are now executed exactly once.
-    assert_eq!(g.get(1), 104);
-}
-
 /// Creates a group of one rgroups member and one JGroups member, which the test simulates.
 fn mixed(java_leads: bool) -> (Group, usize) {
     let mut g = Group::of(&[rgroups_id(1)], 1);
@@ -335,7 +240,7 @@ fn from_java(g: &mut Group, i: usize, payload: &CounterPayload) {
 }
 
 #[test]
-fn jgroups_backup_acknowledges_by_reconciling() {
+fn jgroups_backup_receives_every_change() {
     let (mut g, a) = mixed(false);
     assert!(
         matches!(sent_to_java(&mut g, a)[..], [CounterPayload::Reconcile(_)]),
@@ -344,28 +249,20 @@ fn jgroups_backup_acknowledges_by_reconciling() {
     from_java(&mut g, a, &CounterPayload::ReconcileResponse(Vec::new()));
     let ready = sent_to_java(&mut g, a);
     assert!(ready.contains(&CounterPayload::ResendPending), "{ready:?}");
-    from_java(&mut g, a, &CounterPayload::ReconcileResponse(Vec::new()));
     let op = OpId(50);
     let action = CounterAction::AddAndGet(1);
     let call = CounterCall { name: "c".into(), initial: 4, action }.command(op, None);
     g.members[a].stack.submit(Time::ZERO, call);
-    // The counter is created and then incremented. Each step waits for the backup's response.
-    for value in [4, 5] {
-        let payloads = sent_to_java(&mut g, a);
-        let version = value - 3;
-        let c = NamedCounter { name: "c".into(), value, version };
-        let all = CounterPayload::Reconcile([c.clone()].into());
-        assert_eq!(payloads, [CounterPayload::Update(c), all]);
-        g.drain();
-        assert_eq!(g.result(a, op), None);
-        from_java(&mut g, a, &CounterPayload::ReconcileResponse(Vec::new()));
-    }
+    // The counter is created and then incremented.
+    let update =
+        |value, version| CounterPayload::Update(NamedCounter { name: "c".into(), value, version });
+    assert_eq!(sent_to_java(&mut g, a), [update(4, 1), update(5, 2)]);
     g.drain();
     assert_eq!(g.value(a, op), Some(5));
 }
 
 #[test]
-fn silent_jgroups_backup_is_skipped() {
+fn reconciliation_skips_a_silent_member() {
     let (mut g, a) = mixed(false);
     let op = OpId(50);
     let action = CounterAction::AddAndGet(1);
@@ -373,13 +270,12 @@ fn silent_jgroups_backup_is_skipped() {
     g.members[a].stack.submit(Time::ZERO, call);
     g.run(9 * SECOND);
     assert_eq!(g.result(a, op), None);
-    g.run(14 * SECOND);
+    g.run(SECOND);
     assert_eq!(g.value(a, op), Some(1));
-    assert_eq!(g.gauge(a, "backups_silent"), 1);
 }
 
 #[test]
-fn change_is_not_resent_to_jgroups_coordinator() {
+fn pending_requests_are_resent_when_a_jgroups_coordinator_asks() {
     let (mut g, a) = mixed(true);
     let call = |op, action| {
         let timeout = Some(60 * SECOND);
@@ -390,27 +286,7 @@ fn change_is_not_resent_to_jgroups_coordinator() {
     let asked = sent_to_java(&mut g, a);
     assert_eq!(asked.len(), 2);
     from_java(&mut g, a, &CounterPayload::ResendPending);
-    assert_eq!(sent_to_java(&mut g, a), asked[..1], "only the read is resent");
-    // The next coordinator cannot know whether the change was executed.
-    g.install_view(View::new(2, rgroups_id(1), [rgroups_id(1)]), &[0]);
-    assert_eq!(g.value(a, OpId(50)), Some(0));
-    let answer = g.result(a, OpId(51)).cloned();
-    assert_eq!(answer, Some(Err(CounterFailure::Unknown { asked: id(9) })));
-}
-
-#[test]
-fn requests_wait_until_jgroups_coordinator_is_ready() {
-    let mut g = Group::of(&[rgroups_id(1), rgroups_id(3)], 1);
-    g.install_view(View::new(1, rgroups_id(1), [rgroups_id(1), id(9), rgroups_id(3)]), &[0, 1]);
-    g.members.remove(0);
-    g.results.remove(0);
-    g.install_view(View::new(2, id(9), [id(9), rgroups_id(3)]), &[0]);
-    let call = CounterCall { name: "c".into(), initial: 0, action: CounterAction::AddAndGet(1) }
-        .command(OpId(50), None);
-    g.members[0].stack.submit(Time::ZERO, call);
-    assert_eq!(sent_to_java(&mut g, 0), []);
-    from_java(&mut g, 0, &CounterPayload::ResendPending);
-    assert!(matches!(sent_to_java(&mut g, 0)[..], [CounterPayload::Ask { .. }]));
+    assert_eq!(sent_to_java(&mut g, a), asked);
 }
 
 #[test]
@@ -430,43 +306,6 @@ fn java_function_is_refused_with_a_message() {
         panic!("{payloads:?}");
     };
     assert!(why.contains("Java function"), "{why}");
-}
-
-/// Returns one payload of each message type of the rgroups extension.
-fn sample_payloads() -> Vec<ExtensionPayload> {
-    let state = State { value: Some(-5), version: 3 };
-    let change = Change { name: "c".into(), state, owner: rgroups_id(1), request: 2, value: 7 };
-    let mut table = Table::default();
-    table.apply(&change);
-    let gone = State { value: None, version: 9 };
-    table.apply(&Change { name: "d".into(), state: gone, ..change.clone() });
-    let snapshot = Snapshot { complete: true, changed_in_view: 4, table };
-    let view = ViewId { creator: rgroups_id(2), id: 12 };
-    let step = |content| ExtensionPayload { view, content };
-    [
-        step(ExtensionMessage::SnapshotRequest),
-        step(ExtensionMessage::SnapshotResponse(snapshot.clone())),
-        step(ExtensionMessage::FullSync { seq: 5, snapshot }),
-        step(ExtensionMessage::Replicate { seq: 6, change }),
-        step(ExtensionMessage::Acked(6)),
-    ]
-    .into()
-}
-
-#[test]
-fn counter_payloads_round_trip_and_reject_truncation() {
-    for step in sample_payloads() {
-        let bytes = step.to_bytes();
-        assert_eq!(ExtensionPayload::from_bytes(bytes.clone()).as_ref(), Ok(&step));
-        for n in 0..bytes.len() {
-            assert!(ExtensionPayload::from_bytes(bytes.slice(..n)).is_err(), "{step:?} cut at {n}");
-        }
-    }
-    let hex: std::string::String =
-        sample_payloads()[4].to_bytes().iter().map(|b| std::format!("{b:02x}")).collect();
-    // The vector of docs/reference/wire-extensions.md, with member 2 as the view's creator.
-    assert_eq!(&hex[..4], "0305");
-    assert_eq!(&hex[36..], "000000000000000c0000000000000006");
 }
 
 #[test]

@@ -46,16 +46,8 @@ pub enum MapError {
         /// The members that have not confirmed, each with its error.
         missing: Vec<(Address, RpcError)>,
     },
-    /// After a view change, the members compare their replicas and fetch a new one if they differ.
-    /// That did not finish before the change timed out. The operation had no effect.
-    #[error("map change was not applied: replicas are not in sync (waiting for {})", .waiting_for.join(", "))]
-    NotSynchronized {
-        /// The names of the members that have not reported or provided their replica.
-        waiting_for: Vec<String>,
-    },
-    /// The view changed while the change was in flight, and this member was partitioned away or had
-    /// to replace its replica. The replica that the group keeps has applied the change either once
-    /// or not at all; read the key to find out.
+    /// This member replaced its replica while the change was in flight, so the result is unknown.
+    /// Read the key to find out.
     #[error(
         "the map change may or may not have been applied: the cluster membership changed while \
          it was in progress"
@@ -77,7 +69,6 @@ impl Diagnose for MapError {
             MapError::State { .. } => "RG1002",
             MapError::Unusable { .. } => "RG1003",
             MapError::Unconfirmed { .. } => "RG1004",
-            MapError::NotSynchronized { .. } => "RG1005",
             MapError::Uncertain => "RG1007",
         }
     }

@@ -30,7 +30,7 @@ pub enum MapEvent {
         /// The removed value.
         before: ObjectValue,
     },
-    /// Partitions merged, or this replica was found to differ after a view change. One replica was
+    /// Partitions merged, or this member rejoined after an exclusion. One replica was
     /// chosen to survive.
     Merged {
         /// The members whose replica survives.

@@ -4,18 +4,18 @@
 //! transfer.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use rgroups_core::services::map::{Change, Commit, CommitFailure, Next, Replica};
-use rgroups_core::services::rpc::{Invocation, MemberResponse};
+use rgroups_core::services::map::{Change, Replica};
+use rgroups_core::services::rpc::{Failure, Invocation, Reply, Status};
 use rgroups_core::wire::Value;
 
 use super::replica::MapReplica;
 use super::{Changes, MapError};
 use crate::channel::ChannelBuilder;
-use crate::services::rpc::{CallOptions, Responses, RpcError, Targets, invoke};
+use crate::services::rpc::{CallOptions, Responses, Targets, invoke};
 use crate::types::error::CloseError;
-use crate::{Channel, ObjectValue, PrimaryStatus, SendError};
+use crate::{Channel, ObjectValue};
 
 /// The default timeout of a change or state transfer.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,14 +43,14 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// # Semantics
 /// - **One map per cluster.** As in JGroups, every member must open it. It owns the channel's state
-///   and the RPC method numbers 1 to 8 and 21063. The member leaves when the last handle is dropped.
+///   and the RPC method numbers 1 to 8. The member leaves when the last handle is dropped.
 /// - **Order.** Replicas stay equal because all members apply the same changes in the same order,
 ///   which requires SEQUENCER, or [`MapBuilder::unordered`].
 /// - **Merges.** The replica of the larger partition survives. In a tie, the partition with the first
 ///   member of the merged view wins. The other members fetch that replica and report their
 ///   overwritten entries in [`MapEvent::Merged`](super::MapEvent::Merged).
-/// - **Minority partitions.** With PRIMARY, a view that is known not to be primary refuses changes
-///   ([`SendError::NotPrimary`]). Otherwise every partition keeps accepting them.
+/// - **Partitions.** Every partition keeps accepting changes. Replicas are not compared, so a
+///   difference that arises otherwise, such as from a change in flight during a merge, remains.
 ///
 /// # Errors
 /// Every change can fail with a [`MapError`]. Each variant states whether it may have been applied.
@@ -104,11 +104,10 @@ impl MapBuilder {
         if ordered && channel.config().plan().find("SEQUENCER").is_none() {
             return Err(MapError::NoTotalOrder);
         }
-        let plan = channel.config().plan().clone();
         let mut started = None;
         let (channel, _events, state) = channel
             .connect_prepared(cluster, timeout, |channel| {
-                let replica = MapReplica::start(channel.shared(), &plan, timeout)?;
+                let replica = MapReplica::start(channel.shared(), timeout)?;
                 channel.shared().services.insert(Arc::clone(&replica));
                 started = Some(replica);
                 Ok(())
@@ -261,58 +260,31 @@ impl ReplicatedMap {
             operation,
             why: why.to_string(),
         };
-        let Self { channel, replica, timeout } = self;
+        let channel = &self.channel;
         if !crate::services::jgroups::has_policy(channel) {
             return Err(MapError::NoPolicy);
         }
-        if channel.primary_status() == Some(PrimaryStatus::No) {
-            return Err(RpcError::Send(SendError::NotPrimary).into());
-        }
-        let local = self.channel().address().0;
-        let mut commit = Commit::new(local, &change, replica.sync_status()).map_err(unusable)?;
-        let began = Instant::now();
-        loop {
-            let timeout = timeout.saturating_sub(began.elapsed());
-            let options = CallOptions { timeout, ..CallOptions::default() };
-            let responses =
-                match invoke(channel, Targets::All, Invocation::Values(commit.call()), options)
-                    .await
-                {
-                    Err(_) if commit.was_applied() => return Err(MapError::Uncertain),
-                    responses => responses?,
-                };
-            if let Next::End(end) = commit.ended(&responses, replica.sync_status()) {
-                return end
-                    .map(ObjectValue::from_value)
-                    .map_err(|why| self.error(why, operation, responses));
+        let call = Invocation::Values(change.to_call().map_err(unusable)?);
+        let options = CallOptions { timeout: self.timeout, ..CallOptions::default() };
+        let mut responses = invoke(channel, Targets::All, call, options).await?;
+        // These members have no replica any more, or have fetched one that contains the change.
+        responses.retain(|r| {
+            !matches!(r.status, Status::Left | Status::Failed(Failure::CoveredByState))
+        });
+        let mut result = None;
+        let mut missing = Vec::new();
+        for (member, response) in Responses::new(responses, operation, Ok) {
+            if member == channel.address() {
+                result = Some(response?);
+            } else if let Err(why) = response {
+                missing.push((member, why));
             }
         }
-    }
-
-    /// Converts the failure of the change `operation` into the public error. `last` holds the
-    /// responses to its last RPC.
-    fn error(&self, why: CommitFailure, operation: &str, last: Vec<MemberResponse>) -> MapError {
-        let errors = |responses| {
-            let responses = Responses::new(responses, operation, |_| Ok(())).into_iter();
-            responses.filter_map(|(member, response)| Some((member, response.err()?)))
-        };
-        match why {
-            CommitFailure::NotInStep => {
-                let mut members = self.replica.waits_for();
-                if members.is_empty() {
-                    members.extend(errors(last).map(|(member, _)| member));
-                }
-                let name = |m| self.channel().shared().label(m).to_string();
-                MapError::NotSynchronized { waiting_for: members.into_iter().map(name).collect() }
-            }
-            CommitFailure::NotHere(response) => {
-                errors(vec![response]).next().map_or(MapError::Uncertain, |(_, e)| e.into())
-            }
-            CommitFailure::NotEverywhere(responses) => {
-                MapError::Unconfirmed { missing: errors(responses).collect() }
-            }
-            CommitFailure::Uncertain => MapError::Uncertain,
+        let Some(Reply::Value(result)) = result else { return Err(MapError::Uncertain) };
+        if !missing.is_empty() {
+            return Err(MapError::Unconfirmed { missing });
         }
+        Ok(ObjectValue::from_value(result))
     }
 }
 

@@ -6,17 +6,14 @@
 
 use super::events::{EventQueue, LostEntry, MapEvent};
 use crate::driver::Service;
-use crate::driver::command_queue::{Caller, Request};
+use crate::driver::command_queue::Request;
 use crate::driver::shared::Shared;
 use crate::driver::state::{StateReader, StateResponder};
 use crate::log::log;
 use crate::watch::Watch;
 use crate::{Address, ObjectValue, block_on};
 use bytes::Bytes;
-use rgroups_core::plan::StackPlan;
-use rgroups_core::services::map::{
-    Difference, Lost, Replica, Replicator, ReplicatorAction, SyncStatus,
-};
+use rgroups_core::services::map::{Difference, Lost, Replica, Replicator, ReplicatorAction};
 use rgroups_core::services::rpc::Respond;
 use rgroups_core::wire::Value;
 use rgroups_core::{AppEvent, Notice, ServiceRequest, Uuid};
@@ -56,15 +53,11 @@ enum Job {
 
 impl MapReplica {
     /// Creates the replica for a channel that is about to join, and starts its worker thread.
-    pub(super) fn start(
-        shared: &Arc<Shared>,
-        plan: &StackPlan,
-        timeout: Duration,
-    ) -> std::io::Result<Arc<Self>> {
+    pub(super) fn start(shared: &Arc<Shared>, timeout: Duration) -> std::io::Result<Arc<Self>> {
         let (jobs, work) = mpsc::channel();
         let replica = Arc::new(Self {
             content: Mutex::new(Content {
-                replicator: Replicator::new(shared.local.0, |name| plan.find(name).is_some()),
+                replicator: Replicator::new(shared.local.0),
                 unusable: None,
             }),
             subscribers: Mutex::new(Some(Vec::new())),
@@ -109,16 +102,6 @@ impl MapReplica {
         f(self.lock().replicator.replica())
     }
 
-    /// Returns the replica's synchronization status.
-    pub(super) fn sync_status(&self) -> SyncStatus {
-        self.lock().replicator.sync_status()
-    }
-
-    /// Returns the members that have not yet reported or provided their replica.
-    pub(super) fn waits_for(&self) -> Vec<Address> {
-        addresses(self.lock().replicator.waits_for())
-    }
-
     /// Returns the reason why the last fetched state could not be installed.
     pub(super) fn unusable(&self) -> Option<String> {
         self.lock().unusable.clone()
@@ -140,12 +123,6 @@ impl MapReplica {
         match action {
             ReplicatorAction::Answer(request, answer) => {
                 shared.commands.push(Request::Command(Respond { request, answer }.detached()));
-            }
-            ReplicatorAction::Call(call) => {
-                shared.commands.submit(
-                    Request::Command(call.command(shared.commands.next_op(), None)),
-                    Caller::OnlyQueues,
-                );
             }
             ReplicatorAction::Fetch(from) => drop(self.jobs.send(Job::Fetch(Address(from)))),
             ReplicatorAction::Changed(Difference { key, before, now }) => {
@@ -196,9 +173,6 @@ impl Service for MapReplica {
     fn on_membership(&self, shared: &Shared, event: &AppEvent) {
         self.drive(shared, |replicator| match event {
             AppEvent::View(view) => replicator.installed(view),
-            AppEvent::Primary { view, primary_status } => {
-                replicator.primary_status(*view, *primary_status)
-            }
             AppEvent::Rejoining { .. } => replicator.excluded(),
             _ => {}
         });
