@@ -133,7 +133,7 @@ impl Rule {
 impl Pattern {
     fn matches(&self, m: &Message) -> bool {
         let Some(protocol) = &self.protocol else { return true };
-        m.headers.iter().any(|(id, header)| {
+        m.headers.by_owner().any(|(id, header)| {
             let (kind, seqno) = kind_of(header);
             id.name() == Some(protocol.as_str())
                 && self.kind.as_ref().is_none_or(|k| k == kind)

@@ -57,6 +57,7 @@ pub fn kind_of(header: &Header) -> (&'static str, Option<i64>) {
         },
         Header::Frag(h) => ("FRAG", Some(i64::from(h.frag))),
         Header::Frag3(h) => ("FRAG", Some(i64::from(h.frag))),
+        Header::Envelope(extension) => (extension.kind().name, None),
         Header::Heartbeat => ("HEARTBEAT", None),
         // Other headers have a single type, or none that rules need to distinguish.
         _ => ("*", None),

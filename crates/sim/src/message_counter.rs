@@ -78,7 +78,7 @@ impl MessageCounter {
 /// header is used.
 pub(crate) fn label(m: &Message) -> String {
     const LOWER_LAYERS: [ProtId; 3] = [ProtId::TP, ProtId::NAKACK2, ProtId::UNICAST3];
-    let headers = || m.headers.iter();
+    let headers = || m.headers.by_owner();
     let upper_header = headers().find(|(id, _)| !LOWER_LAYERS.contains(id));
     let origin_header = upper_header.or_else(|| headers().find(|(id, _)| *id != ProtId::TP));
     match origin_header {

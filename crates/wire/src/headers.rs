@@ -1,5 +1,6 @@
 //! The headers of one message, kept in insertion order as in JGroups.
 
+use crate::envelope::AckRequest;
 use crate::{Extension, Header, ProtId};
 use core::mem::discriminant;
 use smallvec::SmallVec;
@@ -41,7 +42,7 @@ impl Headers {
 
     /// Adds a header unless [`put`](Self::put) would replace one.
     #[inline]
-    pub(crate) fn put_if_absent(&mut self, id: ProtId, header: Header) {
+    pub fn put_if_absent(&mut self, id: ProtId, header: Header) {
         if self.position_of(id, &header).is_none() {
             self.list.push((id, header));
         }
@@ -76,6 +77,24 @@ impl Headers {
     #[inline]
     pub fn extension_of(&self, owner: ProtId) -> Option<&Extension> {
         self.extensions().find(|extension| extension.kind().owner == owner)
+    }
+
+    /// Returns the request of a synchronous message from an rgroups member.
+    #[must_use]
+    #[inline]
+    pub fn ack_request(&self) -> Option<AckRequest> {
+        self.extensions().find_map(|extension| match extension {
+            Extension::AckRequest(request) => Some(*request),
+            _ => None,
+        })
+    }
+
+    /// Like [`iter`](Self::iter), but lists an envelope under the protocol that owns its extension.
+    pub fn by_owner(&self) -> impl Iterator<Item = (ProtId, &Header)> {
+        self.iter().map(|(id, header)| match header {
+            Header::Envelope(extension) => (extension.kind().owner, header),
+            _ => (id, header),
+        })
     }
 
     /// Removes the header of protocol `id`.

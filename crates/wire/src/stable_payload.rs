@@ -1,25 +1,19 @@
-//! rgroups extensions carried in STABLE messages.
+//! The compact form of STABLE's reports and stability vectors (decision 021).
 //!
-//! The header is the standard JGroups header. The payload is a `BytesMessage`, which JGroups never
-//! sends with that header. The first payload byte identifies the extension, and this module is the
-//! only place that assigns these ids. A changed layout gets a new id. Receivers drop and count
-//! payloads with an unknown id.
+//! Under the standard header, these bytes replace the digest object that JGroups sends. The first
+//! byte identifies the layout. Receivers drop and count payloads with an unknown one.
 
 use crate::changes::{Changes, read_varint, varint};
 use crate::error::DecodeErrorKind;
 use crate::{Decode, Decoded, Encode, Reader, Writer};
 
-/// The extension identified by the first byte of a payload.
+/// The layout identified by the first byte of a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StablePayloadKind {
-    /// 1: repair of the tails of departed members.
-    TailRepair,
     /// 2: a member's stability report.
     Report,
     /// 3: a stability vector.
     Vector,
-    /// 4: the last sequence number that a member used before a merged view.
-    MergeBoundary,
 }
 
 impl StablePayloadKind {
@@ -27,10 +21,8 @@ impl StablePayloadKind {
     #[must_use]
     pub fn of(payload: &[u8]) -> Option<Self> {
         match payload.first()? {
-            1 => Some(Self::TailRepair),
             2 => Some(Self::Report),
             3 => Some(Self::Vector),
-            4 => Some(Self::MergeBoundary),
             _ => None,
         }
     }
@@ -39,10 +31,8 @@ impl StablePayloadKind {
     #[must_use]
     pub const fn to_wire(self) -> u8 {
         match self {
-            Self::TailRepair => 1,
             Self::Report => 2,
             Self::Vector => 3,
-            Self::MergeBoundary => 4,
         }
     }
 }
@@ -96,9 +86,7 @@ impl Decode for StablePayload {
                 }
                 Ok(StablePayload::Vector { number, changes })
             }
-            Some(StablePayloadKind::TailRepair | StablePayloadKind::MergeBoundary) | None => {
-                Err(r.error("STABLE payload", DecodeErrorKind::BadTag(u32::from(kind))))
-            }
+            None => Err(r.error("STABLE payload", DecodeErrorKind::BadTag(u32::from(kind)))),
         }
     }
 }

@@ -41,6 +41,7 @@ fn run(seed: u64, holder_dies: bool) -> Run {
     for other in (0..members).filter(|i| *i != sender && *i != holder) {
         drop_all(&mut c, names[sender], names[other], "MSG", None);
         drop_all(&mut c, names[sender], names[other], "HIGHEST_SEQNO", None);
+        drop_all(&mut c, names[sender], names[other], "ConfirmDelivery", None);
     }
     let tail = (0..TAIL).filter_map(|_| c.send(names[sender], &Outgoing::new(None, 100))).collect();
     c.run_for(Duration::from_millis(3));

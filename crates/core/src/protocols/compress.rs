@@ -85,9 +85,7 @@ fn decompress(m: &mut wire::Message, header: &Header, limit: usize) -> Decoded<u
         // JGroups keeps the flags and the headers of the layers above only in the encoding.
         let inner = wire::Message::from_bytes(payload)?;
         for (id, header) in inner.headers.iter() {
-            if m.headers.get(id).is_none() {
-                m.headers.put(id, header.clone());
-            }
+            m.headers.put_if_absent(id, header.clone());
         }
         m.flags |= inner.flags;
         m.body = inner.body;

@@ -56,7 +56,7 @@ pub struct Interests {
     pub down: Traffic,
     /// Messages going up, in addition to those with the layer's own header.
     pub up: Traffic,
-    /// Messages going up with the header of this other protocol.
+    /// Messages going up with the header or an [extension](crate::wire::Extension) of this protocol.
     pub up_with: Option<ProtId>,
     /// Payloads in both directions, for [`Protocol::on_payload`]. Use it instead of `down` and `up`.
     pub payloads: Traffic,

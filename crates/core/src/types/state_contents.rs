@@ -5,8 +5,8 @@
 //! partition, and the member's own messages without loopback. [`Contents`] records the messages
 //! that did reach the application.
 
-use crate::wire::SeqnoPair;
-use crate::{Digest, Uuid, View, wire};
+use crate::wire::envelope::StateContents;
+use crate::{Digest, Uuid, View};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -177,24 +177,25 @@ impl Contents {
         }
     }
 
-    /// Encodes the contents as specified in docs/reference/wire-extensions.md.
-    pub(crate) fn to_wire(&self) -> wire::Digest {
-        let entry = |m: Uuid, delivered, received| (m.into(), SeqnoPair { delivered, received });
-        let highest = self.senders().map(|(m, n)| entry(m, n, n));
-        let gaps = self.streams.iter().flat_map(|(m, s)| s.gaps.iter().map(|g| (*m, *g)));
-        let gaps = gaps.map(|(m, gap)| entry(m, gap.after, gap.last));
-        wire::Digest { entries: highest.chain(gaps).collect() }
+    pub(crate) fn to_wire(&self) -> StateContents {
+        let mut gaps = Vec::new();
+        for (sender, stream) in &self.streams {
+            gaps.extend(stream.gaps.iter().map(|gap| (*sender, gap.after, gap.last)));
+        }
+        StateContents { highest: self.senders().collect(), gaps }
     }
 
-    pub(crate) fn from_wire(digest: &wire::Digest) -> Option<Self> {
-        let mut contents = Self::default();
-        for (address, SeqnoPair { delivered, received }) in &digest.entries {
-            let sender = address.uuid().filter(|_| (0..=*received).contains(delivered))?;
-            if delivered == received {
-                contents.streams.entry(sender).or_default().highest = *delivered;
-            } else {
-                contents.skip(sender, *delivered, *received);
+    /// Converts from the wire type. Returns `None` if a seqno is negative or a gap is empty.
+    pub(crate) fn from_wire(wire: &StateContents) -> Option<Self> {
+        if wire.highest.iter().any(|(_, seqno)| *seqno < 0) {
+            return None;
+        }
+        let mut contents = Self::up_to(wire.highest.iter().copied());
+        for &(sender, after, last) in &wire.gaps {
+            if !(0..last).contains(&after) {
+                return None;
             }
+            contents.skip(sender, after, last);
         }
         Some(contents)
     }
@@ -204,7 +205,6 @@ impl Contents {
 mod tests {
     use super::Inclusion::{Included, Later, Missing};
     use super::*;
-    use crate::wire::Encode;
 
     const A: Uuid = Uuid::new(1, 2);
 
@@ -241,25 +241,14 @@ mod tests {
         assert_eq!(inclusions(&contents, [1, 5, 6, 7]), [Included, Included, Missing, Included]);
     }
 
-    /// The vector of docs/reference/wire-extensions.md.
     #[test]
-    fn the_encoding_matches_the_documented_bytes() {
+    fn contents_convert_to_and_from_the_wire_type() {
         let mut contents = Contents::up_to([(A, 9)]);
         contents.skip(A, 0, 4);
-        let digest = contents.to_wire();
-        let hex: alloc::string::String =
-            digest.to_bytes().iter().map(|b| alloc::format!("{b:02x}")).collect();
-        assert_eq!(
-            hex,
-            [
-                "0002",
-                "0200000000000000020000000000000001",
-                "0200000000000000020000000000000001",
-                "110900",
-                "110004"
-            ]
-            .concat()
-        );
-        assert_eq!(Contents::from_wire(&digest), Some(contents));
+        let mut wire = contents.to_wire();
+        assert_eq!(wire, StateContents { highest: [(A, 9)].into(), gaps: [(A, 0, 4)].into() });
+        assert_eq!(Contents::from_wire(&wire), Some(contents));
+        wire.gaps.push((A, 6, 6));
+        assert_eq!(Contents::from_wire(&wire), None);
     }
 }

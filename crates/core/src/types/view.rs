@@ -1,6 +1,7 @@
 //! Group views. Members are identified by UUID, and a view is cheap to clone.
 
 use crate::types::extension::Extension;
+use crate::wire::envelope::ViewRef;
 use crate::{Uuid, wire};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -184,6 +185,18 @@ impl ViewId {
     #[must_use]
     pub fn to_wire(self) -> wire::ViewId {
         wire::ViewId { creator: self.creator.into(), id: self.id as i64 }
+    }
+}
+
+impl From<ViewRef> for ViewId {
+    fn from(ViewRef { creator, id }: ViewRef) -> Self {
+        Self { id, creator }
+    }
+}
+
+impl From<ViewId> for ViewRef {
+    fn from(ViewId { id, creator }: ViewId) -> Self {
+        Self { creator, id }
     }
 }
 

@@ -1,8 +1,7 @@
 //! Races that randomized simulation runs found, each reproduced deliberately. A seed is not a
 //! lasting regression test, because any protocol change makes it produce a different run.
 //!
-//! Reports travel with a STABLE header of type `STABLE_GOSSIP` and decisions with one of type
-//! `STABILITY`, so the tests drop those types to stall the agreement.
+//! The tests drop reports and decisions to stall the agreement.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
@@ -100,8 +99,8 @@ fn merge_and_ordering_survive_crash_during_pending_view() {
         // With view synchrony, A and B install the merged view only after C has reported which
         // multicasts it delivered. Drop these reports, so that the view is still pending when C
         // crashes.
-        drop_messages(&mut c, Some("C"), "A", "STABLE", "STABLE_GOSSIP");
-        drop_messages(&mut c, Some("C"), "B", "STABLE", "STABLE_GOSSIP");
+        drop_messages(&mut c, Some("C"), "A", "NAKACK2", "RepairReport");
+        drop_messages(&mut c, Some("C"), "B", "NAKACK2", "RepairReport");
         c.heal();
         await_view_size(&mut c, &["D"], 4);
         c.crash("C");
@@ -138,6 +137,7 @@ fn missing_view_before_merge_loses_no_subgroup_message() {
     drop_multicasts(&mut c, "B", "C");
     drop_messages(&mut c, Some("C"), "A", "NAKACK2", "XMIT_REQ");
     drop_messages(&mut c, Some("C"), "A", "UNICAST3", "XMIT_REQ");
+    drop_messages(&mut c, Some("C"), "A", "UNICAST3", "UnicastProbe");
     assert!(c.run_until(5 * SECOND, |c| c.view("C").is_some_and(|v| v.is_merge())));
     c.clear_rules();
     c.run_for(10 * SECOND);
@@ -162,7 +162,7 @@ fn member_skipping_join_view_delivers_ordered_messages() {
     let mut c = group(1, plan, &["A", "B", "C"]);
     // With view synchrony, C installs the view that adds J only after A's decision on which
     // multicasts precede it. Drop that decision, so that C skips this view.
-    drop_messages(&mut c, Some("A"), "C", "STABLE", "STABILITY");
+    drop_messages(&mut c, Some("A"), "C", "NAKACK2", "RepairCommit");
     c.start("J");
     await_view_size(&mut c, &["J"], 4);
     let sent = [multicast(&mut c, "J"), multicast(&mut c, "B")];
@@ -176,7 +176,7 @@ fn member_skipping_join_view_delivers_ordered_messages() {
 #[test]
 fn decider_unaware_of_dead_joiner_keeps_other_members() {
     let mut c = group(1, StackPlan::udp().with("GMS", "view_synchrony", "true"), &["A", "B", "C"]);
-    drop_messages(&mut c, Some("A"), "B", "STABLE", "STABILITY");
+    drop_messages(&mut c, Some("A"), "B", "NAKACK2", "RepairCommit");
     c.start("J");
     await_view_size(&mut c, &["C", "J"], 4);
     c.power_off("J");

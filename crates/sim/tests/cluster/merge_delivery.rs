@@ -1,7 +1,7 @@
 //! Message delivery around a merge, and the events that report differences in delivery, such as
 //! differing tails.
 //!
-//! The tests stall view synchrony by dropping its decision, a STABLE `STABILITY` message.
+//! The tests stall view synchrony by dropping its decision.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
@@ -375,7 +375,7 @@ fn late_delivery_from_skipped_view_is_reported() {
         let mut c = group(1, plan.clone(), &["A", "B", "C", "D"]);
         // D misses the decision on the next view, which adds a joiner or changes the sequencer.
         let (decider, members) = if sender == Joiner { ("A", 5) } else { ("B", 3) };
-        drop_messages(&mut c, decider, "D", "STABLE", "STABILITY");
+        drop_messages(&mut c, decider, "D", "NAKACK2", "RepairCommit");
         match sender {
             Joiner => c.start("J"),
             Member | NoSender => c.crash("A"),

@@ -5,11 +5,10 @@
 //!
 //! K is the coordinator, A, B and C follow it in the view, and S is the departed member.
 //!
-//! Reports travel with a STABLE header of type `STABLE_GOSSIP` and decisions with one of type
-//! `STABILITY`, so the tests drop those types to stall the agreement.
+//! The tests drop reports and decisions to stall the agreement.
 
 use rgroups_core::plan::StackPlan;
-use rgroups_core::wire::{Header, ProtId, StablePayloadKind};
+use rgroups_core::wire::Encode;
 use rgroups_core::{Duration, Trace, View};
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{EventKind, MessageId};
@@ -111,6 +110,7 @@ impl Group {
         for other in names.iter().filter(|o| *o != s && !receivers.contains(&o.as_str())) {
             self.drop(s, other, "NAKACK2", "MSG");
             self.drop(s, other, "NAKACK2", "HIGHEST_SEQNO");
+            self.drop(s, other, "NAKACK2", "ConfirmDelivery");
         }
         let sent = (0..n).filter_map(|_| self.c.send(s, &Outgoing::new(None, 100))).collect();
         self.c.run_for(Duration::from_millis(3));
@@ -193,7 +193,7 @@ fn installed_decision_survives_crash_of_holding_decider(coordinator: Coordinator
     let decider = g.decider();
     let tail = g.multicast_only_to("S", TAIL, &[decider]);
     g.drop(decider, "C", "NAKACK2", "XMIT_RSP");
-    g.drop(decider, "C", "STABLE", "STABILITY");
+    g.drop(decider, "C", "NAKACK2", "RepairCommit");
     g.c.crash("S");
     g.await_repair(decider);
     let without = |c: &Cluster| c.view("B").is_some_and(|v| v.members.len() == 4);
@@ -277,7 +277,7 @@ fn paused_decider_is_replaced_after_a_second(coordinator: Coordinator) {
 
 fn repair_costs_two_small_messages_per_non_decider(coordinator: Coordinator) {
     let mut g = Group::of(coordinator, &["A", "B", "C", "S"]);
-    g.c.start_capturing_messages(&["STABLE"]);
+    g.c.start_capturing_messages(&["NAKACK2 Repair"]);
     g.multicast_only_to("S", TAIL, &["K", "A", "B", "C"]);
     g.c.run_for(5 * SECOND);
     assert_eq!(repair_messages(&g.c), Vec::<usize>::new(), "no repair without a departure");
@@ -290,16 +290,10 @@ fn repair_costs_two_small_messages_per_non_decider(coordinator: Coordinator) {
     assert!(sizes.iter().all(|bytes| *bytes < 200), "{sizes:?}");
 }
 
-/// Returns the payload sizes of the reports and decisions that were sent, in bytes.
+/// Returns the sizes of the reports and decisions that were sent, in bytes.
 fn repair_messages(c: &Cluster) -> Vec<usize> {
     let captured = c.network().message_counter().expect("message capture was started").captured();
-    let payloads = captured.iter().filter_map(|k| match k.message.headers.get(ProtId::STABLE) {
-        Some(Header::Stable(_)) => k.message.body.as_bytes(),
-        _ => None,
-    });
-    let repair =
-        payloads.filter(|b| StablePayloadKind::of(b) == Some(StablePayloadKind::TailRepair));
-    repair.map(|b| b.len()).collect()
+    captured.iter().flat_map(|k| k.message.headers.extensions()).map(Encode::encoded_len).collect()
 }
 
 fn messages_after_unrecoverable_gap_are_dropped(coordinator: Coordinator) {
@@ -376,7 +370,7 @@ fn replaced_pending_view_is_never_installed(coordinator: Coordinator) {
     let mut g = Group::of(coordinator, &["A", "B", "C", "S"]);
     let tail = g.multicast_only_to("S", TAIL, &["A"]);
     let decider = g.decider();
-    g.drop("C", decider, "STABLE", "STABLE_GOSSIP");
+    g.drop("C", decider, "NAKACK2", "RepairReport");
     g.c.crash("S");
     g.await_repair("B");
     g.c.crash("C");
@@ -440,7 +434,7 @@ fn flush_does_not_disturb_running_repair() {
     g.c.flush("A", None);
     g.c.run_for(Duration::from_millis(10));
     // When the second round begins, the repair is still waiting for B's report.
-    g.drop("B", "K", "STABLE", "STABLE_GOSSIP");
+    g.drop("B", "K", "NAKACK2", "RepairReport");
     g.c.crash("S");
     g.c.run_for(SECOND / 2);
     assert_eq!(g.gauge("K", "tail_repair_running"), 1);

@@ -4,8 +4,7 @@
 //! A is the coordinator, the other members follow in alphabetical order, and J joins. One link is
 //! slow, so a view overtakes the messages sent before it unless its installation is delayed.
 //!
-//! Reports travel with a STABLE header of type `STABLE_GOSSIP` and decisions with one of type
-//! `STABILITY`, so the tests drop those types to stall the agreement. The agreement extends tail
+//! The tests drop reports and decisions to stall the agreement. The agreement extends tail
 //! repair, so the metric `tail_repair_running` shows a pending view.
 
 use rgroups_core::plan::StackPlan;
@@ -96,12 +95,12 @@ impl Group {
 
     /// Drops the reports that `from` sends to `to`.
     fn drop_reports(&mut self, from: &str, to: &str) {
-        self.drop(from, to, "STABLE", "STABLE_GOSSIP");
+        self.drop(from, to, "NAKACK2", "RepairReport");
     }
 
     /// Drops the decisions that `from` sends to `to`.
     fn drop_decisions(&mut self, from: &str, to: &str) {
-        self.drop(from, to, "STABLE", "STABILITY");
+        self.drop(from, to, "NAKACK2", "RepairCommit");
     }
 
     fn gauge(&self, name: &str, metric: &str) -> u64 {

@@ -64,6 +64,32 @@ pub struct Commit {
 }
 
 impl WindowSummary {
+    /// Returns whether exactly the messages of `delivery_set` were delivered.
+    pub fn has_delivered(&self, delivery_set: &DeliverySet) -> bool {
+        self.delivered == delivery_set.upto && self.ahead == delivery_set.ahead
+    }
+
+    /// Returns the sequence number up to which this member can supply the messages after `n`.
+    ///
+    /// Returns `None` if the member lacks message `n + 1`. That includes a member whose window
+    /// starts beyond `n` because it joined later. Purging stable messages also moves the start of a
+    /// window, but never beyond `n`, because all members have delivered the purged messages.
+    pub fn can_supply_up_to(&self, n: i64) -> Option<i64> {
+        let next = n.wrapping_add(1);
+        let delivered = is_after(self.delivered, n) && !is_after(self.low, n);
+        match delivered {
+            true => Some(self.delivered),
+            false => self.holds(next).then_some(next),
+        }
+    }
+
+    /// Returns whether this member delivered a message that `delivery_set` does not contain.
+    pub fn exceeds(&self, delivery_set: &DeliverySet) -> bool {
+        let delivered =
+            is_after(self.delivered, self.low) && is_after(self.delivered, delivery_set.upto);
+        delivered || self.ahead.iter().any(|n| !delivery_set.contains(n))
+    }
+
     /// Returns whether the member can retransmit message `n`.
     pub fn holds(&self, n: i64) -> bool {
         is_after(n, self.low) && !is_after(n, self.received) && !self.missing.contains(n)

@@ -88,8 +88,8 @@ fn invalid_stable_payloads_are_rejected() {
 
 #[test]
 fn first_byte_identifies_payload_kind() {
-    use StablePayloadKind::{MergeBoundary, Report, TailRepair, Vector};
-    for kind in [TailRepair, Report, Vector, MergeBoundary] {
+    use StablePayloadKind::{Report, Vector};
+    for kind in [Report, Vector] {
         assert_eq!(StablePayloadKind::of(&[kind.to_wire(), 9]), Some(kind));
     }
     assert_eq!(StablePayloadKind::of(&[0]), None);

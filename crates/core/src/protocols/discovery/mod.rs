@@ -515,7 +515,7 @@ impl Protocol for Discovery {
         Spec {
             name: self.name,
             id: Some(self.id),
-            // Observers send their requests under the header of MERGE3.
+            // The requests of observers belong to MERGE3.
             interests: Interests {
                 up_with: Some(ProtId::MERGE3),
                 events: true,
@@ -543,7 +543,8 @@ impl Protocol for Discovery {
         let (src, id) = (batch.src, self.id);
         batch.retain(|m| {
             let is_discovery = m.headers.get(id).is_some();
-            let is_query = is_observer(src) && m.headers.get(ProtId::MERGE3).is_some();
+            let is_query =
+                is_observer(src) && m.headers.by_owner().any(|(id, _)| id == ProtId::MERGE3);
             if !is_discovery && !is_query {
                 return true;
             }

@@ -48,9 +48,12 @@ impl Gms {
                 }
             }
             let Some(header) = m.headers.remove(ProtId::GMS) else {
-                match self.defers_batch(&pass) {
-                    true => self.defer_until_view(src, m),
-                    false => pass.push(m),
+                if let Some(extension) = m.headers.extension_of(ProtId::GMS) {
+                    self.receive_extension(src, extension, &m, cx);
+                } else if self.defers_batch(&pass) {
+                    self.defer_until_view(src, m);
+                } else {
+                    pass.push(m);
                 }
                 continue;
             };

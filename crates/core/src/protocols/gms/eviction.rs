@@ -1,13 +1,13 @@
 //! Evicts a member at the application's request, and reports why members depart (decision 085).
 //!
-//! The requester repeats an `EvictionNotice` to all rgroups members, so that each knows the reason.
+//! The requester repeats a notice to all rgroups members, so that each knows the reason.
 //! The evicted member acknowledges it and stops. The requester then has the coordinator exclude that
 //! member. Without an acknowledgement, it does so after [`NOTIFY_TIMEOUT`].
 
 use super::leaving::acknowledge;
-use super::payload::EvictionNotice;
 use super::{EVICT, Gms};
 use crate::types::capabilities::is_rgroups;
+use crate::wire::{self, Body, Extension};
 use crate::{AppEvent, Cx, DropReason, Notice, OpId, Operation, SendRefusal, SendToken};
 use crate::{ServiceId, ServiceRequest, Time, Uuid};
 use alloc::string::String;
@@ -76,11 +76,19 @@ impl Departing {
 #[derive(Debug)]
 pub(super) struct Eviction {
     token: SendToken,
-    notice: EvictionNotice,
+    member: Uuid,
+    reason: String,
     acknowledged: bool,
     /// When the member is excluded even without its acknowledgement.
     exclude_at: Time,
     deadline: Time,
+}
+
+/// Builds the notice that `member` is evicted. The reason is the payload, because the encryption
+/// protocols of JGroups do not cover headers.
+pub(super) fn notice(to: Uuid, member: Uuid, reason: &str) -> wire::Message {
+    let body = Body::bytes(reason.as_bytes().to_vec());
+    wire::Message { body, ..wire::Message::of_extension(to, Extension::Eviction(member)) }
 }
 
 impl Gms {
@@ -100,7 +108,8 @@ impl Gms {
         Departing { member, by: cx.local(), eviction_reason: Some(reason.clone()) }.notify(cx);
         self.evictions.push(Eviction {
             token,
-            notice: EvictionNotice { member, reason },
+            member,
+            reason,
             acknowledged: false,
             exclude_at: if is_rgroups(member) { cx.now + NOTIFY_TIMEOUT } else { cx.now },
             deadline: cx.now + operation.timeout.unwrap_or(DEFAULT_TIMEOUT),
@@ -111,7 +120,7 @@ impl Gms {
     /// Completes the evictions that have ended, and repeats the messages of the others.
     pub(super) fn advance_evictions(&mut self, cx: &mut Cx<'_>) {
         for eviction in core::mem::take(&mut self.evictions) {
-            let (member, acknowledged) = (eviction.notice.member, eviction.acknowledged);
+            let Eviction { member, acknowledged, .. } = eviction;
             if !self.is_member(member) {
                 cx.complete::<Evict>(eviction.token, EvictOutcome::Removed { acknowledged });
                 continue;
@@ -124,7 +133,9 @@ impl Gms {
                 |m: &Uuid| is_rgroups(*m) && *m != cx.local() && (*m != member || !acknowledged);
             let recipients: Vec<Uuid> =
                 cx.group().members().iter().copied().filter(is_recipient).collect();
-            recipients.into_iter().for_each(|to| cx.send_down(eviction.notice.to(to)));
+            for to in recipients {
+                cx.send_down(notice(to, member, &eviction.reason));
+            }
             if acknowledged || cx.now >= eviction.exclude_at {
                 self.exclude(&[member], cx);
             }
@@ -133,19 +144,28 @@ impl Gms {
         }
     }
 
-    pub(super) fn receive_eviction(&mut self, src: Uuid, notice: EvictionNotice, cx: &mut Cx<'_>) {
-        if !self.is_member(src) || !self.is_member(notice.member) {
+    pub(super) fn receive_eviction(
+        &mut self,
+        src: Uuid,
+        member: Uuid,
+        body: &Body,
+        cx: &mut Cx<'_>,
+    ) {
+        let reason = match body.as_bytes().map(|bytes| str::from_utf8(bytes)) {
+            Some(Ok(reason)) if reason.len() <= MAX_REASON => reason,
+            _ => return cx.drop_from_peer(DropReason::Malformed, Some(src)),
+        };
+        if !self.is_member(src) || !self.is_member(member) {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
-        if notice.member == cx.local() {
+        if member == cx.local() {
             acknowledge(src, cx);
         }
-        Departing { member: notice.member, by: src, eviction_reason: Some(notice.reason) }
-            .notify(cx);
+        Departing { member, by: src, eviction_reason: Some(reason.into()) }.notify(cx);
     }
 
     pub(super) fn eviction_acknowledged(&mut self, src: Uuid, cx: &mut Cx<'_>) {
-        for eviction in self.evictions.iter_mut().filter(|e| e.notice.member == src) {
+        for eviction in self.evictions.iter_mut().filter(|e| e.member == src) {
             eviction.acknowledged = true;
             cx.arm(EVICT, cx.now);
         }

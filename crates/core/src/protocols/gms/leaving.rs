@@ -9,9 +9,9 @@
 //! can respond (decision 057). After [`AppEvent::Disconnected`](crate::AppEvent::Disconnected) the
 //! driver stops the stack.
 
-use super::payload::{EvictionNotice, LeaveNotice};
 use super::{Gms, LEAVE, Role, payload};
 use crate::types::capabilities;
+use crate::wire::{self, Extension};
 use crate::{AppEvent, Cx, DropReason, Message, Time, Uuid};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -205,26 +205,27 @@ impl Gms {
             matches!(self.role, Role::Leaving(Leave { phase: LeavePhase::FinishingView, .. }));
         if capabilities::is_rgroups(leaver) && (finishing || self.is_acting_coordinator(cx.local()))
         {
-            cx.send_down(LeaveNotice::Queued.to(leaver));
+            cx.send_down(wire::Message::of_extension(leaver, Extension::LeaveQueued));
         }
     }
 
-    /// Handles LEAVE_RSP.
-    pub(super) fn receive_leave_response(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
-        match LeaveNotice::read(&msg.body) {
-            Some(LeaveNotice::Queued) => self.extend_leave_timeout(cx),
-            Some(LeaveNotice::Acknowledged) => {
+    /// Handles an extension of `msg` that concerns a leave or an eviction.
+    pub(super) fn receive_extension(
+        &mut self,
+        src: Uuid,
+        extension: &Extension,
+        msg: &Message,
+        cx: &mut Cx<'_>,
+    ) {
+        match *extension {
+            Extension::LeaveQueued => self.extend_leave_timeout(cx),
+            Extension::LeaveAcknowledged => {
                 self.leave_responses.acknowledged(src, self.is_member(src));
                 self.eviction_acknowledged(src, cx);
                 self.finish_if_acknowledged(cx);
             }
-            None => match msg.body.as_bytes().filter(|bytes| !bytes.is_empty()) {
-                None => self.on_leave_confirmed(src, cx),
-                Some(bytes) => match EvictionNotice::read(bytes) {
-                    Some(notice) => self.receive_eviction(src, notice, cx),
-                    None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
-                },
-            },
+            Extension::Eviction(member) => self.receive_eviction(src, member, &msg.body, cx),
+            _ => cx.drop_from_peer(DropReason::Malformed, Some(src)),
         }
     }
 
@@ -236,7 +237,7 @@ impl Gms {
         }
     }
 
-    fn on_leave_confirmed(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+    pub(super) fn on_leave_confirmed(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         match self.role {
             Role::Leaving(_) => self.confirm_leave(src, cx),
             // This member did not request to leave. A sender had it removed after running out of
@@ -308,6 +309,6 @@ impl Gms {
 /// Notifies `to` that this member needs no further response. Sends nothing to JGroups members.
 pub(super) fn acknowledge(to: Uuid, cx: &mut Cx<'_>) {
     if to != cx.local() && capabilities::is_rgroups(to) {
-        cx.send_down(LeaveNotice::Acknowledged.to(to));
+        cx.send_down(wire::Message::of_extension(to, Extension::LeaveAcknowledged));
     }
 }

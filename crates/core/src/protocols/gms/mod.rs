@@ -348,7 +348,7 @@ impl Gms {
             GmsKind::JoinReq | GmsKind::JoinReqWithState => self.receive_join(src, h, cx),
             GmsKind::JoinRsp => self.receive_join_response(src, msg, cx),
             GmsKind::LeaveReq => self.receive_leave(src, h, cx),
-            GmsKind::LeaveRsp => self.receive_leave_response(src, msg, cx),
+            GmsKind::LeaveRsp => self.on_leave_confirmed(src, cx),
             GmsKind::View => self.receive_view(src, msg, cx),
             GmsKind::ViewAck => self.receive_ack(src, cx),
             GmsKind::GetCurrentView => self.receive_view_request(src, msg, cx),

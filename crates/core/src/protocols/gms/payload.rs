@@ -94,68 +94,6 @@ fn member_list(members: impl IntoIterator<Item = wire::Address>) -> Body {
     Body::bytes(b.freeze())
 }
 
-/// The payload of a LEAVE_RSP between rgroups members that does not confirm a leave
-/// (docs/reference/wire-extensions.md).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LeaveNotice {
-    /// To a leaver: its request is queued behind a view change or a merge.
-    Queued,
-    /// From a leaver: it needs no further response.
-    Acknowledged,
-}
-
-impl LeaveNotice {
-    fn bytes(self) -> &'static [u8] {
-        match self {
-            LeaveNotice::Queued => b"RGL.",
-            LeaveNotice::Acknowledged => b"RGL!",
-        }
-    }
-
-    /// Decodes the notice in `body`, if there is one.
-    pub(super) fn read(body: &Body) -> Option<Self> {
-        let bytes = body.as_bytes()?;
-        [Self::Queued, Self::Acknowledged].into_iter().find(|n| n.bytes() == &bytes[..])
-    }
-
-    /// Builds the message that carries this notice to `member`.
-    pub(super) fn to(self, member: Uuid) -> Message {
-        let flags = Flags::OOB | Flags::NO_RELIABILITY;
-        message(Some(member), header(GmsKind::LeaveRsp), Body::bytes(self.bytes()), flags)
-    }
-}
-
-/// The payload of a LEAVE_RSP that announces an eviction (docs/reference/wire-extensions.md).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct EvictionNotice {
-    pub(super) member: Uuid,
-    pub(super) reason: String,
-}
-
-impl EvictionNotice {
-    const PREFIX: &[u8] = b"RGL-";
-
-    pub(super) fn read(bytes: &[u8]) -> Option<Self> {
-        let (lsb, rest) = bytes.strip_prefix(Self::PREFIX)?.split_first_chunk()?;
-        let (msb, reason) = rest.split_first_chunk()?;
-        let reason = str::from_utf8(reason).ok().filter(|r| r.len() <= super::MAX_REASON)?;
-        let member = Uuid::new(u64::from_be_bytes(*msb), u64::from_be_bytes(*lsb));
-        Some(Self { member, reason: reason.into() })
-    }
-
-    /// Builds the message that carries this notice to `recipient`.
-    pub(super) fn to(&self, recipient: Uuid) -> Message {
-        let (lsb, msb) = (self.member.lsb.to_be_bytes(), self.member.msb.to_be_bytes());
-        let body = Body::bytes([Self::PREFIX, &lsb, &msb, self.reason.as_bytes()].concat());
-        message(
-            Some(recipient),
-            header(GmsKind::LeaveRsp),
-            body,
-            Flags::OOB | Flags::NO_RELIABILITY,
-        )
-    }
-}
-
 /// Builds the LEAVE_RSP that confirms a leave. It is unreliable because a connection to a departed
 /// member would retransmit it forever.
 pub(super) fn leave_response(leaver: Uuid) -> Message {

@@ -6,7 +6,7 @@
 //! members, and they are asked for their views and for the leader. A JGroups member responds
 //! through MERGE3, and an rgroups member through its [`Responder`].
 
-mod payload;
+mod messages;
 mod responder;
 mod round;
 #[cfg(test)]
@@ -15,10 +15,9 @@ mod tests;
 pub(crate) use responder::Responder;
 pub use responder::{MAX_REPORT, REPORTS, ReportRequested, SendReport};
 
-use self::payload::Response;
+use self::messages::Response;
 use self::round::Round;
-use crate::wire::header::Merge3Header;
-use crate::wire::{Header, ProtId};
+use crate::wire::ProtId;
 use crate::{
     AppEvent, Batch, Command, Cx, Dir, DiscoveryEvent, DropReason, Event, Facility, Flow,
     Interests, MembershipEvent, Operation, Protocol, SendRefusal, ServiceId, ServiceRequest, Spec,
@@ -117,11 +116,10 @@ impl Protocol for Observer {
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
         batch.retain(|m| {
-            if let (Some(round), Some(Header::Merge3(header))) =
-                (&mut self.round, m.headers.get(ProtId::MERGE3))
-                && **header == Merge3Header::ViewResponse
+            if let Some(round) = &mut self.round
+                && Response::is_in(m)
             {
-                match Response::decode(&m.body) {
+                match Response::read(m) {
                     Some(response) => round.receive(src, response),
                     None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
                 }

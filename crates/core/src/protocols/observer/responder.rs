@@ -3,9 +3,7 @@
 //! The discovery layer owns the responder, because every stack that can be found has that layer, and
 //! because no layer above it then sees a message of a non-member.
 
-use super::payload::{Request, Response};
-use crate::wire::header::Merge3Header;
-use crate::wire::{Header, ProtId};
+use super::messages::{Request, Response};
 use crate::{AppEvent, Cx, DropReason, Message, Notice, Operation, Query, ServiceId};
 use crate::{ServiceRequest, Time, Uuid};
 use bytes::Bytes;
@@ -54,11 +52,7 @@ impl Responder {
         if !self.admit(cx.now) {
             return cx.drop_from_peer(DropReason::OverLimit, Some(observer));
         }
-        let request = match m.headers.get(ProtId::MERGE3) {
-            Some(Header::Merge3(h)) if **h == Merge3Header::ViewRequest => Request::decode(&m.body),
-            _ => None,
-        };
-        let response = match request {
+        let response = match Request::read(m) {
             None => return cx.drop_from_peer(DropReason::Malformed, Some(observer)),
             Some(Request::View) => cx.group().view.as_deref().cloned().map(Response::View),
             Some(Request::Leader { round, election }) => cx

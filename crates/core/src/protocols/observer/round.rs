@@ -4,7 +4,7 @@
 //! coordinator is asked for its view. Another member is asked only if no reported view contains it,
 //! so a round normally transfers each view once. A round that collects reports asks every member.
 
-use super::payload::{Request, Response};
+use super::messages::{Request, Response};
 use super::{Observation, Observe, TICK};
 use crate::types::capabilities::{QUORUM_VOTER, SPLIT_BRAIN_VOTER, capabilities, is_rgroups};
 use crate::{Cx, Dir, DiscoveryEvent, Found, Purpose, SendToken, Time, Uuid};

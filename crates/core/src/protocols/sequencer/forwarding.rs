@@ -14,8 +14,8 @@ use crate::protocols::flow::fragment_of;
 use crate::stack::queued::{Entry, Path};
 use crate::stack::size;
 use crate::types::capabilities;
-use crate::wire::header::{Sequencer2Header, SequencerKind};
-use crate::wire::{Body, Encode, Flags, Header, Hints, ProtId, Wrapped};
+use crate::wire::header::SequencerKind;
+use crate::wire::{Body, Encode, Extension, Flags, Hints, ProtId, Wrapped};
 use crate::{Cx, Message, OpId, SendRefusal, SendToken, Uuid, Withdrawal, wire};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -468,14 +468,10 @@ fn fragment_id(m: &wire::Message) -> Option<i64> {
     fragment_of(m).map(|(id, _)| id)
 }
 
-/// The SEQUENCER2 header type (its request) with which a forward between rgroups members announces
-/// a restart: the sender's earlier forwards are void. The header's seqno is the view number.
-const RESTART: u8 = 1;
-
 /// Returns the view number if `m` announces that its sender restarts its forwarding.
 pub(super) fn restart_view(m: &wire::Message) -> Option<i64> {
-    match m.headers.get(ProtId::SEQUENCER2) {
-        Some(Header::Sequencer2(h)) if h.kind == RESTART => Some(h.seqno),
+    match m.headers.extension_of(ProtId::SEQUENCER) {
+        Some(Extension::FirstForward { view }) => Some(*view),
         _ => None,
     }
 }
@@ -502,9 +498,7 @@ fn forward(
         m.flags |= Flags::DONT_BUNDLE;
     }
     if let Some(view) = pending_restart_view {
-        let restart_view =
-            Header::Sequencer2(Sequencer2Header { kind: RESTART, seqno: view, count: 0 });
-        m = m.with_header(ProtId::SEQUENCER2, restart_view);
+        m.headers.put_extension(Extension::FirstForward { view });
     }
     m.into()
 }

@@ -376,7 +376,6 @@ impl Protocol for Sequencer {
             interests: Interests {
                 down: Traffic::Multicast,
                 up: if self.config.uniform { Traffic::Multicast } else { Traffic::None },
-                up_with: Some(ProtId::SEQUENCER2),
                 events: true,
                 frequent_events: FrequentEvents::SKIPPED,
                 consumed: true,

@@ -11,12 +11,9 @@ use super::Sequencer;
 use super::delivering::origin;
 use super::ordering::view_number;
 use crate::types::capabilities;
-use crate::wire::header::{Sequencer2Header, SequencerKind};
-use crate::wire::{Body, Header, ProtId};
+use crate::wire::header::SequencerKind;
+use crate::wire::{Body, Extension, ProtId};
 use crate::{Cx, View, wire};
-
-/// The header type of a void message, in addition to SEQUENCER2's own types.
-const VOID: u8 = 4;
 
 /// Marks a multicast that waited for the installed view as void, if this member ordered it and the
 /// view has replaced this member as the sequencer or reunited it with the author.
@@ -34,20 +31,19 @@ pub(crate) fn void_if_sequencer_replaced(m: &mut wire::Message, cx: &Cx<'_>) {
         && (members.first() != Some(&cx.local()) || author.is_some_and(reunited))
         && members.iter().all(|m| capabilities::is_rgroups(*m))
     {
-        let header = Sequencer2Header { kind: VOID, seqno: 0, count: 0 };
-        m.headers.put(ProtId::SEQUENCER2, Header::Sequencer2(header));
+        m.headers.put_extension(Extension::Void);
     }
 }
 
 /// Marks a reassembled message as void if its `last` fragment is.
 pub(crate) fn copy_void_mark(whole: &mut wire::Message, last: &wire::Message) {
-    if let Some(mark) = last.headers.get(ProtId::SEQUENCER2).filter(|_| is_void(last)) {
-        whole.headers.put(ProtId::SEQUENCER2, mark.clone());
+    if is_void(last) {
+        whole.headers.put_extension(Extension::Void);
     }
 }
 
 pub(super) fn is_void(m: &wire::Message) -> bool {
-    matches!(m.headers.get(ProtId::SEQUENCER2), Some(Header::Sequencer2(h)) if h.kind == VOID)
+    m.headers.extensions().any(|e| matches!(e, Extension::Void | Extension::EndOfTerm { .. }))
 }
 
 /// Multicasts a void message that ends the term of this member, which `view` has replaced as the
@@ -61,31 +57,16 @@ pub(super) fn announce_end_of_term(view: &View, cx: &mut Cx<'_>) {
 }
 
 fn end_of_term(view: i64) -> wire::Message {
-    let header = Sequencer2Header { kind: VOID, seqno: view, count: 0 };
     wire::Message::multicast(Body::Empty)
         .into_control()
         .with_header(ProtId::SEQUENCER, Sequencer::header(SequencerKind::Bcast, 0, false))
-        .with_header(ProtId::SEQUENCER2, Header::Sequencer2(header))
+        .with_extension(Extension::EndOfTerm { view })
 }
 
 /// Returns whether `m` announces that its sender's term ended with `installed` or an earlier view.
 pub(super) fn ends_term(m: &wire::Message, installed: &View) -> bool {
-    matches!(m.headers.get(ProtId::SEQUENCER2), Some(Header::Sequencer2(h))
-        if h.kind == VOID && (1..=view_number(installed)).contains(&h.seqno))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::wire::Encode;
-
-    /// The vector of docs/reference/wire-extensions.md.
-    #[test]
-    fn end_of_term_marker_matches_documented_bytes() {
-        let m = end_of_term(9);
-        let Some(Header::Sequencer2(header)) = m.headers.get(ProtId::SEQUENCER2) else {
-            panic!("no SEQUENCER2 header");
-        };
-        assert_eq!(header.to_bytes()[..], [4, 1, 9, 0, 0]);
-    }
+    let past_views = 1..=view_number(installed);
+    m.headers
+        .extensions()
+        .any(|e| matches!(e, Extension::EndOfTerm { view } if past_views.contains(view)))
 }

@@ -12,19 +12,13 @@
 
 use crate::types::capabilities;
 use crate::types::message::multicast_seqno;
-use crate::wire::header::Sequencer2Header;
-use crate::wire::{Body, Flags, Header, ProtId};
-use crate::{
-    AppEvent, Batch, Consumed, Cx, DropReason, MessageRun, Query, TimerKey, Uuid, View, wire,
-};
+use crate::wire::{Body, Extension, Flags, ProtId};
+use crate::{AppEvent, Batch, Consumed, Cx, MessageRun, Query, TimerKey, Uuid, View, wire};
 use alloc::collections::{BTreeMap, VecDeque};
 
 /// Timer that processes the messages and reports received in this turn.
 pub(super) const ADVANCE: TimerKey = TimerKey(2);
 
-/// The header type of a position report, in addition to SEQUENCER2's own types. A member reports
-/// its own position, and the sequencer the minimum of all.
-const PROGRESS_REPORT: u8 = 3;
 /// A position below every seqno.
 const NOTHING_RECEIVED: i64 = -1;
 
@@ -143,19 +137,14 @@ impl UniformDelivery {
         let reports =
             if batch.multicast { &mut self.sequencer_minimums } else { &mut self.member_reports };
         batch.retain(|m| {
-            let Some(Header::Sequencer2(Sequencer2Header { kind: PROGRESS_REPORT, seqno, .. })) =
-                m.headers.get(ProtId::SEQUENCER2)
+            let Some(&Extension::UniformProgress { view, seqno }) =
+                m.headers.extension_of(ProtId::SEQUENCER)
             else {
                 return true;
             };
-            match m.body.as_bytes().and_then(|b| b[..].try_into().ok()) {
-                Some(view) => {
-                    let progress = (u64::from_be_bytes(view), *seqno);
-                    reports.entry(src).and_modify(|r| *r = progress.max(*r)).or_insert(progress);
-                    cx.arm(ADVANCE, cx.now);
-                }
-                None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
-            }
+            let progress = (view, seqno);
+            reports.entry(src).and_modify(|r| *r = progress.max(*r)).or_insert(progress);
+            cx.arm(ADVANCE, cx.now);
             cx.mark_consumed(Consumed::one(src, m.receipt));
             false
         });
@@ -253,8 +242,9 @@ fn progress(reports: &BTreeMap<Uuid, ViewAndSeqno>, of: Uuid, view: &View) -> Op
 /// Builds a position report. It is sent as control traffic, which bypasses flow control, because
 /// the held messages may have used up all credit and cannot be released without the report.
 fn message(to: Option<Uuid>, (view, seqno): ViewAndSeqno) -> wire::Message {
-    let mut m = wire::Message::multicast(Body::bytes(view.to_be_bytes().to_vec()));
+    let mut m = wire::Message::multicast(Body::Empty);
     m.dest = to.map(Into::into);
-    let header = Header::Sequencer2(Sequencer2Header { kind: PROGRESS_REPORT, seqno, count: 0 });
-    m.into_control().with_flags(Flags::OOB).with_header(ProtId::SEQUENCER2, header)
+    m.into_control()
+        .with_flags(Flags::OOB)
+        .with_extension(Extension::UniformProgress { view, seqno })
 }

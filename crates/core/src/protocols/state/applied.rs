@@ -9,8 +9,7 @@
 //! [sequencer]: crate::protocols::sequencer
 
 use crate::types::capabilities;
-use crate::wire::SeqnoPair;
-use crate::{Digest, Uuid, View};
+use crate::{Uuid, View};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -33,15 +32,14 @@ struct Sender {
 
 impl AppliedOrderedSeqnos {
     /// Creates the table from the seqnos of a fetched state.
-    pub(super) fn of(digest: &Digest) -> Self {
-        let sender = |p: SeqnoPair| Sender { highest: p.delivered, absent: 0 };
-        Self { senders: digest.iter().map(|(m, p)| (m, sender(p))).collect() }
+    pub(super) fn of(entries: &[(Uuid, i64)]) -> Self {
+        let senders = entries.iter().map(|&(m, highest)| (m, Sender { highest, absent: 0 }));
+        Self { senders: senders.collect() }
     }
 
-    /// Returns the highest applied seqno of each sender, as a digest.
-    pub(super) fn digest(&self) -> Digest {
-        let pair = |s: &Sender| SeqnoPair { delivered: s.highest, received: s.highest };
-        self.senders.iter().map(|(m, s)| (*m, pair(s))).collect()
+    /// Returns the highest applied seqno of each sender.
+    pub(super) fn entries(&self) -> Vec<(Uuid, i64)> {
+        self.senders.iter().map(|(m, sender)| (*m, sender.highest)).collect()
     }
 
     /// Returns whether the application has applied the message to which `sender` gave the seqno
@@ -90,7 +88,7 @@ mod tests {
             assert!(applied.advance(rgroups_uuid(n), 1, 5));
             applied.enter(&View::new(n, rgroups_uuid(1), [rgroups_uuid(1)]));
         }
-        let mut restored = AppliedOrderedSeqnos::of(&applied.digest());
+        let mut restored = AppliedOrderedSeqnos::of(&applied.entries());
         let is_new = [1, 36, 37, 100].map(|n| restored.advance(rgroups_uuid(n), 5, 5));
         assert_eq!(is_new, [false, true, false, false]);
     }

@@ -6,23 +6,15 @@
 //! sender, meaning that the state contains that sender's messages up to this seqno and no others.
 //! The provider postpones the snapshot while this would be untrue, or while the requester would be
 //! unable to receive a message that follows the snapshot boundary.
-//!
-//! # Extension headers
-//!
-//! The JGroups state header has space for only one digest, and a message has only one header per
-//! protocol id. Between rgroups members, further data therefore travels in additional
-//! STATE_TRANSFER headers that are stored under the ids of other protocols. The ids serve only as
-//! keys: this module, not SEQUENCER2 or NAKACK3, writes and reads these headers
-//! (docs/reference/wire-extensions.md).
 
 use super::held::FetchedStateFilter;
 use super::own_digest;
 use super::variant::{ParsedHeader, ProtocolVariant};
 use crate::types::capabilities;
 use crate::types::state_contents::Contents;
-use crate::wire::header::{StateTransferHeader, StateTransferKind, StreamingKind};
-use crate::wire::{Body, Header, ProtId, SeqnoPair};
-use crate::{Cx, Digest, Message, Query, Uuid, wire};
+use crate::wire::header::StreamingKind;
+use crate::wire::{Body, Extension, ProtId, SeqnoPair};
+use crate::{Cx, Digest, Message, Query, Uuid};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -32,13 +24,6 @@ use core::net::SocketAddr;
 /// the requester's digest does not. They may have joined and left while the request was in flight.
 /// The number is small because the digest is a header and must fit into one packet.
 const RECENT_FORMER: usize = 4;
-
-/// The key of the extension header that carries `SnapshotBoundary::applied` in a response.
-const APPLIED_HEADER_ID: ProtId = ProtId::SEQUENCER2;
-/// The key of the extension header that carries `SnapshotBoundary::contents` in a response.
-const CONTENTS_HEADER_ID: ProtId = ProtId::NAKACK3;
-/// The key of the extension header that carries `PartialMessages` in a request.
-const PARTIAL_HEADER_ID: ProtId = ProtId::NAKACK3;
 
 /// Describes which messages a state contains.
 #[derive(Debug, Default)]
@@ -51,7 +36,7 @@ pub(super) struct SnapshotBoundary {
     /// A sequencer multicasts ordered messages under its own seqnos, and `digest` lists only those.
     /// If a message is forwarded and ordered a second time, only the original sender's seqno shows
     /// that the state already contains it.
-    pub(super) applied: Digest,
+    pub(super) applied: Vec<(Uuid, i64)>,
     /// The exact set of multicasts that the provider's application received, including any gaps
     /// below the seqnos in `digest`. If `None`, as with a JGroups provider, the state is assumed to
     /// have no gaps.
@@ -62,19 +47,24 @@ impl SnapshotBoundary {
     /// Reads the snapshot boundary from the response `m` and its header. Returns `None` if the
     /// digest is missing or any part is malformed.
     pub(super) fn read(header: &ParsedHeader, m: &Message) -> Option<Self> {
-        let applied = match m.headers.get(APPLIED_HEADER_ID) {
-            Some(Header::StateTransfer(h)) => Digest::from_wire(h.digest.as_ref()?)?,
-            _ => Digest::default(),
-        };
-        let contents = match m.headers.get(CONTENTS_HEADER_ID) {
-            Some(Header::StateTransfer(h)) => Some(Contents::from_wire(h.digest.as_ref()?)?),
-            _ => None,
-        };
-        Some(Self { digest: Digest::from_wire(header.digest.as_ref()?)?, applied, contents })
+        let digest = Digest::from_wire(header.digest.as_ref()?)?;
+        let mut boundary = Self { digest, ..Self::default() };
+        for extension in m.headers.extensions() {
+            match extension {
+                Extension::StateOrdered(applied) => boundary.applied = applied.clone(),
+                Extension::StateContents(contents) => {
+                    boundary.contents = Some(Contents::from_wire(contents)?)
+                }
+                // Without the unreadable part, the requester might assume that the state has no gaps.
+                Extension::Unreadable(_) => return None,
+                _ => {}
+            }
+        }
+        Some(boundary)
     }
 
     /// Builds a STATE_RSP that describes this snapshot boundary. Only an rgroups requester gets the
-    /// extension headers.
+    /// extensions.
     pub(super) fn to_response(
         &self,
         variant: ProtocolVariant,
@@ -87,20 +77,13 @@ impl SnapshotBoundary {
             return m;
         }
         if !self.applied.is_empty() {
-            m.headers.put(APPLIED_HEADER_ID, extension(self.applied.to_wire()));
+            m.headers.put_extension(Extension::StateOrdered(self.applied.clone()));
         }
         if let Some(contents) = &self.contents {
-            m.headers.put(CONTENTS_HEADER_ID, extension(contents.to_wire()));
+            m.headers.put_extension(Extension::StateContents(Box::new(contents.to_wire())));
         }
         m
     }
-}
-
-/// Wraps `digest` in an extension header (see the module documentation). The header's type is
-/// STATE_RSP even in a request.
-fn extension(digest: wire::Digest) -> Header {
-    let header = StateTransferHeader { kind: StateTransferKind::Response, digest: Some(digest) };
-    Header::StateTransfer(Box::new(header))
 }
 
 /// Fragmented multicasts of which only some fragments have arrived. Each is identified by the
@@ -119,22 +102,20 @@ impl PartialMessages {
         }
     }
 
-    /// Lists up to `MAX_LISTED` of these messages in an extension header of a state request.
+    /// Lists up to `MAX_LISTED` of these messages in an extension of a state request.
     pub(super) fn add_to(&self, request: &mut Message) {
-        let entry = |&(m, n): &(Uuid, i64)| (m.into(), SeqnoPair { delivered: n, received: n });
         if !self.0.is_empty() {
-            let entries = self.0.iter().take(Self::MAX_LISTED).map(entry).collect();
-            request.headers.put(PARTIAL_HEADER_ID, extension(wire::Digest { entries }));
+            let entries = self.0.iter().take(Self::MAX_LISTED).copied().collect();
+            request.headers.put_extension(Extension::StateReassembling(entries));
         }
     }
 
     /// Reads the messages that a state request lists.
     pub(super) fn read(request: &Message) -> Self {
-        let Some(Header::StateTransfer(h)) = request.headers.get(PARTIAL_HEADER_ID) else {
-            return Self::default();
-        };
-        let entries = h.digest.iter().flat_map(|d| &d.entries);
-        Self(entries.filter_map(|(m, pair)| Some((m.uuid()?, pair.delivered))).collect())
+        match request.headers.extension_of(ProtId::STATE) {
+            Some(Extension::StateReassembling(entries)) => Self(entries.iter().copied().collect()),
+            _ => Self::default(),
+        }
     }
 }
 

@@ -42,8 +42,8 @@ use crate::stack::app::StateEnd;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::stack::size::MAX_PAYLOAD_LEN;
 use crate::types::batch::ProtIdSet;
-use crate::wire::Flags;
 use crate::wire::header::StreamingKind;
+use crate::wire::{Extension, Flags, ProtId};
 use crate::{
     Batch, Consumed, Cx, Digest, Dir, DropReason, Event, Flow, FlowEvent, FrequentEvents, Group,
     MembershipEvent, MessageRun, Query, Replied, RunFlow, SendRefusal, StateEvent, TimerKey, Uuid,
@@ -114,7 +114,18 @@ impl StateTransfer {
         let id = self.settings.variant.id();
         let mut taken = Vec::new();
         batch.retain(|m| match m.headers.remove(id) {
-            None => true,
+            None => {
+                let Some(extension) = m.headers.extension_of(ProtId::STATE) else { return true };
+                cx.mark_consumed(Consumed::one(src, m.receipt));
+                if let Some(update) = WindowUpdate::read(extension) {
+                    self.on_window_update(src, update, cx);
+                } else if *extension == Extension::StateDelayed {
+                    self.on_delay_notice(src, cx);
+                } else {
+                    cx.drop_from_peer(DropReason::Malformed, Some(src));
+                }
+                false
+            }
             Some(header) => {
                 taken.push((header, core::mem::take(m)));
                 false
@@ -132,10 +143,6 @@ impl StateTransfer {
                 continue;
             }
             cx.mark_consumed(Consumed::one(src, m.receipt));
-            if parsed.kind == StreamingKind::Failure && m.has(Flags::NO_RELIABILITY) {
-                self.on_delay_notice(src, cx);
-                continue;
-            }
             let end = matches!(parsed.kind, StreamingKind::Eof | StreamingKind::Failure);
             if end && self.aborted_providers.remove(&src) {
                 cx.drop_from_peer(DropReason::Stale, Some(src));
@@ -144,10 +151,7 @@ impl StateTransfer {
             match parsed.kind {
                 StreamingKind::Request => self.on_request(src, &parsed, &m, cx),
                 StreamingKind::Response => self.on_response(src, &parsed, &m, cx),
-                StreamingKind::Part => match WindowUpdate::read(&m) {
-                    Some(update) => self.on_window_update(src, update, cx),
-                    None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
-                },
+                StreamingKind::Part => cx.drop_from_peer(DropReason::Malformed, Some(src)),
                 StreamingKind::Eof => self.on_eof(src, cx),
                 StreamingKind::Failure => self.on_refusal(src, &m, cx),
             }
@@ -198,7 +202,9 @@ impl Protocol for StateTransfer {
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        if batch.header_ids().intersects(ProtIdSet::of(self.settings.variant.id())) {
+        let mut own_ids = ProtIdSet::of(ProtId::STATE);
+        own_ids.add(ProtIdSet::of(self.settings.variant.id()));
+        if batch.header_ids().intersects(own_ids) {
             self.receive(batch, cx);
         }
         if batch.multicast || self.fetch.holds_view_of(batch.src) {

@@ -23,7 +23,7 @@ use crate::stack::size;
 use crate::types::capabilities;
 use crate::types::suspensions::Suspension;
 use crate::wire::header::StreamingKind;
-use crate::wire::{Body, Exception, Flags};
+use crate::wire::{self, Body, Exception, Extension, Flags};
 use crate::{
     AppEvent, Cx, Digest, Dir, DropReason, Message, Query, SendRefusal, SendToken, StabilityEvent,
     Time, Trace, Uuid, View,
@@ -55,12 +55,8 @@ const NOTICE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Builds a notice that asks the requester to return the flow-control credit of the multicasts that
 /// it has buffered, so that the sender of an incomplete message can send the remaining fragments.
-/// The notice is an unreliable STATE_EX, whereas a refusal is a reliable one
-/// (docs/reference/wire-extensions.md).
-fn delay_notice(variant: ProtocolVariant, to: Uuid) -> Message {
-    let mut m = variant.message(to, StreamingKind::Failure, None, None, Body::Empty);
-    m.flags |= Flags::OOB | Flags::NO_RELIABILITY | Flags::NO_FC | Flags::DONT_BUNDLE;
-    m
+fn delay_notice(to: Uuid) -> wire::Message {
+    wire::Message::of_extension(to, Extension::StateDelayed).with_flags(Flags::DONT_BUNDLE)
 }
 
 /// The requests that this member is serving.
@@ -187,7 +183,7 @@ impl StateTransfer {
                     if matches!(delay_reason, DelayReason::MissedFragments(_)) {
                         if cx.now >= *notify_at {
                             *notify_at = cx.now + NOTICE_INTERVAL;
-                            cx.send_down(delay_notice(self.settings.variant, *requester));
+                            cx.send_down(delay_notice(*requester));
                         }
                         wake = wake.min(*notify_at);
                     }
@@ -237,7 +233,7 @@ impl StateTransfer {
                 .extend_digest(progress.digest_for(*requester, requester_delivered));
             let contents = Some(self.state_filter.contents.capped(&digest, cx.group().members()));
             let boundary =
-                SnapshotBoundary { digest, applied: self.state_filter.applied.digest(), contents };
+                SnapshotBoundary { digest, applied: self.state_filter.applied.entries(), contents };
             *phase = RequestPhase::AwaitingApplication { request, boundary };
         }
         for (requester, why) in refused {

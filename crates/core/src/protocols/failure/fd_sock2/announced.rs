@@ -132,7 +132,7 @@ impl AnnouncedPorts {
             FdSockHeader::SUSPECT | FdSockHeader::UNSUSPECT => {
                 let is_suspect = kind == FdSockHeader::SUSPECT;
                 let kind = if is_suspect { FdSock2Kind::Suspect } else { FdSock2Kind::Unsuspect };
-                return Some(FdSock2Header { kind, members, cluster: None, server: member });
+                return Some(FdSock2Header { kind, members, cluster: None, server: None });
             }
             FdSockHeader::I_HAVE_SOCK if uuid == Some(src) || cx.is_member(src) => {
                 self.learn(member.as_ref(), socket, cx);
@@ -162,13 +162,12 @@ impl AnnouncedPorts {
     }
 }
 
-/// Multicasts the equivalent of an FD_SOCK2 message about suspects.
-pub(super) fn multicast(header: FdSock2Header, cx: &mut Cx<'_>) {
+/// Returns the FD_SOCK equivalent of an FD_SOCK2 header about suspects.
+pub(super) fn equivalent_header(header: FdSock2Header) -> Header {
     let is_suspect = header.kind == FdSock2Kind::Suspect;
     let kind = if is_suspect { FdSockHeader::SUSPECT } else { FdSockHeader::UNSUSPECT };
-    let header =
-        FdSockHeader { kind, member: header.server, socket: None, members: header.members };
-    send(None, header, Body::Empty, cx);
+    let header = FdSockHeader { kind, member: None, socket: None, members: header.members };
+    Header::FdSock(Box::new(header))
 }
 
 fn send(to: Option<Uuid>, header: FdSockHeader, body: Body, cx: &mut Cx<'_>) {

@@ -40,8 +40,8 @@ use crate::stack::protocol::{Facility, Interests, Protocol, Spec};
 use crate::wire::header::{FdSock2Header, FdSock2Kind};
 use crate::wire::tcp::FdSock2Frame;
 use crate::wire::{
-    Address, Body, Decode, DecodeError, DecodeErrorKind, Encode, Header, Message as WireMessage,
-    ProtId,
+    Address, Body, Decode, DecodeError, DecodeErrorKind, Encode, Extension, Header,
+    Message as WireMessage, ProtId,
 };
 use crate::{
     Batch, Cx, Dir, DiscoveryEvent, DropReason, Event, Evidence, FailureEvent, Flow, Group,
@@ -379,10 +379,12 @@ impl FdSock2 {
         let was_connected = |m: &Uuid| self.ports.get(m) == Some(&PortHistory::Accepted);
         let (connected, others): (Vec<Uuid>, _) =
             self.accused.iter().partition(|m| was_connected(m));
-        for (list, witness) in [(connected, Some(cx.local())), (others, None)] {
-            if !list.is_empty() {
-                self.multicast(FdSock2Kind::Suspect, list.into_iter(), witness, cx);
-            }
+        if !connected.is_empty() {
+            let message = self.announcement(FdSock2Kind::Suspect, connected.into_iter());
+            cx.send_down(message.with_extension(Extension::SuspectsWereReachable));
+        }
+        if !others.is_empty() {
+            cx.send_down(self.announcement(FdSock2Kind::Suspect, others.into_iter()));
         }
         cx.arm(REPEAT, cx.now + self.config.suspect_msg_interval);
         self.pass_up(cx);
@@ -552,25 +554,15 @@ impl FdSock2 {
         }
     }
 
-    /// Multicasts a message about `members`. A `witness` states that their monitor ports have accepted
-    /// a connection; JGroups ignores that field.
-    fn multicast(
-        &self,
-        kind: FdSock2Kind,
-        members: impl Iterator<Item = Uuid>,
-        witness: Option<Uuid>,
-        cx: &mut Cx<'_>,
-    ) {
+    /// Builds a multicast about `members`.
+    fn announcement(&self, kind: FdSock2Kind, members: impl Iterator<Item = Uuid>) -> WireMessage {
         let members = members.map(Address::from).collect();
-        let header =
-            FdSock2Header { kind, members, cluster: None, server: witness.map(Address::from) };
-        if self.announced.is_some() {
-            return announced::multicast(header, cx);
-        }
-        cx.send_down(
-            WireMessage::multicast(Body::Empty)
-                .with_header(ProtId::FD_SOCK2, Header::FdSock2(Box::new(header))),
-        );
+        let header = FdSock2Header { kind, members, cluster: None, server: None };
+        let header = match self.announced {
+            Some(_) => announced::equivalent_header(header),
+            None => Header::FdSock2(Box::new(header)),
+        };
+        WireMessage::multicast(Body::Empty).with_header(self.id(), header)
     }
 
     fn stream(&self, op: StreamOp, cx: &mut Cx<'_>) {
@@ -625,10 +617,10 @@ impl Protocol for FdSock2 {
         let mut mine = Vec::new();
         batch.retain(|m| {
             let Some(header) = m.headers.remove(self.id()) else { return true };
-            mine.push((header, core::mem::take(&mut m.body)));
+            mine.push((header, core::mem::take(m)));
             false
         });
-        for (header, body) in mine {
+        for (header, message) in mine {
             if src == cx.local() {
                 // A loopback message, already processed when it was sent.
                 continue;
@@ -636,7 +628,7 @@ impl Protocol for FdSock2 {
             let header = match (header, &mut self.announced) {
                 (Header::FdSock2(header), None) => Some(*header),
                 (Header::FdSock(header), Some(announced)) => {
-                    announced.receive(src, *header, &body, cx)
+                    announced.receive(src, *header, &message.body, cx)
                 }
                 _ => None,
             };
@@ -647,8 +639,12 @@ impl Protocol for FdSock2 {
             }
             match h.kind {
                 FdSock2Kind::Suspect => {
-                    let witnessed = h.members.iter().filter(|_| h.server.is_some());
-                    witnessed.filter_map(Address::uuid).for_each(|m| self.on_witnessed(m, cx));
+                    if message.headers.extensions().any(|e| *e == Extension::SuspectsWereReachable)
+                    {
+                        for suspect in h.members.iter().filter_map(Address::uuid) {
+                            self.on_witnessed(suspect, cx);
+                        }
+                    }
                     self.receive_suspects(src, &h.members, cx);
                 }
                 FdSock2Kind::Unsuspect => {
@@ -698,12 +694,12 @@ impl Protocol for FdSock2 {
             // not accept a leave request on behalf of another member. Report the members as
             // suspects instead.
             (Dir::Down, Event::Membership(MembershipEvent::Exclude(list))) => {
-                self.multicast(FdSock2Kind::Suspect, list.iter().copied(), None, cx);
+                cx.send_down(self.announcement(FdSock2Kind::Suspect, list.iter().copied()));
             }
             (Dir::Down, Event::Failure(FailureEvent::Unsuspect(list))) => {
                 let cleared = self.clear(list.iter().copied(), cx);
                 if !cleared.is_empty() {
-                    self.multicast(FdSock2Kind::Unsuspect, cleared.into_iter(), None, cx);
+                    cx.send_down(self.announcement(FdSock2Kind::Unsuspect, cleared.into_iter()));
                 }
             }
             _ => {}

@@ -6,12 +6,11 @@
 //! nothing from a peer, or waits for its credit, therefore probes it and then asks others to. If the
 //! peer keeps responding to them, the member has one of the two removed from the view.
 
-use super::indirect_probe::Payload;
 use super::{VerifySuspect2, probe};
 use crate::View;
 use crate::stack::app::NetworkNotice;
 use crate::types::capabilities::is_rgroups;
-use crate::wire::header::VerifyKind;
+use crate::wire::{Extension, Message};
 use crate::{
     AppEvent, Cx, Dir, DropReason, Evidence, FailureEvent, MembershipEvent, Query, Suspicion, Time,
     Trace, Uuid,
@@ -87,7 +86,7 @@ impl VerifySuspect2 {
         match cx.group().coordinator() {
             Some(coordinator) if is_rgroups(coordinator) => {
                 let to = if coordinator == peer { witness } else { coordinator };
-                self.send_payload(to, VerifyKind::IAmNotDead, Payload::Remove(removed), cx);
+                cx.send_down(Message::of_extension(to, Extension::RemoveMember(removed)));
             }
             _ if earlier.is_none() => cx.raise(Dir::Up, MembershipEvent::Exclude([removed].into())),
             _ => {}
@@ -138,12 +137,8 @@ impl VerifySuspect2 {
         // The requester cannot reach the coordinator itself.
         let coordinator = cx.group().coordinator().filter(|c| *c != cx.local() && is_rgroups(*c));
         if let Some(coordinator) = coordinator.filter(|c| member == by && *c != member) {
-            return self.send_payload(
-                coordinator,
-                VerifyKind::IAmNotDead,
-                Payload::Remove(member),
-                cx,
-            );
+            return cx
+                .send_down(Message::of_extension(coordinator, Extension::RemoveMember(member)));
         }
         let is_removed = |m| cx.ask_above(|reply| Query::Removed(m, reply)).unwrap_or(false);
         let is_current = cx.is_member(member) && !is_removed(member) && !is_removed(by);

@@ -33,7 +33,7 @@ use crate::{
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
-use indirect_probe::{IndirectProbes, Payload};
+use indirect_probe::IndirectProbes;
 use link_check::LinkCheck;
 
 attributes! {
@@ -282,13 +282,12 @@ impl VerifySuspect2 {
         self.schedule(cx);
     }
 
-    fn receive(&mut self, src: Uuid, h: &VerifyHeader, payload: Option<Payload>, cx: &mut Cx<'_>) {
+    fn receive(&mut self, src: Uuid, h: &VerifyHeader, cx: &mut Cx<'_>) {
         let Some(from) = h.from.as_ref().and_then(crate::wire::Address::uuid) else {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         };
-        match (h.kind, payload) {
-            (_, Some(payload)) => self.receive_payload(src, payload, cx),
-            (VerifyKind::AreYouDead, None) => {
+        match h.kind {
+            VerifyKind::AreYouDead => {
                 let me = Some(cx.local().into());
                 let header = VerifyHeader { kind: VerifyKind::IAmNotDead, from: me };
                 cx.send_down(
@@ -299,7 +298,7 @@ impl VerifySuspect2 {
                     cx.raise(Dir::Down, FailureEvent::ProbedBy(src));
                 }
             }
-            (VerifyKind::IAmNotDead, None) if from == src => {
+            VerifyKind::IAmNotDead if from == src => {
                 if !is_rgroups(src) {
                     cx.raise(Dir::Down, FailureEvent::ProbeAnswered(src));
                 }
@@ -307,7 +306,7 @@ impl VerifySuspect2 {
                 self.clear(src, cx);
                 self.notify_requesters(src, cx);
             }
-            (VerifyKind::IAmNotDead, None) => cx.drop_from_peer(DropReason::Stale, Some(src)),
+            VerifyKind::IAmNotDead => cx.drop_from_peer(DropReason::Stale, Some(src)),
         }
     }
 }
@@ -322,7 +321,12 @@ impl Protocol for VerifySuspect2 {
         Spec {
             name: self.config.name,
             id: Some(self.config.id),
-            interests: Interests { events: true, deferrable_timers: true, ..Interests::default() },
+            interests: Interests {
+                up_with: Some(ProtId::VERIFY_SUSPECT2),
+                events: true,
+                deferrable_timers: true,
+                ..Interests::default()
+            },
             provides: &[Facility::Verification],
             needs_below: &[Facility::FailureDetection],
             needs_above: &[Facility::Membership],
@@ -337,18 +341,18 @@ impl Protocol for VerifySuspect2 {
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
-        let (mut mine, id) = (Vec::new(), self.config.id);
-        batch.retain(|m| match m.headers.get(id) {
-            Some(Header::Verify(h)) => {
-                mine.push((h.clone(), Payload::read(m)));
-                false
+        batch.retain(|m| {
+            if let Some(extension) = m.headers.extension_of(ProtId::VERIFY_SUSPECT2) {
+                self.receive_extension(src, extension, cx);
+                return false;
             }
-            Some(_) => false,
-            None => true,
+            match m.headers.get(self.config.id) {
+                Some(Header::Verify(header)) => self.receive(src, header, cx),
+                Some(_) => cx.drop_from_peer(DropReason::Malformed, Some(src)),
+                None => return true,
+            }
+            false
         });
-        for (h, payload) in mine {
-            self.receive(src, &h, payload, cx);
-        }
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {

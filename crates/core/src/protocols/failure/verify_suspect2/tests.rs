@@ -3,7 +3,6 @@
 use super::*;
 use crate::testing::test_stack::{TestStack, id, pass_time, view};
 use crate::types::capabilities;
-use crate::wire::{Decode, Encode};
 use crate::{FailureEvent, View};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -249,31 +248,10 @@ fn verification_timeout_is_not_extended_for_dead_suspect() {
 fn indirect_response_from_non_member_is_ignored() {
     let mut g = group(3);
     accuse(&mut g, 2);
-    let header = VerifyHeader { kind: VerifyKind::IAmNotDead, from: Some(id(9).into()) };
-    let mut forged = WireMessage::unicast(
-        member_uuid(1),
-        Body::bytes(Payload::Alive(member_uuid(2)).to_bytes()),
-    )
-    .with_header(ProtId::VERIFY_SUSPECT2, Header::Verify(header));
+    let alive = crate::wire::Extension::SuspectAlive(member_uuid(2));
+    let mut forged = WireMessage::of_extension(member_uuid(1), alive);
     forged.src = Some(id(9).into());
     g[0].arrive(9, forged);
     pass_time(&mut g, Duration::from_secs(20), |from, _, _| from == member_uuid(2));
     assert_eq!(verified_at(&mut g), Some(Time::ZERO + Duration::from_millis(1500)));
-}
-
-/// Checks the vectors in docs/reference/wire-extensions.md.
-#[test]
-fn encoding_matches_documented_vectors() {
-    let mut bytes = Vec::from([1]);
-    // JGroups writes the least significant half first.
-    bytes.extend(2u64.to_be_bytes());
-    bytes.extend(1u64.to_be_bytes());
-    assert_eq!(Payload::ProbeRequest(Uuid::new(1, 2)).to_bytes()[..], bytes[..]);
-    bytes[0] = 2;
-    assert_eq!(Payload::Alive(Uuid::new(1, 2)).to_bytes()[..], bytes[..]);
-    assert_eq!(Payload::from_bytes(bytes.clone().into()), Ok(Payload::Alive(Uuid::new(1, 2))));
-    bytes[0] = 3;
-    assert_eq!(Payload::Remove(Uuid::new(1, 2)).to_bytes()[..], bytes[..]);
-    bytes[0] = 4;
-    assert!(Payload::from_bytes(bytes.into()).is_err());
 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::MembershipEvent;
 use crate::protocols::gms::payload;
+use crate::protocols::gms::{MAX_REASON, eviction};
 use crate::wire::Flags;
 
 #[test]
@@ -211,7 +212,7 @@ fn queued_leave_waits_up_to_five_timeouts() {
     c.leave(2);
     for _ in 0..9 {
         c.run(ms(500));
-        c.at(2).arrive(1, payload::LeaveNotice::Queued.to(id(2)).wire);
+        c.at(2).arrive(1, wire::Message::of_extension(id(2), wire::Extension::LeaveQueued));
     }
     assert_eq!(c.left(2), None);
     c.run(ms(510));
@@ -227,43 +228,24 @@ fn non_coordinator_does_not_confirm_unknown_leaver() {
 }
 
 #[test]
-fn leave_notices_have_the_documented_bytes() {
-    use payload::LeaveNotice::{
-        Acknowledged, Queued, {self},
-    };
-    for (notice, bytes) in
-        [(Queued, [0x52, 0x47, 0x4c, 0x2e]), (Acknowledged, [0x52, 0x47, 0x4c, 0x21])]
-    {
-        let m = notice.to(id(2));
-        assert_eq!(m.body.as_bytes().map(|b| &b[..]), Some(&bytes[..]));
-        assert_eq!(LeaveNotice::read(&m.body), Some(notice));
-        assert!(m.has(Flags::NO_RELIABILITY));
+fn eviction_needs_a_valid_reason() {
+    let mut c = Cluster::formed(2);
+    let long = [b'x'; MAX_REASON + 1];
+    for (reason, expected) in [(&b"\xff"[..], 0), (&long, 0), (&long[1..], 1)] {
+        let body = wire::Body::bytes(reason.to_vec());
+        c.at(2).app_events();
+        c.at(2).arrive(1, wire::Message { body, ..eviction::notice(id(2), id(2), "") });
+        let events = c.at(2).app_events();
+        assert_eq!(events.iter().filter(|e| matches!(e, AppEvent::Notice(_))).count(), expected);
     }
-    assert_eq!(LeaveNotice::read(&payload::leave_response(id(2)).body), None);
-}
-
-#[test]
-fn eviction_notice_matches_the_specified_vector() {
-    use payload::EvictionNotice;
-    let bytes = b"RGL-\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x01slow";
-    let notice = EvictionNotice { member: Uuid::new(1, 2), reason: "slow".into() };
-    assert_eq!(notice.to(id(2)).body, wire::Body::bytes(&bytes[..]));
-    assert_eq!(EvictionNotice::read(bytes), Some(notice));
-    assert!((0..20).all(|length| EvictionNotice::read(&bytes[..length]).is_none()));
-    assert_eq!(EvictionNotice::read(&[&bytes[..], b"\xff"].concat()), None);
-    assert_eq!(
-        EvictionNotice::read(&[&bytes[..], &[b'x'; crate::protocols::gms::MAX_REASON]].concat()),
-        None
-    );
 }
 
 #[test]
 fn only_members_can_evict() {
     let mut c = Cluster::formed(2);
-    let notice = payload::EvictionNotice { member: id(2), reason: "slow".into() };
     for (sender, expected) in [(9, 0), (1, 1)] {
         c.at(2).app_events();
-        c.at(2).arrive(sender, notice.to(id(2)).wire);
+        c.at(2).arrive(sender, eviction::notice(id(2), id(2), "slow"));
         let events = c.at(2).app_events();
         assert_eq!(events.iter().filter(|e| matches!(e, AppEvent::Notice(_))).count(), expected);
     }

@@ -13,6 +13,7 @@
 use super::super::window::{MIN_MESSAGE_COST, Window};
 use super::ReliableMulticast;
 use super::config::{MulticastSettings, Purging};
+use super::leave_ack::request_confirmation;
 use crate::types::capabilities;
 use crate::types::message::is_membership_message;
 use crate::wire::header::NakAckHeader;
@@ -201,7 +202,7 @@ impl ReliableMulticast {
             self.send_state.announcing = Announcing::Idle;
             return;
         }
-        rgroups.into_iter().for_each(|m| self.request_confirmation(m, last, cx));
+        rgroups.into_iter().for_each(|m| request_confirmation(m, cx.local(), last, cx));
         if !jgroups.is_empty() {
             self.multicast_last_seqno(cx);
         }

@@ -10,21 +10,14 @@
 use super::ReliableMulticast;
 use crate::stack::query::Outstanding;
 use crate::types::capabilities;
-use crate::wire::header::NakAckHeader;
-use crate::wire::{Body, Decode, Encode, Flags, Header};
-use crate::{Cx, DropReason, Group, Message, Query, Uuid, wire};
+use crate::wire::Extension;
+use crate::{Cx, DropReason, Group, Message, Priority, Query, Uuid, wire};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-/// Payload prefixes for unicasts with a `HIGHEST_SEQNO` header (docs/reference/wire-extensions.md).
-const REQUEST: &[u8] = b"RGH?";
-const RESPONSE: &[u8] = b"RGH!";
-const PURGED: &[u8] = b"RGH<";
-
-/// The unconfirmed streams (one sender's multicasts): this member's own (`None`) and the
-/// sequencer's.
+/// The unconfirmed streams, by sender: this member and the sequencer.
 #[derive(Debug)]
-pub(super) struct LeaveAck(BTreeMap<Option<Uuid>, Unconfirmed>);
+pub(super) struct LeaveAck(BTreeMap<Uuid, Unconfirmed>);
 
 /// The members that have not confirmed a stream up to `last`.
 #[derive(Debug)]
@@ -41,10 +34,10 @@ impl ReliableMulticast {
         // Stop waiting for the multicasts of a sequencer that has left the view. When it is
         // removed, the surviving members either agree on its last multicasts, or the application is
         // notified that they could not.
-        leave_ack.0.retain(|stream, _| stream.is_none_or(|m| cx.is_member(m)));
-        for (stream, Unconfirmed { last, awaited }) in &mut leave_ack.0 {
+        leave_ack.0.retain(|sender, _| *sender == cx.local() || cx.is_member(*sender));
+        for (sender, Unconfirmed { last, awaited }) in &mut leave_ack.0 {
             awaited.retain(|m| cx.is_member(*m));
-            awaited.iter().for_each(|m| self.send_control(*m, REQUEST, *stream, *last, cx));
+            awaited.iter().for_each(|m| request_confirmation(*m, *sender, *last, cx));
         }
         self.leave_ack = Some(leave_ack);
     }
@@ -62,79 +55,58 @@ impl ReliableMulticast {
         let mut streams = BTreeMap::new();
         let last = self.send_state.window.received();
         if self.send_state.window.low() != last {
-            streams.insert(None, up_to(last, local));
+            streams.insert(local, up_to(last, local));
         }
         if let Some(sequencer) = cx.ask_above(|reply| Query::Sequencer(reply))
             && let Some((id, sender)) = sequencer.and_then(|m| self.senders.get_key_value(&m))
         {
-            streams.insert(Some(*id), up_to(sender.window.delivered(), *id));
+            streams.insert(*id, up_to(sender.window.delivered(), *id));
         }
         LeaveAck(streams)
     }
 
-    /// Handles a confirmation request, a response or a purge notice for sequence number `last`.
-    pub(super) fn handle_confirmation(
+    /// Confirms to `from` that the multicasts of `sender` up to `last` are delivered, or requests
+    /// the missing ones.
+    pub(super) fn confirm_delivery(
         &mut self,
         from: Uuid,
+        sender: Uuid,
         last: i64,
-        m: &Message,
         cx: &mut Cx<'_>,
     ) {
-        match parse(m) {
-            Some((REQUEST, stream)) if stream.is_none() || cx.is_member(from) => {
-                match self.senders.get_mut(&stream.unwrap_or(from)).map(|s| &mut s.window) {
-                    Some(window) if window.delivered().wrapping_sub(last) < 0 => {
-                        window.note_highest(last, cx.now);
-                        self.schedule.watch(&window.gaps, cx);
-                    }
-                    Some(_) => self.send_control(from, RESPONSE, stream, last, cx),
-                    None => cx.drop_from_peer(DropReason::Stale, Some(from)),
-                }
-            }
-            Some((REQUEST, _)) => cx.drop_from_peer(DropReason::Stale, Some(from)),
-            Some((RESPONSE, stream)) => {
-                if stream.is_none() && cx.is_member(from) {
-                    self.send_state.confirmed(from, last);
-                }
-                let asked = self.leave_ack.as_mut().and_then(|f| f.0.get_mut(&stream));
-                if let Some(asked) = asked.filter(|asked| asked.last == last) {
-                    asked.awaited.remove(&from);
-                }
-            }
-            Some((PURGED, None)) if self.acks.is_some() => self.skip_to(from, last, cx),
-            _ => cx.drop_from_peer(DropReason::Malformed, Some(from)),
+        if sender != from && !cx.is_member(from) {
+            return cx.drop_from_peer(DropReason::Stale, Some(from));
+        }
+        let Some(window) = self.senders.get_mut(&sender).map(|s| &mut s.window) else {
+            return cx.drop_from_peer(DropReason::Stale, Some(from));
+        };
+        if window.delivered().wrapping_sub(last) < 0 {
+            window.note_highest(last, cx.now);
+            self.schedule.watch(&window.gaps, cx);
+        } else {
+            let confirmation = Extension::DeliveryConfirmed { sender, last };
+            cx.send_down(wire::Message::of_extension(from, confirmation));
         }
     }
 
-    /// Asks `member` to respond if it has delivered this member's multicasts up to `last`, and to
-    /// request the missing ones otherwise.
-    pub(super) fn request_confirmation(&self, member: Uuid, last: i64, cx: &mut Cx<'_>) {
-        self.send_control(member, REQUEST, None, last, cx);
+    /// Records that `from` has delivered the multicasts of `sender` up to `last`.
+    pub(super) fn delivery_confirmed(&mut self, from: Uuid, sender: Uuid, last: i64, cx: &Cx<'_>) {
+        if sender == cx.local() && cx.is_member(from) {
+            self.send_state.confirmed(from, last);
+        }
+        if let Some(LeaveAck(streams)) = &mut self.leave_ack
+            && let Some(stream) = streams.get_mut(&sender)
+            && stream.last == last
+        {
+            stream.awaited.remove(&from);
+        }
     }
 
     /// Notifies `member` that this member's multicasts up to `last` are purged. They were sent
     /// before the local view contained `member`, which would otherwise have had to acknowledge
     /// them.
     pub(super) fn report_purged(&self, member: Uuid, last: i64, cx: &mut Cx<'_>) {
-        self.send_control(member, PURGED, None, last, cx);
-    }
-
-    fn send_control(
-        &self,
-        to: Uuid,
-        kind: &[u8],
-        stream: Option<Uuid>,
-        last: i64,
-        cx: &mut Cx<'_>,
-    ) {
-        let message = wire::Message::unicast(to, Body::bytes(payload(kind, stream)))
-            .with_flags(Flags::OOB | Flags::NO_FC | Flags::NO_RELIABILITY)
-            .with_header(self.settings.id, Header::NakAck(NakAckHeader::HighestSeqno(last)));
-        let priority = match (kind, stream) {
-            (REQUEST, None) => crate::Priority::AfterMulticasts,
-            _ => crate::Priority::Control,
-        };
-        cx.send_down(Message { priority, ..message.into() });
+        cx.send_down(wire::Message::of_extension(member, Extension::MulticastsPurged { last }));
     }
 
     /// Summarizes the confirmations that are still awaited, if there are any.
@@ -158,34 +130,9 @@ impl ReliableMulticast {
     }
 }
 
-fn payload(kind: &[u8], stream: Option<Uuid>) -> Vec<u8> {
-    [kind, &stream.map(|id| id.to_bytes()).unwrap_or_default()].concat()
-}
-
-/// The inverse of [`payload`].
-fn parse(m: &Message) -> Option<(&[u8], Option<Uuid>)> {
-    let bytes = m.body.as_bytes()?;
-    let (kind, rest) = bytes.split_at_checked(REQUEST.len())?;
-    match rest.len() {
-        0 => Some((kind, None)),
-        16 => Some((kind, Some(Uuid::from_bytes(bytes.slice(kind.len()..)).ok()?))),
-        _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Uses the test vector from docs/reference/wire-extensions.md.
-    #[test]
-    fn sequencer_confirmation_matches_documented_bytes() {
-        let stream = Some(Uuid::new(1, 2));
-        let bytes = [&b"RGH?"[..], &2u64.to_be_bytes(), &1u64.to_be_bytes()].concat();
-        assert_eq!(payload(REQUEST, stream), bytes);
-        let message = |b: &[u8]| Message::from(wire::Message::multicast(Body::bytes(b.to_vec())));
-        assert_eq!(parse(&message(&bytes)), Some((REQUEST, stream)));
-        assert_eq!(parse(&message(&bytes[..19])), None);
-        assert_eq!(parse(&message(&[0x52, 0x47, 0x48, 0x3c])), Some((PURGED, None)));
-    }
+/// Asks `member` to confirm the multicasts of `sender` up to `last`.
+pub(super) fn request_confirmation(member: Uuid, sender: Uuid, last: i64, cx: &mut Cx<'_>) {
+    let request = wire::Message::of_extension(member, Extension::ConfirmDelivery { sender, last });
+    let priority = if sender == cx.local() { Priority::AfterMulticasts } else { Priority::Control };
+    cx.send_down(Message { priority, ..request.into() });
 }

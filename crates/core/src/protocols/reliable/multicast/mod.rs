@@ -250,8 +250,7 @@ impl Protocol for ReliableMulticast {
             id: Some(self.settings.id),
             interests: Interests {
                 down: Traffic::Multicast,
-                // Tail repair messages use the STABLE header.
-                up_with: Some(ProtId::STABLE),
+                up_with: Some(ProtId::NAKACK2),
                 events: true,
                 frequent_events: FrequentEvents::CALLS_PENDING,
                 consumed: self.acks.is_some(),

@@ -7,8 +7,10 @@ use super::super::syncs;
 use super::super::window::Acceptance;
 use super::{Phase, ReliableMulticast};
 use crate::wire::header::NakAckHeader;
-use crate::wire::{Flags, Header, ProtId};
-use crate::{AckEvent, AppEvent, Batch, Cx, Dir, DropReason, MembershipEvent, Message, Trace};
+use crate::wire::{Extension, Flags, Header, ProtId};
+use crate::{
+    AckEvent, AppEvent, Batch, Cx, Dir, DropReason, MembershipEvent, Message, Trace, Uuid,
+};
 
 /// Returns the NAKACK header of protocol `id`, if `m` has one.
 pub(super) fn header(m: &Message, id: ProtId) -> Option<&NakAckHeader> {
@@ -159,19 +161,35 @@ impl ReliableMulticast {
         cx.deliver_up(released);
     }
 
+    fn receive_extension(&mut self, src: Uuid, extension: &Extension, cx: &mut Cx<'_>) {
+        match *extension {
+            Extension::ConfirmDelivery { sender, last } => {
+                self.confirm_delivery(src, sender, last, cx)
+            }
+            Extension::DeliveryConfirmed { sender, last } => {
+                self.delivery_confirmed(src, sender, last, cx)
+            }
+            Extension::MulticastsPurged { last } if self.acks.is_some() => {
+                self.skip_to(src, last, cx)
+            }
+            _ => self.receive_repair(src, extension, cx),
+        }
+    }
+
     /// Handles unicasts with this layer's header: requests, acknowledgements and retransmissions.
     /// Retransmitted messages are converted back into multicasts.
     #[inline(never)]
     pub(super) fn receive_unicasts(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        self.receive_repair(batch, cx);
-        let (src, id) = (batch.src, self.settings.id);
+        let src = batch.src;
+        batch.retain(|m| {
+            let Some(extension) = m.headers.extension_of(ProtId::NAKACK2) else { return true };
+            self.receive_extension(src, extension, cx);
+            false
+        });
+        let id = self.settings.id;
         let (mut regular, mut oob) = (Batch::new(src, true, false), Batch::new(src, true, true));
         batch.retain(|m| match header(m, id) {
             None => true,
-            Some(NakAckHeader::HighestSeqno(n)) => {
-                self.handle_confirmation(src, *n, m, cx);
-                false
-            }
             Some(NakAckHeader::XmitReq(of)) => {
                 let of = of.as_ref().and_then(crate::wire::Address::uuid);
                 self.handle_xmit_request(src, of, m, cx);

@@ -15,7 +15,6 @@
 mod capacity;
 mod config;
 mod early_messages;
-mod probe;
 mod receive;
 mod send;
 
@@ -26,7 +25,6 @@ use super::payload_arena::PayloadArena;
 use super::retransmit;
 use super::retransmit::{EARLY, RequestSchedule, RetransmitBudget, TICK};
 use crate::stack::query::{StreamPosition, WindowKind};
-use crate::types::batch::ProtIdSet;
 use crate::wire::header::UnicastHeader;
 use crate::wire::{Body, Flags, Header, ProtId};
 use crate::{
@@ -257,6 +255,7 @@ impl Protocol for ReliableUnicast {
                 // Messages that this member sends to itself have no header, but must be counted
                 // too.
                 up: if self.backpressure.is_some() { Traffic::Unicast } else { Traffic::None },
+                up_with: Some(ProtId::UNICAST3),
                 events: true,
                 frequent_events: FrequentEvents::CALLS_PENDING,
                 consumed: self.backpressure.is_some(),
@@ -312,7 +311,7 @@ impl Protocol for ReliableUnicast {
         }
         if batch.src == cx.local() {
             self.count_loopback(batch, cx);
-        } else if batch.header_ids().intersects(ProtIdSet::of(self.settings.id)) {
+        } else {
             self.receive(batch, cx);
         }
     }

@@ -6,13 +6,12 @@ use super::super::syncs::{SyncArrivalTracker, SyncHeaders};
 use super::super::window::{Acceptance, Limits, Window};
 use super::super::{retransmit, syncs};
 use super::early_messages::BufferOutcome;
-use super::probe::Probe;
 use super::{ConnectionState, ReliableUnicast, header};
 use crate::protocols::gms::holding_cost;
 use crate::stack::query::WindowKind;
 use crate::types::message::is_membership_message;
 use crate::wire::header::UnicastHeader;
-use crate::wire::{Flags, Header};
+use crate::wire::{Extension, Flags, Header, ProtId};
 use crate::{
     AckEvent, Batch, Cx, Dir, DropReason, Duration, Message, MessageRun, Query, RunFlow, Time, Uuid,
 };
@@ -117,7 +116,13 @@ impl ReliableUnicast {
         let mut data = false;
         let mut hold = self.hold_capacity(peer, cx);
         batch.retain(|m| match header(m, id) {
-            None => true,
+            None => match m.headers.extension_of(ProtId::UNICAST3) {
+                Some(&Extension::UnicastProbe { conn_id, highest }) => {
+                    self.probed(peer, conn_id, highest, cx);
+                    false
+                }
+                _ => true,
+            },
             Some(UnicastHeader::Data { .. }) if !hold.admits(m) => {
                 // The message is not acknowledged, so its sender will retransmit it.
                 cx.drop_from_peer(DropReason::OverLimit, Some(peer));
@@ -149,10 +154,7 @@ impl ReliableUnicast {
                 false
             }
             Some(UnicastHeader::XmitReq) => {
-                match Probe::read(m) {
-                    Some(probe) => self.probed(peer, probe, cx),
-                    None => self.handle_xmit_request(peer, retransmit::requested(m), cx),
-                }
+                self.handle_xmit_request(peer, retransmit::requested(m), cx);
                 false
             }
             Some(UnicastHeader::Close { conn_id }) => {
@@ -332,13 +334,13 @@ impl ReliableUnicast {
 
     /// Handles a probe from `peer`, which is waiting for an acknowledgement.
     #[cold]
-    fn probed(&mut self, peer: Uuid, probe: Probe, cx: &mut Cx<'_>) {
-        let Some(conn) = self.receives.get_mut(&peer).filter(|c| c.conn_id == probe.conn_id) else {
+    fn probed(&mut self, peer: Uuid, conn_id: i16, highest: i64, cx: &mut Cx<'_>) {
+        let Some(conn) = self.receives.get_mut(&peer).filter(|c| c.conn_id == conn_id) else {
             return self.request_first(peer, cx);
         };
         conn.used_at = cx.now;
         conn.state = ConnectionState::Open;
-        conn.window.note_highest(probe.highest, cx.now);
+        conn.window.note_highest(highest, cx.now);
         self.schedule.watch(&conn.window.gaps, cx);
         self.acknowledge(peer, cx);
     }

@@ -10,16 +10,15 @@ use super::super::partly_sent::PartlySentMessages;
 use super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES};
 use super::super::syncs::SentSyncMessages;
 use super::super::window::Window;
-use super::probe::Probe;
 use super::{ConnectionState, PROBE, ReliableUnicast};
 use crate::stack::query::Outstanding;
 use crate::types::capabilities;
 use crate::types::message::is_membership_message;
 use crate::wire::header::UnicastHeader;
-use crate::wire::{Flags, Header, SeqnoList};
+use crate::wire::{Extension, Flags, Header, SeqnoList};
 use crate::{
     AckEvent, Cx, Dir, DropReason, Duration, Group, Message, MessageRun, RunFlow, Time, Trace,
-    Uuid, View,
+    Uuid, View, wire,
 };
 use alloc::vec::Vec;
 
@@ -63,6 +62,13 @@ impl SendConnection {
         }
         self.used_at = now;
         self.state = ConnectionState::Open;
+    }
+
+    /// Returns a probe, which follows the last message of a burst because the receiver cannot detect
+    /// the loss of that message. UNICAST4 also probes instead of retransmitting, since there an
+    /// overdue acknowledgement usually indicates a slow application.
+    fn probe(&self) -> Extension {
+        Extension::UnicastProbe { conn_id: self.conn_id, highest: self.window.received() }
     }
 
     /// Restarts the tail loss probes.
@@ -329,7 +335,7 @@ impl ReliableUnicast {
                 return true;
             }
             if bounded && capabilities::is_rgroups(*peer) && cx.is_member(*peer) {
-                probes.push((*peer, Probe { conn_id: conn.conn_id, highest: last }));
+                probes.push((*peer, conn.probe()));
             } else {
                 retransmissions.extend(conn.window.get(last).map(|m| (*peer, last, m)));
             }
@@ -352,7 +358,7 @@ impl ReliableUnicast {
             if conn.next_probe().is_some_and(|at| at <= cx.now) {
                 let over = conn.probes.partition_point(|after| conn.used_at + *after <= cx.now);
                 conn.probes = &conn.probes[over..];
-                let probe = Probe { conn_id: conn.conn_id, highest: conn.window.received() };
+                let probe = conn.probe();
                 probes.extend(cx.is_member(*peer).then_some((*peer, probe)));
             }
         }
@@ -366,8 +372,8 @@ impl ReliableUnicast {
     /// is probed; a JGroups member acknowledges on its own schedule.
     pub(super) fn request_leave_confirmation(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
         let Some(conn) = self.sends.get_mut(&peer).filter(|_| peer != cx.local()) else { return };
-        let probe = Probe { conn_id: conn.conn_id, highest: conn.window.received() };
-        conn.awaited.get_or_insert(probe.highest);
+        let probe = conn.probe();
+        conn.awaited.get_or_insert(conn.window.received());
         if conn.unconfirmed() > 0 && capabilities::is_rgroups(peer) {
             self.probe([(peer, probe)].into(), cx);
         }
@@ -380,11 +386,11 @@ impl ReliableUnicast {
         (count > 0).then(|| Outstanding { count, by: open.map(|(m, _)| *m).collect() })
     }
 
-    fn probe(&self, probes: Vec<(Uuid, Probe)>, cx: &mut Cx<'_>) {
+    fn probe(&self, probes: Vec<(Uuid, Extension)>, cx: &mut Cx<'_>) {
         for (peer, probe) in probes {
-            let mut m = self.control(peer, Flags::NO_FC, UnicastHeader::XmitReq);
-            m.body = probe.body();
+            let mut m = wire::Message::of_extension(peer, probe);
             // A probe that overtook the messages would make them appear lost.
+            m.flags.remove(Flags::OOB);
             cx.send_down(Message { priority: crate::Priority::Data, ..m.into() });
         }
     }

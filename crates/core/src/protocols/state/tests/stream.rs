@@ -75,8 +75,7 @@ fn sent_updates(m: &mut TestStack, to: Uuid) -> Vec<(u64, WindowAction)> {
     let mine =
         all.into_iter().filter(|m| m.dest.as_ref().and_then(wire::Address::uuid) == Some(to));
     let read = |m: wire::Message| {
-        let h = header(&m).filter(|h| h.kind == StreamingKind::Part)?.kind;
-        let update = WindowUpdate::read(&m.into()).filter(|_| h == StreamingKind::Part)?;
+        let update = WindowUpdate::read(m.headers.extensions().next()?)?;
         Some((update.attempt, update.action))
     };
     mine.filter_map(read).collect()

@@ -8,10 +8,10 @@
 //! for each other there.
 
 use super::super::ReliableMulticast;
-use super::payload;
-use super::payload::Boundary;
-use super::ranges::is_after;
+use super::messages;
+use super::messages::Boundary;
 use crate::wire::SeqnoPair;
+use crate::wire::envelope::ranges::is_after;
 use crate::{Cx, DropReason, Group, Uuid, View, ViewId};
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -75,7 +75,7 @@ impl ReliableMulticast {
         }
         let request = Boundary { last: boundaries.own_boundary, is_request: true };
         for member in &boundaries.missing {
-            cx.send_down(payload::boundary(*member, boundaries.view, request));
+            cx.send_down(messages::boundary(*member, boundaries.view, request));
         }
     }
 
@@ -98,7 +98,7 @@ impl ReliableMulticast {
         };
         if theirs.is_request {
             let reply = Boundary { last: boundaries.own_boundary, is_request: false };
-            cx.send_down(payload::boundary(src, view, reply));
+            cx.send_down(messages::boundary(src, view, reply));
         }
         if boundaries.missing.remove(&src) {
             boundaries.known.insert(src, theirs.last);

@@ -6,10 +6,10 @@
 use super::super::super::retransmit;
 use super::super::ReliableMulticast;
 use super::decision::Reporters;
-use super::payload::{DeliverySet, Report, WindowSummary};
 use super::{PEER_TIMEOUT, RepairPhase, VIEW_RESEND_DELAY, decision};
 use crate::types::capabilities;
 use crate::wire::Header;
+use crate::wire::envelope::repair::{DeliverySet, Report, WindowSummary};
 use crate::wire::header::NakAckHeader;
 use crate::{Cx, Dir, FlushEvent, Uuid};
 use alloc::collections::BTreeMap;

@@ -3,9 +3,9 @@
 //! [`DeliverySet`].
 
 use super::super::Window;
-use super::payload::{DeliverySet, Report, WindowSummary};
-use super::ranges::is_after;
 use crate::Uuid;
+use crate::wire::envelope::ranges::is_after;
+use crate::wire::envelope::repair::{DeliverySet, Report, WindowSummary};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -77,42 +77,6 @@ pub(super) fn compare_deliveries(
     Some(DeliverySet { certain: delivery_set.certain && same, ..delivery_set })
 }
 
-impl WindowSummary {
-    /// Returns whether exactly the messages of `delivery_set` were delivered.
-    pub(super) fn has_delivered(&self, delivery_set: &DeliverySet) -> bool {
-        self.delivered == delivery_set.upto && self.ahead == delivery_set.ahead
-    }
-
-    /// Returns the sequence number up to which this member can supply the messages after `n`.
-    ///
-    /// Returns `None` if the member lacks message `n + 1`. That includes a member whose window
-    /// starts beyond `n` because it joined later. Purging stable messages also moves the start of a
-    /// window, but never beyond `n`, because all members have delivered the purged messages.
-    fn can_supply_up_to(&self, n: i64) -> Option<i64> {
-        let next = n.wrapping_add(1);
-        let delivered = is_after(self.delivered, n) && !is_after(self.low, n);
-        match delivered {
-            true => Some(self.delivered),
-            false => self.holds(next).then_some(next),
-        }
-    }
-
-    /// Returns the sequence numbers of `delivery_set` that this member lacks, truncated if there are many.
-    pub(super) fn lacking<'a>(
-        &'a self,
-        delivery_set: &'a DeliverySet,
-    ) -> impl Iterator<Item = i64> + 'a {
-        lacking(self.delivered, |n| self.holds(n), delivery_set)
-    }
-
-    /// Returns whether this member delivered a message that `delivery_set` does not contain.
-    pub(super) fn exceeds(&self, delivery_set: &DeliverySet) -> bool {
-        let delivered =
-            is_after(self.delivered, self.low) && is_after(self.delivered, delivery_set.upto);
-        delivered || self.ahead.iter().any(|n| !delivery_set.contains(n))
-    }
-}
-
 /// Returns the sequence numbers of `delivery_set` that `window` lacks, truncated if there are many.
 pub(super) fn missing_from_window<'a>(
     window: &'a Window,
@@ -162,11 +126,19 @@ fn min(a: i64, b: i64) -> i64 {
     if is_after(a, b) { b } else { a }
 }
 
+/// Like [`lacking`], for the member that reported `window`.
+pub(super) fn lacking_in<'a>(
+    window: &'a WindowSummary,
+    delivery_set: &'a DeliverySet,
+) -> impl Iterator<Item = i64> + 'a {
+    lacking(window.delivered, |n| window.holds(n), delivery_set)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::ranges::Ranges;
     use super::*;
     use crate::protocols::reliable::window::Limits;
+    use crate::wire::envelope::ranges::Ranges;
     use crate::{Message, Time};
 
     /// The departed sender.
@@ -262,7 +234,7 @@ mod tests {
     fn lacking_lists_the_missing_seqnos_of_a_delivery_set() {
         let delivery_set =
             DeliverySet { upto: 8, ahead: [10].into_iter().collect(), certain: true };
-        assert_eq!(summary(5, &[7]).lacking(&delivery_set).collect::<Vec<_>>(), [6, 8, 10]);
+        assert_eq!(lacking_in(&summary(5, &[7]), &delivery_set).collect::<Vec<_>>(), [6, 8, 10]);
     }
 
     #[test]

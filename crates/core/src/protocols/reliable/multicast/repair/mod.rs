@@ -28,14 +28,13 @@
 //! [`DeliverySet::certain`], and a member that applies one counts it and emits
 //! [`Trace::FlushIncomplete`].
 //!
-//! [`decision`] contains the rule, [`payload`] the wire format, and [`decider`] and [`survivor`]
+//! [`decision`] contains the rule, [`messages`] the wire format, and [`decider`] and [`survivor`]
 //! the two roles. [`synchrony`] extends the agreement to the survivors' own messages.
 
 mod boundaries;
 mod decider;
 mod decision;
-mod payload;
-mod ranges;
+mod messages;
 mod survivor;
 mod synchrony;
 #[cfg(test)]
@@ -44,6 +43,10 @@ mod tests;
 use super::{ReliableMulticast, Sender};
 use crate::types::capabilities;
 use crate::wire::Flags;
+pub(crate) use crate::wire::envelope::ranges::Ranges;
+use crate::wire::envelope::ranges::is_after;
+use crate::wire::envelope::repair::Report;
+pub(crate) use crate::wire::envelope::repair::{DeliverySet, WindowSummary};
 use crate::{
     AppEvent, Batch, Cx, Dir, Duration, FlushEvent, Group, Query, Time, TimerKey, Trace, Uuid,
     View, ViewId,
@@ -52,10 +55,6 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use boundaries::Boundaries;
-use payload::Report;
-pub(crate) use payload::{DeliverySet, WindowSummary};
-pub(crate) use ranges::Ranges;
-use ranges::is_after;
 use synchrony::{MulticastGate, SynchronousChange};
 
 /// Timer that repeats reports and requests while a view is pending.

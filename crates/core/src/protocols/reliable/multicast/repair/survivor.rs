@@ -8,9 +8,11 @@ use super::super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES};
 use super::super::super::window::Acceptance;
 use super::super::{ReliableMulticast, receive, responder};
 use super::decision::Reporters;
-use super::payload::{Commit, DeliverySet, RepairPayload, Report, WindowSummary};
-use super::{REPAIR_INTERVAL, RepairPhase, decision, payload};
+use super::messages::Boundary;
+use super::{REPAIR_INTERVAL, RepairPhase, decision, messages};
 use crate::types::capabilities;
+use crate::wire::Extension;
+use crate::wire::envelope::repair::{Commit, DeliverySet, Report, WindowSummary};
 use crate::wire::header::NakAckHeader;
 use crate::{Batch, Cx, DropReason, Uuid, ViewId};
 use alloc::vec::Vec;
@@ -23,27 +25,33 @@ impl ReliableMulticast {
         let Some(active) = &mut self.repair.active else { return };
         let Some(to) = active.decider(cx.local(), cx.now) else { return };
         active.reported_at = Some(cx.now);
-        cx.send_down(payload::report(to, active.view.id, &report));
+        cx.send_down(messages::report(to, active.view.id, &report));
     }
 
-    /// Handles and removes the tail repair messages in a batch of unicasts.
-    pub(in super::super) fn receive_repair(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        let src = batch.src;
-        batch.retain(|m| {
-            if !payload::is_repair_payload(m) {
-                return true;
+    /// Handles a message of tail repair.
+    pub(in super::super) fn receive_repair(
+        &mut self,
+        src: Uuid,
+        extension: &Extension,
+        cx: &mut Cx<'_>,
+    ) {
+        if !messages::is_valid(extension) {
+            return cx.drop_from_peer(DropReason::Malformed, Some(src));
+        }
+        let is_participant = self.repair.is_participant(src, cx)
+            && capabilities::exchange_tail_reports(cx.local(), src);
+        match *extension {
+            Extension::MergeBoundary { view, last, is_request } => {
+                self.receive_boundary(src, view.into(), Boundary { last, is_request }, cx);
             }
-            let is_participant = self.repair.is_participant(src, cx)
-                && capabilities::exchange_tail_reports(cx.local(), src);
-            match payload::read(m) {
-                Some(RepairPayload::Boundary(view, b)) => self.receive_boundary(src, view, b, cx),
-                _ if !is_participant => cx.drop_from_peer(DropReason::NotAMember, Some(src)),
-                Some(RepairPayload::Report(view, r)) => self.receive_report(src, view, r, cx),
-                Some(RepairPayload::Commit(view, c)) => self.receive_commit(src, view, &c, cx),
-                None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
+            Extension::RepairReport(view, ref report) if is_participant => {
+                self.receive_report(src, view.into(), Report::clone(report), cx);
             }
-            false
-        });
+            Extension::RepairCommit(view, ref commit) if is_participant => {
+                self.receive_commit(src, view.into(), commit, cx);
+            }
+            _ => cx.drop_from_peer(DropReason::NotAMember, Some(src)),
+        }
     }
 
     /// Handles a report. A report for the pending view counts if this member is the decider. A
@@ -105,7 +113,7 @@ impl ReliableMulticast {
                 continue;
             };
             let Some(delivery_set) = &frozen.delivery_set else { return };
-            for n in theirs.lacking(delivery_set) {
+            for n in decision::lacking_in(theirs, delivery_set) {
                 let Some(kept) = frozen.sender.window.get(n) else { continue };
                 let enough = messages >= MAX_RESENT || bytes >= MAX_RESENT_BYTES;
                 if enough || !self.budget.admits(kept.length(), cx.now) {
@@ -119,7 +127,7 @@ impl ReliableMulticast {
         }
         self.repair.counters.pushed += messages as u64;
         if !commit.delivery_sets.is_empty() {
-            cx.send_down(payload::commit(to, view, &commit));
+            cx.send_down(messages::commit(to, view, &commit));
         }
     }
 
@@ -155,9 +163,9 @@ impl ReliableMulticast {
         if !capabilities::repairs_tails(cx.local()) {
             return self.apply_decision(&commit.delivery_sets, cx);
         }
-        let lacks = delivery_sets
-            .iter()
-            .find_map(|(own, delivery_set)| Some((own.of, own.lacking(delivery_set).next()?)));
+        let lacks = delivery_sets.iter().find_map(|(own, delivery_set)| {
+            Some((own.of, decision::lacking_in(own, delivery_set).next()?))
+        });
         let complete = lacks.is_none();
         self.report_to_others_if_stalled(src, lacks, cx);
         if synchronous {
@@ -187,7 +195,7 @@ impl ReliableMulticast {
         if let Some(next) = active.stalled_replies.checked_sub(1).and_then(|n| others.nth(n)) {
             let view = active.view.id;
             let report = self.repair.own_report();
-            cx.send_down(payload::report(next, view, &self.add_sender_state(report)));
+            cx.send_down(messages::report(next, view, &self.add_sender_state(report)));
         }
     }
 

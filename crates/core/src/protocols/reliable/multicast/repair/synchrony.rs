@@ -20,12 +20,12 @@
 //! have reported agree among themselves and report that the agreement is incomplete.
 
 use super::super::ReliableMulticast;
-use super::payload::{Commit, DeliverySet, Report, SenderState};
-use super::ranges::{Ranges, is_after};
 use super::{ActiveRepair, PEER_TIMEOUT, RepairPhase, decision, deliver_set};
 use crate::protocols::sequencer::void_if_sequencer_replaced;
 use crate::types::message::is_membership_message;
 use crate::wire::Flags;
+use crate::wire::envelope::ranges::{Ranges, is_after};
+use crate::wire::envelope::repair::{Commit, DeliverySet, Report, SenderState};
 use crate::{Batch, Cx, Dir, Duration, FlushEvent, Message, Time, Uuid, View, ViewId};
 use alloc::vec::Vec;
 
@@ -257,7 +257,9 @@ impl ReliableMulticast {
         let lacks = |(of, delivery_set): &(Uuid, DeliverySet)| {
             let frozen = self.repair.frozen.get(of).filter(|f| f.delivery_set.is_none());
             frozen.is_some_and(|f| {
-                f.sender.window.summary(*of, None).lacking(delivery_set).next().is_some()
+                decision::lacking_in(&f.sender.window.summary(*of, None), delivery_set)
+                    .next()
+                    .is_some()
             })
         };
         if !delivery_sets.iter().any(lacks) {

@@ -1,15 +1,13 @@
-//! Tests of tail repair: its wire format, malformed input, and the distribution of decisions.
+//! Tests of tail repair: malformed input and the distribution of decisions.
 
-use super::payload::{
-    Boundary, Commit, DeliverySet, RepairPayload, Report, SenderState, WindowSummary,
-};
-use super::ranges::Ranges;
 use super::*;
 use crate::protocols::reliable::Nakack2Config;
 use crate::testing::test_stack::{Probe, TestStack};
+use crate::wire::envelope::ranges::Ranges;
+use crate::wire::envelope::repair::{Commit, DeliverySet, Report, SenderState, WindowSummary};
 use crate::wire::header::NakAckHeader;
-use crate::wire::{Body, Decode, Encode, Header, ProtId};
-use crate::{Event, FlushEvent, MembershipEvent, Message, Protocol, Query};
+use crate::wire::{Body, Extension, Header, ProtId};
+use crate::{Event, FlushEvent, MembershipEvent, Protocol, Query};
 use alloc::boxed::Box;
 
 fn report() -> Report {
@@ -30,60 +28,30 @@ fn report() -> Report {
     Report { windows, own: None }
 }
 
-#[test]
-fn report_and_commit_round_trip() {
-    let view = ViewId { id: 4, creator: Uuid::new(1, 1) };
-    let to = Uuid::new(5, 5);
-    let m = payload::report(to, view, &report()).into();
-    assert!(payload::is_repair_payload(&m));
-    assert!(
-        matches!(payload::read(&m), Some(RepairPayload::Report(v, r)) if v == view && r == report())
-    );
-    let delivery_set = DeliverySet { upto: 9, ahead: Ranges::default(), certain: false };
-    let commit = Commit { delivery_sets: [(Uuid::new(1, 2), delivery_set)].into() };
-    let m = payload::commit(to, view, &commit).into();
-    assert!(
-        matches!(payload::read(&m), Some(RepairPayload::Commit(v, c)) if v == view && c == commit)
-    );
+const VIEW: ViewId = ViewId { id: 4, creator: Uuid::new(1, 1) };
+
+fn is_valid(report: Report) -> bool {
+    messages::is_valid(&Extension::RepairReport(VIEW.into(), report.into()))
 }
 
 #[test]
-fn report_with_own_state_round_trips() {
-    let own = SenderState { sent: 7, survivor_ranks: [0, 1, 3].into_iter().collect() };
-    let whole = Report { own: Some(own), ..report() };
-    let bytes = whole.to_bytes();
-    assert_eq!(Report::from_bytes(bytes.clone()), Ok(whole));
-    for n in report().to_bytes().len() + 1..bytes.len() {
-        assert!(Report::from_bytes(bytes.slice(..n)).is_err(), "{n} bytes");
-    }
-}
-
-#[test]
-fn truncated_report_is_rejected() {
-    let bytes = report().to_bytes();
-    for n in 0..bytes.len() {
-        assert!(Report::from_bytes(bytes.slice(..n)).is_err(), "{n} bytes");
+fn report_with_own_state_needs_valid_ranks() {
+    for (rank, expected) in [(-1, false), (0, true), (65_535, true), (65_536, false)] {
+        let own = SenderState { sent: 7, survivor_ranks: Ranges::from_iter([rank]) };
+        assert_eq!(is_valid(Report { own: Some(own), ..report() }), expected, "{rank}");
     }
 }
 
 #[test]
 fn invalid_window_watermarks_are_rejected() {
-    for (low, delivered, received) in [(5, 4, 9), (1, 9, 8), (1, 2, i64::MAX)] {
+    assert!(is_valid(report()));
+    for (low, delivered, received) in [(5, 4, 9), (1, 9, 8), (1, 2, i64::MAX), (1, 8, 20)] {
         let window = WindowSummary { low, delivered, received, ..report().windows[0].clone() };
-        let bytes = Report { windows: [window].into(), own: None }.to_bytes();
-        assert!(Report::from_bytes(bytes).is_err(), "{low} {delivered} {received}");
+        assert!(
+            !is_valid(Report { windows: [window].into(), own: None }),
+            "{low} {delivered} {received}"
+        );
     }
-}
-
-#[test]
-fn jgroups_stable_report_is_not_a_repair_payload() {
-    let mut m = Message::from(payload::report(
-        Uuid::new(5, 5),
-        ViewId { id: 4, creator: Uuid::new(1, 1) },
-        &report(),
-    ));
-    m.body = Body::Empty;
-    assert!(!payload::is_repair_payload(&m));
 }
 
 /// Returns the UUID of member `n`, which supports tail repair.
@@ -130,16 +98,16 @@ fn report_empty_tail(s: &mut TestStack, about: &View) {
         delivery_set: None,
     };
     let report = Report { windows: [nothing].into(), own: None };
-    from(s, 3, payload::report(survivor(2), about.id, &report));
+    from(s, 3, messages::report(survivor(2), about.id, &report));
 }
 
 /// Returns the decisions that `s` has sent since the last call.
 fn decisions(s: &mut TestStack) -> Vec<Commit> {
-    let repairs = s.sent().into_iter().map(Message::from).filter(payload::is_repair_payload);
+    let repairs = s.sent().into_iter();
     repairs
-        .filter_map(|m| match payload::read(&m) {
-            Some(RepairPayload::Commit(_, c)) => Some(c),
-            Some(RepairPayload::Report(..) | RepairPayload::Boundary(..)) | None => None,
+        .filter_map(|m| match m.headers.extension_of(ProtId::NAKACK2) {
+            Some(Extension::RepairCommit(_, c)) => Some(Commit::clone(c)),
+            _ => None,
         })
         .collect()
 }
@@ -225,29 +193,18 @@ fn sole_survivor_forgets_undecided_tails() {
     let next = view(5, 4, &[4, 2]);
     s.sent();
     s.event_down(Event::Flush(FlushEvent::Freeze { view: next, synchronous: None }));
-    let repairs = s.sent().into_iter().map(Message::from).filter(payload::is_repair_payload);
-    let reports = repairs.filter_map(|m| match payload::read(&m) {
-        Some(RepairPayload::Report(_, r)) => Some(r),
-        Some(RepairPayload::Commit(..) | RepairPayload::Boundary(..)) | None => None,
+    let repairs = s.sent().into_iter();
+    let reports = repairs.filter_map(|m| match m.headers.extension_of(ProtId::NAKACK2) {
+        Some(Extension::RepairReport(_, r)) => Some(Report::clone(r)),
+        _ => None,
     });
     let of: Vec<Vec<Uuid>> = reports.map(|r| r.windows.iter().map(|w| w.of).collect()).collect();
     assert_eq!(of, [[survivor(5)]]);
 }
 
 #[test]
-fn merge_boundary_round_trips_and_rejects_malformed_input() {
-    let view = crate::testing::test_stack::view(7, &[1, 2]);
-    for is_request in [false, true] {
-        let boundary = Boundary { last: 258, is_request };
-        let mut m = crate::Message::from(payload::boundary(view.members[1], view.id, boundary));
-        assert_eq!(m.body.as_bytes().unwrap()[..], [4, 0, 0, 0, 0, 0, 0, 1, 2]);
-        let read = payload::read(&m);
-        assert!(
-            matches!(read, Some(RepairPayload::Boundary(id, b)) if (id, b) == (view.id, boundary))
-        );
-        for malformed in [&[4, 1, 2][..], &[4, 255, 0, 0, 0, 0, 0, 0, 0], &[4; 10]] {
-            m.body = crate::wire::Body::bytes(malformed.to_vec());
-            assert!(payload::read(&m).is_none());
-        }
-    }
+fn negative_merge_boundary_is_rejected() {
+    let boundary = |last| Extension::MergeBoundary { view: VIEW.into(), last, is_request: false };
+    assert!(messages::is_valid(&boundary(0)));
+    assert!(!messages::is_valid(&boundary(-1)));
 }
