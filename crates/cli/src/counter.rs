@@ -2,7 +2,10 @@
 
 use crate::args::{CounterAction, CounterArgs};
 use crate::failure::Failure;
-use crate::{host_cluster, join, output};
+#[cfg(feature = "jgroups-objects")]
+use crate::join;
+use crate::{host_cluster, output};
+#[cfg(feature = "jgroups-objects")]
 use rgroups::{Channel, jgroups};
 use serde_json::json;
 use std::time::Duration;
@@ -14,6 +17,9 @@ const CAS_MISMATCH: u8 = 6;
 pub(crate) async fn run(a: &CounterArgs, json: bool) -> Result<u8, Failure> {
     let operation = parse_operation(a)?;
     if a.jgroups {
+        #[cfg(not(feature = "jgroups-objects"))]
+        return Err(host_cluster::jgroups_unavailable());
+        #[cfg(feature = "jgroups-objects")]
         return host_cluster::session(join_jgroups(a), async |ch, counter| {
             host_cluster::jgroups_ready(&a.shared, ch, "counter").await?;
             execute(&a.counter, &counter, operation, json).await
@@ -28,6 +34,7 @@ pub(crate) async fn run(a: &CounterArgs, json: bool) -> Result<u8, Failure> {
     .await
 }
 
+#[cfg(feature = "jgroups-objects")]
 async fn join_jgroups(a: &CounterArgs) -> Result<(Channel, Counter), Failure> {
     let (cluster, options) = (&a.shared.cluster, &a.shared.join);
     let mut config = join::config(options.transport, &options.hosts, &options.stack)?;
@@ -43,6 +50,7 @@ async fn join_jgroups(a: &CounterArgs) -> Result<(Channel, Counter), Failure> {
 /// A counter that the group's voters store, or one that Java members can share.
 enum Counter {
     Native(rgroups::Counter),
+    #[cfg(feature = "jgroups-objects")]
     JGroups(jgroups::Counter),
 }
 
@@ -51,6 +59,7 @@ macro_rules! call {
     ($counter:ident.$method:ident($($arg:expr),*)) => {
         match $counter {
             Counter::Native(c) => c.$method($($arg),*).await.map_err(Failure::from),
+            #[cfg(feature = "jgroups-objects")]
             Counter::JGroups(c) => c.$method($($arg),*).await.map_err(|e| {
                 Failure::from(e).context(&format!("counter {:?}", c.name()))
             }),
@@ -135,6 +144,7 @@ async fn watch(name: &str, counter: &Counter, every: Duration, json: bool) -> Re
                 Err(e) if *e.kind() == rgroups::CoordinationErrorKind::Uncertain => continue,
                 result => result?,
             },
+            #[cfg(feature = "jgroups-objects")]
             Counter::JGroups(_) => call!(counter.get())?,
         };
         if last.replace(value) != Some(value) {

@@ -7,9 +7,7 @@ use crate::args::{HostClusterArgs, Quorum};
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
 use crate::{join, members, output, quorum};
-use rgroups::{
-    Availability, Channel, ChannelBuilder, Config, ConnectError, Partitions, QuorumStatus,
-};
+use rgroups::{Availability, Channel, ConnectError, Partitions, QuorumStatus};
 
 /// The metadata key that marks a voter as a short-lived command.
 const SHORT_LIVED: &str = "cli.short_lived";
@@ -141,10 +139,11 @@ pub(crate) fn note_if_volatile(ch: &Channel, object: &str) {
 }
 
 /// Returns a builder for `--jgroups`, whose objects have no voters.
+#[cfg(feature = "jgroups-objects")]
 pub(crate) fn jgroups_builder(
     a: &HostClusterArgs,
-    config: Config,
-) -> Result<ChannelBuilder, Failure> {
+    config: rgroups::Config,
+) -> Result<rgroups::ChannelBuilder, Failure> {
     let builder = join::builder_with(&a.join, config)?;
     match a.quorum {
         Some(Quorum::None) => Ok(builder.partitions(Partitions::AllowSplitBrain)),
@@ -157,6 +156,7 @@ pub(crate) fn jgroups_builder(
 
 /// Waits for `--members` members of a `--jgroups` group, and tells the user if no other member
 /// stores the `object`.
+#[cfg(feature = "jgroups-objects")]
 pub(crate) async fn jgroups_ready(
     a: &HostClusterArgs,
     ch: &Channel,
@@ -169,4 +169,10 @@ pub(crate) async fn jgroups_ready(
         ));
     }
     Ok(())
+}
+
+/// Returns the error for `--jgroups` in a build without that feature.
+#[cfg(not(feature = "jgroups-objects"))]
+pub(crate) fn jgroups_unavailable() -> Failure {
+    Failure::usage("--jgroups requires a build with the cargo feature `jgroups-objects`")
 }

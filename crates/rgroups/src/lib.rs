@@ -47,7 +47,7 @@
 //! | health checks and Prometheus metrics | [`Monitor`] (cargo features `metrics` and `axum`) |
 //! | authentication and encryption | [`security`] |
 //! | raw messages and events | [`ChannelBuilder::connect`], [`Channel::send`], [`Events`] |
-//! | a counter or map shared with Java members | [`jgroups`] |
+//! | a counter or map shared with Java members | `rgroups::jgroups` (cargo feature `jgroups-objects`) |
 //! | tests with partitions and crashes, in virtual time | `rgroups::testing` (cargo feature `testing`) |
 //!
 //! # Key concepts
@@ -110,9 +110,11 @@ pub use services::coordination::{
     LockGuard, LockHolder, LockLoss, LockStatus, Map, MapChanges, MapEvent, QuorumStatus,
     QuorumStatuses, Semaphore, Versioned,
 };
+#[cfg(feature = "jgroups-objects")]
+pub use services::jgroups;
 pub use services::monitor::{Health, Monitor};
 pub use services::observer::{ObservedView, Observer};
-pub use services::{fork, jgroups, rpc, topic};
+pub use services::{fork, rpc, topic};
 pub use types::address::Address;
 pub use types::codes;
 pub use types::config_report::{ConfigReport, Diagnostic, Location, Severity};

@@ -2,8 +2,9 @@
 //!
 //! Map keys are numbers, and a value is identified by the index of the operation that wrote it.
 
-use rgroups_core::services::counter::CounterAction;
-use rgroups_core::services::store::{Failure, LockKind, LockLoss, LockName, Status, VoterRefusal};
+use rgroups_core::services::store::{
+    CounterAction, Failure, LockKind, LockLoss, LockName, Status, VoterRefusal,
+};
 use rgroups_core::{Duration, Time, Uuid};
 use std::collections::BTreeMap;
 

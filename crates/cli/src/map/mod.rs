@@ -4,6 +4,7 @@
 //! is a `ReplicatedHashMap`, and holds Java values. Both are printed as JSON values.
 
 mod cbor;
+#[cfg(feature = "jgroups-objects")]
 mod jgroups;
 mod native;
 
@@ -33,6 +34,9 @@ pub(crate) async fn run(a: &MapArgs, json: bool) -> Result<u8, Failure> {
     }
     let printer = Printer { json };
     match a.jgroups {
+        #[cfg(not(feature = "jgroups-objects"))]
+        true => Err(crate::host_cluster::jgroups_unavailable()),
+        #[cfg(feature = "jgroups-objects")]
         true => jgroups::run(a, action(a.verb, &a.args, crate::values::value)?, printer).await,
         false => native::run(a, action(a.verb, &a.args, cbor::parse)?, printer).await,
     }

@@ -34,7 +34,7 @@ pub(crate) const LOCKS: &[Behaviour] = &[
         "an acknowledged operation counts once, even if the coordinator fails; a merge keeps the \
          value of one partition",
         Full(&[
-            "increments_continue_across_coordinator_crashes",
+            "increments_apply_once_across_coordinator_crashes",
             "repeated_request_is_executed_once",
             "merge_keeps_the_counter_with_the_higher_version",
             "replicas_agree_and_changes_succeed_after_sequencer_crash",

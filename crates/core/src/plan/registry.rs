@@ -32,6 +32,7 @@ use crate::protocols::sequencer::{Sequencer, SequencerConfig};
 use crate::protocols::stable::{Stable, StableConfig};
 use crate::protocols::state::{StateConfig, StateSockConfig, StateTransfer, StateTransferConfig};
 use crate::protocols::transport::{InProcessConfig, TcpConfig, Transport, UdpConfig};
+#[cfg(feature = "jgroups-objects")]
 use crate::services::counter::{Counter, CounterConfig};
 use crate::services::store::{Store, StoreConfig};
 use crate::stack::net::Listener;
@@ -85,6 +86,15 @@ macro_rules! built_in {
             }
         }
     };
+}
+
+/// Not in the default registry: the simulator always enables this feature, and that must not add
+/// COUNTER to the protocols of an application that uses it.
+#[cfg(feature = "jgroups-objects")]
+impl ProtocolFactory for CounterConfig {
+    fn build(&self) -> Box<dyn Protocol> {
+        Box::new(Counter::new(self.clone()))
+    }
 }
 
 built_in! {
@@ -181,7 +191,6 @@ built_in! {
     StateTransferConfig => StateTransfer,
     StateConfig => StateTransfer,
     StateSockConfig => StateTransfer,
-    CounterConfig => Counter,
     StoreConfig => Store {
         fn capabilities(&self) -> u32 {
             self.capability_bits()

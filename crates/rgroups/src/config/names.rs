@@ -157,6 +157,10 @@ pub(super) fn resolve(registry: &Registry, name: &str) -> Resolution {
         let why = "it requires the cargo feature `encrypt` of rgroups (`full` for the command)";
         return Resolution::Unsupported { why };
     }
+    if name == "COUNTER" {
+        let why = "it requires the cargo feature `jgroups-objects`";
+        return Resolution::Unsupported { why };
+    }
     if ["DH_KEY_EXCHANGE", "SSL_KEY_EXCHANGE"].contains(&name) {
         let why = "external key exchange is not supported; use TLS, or ASYM_ENCRYPT with AUTH, on all members";
         return Resolution::Unsupported { why };
@@ -185,6 +189,14 @@ fn nearest_known(registry: &Registry, name: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn counter_without_its_feature_names_the_feature() {
+        let resolution = resolve(&Registry::default(), "COUNTER");
+        assert!(
+            matches!(resolution, Resolution::Unsupported { why } if why.contains("jgroups-objects"))
+        );
+    }
 
     #[test]
     fn package_prefixes_are_ignored() {

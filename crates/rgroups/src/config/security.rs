@@ -18,6 +18,8 @@ pub(super) const PROTOCOLS: [&str; 3] = ["SYM_ENCRYPT", "ASYM_ENCRYPT", "AUTH"];
 pub fn registry() -> Registry {
     let mut registry = Registry::default();
     rgroups_discovery::register(&mut registry);
+    #[cfg(feature = "jgroups-objects")]
+    registry.register(rgroups_core::services::counter::CounterConfig::default());
     #[cfg(feature = "encrypt")]
     {
         use rgroups_security::jgroups::{AsymEncryptConfig, AuthConfig, SymEncryptConfig};

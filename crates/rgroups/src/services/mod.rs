@@ -6,6 +6,7 @@
 
 pub(crate) mod coordination;
 pub mod fork;
+#[cfg(feature = "jgroups-objects")]
 pub mod jgroups;
 pub(crate) mod monitor;
 pub(crate) mod observer;

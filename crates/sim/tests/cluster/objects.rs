@@ -1,11 +1,12 @@
-//! Locks of STORE and counters of COUNTER under heavy use while successive coordinators crash.
+//! Locks and counters under heavy use while successive coordinators crash.
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
-use rgroups_core::services::counter::{CounterAction, CounterConfig};
+use rgroups_core::services::counter::CounterConfig;
+use rgroups_core::services::store::CounterAction;
 use rgroups_sim::history::{EventKind, HistoryEntry};
 use rgroups_sim::network::Link;
-use rgroups_sim::store::{Lock, StoreCall, StoreEvent, StoreRequest, StoreSetup};
+use rgroups_sim::store::{Lock, StoreCall, StoreEvent, StoreReply, StoreRequest, StoreSetup};
 use rgroups_sim::{Cluster, Settings, oracle};
 
 const MS: Duration = Duration::from_millis(1);
@@ -56,7 +57,24 @@ fn lock_timeouts_leak_no_lock_across_coordinator_crashes() {
 }
 
 #[test]
-fn increments_continue_across_coordinator_crashes() {
+fn increments_apply_once_across_coordinator_crashes() {
+    let settings =
+        Settings { store: Some(StoreSetup::new(2)), ..Settings::new(1, StackPlan::udp()) };
+    let c = run_with_coordinator_crashes(settings, |c, member| {
+        let request = StoreRequest::Count(0, CounterAction::AddAndGet(1));
+        c.store_call(member, StoreCall { request, within: 10_000 * MS, cancels: false });
+    });
+    let number = |f: &HistoryEntry| match f.event {
+        EventKind::Store(StoreEvent::Ended(_, Ok(StoreReply::Count(n)))) => Some(n),
+        _ => None,
+    };
+    let mut numbers: Vec<i64> = c.history().entries.iter().filter_map(number).collect();
+    numbers.sort_unstable();
+    assert_eq!(numbers, (1..=1_000).collect::<Vec<_>>());
+}
+
+#[test]
+fn jgroups_counter_continues_across_coordinator_crashes() {
     let plan = StackPlan::udp().insert_above("STATE_TRANSFER", CounterConfig::default());
     let c = run_with_coordinator_crashes(Settings::new(1, plan), |c, member| {
         c.count(member, "visits", CounterAction::AddAndGet(1), 10_000 * MS);

@@ -4,8 +4,7 @@
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
-use rgroups_core::services::counter::CounterAction;
-use rgroups_core::services::store::{Failure, Rejection, VoterRefusal};
+use rgroups_core::services::store::{CounterAction, Failure, Rejection, VoterRefusal};
 use rgroups_sim::history::EventKind;
 use rgroups_sim::store::{Lock, Role, StoreCall, StoreEvent, StoreReply, StoreRequest, StoreSetup};
 use rgroups_sim::{Cluster, Settings, oracle};

@@ -16,7 +16,7 @@ mod tests;
 
 use self::client::Client;
 use self::server::Server;
-use crate::services::store::is_store_payload;
+use crate::services::store::{CounterAction, is_store_payload};
 use crate::wire::{Body, CounterPayload, Decode, Encode, Header, Message, ProtId};
 use crate::{
     Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, FlowEvent, Interests,
@@ -70,26 +70,6 @@ impl From<SendRefusal> for CounterFailure {
             _ => Self::Closed,
         }
     }
-}
-
-/// An action on a counter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum CounterAction {
-    /// Returns the value.
-    Get,
-    /// Sets the value.
-    Set(i64),
-    /// Adds to the value, wrapping at 64 bits, and returns the new value.
-    AddAndGet(i64),
-    /// Sets the value to `update` if it equals `expected`. Returns the previous value.
-    CompareAndSwap {
-        /// The value that the counter must have.
-        expected: i64,
-        /// The new value.
-        update: i64,
-    },
-    /// Deletes the counter.
-    Delete,
 }
 
 /// The reason why a counter operation failed.

@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::services::counter::CounterAction;
 use crate::{Duration, OpId, SendRefusal, ServiceId, ServiceRequest, Time, Uuid};
 
 /// The id of the service.
@@ -63,6 +62,26 @@ pub enum Expected {
     Present,
     /// The entry must have this version.
     Version(u64),
+}
+
+/// An action on a counter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CounterAction {
+    /// Returns the value.
+    Get,
+    /// Sets the value.
+    Set(i64),
+    /// Adds to the value, wrapping at 64 bits, and returns the new value.
+    AddAndGet(i64),
+    /// Sets the value to `update` if it equals `expected`. Returns the previous value.
+    CompareAndSwap {
+        /// The value that the counter must have.
+        expected: i64,
+        /// The new value.
+        update: i64,
+    },
+    /// Deletes the counter.
+    Delete,
 }
 
 /// An operation on a map.

@@ -10,14 +10,13 @@ use alloc::vec::Vec;
 
 use super::Io;
 use super::api::{
-    Abandon, Acquire, Availability, DEFAULT_TIMEOUT, Execute, Failure, LockLoss,
+    Abandon, Acquire, Availability, CounterAction, DEFAULT_TIMEOUT, Execute, Failure, LockLoss,
     MAX_OPERATION_BYTES, Outcome, Rejection, Release, SERVICE, Status, StoreNotice,
 };
 use super::lease::Lease;
 use super::message::{EpochId, Hello, Payload, Progress, ToClient, ToLeader, Welcome, encoded_len};
 use super::state::{Claim, Operation, RequestId, SessionId};
 use super::transfer::WINDOW_BYTES;
-use crate::services::counter::CounterAction;
 use crate::{Duration, OpId, SendToken, Time, Uuid};
 
 /// The bytes that each request adds to the window, in addition to its encoding.

@@ -29,10 +29,10 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 pub use self::api::{
-    Abandon, Acquire, Availability, DEFAULT_TIMEOUT, Execute, Expected, Failure, LockHolder,
-    LockKind, LockLoss, LockName, LockStatus, MAX_LISTED_HOLDERS, MAX_OPERATION_BYTES, MapAction,
-    MapUpdate, Outcome, Record, Rejection, Release, SERVICE, Status, StoreNotice, VoterRefusal,
-    Watch,
+    Abandon, Acquire, Availability, CounterAction, DEFAULT_TIMEOUT, Execute, Expected, Failure,
+    LockHolder, LockKind, LockLoss, LockName, LockStatus, MAX_LISTED_HOLDERS, MAX_OPERATION_BYTES,
+    MapAction, MapUpdate, Outcome, Record, Rejection, Release, SERVICE, Status, StoreNotice,
+    VoterRefusal, Watch,
 };
 use self::client::Client;
 pub use self::config::{MAX_QUORUM, Partitions, StoreConfig};

@@ -10,11 +10,10 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::api::{Acquire, Execute, LockName, MapUpdate, Outcome, Rejection};
+use super::api::{Acquire, CounterAction, Execute, LockName, MapUpdate, Outcome, Rejection};
 use super::locks::Locks;
 use super::maps::Maps;
 use super::message::{EpochId, Progress};
-use crate::services::counter::CounterAction;
 use crate::{Duration, Uuid};
 
 /// The number of epochs that the state remembers.

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use rgroups_core::services::counter::CounterAction;
-use rgroups_core::services::store::{DEFAULT_TIMEOUT, Execute, Outcome};
+use rgroups_core::services::store::{CounterAction, DEFAULT_TIMEOUT, Execute, Outcome};
 
 use super::{CoordinationError, CoordinationErrorKind};
 use crate::Channel;
@@ -12,7 +11,7 @@ use crate::Channel;
 ///
 /// Under a quorum all operations are linearizable, and an acknowledged update is applied exactly
 /// once and stored on a quorum of voters. To share a counter with Java members, use
-/// [`jgroups::Counter`](crate::jgroups::Counter).
+/// `jgroups::Counter` (cargo feature `jgroups-objects`).
 ///
 /// ```
 /// use rgroups::{Channel, Config, Partitions};

@@ -44,7 +44,7 @@ use crate::watch::Watch;
 /// - Keys are compared by their encoding, so a key must not contain a `HashMap` or `HashSet`. Values
 ///   are never compared; conditional writes use the entry's version.
 /// - To share a map with Java members, use
-///   [`jgroups::ReplicatedMap`](crate::jgroups::ReplicatedMap).
+///   `jgroups::ReplicatedMap` (cargo feature `jgroups-objects`).
 ///
 /// # Errors
 /// An operation waits for a quorum until its [timeout](Map::timeout).

@@ -5,7 +5,8 @@
 use crate::types::error::Diagnose;
 use crate::types::names::Named;
 use crate::{Address, Channel, SendError};
-use rgroups_core::services::counter::{CounterAction, CounterCall, CounterFailure};
+use rgroups_core::services::counter::{CounterCall, CounterFailure};
+use rgroups_core::services::store::CounterAction;
 use std::time::Duration;
 
 /// A 64-bit counter shared by all members of a group (JGroups `CounterService`).

@@ -8,8 +8,7 @@ use super::timeline::{Event, Timeline};
 use crate::oracle::{Violation, tally};
 use crate::store::{CLEARED_KEYS, Condition, StoreEvent, StoreRequest};
 use rgroups_core::Time;
-use rgroups_core::services::counter::CounterAction;
-use rgroups_core::services::store::Availability;
+use rgroups_core::services::store::{Availability, CounterAction};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(t: &Timeline<'_>) -> Vec<Violation> {

@@ -11,7 +11,7 @@ use crate::linearizability::{self, Call, Model};
 use crate::oracle::objects::not_linearizable;
 use crate::oracle::{Violation, tally};
 use crate::store::{CLEARED_KEYS, Condition, StoreReply, StoreRequest};
-use rgroups_core::services::counter::CounterAction;
+use rgroups_core::services::store::CounterAction;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One key of a map, and whether it is known to start absent.

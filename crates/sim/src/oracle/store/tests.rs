@@ -6,8 +6,7 @@ use crate::history::{EventKind, History, Phase};
 use crate::network::Host;
 use crate::oracle::fixtures::*;
 use crate::store::*;
-use rgroups_core::services::counter::CounterAction;
-use rgroups_core::services::store::{Availability, Failure, LockLoss, Status};
+use rgroups_core::services::store::{Availability, CounterAction, Failure, LockLoss, Status};
 use rgroups_core::{Duration, Time};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -8,9 +8,9 @@ use crate::script::Words;
 use crate::store::StoreCall;
 use crate::swarm::draw::COUNTERS;
 use rgroups_core::Duration;
-use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::Wait;
+use rgroups_core::services::store::CounterAction;
 use rgroups_core::types::send::AckOptions;
 use rgroups_core::wire::{Flags, Value};
 

@@ -18,9 +18,9 @@ use super::{Profile, RunSpec, node_name};
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
 use crate::network::Link;
 use crate::store::{StoreCall, StoreSetup};
-use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::Wait;
+use rgroups_core::services::store::CounterAction;
 use rgroups_core::types::send::AckOptions;
 use rgroups_core::{Duration, Rng, SyncLevel};
 

@@ -5,7 +5,7 @@ use super::{Action, FAULTS_FROM, FAULTS_UNTIL, ScheduleBuilder};
 use crate::store::{CLEARED_KEYS, Condition, Lock, Role, StoreCall, StoreRequest, StoreSetup};
 use crate::swarm::{Profile, RunSpec};
 use rgroups_core::Duration;
-use rgroups_core::services::counter::CounterAction;
+use rgroups_core::services::store::CounterAction;
 
 /// The number of counters. Each operation with an unknown outcome doubles the work of checking its
 /// counter for linearizability, so there must be few such operations per counter.

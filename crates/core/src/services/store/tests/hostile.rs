@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::cell::RefCell;
 
 use super::group::{Members, acquire, put};
-use crate::services::counter::CounterAction;
+use crate::services::store::CounterAction;
 use crate::services::store::*;
 use crate::{Rng, ServiceRequest};
 

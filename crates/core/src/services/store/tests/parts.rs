@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::group::{LEASE, acquire, put};
 use crate::Time;
-use crate::services::counter::CounterAction;
+use crate::services::store::CounterAction;
 use crate::services::store::leader::plan::{Start, plan};
 use crate::services::store::lease::Lease;
 use crate::services::store::log::Summary;

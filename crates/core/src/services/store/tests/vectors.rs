@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::group::{LEASE, acquire, put};
 use super::parts::{open_log, request};
-use crate::services::counter::CounterAction;
+use crate::services::store::CounterAction;
 use crate::services::store::log::Summary;
 use crate::services::store::message::{Chunk, Hello, Progress, Welcome};
 use crate::services::store::state::{Claim, Command, Entry, Operation, Position};
