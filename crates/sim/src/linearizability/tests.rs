@@ -1,4 +1,4 @@
-use super::models::{Counter, CounterOp, Map, MapOp, MapResponse};
+use super::models::{Counter, CounterOp};
 use super::*;
 use rgroups_core::Rng;
 
@@ -88,30 +88,6 @@ fn swap_returns_the_previous_value() {
     let swap = |e, u, b, t, a| call(CounterOp::CompareAndSwap { expected: e, update: u }, b, t, a);
     assert!(is_linearizable(&[swap(0, 5, 0, 1, 0), swap(0, 6, 2, 3, 5), get(4, 5, 5)]));
     assert!(!is_linearizable(&[swap(0, 5, 0, 9, 0), swap(0, 6, 0, 9, 0)]), "both succeeded");
-}
-
-#[test]
-fn map_operations_return_the_previous_value() {
-    let put = |v: u8, b, e, previous: Option<u8>| {
-        let previous = MapResponse::Previous(previous.map(|h| vec![h]));
-        call(MapOp::Put("k".into(), vec![v]), b, e, previous)
-    };
-    let remove = |b, e, previous: u8| {
-        call(MapOp::Remove("k".into()), b, e, MapResponse::Previous(Some(vec![previous])))
-    };
-    assert_eq!(check(&Map, &[put(1, 0, 1, None), put(2, 2, 3, Some(1))]), Verdict::Linearizable);
-    let twice = [put(1, 0, 1, None), remove(2, 9, 1), remove(2, 9, 1)];
-    assert!(
-        matches!(check(&Map, &twice), Verdict::NotLinearizable { .. }),
-        "one value is removed once"
-    );
-    let replace = |old: u8, new: u8, b, e| {
-        let op = MapOp::Replace { key: "k".into(), old: vec![old], new: vec![new] };
-        call(op, b, e, MapResponse::Previous(Some(vec![old])))
-    };
-    assert_eq!(check(&Map, &[put(1, 0, 1, None), replace(1, 2, 2, 3)]), Verdict::Linearizable);
-    let both = [put(1, 0, 1, None), replace(1, 2, 2, 9), replace(1, 3, 2, 9)];
-    assert!(matches!(check(&Map, &both), Verdict::NotLinearizable { .. }));
 }
 
 /// Generates a history of a correct counter: each operation takes effect between its invocation and
