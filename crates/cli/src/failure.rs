@@ -6,7 +6,7 @@ use std::io::Write;
 
 /// The error of a failed command, with its exit code.
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub struct Failure {
     /// The process exit code.
     code: u8,
     /// The stable rgroups error code, such as `RG0301`.
@@ -36,12 +36,12 @@ impl<E: Diagnose> From<E> for Failure {
 
 impl Failure {
     /// Creates a runtime failure (exit code 1).
-    pub(crate) fn run(message: impl Into<String>) -> Self {
+    pub fn run(message: impl Into<String>) -> Self {
         Self { code: 1, rg: None, message: message.into(), hint: None, report: None }
     }
 
     /// Creates a usage error (exit code 2).
-    pub(crate) fn usage(message: impl Into<String>) -> Self {
+    pub fn usage(message: impl Into<String>) -> Self {
         Self { code: 2, ..Self::run(message) }
     }
 
@@ -51,7 +51,7 @@ impl Failure {
     }
 
     /// Converts a configuration error (exit code 3).
-    pub(crate) fn config_error(e: &ConfigError) -> Self {
+    pub fn config_error(e: &ConfigError) -> Self {
         let f = Self { code: 3, rg: Some(e.code()), hint: e.hint(), ..Self::run(e.to_string()) };
         match e {
             ConfigError::File(report) => {
@@ -88,13 +88,13 @@ impl Failure {
     }
 
     /// Adds a suggested remedy.
-    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
     /// Returns the message without the code and hint.
-    pub(crate) fn message(&self) -> &str {
+    pub fn message(&self) -> &str {
         &self.message
     }
 

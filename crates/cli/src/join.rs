@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 /// Loads the stack file, or else the transport's preset, and applies the user's overrides and key.
-pub(crate) fn config(
+pub fn config(
     transport: Transport,
     hosts: &[Endpoint],
     stack: &StackArgs,
@@ -79,7 +79,7 @@ pub(crate) fn discovery_config(
 }
 
 /// Like [`config`], for a `command` that starts its own members and so chooses their addresses.
-pub(crate) fn local_config(
+pub fn local_config(
     command: &str,
     transport: Transport,
     stack: &StackArgs,

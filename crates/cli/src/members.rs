@@ -33,7 +33,7 @@ pub(crate) async fn wait_for(count: usize, timeout: Duration, ch: &Channel) -> R
 /// Returns the only member of the current view that has `name` as its name or address.
 ///
 /// Names are not unique, so this waits for the names of all members, not just the first match.
-pub(crate) async fn resolve(ch: &Channel, name: &str) -> Result<Address, Failure> {
+pub async fn resolve(ch: &Channel, name: &str) -> Result<Address, Failure> {
     let mut view = ch.view();
     let all_named = async {
         loop {

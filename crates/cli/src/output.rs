@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Writes a line to standard output. A closed pipe ends the program quietly, as it ends `cat`;
 /// any other error is reported and ends it with exit code 1.
-pub(crate) fn line(text: &str) {
+pub fn line(text: &str) {
     let mut out = anstream::stdout().lock();
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
         Ok(()) => {}
@@ -34,7 +34,7 @@ pub(crate) fn logs_diagnostics() -> bool {
 }
 
 /// Writes a remark for the user to standard error.
-pub(crate) fn note(text: &str) {
+pub fn note(text: &str) {
     if logs_diagnostics() { tracing::warn!("{text}") } else { anstream::eprintln!("note: {text}") }
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn warning(text: &str) {
 }
 
 /// Writes one JSON line: `fields` plus the schema version, a timestamp and the type `kind`.
-pub(crate) fn object(kind: &str, fields: Value) {
+pub fn object(kind: &str, fields: Value) {
     line(&object_line(kind, fields));
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 }
 
 /// Escapes control and other non-printable characters, so that a peer's text is safe to display.
-pub(crate) fn escaped(text: &str) -> String {
+pub fn escaped(text: &str) -> String {
     text.escape_debug().to_string()
 }
 

@@ -6,7 +6,8 @@ use std::task::Poll;
 use tokio::signal::unix::{self, SignalKind};
 
 /// A listener for a set of signals.
-pub(crate) struct Signals(Vec<(Signal, unix::Signal)>);
+#[derive(Debug)]
+pub struct Signals(Vec<(Signal, unix::Signal)>);
 
 /// Returns the exit code with which a shell reports a termination by the signal `number`.
 pub(crate) fn exit_code(number: i32) -> u8 {
@@ -15,7 +16,7 @@ pub(crate) fn exit_code(number: i32) -> u8 {
 
 impl Signals {
     /// Starts listening for SIGINT and SIGTERM.
-    pub(crate) fn new() -> Result<Self, Failure> {
+    pub fn new() -> Result<Self, Failure> {
         Self::of([Signal::INT, Signal::TERM])
     }
 
@@ -40,7 +41,7 @@ impl Signals {
     }
 
     /// Waits for the next signal and returns the corresponding exit code. Cancel safe.
-    pub(crate) async fn next(&mut self) -> u8 {
+    pub async fn next(&mut self) -> u8 {
         exit_code(self.received().await.as_raw())
     }
 }

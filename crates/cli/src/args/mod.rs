@@ -1,33 +1,23 @@
 //! Command-line arguments. Doc comments in this module are the `--help` text.
 
-mod bench;
 mod calls;
-mod host;
 mod http;
 mod key;
-mod link;
 mod objects;
 mod observe;
-mod sim;
 mod stack;
 mod up;
 
-pub(crate) use bench::{
-    BenchAction, BenchArgs, BenchMemberArgs, CallArgs, ChangeArgs, IdleArgs, Implementation, Level,
-    McastArgs, MulticastOrder, RpcArgs, TableArgs, WorkerArgs, WorkerRole,
-};
 pub(crate) use calls::{RequestArgs, ServeArgs, WaitMode};
-pub(crate) use host::Host;
 pub(crate) use http::HttpArgs;
 pub(crate) use key::KeyAction;
-pub(crate) use link::Link;
 pub(crate) use objects::{
     CounterAction, CounterArgs, HostClusterArgs, LockAction, LockArgs, LockRunArgs, LockStatusArgs,
     LockSupervisorArgs, MapArgs, MapVerb, NodeArgs, Quorum, QuorumArgs,
 };
 pub(crate) use observe::{LeaderArgs, ObserveArgs, StatusArgs, ViewArgs};
-pub(crate) use sim::{ScenarioOptions, SimAction, SimArgs};
-pub(crate) use stack::{ConfigAction, ConfigArgs, StackArgs, StackFormat};
+pub use stack::StackArgs;
+pub(crate) use stack::{ConfigAction, ConfigArgs, StackFormat};
 pub(crate) use up::{UpAction, UpArgs, UpCtlArgs, UpMemberArgs};
 
 use clap::builder::ArgPredicate;
@@ -49,10 +39,10 @@ pub(crate) struct Cli {
 
 /// Options common to all commands.
 #[derive(Debug, Args)]
-pub(crate) struct Global {
+pub struct Global {
     /// Print JSON: a single object, or one object per line for streaming output.
     #[arg(long, global = true)]
-    pub(crate) json: bool,
+    pub json: bool,
     /// When to use colour; NO_COLOR is also honoured.
     #[arg(long, global = true, value_enum, default_value_t = Color::Auto)]
     pub(crate) color: Color,
@@ -63,8 +53,9 @@ pub(crate) struct Global {
     #[arg(long, global = true, value_enum, default_value_t = LogFormat::Text)]
     #[arg(env = "RGROUPS_LOG_FORMAT", value_name = "FORMAT")]
     pub(crate) log_format: LogFormat,
+    /// The protocol stack and its overrides.
     #[command(flatten)]
-    pub(crate) stack: StackArgs,
+    pub stack: StackArgs,
 }
 
 /// The formats of the log.
@@ -226,14 +217,6 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups doctor --cluster demo
     Doctor(DoctorArgs),
-    /// Measure performance on this machine.
-    ///
-    /// Example: rgroups bench mcast --nodes 4 --time 5s --floor
-    Bench(BenchArgs),
-    /// Run clusters in a deterministic, seeded simulator.
-    ///
-    /// Example: rgroups sim run --seeds 100 --profile lossy --members 5
-    Sim(SimArgs),
     /// Check, explain and convert stack files.
     ///
     /// Example: rgroups config check udp.xml
@@ -260,9 +243,6 @@ pub(crate) enum Command {
     /// Supervise the command of `lock run` (internal).
     #[command(hide = true)]
     LockSupervisor(LockSupervisorArgs),
-    /// Run a worker process of `bench` (internal).
-    #[command(hide = true)]
-    BenchMember(BenchMemberArgs),
 }
 
 /// Options for joining a cluster.
@@ -289,7 +269,7 @@ pub(crate) struct JoinArgs {
 
 /// The transport presets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Transport {
+pub enum Transport {
     /// UDP with IP multicast.
     Udp,
     /// TCP, one connection per pair.
@@ -299,7 +279,8 @@ pub(crate) enum Transport {
 }
 
 impl Transport {
-    pub(crate) fn name(self) -> &'static str {
+    /// Returns the value of `--transport` that selects this preset.
+    pub fn name(self) -> &'static str {
         match self {
             Transport::Udp => "udp",
             Transport::Tcp => "tcp",
@@ -540,7 +521,7 @@ pub(crate) struct DoctorArgs {
 }
 
 /// Parses a duration such as `500ms`, `20s` or `1h 30m`; a bare number is seconds.
-fn duration(text: &str) -> Result<Duration, String> {
+pub fn duration(text: &str) -> Result<Duration, String> {
     let parsed = match text.trim().parse::<f64>() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
         Err(_) => humantime::parse_duration(text.trim()).ok(),

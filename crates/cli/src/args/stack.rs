@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 /// The protocol stack and its overrides.
 #[derive(Clone, Debug, Default, Args)]
-pub(crate) struct StackArgs {
+pub struct StackArgs {
     /// Protocol stack: a file (JGroups XML or TOML) or the name of a preset, such as udp.xml.
     #[arg(
         short,
@@ -21,11 +21,11 @@ pub(crate) struct StackArgs {
         env = "RGROUPS_CONFIG",
         value_name = "FILE"
     )]
-    pub(crate) config: Option<String>,
+    pub config: Option<String>,
     /// Define a property (`-D jgroups.bind_addr=loopback`) or set a protocol attribute
     /// (`-D MFC.max_credits=2M`); may be repeated.
     #[arg(short = 'D', global = true, value_name = "NAME=VALUE")]
-    pub(crate) define: Vec<String>,
+    pub define: Vec<String>,
     /// Discover members through dns://NAME, file://DIR, postgres://…, mysql://…, sqlite://FILE,
     /// k8s://NAMESPACE/LABELS or s3://BUCKET/PREFIX. Selects the tcp preset.
     #[arg(long, global = true, env = "RGROUPS_DISCOVERY", hide_env_values = true)]
@@ -33,15 +33,22 @@ pub(crate) struct StackArgs {
     pub(crate) discovery: Option<String>,
     /// Authenticate and encrypt all traffic with the cluster key in this file; see `keygen`.
     #[arg(long, global = true, env = "RGROUPS_KEY_FILE", value_name = "FILE")]
-    pub(crate) key_file: Option<PathBuf>,
+    pub key_file: Option<PathBuf>,
     /// Whether `--transport` or its environment variable is set.
     #[arg(skip)]
     pub(crate) has_explicit_transport: bool,
 }
 
 impl StackArgs {
+    /// Returns a copy in which a blank discovery URL, as from an empty variable, is absent.
+    pub fn normalized(&self) -> Self {
+        let mut stack = self.clone();
+        stack.discovery.take_if(|url| url.trim().is_empty());
+        stack
+    }
+
     /// Returns the options that give a child process the same stack file and key file.
-    pub(crate) fn file_options(&self) -> Vec<&OsStr> {
+    pub fn file_options(&self) -> Vec<&OsStr> {
         let config = self.config.iter().map(|file| ["--config".as_ref(), file.as_ref()]);
         let key_file = self.key_file.iter().map(|file| ["--key-file".as_ref(), file.as_ref()]);
         config.chain(key_file).flatten().collect()
@@ -70,7 +77,7 @@ impl Cli {
         let mut cli = Self::from_arg_matches(&matches)
             .unwrap_or_else(|e| e.format(&mut Self::command()).exit());
         let stack = &mut cli.global.stack;
-        stack.discovery.take_if(|url| url.trim().is_empty());
+        *stack = stack.normalized();
         let mut commands = successors(Some(&matches), |m| m.subcommand().map(|(_, inner)| inner));
         stack.has_explicit_transport = commands.any(|m| {
             m.ids().any(|id| id == "transport")
@@ -85,12 +92,6 @@ impl Cli {
         match &mut self.command {
             Command::Up(a) => a.stack = stack,
             Command::UpMember(a) => a.stack = stack,
-            Command::BenchMember(a) => a.stack = stack,
-            Command::Bench(a) => {
-                if let Some(workers) = a.action.workers() {
-                    workers.complete(stack);
-                }
-            }
             Command::Chat(a) => a.join.stack = stack,
             Command::Send(a) => a.join.stack = stack,
             Command::Recv(a) => a.join.stack = stack,
@@ -119,7 +120,6 @@ impl Cli {
             | Command::UpCtl(_)
             | Command::LockSupervisor(_)
             | Command::Decode(_)
-            | Command::Sim(_)
             | Command::Probe(_)
             | Command::Completions { .. }
             | Command::Man { .. }

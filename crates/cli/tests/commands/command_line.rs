@@ -55,17 +55,6 @@ fn missing_stack_file_is_not_announced_as_a_preset() {
 }
 
 #[test]
-fn sim_run_lists_uncovered_cells_only_on_request() {
-    let mentions_coverage = |options: &[&str]| {
-        let ended = run(&[&["sim", "run", "--seeds=1", "--members=2"], options].concat());
-        assert_eq!(ended.code, Some(0), "{ended:?}");
-        ended.stdout.concat().contains("coverage table")
-    };
-    assert!(!mentions_coverage(&[]));
-    assert!(mentions_coverage(&["--coverage"]));
-}
-
-#[test]
 fn presets_are_checked_shown_converted_and_compared() {
     assert_eq!(run(&["config", "check"]).code, Some(0));
     assert_eq!(run(&["config", "check", "tcp", "-D", "no.such.property=1"]).code, Some(0));

@@ -6,7 +6,6 @@ mod common;
 mod forge;
 mod nodes;
 
-mod bench;
 mod chat;
 mod coexistence;
 mod command_line;

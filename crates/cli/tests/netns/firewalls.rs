@@ -4,8 +4,9 @@
 //! monitor port, and RG0212 that multicasts do not arrive.
 
 use crate::common::TIMEOUT;
+use crate::group::{NAMES, exchange_messages};
 use crate::members::{await_warning, expect_message, form_group, three_members};
-use crate::topology::{NAMES, Topology, exchange_messages};
+use crate::topology::Topology;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 

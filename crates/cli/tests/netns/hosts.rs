@@ -1,8 +1,9 @@
 //! Hosts that have several interfaces, change their address or pause.
 
 use crate::common::{Proc, TIMEOUT};
+use crate::group::{NAMES, SETTINGS, exchange_messages};
 use crate::members::{self, await_warning, form_group, three_members};
-use crate::topology::{NAMES, SETTINGS, Topology, exchange_messages};
+use crate::topology::Topology;
 use std::thread::sleep;
 use std::time::Duration;
 

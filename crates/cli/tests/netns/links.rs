@@ -1,7 +1,8 @@
 //! Separate addresses, slow links and small MTUs.
 
 use crate::common::Proc;
-use crate::topology::{GROUP_FORMATION_TIMEOUT, NAMES, Topology, await_view, exchange_messages};
+use crate::group::{GROUP_FORMATION_TIMEOUT, NAMES, await_view, exchange_messages};
+use crate::topology::Topology;
 use std::time::{Duration, Instant};
 
 crate::tests![

@@ -5,7 +5,8 @@
 //! duplicates).
 
 use crate::common::{Proc, names};
-use crate::topology::{GROUP_FORMATION_TIMEOUT, NAMES, Topology};
+use crate::group::{GROUP_FORMATION_TIMEOUT, NAMES};
+use crate::topology::Topology;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,16 +1,14 @@
 //! Tests with each member in its own network namespace, on two linked bridges. The tests cut,
 //! blackhole and throttle the links, and add packet loss, firewalls and NAT.
 //!
-//! The tests create bridges, so they run only if `RGROUPS_NETNS` is set. They need root, iproute2
-//! (`ip`, `ss` and `tc`), nftables, and a kernel with namespaces, bridges and tbf. If a
-//! prerequisite is missing, the binary prints the reason and runs no test. Tests run one at a time
-//! because they compete for CPU.
+//! The tests run only with `--ignored`. They need root, iproute2 (`ip`, `ss` and `tc`), nftables,
+//! dnsmasq, and a kernel with namespaces, bridges and tbf. They run one at a time because they
+//! compete for CPU.
 
-#[cfg(feature = "bench")]
-mod bench;
 #[path = "../common/mod.rs"]
 mod common;
 mod firewalls;
+mod group;
 mod hosts;
 mod kubernetes;
 mod links;
@@ -22,7 +20,7 @@ mod soak;
 mod topology;
 mod transfers;
 
-use libtest_mimic::{Arguments, Failed, Trial};
+use libtest_mimic::{Arguments, Completion, Trial};
 use std::process::ExitCode;
 
 /// Lists the tests of a module.
@@ -39,10 +37,7 @@ fn main() -> ExitCode {
     load_generator::run_if_requested();
     let mut arguments = Arguments::from_args();
     arguments.test_threads = Some(1);
-    let missing = topology::missing();
-    if let Some(why) = &missing {
-        println!("skipped: {why}");
-    }
+    let is_requested = arguments.ignored || arguments.include_ignored;
     let all = [
         links::tests(),
         partitions::tests(),
@@ -52,18 +47,18 @@ fn main() -> ExitCode {
         load::tests(),
         kubernetes::tests(),
         soak::tests(),
-        #[cfg(feature = "bench")]
-        bench::tests(),
     ]
     .concat();
-    let trials = all.into_iter().filter(|_| missing.is_none()).map(|(name, run)| {
-        Trial::test(name, move || {
-            std::panic::catch_unwind(run).map_err(|panic| {
-                let text = panic.downcast_ref::<String>().map(String::as_str);
-                let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-                Failed::from(text.unwrap_or("panicked"))
-            })
-        })
+    // The flag selects a trial for `--ignored`, but only a completion can carry a reason.
+    let trials = all.into_iter().map(|(name, run)| {
+        let trial = Trial::ignorable_test(name, move || {
+            if !is_requested {
+                return Ok(Completion::ignored_with("needs network namespaces"));
+            }
+            run();
+            Ok(Completion::Completed)
+        });
+        trial.with_ignored_flag(is_requested)
     });
     libtest_mimic::run(&arguments, trials.collect()).exit_code()
 }

@@ -1,8 +1,9 @@
 //! Members with the presets' own timers and sizes on hosts 1 to 3, and assertions about them.
 
-use crate::common::{Proc, names};
-use crate::topology::{GROUP_FORMATION_TIMEOUT, NAMES, Topology, await_view};
-use std::time::{Duration, Instant};
+use crate::common::{Proc, eventually, names};
+use crate::group::{GROUP_FORMATION_TIMEOUT, NAMES, await_view};
+use crate::topology::Topology;
+use std::time::Duration;
 
 /// Starts a command on a host. Only the addresses differ from the transport's preset.
 pub(crate) fn start(world: &Topology, host: usize, command: &[&str], extra_args: &[&str]) -> Proc {
@@ -34,18 +35,6 @@ pub(crate) fn form_group(size: usize, start_on: impl Fn(usize) -> Proc) -> Vec<P
 /// Starts the `chat` members A, B and C, and waits for their common view.
 pub(crate) fn three_members(world: &Topology, extra_args: &[&str]) -> Vec<Proc> {
     form_group(3, |host| start(world, host, &["chat", "demo"], extra_args))
-}
-
-/// Polls `condition` and returns whether it became true within `timeout`.
-pub(crate) fn eventually(timeout: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let end = Instant::now() + timeout;
-    while !condition() {
-        if Instant::now() >= end {
-            return false;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    true
 }
 
 /// Waits until one of the members logs `code`, and returns that line.

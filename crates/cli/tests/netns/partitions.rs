@@ -1,6 +1,7 @@
 //! Network partitions and their healing.
 
-use crate::topology::{NAMES, Topology, await_view, exchange_messages};
+use crate::group::{NAMES, await_view, exchange_messages};
+use crate::topology::Topology;
 use std::time::{Duration, Instant};
 
 crate::tests![

@@ -6,8 +6,9 @@
 
 use crate::common::http::{await_response, get, get_json};
 use crate::common::{Proc, TIMEOUT, run};
+use crate::group::NAMES;
 use crate::members;
-use crate::topology::{NAMES, Topology};
+use crate::topology::Topology;
 use rgroups::rpc::Method;
 use rgroups::security::Keyring;
 use rgroups::{Channel, Config, CoordinationError, Partitions};

@@ -1,8 +1,9 @@
 //! Bulk transfers over lossy, slow and partly broken paths. C sends to A and B.
 
-use crate::common::{Proc, TIMEOUT};
-use crate::members::{self, eventually, form_group};
-use crate::topology::{GROUP_FORMATION_TIMEOUT, SETTINGS, Topology};
+use crate::common::{Proc, TIMEOUT, eventually};
+use crate::group::{GROUP_FORMATION_TIMEOUT, SETTINGS};
+use crate::members::{self, form_group};
+use crate::topology::Topology;
 use std::time::{Duration, Instant};
 
 crate::tests![

@@ -3,8 +3,8 @@
 //! grown by more than 5 %. It is skipped without valgrind and in unoptimized builds.
 //!
 //! ```sh
-//! cargo test --release -p rgroups --test instructions              # compare
-//! RGROUPS_RECORD=1 cargo test --release -p rgroups --test instructions   # record
+//! cargo test --profile perf -p rgroups --test instructions              # compare
+//! RGROUPS_RECORD=1 cargo test --profile perf -p rgroups --test instructions   # record
 //! ```
 
 #[path = "../../../core/tests/allocations/cluster.rs"]

@@ -1,5 +1,5 @@
 //! Checks that tail repair passes exploration, and that the explorer detects mutants.
-//! `rgroups sim explore tail-repair` runs larger searches.
+//! `cargo dev sim explore tail-repair` runs larger searches.
 
 use super::search::Search;
 use super::*;

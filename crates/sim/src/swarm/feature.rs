@@ -1,5 +1,5 @@
 //! The optional features of a randomized simulation run. Each adds a protocol, a workload or a kind
-//! of fault, and is enabled by the `rgroups sim` option that `Feature::name` returns.
+//! of fault, and is enabled by the `cargo dev sim` option that `Feature::name` returns.
 
 use super::RunSpec;
 use std::str::FromStr;

@@ -238,7 +238,7 @@ impl RunSpec {
     pub fn replay_command(&self, seed: u64) -> String {
         let (profile, members) = (self.profile, self.members);
         let mut words =
-            vec![format!("rgroups sim replay {seed} --profile {profile} --members {members}")];
+            vec![format!("cargo dev sim replay {seed} --profile {profile} --members {members}")];
         if self.stack != Stack::default() {
             words.push(format!("--stack {}", self.stack.name()));
         }

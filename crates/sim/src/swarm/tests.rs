@@ -155,7 +155,7 @@ fn swarm_passes_with_counters() {
 #[test]
 fn replay_command_includes_the_task_options() {
     let mut run_spec = RunSpec::new(Profile::Lossy, 5);
-    assert_eq!(run_spec.replay_command(42), "rgroups sim replay 42 --profile lossy --members 5");
+    assert_eq!(run_spec.replay_command(42), "cargo dev sim replay 42 --profile lossy --members 5");
     run_spec.stack = Stack::WindowBased;
     assert!(run_spec.replay_command(42).ends_with("--members 5 --stack new"));
     run_spec.counters = true;

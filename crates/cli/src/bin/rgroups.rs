@@ -1,0 +1,5 @@
+//! The `rgroups` executable.
+
+fn main() -> std::process::ExitCode {
+    rgroups_cli::main()
+}

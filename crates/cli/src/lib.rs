@@ -1,0 +1,195 @@
+//! The `rgroups` command-line tool.
+//!
+//! Data goes to standard output, diagnostics to standard error. Exit codes: 0 success; 1 runtime
+//! failure; 2 invalid usage; 3 invalid configuration; 4 could not join or found no member; 5 partial success; 6 a
+//! check failed; 130 and 143 stopped by a signal, after leaving gracefully. `lock run` passes on
+//! the exit code of its command and defines some additional codes.
+//!
+//! The library target exists so that `rgroups-dev` can share the options and the output format. It
+//! is not a stable API.
+
+#[cfg(not(unix))]
+compile_error!("the rgroups command requires a Unix system; see \"Platforms\" in the README");
+
+pub mod args;
+mod chat;
+mod config;
+mod confirmation;
+mod counter;
+#[cfg(feature = "decode")]
+mod decode;
+mod doctor;
+mod evict;
+pub mod failure;
+mod host_cluster;
+pub mod join;
+mod key;
+mod leader;
+mod lock;
+mod manual;
+mod map;
+pub mod members;
+mod node;
+mod observe;
+pub mod output;
+mod probe;
+mod quorum;
+mod recv;
+mod request;
+mod send;
+mod serve;
+pub mod signals;
+mod state;
+mod status;
+mod totals;
+mod up;
+mod values;
+mod view;
+mod web;
+
+use args::{Cli, Command, Global, LogFormat};
+use failure::Failure;
+use std::process::ExitCode;
+
+/// Runs the `rgroups` command.
+pub fn main() -> ExitCode {
+    let cli = Cli::from_command_line();
+    execute(&cli.global, default_log(&cli.command), || run(&cli))
+}
+
+/// Sets up colour and logging, runs `command` and reports its failure, if any. `default_log` is the
+/// log filter that applies without `--log`.
+pub fn execute(
+    global: &Global,
+    default_log: &str,
+    command: impl FnOnce() -> Result<u8, Failure>,
+) -> ExitCode {
+    global.color.apply();
+    start_log(global.log.as_deref().unwrap_or(default_log), global.log_format);
+    match command() {
+        Ok(code) => ExitCode::from(code),
+        Err(failure) => {
+            failure.report(global.json);
+            ExitCode::from(failure.exit_code())
+        }
+    }
+}
+
+/// Runs the subcommand and returns its exit code.
+fn run(cli: &Cli) -> Result<u8, Failure> {
+    let json = cli.global.json;
+    match &cli.command {
+        #[cfg(not(feature = "decode"))]
+        Command::Decode(_) => Err(not_built("decode")),
+        #[cfg(feature = "decode")]
+        Command::Decode(a) => decode::run(a, json),
+        Command::Probe(a) => probe::run(a, &cli.global.stack, json),
+        Command::Keygen { file } => key::generate(file, json),
+        Command::Key { action } => key::run(action, json),
+        Command::Doctor(a) => doctor::run(a, json),
+        Command::Config(a) => config::run(a, &cli.global.stack, json),
+        Command::Version => {
+            output::version(json);
+            Ok(0)
+        }
+        Command::Completions { shell } => manual::completions(*shell),
+        Command::Man { dir } => manual::pages(dir, json),
+        Command::Chat(a) => block_on(chat::run(a, json)),
+        Command::Send(a) => block_on(send::run(a, json)),
+        Command::Recv(a) => block_on(recv::run(a, json)),
+        Command::Request(a) => block_on(request::run(a, json)),
+        Command::Serve(a) => block_on(serve::run(a, json)),
+        Command::Node(a) => block_on(node::run(a, json)),
+        Command::Quorum(a) => block_on(quorum::run(a, json)),
+        Command::Map(a) => block_on(map::run(a, json)),
+        Command::Counter(a) => block_on(counter::run(a, json)),
+        Command::Lock(a) => block_on(lock::run(a, json)),
+        Command::Leader(a) => block_on(leader::run(a, json)),
+        Command::LockSupervisor(a) => {
+            run_on(tokio::runtime::Builder::new_current_thread(), lock::supervisor::run(a))
+        }
+        Command::State(a) => block_on(state::run(a, json)),
+        Command::Status(a) => block_on(status::run(a, json)),
+        Command::Evict(a) => block_on(evict::run(a, json)),
+        Command::View(a) => block_on(view::run(a, json)),
+        Command::Up(a) => block_on(up::parent::run(a, json)),
+        Command::UpCtl(a) => block_on(up::control::send(a, json)),
+        Command::UpMember(a) => block_on(up::member::run(a)),
+    }
+}
+
+/// Returns the error for a command whose cargo feature is disabled.
+#[cfg(not(feature = "decode"))]
+fn not_built(feature: &str) -> Failure {
+    Failure::usage(format!("this build of rgroups lacks the cargo feature `{feature}`"))
+        .hint("install all commands with: cargo install --locked --path crates/cli --features full")
+}
+
+/// Runs an asynchronous command on a runtime with two worker threads.
+pub fn block_on(command: impl Future<Output = Result<u8, Failure>>) -> Result<u8, Failure> {
+    let mut threads = tokio::runtime::Builder::new_multi_thread();
+    threads.worker_threads(2);
+    run_on(threads, command)
+}
+
+fn run_on(
+    mut runtime: tokio::runtime::Builder,
+    command: impl Future<Output = Result<u8, Failure>>,
+) -> Result<u8, Failure> {
+    let runtime = runtime
+        .enable_all()
+        .build()
+        .map_err(|e| Failure::run(format!("cannot start the async runtime: {e}")))?;
+    let outcome = runtime.block_on(command);
+    // A thread blocked on standard input cannot be cancelled, and the program must not wait for
+    // another line before it exits.
+    runtime.shutdown_background();
+    outcome
+}
+
+/// Returns the default log filter. Commands that join a cluster also log when discovery found no
+/// other member.
+fn default_log(command: &Command) -> &'static str {
+    match command {
+        Command::Chat(_)
+        | Command::Send(_)
+        | Command::Recv(_)
+        | Command::Request(_)
+        | Command::Serve(_)
+        | Command::Node(_)
+        | Command::Evict(_)
+        | Command::Quorum(_)
+        | Command::Map(_)
+        | Command::Counter(_)
+        | Command::Lock(_)
+        | Command::State(_) => "warn,rgroups::founded=info",
+        Command::Up(_)
+        | Command::UpCtl(_)
+        | Command::UpMember(_)
+        | Command::LockSupervisor(_)
+        | Command::Config(_)
+        | Command::Decode(_)
+        | Command::Doctor(_)
+        | Command::Leader(_)
+        | Command::View(_)
+        | Command::Status(_)
+        | Command::Probe(_)
+        | Command::Keygen { .. }
+        | Command::Key { .. }
+        | Command::Completions { .. }
+        | Command::Man { .. }
+        | Command::Version => "warn",
+    }
+}
+
+fn start_log(filter: &str, format: LogFormat) {
+    let filter = tracing_subscriber::EnvFilter::new(filter);
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    match format {
+        LogFormat::Text => log.with_ansi(false).without_time().with_target(false).init(),
+        LogFormat::Json => {
+            output::log_diagnostics();
+            log.json().flatten_event(true).init();
+        }
+    }
+}

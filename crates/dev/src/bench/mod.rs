@@ -1,0 +1,104 @@
+//! `bench`: measures performance with one process per member. Bare sockets provide a baseline
+//! (`--floor`) on the same machine in the same run ([`bare_udp`], [`bare_tcp`]).
+//!
+//! The command's own process is the *parent*, and its child processes are the *workers*. A *round*
+//! is one measured repetition of the workload.
+//!
+//! The parent starts the worker processes ([`workers`]), starts each round on all of them at once,
+//! and aggregates their reports: throughput ([`mcast`], [`result`]), round-trip latency
+//! ([`calls`]), RPCs ([`rpc`]) and membership changes ([`changes`]). A worker is either a group
+//! member ([`member`], [`caller`], [`invoker`], [`watcher`]) or uses bare sockets. [`load`] defines
+//! the payloads and reports. [`hosts`] places the workers: on this machine, behind the emulated
+//! links of [`network`], or on other machines, whose time offsets [`clock`] estimates.
+
+mod bare_sockets;
+mod bare_tcp;
+mod bare_udp;
+mod baseline;
+mod caller;
+mod calls;
+mod changes;
+mod clock;
+mod compare;
+mod comparison;
+mod echo;
+mod hosts;
+mod idle;
+mod invoker;
+mod java;
+mod load;
+mod machine;
+mod mcast;
+mod member;
+mod network;
+mod process;
+mod receiver;
+mod result;
+mod rpc;
+mod schedule;
+mod sender;
+mod table;
+mod watcher;
+mod workers;
+
+use crate::args::{BenchAction, BenchArgs, BenchMemberArgs, Transport, WorkerRole};
+use changes::Change;
+use rgroups_cli::failure::Failure;
+use rgroups_cli::signals::Signals;
+
+/// Runs the command.
+pub(crate) async fn run(a: &BenchArgs, json: bool) -> Result<u8, Failure> {
+    let mut signals = Signals::new()?;
+    let done = tokio::select! {
+        done = measure(&a.action, json) => done,
+        code = signals.next() => Ok(code),
+    };
+    java::clean_up();
+    done
+}
+
+async fn measure(action: &BenchAction, json: bool) -> Result<u8, Failure> {
+    match action {
+        BenchAction::Mcast(a) => mcast::run(a, json).await,
+        BenchAction::Udp(a) => mcast::bare(a, Transport::Udp, json).await,
+        BenchAction::Tcp(a) => mcast::bare(a, Transport::Tcp, json).await,
+        BenchAction::Table(a) => table::run(&table::targets(a), a, json).await,
+        BenchAction::Overload(a) => table::run(&table::overload(a), a, json).await,
+        BenchAction::Rtt(a) => calls::run(a, None, json).await,
+        BenchAction::Rsvp { calls, level, order } => {
+            let mut calls = calls.clone();
+            calls.workers.order = *order;
+            calls::run(&calls, Some(*level), json).await
+        }
+        BenchAction::Idle(a) => idle::run(a, json).await.map(|()| 0),
+        BenchAction::Rpc(a) => rpc::run(a, json).await,
+        BenchAction::Join(a) => changes::run(a, Change::Join, json).await,
+        BenchAction::Crash(a) => changes::run(a, Change::Crash, json).await,
+        BenchAction::Compare { before, after, tolerance } => {
+            compare::run(before, after, *tolerance, json)
+        }
+    }
+}
+
+/// Runs the hidden `bench-member` command: one worker process, until its parent exits.
+pub(crate) async fn process(a: &BenchMemberArgs) -> Result<u8, Failure> {
+    let done = match (a.peer, a.transport) {
+        (WorkerRole::Member | WorkerRole::Publisher, _) => member::run(a).await,
+        (WorkerRole::Caller, _) => caller::run(a).await,
+        (WorkerRole::Pumped, _) => caller::run_pumped(a).await,
+        (WorkerRole::Echo, _) => {
+            echo::run(a).map_err(|e| format!("the echo round-trip benchmark failed: {e}"))
+        }
+        (WorkerRole::Invoker | WorkerRole::InlineInvoker, _) => invoker::run(a).await,
+        (WorkerRole::Watcher, _) => watcher::run(a).await,
+        (WorkerRole::BareSockets, Transport::Udp) => bare_udp::run(a).await,
+        (WorkerRole::BareSockets, Transport::Tcp | Transport::Inproc) => bare_tcp::run(a).await,
+        (WorkerRole::Java, _) => {
+            Err("cannot run a JGroups worker: it needs a JVM, not `bench-member`".to_owned())
+        }
+    };
+    if let Err(reason) = done {
+        process::send_report(&load::Report::Failed { reason });
+    }
+    Ok(0)
+}

@@ -1,0 +1,398 @@
+//! Each rule rejects a bad history, and accepts a good one that differs in one detail.
+
+use super::{Rule, check};
+use crate::blackbox::history::{History, MemberLog};
+use crate::blackbox::record::{
+    Call, CallId, CallResult, Level, MemberId, Notice, Outcome, Record, Send, Time, View, ViewId,
+};
+use crate::blackbox::scenario::{Ordering, Scenario, Stack};
+use rgroups::Flags;
+
+const A: MemberId = 1;
+const B: MemberId = 2;
+const C: MemberId = 3;
+const ALL: &[MemberId] = &[A, B, C];
+
+type Message = (MemberId, CallId, Send);
+
+/// Builds a history of three members that start in view 1. Each record advances the clock.
+struct HistoryBuilder {
+    history: History,
+    time: Time,
+}
+
+impl HistoryBuilder {
+    fn new(stack: Stack, ordering: Ordering) -> Self {
+        let scenario = Scenario { stack, ordering, seed: 0, rounds: 0, keyed: false };
+        let members = ["A", "B", "C"].map(|name| MemberLog::new(name.into())).into();
+        let mut script = Self { history: History { scenario, start: 0, members }, time: 0 };
+        ALL.iter().for_each(|member| script.log(*member, Record::Connected(*member)));
+        script.view(ALL, 1, ALL);
+        script
+    }
+
+    fn fifo() -> Self {
+        Self::new(Stack::Udp, Ordering::Fifo)
+    }
+
+    fn member(&mut self, id: MemberId) -> &mut MemberLog {
+        &mut self.history.members[id as usize - 1]
+    }
+
+    fn log(&mut self, member: MemberId, record: Record) {
+        self.time += 1;
+        let time = self.time;
+        self.member(member).append(time, record);
+    }
+
+    fn view(&mut self, at: &[MemberId], number: u64, members: &[MemberId]) {
+        self.merge(at, number, members, &[]);
+    }
+
+    fn merge(&mut self, at: &[MemberId], number: u64, members: &[MemberId], of: &[&[MemberId]]) {
+        let id = ViewId { number, creator: members[0] };
+        let subgroups = of.iter().map(|group| group.to_vec()).collect();
+        let view = View { id, members: members.to_vec(), subgroups };
+        at.iter().for_each(|member| self.log(*member, Record::View(view.clone())));
+    }
+
+    fn call(&mut self, caller: MemberId, call: Call) -> CallId {
+        let log = self.member(caller);
+        let (id, view) = (log.calls.len() as CallId, log.views.last().unwrap().view.id);
+        self.log(caller, Record::Call { id, view, call });
+        id
+    }
+
+    fn begin(&mut self, from: MemberId, send: Send) -> Message {
+        (from, self.call(from, Call::Send(send)), send)
+    }
+
+    fn send_with(&mut self, from: MemberId, send: Send) -> Message {
+        let message = self.begin(from, send);
+        self.log(from, Record::Return { id: message.1, result: CallResult::Accepted });
+        message
+    }
+
+    fn send(&mut self, from: MemberId) -> Message {
+        self.send_with(from, plain())
+    }
+
+    fn succeed(&mut self, caller: MemberId, id: CallId) {
+        let outcome = Outcome { success: true, acknowledged: ALL.into(), ..Outcome::default() };
+        self.log(caller, Record::Return { id, result: CallResult::Outcome(outcome) });
+    }
+
+    fn deliver(&mut self, at: &[MemberId], (from, id, send): Message) {
+        let (id, size) = ((send.size > 0).then_some(id), send.size);
+        let record = Record::Deliver { from, id, size, multicast: send.to.is_none(), intact: true };
+        at.iter().for_each(|member| self.log(*member, record.clone()));
+    }
+
+    fn survive(&mut self, members: &[MemberId]) {
+        members.iter().for_each(|member| self.member(*member).survived = true);
+    }
+
+    #[track_caller]
+    fn expect(&self, violated: &[Rule]) {
+        let report = check(&self.history);
+        assert_eq!(report.violated(), violated, "{report}");
+    }
+
+    #[track_caller]
+    fn expect_violation_if(&self, violates: bool, rule: Rule) {
+        self.expect(violates.then_some(rule).as_slice());
+    }
+}
+
+fn plain() -> Send {
+    Send { size: 10, ..Send::default() }
+}
+
+fn flagged(flags: Flags) -> Send {
+    Send { flags: flags.bits(), ..plain() }
+}
+
+fn synchronous() -> Send {
+    Send { level: Some(Level::Deliver), ..plain() }
+}
+
+#[test]
+fn views_include_the_member_increase_and_have_unique_ids() {
+    let cases: [(&[MemberId], u64, bool); 4] =
+        [(&[A, B], 2, false), (&[C], 2, true), (ALL, 1, true), (&[A, C, B], 2, true)];
+    for (members, number, violates) in cases {
+        let mut s = HistoryBuilder::fifo();
+        s.view(&[A], 2, &[A, B]);
+        s.view(&[B], number, members);
+        s.expect_violation_if(violates, Rule::Views);
+    }
+}
+
+#[test]
+fn a_message_must_arrive_as_it_was_sent() {
+    for (id, size, multicast, intact, violates) in [
+        (0, 10, true, true, false),
+        (9, 10, true, true, true),
+        (0, 9, true, true, true),
+        (0, 10, false, true, true),
+        (0, 10, true, false, true),
+    ] {
+        let mut s = HistoryBuilder::fifo();
+        s.send(A);
+        s.log(B, Record::Deliver { from: A, id: Some(id), size, multicast, intact });
+        s.expect_violation_if(violates, Rule::Integrity);
+    }
+}
+
+#[test]
+fn a_unicast_reaches_only_its_target() {
+    for receiver in [B, C] {
+        let mut s = HistoryBuilder::fifo();
+        let m = s.send_with(A, Send { to: Some(B), ..plain() });
+        s.deliver(&[receiver], m);
+        s.expect_violation_if(receiver == C, Rule::Integrity);
+    }
+}
+
+#[test]
+fn a_refused_message_is_never_delivered() {
+    let mut s = HistoryBuilder::fifo();
+    let m = s.begin(A, plain());
+    s.log(A, Record::Return { id: m.1, result: CallResult::Refused(String::new()) });
+    s.expect(&[]);
+    s.deliver(&[B], m);
+    s.expect(&[Rule::Integrity]);
+}
+
+#[test]
+fn only_an_unreliable_message_may_be_delivered_twice() {
+    let empty = Send { size: 0, ..plain() };
+    for send in [plain(), empty, flagged(Flags::OOB), flagged(Flags::NO_RELIABILITY)] {
+        let mut s = HistoryBuilder::fifo();
+        let m = s.send_with(A, send);
+        s.deliver(&[B, B], m);
+        s.expect_violation_if(send.is_reliable(), Rule::AtMostOnce);
+    }
+}
+
+#[test]
+fn a_message_is_not_delivered_after_the_view_without_its_sender() {
+    let mut s = HistoryBuilder::fifo();
+    let m = s.send(C);
+    s.view(&[A], 2, &[A, B]);
+    s.deliver(&[B], m);
+    s.expect(&[]);
+    s.deliver(&[A], m);
+    s.expect(&[Rule::SenderInView]);
+}
+
+#[test]
+fn only_an_out_of_band_message_may_overtake() {
+    for flags in [Flags::empty(), Flags::OOB] {
+        let mut s = HistoryBuilder::fifo();
+        let (first, second) = (s.send(A), s.send_with(A, flagged(flags)));
+        s.deliver(&[B], second);
+        s.deliver(&[B], first);
+        s.expect_violation_if(flags.is_empty(), Rule::Fifo);
+    }
+}
+
+#[test]
+fn gap_is_allowed_only_after_a_partition() {
+    for separated in [false, true] {
+        let mut s = HistoryBuilder::fifo();
+        s.send(A);
+        if separated {
+            s.merge(ALL, 3, ALL, &[&[A, C], &[B]]);
+        }
+        let later = s.send(A);
+        s.deliver(&[B], later);
+        s.view(&[B], 4, &[B]);
+        s.expect_violation_if(!separated, Rule::NoGap);
+    }
+}
+
+#[test]
+fn a_sequencer_failure_excuses_a_gap_only_with_an_event() {
+    for (stack, event, violates) in
+        [(Stack::Udp, false, true), (Stack::Udp, true, false), (Stack::UdpNew, false, true)]
+    {
+        let mut s = HistoryBuilder::new(stack, Ordering::Total);
+        s.send(B);
+        if event {
+            s.log(C, Record::Notice(Notice::FlushIncomplete(vec![A])));
+        }
+        s.view(&[B, C], 2, &[B, C]);
+        let later = s.send(B);
+        s.deliver(&[C], later);
+        s.expect_violation_if(violates, Rule::NoGap);
+    }
+}
+
+#[test]
+fn the_last_message_must_reach_every_survivor() {
+    for size in [0, 10] {
+        let mut s = HistoryBuilder::fifo();
+        let m = s.send_with(A, Send { size, ..plain() });
+        s.deliver(&[A, B], m);
+        s.survive(&[A, B]);
+        s.expect(&[]);
+        s.survive(&[C]);
+        s.expect(&[Rule::NoLoss]);
+    }
+}
+
+#[test]
+fn a_successful_close_loses_nothing() {
+    for ok in [false, true] {
+        let mut s = HistoryBuilder::fifo();
+        s.send(C);
+        s.log(C, Record::Closing);
+        s.view(&[A, B], 2, &[A, B]);
+        s.log(C, Record::Closed { ok });
+        s.survive(&[A, B]);
+        s.expect_violation_if(ok, Rule::NoLoss);
+    }
+}
+
+#[test]
+fn an_outcome_accounts_for_every_member_once() {
+    let cases: [(bool, &[MemberId], &[MemberId], bool); 4] = [
+        (false, &[A, B], &[C], false),
+        (true, &[A, B], &[C], true),
+        (true, &[A, B], &[], true),
+        (false, ALL, &[C], true),
+    ];
+    for (success, acknowledged, unacknowledged, violates) in cases {
+        let mut s = HistoryBuilder::fifo();
+        let id = s.call(A, Call::Flush);
+        let outcome = Outcome {
+            success,
+            acknowledged: acknowledged.into(),
+            unacknowledged: unacknowledged.into(),
+            not_receiving: Vec::new(),
+            view_unchanged: true,
+        };
+        s.log(A, Record::Return { id, result: CallResult::Outcome(outcome) });
+        s.expect_violation_if(violates, Rule::Outcome);
+    }
+}
+
+/// Delivers `message` everywhere and lets a call of A succeed; if `late`, C delivers after that.
+fn deliver_and_complete_call(s: &mut HistoryBuilder, call: CallId, message: Message, late: bool) {
+    s.deliver(if late { &[A, B] } else { ALL }, message);
+    s.succeed(A, call);
+    s.deliver(if late { &[C] } else { &[] }, message);
+}
+
+#[test]
+fn an_acknowledgement_follows_consumption() {
+    for late in [false, true] {
+        let mut s = HistoryBuilder::fifo();
+        let m = s.begin(A, synchronous());
+        deliver_and_complete_call(&mut s, m.1, m, late);
+        s.expect_violation_if(late, Rule::Acknowledged);
+    }
+}
+
+#[test]
+fn an_acknowledgement_covers_earlier_messages_with_other_flags() {
+    for late in [false, true] {
+        let mut s = HistoryBuilder::new(Stack::Udp, Ordering::Total);
+        let earlier = s.send(A);
+        let m = s.begin(A, Send { flags: Flags::OOB.bits(), ..synchronous() });
+        s.deliver(ALL, m);
+        deliver_and_complete_call(&mut s, m.1, earlier, late);
+        s.expect_violation_if(late, Rule::Coverage);
+    }
+}
+
+#[test]
+fn a_flush_covers_the_earlier_multicasts_of_other_members() {
+    for late in [false, true] {
+        let mut s = HistoryBuilder::new(Stack::Udp, Ordering::Total);
+        let earlier = s.send(B);
+        let flush = s.call(A, Call::Flush);
+        s.send(B);
+        deliver_and_complete_call(&mut s, flush, earlier, late);
+        s.expect_violation_if(late, Rule::Flush);
+    }
+}
+
+#[test]
+fn ordered_multicasts_have_one_order_even_across_views() {
+    for (ordering, across_views) in
+        [(Ordering::Fifo, false), (Ordering::Total, false), (Ordering::Total, true)]
+    {
+        let mut s = HistoryBuilder::new(Stack::TcpNew, ordering);
+        let (x, y) = (s.send(A), s.send(B));
+        s.deliver(&[A], x);
+        s.deliver(&[B], y);
+        if across_views {
+            s.view(&[A, B], 2, &[A, B]);
+        }
+        s.deliver(&[A], y);
+        s.deliver(&[B], x);
+        s.expect_violation_if(ordering == Ordering::Total, Rule::TotalOrder);
+    }
+}
+
+#[test]
+fn view_synchrony_holds_unless_an_event_exempts_it() {
+    for event in [false, true] {
+        let mut s = HistoryBuilder::new(Stack::Tcp, Ordering::ViewSynchrony);
+        let m = s.send(A);
+        s.deliver(&[A], m);
+        if event {
+            s.log(B, Record::Notice(Notice::NotSynchronous));
+        }
+        s.view(&[A, B], 2, &[A, B]);
+        s.deliver(&[B], m);
+        s.expect_violation_if(!event, Rule::ViewSynchrony);
+    }
+}
+
+#[test]
+fn reported_sequencer_tail_loss_exempts_later_view_change() {
+    for event in [false, true] {
+        let mut s = HistoryBuilder::new(Stack::UdpNew, Ordering::Total);
+        let m = s.send(C);
+        s.deliver(&[A], m);
+        if event {
+            s.log(B, Record::Notice(Notice::FlushIncomplete(vec![A])));
+        }
+        s.view(ALL, 2, &[B, A, C]);
+        s.view(&[A, B], 3, &[B, A]);
+        assert_eq!(check(&s.history).violated().contains(&Rule::TailAgreement), !event);
+    }
+}
+
+#[test]
+fn a_discarded_ordered_tail_may_be_reported_after_the_view() {
+    for event in [false, true] {
+        let mut s = HistoryBuilder::new(Stack::UdpNew, Ordering::Total);
+        let m = s.send(C);
+        s.deliver(&[A], m);
+        s.view(&[A, B], 2, &[A, B]);
+        if event {
+            s.log(B, Record::Notice(Notice::FlushIncomplete(vec![C])));
+        }
+        assert_eq!(check(&s.history).violated().contains(&Rule::TailAgreement), !event);
+    }
+}
+
+#[test]
+fn tail_agreement_holds_unless_an_event_exempts_it() {
+    for (stack, event, violates) in
+        [(Stack::Udp, false, true), (Stack::Udp, true, false), (Stack::UdpNew, false, true)]
+    {
+        let mut s = HistoryBuilder::new(stack, Ordering::Fifo);
+        let m = s.send(C);
+        s.deliver(&[A], m);
+        if event {
+            s.log(B, Record::Notice(Notice::FlushIncomplete(vec![C])));
+        }
+        s.view(&[A, B], 2, &[A, B]);
+        s.expect_violation_if(violates, Rule::TailAgreement);
+    }
+}

@@ -1,0 +1,281 @@
+//! One run: forms a group, injects faults under load, lets the group recover and checks it.
+
+use crate::blackbox::check::{Report, Rule};
+use crate::blackbox::cluster::Cluster;
+use crate::blackbox::history::MemberLog;
+use crate::blackbox::member::Command;
+use crate::blackbox::network::{HOSTS, Network, NetworkKind};
+use crate::blackbox::record::CallResult;
+use crate::blackbox::scenario::{QUORUM, Scenario};
+use crate::blackbox::{check, record};
+use anyhow::{Result, ensure};
+use fastrand::Rng;
+use rustix::process::Signal;
+use std::fs::File;
+use std::io::Write;
+use std::ops::Range;
+use std::path::Path;
+use std::thread::sleep;
+use std::time::Duration;
+
+/// The deadline for each step of the recovery. Only a failing run waits this long.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Pauses and partitions of this length, in milliseconds, end before any member is excluded.
+const SHORT_FAULT_MS: Range<u64> = 200..1500;
+
+/// Pauses and partitions of this length, in milliseconds, usually cause an exclusion and a merge.
+const LONG_FAULT_MS: Range<u64> = 3500..6000;
+
+#[derive(Clone, Debug)]
+enum Fault {
+    Kill,
+    /// Kills a quorum of voters at once, which loses the state of locks, counters and maps.
+    KillQuorum,
+    Leave,
+    SlowReader,
+    Pause(Range<u64>),
+    Partition(Range<u64>),
+}
+
+const FAULTS: [Fault; 8] = [
+    Fault::Kill,
+    Fault::KillQuorum,
+    Fault::Leave,
+    Fault::SlowReader,
+    Fault::Pause(SHORT_FAULT_MS),
+    Fault::Pause(LONG_FAULT_MS),
+    Fault::Partition(SHORT_FAULT_MS),
+    Fault::Partition(LONG_FAULT_MS),
+];
+
+/// Runs `scenario`, writes its history to `dir` and checks it.
+pub(crate) fn run(scenario: &Scenario, network: NetworkKind, dir: &Path) -> Result<Report> {
+    std::fs::create_dir_all(dir)?;
+    let mut rng = Rng::with_seed(scenario.seed);
+    let loss_percent = rng.u8(..=3);
+    let credits = rng.bool().then_some(1_000_000).filter(|_| scenario.has_tail_repair());
+    let mut run = Run {
+        cluster: Cluster::new(*scenario, Network::create(network, loss_percent)?, credits, dir),
+        rng,
+        // The log of injected faults, `faults.log`.
+        fault_log: File::create(dir.join("faults.log"))?,
+        problems: Vec::new(),
+    };
+    run.log_step(&format!(
+        "{scenario} --network {network}: {loss_percent} % loss, credits {credits:?}"
+    ))?;
+
+    run.form_group()?;
+    for _ in 0..scenario.rounds {
+        let mut faults = FAULTS;
+        run.rng.shuffle(&mut faults);
+        faults.into_iter().try_for_each(|fault| run.inject(fault))?;
+    }
+    run.recover()?;
+    run.problems.extend(run.cluster.failures()?);
+    run.cluster.shut_down()?;
+
+    let mut report = check::check(&run.cluster.history);
+    report.expect(Rule::Recovery, run.problems.is_empty(), || run.problems.join("; "));
+    Ok(report)
+}
+
+struct Run {
+    cluster: Cluster,
+    rng: Rng,
+    fault_log: File,
+    /// Violations of [`Rule::Recovery`].
+    problems: Vec<String>,
+}
+
+impl Run {
+    fn form_group(&mut self) -> Result<()> {
+        for host in 0..HOSTS {
+            self.start(host)?;
+            let joined = |cluster: &Cluster| !cluster.member(host).views.is_empty();
+            self.cluster.wait_until(STEP_TIMEOUT, |c| joined(c) || c.has_exited(host))?;
+            ensure!(
+                joined(&self.cluster),
+                "cannot form the group, because a member failed to join: {:?}",
+                self.cluster.failures()?
+            );
+        }
+        // Until every voter has the state, a single kill could lose it.
+        let is_ready = |member: &MemberLog| !member.coordination.available.is_empty();
+        self.expect("the voters to synchronize", |cluster| cluster.live().all(is_ready))?;
+        self.sleep(500..1000);
+        Ok(())
+    }
+
+    fn inject(&mut self, fault: Fault) -> Result<()> {
+        let host = self.pick_victim()?;
+        let other = (host + self.rng.usize(1..HOSTS)) % HOSTS;
+        let names = [host, other].map(|host| self.cluster.member(host).name.clone());
+        let [name, other_name] = &names;
+        match fault {
+            Fault::Kill => {
+                // Blocks one link first, so that one survivor misses the last messages of the
+                // killed member.
+                self.log_step(&format!("block the link between {name} and {other_name}"))?;
+                self.cluster.set_blocked_links(|a, b| (a, b) == (host, other))?;
+                self.sleep(0..400);
+                self.log_step(&format!("kill {name}"))?;
+                self.cluster.kill(host)?;
+                self.cluster.set_blocked_links(|_, _| false)?;
+                self.sleep(0..1000);
+                self.start(host)?;
+            }
+            Fault::KillQuorum => {
+                let scenario = self.cluster.history.scenario;
+                let hosts = (0..HOSTS).map(|offset| (host + offset) % HOSTS);
+                let voters: Vec<_> = hosts.filter(|h| scenario.is_voter(*h)).take(QUORUM).collect();
+                for &voter in &voters {
+                    self.log_step(&format!("kill {}", self.cluster.member(voter).name))?;
+                    self.cluster.kill(voter)?;
+                }
+                voters.into_iter().try_for_each(|voter| self.start(voter))?;
+            }
+            Fault::Leave => {
+                self.log_step(&format!("close {name}"))?;
+                self.cluster.send_command(host, &Command::Close)?;
+                self.expect(&format!("{name} to close"), |cluster| cluster.has_exited(host))?;
+                self.cluster.kill(host)?;
+                self.start(host)?;
+            }
+            Fault::SlowReader => {
+                self.log_step(&format!("slow down the reader of {name}"))?;
+                let delay = Duration::from_millis(self.rng.u64(3..30));
+                self.cluster.send_command(host, &Command::ReadDelay(delay))?;
+                self.sleep(1000..2500);
+                self.cluster.send_command(host, &Command::ReadDelay(Duration::ZERO))?;
+            }
+            Fault::Pause(millis) => {
+                self.log_step(&format!("pause {name}"))?;
+                self.cluster.signal(host, Signal::STOP)?;
+                self.sleep(millis);
+                self.cluster.signal(host, Signal::CONT)?;
+            }
+            Fault::Partition(millis) => {
+                let side = &[host, other][..self.rng.usize(1..=2)];
+                self.log_step(&format!("partition {:?} from the others", &names[..side.len()]))?;
+                self.cluster.set_blocked_links(|a, b| side.contains(&a) && !side.contains(&b))?;
+                self.sleep(millis);
+                self.cluster.set_blocked_links(|_, _| false)?;
+            }
+        }
+        self.log_step("end of the fault")?;
+        // Some faults hit a group that is still recovering from the previous one.
+        if self.rng.f64() < 0.7 {
+            self.cluster.wait_until(Duration::from_secs(5), |cluster| cluster.has_converged())?;
+        }
+        self.sleep(0..1000);
+        Ok(())
+    }
+
+    /// Picks a random host, with a bias towards the coordinator, which is also the sequencer.
+    fn pick_victim(&mut self) -> Result<usize> {
+        let (host, prefer_coordinator) = (self.rng.usize(..HOSTS), self.rng.f64() < 0.3);
+        self.cluster.read_logs()?;
+        let coordinator = self.cluster.member(host).views.last().map(|v| v.view.members[0]);
+        let is_coordinator = |host: &usize| Some(self.cluster.member(*host).id) == coordinator;
+        Ok((0..HOSTS).find(is_coordinator).filter(|_| prefer_coordinator).unwrap_or(host))
+    }
+
+    /// Waits for the group to merge, stops the load, and verifies that the group works again.
+    /// Random packet loss continues, because all guarantees hold despite it.
+    fn recover(&mut self) -> Result<()> {
+        if !self.expect("one view of all members", |cluster| cluster.has_converged())? {
+            return Ok(());
+        }
+        let converged = record::now();
+        self.sleep(500..1000);
+        self.expect("every member to use a lock, the counter and the map", |cluster| {
+            cluster.live().all(|member| member.coordination.has_succeeded_since(converged))
+        })?;
+        self.log_step("stop the load")?;
+        self.send_command_to_all(&Command::StopLoad)?;
+        if !self.expect("all calls to return", |cluster| cluster.live().all(|m| m.idle))? {
+            return Ok(());
+        }
+        // The last messages must arrive without the help of later traffic.
+        self.cluster.mark_survivors();
+        self.wait_for_deliveries()?;
+        self.confirm()?;
+        self.wait_for_deliveries()
+    }
+
+    /// Requires a synchronous multicast and a flush to succeed at every member.
+    fn confirm(&mut self) -> Result<()> {
+        // An overloaded machine can still exclude a member, which fails these calls legitimately.
+        for attempts_left in (0..3).rev() {
+            if !self.expect("one view of all members", |cluster| cluster.has_converged())? {
+                break;
+            }
+            let views = |cluster: &Cluster| cluster.live().map(|m| m.views.len()).sum::<usize>();
+            let views_before = views(&self.cluster);
+            let calls_before: Vec<usize> = self.cluster.live().map(|m| m.calls.len()).collect();
+            self.log_step("confirm")?;
+            self.send_command_to_all(&Command::Confirm)?;
+            let returned = |cluster: &mut Cluster| {
+                cluster.live().zip(&calls_before).all(|(m, calls)| m.idle && m.calls.len() > *calls)
+            };
+            if !self.expect("the final calls to return", returned)? {
+                break;
+            }
+            let failed = self.cluster.live().filter(|m| !final_calls_succeeded(m));
+            let failed: Vec<&str> = failed.map(|m| m.name.as_str()).collect();
+            if failed.is_empty() {
+                break;
+            }
+            if views(&self.cluster) == views_before || attempts_left == 0 {
+                self.problems.push(format!("the final send or flush failed at {failed:?}"));
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until no message is outstanding. The final check reports those that remain.
+    fn wait_for_deliveries(&mut self) -> Result<()> {
+        self.cluster
+            .wait_until(STEP_TIMEOUT / 3, |cluster| !check::has_losses(&cluster.history))?;
+        Ok(())
+    }
+
+    fn start(&mut self, host: usize) -> Result<()> {
+        self.cluster.start(host, self.rng.u64(..))?;
+        self.log_step(&format!("start {}", self.cluster.member(host).name))
+    }
+
+    fn send_command_to_all(&mut self, command: &Command) -> Result<()> {
+        (0..HOSTS).try_for_each(|host| self.cluster.send_command(host, command))
+    }
+
+    /// Waits for `condition`, and records a problem on timeout.
+    fn expect(
+        &mut self,
+        description: &str,
+        condition: impl FnMut(&mut Cluster) -> bool,
+    ) -> Result<bool> {
+        let holds = self.cluster.wait_until(STEP_TIMEOUT, condition)?;
+        if !holds {
+            self.problems
+                .push(format!("timed out after {STEP_TIMEOUT:?} waiting for {description}"));
+        }
+        Ok(holds)
+    }
+
+    fn sleep(&mut self, millis: Range<u64>) {
+        sleep(Duration::from_millis(self.rng.u64(millis)));
+    }
+
+    fn log_step(&mut self, text: &str) -> Result<()> {
+        Ok(writeln!(self.fault_log, "{:.3} {text}", self.cluster.history.seconds(record::now()))?)
+    }
+}
+
+fn final_calls_succeeded(member: &MemberLog) -> bool {
+    let mut calls = member.calls.values().rev().take(2);
+    calls.all(|call| matches!(&call.result, Some(CallResult::Outcome(o)) if o.success))
+}

@@ -1,0 +1,114 @@
+//! The parameters of one run.
+//!
+//! The stacks are named after JGroups' stack files: `udp` and `tcp` use NAKACK2, while `udp-new`
+//! and `tcp-new` use NAKACK4, where only the sender keeps copies of its multicasts.
+
+use crate::blackbox::network::HOSTS;
+use clap::{Args, ValueEnum};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::time::Duration;
+
+/// The number of voters that must store an update. All hosts but one run a voter.
+pub(crate) const QUORUM: usize = 2;
+const _: () = assert!(HOSTS - 1 == 2 * QUORUM - 1);
+
+/// How long a lock holder keeps its lock without reaching a quorum.
+pub(crate) const LEASE: Duration = Duration::from_millis(1500);
+
+/// How long restarted voters wait for absent ones before they report a state loss.
+pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A preset protocol stack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+pub(crate) enum Stack {
+    Udp,
+    Tcp,
+    UdpNew,
+    TcpNew,
+}
+
+/// The ordering option of the stack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+pub(crate) enum Ordering {
+    /// Per-sender order only.
+    Fifo,
+    /// View synchrony; not available on `udp-new` and `tcp-new`.
+    ViewSynchrony,
+    /// Total order, which includes view synchrony where that is available.
+    Total,
+}
+
+/// The seed determines the load and the faults, but not how the processes interleave.
+#[derive(Clone, Copy, Debug, Args, Serialize, Deserialize)]
+pub(crate) struct Scenario {
+    #[arg(long)]
+    pub(crate) stack: Stack,
+    #[arg(long, default_value = "fifo")]
+    pub(crate) ordering: Ordering,
+    #[arg(long, default_value_t = 1)]
+    pub(crate) seed: u64,
+    /// How many times each kind of fault is injected.
+    #[arg(long, default_value_t = 1)]
+    pub(crate) rounds: u32,
+    /// Use a cluster key, and rotate it every second.
+    #[arg(long)]
+    pub(crate) keyed: bool,
+}
+
+impl Scenario {
+    /// Returns an endless sequence of every valid combination of stack and ordering.
+    pub(crate) fn cycle(first_seed: u64) -> impl Iterator<Item = Self> {
+        let stacks = Stack::value_variants();
+        let all = Ordering::value_variants().iter().rev().flat_map(move |&ordering| {
+            stacks.iter().map(move |&stack| Self {
+                stack,
+                ordering,
+                seed: 0,
+                rounds: 1,
+                keyed: false,
+            })
+        });
+        let valid = all.filter(|s| s.ordering != Ordering::ViewSynchrony || s.has_tail_repair());
+        valid.cycle().zip(first_seed..).map(|(scenario, seed)| Self {
+            seed,
+            keyed: seed % 3 == 0,
+            ..scenario
+        })
+    }
+
+    /// Returns whether the stack lets survivors recover the last multicasts of a departed member
+    /// from each other.
+    pub(crate) fn has_tail_repair(&self) -> bool {
+        matches!(self.stack, Stack::Udp | Stack::Tcp)
+    }
+
+    pub(crate) fn has_view_synchrony(&self) -> bool {
+        self.has_tail_repair() && self.ordering != Ordering::Fifo
+    }
+
+    /// Returns whether the members on `host` are voters.
+    pub(crate) fn is_voter(&self, host: usize) -> bool {
+        host as u64 != self.seed % HOSTS as u64
+    }
+
+    /// Returns a name that is suitable for a directory.
+    pub(crate) fn label(&self) -> String {
+        format!("{}-{}-{}", value_name(&self.stack), value_name(&self.ordering), self.seed)
+    }
+}
+
+/// Formats the scenario as command-line arguments.
+impl fmt::Display for Scenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (stack, ordering) = (value_name(&self.stack), value_name(&self.ordering));
+        let Self { seed, rounds, .. } = self;
+        let keyed = if self.keyed { " --keyed" } else { "" };
+        write!(f, "--stack {stack} --ordering {ordering} --seed {seed} --rounds {rounds}{keyed}")
+    }
+}
+
+/// Returns the command-line spelling of `value`.
+pub(crate) fn value_name(value: &impl ValueEnum) -> String {
+    value.to_possible_value().map(|v| v.get_name().to_owned()).unwrap_or_default()
+}

@@ -1,0 +1,36 @@
+//! Development tools for rgroups: the [simulator](simulate), the [benchmarks](mod@bench) and the
+//! [black-box fault test](blackbox). Run them with `cargo dev`.
+
+mod args;
+mod bench;
+mod blackbox;
+mod simulate;
+
+use args::{BenchMemberArgs, Command};
+use rgroups_cli::failure::Failure;
+use rgroups_cli::{block_on, execute};
+use std::process::ExitCode;
+
+/// The log filter that applies without `--log`.
+const DEFAULT_LOG: &str = "warn";
+
+fn main() -> ExitCode {
+    match Command::from_command_line() {
+        Command::Sim { global, args } => {
+            execute(&global, DEFAULT_LOG, || simulate::run(&args, global.json))
+        }
+        Command::Bench { global, args } => {
+            execute(&global, DEFAULT_LOG, || block_on(bench::run(&args, global.json)))
+        }
+        Command::BenchMember { global, args } => {
+            execute(&global, DEFAULT_LOG, || block_on(bench_member(args)))
+        }
+        Command::Blackbox(action) => blackbox::main(action),
+    }
+}
+
+/// Runs a benchmark worker as a task, like the request handlers of a service.
+async fn bench_member(args: BenchMemberArgs) -> Result<u8, Failure> {
+    let worker = tokio::spawn(async move { bench::process(&args).await });
+    worker.await.map_err(|e| Failure::run(format!("the worker task failed: {e}")))?
+}
