@@ -121,8 +121,9 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
 /// Returns the error for a command whose cargo feature is disabled.
 #[cfg(not(feature = "decode"))]
 fn not_built(feature: &str) -> Failure {
-    Failure::usage(format!("this build of rgroups lacks the cargo feature `{feature}`"))
-        .hint("install all commands with: cargo install --locked --path crates/cli --features full")
+    Failure::usage(format!("this build of rgroups lacks the cargo feature `{feature}`")).hint(
+        "install all commands with: cargo install --locked --path crates/cli --features standard",
+    )
 }
 
 /// Runs an asynchronous command on a runtime with two worker threads.

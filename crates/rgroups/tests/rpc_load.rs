@@ -204,6 +204,7 @@ impl Observations {
 
 /// Runs one member process, controlled through standard input.
 #[test]
+#[ignore = "entry point of child processes"]
 fn load_member() {
     let Ok(name) = std::env::var("RGROUPS_LOAD_MEMBER") else { return };
     let port = std::env::var("RGROUPS_LOAD_PORT").expect("the port of the first member");
@@ -257,7 +258,7 @@ struct Process {
 impl Process {
     fn start(name: &str, port: u16) -> Process {
         let mut child = Command::new(std::env::current_exe().expect("this test"))
-            .args(["--exact", "load_member", "--nocapture"])
+            .args(["--exact", "load_member", "--ignored", "--nocapture"])
             .envs([("RGROUPS_LOAD_MEMBER", name), ("RGROUPS_LOAD_PORT", &port.to_string())])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -12,12 +12,8 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    /// Starts the browser. Returns `None` unless `RGROUPS_BROWSER` is set.
-    pub(crate) fn start() -> Option<Self> {
-        if std::env::var_os("RGROUPS_BROWSER").is_none() {
-            println!("skipped: set RGROUPS_BROWSER=1, and install chromium and chromedriver");
-            return None;
-        }
+    /// Starts the browser.
+    pub(crate) fn start() -> Self {
         let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr());
         let port = free.expect("a free port").port();
         let mut command = Command::new("chromedriver");
@@ -45,7 +41,7 @@ impl Browser {
             json!({"goog:chromeOptions": {"args": args}, "goog:loggingPrefs": {"browser": "ALL"}});
         let session = browser.post("session", &json!({"capabilities": {"alwaysMatch": options}}));
         browser.session += &format!("/session/{}", session["sessionId"].as_str().expect("an id"));
-        Some(browser)
+        browser
     }
 
     fn post(&self, path: &str, body: &Value) -> Value {

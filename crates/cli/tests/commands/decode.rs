@@ -264,9 +264,15 @@ fn protocols_by_decode(file: &str) -> Vec<(u64, String)> {
 }
 
 #[test]
-fn wireshark_dissector_agrees_with_decode() {
+fn wireshark_option_prints_a_dissector() {
     let script = run(&["decode", "--wireshark"]).stdout.join("\n");
     assert!(script.contains("function jgroups.dissector"));
+}
+
+#[test]
+#[ignore = "needs tshark"]
+fn wireshark_dissector_agrees_with_decode() {
+    let script = run(&["decode", "--wireshark"]).stdout.join("\n");
     let script = File::of(script.as_bytes());
     let option = format!("lua_script:{}", script.path());
     let tshark = |file: &str| {
@@ -278,10 +284,7 @@ fn wireshark_dissector_agrees_with_decode() {
     for name in ["tcp3-crash", "udp3-join-leave", "udp3-rsvp-frag-coordleave", "udp3-relay3"] {
         let file = captures().join(format!("{name}.pcap"));
         let file = file.to_str().expect("a string");
-        let Ok(out) = tshark(file) else {
-            println!("skipped: tshark is not installed");
-            return;
-        };
+        let out = tshark(file).expect("tshark is installed");
         let text = String::from_utf8_lossy(&out.stdout);
         let warnings = String::from_utf8_lossy(&out.stderr);
         assert!(!warnings.contains("Lua"), "{warnings}");

@@ -151,11 +151,8 @@ impl Drop for Java {
 
 /// Starts a Java member that reports version 5.4.8. JGroups reads its version from a file on the
 /// class path, which this function shadows.
-fn old_java(name: &str, stack_xml: &str) -> Option<Java> {
-    let Ok(class_path) = std::env::var("RGROUPS_JGROUPS_CP") else {
-        println!("skipped: RGROUPS_JGROUPS_CP is not set");
-        return None;
-    };
+fn old_java(name: &str, stack_xml: &str) -> Java {
+    let class_path = std::env::var("RGROUPS_JGROUPS_CP").expect("RGROUPS_JGROUPS_CP");
     let folder = std::env::temp_dir().join(format!("rgroups-old-{name}-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("writable");
     let version = "jgroups.version=5.4.8.Final\njgroups.codename=old\n";
@@ -169,7 +166,7 @@ fn old_java(name: &str, stack_xml: &str) -> Option<Java> {
     java.args(["org.jgroups.demos.Chat", "-name", name, "-props"]).arg(file);
     java.stdin(std::process::Stdio::piped());
     java.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
-    Some(Java(java.spawn().expect("java starts")))
+    Java(java.spawn().expect("java starts"))
 }
 
 /// Repeats `run_doctor` until it reports a version mismatch, because Java is slow to start.
@@ -184,13 +181,14 @@ fn retry_until_version_mismatch(run_doctor: impl Fn() -> CommandOutput) -> Comma
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn a_java_member_of_another_version_is_found_by_multicast() {
     let port = port();
     let stack_xml = format!(
         "<UDP bind_addr=\"127.0.0.1\" mcast_port=\"{port}\" ip_ttl=\"0\"/><PING/>\
          <FD_ALL3 interval=\"500\"/><pbcast.NAKACK2/><UNICAST3/><pbcast.STABLE/><pbcast.GMS/>"
     );
-    let Some(_old) = old_java("udp", &stack_xml) else { return };
+    let _old = old_java("udp", &stack_xml);
     let ended = retry_until_version_mismatch(|| {
         on_loopback(port, &["--cluster", "chat", "--listen", "3s"])
     });
@@ -203,6 +201,7 @@ fn a_java_member_of_another_version_is_found_by_multicast() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn a_java_member_of_another_version_is_found_over_tcp() {
     let port = port();
     let stack_xml = format!(
@@ -210,7 +209,7 @@ fn a_java_member_of_another_version_is_found_over_tcp() {
          <TCPPING initial_hosts=\"127.0.0.1[{port}]\"/><pbcast.NAKACK2/><UNICAST3/>\
          <pbcast.STABLE/><pbcast.GMS/>"
     );
-    let Some(_old) = old_java("tcp", &stack_xml) else { return };
+    let _old = old_java("tcp", &stack_xml);
     let hosts = format!("--hosts=127.0.0.1:{port}");
     let own = format!("-DTCP.bind_port={}", port + 1);
     let args = ["--json", "doctor", "--transport", "tcp", "-DTCP.bind_addr=127.0.0.1", &own];
@@ -277,9 +276,8 @@ fn tcp_members_are_distinguished_from_other_programs() {
     assert_eq!(ended.code, Some(6));
 }
 
-/// Runs `doctor` in a new network namespace that `setup` prepares. Prints a notice and returns
-/// `None` if namespaces are not permitted.
-fn in_namespace(setup: &str, args: &[&str]) -> Option<CommandOutput> {
+/// Runs `doctor` in a new network namespace that `setup` prepares.
+fn in_namespace(setup: &str, args: &[&str]) -> CommandOutput {
     // Mount sysfs again, because /sys lists the interfaces of the network namespace in which it was
     // mounted, not those of the new namespace.
     let script = format!(
@@ -296,17 +294,12 @@ fn in_namespace(setup: &str, args: &[&str]) -> Option<CommandOutput> {
         "--json",
         "doctor",
     ]);
-    let Ok(out) = command.args(args).env_remove("RGROUPS_TRANSPORT").output() else {
-        println!("skipped: unshare is not installed");
-        return None;
-    };
+    let out =
+        command.args(args).env_remove("RGROUPS_TRANSPORT").output().expect("unshare is installed");
     let stderr = String::from_utf8_lossy(&out.stderr).into_owned();
-    if out.stdout.is_empty() {
-        println!("skipped: cannot create a network namespace: {stderr}");
-        return None;
-    }
+    assert!(!out.stdout.is_empty(), "cannot create a network namespace: {stderr}");
     let stdout = String::from_utf8_lossy(&out.stdout).lines().map(str::to_owned).collect();
-    Some(CommandOutput { code: out.status.code(), stdout, stderr })
+    CommandOutput { code: out.status.code(), stdout, stderr }
 }
 
 /// Defines the shell function `add` and creates interface `card0`: a dummy interface, or one end of
@@ -316,9 +309,10 @@ const INTERFACE: &str = "add() { ip link add $1 type dummy 2>/dev/null || { \
                     ip addr add $2/24 dev $1; ip link set $1 up; }; add card0 10.7.7.1";
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn doctor_detects_a_network_without_multicast() {
     let setup = format!("{INTERFACE}; echo 0 > /proc/sys/net/ipv4/igmp_max_memberships");
-    let Some(ended) = in_namespace(&setup, &["--listen", "100ms"]) else { return };
+    let ended = in_namespace(&setup, &["--listen", "100ms"]);
     assert!(texts(&ended, "ok", "bind")[0].starts_with("card0 10.7.7.1 (default"), "{ended:?}");
     let found = texts(&ended, "fail", "multicast");
     assert!(found[0].contains("cannot be joined on card0"), "{found:?}");
@@ -328,13 +322,14 @@ fn doctor_detects_a_network_without_multicast() {
 
 /// Blocks the port with a `prohibit` routing rule, so that the test needs no packet filter.
 #[test]
+#[ignore = "needs user namespaces"]
 fn blocked_port_is_detected() {
     let setup = format!(
         "{INTERFACE}; ip rule add pref 100 lookup local; ip rule del pref 0; \
          ip rule add pref 10 to 10.7.7.1 ipproto tcp dport 7900 prohibit"
     );
     let args = ["--transport", "tcp", "-DTCP.bind_port=7800", "--hosts=10.7.7.1:7800"];
-    let Some(ended) = in_namespace(&setup, &args) else { return };
+    let ended = in_namespace(&setup, &args);
     let found = texts(&ended, "fail", "firewall");
     assert!(found[0].contains("tcp 7900: Permission denied"), "{found:?}");
     assert!(remedy(&ended, "fail", "firewall").contains("nft list ruleset"));
@@ -353,27 +348,30 @@ fn firewall_clock_and_cpu_are_checked() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn interface_without_multicast_is_detected() {
     let setup = format!("{INTERFACE}; ip link set card0 multicast off");
-    let Some(ended) = in_namespace(&setup, &["--listen", "100ms"]) else { return };
+    let ended = in_namespace(&setup, &["--listen", "100ms"]);
     assert_eq!(texts(&ended, "fail", "interface"), ["card0 has multicast disabled"]);
     assert_eq!(ended.code, Some(6));
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn second_interface_is_a_warning() {
     let setup = format!("{INTERFACE}; add card1 10.8.8.1");
-    let Some(ended) = in_namespace(&setup, &["--listen", "100ms"]) else { return };
+    let ended = in_namespace(&setup, &["--listen", "100ms"]);
     let found = texts(&ended, "warn", "bind");
     assert!(found[0].contains("card1"), "{found:?}");
     assert!(remedy(&ended, "warn", "bind").contains("match-interface:card1"));
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn interface_that_is_down_is_a_failure() {
     let setup = format!("{INTERFACE}; ip link set card0 down");
     let args = ["-DUDP.bind_addr=10.7.7.1", "--listen", "100ms"];
-    let Some(ended) = in_namespace(&setup, &args) else { return };
+    let ended = in_namespace(&setup, &args);
     let found = [texts(&ended, "fail", "interface"), texts(&ended, "fail", "multicast")].concat();
     assert!(!found.is_empty(), "{ended:?}");
     assert_eq!(ended.code, Some(6));
@@ -391,20 +389,21 @@ fn tcp_without_initial_hosts_is_a_warning() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn default_bind_address_follows_the_routes() {
     let setup = format!(
         "{INTERFACE}; add docker0 172.17.0.1; add card1 100.64.0.1; ip link set card1 mtu 1400; \
          ip route add default via 100.64.0.254; sleep 1"
     );
-    let Some(ended) = in_namespace(&setup, &["--listen", "100ms"]) else { return };
+    let ended = in_namespace(&setup, &["--listen", "100ms"]);
     assert!(texts(&ended, "ok", "bind")[0].starts_with("card1 100.64.0.1 (default"), "{ended:?}");
     assert_eq!(texts(&ended, "ok", "mtu"), ["1400 bytes on card1"]);
 
     let args = ["--transport", "tcp", "-DTCPPING.initial_hosts=10.7.7.2[7800]"];
-    let Some(ended) = in_namespace(&setup, &args) else { return };
+    let ended = in_namespace(&setup, &args);
     assert_eq!(texts(&ended, "ok", "bind"), ["card0 10.7.7.1 (default: route to 10.7.7.2)"]);
 
-    let Some(ended) = in_namespace(&setup, &["--transport", "tcp"]) else { return };
+    let ended = in_namespace(&setup, &["--transport", "tcp"]);
     assert!(texts(&ended, "ok", "bind")[0].starts_with("lo 127.0.0.1 (default"), "{ended:?}");
     assert!(remedy(&ended, "warn", "bind").contains("--hosts"), "{ended:?}");
 }
@@ -417,22 +416,25 @@ fn ipv6_only() -> String {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn ipv6_only_host_uses_its_ipv6_address() {
-    let Some(ended) = in_namespace(&ipv6_only(), &["--listen", "100ms"]) else { return };
+    let ended = in_namespace(&ipv6_only(), &["--listen", "100ms"]);
     assert!(texts(&ended, "ok", "bind")[0].starts_with("card0 fd00::1 (default"), "{ended:?}");
     assert!(texts(&ended, "ok", "multicast")[0].contains("ff0e::8:8:8"), "{ended:?}");
     assert_eq!(ended.code, Some(0));
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn loopback_bind_address_is_a_warning() {
     let args = ["-DUDP.bind_addr=127.0.0.1", "--listen", "100ms"];
-    let Some(ended) = in_namespace(&ipv6_only(), &args) else { return };
+    let ended = in_namespace(&ipv6_only(), &args);
     let found = texts(&ended, "warn", "bind");
     assert!(found[0].contains("loopback") && found[0].contains("card0 fd00::1"), "{found:?}");
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn probe_finds_a_member_on_an_ipv6_only_host() {
     // The script's first argument is the binary. It ends with the probe and never runs `doctor`.
     let script = format!(
@@ -441,7 +443,7 @@ fn probe_finds_a_member_on_an_ipv6_only_host() {
          echo '{{}}'; kill $!; exit",
         ipv6_only()
     );
-    let Some(ended) = in_namespace(&script, &[]) else { return };
+    let ended = in_namespace(&script, &[]);
     let physical = ended.objects()[0]["physical"].to_string();
     assert!(physical.starts_with("\"[fd00::1]:"), "{ended:?}");
 }

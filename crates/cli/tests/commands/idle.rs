@@ -31,10 +31,8 @@ fn idle_members_sleep(net: &Net) {
     std::thread::sleep(duration);
     let took = began.elapsed().as_secs_f64();
     for (m, before) in members.iter().zip(before) {
-        let (Some(before), Some(after)) = (before, ticks(m)) else {
-            println!("skipped: this system has no /proc");
-            return;
-        };
+        let before = before.expect("/proc is readable");
+        let after = ticks(m).expect("/proc is readable");
         let used = (after - before) as f64 / 100.0;
         println!("{}: {used:.2} s of {took:.1} s", net.transport);
         assert!(
@@ -45,11 +43,13 @@ fn idle_members_sleep(net: &Net) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn udp_idle_members_use_almost_no_cpu() {
     idle_members_sleep(&Net::udp());
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn tcp_idle_members_use_almost_no_cpu() {
     idle_members_sleep(&Net::tcp());
 }

@@ -9,8 +9,9 @@ use serde_json::json;
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 #[test]
+#[ignore = "needs Chromium"]
 fn page_shows_faults_and_their_reasons() {
-    let Some(browser) = Browser::start() else { return };
+    let browser = Browser::start();
     let net = Net::udp();
     let mut up = Up::start(&net, "page", &["--nodes=4", "--http=0"]);
     let url = page_url(&mut up.proc);

@@ -154,11 +154,9 @@ fn java(class_path: &str) -> Command {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn probe_interoperates_with_jgroups() {
-    let Ok(class_path) = std::env::var("RGROUPS_JGROUPS_CP") else {
-        println!("skipped: RGROUPS_JGROUPS_CP is not set");
-        return;
-    };
+    let class_path = std::env::var("RGROUPS_JGROUPS_CP").expect("RGROUPS_JGROUPS_CP");
     let port = port();
     let group = 31_000 + port % 1000;
     let file = std::env::temp_dir().join(format!("rgroups-probe-{port}.xml"));
@@ -205,11 +203,7 @@ fn probe_interoperates_with_jgroups() {
     let out = java(&class_path).arg("org.jgroups.tests.Probe").args(args).output();
     let out = out.expect("java runs");
     let text = String::from_utf8_lossy(&out.stdout).into_owned();
-    if String::from_utf8_lossy(&out.stderr).contains("ClassNotFoundException") {
-        println!("skipped: no org.jgroups.tests.Probe in the class path");
-    } else {
-        assert!(text.contains("ferris [ip=127.0.0.1:"), "{text}");
-        assert!(text.contains("GMS={view=[ferris|0] (1) [ferris], "), "{text}");
-    }
+    assert!(text.contains("ferris [ip=127.0.0.1:"), "{out:?}");
+    assert!(text.contains("GMS={view=[ferris|0] (1) [ferris], "), "{text}");
     let _ = std::fs::remove_file(file);
 }

@@ -57,7 +57,7 @@ impl Proc {
     pub(crate) fn start_command(mut command: Command) -> Proc {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.env_remove("RGROUPS_LOG").env_remove("RGROUPS_TRANSPORT");
-        let mut child = command.spawn().expect("starts");
+        let mut child = command.spawn().unwrap_or_else(|e| panic!("cannot start {command:?}: {e}"));
         let stdout = child.stdout.take().expect("piped");
         let mut stderr_pipe = child.stderr.take().expect("piped");
         let (sender, lines) = channel();

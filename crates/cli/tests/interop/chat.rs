@@ -4,8 +4,9 @@ use crate::peer::Peer;
 use crate::test_group::TestGroup;
 
 #[test]
+#[ignore = "needs JGroups"]
 fn chat_interoperates_with_the_jgroups_demo() {
-    let Some(world) = TestGroup::new("udp") else { return };
+    let world = TestGroup::new("udp");
     let mut java = world.jvm(&["-Dfile.encoding=UTF-8", "-Dsun.stdout.encoding=UTF-8"]);
     java.args(["org.jgroups.demos.Chat", "-props", "udp.xml", "-name", "J"]);
     let java = Peer::start("J", java);

@@ -45,14 +45,15 @@ fn increment_on_both(java: &Peer, channel: &Channel) {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn mixed_counter_is_exact_and_survives_the_coordinator() {
     let mut table = Report::new("counters");
     let mut member_versions = None;
     for transport in ["udp", "tcp"] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         table.line(&format!("\n## {}.xml with COUNTER\n\n| | |\n|---|---|", world.stack));
         member_versions = Some(java_first(&world, &mut table));
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         rust_first(&world, &mut table);
     }
     if let Some(mut member_versions) = member_versions {

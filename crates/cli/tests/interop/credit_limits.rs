@@ -18,9 +18,10 @@ const SIZE: u64 = 4_000;
 /// than the rgroups receiver assumes, it runs out before the receiver's threshold for granting more
 /// is reached. It stalls once, and the receiver then adapts its threshold to the sender.
 #[test]
+#[ignore = "needs JGroups"]
 fn java_sender_with_less_credit_stalls_only_initially() {
     for transport in ["udp", "tcp"] {
-        let Some((java, rust)) = pair(transport, 2_000_000, 4_000_000) else { return };
+        let (java, rust) = pair(transport, 2_000_000, 4_000_000);
         load(&java, &rust, 1);
         let before = credit_request_counts(&java);
         for round in 2..5 {
@@ -34,9 +35,10 @@ fn java_sender_with_less_credit_stalls_only_initially() {
 /// but it grants whatever is requested. The rgroups sender avoids repeated stalls by requesting
 /// credit as soon as it blocks.
 #[test]
+#[ignore = "needs JGroups"]
 fn rust_sender_with_less_credit_stalls_only_initially() {
     for transport in ["udp", "tcp"] {
-        let Some((java, rust)) = pair(transport, 4_000_000, 2_000_000) else { return };
+        let (java, rust) = pair(transport, 4_000_000, 2_000_000);
         load(&rust, &java, 1);
         let before = credit_waits(&rust);
         for round in 2..5 {
@@ -69,8 +71,8 @@ fn credit_waits(rust: &Peer) -> BTreeMap<String, (u64, u64)> {
 }
 
 /// Starts a Java and a Rust member with these values of `max_credits`.
-fn pair(transport: &'static str, java: u64, rust: u64) -> Option<(Peer, Peer)> {
-    let world = TestGroup::new(transport)?;
+fn pair(transport: &'static str, java: u64, rust: u64) -> (Peer, Peer) {
+    let world = TestGroup::new(transport);
     let credit_settings = |n: u64| ["MFC", "UFC"].map(|p| format!("{p}.max_credits={n}"));
     let [mfc, ufc] = credit_settings(java);
     let java = world.stock_java("J", 0, &[&mfc, &ufc]);
@@ -79,7 +81,7 @@ fn pair(transport: &'static str, java: u64, rust: u64) -> Option<(Peer, Peer)> {
     let rust = world.stock_rust("R", 1, &[&mfc, &ufc]);
     rust.expect_line("^view 1 J,R$");
     java.expect_line("^view 1 J,R$");
-    Some((java, rust))
+    (java, rust)
 }
 
 /// Sends one round of multicasts and unicasts, and waits until `to` has received them.

@@ -46,7 +46,7 @@ fn in_both_orders(
     test: impl Fn(&[Peer; 2]),
 ) {
     for names in [["J", "R"], ["R", "J"]] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let xml = edit(world.plan(""));
         assert_ne!(xml, world.plan(""), "the edit changes the stack");
         test(&start_pair(&world, names, &xml));
@@ -65,6 +65,7 @@ fn survivor_excludes_killed_member([survivor, killed]: &[Peer; 2]) {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn monitor_ports_wrap_around() {
     let edit = |xml: String| {
         without_heartbeat_timeout(xml.replace("<FD_SOCK2/>", "<FD_SOCK2 offset='50000'/>"))
@@ -73,6 +74,7 @@ fn monitor_ports_wrap_around() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn broken_transport_connection_raises_a_suspicion() {
     let edit = |xml: String| {
         let xml =
@@ -83,6 +85,7 @@ fn broken_transport_connection_raises_a_suspicion() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn flow_control_works_below_membership() {
     let edit = |xml: String| {
         let gms = "<pbcast.GMS print_local_addr='false' join_timeout='1s'/>";
@@ -92,9 +95,10 @@ fn flow_control_works_below_membership() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn cluster_name_may_have_letters_outside_ascii() {
     for (transport, names) in [("udp", ["J", "R"]), ("tcp", ["R", "J"])] {
-        let Some(mut world) = TestGroup::new(transport) else { return };
+        let mut world = TestGroup::new(transport);
         world.cluster = "büro-集群-🦀".into();
         let members = start_pair(&world, names, &without_heartbeat_timeout(world.plan("")));
         members[0].send_line("mcast hello");
@@ -104,6 +108,7 @@ fn cluster_name_may_have_letters_outside_ascii() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn sequencer_above_fragmentation_orders_large_and_small_messages() {
     let edit = |xml: String| {
         xml.replace("<FRAG2 frag_size='60K'/>", "<FRAG2 frag_size='60K'/><SEQUENCER/>")

@@ -3,14 +3,14 @@
 //!
 //! The tests need a JDK and the class path of a compiled JGroups 5.5 in `RGROUPS_JGROUPS_CP`.
 //! Those with older members need `RGROUPS_JGROUPS_5_3_CP` and `RGROUPS_JGROUPS_5_4_CP` instead.
-//! Without its variable, every test prints a notice and passes. The longer tests print a report,
-//! which `--nocapture` shows. The soak test runs only if `RGROUPS_SOAK` gives its duration.
+//! They are ignored by default; `.ci/needs JGroups` runs them. The longer tests print a report,
+//! which `--nocapture` shows.
 #![cfg(unix)]
 
 mod chat;
 mod counters;
 mod credit_limits;
-#[cfg(all(feature = "discovery", target_os = "linux"))]
+#[cfg(target_os = "linux")]
 mod discovery;
 mod field_stacks;
 mod maps;
@@ -41,6 +41,7 @@ mod versions;
 
 /// Entry point of the Rust member processes that the other tests spawn. Tests nothing by itself.
 #[test]
+#[ignore = "entry point of child processes"]
 fn member_process() {
     member::run_if_requested();
 }

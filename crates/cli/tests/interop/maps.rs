@@ -208,11 +208,12 @@ fn write_concurrently(group: &MixedGroup, table: &mut Report) {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn two_members_of_each_kind_share_a_map() {
     let mut table = Report::new("map");
     let mut of = None;
     for (transport, first) in [("udp", "rust"), ("tcp", "java")] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let world = world.with_total_order();
         let group = MixedGroup::new(&world, first);
         let entries = group.assert_replicas_equal();

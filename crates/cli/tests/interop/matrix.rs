@@ -26,47 +26,55 @@ const STABLE_INTERVAL: &str = "STABLE.desired_avg_gossip=5000";
 const LOAD_TIMEOUT: Duration = Duration::from_secs(240);
 
 #[test]
+#[ignore = "needs JGroups"]
 fn udp_with_a_java_coordinator() {
     run("udp", ["J1", "J2", "R1", "R2"]);
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn udp_with_a_rust_coordinator() {
     run("udp", ["R1", "R2", "J1", "J2"]);
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn tcp_with_a_java_coordinator() {
     run("tcp", ["J1", "J2", "R1", "R2"]);
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn tcp_with_a_rust_coordinator() {
     run("tcp", ["R1", "R2", "J1", "J2"]);
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn udp_new_with_a_java_coordinator() {
     run("udp-new", ["J1", "J2", "R1", "R2"]);
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn udp_new_with_a_rust_coordinator() {
     run("udp-new", ["R1", "R2", "J1", "J2"]);
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn tcp_new_with_a_java_coordinator() {
     run("tcp-new", ["J1", "J2", "R1", "R2"]);
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn tcp_new_with_a_rust_coordinator() {
     run("tcp-new", ["R1", "R2", "J1", "J2"]);
 }
 
 fn run(stack: &'static str, names: [&str; 4]) {
-    let Some(world) = TestGroup::new(stack) else { return };
+    let world = TestGroup::new(stack);
     let first = if names[0] == "J1" { "java" } else { "rust" };
     let mut table = Report::new(&format!("{stack}-{first}-coordinator"));
     table.line(&format!("{stack}.xml; members in the order of joining: {}\n", names.join(", ")));

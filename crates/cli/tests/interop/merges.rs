@@ -2,7 +2,7 @@
 //! while all members send.
 //!
 //! ```text
-//! RGROUPS_MERGES=20 cargo test -p rgroups-cli --features full --test interop merges
+//! RGROUPS_MERGES=20 cargo test -p rgroups-cli --test interop merges -- --ignored
 //! ```
 
 use crate::peer::{Peer, TIMEOUT};
@@ -36,11 +36,13 @@ const JOIN_ORDERS: [[&str; 4]; 4] = [
 const ROUNDS_PER_GROUP: usize = 5;
 
 #[test]
+#[ignore = "needs JGroups"]
 fn merges_of_halves_over_tcp() {
     run("tcp");
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn merges_of_halves_over_udp() {
     run("udp");
 }
@@ -72,7 +74,7 @@ fn run(stack: &'static str) {
     // Even a short run uses two groups, so that both Java and Rust lead a merge.
     let per_group = ROUNDS_PER_GROUP.min(rounds.div_ceil(2));
     for first in (0..rounds).step_by(per_group) {
-        let Some(world) = TestGroup::new(stack) else { return };
+        let world = TestGroup::new(stack);
         let members = group(&world, JOIN_ORDERS[first / per_group % JOIN_ORDERS.len()]);
         for round in first..rounds.min(first + per_group) {
             let took = Round::new(&members, round).run(&mut table);

@@ -6,9 +6,10 @@
 use crate::test_group::TestGroup;
 
 #[test]
+#[ignore = "needs JGroups"]
 fn java_coordinator_relays_metadata() {
     for transport in ["udp", "tcp"] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let java = world.stock_java("J", 0, &[]);
         java.expect_line("^view 0 J$");
         let first = world.stock_rust("R", 1, &["zone=east"]);
@@ -28,8 +29,9 @@ fn java_coordinator_relays_metadata() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn rust_coordinator_keeps_the_keys_of_java_members() {
-    let Some(world) = TestGroup::new("tcp") else { return };
+    let world = TestGroup::new("tcp");
     let fast = [
         "FD_ALL3.timeout=4000",
         "FD_ALL3.interval=1000",

@@ -9,21 +9,25 @@ use crate::test_group::TestGroup;
 use std::time::Duration;
 
 #[test]
+#[ignore = "needs JGroups"]
 fn udp_non_members_parse_all_packets() {
     run("udp");
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn tcp_non_members_parse_all_packets() {
     run("tcp");
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn udp_non_members_parse_wire_extensions() {
     run_rust_only("udp");
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn tcp_non_members_parse_wire_extensions() {
     run_rust_only("tcp");
 }
@@ -51,7 +55,7 @@ fn take_over_port(dying: &Peer, successor: &Peer, world: &TestGroup) {
 /// The group uses reference digests in STABLE, repairs the last multicasts of the crashed member,
 /// and transfers state in chunks.
 fn run_rust_only(transport: &'static str) {
-    let Some(world) = TestGroup::new(transport) else { return };
+    let world = TestGroup::new(transport);
     let often = ["STABLE.desired_avg_gossip=200", "STABLE.max_bytes=20000", "states=STATE"];
     let [first, second, dying] = [("R1", 0), ("R2", 1), ("R3", 2)].map(|(name, port_offset)| {
         let member = world.stock_rust(name, port_offset, &often);
@@ -88,7 +92,7 @@ fn run_rust_only(transport: &'static str) {
 }
 
 fn run(transport: &'static str) {
-    let Some(world) = TestGroup::new(transport) else { return };
+    let world = TestGroup::new(transport);
     let [java, rust, dying] = [("J", 0), ("R1", 1), ("R2", 2)].map(|(name, port_offset)| {
         let member = match name {
             "J" => world.stock_java(name, port_offset, &[]),

@@ -6,9 +6,10 @@ use crate::test_group::TestGroup;
 use rgroups::{Channel, Config, block_on};
 
 #[test]
+#[ignore = "needs JGroups"]
 fn java_members_report_their_view_and_are_not_affected() {
     for transport in ["udp", "tcp"] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let config = Config::from_xml(&world.plan("")).unwrap();
         let mut observer = Channel::builder(config).observe(&world.cluster).unwrap();
 

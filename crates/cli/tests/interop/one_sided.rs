@@ -44,9 +44,10 @@ fn assert_undisturbed(java: Peer, senders: &[Channel]) {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn publishing_to_a_topic_fails_and_names_the_java_member() {
     for transport in ["udp", "tcp"] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let java = java(&world);
         let channel = block_on(builder(&world, "R").join(&world.cluster)).expect("joins");
         java.expect_line("^view 1 J,R$");
@@ -87,11 +88,12 @@ async fn coordinate(a: &Channel, b: &Channel, round: i64, previous_token: u64) -
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn rust_voters_coordinate_without_disturbing_a_java_member() {
     for (transport, is_java_coordinator) in
         [("udp", true), ("udp", false), ("tcp", true), ("tcp", false)]
     {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let voter = |name| {
             let builder = builder(&world, name).partitions(Partitions::Quorum(2));
             block_on(builder.join(&world.cluster)).expect("joins")
@@ -115,9 +117,10 @@ fn rust_voters_coordinate_without_disturbing_a_java_member() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn messages_of_a_java_fork_channel_do_not_reach_the_application() {
     for transport in ["udp", "tcp"] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let java = world.java_with("J", "<FORK/>", "50s");
         java.expect_line("^joined");
         let rust = world.rust("R", 1);

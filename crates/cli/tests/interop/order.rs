@@ -22,6 +22,7 @@ const LOAD: u64 = 300;
 type Multicast = (String, u64);
 
 #[test]
+#[ignore = "needs JGroups"]
 fn mixed_group_keeps_total_order_on_sequencer_crash() {
     let mut table = Report::new("order");
     table.line(
@@ -41,7 +42,7 @@ fn mixed_group_keeps_total_order_on_sequencer_crash() {
     let (mut seen, mut member_versions) = (BTreeMap::<String, u64>::new(), BTreeSet::new());
     for stack in ["udp", "tcp"] {
         for names in JOIN_ORDERS {
-            let Some(world) = TestGroup::new(stack) else { return };
+            let world = TestGroup::new(stack);
             let members = group(&world.with_total_order(), names);
             run(stack, &members, &mut table);
             for (kind, count) in warnings(&members) {
@@ -173,8 +174,9 @@ fn run(stack: &str, members: &[Peer], table: &mut Report) {
 /// a message of its own. Java and Rust members therefore deliver the two messages in different
 /// orders, and the Rust members must report this.
 #[test]
+#[ignore = "needs JGroups"]
 fn tail_missed_by_java_is_reordered_and_reported() {
-    let Some(world) = TestGroup::new("tcp") else { return };
+    let world = TestGroup::new("tcp");
     let members = group(&world.with_total_order(), JOIN_ORDERS[0]);
     let [j1, r1, j2, r2] = &members[..] else { unreachable!("four members") };
     j2.request("ignore J1");
@@ -193,8 +195,9 @@ fn tail_missed_by_java_is_reordered_and_reported() {
 /// messages, and JGroups offers no way to ask for its delivery order. The Rust members therefore
 /// cannot reproduce that order: they deliver in a different one and must report this.
 #[test]
+#[ignore = "needs JGroups"]
 fn tail_only_at_java_is_reordered_and_reported() {
-    let Some(world) = TestGroup::new("tcp") else { return };
+    let world = TestGroup::new("tcp");
     let members = group(&world.with_total_order(), JOIN_ORDERS[0]);
     let [_, r1, j2, r2] = &members[..] else { unreachable!("four members") };
     for m in [r1, r2] {

@@ -39,7 +39,7 @@ fn pair(world: &TestGroup, first: First) -> (Peer, Peer) {
 fn on_every_pair(case: fn(&TestGroup, Peer, Peer)) {
     for transport in ["udp", "tcp"] {
         for first in FIRSTS {
-            let Some(world) = TestGroup::new(transport) else { return };
+            let world = TestGroup::new(transport);
             let (java, rust) = pair(&world, first);
             case(&world, java, rust);
         }
@@ -47,6 +47,7 @@ fn on_every_pair(case: fn(&TestGroup, Peer, Peer)) {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn messages_of_every_kind_arrive_both_ways() {
     on_every_pair(|world, java, rust| {
         java.send_line("mcast hello");
@@ -69,9 +70,10 @@ fn messages_of_every_kind_arrive_both_ways() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn twenty_thousand_messages_flow_each_way() {
     for transport in ["udp", "tcp"] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let java = world.java("J");
         java.expect_line("^joined");
         let receiver =
@@ -91,8 +93,9 @@ fn twenty_thousand_messages_flow_each_way() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn a_stack_with_rsvp_confirms() {
-    let Some(world) = TestGroup::new("udp") else { return };
+    let world = TestGroup::new("udp");
     let java = world.java_with_rsvp("J");
     java.expect_line("^joined");
     let sender = world.command("send", &world.cluster, "S", &["--members", "2", "--", "sure"]);
@@ -105,6 +108,7 @@ fn a_stack_with_rsvp_confirms() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn leaving_member_is_removed_promptly() {
     on_every_pair(|_, java, rust| {
         rust.signal("-TERM");
@@ -117,6 +121,7 @@ fn leaving_member_is_removed_promptly() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn a_killed_member_is_suspected_by_the_other_side() {
     on_every_pair(|_, java, rust| {
         rust.signal("-KILL");
@@ -129,9 +134,10 @@ fn a_killed_member_is_suspected_by_the_other_side() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn a_partition_heals_with_one_merge_view() {
     for (transport, first) in [("udp", First::Java), ("tcp", First::Rust)] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let (java, rust) = pair(&world, first);
         java.send_line("discard on");
         java.expect_line("^view 2 J$");
@@ -146,9 +152,10 @@ fn a_partition_heals_with_one_merge_view() {
 
 /// As in JGroups, a joining member that gets no response founds its own group and merges later.
 #[test]
+#[ignore = "needs JGroups"]
 fn member_joins_with_ten_percent_packet_loss() {
     for transport in ["udp", "tcp"] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let java = world.java("J");
         java.expect_line("^joined");
         java.request("lossy 0.1");

@@ -61,12 +61,10 @@ fn serve_methods(builder: ChannelBuilder) -> ChannelBuilder {
         })
 }
 
-/// Runs `case` over each transport, with each version of JGroups.
-fn on_every_pair(mut case: impl FnMut(&TestGroup, Pair)) {
-    for (transport, version) in
-        ["5.5", "5.4", "5.3"].into_iter().flat_map(|v| [("udp", v), ("tcp", v)])
-    {
-        let Some(world) = TestGroup::of_version(transport, version) else { continue };
+/// Runs `case` over each transport, with each of the `versions` of JGroups.
+fn on_every_pair(versions: &[&'static str], mut case: impl FnMut(&TestGroup, Pair)) {
+    for (transport, version) in versions.iter().flat_map(|&v| [("udp", v), ("tcp", v)]) {
+        let world = TestGroup::of_version(transport, version);
         let java = world.java_caller("J");
         java.expect_line("^joined");
         let config = Config::from_xml(&world.plan("")).expect("JGroups' file");
@@ -153,10 +151,21 @@ fn rust_calls_java(pair: &Pair, table: &mut Report) {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn rpc_values_and_exceptions_work_in_both_directions() {
+    exchange_values_and_exceptions(&["5.5"]);
+}
+
+#[test]
+#[ignore = "needs JGroups 5.3 and 5.4"]
+fn rpc_values_and_exceptions_work_with_older_versions() {
+    exchange_values_and_exceptions(&["5.4", "5.3"]);
+}
+
+fn exchange_values_and_exceptions(versions: &[&'static str]) {
     let mut table = Report::new("calls");
     let mut member_versions = None;
-    on_every_pair(|world, pair| {
+    on_every_pair(versions, |world, pair| {
         table
             .line(&format!("\n## {}.xml\n\n| caller | RPC | result |\n|---|---|---|", world.stack));
         java_calls_rust(&pair, &mut table);
@@ -170,8 +179,19 @@ fn rpc_values_and_exceptions_work_in_both_directions() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn group_rpc_has_results_from_java_and_rust() {
-    on_every_pair(|_, pair| {
+    call_the_group(&["5.5"]);
+}
+
+#[test]
+#[ignore = "needs JGroups 5.3 and 5.4"]
+fn group_rpc_has_results_from_older_java_and_rust() {
+    call_the_group(&["5.4", "5.3"]);
+}
+
+fn call_the_group(versions: &[&'static str]) {
+    on_every_pair(versions, |_, pair| {
         let options = CallOptions { timeout: TIMEOUT, ..CallOptions::default() };
         let add = ValueCall::new("add").arg(20).arg(22);
         let rows = block_on(pair.channel.call_values(vec![pair.j, pair.r], add, options.clone()));

@@ -68,15 +68,14 @@ pub(crate) fn exchange(members: &[Peer]) {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn tls_with_a_shared_certificate_rejects_other_peers() {
     for (names, store, other) in [
         (["J", "R"], "rsa.p12", "ec.jks"),
         (["R", "J"], "rsa.p12", "ec.jks"),
         (["R", "J"], "ec.jks", "rsa.p12"),
     ] {
-        let Some(world) = TestGroup::new("tcp").map(|world| world.with_state("STATE_SOCK")) else {
-            return;
-        };
+        let world = TestGroup::new("tcp").with_state("STATE_SOCK");
         let xml = |store: &str| {
             let tls = format!(
                 "tls.enabled='true' tls.client_auth='NEED' tls.keystore_path='{}' tls.keystore_password='store-secret'",
@@ -109,6 +108,7 @@ fn tls_with_a_shared_certificate_rejects_other_peers() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn sym_encrypt_works_in_both_modes() {
     for (transport, names, alias, mode) in [
         ("udp", ["J", "R"], "myKey", ""),
@@ -116,7 +116,7 @@ fn sym_encrypt_works_in_both_modes() {
         ("tcp", ["J", "R"], "other", CBC),
         ("tcp", ["R", "J"], "myKey", ""),
     ] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let element = format!(
             "<SYM_ENCRYPT keystore_name='{}' keystore_type='PKCS12' store_password='store-secret' alias='{alias}' {mode}/>",
             testdata("aes.p12")
@@ -129,11 +129,12 @@ fn sym_encrypt_works_in_both_modes() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn asym_encrypt_changes_the_key_under_load() {
     for (transport, names) in
         [("udp", ["J1", "R1", "J2", "R2", "R3"]), ("tcp", ["R1", "J1", "R2", "J2", "J3"])]
     {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let xml =
             with_encryption(&world, &format!("<ASYM_ENCRYPT change_key_on_leave='true' {CBC}/>"));
         let mut members = start(&world, &names, &with_auth(&xml, "X509Token", &x509("value")));
@@ -165,9 +166,10 @@ fn asym_encrypt_changes_the_key_under_load() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn asym_encrypt_distributes_a_key_in_a_merge() {
     for names in [["J1", "R1", "J2", "R2"], ["R1", "R2", "J1", "J2"], ["J1", "J2", "R1", "R2"]] {
-        let Some(world) = TestGroup::new("udp") else { return };
+        let world = TestGroup::new("udp");
         let xml = with_encryption(&world, &format!("<ASYM_ENCRYPT {CBC}/>"));
         let members = start(&world, &names, &with_auth(&xml, "X509Token", &x509("value")));
         let half = |name: &str, other: bool| {
@@ -186,10 +188,11 @@ fn asym_encrypt_distributes_a_key_in_a_merge() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn auth_accepts_and_rejects_with_every_token() {
     for names in [["J", "R"], ["R", "J"]] {
         for class in ["FixedMembershipToken", "RegexMembership", "X509Token"] {
-            let Some(world) = TestGroup::new("tcp") else { return };
+            let world = TestGroup::new("tcp");
             let (first, second) = (world.port, world.port + 1);
             let xml = |value| {
                 let attributes = match class {

@@ -17,6 +17,7 @@ fn start_receiver(world: &TestGroup, xml: &str) -> Peer {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn java_receiver_has_every_message_when_send_succeeds() {
     let cases: [(_, _, &[&str]); 4] = [
         ("udp", "", &[]),
@@ -25,7 +26,7 @@ fn java_receiver_has_every_message_when_send_succeeds() {
         ("tcp", "<SEQUENCER/>", &[]),
     ];
     for (transport, order, to) in cases {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let xml = world.plan("").replace("<FRAG2", &format!("{order}<FRAG2"));
         let java = start_receiver(&world, &xml);
         let output = send(&world, &xml, &[&["--count", "100", "--size", "200000"], to].concat());
@@ -36,8 +37,9 @@ fn java_receiver_has_every_message_when_send_succeeds() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn send_fails_if_the_java_application_consumes_nothing() {
-    let Some(world) = TestGroup::new("tcp") else { return };
+    let world = TestGroup::new("tcp");
     let xml = world.plan("");
     let java = start_receiver(&world, &xml);
     java.request("pause");

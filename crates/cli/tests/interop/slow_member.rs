@@ -35,9 +35,10 @@ fn exclusion_requests(r: &Peer) -> u64 {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn java_coordinator_excludes_a_paused_rust_member() {
     for transport in ["udp", "tcp"] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let (j, r, s) = start_three_members(&world);
         s.signal("-STOP");
         let began = Instant::now();
@@ -59,9 +60,10 @@ fn java_coordinator_excludes_a_paused_rust_member() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn java_coordinator_keeps_a_non_consuming_rust_member() {
     for transport in ["udp", "tcp"] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let (_j, r, s) = start_three_members(&world);
         s.request("pause");
         r.send_line(LOAD);

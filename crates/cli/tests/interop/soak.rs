@@ -2,7 +2,7 @@
 //! every five seconds.
 //!
 //! ```text
-//! RGROUPS_SOAK=20m cargo test -p rgroups-cli --features full --test interop soak
+//! RGROUPS_SOAK=20m cargo test -p rgroups-cli --test interop soak -- --ignored
 //! ```
 //!
 //! `RGROUPS_SOAK_CONTROL=1` uses only Java members, to identify warnings that rgroups does not
@@ -35,10 +35,9 @@ const WARM_UP: Duration = Duration::from_secs(60);
 
 /// Runs half of the time over TCP and half over UDP, unless `RGROUPS_SOAK_STACK` selects one.
 #[test]
+#[ignore = "needs JGroups and RGROUPS_SOAK"]
 fn soak() {
-    let Ok(requested) = std::env::var("RGROUPS_SOAK") else {
-        return println!("skipped: RGROUPS_SOAK is not set");
-    };
+    let requested = std::env::var("RGROUPS_SOAK").expect("RGROUPS_SOAK");
     let (digits, unit) = requested.split_at(requested.len() - 1);
     let seconds = match (digits.parse::<u64>(), unit) {
         (Ok(n), "m") => n * 60,
@@ -49,7 +48,7 @@ fn soak() {
     let stacks: Vec<&str> =
         ["tcp", "udp"].into_iter().filter(|s| one.as_deref().is_none_or(|o| o == *s)).collect();
     for stack in &stacks {
-        let Some(world) = TestGroup::new(stack) else { return };
+        let world = TestGroup::new(stack);
         run(&world, Duration::from_secs(seconds) / stacks.len() as u32);
     }
 }

@@ -12,7 +12,7 @@ const SIZE: usize = 9_000_000;
 fn for_each_stack(mut test: impl FnMut(TestGroup)) {
     for transport in ["udp", "tcp"] {
         for state in ["STATE", "STATE_SOCK"] {
-            let Some(world) = TestGroup::new(transport) else { return };
+            let world = TestGroup::new(transport);
             println!("{state} over {transport}");
             test(world.with_state(state));
         }
@@ -48,6 +48,7 @@ fn set_java_state(java: &Peer, size: usize) {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn java_provides_state_to_rust() {
     for_each_stack(|world| {
         let java = world.java("J");
@@ -94,6 +95,7 @@ fn provide(r: StateResponder) {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn rust_provides_state_to_java() {
     for_each_stack(|world| {
         let (channel, events, mut reader) = join_with_state(&world, "R");
@@ -113,6 +115,7 @@ fn rust_provides_state_to_java() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn transfer_fails_over_when_java_provider_is_killed() {
     for_each_stack(|world| {
         let first = world.java("J");
@@ -135,6 +138,7 @@ fn transfer_fails_over_when_java_provider_is_killed() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn java_provider_survives_a_cancelled_transfer() {
     for_each_stack(|world| {
         let java = world.java("J");

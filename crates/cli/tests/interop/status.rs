@@ -3,8 +3,9 @@
 use crate::test_group::TestGroup;
 
 #[test]
+#[ignore = "needs JGroups"]
 fn java_member_appears_in_the_status_and_can_be_evicted() {
-    let Some(world) = TestGroup::new("udp") else { return };
+    let world = TestGroup::new("udp");
     let rust = world.chat("R");
     rust.expect_line("(1) [R]");
     let java = world.stock_java("J", 1, &[]);
@@ -19,8 +20,9 @@ fn java_member_appears_in_the_status_and_can_be_evicted() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn rust_member_is_evicted_under_a_java_coordinator() {
-    let Some(world) = TestGroup::new("udp") else { return };
+    let world = TestGroup::new("udp");
     let java = world.stock_java("J", 0, &[]);
     java.expect_line("^view 0 J$");
     let _rust = world.chat("R");

@@ -14,13 +14,14 @@ const MESSAGES: u64 = 1_000;
 const SIZE: u64 = 1_000;
 
 #[test]
+#[ignore = "needs JGroups"]
 fn remaining_stock_files_work_in_a_mixed_group() {
     let mut table = Report::new("other-files");
     table.line("| file | members in the order of joining | result |\n|---|---|---|");
     let (mut all, mut hashes) = (Vec::new(), String::new());
     for file in FILES {
         for names in [["J", "R"], ["R", "J"]] {
-            let Some(world) = TestGroup::new(file) else { return };
+            let world = TestGroup::new(file);
             let members = exchange_messages(&world, names);
             hashes.push_str(&format!("| **{file}.xml, {}** | | | |\n", names.join(", ")));
             compare_streams(&members, &mut hashes);

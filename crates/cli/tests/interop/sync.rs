@@ -25,9 +25,10 @@ fn start_three_members(world: &TestGroup) -> (Peer, Peer, Peer) {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn java_sender_is_acknowledged_by_rust_members() {
     for transport in ["udp", "tcp"] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let (java, first, second) = start_three_members(&world);
         java.send_line("rsvp surely");
         java.expect_within("^done rsvp surely", SECOND * 3);
@@ -37,9 +38,10 @@ fn java_sender_is_acknowledged_by_rust_members() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn java_sender_times_out_on_a_paused_rust_member() {
     for transport in ["udp", "tcp"] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let (java, _first, second) = start_three_members(&world);
         second.signal("-STOP");
         let began = Instant::now();
@@ -75,8 +77,9 @@ fn wait(channel: &blocking::Channel, level: SyncLevel, seconds: u32) -> rgroups:
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn rust_sender_is_acknowledged_by_java_at_every_level() {
-    let Some(world) = TestGroup::new("udp") else { return };
+    let world = TestGroup::new("udp");
     let java = world.java_with("J", RSVP, "50s");
     java.expect_line("^joined");
     let channel = rust_member(&world, &java);
@@ -89,8 +92,9 @@ fn rust_sender_is_acknowledged_by_java_at_every_level() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn rust_sender_times_out_on_a_paused_java_member() {
-    let Some(world) = TestGroup::new("udp") else { return };
+    let world = TestGroup::new("udp");
     let java = world.java_with("J", RSVP, "50s");
     java.expect_line("^joined");
     let channel = rust_member(&world, &java);
@@ -102,8 +106,9 @@ fn rust_sender_times_out_on_a_paused_java_member() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn stability_stands_in_for_a_java_member_without_rsvp() {
-    let Some(world) = TestGroup::new("udp") else { return };
+    let world = TestGroup::new("udp");
     let java = world.java_with("J", "", "1s");
     java.expect_line("^joined");
     let channel = rust_member(&world, &java);
@@ -124,8 +129,9 @@ fn stability_stands_in_for_a_java_member_without_rsvp() {
 /// used both, its synchronous multicasts carry an extra header that states how far it has sent in
 /// each stream. A Java member must ignore that header.
 #[test]
+#[ignore = "needs JGroups"]
 fn a_java_member_ignores_stream_positions_under_total_order() {
-    let Some(world) = TestGroup::new("udp") else { return };
+    let world = TestGroup::new("udp");
     let java = world.java_with("J", &format!("<SEQUENCER/>{RSVP}"), "50s");
     java.expect_line("^joined");
     let channel = rust_member_with(Config::udp().with_total_order().expect("valid"), &world, &java);

@@ -39,23 +39,19 @@ pub(crate) struct TestGroup {
 }
 
 impl TestGroup {
-    /// Reserves the ports of a new group. Prints a notice and returns `None` if JGroups is
-    /// unavailable.
-    pub(crate) fn new(stack: &'static str) -> Option<TestGroup> {
+    /// Reserves the ports of a new group. Panics if JGroups is unavailable.
+    pub(crate) fn new(stack: &'static str) -> TestGroup {
         Self::of_version(stack, "5.5")
     }
 
     /// Like `new`, with Java members of the minor version `version`.
-    pub(crate) fn of_version(stack: &'static str, version: &'static str) -> Option<TestGroup> {
+    pub(crate) fn of_version(stack: &'static str, version: &'static str) -> TestGroup {
         static NEXT: AtomicU16 = AtomicU16::new(0);
         let variable = match version {
             "5.5" => "RGROUPS_JGROUPS_CP".to_owned(),
             older => format!("RGROUPS_JGROUPS_{}_CP", older.replace('.', "_")),
         };
-        let Ok(jgroups) = std::env::var(&variable) else {
-            println!("skipped: {variable} is not set");
-            return None;
-        };
+        let jgroups = std::env::var(&variable).expect(&variable);
         let class_path = format!("{}:{jgroups}", compile_java_members(&jgroups, version).display());
         // FD_SOCK2 listens 100 ports above a member, so every second block of 100 is left free.
         // Concurrent test processes usually get different ranges.
@@ -63,7 +59,7 @@ impl TestGroup {
         let process = (std::process::id() % 10) as u16;
         let port = 10_000 + process * 2_200 + n / 10 * 200 + n % 10 * PORTS;
         let transport = if stack.starts_with("tcp") { "tcp" } else { "udp" };
-        Some(TestGroup {
+        TestGroup {
             transport,
             stack,
             port,
@@ -72,7 +68,7 @@ impl TestGroup {
             class_path,
             state: "STATE_TRANSFER",
             order: "",
-        })
+        }
     }
 
     /// Selects the state transfer protocol.
@@ -81,7 +77,7 @@ impl TestGroup {
     }
 
     /// Adds a library to the class path of the Java members.
-    #[cfg(all(feature = "discovery", target_os = "linux"))]
+    #[cfg(target_os = "linux")]
     pub(crate) fn with_jar(self, jar: &str) -> TestGroup {
         TestGroup { class_path: format!("{}:{jar}", self.class_path), ..self }
     }
@@ -300,7 +296,7 @@ impl TestGroup {
         words.push(format!("{transport}.wire_version={}", self.version));
         words.extend(settings.iter().map(|s| (*s).to_owned()));
         let mut rust = Command::new(std::env::current_exe().expect("the path of the test binary"));
-        rust.args(["--exact", "member_process", "--nocapture"]);
+        rust.args(["--exact", "member_process", "--ignored", "--nocapture"]);
         rust.env(crate::member::MEMBER_ENV, words.join(" "));
         Peer::start(name, rust)
     }

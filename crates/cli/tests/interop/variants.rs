@@ -35,7 +35,7 @@ fn within_timeout<T>(future: impl Future<Output = T>) -> T {
 /// Exchanges small and large byte and object messages, with `top` in place of FRAG2.
 fn exchange_all_payloads(cases: [(&'static str, bool, &str); 2]) {
     for (transport, is_java_first, top) in cases {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let xml = world.plan("").replace(FRAG2, top);
         let members = start(&world, if is_java_first { &["J", "R"] } else { &["R", "J"] }, &xml);
         exchange(&members);
@@ -47,7 +47,7 @@ fn exchange_all_payloads(cases: [(&'static str, bool, &str); 2]) {
         warnings(&members);
         drop(members);
 
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let (java, rust, mut events) =
             pair(&world, &world.plan("").replace(FRAG2, top), !is_java_first);
         for count in [100, 43_000] {
@@ -67,16 +67,19 @@ fn exchange_all_payloads(cases: [(&'static str, bool, &str); 2]) {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn frag4_carries_bytes_and_objects() {
     exchange_all_payloads([("udp", true, "<FRAG4/>"), ("tcp", false, "<FRAG4 frag_size='48k'/>")]);
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn frag3_carries_bytes_and_objects() {
     exchange_all_payloads([("tcp", true, "<FRAG3/>"), ("udp", false, "<FRAG3 frag_size='8k'/>")]);
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn compress_carries_bytes_and_objects() {
     exchange_all_payloads([
         ("udp", true, "<FRAG4/><COMPRESS/>"),
@@ -85,9 +88,10 @@ fn compress_carries_bytes_and_objects() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn changed_ids_and_non_blocking_sends_work() {
     for (transport, names) in [("udp", ["J", "R"]), ("tcp", ["R", "J"])] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let mut xml = world.plan("<NON_BLOCKING_SENDS/>").replace("<PING/>", "<PING />");
         let changed = ["PING", "TCPPING", "MERGE3", "FD_ALL3", "UFC", "MFC", "pbcast.GMS", "FRAG2"];
         for (protocol, id) in changed.iter().zip(1025..) {
@@ -101,12 +105,13 @@ fn changed_ids_and_non_blocking_sends_work() {
 
 /// Without heartbeats, only the monitored connections can reveal a crash.
 #[test]
+#[ignore = "needs JGroups"]
 fn fd_sock_detects_crashes_but_no_leaves() {
     for (transport, names) in [
         ("udp", ["J1", "R1", "J2", "R2", "J3", "R3"]),
         ("tcp", ["R1", "J1", "R2", "J2", "R3", "J3"]),
     ] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let xml = world
             .plan("")
             .replace("<FD_SOCK2/>", "<FD_SOCK/>")
@@ -137,9 +142,10 @@ fn fd_sock_detects_crashes_but_no_leaves() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn fd_all_keeps_idle_members_and_excludes_paused_ones() {
     for (transport, names) in [("udp", ["J", "R"]), ("tcp", ["R", "J"])] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let xml = world.plan("").replace("<FD_SOCK2/>", "<FD_SOCK/>");
         let xml = xml.replace("<FD_ALL3 ", "<FD_ALL timeout_check_interval='500' ");
         // Without verification, a single suspicion excludes a member.
@@ -152,9 +158,10 @@ fn fd_all_keeps_idle_members_and_excludes_paused_ones() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn fork_channels_exchange_messages() {
     for (transport, is_java_first) in [("udp", true), ("tcp", false)] {
-        let Some(world) = TestGroup::new(transport) else { return };
+        let world = TestGroup::new(transport);
         let (java, rust, _events) = pair(&world, &world.plan("<FORK/>"), is_java_first);
         let fork = |name| rust.fork("side-stack", name).expect("the stack has FORK");
         let (mut side, mut echoes) = (fork("side-channel").subscribe(), fork("echo").subscribe());

@@ -9,7 +9,7 @@ fn for_each_older_group(mut test: impl FnMut(TestGroup)) {
     for version in ["5.3", "5.4"] {
         for transport in ["udp", "tcp"] {
             println!("{version} over {transport}");
-            TestGroup::of_version(transport, version).into_iter().for_each(&mut test);
+            test(TestGroup::of_version(transport, version));
         }
     }
 }
@@ -42,16 +42,19 @@ fn join_transfer_merge_and_leave(world: &TestGroup, names: [&str; 2]) {
 }
 
 #[test]
+#[ignore = "needs JGroups 5.3 and 5.4"]
 fn older_java_coordinator_admits_a_rust_member() {
     for_each_older_group(|world| join_transfer_merge_and_leave(&world, ["J", "R"]));
 }
 
 #[test]
+#[ignore = "needs JGroups 5.3 and 5.4"]
 fn rust_coordinator_admits_an_older_java_member() {
     for_each_older_group(|world| join_transfer_merge_and_leave(&world, ["R", "J"]));
 }
 
 #[test]
+#[ignore = "needs JGroups 5.3 and 5.4"]
 fn other_version_is_named_with_the_setting_to_use() {
     for_each_older_group(|world| {
         let java = world.java("J");

@@ -5,7 +5,7 @@
 //! they cover. The tests support filters and run in parallel like any others:
 //!
 //! ```text
-//! cargo test -p rgroups-cli --features full --test requirements
+//! cargo test -p rgroups-cli --test requirements
 //! ```
 //!
 //! One test checks that `docs/reference/requirements.md` matches the catalogue; with

@@ -26,13 +26,13 @@ Tests that need many seeds or large amounts of data run at a reduced size by def
 at full size:
 
 ```sh
-RGROUPS_REQUIREMENTS=whole cargo test --profile swarm -p rgroups-cli --features full --test requirements
+RGROUPS_REQUIREMENTS=whole cargo test --profile swarm -p rgroups-cli --test requirements
 ```
 
 This page is generated; do not edit it. To update it:
 
 ```sh
-RGROUPS_REWRITE=1 cargo test -p rgroups-cli --features full --test requirements page_is_up_to_date
+RGROUPS_REWRITE=1 cargo test -p rgroups-cli --test requirements page_is_up_to_date
 ```
 
 | id | requirement | tests |

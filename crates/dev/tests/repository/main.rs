@@ -1,5 +1,6 @@
 //! Checks of the source tree: import direction, references and file layout.
 
+mod ignored;
 mod imports;
 mod layout;
 mod quotes;

@@ -153,15 +153,18 @@ fn table_runs_the_selected_workload() {
 }
 
 #[test]
+fn jgroups_members_require_a_class_path() {
+    let mut command = std::process::Command::new(PROGRAM);
+    command.args(["bench", "mcast", "--peer=java"]).env_remove("RGROUPS_JGROUPS_CP");
+    let ended = Proc::start_command(command).wait(TIMEOUT);
+    assert_eq!(ended.code, Some(2));
+    assert!(ended.stderr.contains("RGROUPS_JGROUPS_CP is not set"), "{}", ended.stderr);
+}
+
+#[test]
+#[ignore = "needs JGroups"]
 fn jgroups_members_run_the_same_workload() {
     let base_args = ["mcast", "--nodes", "2", "--size", "100", "--count", "500", "--peer", "java"];
-    let Ok(_) = std::env::var("RGROUPS_JGROUPS_CP") else {
-        println!("skipped: RGROUPS_JGROUPS_CP is not set");
-        let ended = bench(&base_args);
-        assert_eq!(ended.code, Some(2));
-        assert!(ended.stderr.contains("RGROUPS_JGROUPS_CP is not set"), "{}", ended.stderr);
-        return;
-    };
     let ended = bench(&[&base_args[..], &["--rounds", "1", "--warm-up", "0"]].concat());
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     let result = ended.objects().pop().expect("a result");

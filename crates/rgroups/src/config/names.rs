@@ -154,7 +154,7 @@ pub(super) fn resolve(registry: &Registry, name: &str) -> Resolution {
         return Resolution::Alias { config, why };
     }
     if super::security::PROTOCOLS.contains(&name) {
-        let why = "it requires the cargo feature `encrypt` of rgroups (`full` for the command)";
+        let why = "it requires the cargo feature `encrypt` of rgroups (`standard` for the command)";
         return Resolution::Unsupported { why };
     }
     if name == "COUNTER" {

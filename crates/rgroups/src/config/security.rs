@@ -76,7 +76,7 @@ impl Config {
 }
 
 const NO_TLS: &str =
-    "TCP.tls.enabled=true requires the cargo feature `tls` of rgroups (`full` for the command)";
+    "TCP.tls.enabled=true requires the cargo feature `tls` of rgroups (`standard` for the command)";
 
 /// Returns the severity of an unclear value, which JGroups replaces by a default. It is an error if
 /// that default turns security off.

@@ -9,15 +9,6 @@ use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::discovery::TcpPingConfig;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
-/// Returns whether the host has an IPv6 loopback address. Prints a skip notice if not.
-fn has_ipv6() -> bool {
-    let has = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
-    if !has {
-        println!("skipped: this machine has no IPv6 loopback address (::1)");
-    }
-    has
-}
-
 /// Checks that a multicast reaches all members and that a unicast reaches its destination.
 fn exchange_messages(members: &mut [Member]) {
     block_on(members[0].ch.send(Message::multicast("hello"))).expect("sent");
@@ -29,9 +20,8 @@ fn exchange_messages(members: &mut [Member]) {
     assert_eq!(message(&mut members[0]).text(), Some("you"));
 }
 
-/// Returns a local address that can send IPv6 multicasts, or prints a skip notice. On most systems
-/// the loopback interface cannot.
-fn ipv6_multicast_source() -> Option<IpAddr> {
+/// Returns a local address that can send IPv6 multicasts.
+fn ipv6_multicast_source() -> IpAddr {
     let addresses = interfaces().into_iter().map(|i| i.ip).filter(IpAddr::is_ipv6);
     let found = addresses.rev().find(|ip| {
         let config = config(Kind::Udp).set("UDP", "bind_addr", &ip.to_string()).expect("valid");
@@ -41,15 +31,13 @@ fn ipv6_multicast_source() -> Option<IpAddr> {
         };
         block_on(ch.close()).is_ok()
     });
-    if found.is_none() {
-        println!("skipped: no interface of this machine has a route for IPv6 multicasts");
-    }
-    found
+    found.expect("an interface with a route for IPv6 multicasts")
 }
 
 #[test]
+#[ignore = "needs IPv6"]
 fn udp_group_forms_over_ipv6() {
-    let Some(ip) = ipv6_multicast_source() else { return };
+    let ip = ipv6_multicast_source();
     let config = config(Kind::Udp).set("UDP", "bind_addr", &ip.to_string()).expect("an address");
     let mut members = cluster(&config, 3);
     let inspection = block_on(members[0].ch.inspect()).expect("open");
@@ -58,10 +46,8 @@ fn udp_group_forms_over_ipv6() {
 }
 
 #[test]
+#[ignore = "needs IPv6"]
 fn unicast_udp_group_forms_over_ipv6_loopback() {
-    if !has_ipv6() {
-        return;
-    }
     let free = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).and_then(|l| l.local_addr());
     let first = free.expect("a free port");
     let mut protocols = StackPlan::udp().protocols;
@@ -82,12 +68,11 @@ fn unicast_udp_group_forms_over_ipv6_loopback() {
     exchange_messages(&mut cluster(&config, 3));
 }
 
+/// On Linux, the loopback interface cannot send IPv6 multicasts.
+#[cfg(target_os = "linux")]
 #[test]
+#[ignore = "needs IPv6"]
 fn connect_fails_without_a_multicast_route() {
-    let own = IpAddr::from(Ipv6Addr::LOCALHOST);
-    if !has_ipv6() || ipv6_multicast_source() == Some(own) {
-        return;
-    }
     let config = config(Kind::Udp).set("UDP", "bind_addr", "::1").expect("an address");
     let e = block_on(Channel::builder(config).connect("test")).expect_err("no multicast route");
     assert!(e.to_string().contains("multicast [ff0e::8:8:8]"), "{e}");
@@ -95,10 +80,8 @@ fn connect_fails_without_a_multicast_route() {
 }
 
 #[test]
+#[ignore = "needs IPv6"]
 fn tcp_group_forms_over_ipv6() {
-    if !has_ipv6() {
-        return;
-    }
     let free = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).and_then(|l| l.local_addr());
     let first: SocketAddr = free.expect("a free port");
     // The IPv6 initial host makes `LOOPBACK` resolve to `::1`.
@@ -178,6 +161,7 @@ fn mping_discovers_tcp_members() {
 }
 
 #[test]
+#[ignore = "needs IPv6"]
 fn mping_discovers_tcp_members_over_ipv6() {
     if let Some(ip) = ipv6_multicast_source() {
         exchange_messages(&mut cluster(&mping(&ip.to_string()), 2));

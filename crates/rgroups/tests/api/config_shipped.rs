@@ -1,5 +1,5 @@
 //! Loads the XML files that JGroups ships. They are read from the class path in
-//! `RGROUPS_JGROUPS_CP` (directories and jars); the test is skipped if it is not set.
+//! `RGROUPS_JGROUPS_CP` (directories and jars).
 
 use rgroups::{ConfigError, ConfigLoader, ConfigReport, Diagnostic, Severity};
 use std::collections::BTreeMap;
@@ -8,11 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Returns the directories of the class path, unpacking jars into temporary directories.
-fn folders() -> Option<Vec<PathBuf>> {
-    let Ok(class_path) = std::env::var("RGROUPS_JGROUPS_CP") else {
-        println!("skipped: RGROUPS_JGROUPS_CP is not set");
-        return None;
-    };
+fn folders() -> Vec<PathBuf> {
+    let class_path = std::env::var("RGROUPS_JGROUPS_CP").expect("RGROUPS_JGROUPS_CP");
     let mut all = Vec::new();
     for (i, entry) in std::env::split_paths(&class_path).enumerate() {
         if entry.is_dir() {
@@ -26,7 +23,7 @@ fn folders() -> Option<Vec<PathBuf>> {
             all.push(into);
         }
     }
-    Some(all)
+    all
 }
 
 /// Returns the XML files under `folder`, keyed by relative path.
@@ -65,20 +62,21 @@ fn load(path: &Path) -> Option<ConfigReport> {
     }
 }
 
-fn shipped() -> Option<BTreeMap<String, Option<ConfigReport>>> {
+fn shipped() -> BTreeMap<String, Option<ConfigReport>> {
     let mut all = BTreeMap::new();
-    for folder in folders()? {
+    for folder in folders() {
         for (name, path) in files(&folder) {
             all.entry(name).or_insert_with(|| load(&path));
         }
     }
     assert!(!all.is_empty(), "no XML file on the class path");
-    Some(all)
+    all
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn shipped_files_use_only_recognized_attributes() {
-    let Some(all) = shipped() else { return };
+    let all = shipped();
     for (name, report) in &all {
         let Some(report) = report else { continue };
         // The only valid reasons to refuse one of these files are an unimplemented protocol (RG0105)

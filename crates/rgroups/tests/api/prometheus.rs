@@ -1,5 +1,5 @@
 //! A real Prometheus scrapes three members, and evaluates the shipped alert rules under faults.
-//! Runs only with `RGROUPS_PROMETHEUS=1`, because the rules wait for about three minutes in total.
+//! The rules wait for about three minutes in total.
 
 use crate::common::{Kind, config};
 use crate::simulated::{secs, size, until, voter};
@@ -76,10 +76,8 @@ async fn transport_address(channel: &Channel) -> SocketAddr {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Prometheus"]
 async fn each_alert_fires_in_its_fault() {
-    if std::env::var_os("RGROUPS_PROMETHEUS").is_none() {
-        return println!("skipped: set RGROUPS_PROMETHEUS=1 and install prometheus");
-    }
     let config = config(Kind::Udp);
     let member = |name| voter(Channel::builder(config.clone()).name(name));
     let (a, b) = (member("A").join("shop").await.unwrap(), member("B").join("shop").await.unwrap());

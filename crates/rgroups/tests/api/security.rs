@@ -179,20 +179,15 @@ fn rotation_under_load_loses_no_message_and_changes_no_view() {
     }
 }
 
-/// Records all IP packets of this host while `life` runs, or returns `None` without the privilege.
-fn capture(life: impl FnOnce()) -> Option<Vec<Vec<u8>>> {
+/// Records all IP packets of this host while `life` runs.
+fn capture(life: impl FnOnce()) -> Vec<Vec<u8>> {
     // AF_PACKET and ETH_P_IP.
     let protocol = socket2::Protocol::from(i32::from(0x0800u16.to_be()));
-    let tap = socket2::Socket::new(17.into(), socket2::Type::DGRAM, Some(protocol))
-        .ok()
-        .filter(|_| cfg!(target_os = "linux"));
-    let Some(mut tap) = tap else {
-        println!("skipped: capturing packets requires CAP_NET_RAW");
-        return None;
-    };
+    let mut tap = socket2::Socket::new(17.into(), socket2::Type::DGRAM, Some(protocol))
+        .expect("capturing packets requires Linux and CAP_NET_RAW");
     tap.set_recv_buffer_size(8 << 20)
         .and(tap.set_read_timeout(Some(Duration::from_millis(100))))
-        .ok()?;
+        .expect("valid options");
     let done = std::sync::Arc::new(AtomicBool::new(false));
     let stop = std::sync::Arc::clone(&done);
     let reader = std::thread::spawn(move || {
@@ -208,7 +203,7 @@ fn capture(life: impl FnOnce()) -> Option<Vec<Vec<u8>>> {
     life();
     std::thread::sleep(Duration::from_millis(300));
     done.store(true, Ordering::Relaxed);
-    reader.join().ok()
+    reader.join().expect("no panic")
 }
 
 /// Transfers `text` as the state from `a` to `b`.
@@ -276,17 +271,24 @@ fn life(config: &Config, tag: &str) -> [String; 4] {
 }
 
 #[test]
+fn keyed_group_works_with_each_kind_of_discovery() {
+    for config in [common::config(Kind::Udp), common::config(Kind::Tcp), tcp_with_mping()] {
+        life(&config.with_cluster_key(key()), "keyed");
+    }
+}
+
+#[test]
+#[ignore = "needs CAP_NET_RAW"]
 fn capture_of_a_keyed_group_has_no_payload_and_no_name() {
     for (n, make) in [|| common::config(Kind::Udp), || common::config(Kind::Tcp), tcp_with_mping]
         .into_iter()
         .enumerate()
     {
         let (mut plain, mut keyed) = Default::default();
-        let mut run = || {
+        let packets = capture(|| {
             plain = life(&make(), &format!("exposed{n}"));
             keyed = life(&make().with_cluster_key(key()), &format!("hidden{n}"));
-        };
-        let Some(packets) = capture(&mut run) else { return run() };
+        });
         let contains = |text: &String| {
             packets.iter().any(|p| p.windows(text.len()).any(|w| w == text.as_bytes()))
         };

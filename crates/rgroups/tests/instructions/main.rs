@@ -1,10 +1,10 @@
 //! Counts the instructions of hot paths with valgrind and compares them with `recorded.txt`. Unlike
 //! time, instruction counts do not depend on the load of the machine. The test fails if a count has
-//! grown by more than 5 %. It is skipped without valgrind and in unoptimized builds.
+//! grown by more than 5 %.
 //!
 //! ```sh
-//! cargo test --profile perf -p rgroups --test instructions              # compare
-//! RGROUPS_RECORD=1 cargo test --profile perf -p rgroups --test instructions   # record
+//! cargo test --profile perf -p rgroups --test instructions -- --ignored              # compare
+//! RGROUPS_RECORD=1 cargo test --profile perf -p rgroups --test instructions -- --ignored   # record
 //! ```
 
 #[path = "../../../core/tests/allocations/cluster.rs"]
@@ -13,6 +13,7 @@ mod dispatch;
 
 use bytes::{Bytes, BytesMut};
 use cluster::Cluster;
+use libtest_mimic::{Arguments, Completion, Trial};
 use rgroups::protocol::{Interests, Protocol, ProtocolConfig, Spec, StackPlan, Traffic};
 use rgroups_core::wire::header::NakAckHeader;
 use rgroups_core::wire::{
@@ -286,23 +287,26 @@ fn main() -> ExitCode {
         println!("{}", load());
         return ExitCode::SUCCESS;
     }
-    assert_eq!(regression(Some(100.0), 104.0), None);
-    assert!(regression(Some(100.0), 106.0).is_some() && regression(None, 1.0).is_some());
-    if cfg!(debug_assertions) {
-        println!("instructions: skipped, because this build is not optimized (use --release)");
-        return ExitCode::SUCCESS;
-    }
-    dispatch::print_times();
-    if Command::new("valgrind").arg("--version").output().is_err() {
-        println!("instructions: skipped, because valgrind is not installed");
-        return ExitCode::SUCCESS;
-    }
-    match compare() {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(why) => {
-            println!("{why}");
-            ExitCode::FAILURE
+    let arguments = Arguments::from_args();
+    let is_requested = arguments.ignored || arguments.include_ignored;
+    let threshold = Trial::test("growth_above_the_threshold_is_a_regression", || {
+        assert_eq!(regression(Some(100.0), 104.0), None);
+        assert!(regression(Some(100.0), 106.0).is_some() && regression(None, 1.0).is_some());
+        Ok(())
+    });
+    let counts = Trial::ignorable_test("instruction_counts_have_not_grown", move || {
+        if !is_requested {
+            return Ok(Completion::ignored_with("needs valgrind"));
         }
-    }
+        if cfg!(debug_assertions) {
+            return Err("this build is not optimized; use --profile perf".into());
+        }
+        Command::new("valgrind").arg("--version").output().expect("valgrind is installed");
+        dispatch::print_times();
+        assert!(compare()?, "an instruction count has grown");
+        Ok(Completion::Completed)
+    });
+    // The flag selects a trial for `--ignored`, but only a completion can carry a reason.
+    let counts = counts.with_ignored_flag(is_requested);
+    libtest_mimic::run(&arguments, vec![threshold, counts]).exit_code()
 }

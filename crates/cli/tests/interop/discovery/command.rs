@@ -31,6 +31,7 @@ fn discovery_option_serves_members_observers_and_doctor() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "postgres"), ignore = "needs the cargo feature postgres")]
 fn database_errors_are_reported_without_the_password() {
     let url = "postgres://member:hunter2@127.0.0.1:9/members";
     let member = rgroups(&["chat", "demo", "--discovery", url], 21, 1);
@@ -41,6 +42,7 @@ fn database_errors_are_reported_without_the_password() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "sqlite"), ignore = "needs the cargo feature sqlite")]
 fn unsupported_database_is_named() {
     let url = "JDBC_PING2.connection_url=jdbc:h2:mem:test";
     let check = rgroups(&["config", "check", "--discovery", "sqlite://a", "-D", url], 21, 3);
@@ -48,8 +50,9 @@ fn unsupported_database_is_named() {
 }
 
 #[test]
+#[ignore = "needs servers"]
 fn failing_api_server_is_reported_once_and_survived() {
-    let Some(services) = Services::get() else { return };
+    let services = Services::get();
     let (namespace, dir) = (unique_name(), scratch());
     services.create_namespace(&namespace);
     for (app, host) in [("orders", 1), ("orders", 2), ("other", 3)] {
@@ -94,8 +97,9 @@ fn failing_api_server_is_reported_once_and_survived() {
 }
 
 #[test]
+#[ignore = "needs servers"]
 fn custom_statements_and_stored_procedure_are_used() {
-    let Some(services) = Services::get() else { return };
+    let services = Services::get();
     let table = unique_name();
     let url = format!("postgres://member:example@127.0.0.1:{}/postgres", services.postgres);
     let settings = [

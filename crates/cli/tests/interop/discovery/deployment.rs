@@ -7,8 +7,9 @@ use super::services::Services;
 use serde_json::json;
 
 #[test]
+#[ignore = "needs servers"]
 fn api_server_accepts_the_manifests() {
-    let Some(services) = Services::get() else { return };
+    let services = Services::get();
     services.create_restricted_namespace("deployment");
     let mut objects = ["secret.example.yaml", "rgroups.yaml"].map(manifests::read).concat();
     // No controller runs, so create a pod as the StatefulSet would.

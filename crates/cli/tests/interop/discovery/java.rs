@@ -50,9 +50,10 @@ fn exchange(coordinator: &Peer, joiner: &Peer, view: u64) {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn java_and_rust_members_share_a_directory() {
     for names in ORDERS {
-        let Some(group) = TestGroup::new("tcp") else { return };
+        let group = TestGroup::new("tcp");
         let location = scratch();
         let files = location.join(&group.cluster);
         std::fs::create_dir(&files).expect("writable");
@@ -79,9 +80,10 @@ fn java_and_rust_members_share_a_directory() {
 }
 
 #[test]
+#[ignore = "needs JGroups"]
 fn java_and_rust_members_share_a_dns_name() {
     for names in ORDERS {
-        let Some(group) = TestGroup::new("tcp") else { return };
+        let group = TestGroup::new("tcp");
         hand_over(
             &group,
             names,
@@ -92,10 +94,11 @@ fn java_and_rust_members_share_a_dns_name() {
 }
 
 #[test]
+#[ignore = "needs JGroups and servers"]
 fn java_and_rust_members_share_a_table() {
-    let Some(services) = Services::get() else { return };
+    let services = Services::get();
     for names in ORDERS {
-        let Some(group) = TestGroup::new("tcp") else { return };
+        let group = TestGroup::new("tcp");
         let group = group.with_jar(POSTGRES_DRIVER);
         // In a schema of its own, the first member has to create the table.
         let schema = &group.cluster;

@@ -1,4 +1,4 @@
-//! The discovery providers, against real servers. Tests that need one are skipped unless they run
+//! The discovery providers, against real servers. Tests that need one are ignored, and must run
 //! under `.ci/services`. Members bind different addresses of 127.0.0.0/8, which requires Linux.
 
 mod command;
@@ -60,56 +60,66 @@ fn listed(config: &Config, cluster: &str) -> Result<BTreeSet<SocketAddr>, String
 
 #[test]
 fn members_converge_through_a_directory() {
-    works_over_ipv6(Directory::new(), 9510);
     survives_restart_and_outage(Directory::new(), 1);
 }
 
 #[test]
+#[ignore = "needs IPv6"]
+fn members_converge_through_a_directory_over_ipv6() {
+    works_over_ipv6(Directory::new(), 9510);
+}
+
+#[test]
+#[cfg_attr(not(feature = "sqlite"), ignore = "needs the cargo feature sqlite")]
 fn members_converge_through_sqlite() {
     works_over_ipv6(Sqlite(scratch()), 9520);
     survives_restart_and_outage(Sqlite(scratch()), 2);
 }
 
 #[test]
+#[ignore = "needs servers"]
 fn members_converge_through_address_records() {
-    let Some(_) = Services::get() else { return };
     works_over_ipv6(NameServer::new(V6, "AAAA"), 9530);
     survives_restart_and_outage(NameServer::new(V4, "A"), 3);
 }
 
 #[test]
+#[ignore = "needs servers"]
 fn members_converge_through_srv_records() {
-    let Some(_) = Services::get() else { return };
     works_over_ipv6(NameServer::new(V6, "SRV"), 9550);
     survives_restart_and_outage(NameServer::new(V4, "SRV"), 4);
 }
 
 #[test]
+#[ignore = "needs servers"]
 fn members_converge_through_postgres() {
-    let Some(services) = Services::get() else { return };
+    let services = Services::get();
     let url = "postgres://member:example@SERVER/postgres";
     works_over_ipv6(Server(url, Proxy::start(V6, services.postgres)), 9560);
     survives_restart_and_outage(Server(url, Proxy::start(V4, services.postgres)), 5);
 }
 
 #[test]
+#[ignore = "needs servers"]
 fn members_converge_through_mysql() {
-    let Some(services) = Services::get() else { return };
+    let services = Services::get();
     let url = "mysql://member:example@SERVER/members";
     works_over_ipv6(Server(url, Proxy::start(V6, services.mysql)), 9570);
     survives_restart_and_outage(Server(url, Proxy::start(V4, services.mysql)), 6);
 }
 
 #[test]
+#[ignore = "needs servers"]
 fn members_converge_through_kubernetes() {
-    let Some(services) = Services::get() else { return };
+    let services = Services::get();
     works_over_ipv6(Pods::new(&services, V6), 9580);
     survives_restart_and_outage(Pods::new(&services, V4), 7);
 }
 
 #[test]
+#[ignore = "needs servers"]
 fn members_converge_through_s3() {
-    let Some(services) = Services::get() else { return };
+    let services = Services::get();
     let url = "s3://members/some/prefix?endpoint=http://SERVER";
     works_over_ipv6(Server(url, Proxy::start(V6, services.s3)), 9590);
     survives_restart_and_outage(Server(url, Proxy::start(V4, services.s3)), 8);

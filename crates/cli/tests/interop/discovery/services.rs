@@ -1,7 +1,6 @@
 //! The servers that `.ci/services` has started.
 
 use serde_json::{Value, json};
-use std::io::Write;
 use std::net::IpAddr;
 use std::process::Command;
 
@@ -16,17 +15,12 @@ pub(super) struct Services {
 }
 
 impl Services {
-    /// Prints a notice and returns `None` if the servers are not running.
-    pub(super) fn get() -> Option<Self> {
-        let Ok(dir) = std::env::var("RGROUPS_SERVICES") else {
-            // The test harness does not capture a direct write.
-            let test = std::thread::current().name().unwrap_or_default().to_owned();
-            let _ = writeln!(std::io::stderr(), "skipped {test}: run it under .ci/services");
-            return None;
-        };
+    /// Panics if the servers are not running.
+    pub(super) fn get() -> Self {
+        let dir = std::env::var("RGROUPS_SERVICES").expect("this test must run under .ci/services");
         let port = std::env::var("RGROUPS_SERVICES_PORT").expect("set by the script");
         let port: u16 = port.parse().expect("a port");
-        Some(Self { dir, postgres: port, mysql: port + 1, kubernetes: port + 2, s3: port + 3 })
+        Self { dir, postgres: port, mysql: port + 1, kubernetes: port + 2, s3: port + 3 }
     }
 
     /// Returns the rows of a PostgreSQL query, one per line.

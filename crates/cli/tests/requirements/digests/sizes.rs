@@ -3,7 +3,7 @@
 //! command prints the table in docs/internals/digests.md:
 //!
 //! ```text
-//! cargo test -p rgroups-cli --features full --test requirements bytes_on_the_wire -- --nocapture
+//! cargo test -p rgroups-cli --test requirements bytes_on_the_wire -- --nocapture
 //! ```
 
 use super::isolated::{IsolatedMember, member_uuid, view_of};
