@@ -8,6 +8,9 @@
 //! The library target exists so that `rgroups-dev` can share the options and the output format. It
 //! is not a stable API.
 
+// Without `standard`, the options of the missing commands and their helpers are unused.
+#![cfg_attr(not(feature = "standard"), allow(dead_code, unused_imports))]
+
 #[cfg(not(unix))]
 compile_error!("the rgroups command requires a Unix system; see \"Platforms\" in the README");
 

@@ -61,9 +61,9 @@ fn serve_methods(builder: ChannelBuilder) -> ChannelBuilder {
         })
 }
 
-/// Runs `case` over each transport, with each of the `versions` of JGroups.
-fn on_every_pair(versions: &[&'static str], mut case: impl FnMut(&TestGroup, Pair)) {
-    for (transport, version) in versions.iter().flat_map(|&v| [("udp", v), ("tcp", v)]) {
+/// Runs `case` over each transport, with each of the `releases` of JGroups.
+fn on_every_pair(releases: &[&'static str], mut case: impl FnMut(&TestGroup, Pair)) {
+    for (transport, version) in releases.iter().flat_map(|&v| [("udp", v), ("tcp", v)]) {
         let world = TestGroup::of_version(transport, version);
         let java = world.java_caller("J");
         java.expect_line("^joined");
@@ -162,10 +162,10 @@ fn rpc_values_and_exceptions_work_with_older_versions() {
     exchange_values_and_exceptions(&["5.4", "5.3"]);
 }
 
-fn exchange_values_and_exceptions(versions: &[&'static str]) {
+fn exchange_values_and_exceptions(releases: &[&'static str]) {
     let mut table = Report::new("calls");
     let mut member_versions = None;
-    on_every_pair(versions, |world, pair| {
+    on_every_pair(releases, |world, pair| {
         table
             .line(&format!("\n## {}.xml\n\n| caller | RPC | result |\n|---|---|---|", world.stack));
         java_calls_rust(&pair, &mut table);
@@ -190,8 +190,8 @@ fn group_rpc_has_results_from_older_java_and_rust() {
     call_the_group(&["5.4", "5.3"]);
 }
 
-fn call_the_group(versions: &[&'static str]) {
-    on_every_pair(versions, |_, pair| {
+fn call_the_group(releases: &[&'static str]) {
+    on_every_pair(releases, |_, pair| {
         let options = CallOptions { timeout: TIMEOUT, ..CallOptions::default() };
         let add = ValueCall::new("add").arg(20).arg(22);
         let rows = block_on(pair.channel.call_values(vec![pair.j, pair.r], add, options.clone()));

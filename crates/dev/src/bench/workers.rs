@@ -5,7 +5,7 @@ use super::hosts::{self, Hosts};
 use super::load::{Instruction, Report};
 use super::machine;
 use super::process::{Process, WorkerSpec};
-use crate::args::{MulticastOrder, StackArgs, Transport, WorkerArgs, WorkerRole};
+use crate::args::{MulticastOrder, Transport, WorkerArgs, WorkerRole};
 use rgroups::{Config, ConfigError};
 use rgroups_cli::failure::Failure;
 use rgroups_cli::{join, output};
@@ -255,7 +255,8 @@ fn spec(a: &WorkerArgs, peer: WorkerRole, hosts: &Hosts) -> Result<WorkerSpec, F
         define.push(format!("UDP.mcast_port={}", 20_000 + std::process::id() % 10_000));
     }
     define.extend(a.stack.define.iter().cloned());
-    let stack = StackArgs { define, ..a.stack.clone() };
+    let mut stack = a.stack.clone();
+    stack.define = define;
     Ok(WorkerSpec {
         peer,
         role: peer,
