@@ -103,6 +103,7 @@ pub use net::bind::{
 #[doc(no_inline)]
 pub use pollster::block_on;
 pub use rgroups_core::Endpoint;
+pub use rgroups_core::plan::Tier;
 pub use rgroups_core::services::store::{Availability, Partitions};
 pub use rgroups_core::types::metadata::MetadataError;
 pub use services::coordination::{

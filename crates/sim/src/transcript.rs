@@ -221,9 +221,6 @@ fn write_trace(w: &mut String, t: &Trace, h: &History) -> std::fmt::Result {
         }
         Trace::Purged { of, upto } => write!(w, "purges {} up to {upto}", n(of)),
         Trace::TailRepair { view, step } => write!(w, "{} is {step}", view_id(view, h)),
-        Trace::DeliveryStoppedAt { of, delivered, ahead, .. } => {
-            write!(w, "departed {}: delivered up to {delivered}, out of order {ahead:?}", n(of))
-        }
         Trace::OrderedTailDiscarded { of } => {
             write!(w, "discards the last ordered multicasts of {}", n(of))
         }

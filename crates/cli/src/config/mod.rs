@@ -5,7 +5,7 @@ mod diff;
 use crate::args::{ConfigAction, ConfigArgs, StackArgs, StackFormat};
 use crate::failure::{Failure, finding};
 use crate::{join, output};
-use rgroups::{Config, ConfigError, ConfigReport, Setting, Severity};
+use rgroups::{Config, ConfigError, ConfigReport, Setting, Severity, Tier};
 use serde_json::json;
 
 /// The stack used without `--config`.
@@ -71,11 +71,14 @@ fn write(file: &rgroups::StackFile, to: StackFormat, json: bool) {
 }
 
 fn check(file: &str, stack: &StackArgs, json: bool) -> Result<u8, Failure> {
-    let (report, protocols) = match try_load(file, stack)? {
-        Ok(config) => (config.report().clone(), config.protocols()),
-        Err(ConfigError::File(report)) => (*report, Vec::new()),
+    let (report, config) = match try_load(file, stack)? {
+        Ok(config) => (config.report().clone(), Some(config)),
+        Err(ConfigError::File(report)) => (*report, None),
         Err(other) => return Err(Failure::config_error(&other)),
     };
+    let protocols = config.as_ref().map(Config::protocols).unwrap_or_default();
+    let tier = config.as_ref().map(Config::tier);
+    let reasons = config.as_ref().map(|c| c.plan().tier_reasons()).unwrap_or_default();
     let n = |s| report.count(s);
     let (errors, warnings, notes) = (n(Severity::Error), n(Severity::Warning), n(Severity::Note));
     if json {
@@ -83,6 +86,7 @@ fn check(file: &str, stack: &StackArgs, json: bool) -> Result<u8, Failure> {
         let object = json!({
             "schema": 1, "file": file, "errors": errors, "warnings": warnings, "notes": notes,
             "protocols": protocols, "findings": findings,
+            "tier": tier.map(Tier::name), "tier_reasons": reasons,
         });
         output::line(&object.to_string());
     } else {
@@ -91,8 +95,22 @@ fn check(file: &str, stack: &StackArgs, json: bool) -> Result<u8, Failure> {
             output::line(text.trim_end());
         }
         output::line(&summary(file, &report, protocols.len()));
+        if let Some(tier) = tier {
+            print_tier(tier, &reasons);
+        }
     }
     Ok(if report.is_refused() { 3 } else { 0 })
+}
+
+fn print_tier(tier: Tier, reasons: &[String]) {
+    let meaning = match tier {
+        Tier::Native => "the protocols of the udp and tcp presets; all guarantees apply",
+        Tier::Compatible => "only JGroups' behaviour and truthful acknowledgements are guaranteed",
+    };
+    output::line(&format!("tier: {tier} ({meaning})"));
+    for reason in reasons {
+        output::line(&format!("  {reason}"));
+    }
 }
 
 fn summary(file: &str, report: &ConfigReport, protocols: usize) -> String {

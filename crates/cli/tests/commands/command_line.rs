@@ -47,6 +47,18 @@ fn invalid_stack_file_exits_with_3_and_lists_all_errors() {
 }
 
 #[test]
+fn config_check_prints_the_tier_and_its_reasons() {
+    for (preset, tier, reasons) in [("udp", "native", 0), ("tcp-new", "compatible", 2)] {
+        let text = run(&["config", "check", preset]).stdout.concat();
+        assert!(text.contains(&format!("tier: {tier}")), "{text}");
+        assert_eq!(text.contains("has NAKACK4"), reasons > 0, "{text}");
+        let object = &run(&["--json", "config", "check", preset]).objects()[0];
+        assert_eq!(object["tier"], tier);
+        assert_eq!(object["tier_reasons"].as_array().map(Vec::len), Some(reasons), "{object}");
+    }
+}
+
+#[test]
 fn missing_stack_file_is_not_announced_as_a_preset() {
     let ended = run(&["chat", "demo", "-c", "nope.xml"]);
     assert_eq!(ended.code, Some(3), "{ended:?}");

@@ -463,6 +463,23 @@ pub(super) fn synchrony(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     }
 }
 
+/// Warns if members retain no delivered messages, without which total order does not survive a
+/// change of sequencer.
+pub(super) fn sequencer(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+    let (cause, remedy) = if plan.find("NAKACK4").is_some() {
+        ("NAKACK4", "use NAKACK2, as in udp.xml and tcp.xml")
+    } else if value::<bool>(plan, "NAKACK2", "discard_delivered_msgs") == Some(true) {
+        ("NAKACK2.discard_delivered_msgs=true", "set it to false")
+    } else {
+        return;
+    };
+    let what = format!(
+        "SEQUENCER with {cause}: when the sequencer changes, members can lose or reorder the \
+         messages of live senders; {remedy}"
+    );
+    problems.push(PlanProblem::Warning { what });
+}
+
 /// Checks the level and the position of COMPRESS.
 pub(super) fn compression(level: u16, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     if level > 9 {

@@ -15,11 +15,13 @@ mod ids;
 mod presets;
 mod problem;
 mod registry;
+mod tier;
 
 pub use config::{ProtocolConfig, ProtocolFactory};
 pub use diag::{DiagConfig, PREFIX as DIAG_PREFIX};
 pub use problem::PlanProblem;
 pub use registry::Registry;
+pub use tier::Tier;
 
 use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::protocols::failure::{FdAll3Config, FdAllConfig};

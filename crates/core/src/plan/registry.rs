@@ -169,7 +169,11 @@ built_in! {
             checks::overrides(self.protocol(), self.overridden(), problems);
         }
     },
-    SequencerConfig => Sequencer,
+    SequencerConfig => Sequencer {
+        fn check(&self, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+            checks::sequencer(plan, problems);
+        }
+    },
     Frag2Config => Frag2,
     Frag3Config => Frag2,
     Frag4Config => Frag2,

@@ -249,11 +249,9 @@ pub enum AppEvent {
         reason: Arc<str>,
     },
     /// It is unknown whether all surviving members deliver the same messages of these former
-    /// members: a survivor could not be queried, or a message that one of them holds could not be
-    /// retrieved.
+    /// members, because tail repair failed or does not cover this view change.
     ///
-    /// Emitted before the view that removes the former members. Emitted after it if this member
-    /// lagged behind the sequencer and discards one of their messages.
+    /// Emitted before the view that removes them.
     FlushIncomplete {
         /// The former members.
         of: Vec<Uuid>,

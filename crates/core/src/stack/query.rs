@@ -188,24 +188,9 @@ pub enum Query<'a> {
     MaxPayload(&'a Reply<u64>),
     /// The member that orders multicasts; `None` before the first view (total order).
     Sequencer(&'a Reply<Option<Uuid>>),
-    /// Whether a multicast may have been sent while `of`, which is not in the view, was still a
-    /// member (GMS). SEQUENCER asks when it discards a message of `of`, because other members may
-    /// then have delivered it.
-    ///
-    /// This is the case if this member installed the view without `of` ahead of multicasts that
-    /// were sent before that view's announcement. It is also the case if the next view id is more
-    /// than one above the installed one: `of` may have joined and left in the views between them,
-    /// which this member never installs.
-    PrecedesRemoval {
-        /// The removed member.
-        of: Uuid,
-        /// The sender of the multicast.
-        src: Uuid,
-        /// The sequence number of the multicast.
-        seqno: i64,
-        /// Receives the result.
-        reply: &'a Reply<bool>,
-    },
+    /// Whether this non-member may have joined and left in views that the local member skips (GMS).
+    /// Other members may then have delivered its ordered messages.
+    InSkippedView(Uuid, &'a Reply<bool>),
     /// The sender and first sequence number of each partly received multicast (fragmentation).
     PartlyReceived(&'a Reply<BTreeSet<(Uuid, i64)>>),
     /// Whether a multicast was delivered out of order, ahead of an earlier one of its sender

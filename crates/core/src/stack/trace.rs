@@ -195,27 +195,14 @@ pub enum Trace {
         /// The step.
         step: &'static str,
     },
-    /// A member that retains no delivered messages stopped delivering the multicasts of a member
-    /// that is being removed. The surviving members compare this position.
-    DeliveryStoppedAt {
-        /// The pending view.
-        view: ViewId,
-        /// The member that it removes.
-        of: Uuid,
-        /// Every sequence number up to this one was delivered.
-        delivered: i64,
-        /// The higher sequence numbers that were delivered out of band.
-        ahead: Vec<i64>,
-    },
     /// It is unknown whether all surviving members deliver the same messages of these former
-    /// members: a survivor could not be queried, or a message that one of them held could not be
-    /// retrieved. Every member that applies such a decision emits this event.
+    /// members, because tail repair failed or does not cover this view change.
     FlushIncomplete {
         /// The former members.
         of: Vec<Uuid>,
     },
-    /// This member installed a view ahead of the sequencer's stream, and then discarded a message
-    /// of a removed member that was ordered before that view. The application gets `FlushIncomplete`.
+    /// This member discarded an ordered message whose author was only in views that it skipped. The
+    /// application gets `FlushIncomplete`.
     OrderedTailDiscarded {
         /// The removed member.
         of: Uuid,

@@ -57,13 +57,6 @@ pub fn repairs_tails(m: Uuid) -> bool {
     capabilities(m) & TAIL_REPAIR != 0
 }
 
-/// Returns whether `a` and `b` exchange reports about the tails of departed members. Members that
-/// retain messages repair the differences; members that retain none only detect them.
-#[must_use]
-pub fn exchange_tail_reports(a: Uuid, b: Uuid) -> bool {
-    is_rgroups(a) && is_rgroups(b) && repairs_tails(a) == repairs_tails(b)
-}
-
 /// The member supports reference digests: stability reports that list sequence numbers in view
 /// order, without addresses.
 pub const REFERENCE_DIGESTS: u32 = 2;

@@ -10,6 +10,7 @@ mod scale;
 mod shrink;
 
 use crate::args::{ScenarioOptions, SimAction, SimArgs};
+use rgroups::Tier;
 use rgroups_cli::failure::Failure;
 use rgroups_cli::output;
 use rgroups_sim::explore::{Exploration, Limits, Scenario, Victim};
@@ -167,9 +168,23 @@ fn run_seeds(
             t.time.as_secs_f64()
         ));
     }
+    report_tiers(&summary, json);
     let reached = checks::report(&summary.tally, floors.as_ref(), json);
     coverage::report(&summary.coverage, coverage, json);
     Ok(if failed == 0 && reached { 0 } else { 6 })
+}
+
+/// Prints the number of runs and failures in each support tier.
+fn report_tiers(summary: &swarm::Summary, json: bool) {
+    for tier in Tier::ALL {
+        let seeds = summary.seeds_in(tier);
+        let failed = summary.failures_in(tier);
+        if json {
+            output::object("tier", json!({"tier": tier.name(), "seeds": seeds, "failed": failed}));
+        } else {
+            output::line(&format!("{tier} tier: {seeds} seeds, {failed} failed"));
+        }
+    }
 }
 
 /// Prints the violations of a failing seed, and the commands that replay and shrink it.
@@ -179,11 +194,14 @@ fn report(outcome: &Outcome, replay: &str, json: bool) {
     }
     let violations: Vec<String> = outcome.violations.iter().map(ToString::to_string).collect();
     if json {
-        let o = json!({"seed": outcome.seed, "violations": violations, "replay": replay});
+        let o = json!({
+            "seed": outcome.seed, "tier": outcome.tier.name(), "violations": violations,
+            "replay": replay,
+        });
         output::object("failure", o);
     } else {
         for v in violations {
-            output::line(&format!("seed {}: {v}", outcome.seed));
+            output::line(&format!("seed {} ({}): {v}", outcome.seed, outcome.tier));
         }
         output::line(&format!("  {replay}"));
         if let Some(options) =

@@ -44,7 +44,7 @@ use crate::types::error::{ConfigError, ConnectError};
 use crate::{ConfigReport, Severity};
 use rgroups_core::Endpoint;
 
-use rgroups_core::plan::{DIAG_PREFIX, PlanProblem, ProtocolConfig, StackPlan};
+use rgroups_core::plan::{DIAG_PREFIX, PlanProblem, ProtocolConfig, StackPlan, Tier};
 use rgroups_core::protocols::discovery::{LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
 use rgroups_core::protocols::reliable::Nakack2Config;
 use rgroups_core::protocols::rsvp::RsvpConfig;
@@ -110,27 +110,6 @@ impl Config {
         Self::from_plan(StackPlan::tcp(initial_hosts))
     }
 
-    /// Like [`Config::udp`], but limits senders with windows of unacknowledged messages instead of
-    /// credits.
-    ///
-    /// The stack corresponds to JGroups' `udp-new.xml` and interoperates with it. Receivers do not
-    /// retain messages for retransmission to other members, so the last messages of a crashed
-    /// member may reach only some of the surviving members.
-    #[must_use]
-    pub fn udp_new() -> Self {
-        Self::from_plan(StackPlan::udp_new())
-    }
-
-    /// Like [`Config::tcp`], but limits senders with windows of unacknowledged messages instead of
-    /// credits.
-    ///
-    /// The stack corresponds to JGroups' `tcp-new.xml` and interoperates with it. As with
-    /// [`Config::udp_new`], receivers do not retain messages for other members.
-    #[must_use]
-    pub fn tcp_new(initial_hosts: impl IntoIterator<Item = Endpoint>) -> Self {
-        Self::from_plan(StackPlan::tcp_new(initial_hosts))
-    }
-
     /// Returns a preset for tests and demonstrations, in which all members run in this process and
     /// no socket is opened.
     #[must_use]
@@ -188,6 +167,14 @@ impl Config {
     #[must_use]
     pub fn report(&self) -> &ConfigReport {
         &self.report
+    }
+
+    /// Returns the support tier of the stack, which determines the
+    /// [guarantees](https://github.com/rgroups/rgroups/blob/main/docs/reference/guarantees.md#support-tiers)
+    /// that apply. `rgroups config check` also prints the reasons.
+    #[must_use]
+    pub fn tier(&self) -> Tier {
+        self.plan.tier()
     }
 
     /// Returns the stack plan.
@@ -268,8 +255,14 @@ impl Config {
     ///
     /// # Errors
     ///
-    /// Fails if the stack has none of FRAG2, FRAG3 and FRAG4.
+    /// Fails if the stack has none of FRAG2, FRAG3 and FRAG4. Also fails if it has NAKACK4
+    /// (`udp-new.xml`, `tcp-new.xml`), with which a change of sequencer can lose messages.
     pub fn with_total_order(mut self) -> Result<Self, ConfigError> {
+        if self.plan.find("NAKACK4").is_some() {
+            let problem = "total order needs NAKACK2: with NAKACK4, a change of sequencer can lose \
+                           the messages of live senders; start from the udp or tcp preset";
+            return Err(ConfigError::Stack(vec![problem.to_owned()]));
+        }
         let above = self.plan.fragmentation();
         if self.plan.find("SEQUENCER").is_some() {
             return Ok(self);

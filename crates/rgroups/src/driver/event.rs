@@ -27,17 +27,14 @@ pub enum Event {
     ///
     /// The event precedes the view that removes the member. Without it, all survivors deliver the
     /// same messages of that member.
-    ///
-    /// - With NAKACK4 (`udp-new`, `tcp-new`), survivors cannot retransmit messages to each other.
-    ///   They compare their deliveries, and all of them receive this event if these differ.
+    /// - With NAKACK4 (`udp-new.xml`, `tcp-new.xml`), and in total order with a JGroups member, the
+    ///   survivors reach no agreement. Unless only one member survives, the event precedes every
+    ///   removal, including a graceful leave, whether or not a message was lost.
     /// - In total order, the messages of a removed sequencer include those that it ordered for
     ///   other members. A JGroups member that survives the sequencer may deliver those in a
     ///   different order.
-    /// - In total order with NAKACK4, the ordered messages of any other removed member are not
-    ///   compared. A survivor that lags behind the sequencer discards them and receives this event
-    ///   at that moment, after the view.
-    /// - The event also names a sequencer that a merge replaces, although it remains a member. Its
-    ///   subgroup may differ in the last messages that it ordered.
+    /// - With NAKACK4, the event also names a sequencer that a merge replaces, although it remains
+    ///   a member. Its subgroup may differ in the last messages that it ordered.
     /// - The event can name a member that was only in views that this member skipped. That member's
     ///   ordered messages are not delivered here.
     FlushIncomplete {

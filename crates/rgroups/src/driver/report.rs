@@ -10,7 +10,7 @@ use crate::types::stats::{Credit, ForeignTraffic, Inspection, Stability, Suspici
 use rgroups_core::Rejection;
 use rgroups_core::node::Node;
 use rgroups_core::stack::query::CreditAccount;
-use rgroups_core::types::foreign_traffic;
+use rgroups_core::types::{capabilities, foreign_traffic};
 use rgroups_core::{
     DropReason, Pool, Query, Time, {self as core},
 };
@@ -223,10 +223,14 @@ pub(crate) fn network(shared: &Shared, notice: core::stack::app::NetworkNotice) 
 
 /// Logs that the surviving members may disagree on the last messages of the excluded members `of`.
 pub(crate) fn flush_incomplete(shared: &Shared, of: &[Address]) {
-    log!(warn, shared, code = "RG0415";
-        "the surviving members may not all have the same last messages from excluded members: {}",
-        shared.labels(of)
-    );
+    let text =
+        "the surviving members may not all have the same last messages from excluded members";
+    if capabilities::repairs_tails(shared.local.0) {
+        log!(warn, shared, code = "RG0415"; "{text}: {}", shared.labels(of));
+    } else {
+        // Without tail repair this applies to every removal, and indicates no fault.
+        log!(debug, shared, code = "RG0415"; "{text}: {}", shared.labels(of));
+    }
 }
 
 /// Logs that the leave stopped waiting for undelivered messages, and stores the error for the

@@ -1,6 +1,6 @@
 //! Loading configurations from XML and TOML files.
 
-use rgroups::{Config, ConfigError, ConfigLoader, Setting, Severity};
+use rgroups::{Config, ConfigError, ConfigLoader, Setting, Severity, Tier};
 use rgroups_core::plan::StackPlan;
 
 fn loader() -> ConfigLoader {
@@ -392,5 +392,33 @@ fn protocols_of_add_ons_and_older_versions_are_known() {
     for name in ["google.GOOGLE_PING2", "raft.NO_DUPES", "CENTRAL_LOCK"] {
         let report = refusal(&loader(), &stack(&format!("<{name}/>")));
         assert!(report.contains("RG0105") && !report.contains("RG0100"), "{report}");
+    }
+}
+
+#[test]
+fn total_order_is_refused_with_nakack4() {
+    for name in ["udp-new", "tcp-new"] {
+        let config = loader().load(name).expect("valid");
+        assert_eq!(config.tier(), Tier::Compatible);
+        for refused in [config.clone().with_total_order(), config.with_uniform_order()] {
+            let error = refused.expect_err("NAKACK4 has no tail repair").to_string();
+            assert!(error.contains("total order needs NAKACK2"), "{error}");
+        }
+    }
+}
+
+#[test]
+fn file_with_sequencer_and_no_tail_repair_loads_with_a_warning() {
+    let native = stack("<MFC/><UFC/><SEQUENCER/>");
+    let nakack4 = native.replace("pbcast.NAKACK2", "NAKACK4").replace("<pbcast.STABLE/>", "");
+    let discarding = native.replace("NAKACK2", "NAKACK2 discard_delivered_msgs='true'");
+    for (xml, tier) in
+        [(native, Tier::Native), (nakack4, Tier::Compatible), (discarding, Tier::Compatible)]
+    {
+        let config = loader().load_xml(&xml).expect("valid");
+        let warnings = messages(&config, Severity::Warning);
+        let warns = warnings.iter().any(|w| w.starts_with("SEQUENCER with NAKACK"));
+        assert_eq!(config.tier(), tier);
+        assert_eq!(warns, tier == Tier::Compatible, "{warnings:?}");
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rgroups::security::{AuthPeer, Authenticator, auth_protocol};
 use rgroups::testing::TestNet;
 use rgroups::{Channel, Config, Message, block_on};
+use rgroups_core::plan::StackPlan;
 use std::time::Duration;
 
 fn with(config: &Config, protocol: &str, settings: &[(&str, &str)]) -> Config {
@@ -151,7 +152,7 @@ fn encrypted_groups_survive_loss_merges_and_crashes() {
     let keyed = Config::udp().with_cluster_key(rgroups::security::ClusterKey::generate().unwrap());
     let configs = [
         asym(&Config::udp()),
-        x509(&asym(&Config::udp_new()), "v"),
+        x509(&asym(&Config::from_plan(StackPlan::udp_new())), "v"),
         sym(&Config::udp(), "myKey"),
         keyed,
     ];

@@ -2,6 +2,7 @@
 
 use rgroups::testing::{Host, TestNet};
 use rgroups::{Channel, Config, Diagnose, Observer, Partitions};
+use rgroups_core::plan::StackPlan;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -38,7 +39,9 @@ async fn voters(hosts: &[Host]) -> Vec<Channel> {
 fn observing_leaves_groups_of_any_stack_unchanged() {
     let without_merge3 = Config::from_plan(Config::udp().plan().clone().without("MERGE3"));
     let total_order = Config::udp().with_total_order().unwrap();
-    for config in [Config::udp(), Config::udp_new(), total_order, without_merge3] {
+    for config in
+        [Config::udp(), Config::from_plan(StackPlan::udp_new()), total_order, without_merge3]
+    {
         TestNet::run(1, async |net| {
             let builder = |name| net.host(name).builder_with(config.clone());
             let a = builder("a").join(CLUSTER).await.unwrap();

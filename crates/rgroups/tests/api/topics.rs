@@ -7,6 +7,7 @@ use rgroups::rpc::Method;
 use rgroups::testing::TestNet;
 use rgroups::topic::{Subscription, Topic, TopicError};
 use rgroups::{Channel, Config, Event, Message};
+use rgroups_core::plan::StackPlan;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
@@ -152,8 +153,8 @@ fn stalled_subscription_blocks_the_publisher_and_is_logged_by_its_member() {
     // The window of NAKACK4 is 6,000 messages or 16 MB.
     for (config, count, len) in [
         (Config::udp(), BEYOND_CREDIT, 50_000),
-        (Config::udp_new(), 700, 50_000),
-        (Config::udp_new(), 7_000, 0),
+        (Config::from_plan(StackPlan::udp_new()), 700, 50_000),
+        (Config::from_plan(StackPlan::udp_new()), 7_000, 0),
     ] {
         simulate(async |net| {
             let name = format!("subscriber of {count} messages");
@@ -199,12 +200,11 @@ fn unread_events_are_logged_by_their_member() {
 
 #[test]
 fn small_and_fragmented_messages_arrive_in_order_on_every_stack() {
-    let total_order = |config: Config| config.with_total_order().unwrap();
     for config in [
         Config::udp(),
-        Config::udp_new(),
-        total_order(Config::udp()),
-        total_order(Config::udp_new()),
+        Config::from_plan(StackPlan::udp_new()),
+        Config::udp().with_total_order().unwrap(),
+        Config::from_plan(StackPlan::udp_new()).insert_above("GMS", "SEQUENCER").unwrap(),
     ] {
         simulate(async |net| {
             let [a, b, _without_subscription] = start_with(&net, &config).await;

@@ -302,9 +302,13 @@ fn gap(
     if both.iter().any(|member| h.departure_of(*member).is_some_and(|i| i < at_rest_index)) {
         return None;
     }
-    let exemption = both
-        .iter()
-        .find_map(|member| divergence_exemption(h, *member, snapshot_index..at_rest_index));
+    let divergence = |sender| {
+        both.iter().find_map(|member| {
+            divergence_exemption(h, *member, snapshot_index..at_rest_index, sender, ordered)
+        })
+    };
+    let exemptions: BTreeMap<Incarnation, Option<Exemption>> =
+        h.all_incarnations().map(|sender| (sender, divergence(sender))).collect();
     let requester_messages: BTreeSet<MessageId> =
         known_multicasts(h, request.requester_id, at_rest_index).into_iter().collect();
     let later = h
@@ -335,6 +339,7 @@ fn gap(
         (ordered && delivered && reported).then_some(Exemption::OrderedTwiceAcrossMerge)
     };
     let is_lost = |m: &MessageId| {
+        let exemption = exemptions[&h.message(*m).sender];
         let exemption = if requester_messages.contains(m) {
             exemption
         } else {
@@ -347,19 +352,24 @@ fn gap(
     Some(request.violation(h, "I2", &text))
 }
 
-/// Returns the exemption under which a member may deliver different multicasts than the others
-/// `during` these history indices.
+/// Returns the exemption under which a member may deliver other multicasts of `sender` than the
+/// other members `during` these history indices.
 fn divergence_exemption(
     h: &History,
     member: Incarnation,
     during: std::ops::Range<usize>,
+    sender: Incarnation,
+    ordered: bool,
 ) -> Option<Exemption> {
-    h.entries_of(member).filter(|(i, _)| during.contains(i)).find_map(|(_, f)| match &f.event {
+    h.entries_of(member).filter(|(i, _)| during.contains(i)).find_map(|(i, f)| match &f.event {
         EventKind::View(v) if v.is_merge() => Some(Exemption::SeparatedMembers),
         EventKind::Rejoining(_) => Some(Exemption::SeparatedMembers),
-        EventKind::Trace(Trace::FlushIncomplete { .. }) => Some(Exemption::FlushIncompleteReported),
+        EventKind::Trace(Trace::FlushIncomplete { .. }) => {
+            super::tails::explains_loss(h, i, sender, ordered)
+                .then_some(Exemption::FlushIncompleteReported)
+        }
         EventKind::Trace(Trace::OrderedTailDiscarded { .. }) => {
-            Some(super::tails::discard_exemption(h, member))
+            Some(Exemption::OrderedInSkippedView)
         }
         _ => None,
     })

@@ -326,8 +326,13 @@ impl<'a> Obligations<'a> {
         end: usize,
     ) -> Option<Exemption> {
         let concerned = [to, self.h.message(m).sender];
-        let reported =
-            |(by, at): &(Incarnation, usize)| concerned.contains(by) && (from..end).contains(at);
+        let explains_loss = |at: usize| {
+            matches!(self.h.entries[at].event, EventKind::Trace(Trace::NotSynchronous { .. }))
+                || super::tails::explains_loss(self.h, at, self.h.message(m).sender, true)
+        };
+        let reported = |(by, at): &(Incarnation, usize)| {
+            concerned.contains(by) && (from..end).contains(at) && explains_loss(*at)
+        };
         let lost = self.goes_through_sequencer(m) && self.disagreements.iter().any(reported);
         lost.then_some(Exemption::LostSequencerTail)
             .or_else(|| self.transfers.exemption(to, m, end))

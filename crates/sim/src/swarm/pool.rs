@@ -3,6 +3,8 @@
 use super::{Outcome, RunSpecSource, Stats, run_seed};
 use crate::coverage::Coverage;
 use crate::oracle::tally::Tally;
+use rgroups_core::plan::Tier;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -12,6 +14,7 @@ use std::sync::{Mutex, PoisonError};
 pub struct Summary {
     /// Number of seeds run.
     pub seeds: u64,
+    seeds_by_tier: BTreeMap<Tier, u64>,
     /// The outcomes of the failing seeds, sorted by seed.
     pub failures: Vec<Outcome>,
     /// The sum of the statistics of all seeds.
@@ -58,10 +61,23 @@ pub fn run(
 }
 
 impl Summary {
+    /// Returns the number of seeds that ran a stack of `tier`.
+    #[must_use]
+    pub fn seeds_in(&self, tier: Tier) -> u64 {
+        self.seeds_by_tier.get(&tier).copied().unwrap_or(0)
+    }
+
+    /// Returns the number of seeds that failed with a stack of `tier`.
+    #[must_use]
+    pub fn failures_in(&self, tier: Tier) -> usize {
+        self.failures.iter().filter(|o| o.tier == tier).count()
+    }
+
     fn add(&mut self, mut o: Outcome) {
         self.coverage.add(std::mem::take(&mut o.coverage));
         self.tally.add(&o.tally);
         self.seeds += 1;
+        *self.seeds_by_tier.entry(o.tier).or_default() += 1;
         self.total.messages += o.stats.messages;
         self.total.deliveries += o.stats.deliveries;
         self.total.views += o.stats.views;

@@ -18,6 +18,7 @@ use crate::oracle::tally::Tally;
 use crate::oracle::time_bounds::TimeBounds;
 use crate::oracle::{Conditions, Violation, determinism, tally};
 use crate::store::{Lock, StoreCall, StoreRequest, StoreSetup};
+use rgroups_core::plan::Tier;
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::Wait;
 use rgroups_core::services::store::CounterAction;
@@ -30,6 +31,8 @@ use std::collections::BTreeSet;
 pub struct Outcome {
     /// The seed.
     pub seed: u64,
+    /// The support tier of the stack. Violations fail the run in either tier.
+    pub tier: Tier,
     /// The violations. Empty if the seed passed.
     pub violations: Vec<Violation>,
     /// The hash of the transcript, used to check determinism.
@@ -112,9 +115,10 @@ pub fn check_packet_size_independence(c: &Configuration) -> Vec<Violation> {
 /// Runs a configuration. The returned transcript is empty unless `keep_lines` is set.
 #[must_use]
 pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<String>) {
+    let tier = c.plan().tier();
     if let Err(why) = c.validate() {
         let violations = vec![Violation::new("PLAN", why)];
-        return (Outcome { seed: c.seed, violations, ..Outcome::default() }, Vec::new());
+        return (Outcome { seed: c.seed, tier, violations, ..Outcome::default() }, Vec::new());
     }
     crate::panics::silence();
     let Run { cluster, ping_store_violation, .. } = execute(c, keep_lines);
@@ -130,7 +134,10 @@ pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<S
     let hash = cluster.transcript().hash();
     let lines = cluster.transcript().lines().to_vec();
     let coverage = cluster.coverage();
-    (Outcome { seed: c.seed, violations, transcript_hash: hash, stats, coverage, tally }, lines)
+    (
+        Outcome { seed: c.seed, tier, violations, transcript_hash: hash, stats, coverage, tally },
+        lines,
+    )
 }
 
 /// Runs all phases. Those after convergence are skipped if the members do not converge.

@@ -1,6 +1,7 @@
 //! Tests of the swarm itself.
 
 use super::*;
+use rgroups_core::plan::Tier;
 
 /// Asserts that `seeds` violate no invariant with this fault profile and no optional features.
 fn assert_profile_passes(profile: Profile, members: usize, seeds: std::ops::Range<u64>) {
@@ -170,4 +171,15 @@ fn profile_names_round_trip() {
         assert_eq!(p.name().parse(), Ok(p));
     }
     assert!("lossi".parse::<Profile>().is_err());
+}
+
+#[test]
+fn runs_and_failures_are_counted_per_tier() {
+    let native = RunSpec::new(Profile::Lan, 2);
+    let compatible = RunSpec { stack: Stack::WindowBased, ..native.clone() };
+    // NAKACK4 does not support view synchrony, so this run fails.
+    let failing = RunSpec { vsync: true, ..compatible.clone() };
+    let summary = run(1..4, &[native, compatible, failing], 1, &|_| true);
+    assert_eq!(Tier::ALL.map(|tier| summary.seeds_in(tier)), [1, 2]);
+    assert_eq!(Tier::ALL.map(|tier| summary.failures_in(tier)), [0, 1]);
 }

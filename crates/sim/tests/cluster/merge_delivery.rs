@@ -314,7 +314,7 @@ fn crash_on_nakack4(plan: StackPlan, dead: &str, missed: bool) -> Cluster {
 }
 
 #[test]
-fn nakack4_reports_incomplete_flush_only_if_tails_differ() {
+fn nakack4_reports_incomplete_flush_whether_or_not_tails_differ() {
     let plan = with_small_limits(StackPlan::udp_new());
     for (plan, dead, other) in [(plan.clone(), "B", "A"), (ordered(plan), "A", "B")] {
         for missed in [false, true] {
@@ -322,7 +322,7 @@ fn nakack4_reports_incomplete_flush_only_if_tails_differ() {
             assert_eq!(delivered(&c, other) != delivered(&c, "C"), missed);
             assert_eq!(
                 [other, "C"].map(|name| flush_incomplete(&c, name)),
-                [missed; 2],
+                [true; 2],
                 "{dead} died"
             );
         }
@@ -495,7 +495,7 @@ fn large_message_at_merge_is_delivered_or_unacknowledged() {
 }
 
 #[test]
-fn nakack4_reports_discarded_ordered_tail() {
+fn nakack4_event_covers_discarded_ordered_tail() {
     for (lags, sender) in [(true, "B"), (true, "D"), (false, "B")] {
         let mut c =
             group(1, ordered(with_small_limits(StackPlan::udp_new())), &["A", "B", "C", "D"]);
@@ -516,10 +516,10 @@ fn nakack4_reports_discarded_ordered_tail() {
         assert_eq!(delivered(&c, "C").is_empty(), discards);
         let events = ["A", "C", "D"].map(|name| {
             let is_event = |event: &&EventKind| {
-                matches!(event, EventKind::Trace(Trace::OrderedTailDiscarded { .. }))
+                matches!(event, EventKind::Trace(Trace::FlushIncomplete { .. }))
             };
             entries(&c, name).filter(is_event).count()
         });
-        assert_eq!(events, [0, usize::from(discards), 0], "{lags}, {sender}");
+        assert_eq!(events, [1; 3], "{lags}, {sender}");
     }
 }

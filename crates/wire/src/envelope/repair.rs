@@ -64,11 +64,6 @@ pub struct Commit {
 }
 
 impl WindowSummary {
-    /// Returns whether exactly the messages of `delivery_set` were delivered.
-    pub fn has_delivered(&self, delivery_set: &DeliverySet) -> bool {
-        self.delivered == delivery_set.upto && self.ahead == delivery_set.ahead
-    }
-
     /// Returns the sequence number up to which this member can supply the messages after `n`.
     ///
     /// Returns `None` if the member lacks message `n + 1`. That includes a member whose window

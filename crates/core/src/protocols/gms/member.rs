@@ -4,12 +4,12 @@
 use super::admissions::Admissions;
 use super::last_merge::may_have_missed_merge;
 use super::payload::{DeltaError, ViewAnnouncement};
+use super::unrepaired::report_unrepaired_tails;
 use super::view_recovery::ViewRecovery;
 use super::{Gms, MAX_EXCLUDED, Role, VIEW_RECOVERY, payload};
 #[cfg(feature = "mutants")]
 use crate::stack::mutants::Mutant;
 use crate::types::capabilities;
-use crate::types::message::multicast_seqno;
 use crate::{
     Cx, Digest, Dir, DropReason, GroupChange, MembershipEvent, Message, Query, StabilityEvent,
     Time, Uuid, View,
@@ -83,9 +83,6 @@ impl Gms {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         };
         let id = announced.id();
-        if let Some(seqno) = multicast_seqno(msg) {
-            self.overtaking.on_announcement(id, src, seqno);
-        }
         if src == cx.local() {
             return self.on_own_announcement(id);
         }
@@ -220,6 +217,7 @@ impl Gms {
         self.view_start_digest = self.start_digest_of(&view, &windows, cx);
         let previous = self.view.replace(Arc::clone(&view));
         if let Some(previous) = previous.as_deref() {
+            report_unrepaired_tails(previous, &view, cx);
             self.check_synchrony(previous, &view, cx);
         }
         assert!(

@@ -17,7 +17,7 @@
 //! - [`merging`], [`merge_plan`], [`subgroup`]: merging partitions.
 //! - [`pending`]: views that wait for tail repair.
 //! - [`synchrony`]: view synchrony.
-//! - [`overtaking`]: views that overtake multicasts.
+//! - [`unrepaired`]: reporting view changes that tail repair does not cover.
 //! - [`batches`], [`holding`]: incoming batches, and unicasts that arrive before their sender's
 //!   view.
 //! - [`payload`]: message encoding.
@@ -36,7 +36,6 @@ mod leaving;
 mod member;
 mod merge_plan;
 mod merging;
-mod overtaking;
 mod payload;
 mod pending;
 mod requests;
@@ -45,6 +44,7 @@ mod succession;
 mod synchrony;
 #[cfg(test)]
 mod tests;
+mod unrepaired;
 mod view_recovery;
 
 use self::admissions::Admissions;
@@ -188,9 +188,6 @@ pub struct Gms {
     evictions: Vec<Eviction>,
     /// The last accepted merged view, kept for members that missed it.
     last_merge: Option<LastMerge>,
-    /// Tracks which of the coordinator's multicasts were sent before a view, but arrive after this
-    /// member has accepted that view.
-    overtaking: overtaking::OvertakeTracker,
     /// Outstanding acknowledgements of the last view that this member announced.
     acks: Option<AckRound>,
     /// As coordinator: the digest sent to each joiner, kept until the joiner acknowledges a view.
@@ -277,7 +274,6 @@ impl Gms {
             leave_responses: LeaveResponses::default(),
             evictions: Vec::new(),
             last_merge: None,
-            overtaking: overtaking::OvertakeTracker::default(),
             acks: None,
             outstanding_acks: BTreeMap::new(),
             merging: None,
@@ -605,11 +601,8 @@ impl Protocol for Gms {
                 let in_latest = self.latest_view().is_some_and(|v| !v.is_merge() && v.contains(*m));
                 reply.send(in_latest && !self.is_member(*m))
             }
-            Query::PrecedesRemoval { of, src, seqno, reply } => {
-                reply.send(match self.excluded.contains(of) {
-                    true => self.overtaking.is_overtaken(*src, *seqno),
-                    false => self.skips_view_of(*of),
-                })
+            Query::InSkippedView(m, reply) => {
+                reply.send(!self.excluded.contains(m) && self.skips_view_of(*m))
             }
             Query::HeldForView(from, reply) => {
                 reply.send(self.held.holds(*from) || self.has_deferred(*from))

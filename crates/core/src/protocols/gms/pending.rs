@@ -14,7 +14,7 @@ use super::{Gms, payload};
 use crate::types::capabilities;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::wire::{ProtId, SeqnoPair};
-use crate::{Batch, Cx, Dir, FlushEvent, Message, Query, Uuid, View, ViewId};
+use crate::{Batch, Cx, Dir, FlushEvent, Message, Uuid, View, ViewId};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -116,19 +116,11 @@ impl Gms {
         }
         let local = cx.local();
         let Some(current) = self.view.as_deref() else { return false };
-        let stays = |m: &Uuid| *m != local && view.contains(*m);
-        // JGroups members cannot take part in tail repair, so it is normally skipped if all other
-        // survivors are JGroups members. The exception is a departing coordinator in a stack with
-        // SEQUENCER. Its last multicasts relay messages of surviving members, so repair still runs
-        // in order to report their possible loss.
-        let ordered = cx.ask_above(|reply| Query::Sequencer(reply)).is_some()
-            && !view.contains(current.coordinator());
-        capabilities::is_rgroups(local)
+        let takes_part =
+            |m: &Uuid| *m != local && view.contains(*m) && capabilities::repairs_tails(*m);
+        capabilities::repairs_tails(local)
             && current.members.iter().any(|m| !view.contains(*m))
-            && current
-                .members
-                .iter()
-                .any(|m| stays(m) && (ordered || capabilities::exchange_tail_reports(local, *m)))
+            && current.members.iter().any(takes_part)
     }
 
     /// Installs an accepted view, either now or after tail repair. `from` is the member that
@@ -143,13 +135,6 @@ impl Gms {
     ) {
         if let ReceiveWindowUpdate::Merge(digest) = &windows {
             self.last_merge = LastMerge::of(&view, digest);
-        }
-        let removes =
-            self.latest_view().is_some_and(|v| v.members.iter().any(|m| !view.contains(*m)));
-        // Record whether the view has arrived ahead of the coordinator's earlier multicasts. That
-        // is unnecessary for a synchronous view, which is installed only after those multicasts.
-        if removes && !is_synchronous(&view) && view.coordinator() != cx.local() {
-            self.overtaking.on_removal(view.id, self.pending.is_some());
         }
         let replaced = self.pending.take();
         let mut announcers = BTreeSet::new();

@@ -318,9 +318,8 @@ impl Sequencer {
         let mut senders: BTreeSet<Uuid> =
             awaiting_joiner_view.iter().filter_map(|m| Some(origin(src, m)?.0)).collect();
         senders.extend(self.delivering.buffered_authors(view, cx.local()));
-        let mut of: Vec<Uuid> =
+        let of: Vec<Uuid> =
             senders.into_iter().filter(|m| before.contains(*m) && !view.contains(*m)).collect();
-        of.extend(merge_truncates_stream(before, view, cx.local()).then_some(src));
         if !of.is_empty() {
             cx.trace(|| Trace::FlushIncomplete { of: of.clone() });
             cx.notify_app(AppEvent::FlushIncomplete { of });
@@ -425,7 +424,7 @@ impl Sequencer {
         let partial = is_non_final_fragment(&m);
         if !self.accept(sender, seqno, flush_ack, partial, cx) {
             if let Some(ordered) = ordered {
-                self.record_if_ordered_before_removal(sender, ordered, partial, cx);
+                self.record_if_ordered_in_skipped_view(sender, ordered, partial, cx);
                 // Report the seqno as skipped only if the message is never delivered here: it
                 // disabled loopback, its author has left, or its first copy was discarded. Any
                 // other rejected message is a duplicate of a delivered one.
@@ -442,13 +441,13 @@ impl Sequencer {
         }
     }
 
-    /// Raises `FlushIncomplete` if a discarded message was ordered before the view that removed its
-    /// sender. Members that did not lag behind the sequencer have delivered it.
+    /// Raises `FlushIncomplete` if a discarded message may have been ordered in a view that this
+    /// member skips. Members that installed that view have delivered it.
     ///
     /// The message therefore has its position in the total order, and is recorded as seen. If a
     /// merge brings the sender back and it forwards the message again, this member drops that copy
     /// as the others do, instead of delivering it at a later position.
-    fn record_if_ordered_before_removal(
+    fn record_if_ordered_in_skipped_view(
         &mut self,
         sender: Uuid,
         ordered: Ordered,
@@ -458,13 +457,7 @@ impl Sequencer {
         if cx.is_member(sender) || self.delivering.seen.has(sender, ordered.sender_seqno) {
             return;
         }
-        let precedes_removal = cx.ask_below(|reply| Query::PrecedesRemoval {
-            of: sender,
-            src: ordered.by,
-            seqno: ordered.sequencer_seqno,
-            reply,
-        });
-        if !precedes_removal.unwrap_or(false) {
+        if !cx.ask_below(|reply| Query::InSkippedView(sender, reply)).unwrap_or(false) {
             return;
         }
         // A fragmented message counts as ordered only with its last fragment.
@@ -525,21 +518,6 @@ impl Sequencer {
         let epoch = self.delivering.accounts.number(src, receipt.epoch);
         Receipt { pool: Pool::Ordered, epoch, ..receipt }
     }
-}
-
-/// Returns whether `view` is a merge that ends the sequencer's stream for this subgroup without an
-/// agreement on its last message. That happens if it replaces the sequencer, or if the sequencer
-/// comes from another subgroup. Members that have installed `view` do not deliver the rest of that
-/// stream.
-fn merge_truncates_stream(before: &View, view: &View, local: Uuid) -> bool {
-    let sequencer = before.coordinator();
-    let in_same_partition = |m: Uuid| view.contains(m) && view.from_same_view(local, m);
-    view.is_merge()
-        && view.contains(sequencer)
-        && (view.coordinator() != sequencer || !in_same_partition(sequencer))
-        && capabilities::is_rgroups(sequencer)
-        && !capabilities::repairs_tails(local)
-        && before.members.iter().any(|m| *m != local && in_same_partition(*m))
 }
 
 /// Returns whether `m` is not a member yet and joins with the pending view.

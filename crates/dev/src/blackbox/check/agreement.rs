@@ -152,13 +152,7 @@ impl<'a> ReceiverPair<'a> {
             Notice::NotSynchronous => is_ordered(history, send),
             Notice::Rejoining => true,
         });
-        // With NAKACK4, survivors cannot retransmit the tail to each other, and report
-        // `FlushIncomplete` instead. A survivor that lags behind the sequencer may receive that
-        // event only after the view that removes the sender, so later events also count.
-        let mut later = b.views[at_b + 2..].iter().flat_map(|v| &v.notices).chain(&b.notices);
-        let discarded = is_ordered(history, send)
-            && later.any(|n| matches!(n, Notice::FlushIncomplete(of) if *of == [sender.id]));
-        if exempt || discarded || delivery.view > Some(last) {
+        if exempt || delivery.view > Some(last) {
             return;
         }
         let agrees = b.delivery((sender.id, call.id)).is_some_and(|d| d.view <= Some(at_b));

@@ -16,6 +16,7 @@ use anyhow::Result;
 use coordination::CoordinationLoad;
 use load::Load;
 use log::Log;
+use rgroups::protocol::StackPlan;
 use rgroups::{Address, Channel, Config, Event, Events, Partitions, View, ViewId};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
@@ -140,9 +141,9 @@ fn config(setup: &Setup) -> Result<Config> {
     let hosts = setup.hosts.iter().copied();
     let (mut config, transport) = match setup.scenario.stack {
         Stack::Udp => (Config::udp(), "UDP"),
-        Stack::UdpNew => (Config::udp_new(), "UDP"),
+        Stack::UdpNew => (Config::from_plan(StackPlan::udp_new()), "UDP"),
         Stack::Tcp => (Config::tcp(hosts.map(Into::into)), "TCP"),
-        Stack::TcpNew => (Config::tcp_new(hosts.map(Into::into)), "TCP"),
+        Stack::TcpNew => (Config::from_plan(StackPlan::tcp_new(hosts)), "TCP"),
     };
     config = config.set(transport, "bind_addr", &setup.address.ip().to_string())?;
     config = config.set(transport, "bind_port", &setup.address.port().to_string())?;
@@ -165,6 +166,10 @@ fn config(setup: &Setup) -> Result<Config> {
     Ok(match setup.scenario.ordering {
         Ordering::Fifo => config,
         Ordering::ViewSynchrony => config.set("GMS", "view_synchrony", "true")?,
+        // `with_total_order` refuses NAKACK4, but a stack file can combine it with SEQUENCER.
+        Ordering::Total if config.protocols().contains(&"NAKACK4") => {
+            config.insert_above("GMS", "SEQUENCER")?
+        }
         Ordering::Total => config.with_total_order()?,
     })
 }

@@ -3,7 +3,7 @@
 //!
 //! Before they install the view, the survivors report which multicasts of the departed member they
 //! have, and repair the differences from the copies that they keep. Members that use NAKACK4 keep
-//! no copies, so they can only detect a difference.
+//! no copies, so they must raise the event for every removal.
 //!
 //! False alarms are checked too, as `C11a/event`: raising `FlushIncomplete` is a violation unless
 //! deliveries differed or a documented exemption applied. The statistics count every removal of a
@@ -47,6 +47,10 @@ struct FlushIncompleteEvent {
 }
 
 impl Transition {
+    fn repairs_tails(&self, h: &History) -> bool {
+        capabilities::repairs_tails(h.id(self.incarnation))
+    }
+
     /// Returns the surviving members, including this one. Tail repair needs a report from each.
     fn survivors(&self) -> impl Iterator<Item = Uuid> + '_ {
         self.to.members.iter().copied().filter(|m| self.from.contains(*m))
@@ -148,7 +152,11 @@ impl<'a> TailChecker<'a> {
             )
         });
         let events = cases.filter_map(|(p, removed)| {
-            self.false_alarm(p, removed, &self.transitions_into_same_view(p))
+            if p.repairs_tails(self.h) {
+                self.false_alarm(p, removed, &self.transitions_into_same_view(p))
+            } else {
+                self.wrong_conservative_event(p, &removed)
+            }
         });
         events.chain(discards).collect()
     }
@@ -174,22 +182,17 @@ impl<'a> TailChecker<'a> {
         // A difference is exempt if the two members cannot repair tails for each other, if one
         // reported the tail as incomplete, if they were separated, or if the sequencer explains
         // it.
-        let exemption =
-            if !capabilities::exchange_tail_reports(h.id(p.incarnation), h.id(q.incarnation)) {
-                Some(Exemption::NoTailRepair)
-            } else if reported(p) || reported(q) {
-                Some(Exemption::FlushIncompleteReported)
-            } else if since.is_none() || !had_in_view(p, q) && !had_in_view(q, p) {
-                Some(Exemption::SeparatedMembers)
-            } else if difference.is_some_and(|(m, ..)| self.lost_with_sequencer(m, [p, q])) {
-                Some(Exemption::LostSequencerTail)
-            } else if difference.is_some_and(|(.., lacking_member)| {
-                self.lagged_behind_sequencer(if lacking_member == p.incarnation { p } else { q }, s)
-            }) {
-                Some(Exemption::NoTailRepair)
-            } else {
-                None
-            };
+        let exemption = if !p.repairs_tails(h) || !q.repairs_tails(h) {
+            Some(Exemption::NoTailRepair)
+        } else if reported(p) || reported(q) {
+            Some(Exemption::FlushIncompleteReported)
+        } else if since.is_none() || !had_in_view(p, q) && !had_in_view(q, p) {
+            Some(Exemption::SeparatedMembers)
+        } else if difference.is_some_and(|(m, ..)| self.lost_with_sequencer(m, [p, q])) {
+            Some(Exemption::LostSequencerTail)
+        } else {
+            None
+        };
         let violated = tally::violates("C11a", difference.is_none(), exemption);
         let (m, deliverer, lacking_member) = difference.filter(|_| violated)?;
         let (deliverer, sender, lacking_member) =
@@ -199,28 +202,6 @@ impl<'a> TailChecker<'a> {
             "before view {view}, {deliverer} delivered #{m} of {sender}, but {lacking_member} did not"
         );
         Some(Violation::new("C11a", text))
-    }
-
-    /// Returns whether a survivor without view synchrony reported that it discarded ordered
-    /// messages of `s`, or may have lost the sequencer before it received them.
-    fn lagged_behind_sequencer(&self, p: &Transition, s: Uuid) -> bool {
-        let (h, sequencer) = (self.h, p.from.coordinator());
-        if !self.ordered || capabilities::repairs_tails(h.id(p.incarnation)) || s == sequencer {
-            return false;
-        }
-        let later =
-            || h.entries_of(p.incarnation).filter(|(i, _)| *i >= p.at).map(|(_, f)| &f.event);
-        let same_stream = |event: &&EventKind| match event {
-            EventKind::View(v) => v.coordinator() == sequencer && !v.is_merge(),
-            _ => true,
-        };
-        let caught_up = later().take_while(same_stream).any(|event| match event {
-            EventKind::Delivered { message, multicast: true, .. } => {
-                h.message(*message).ordered && self.sent.get(message).is_some_and(|at| *at > p.at)
-            }
-            _ => false,
-        });
-        !caught_up || h.entries_of(p.incarnation).any(|(_, f)| discarded_tail(&f.event) == Some(s))
     }
 
     /// Checks a `FlushIncomplete` that `incarnation` raised after a view because it discarded an
@@ -262,7 +243,7 @@ impl<'a> TailChecker<'a> {
         tally::violates(
             "C11a/event",
             holds,
-            may_be_hidden.then(|| discard_exemption(h, incarnation)),
+            may_be_hidden.then_some(Exemption::OrderedInSkippedView),
         )
         .then(|| {
             let (name, sender) = (h.name(incarnation), h.name(sender));
@@ -383,7 +364,9 @@ impl<'a> TailChecker<'a> {
         let incarnations: Vec<Incarnation> =
             p.survivors().filter_map(|m| h.incarnation_of(m)).collect();
         let timed_out = incomplete.at >= incomplete.since + MIN_REPORT_WAIT;
-        if p.survivors().any(|m| !capabilities::is_rgroups(m)) {
+        // A JGroups joiner also prevents the view synchrony that total order needs.
+        let is_java = |m: Uuid| !capabilities::is_rgroups(m);
+        if p.survivors().any(is_java) || self.ordered && p.to.members.iter().copied().any(is_java) {
             Some(Exemption::JavaMembers)
         } else if p.survivors().any(|m| p.to.merges_from_different_views(local, m)) {
             Some(Exemption::TailInMerge)
@@ -396,10 +379,6 @@ impl<'a> TailChecker<'a> {
             Some(Exemption::ConcurrentViews)
         } else if self.lacks_common_start(p, incomplete, &incarnations) {
             Some(Exemption::TailWithoutCommonStart)
-        } else if self.last_seqnos_differ(p, incomplete, &incarnations)
-            || self.merge_replaced_sequencer(p, incomplete)
-        {
-            Some(Exemption::NoTailRepair)
         } else {
             None
         }
@@ -506,56 +485,49 @@ impl<'a> TailChecker<'a> {
         }) || may_fail && (all_had_excluded() || incomplete.of.iter().any(lost_in_partition))
     }
 
-    /// Returns whether a member that keeps no copies raised the event for its sequencer, which a
-    /// merge has replaced or brought back from another subgroup.
-    fn merge_replaced_sequencer(&self, p: &Transition, incomplete: &FlushIncompleteEvent) -> bool {
-        let sequencer = p.from.coordinator();
-        self.ordered
-            && !capabilities::repairs_tails(self.h.id(p.incarnation))
-            && p.to.is_merge()
-            && p.to.contains(sequencer)
-            && (p.to.coordinator() != sequencer
-                || p.to.merges_from_different_views(self.h.id(p.incarnation), sequencer))
-            && incomplete.of.contains(&sequencer)
+    /// Checks that a member without tail repair raised `FlushIncomplete` for all `removed` members,
+    /// and for no other member except a sequencer whose stream a merge ended.
+    fn wrong_conservative_event(&self, p: &Transition, removed: &[Uuid]) -> Option<Violation> {
+        let named = p.incomplete.as_ref().map_or(&[][..], |event| &event.of);
+        let holds = removed.iter().all(|m| named.contains(m))
+            && named.iter().all(|m| removed.contains(m) || self.merge_replaced_sequencer(p, *m));
+        tally::violates("C11a/event", holds, None).then(|| {
+            let name = self.h.name(p.incarnation);
+            let view = p.to.id.id;
+            let text =
+                format!("{name} did not report exactly the members that view {view} removes");
+            Violation::new("C11a", text)
+        })
     }
 
-    /// Returns whether survivors that keep no copies stopped at different seqnos of a removed
-    /// member. Seqnos also count multicasts that are not recorded as deliveries, such as fragments
-    /// and RPCs.
-    fn last_seqnos_differ(
-        &self,
-        p: &Transition,
-        incomplete: &FlushIncompleteEvent,
-        incarnations: &[Incarnation],
-    ) -> bool {
-        let last_seqnos = |incarnation: Incarnation, member: Uuid| {
-            let before = self.h.entries_of(incarnation).take_while(|(_, f)| f.at <= incomplete.at);
-            let reported_seqnos = before.filter_map(|(_, f)| match &f.event {
-                EventKind::Trace(Trace::DeliveryStoppedAt { view, of, delivered, ahead })
-                    if *of == member && view.id > p.from.id.id =>
-                {
-                    Some((*delivered, ahead))
-                }
-                _ => None,
-            });
-            reported_seqnos.last()
-        };
-        incomplete.of.iter().any(|member| {
-            let reported_seqnos =
-                incarnations.iter().filter_map(|incarnation| last_seqnos(*incarnation, *member));
-            reported_seqnos.collect::<BTreeSet<_>>().len() > 1
-        })
+    /// Returns whether `m` was the sequencer, and a merge has replaced it or brought it back from
+    /// another subgroup.
+    fn merge_replaced_sequencer(&self, p: &Transition, m: Uuid) -> bool {
+        self.ordered
+            && m == p.from.coordinator()
+            && p.to.is_merge()
+            && (p.to.coordinator() != m
+                || p.to.merges_from_different_views(self.h.id(p.incarnation), m))
     }
 }
 
-/// Returns the exemption under which `incarnation` discards the ordered messages of a removed
-/// member.
-pub(super) fn discard_exemption(h: &History, incarnation: Incarnation) -> Exemption {
-    if capabilities::repairs_tails(h.id(incarnation)) {
-        Exemption::OrderedInSkippedView
-    } else {
-        Exemption::NoTailRepair
+/// Returns whether the `FlushIncomplete` at history index `at` can explain the loss of a multicast
+/// of `sender`.
+///
+/// A member without tail repair raises the event for every removal, so it counts only if it names
+/// `sender` or, if the multicast is `ordered`, the sequencer.
+pub(super) fn explains_loss(h: &History, at: usize, sender: Incarnation, ordered: bool) -> bool {
+    let entry = &h.entries[at];
+    let EventKind::Trace(Trace::FlushIncomplete { of }) = &entry.event else { return false };
+    let Some(member) = entry.incarnation else { return false };
+    if capabilities::repairs_tails(h.id(member)) || of.contains(&h.id(sender)) {
+        return true;
     }
+    // A state transfer delays views but not the trace, so the view that the event ends may come later
+    // in the history.
+    let views = h.views_of(member);
+    let current = views.partition_point(|(i, _)| *i < at).saturating_sub(1);
+    ordered && views[current..].iter().any(|(_, view)| of.contains(&view.coordinator()))
 }
 
 /// Returns the removed member whose ordered message was discarded, if the event reports that.

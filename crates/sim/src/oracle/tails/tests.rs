@@ -210,54 +210,58 @@ fn past_fault_does_not_justify_flush_incomplete() {
     assert_eq!(names(&found), ["C11a"]);
 }
 
-#[test]
-fn flush_incomplete_without_repair_needs_different_seqnos() {
-    let violations = |of_c: (i64, Vec<i64>)| {
-        let mut h = three_members_in_one_view();
-        let view = view(9, B, &[B, C]).id;
-        for (incarnation, (delivered, ahead)) in [(B, (5, Vec::new())), (C, of_c)] {
-            let position = Trace::DeliveryStoppedAt { view, of: id(A), delivered, ahead };
-            push(&mut h, incarnation, EventKind::Trace(position));
+/// Removes B from a group without tail repair. The survivors, of which A is the coordinator, raise
+/// `FlushIncomplete` for `named`.
+fn removal_without_repair(named: &[Incarnation]) -> History {
+    let mut h = History::default();
+    let ids = [1, 2, 3].map(|n| capabilities::tagged(n << 32, 7, 0));
+    for (i, id) in ids.into_iter().enumerate() {
+        h.add_incarnation(Host(i), format!("M{i}"), id);
+    }
+    for member in [A, B, C] {
+        push(&mut h, member, EventKind::View(Arc::new(View::new(3, ids[0], ids))));
+    }
+    for member in [A, C] {
+        if !named.is_empty() {
+            let of = named.iter().map(|m| ids[m.0]).collect();
+            push(&mut h, member, EventKind::Trace(Trace::FlushIncomplete { of }));
         }
-        push(&mut h, B, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
-        [B, C].into_iter().for_each(|member| install(&mut h, member, 9, B, &[B, C]));
-        check(&h).len()
-    };
-    assert_eq!([(5, vec![]), (4, vec![]), (5, vec![7])].map(violations), [1, 0, 0]);
+        push(&mut h, member, EventKind::View(Arc::new(View::new(4, ids[0], [ids[0], ids[2]]))));
+    }
+    h
 }
 
 #[test]
-fn only_discarded_ordered_tails_are_reported() {
-    let violations = |discards: bool, reports: bool| {
-        let mut h = History::default();
-        let ids = [1, 2, 3].map(|n| capabilities::tagged(n << 32, 7, 0));
-        for (i, id) in ids.into_iter().enumerate() {
-            h.add_incarnation(Host(i), format!("M{i}"), id);
-        }
-        let install = |h: &mut History, number, incarnations: &[Incarnation]| {
-            let members: Vec<Uuid> = incarnations.iter().map(|member| ids[member.0]).collect();
-            let view = Arc::new(View::new(number, ids[0], members));
-            incarnations
-                .iter()
-                .for_each(|member| push(h, *member, EventKind::View(Arc::clone(&view))));
-        };
-        install(&mut h, 3, &[A, B, C]);
+fn members_without_repair_must_report_exactly_the_removed_members() {
+    assert!(check(&removal_without_repair(&[B])).is_empty());
+    assert_eq!(check(&removal_without_repair(&[])).len(), 2);
+    assert_eq!(check(&removal_without_repair(&[A, B])).len(), 2);
+}
+
+#[test]
+fn conservative_event_explains_only_losses_of_the_named_sender_or_sequencer() {
+    let explains = |named, sender, ordered| {
+        let h = removal_without_repair(&[named]);
+        explains_loss(&h, h.entries.len() - 2, sender, ordered)
+    };
+    assert!(explains(B, B, false));
+    assert!(explains(A, C, true));
+    assert!(!explains(A, C, false));
+    assert!(!explains(B, C, true));
+}
+
+#[test]
+fn discard_is_a_false_alarm_if_the_member_has_all_messages() {
+    for has_all in [false, true] {
+        let mut h = three_members_in_one_view();
         let tail = send(&mut h, B, None);
         deliver(&mut h, A, tail);
-        if !discards {
+        if has_all {
             deliver(&mut h, C, tail);
         }
-        install(&mut h, 4, &[A, C]);
-        if reports {
-            push(&mut h, C, EventKind::Trace(Trace::OrderedTailDiscarded { of: ids[1] }));
-        }
-        let next = send(&mut h, A, None);
-        deliver(&mut h, C, next);
-        let run = TailChecker::of(&h, true);
-        run.disagreements().len() + run.false_alarms().len()
-    };
-    assert_eq!([violations(true, true), violations(false, false)], [0, 0]);
-    assert_eq!([violations(true, false), violations(false, true)], [1, 1]);
+        push(&mut h, C, EventKind::Trace(Trace::OrderedTailDiscarded { of: id(B) }));
+        assert_eq!(check(&h).len(), usize::from(has_all));
+    }
 }
 
 #[test]

@@ -7,7 +7,6 @@ use super::super::super::retransmit;
 use super::super::ReliableMulticast;
 use super::decision::Reporters;
 use super::{PEER_TIMEOUT, RepairPhase, VIEW_RESEND_DELAY, decision};
-use crate::types::capabilities;
 use crate::wire::Header;
 use crate::wire::envelope::repair::{DeliverySet, Report, WindowSummary};
 use crate::wire::header::NakAckHeader;
@@ -44,21 +43,15 @@ impl ReliableMulticast {
             true => Reporters::All,
             false => Reporters::Some,
         };
-        let repairs = capabilities::repairs_tails(local);
         // Compute delivery sets only for the senders that this member has not decided yet. An
         // existing local decision is final, even if another subgroup decided differently.
         let delivery_sets =
             own.windows.iter().filter(|w| w.delivery_set.is_none()).filter_map(|w| {
                 let others = for_view().filter_map(|(_, (_, r))| r.of(w.of));
                 let summaries: Vec<&WindowSummary> = core::iter::once(w).chain(others).collect();
-                let decide =
-                    if repairs { decision::union_of_reports } else { decision::compare_deliveries };
-                Some((w.of, decide(&summaries, reporters(w.of))?))
+                Some((w.of, decision::union_of_reports(&summaries, reporters(w.of))?))
             });
         let delivery_sets: Vec<(Uuid, DeliverySet)> = delivery_sets.collect();
-        if !repairs {
-            return self.apply_decision(&delivery_sets, cx);
-        }
         let timeout = active.synchrony.as_ref().map_or(PEER_TIMEOUT, |s| s.timeout);
         active.step = RepairPhase::Fetching { delivery_sets, until: cx.now + timeout, attempts: 0 };
         self.decide_survivor_sets(cx);

@@ -59,24 +59,6 @@ pub(super) fn union_of_reports(
     Some(DeliverySet { upto, ahead, certain })
 }
 
-/// Decides for members that retain no delivered messages (NAKACK4), and so can only compare their
-/// deliveries. Returns an earlier decision, or else the messages delivered according to the first
-/// entry of `summaries`. The delivery set is certain if all members delivered the same messages.
-pub(super) fn compare_deliveries(
-    summaries: &[&WindowSummary],
-    reporters: Reporters,
-) -> Option<DeliverySet> {
-    let first = summaries.first()?;
-    let own = DeliverySet {
-        upto: first.delivered,
-        ahead: first.ahead.clone(),
-        certain: reporters != Reporters::Some,
-    };
-    let delivery_set = summaries.iter().find_map(|h| h.delivery_set.clone()).unwrap_or(own);
-    let same = summaries.iter().all(|h| h.delivery_set.is_some() || h.has_delivered(&delivery_set));
-    Some(DeliverySet { certain: delivery_set.certain && same, ..delivery_set })
-}
-
 /// Returns the sequence numbers of `delivery_set` that `window` lacks, truncated if there are many.
 pub(super) fn missing_from_window<'a>(
     window: &'a Window,

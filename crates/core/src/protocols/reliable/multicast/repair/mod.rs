@@ -19,9 +19,6 @@
 //! separately about the members that both sides lost, and the decisions may differ. After a merge,
 //! members from other subgroups are not consulted.
 //!
-//! Members that retain no messages (NAKACK4) run the same exchange, but only compare the messages
-//! they have delivered. The decision is certain if those are the same everywhere (decision 061).
-//!
 //! Every wait is bounded. After [`PEER_TIMEOUT`], the next survivor replaces an unresponsive
 //! decider, and a decider proceeds without an unresponsive survivor. After three times that long, a
 //! member installs the view with the messages it has. Such decisions are marked as not
@@ -48,8 +45,8 @@ use crate::wire::envelope::ranges::is_after;
 use crate::wire::envelope::repair::Report;
 pub(crate) use crate::wire::envelope::repair::{DeliverySet, WindowSummary};
 use crate::{
-    AppEvent, Batch, Cx, Dir, Duration, FlushEvent, Group, Query, Time, TimerKey, Trace, Uuid,
-    View, ViewId,
+    AppEvent, Batch, Cx, Dir, Duration, FlushEvent, Group, Time, TimerKey, Trace, Uuid, View,
+    ViewId,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -67,9 +64,6 @@ const VIEW_RESEND_DELAY: Duration = Duration::from_millis(200);
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of successive deciders.
 const MAX_DECIDERS: usize = 3;
-/// How long a member that retains no messages (NAKACK4) remembers a decision. It gets no STABLE
-/// results, so it cannot know when all survivors have the decision, and uses this timeout instead.
-const DECISION_RETENTION: Duration = Duration::from_secs(60);
 /// Maximum number of remembered views for which a decision is valid.
 const MAX_VIEWS: usize = 64;
 
@@ -114,8 +108,6 @@ struct FrozenWindow {
     sender: Sender,
     /// The decision on this sender, or `None` while it is undecided.
     delivery_set: Option<DeliverySet>,
-    /// When the window was frozen.
-    since: Time,
 }
 
 /// A repair in progress for a pending view.
@@ -297,12 +289,7 @@ impl ReliableMulticast {
         let Some(current) = cx.group().view.clone() else { return };
         let excluded = current.without(view);
         self.restore_windows(&view.members, cx);
-        if !capabilities::repairs_tails(local) {
-            self.repair.frozen.retain(|_, f| {
-                f.delivery_set.is_none() || cx.now.since(f.since) < DECISION_RETENTION
-            });
-        }
-        let takes_part = |m: &Uuid| *m == local || capabilities::exchange_tail_reports(local, *m);
+        let takes_part = |m: &Uuid| *m == local || capabilities::repairs_tails(*m);
         let surviving = view.members.iter().copied().filter(|m| current.contains(*m));
         let (participants, foreign): (Vec<Uuid>, Vec<Uuid>) = surviving.partition(takes_part);
         let (survivors, reunited): (Vec<Uuid>, Vec<Uuid>) =
@@ -329,17 +316,7 @@ impl ReliableMulticast {
         });
         for m in active.excluded.iter().chain(active.reunited_to_decide()) {
             if let Some(sender) = self.senders.remove(m) {
-                if !capabilities::repairs_tails(local) {
-                    cx.trace(|| {
-                        let WindowSummary { delivered, ahead, .. } =
-                            sender.window.summary(*m, None);
-                        let ahead = ahead.iter().collect();
-                        Trace::DeliveryStoppedAt { view: view.id, of: *m, delivered, ahead }
-                    });
-                }
-                self.repair
-                    .frozen
-                    .insert(*m, FrozenWindow { sender, delivery_set: None, since: cx.now });
+                self.repair.frozen.insert(*m, FrozenWindow { sender, delivery_set: None });
             }
         }
         if timeout.is_some() && view.is_merge() {
@@ -390,27 +367,14 @@ impl ReliableMulticast {
                 continue;
             }
             let window = &mut frozen.sender.window;
-            // If the departed member was the sequencer and JGroups members survive, the outcome is
-            // uncertain. They may have received ordered messages that no rgroups member has, and
-            // they do not forward those messages again to the new sequencer.
-            let ordered = cx.ask_above(|reply| Query::Sequencer(reply)) == Some(Some(*of));
-            let (own, repairs) =
-                (window.summary(*of, None), capabilities::repairs_tails(cx.local()));
-            let differs =
-                if repairs { own.exceeds(delivery_set) } else { !own.has_delivered(delivery_set) };
-            if !delivery_set.certain || (ordered && active.has_jgroups_survivors) || differs {
+            if !delivery_set.certain || window.summary(*of, None).exceeds(delivery_set) {
                 match active.reunited_to_decide().contains(of) {
                     true => consistent = false,
                     false => unknown.push(*of),
                 }
             }
             frozen.delivery_set = Some(delivery_set.clone());
-            match repairs {
-                true => self.counters.received += deliver_set(*of, window, delivery_set, cx),
-                // Without retained messages, gaps cannot be filled. Discard the messages that are
-                // buffered behind a gap, because they can never be delivered.
-                false => *window = super::Window::new(own.delivered, self.settings.limits),
-            }
+            self.counters.received += deliver_set(*of, window, delivery_set, cx);
         }
         // In a synchronous view change, an uncertain delivery set for an excluded member means that
         // the survivors may disagree, so the view is not reported as agreed. A merge is exempt:

@@ -38,8 +38,8 @@ impl ReliableMulticast {
         if !messages::is_valid(extension) {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         }
-        let is_participant = self.repair.is_participant(src, cx)
-            && capabilities::exchange_tail_reports(cx.local(), src);
+        let is_participant =
+            self.repair.is_participant(src, cx) && capabilities::repairs_tails(src);
         match *extension {
             Extension::MergeBoundary { view, last, is_request } => {
                 self.receive_boundary(src, view.into(), Boundary { last, is_request }, cx);
@@ -159,9 +159,6 @@ impl ReliableMulticast {
             undecided.iter().filter_map(|w| Some((*w, decided(w)?))).collect();
         if delivery_sets.len() < undecided.len() {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
-        }
-        if !capabilities::repairs_tails(cx.local()) {
-            return self.apply_decision(&commit.delivery_sets, cx);
         }
         let lacks = delivery_sets.iter().find_map(|(own, delivery_set)| {
             Some((own.of, decision::lacking_in(own, delivery_set).next()?))
