@@ -164,7 +164,8 @@ impl<'a> TailChecker<'a> {
     /// Compares the multicasts of `s` that two survivors delivered before the same view.
     fn disagreement(&self, p: &Transition, q: &Transition, s: Uuid) -> Option<Violation> {
         let h = self.h;
-        if !q.from.contains(s) {
+        // Members without tail repair promise only the event; see `wrong_conservative_event`.
+        if !q.from.contains(s) || !p.repairs_tails(h) || !q.repairs_tails(h) {
             return None;
         }
         let sender = h.incarnation_of(s)?;
@@ -179,12 +180,9 @@ impl<'a> TailChecker<'a> {
         let had_in_view = |p: &Transition, q: &Transition| {
             !p.to.is_merge() || p.from.contains(h.id(q.incarnation))
         };
-        // A difference is exempt if the two members cannot repair tails for each other, if one
-        // reported the tail as incomplete, if they were separated, or if the sequencer explains
-        // it.
-        let exemption = if !p.repairs_tails(h) || !q.repairs_tails(h) {
-            Some(Exemption::NoTailRepair)
-        } else if reported(p) || reported(q) {
+        // A difference is exempt if one member reported the tail as incomplete, if they were separated,
+        // or if the sequencer explains it.
+        let exemption = if reported(p) || reported(q) {
             Some(Exemption::FlushIncompleteReported)
         } else if since.is_none() || !had_in_view(p, q) && !had_in_view(q, p) {
             Some(Exemption::SeparatedMembers)

@@ -3,8 +3,7 @@
 //! The trace step "frozen" marks the start of a member's wait for the survivors' reports before a
 //! view; a wait of `MIN_REPORT_WAIT` counts as a timeout. `RECOVERY` is how long a fault has
 //! effects after its end. Members that keep no copies of delivered messages cannot repair a tail.
-//! They trace their last seqnos as `DeliveryStoppedAt`, and a dropped totally ordered multicast as
-//! `OrderedTailDiscarded`.
+//! They raise `FlushIncomplete` for every removal.
 //!
 //! A `ConsumptionRate(None)` event only advances the time.
 
