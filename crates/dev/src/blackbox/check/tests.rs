@@ -368,16 +368,18 @@ fn reported_sequencer_tail_loss_exempts_later_view_change() {
 }
 
 #[test]
-fn a_discarded_ordered_tail_may_be_reported_after_the_view() {
-    for event in [false, true] {
+fn a_discarded_ordered_tail_must_be_reported_before_the_view() {
+    for late in [false, true] {
         let mut s = HistoryBuilder::new(Stack::UdpNew, Ordering::Total);
+        let event = || Record::Notice(Notice::FlushIncomplete(vec![C]));
         let m = s.send(C);
         s.deliver(&[A], m);
-        s.view(&[A, B], 2, &[A, B]);
-        if event {
-            s.log(B, Record::Notice(Notice::FlushIncomplete(vec![C])));
+        if !late {
+            s.log(B, event());
         }
-        assert_eq!(check(&s.history).violated().contains(&Rule::TailAgreement), !event);
+        s.view(&[A, B], 2, &[A, B]);
+        s.log(B, event());
+        assert_eq!(check(&s.history).violated().contains(&Rule::TailAgreement), late);
     }
 }
 
