@@ -192,7 +192,13 @@ pub enum Query<'a> {
     /// Other members may then have delivered its ordered messages.
     InSkippedView(Uuid, &'a Reply<bool>),
     /// The sender and first sequence number of each partly received multicast (fragmentation).
-    PartlyReceived(&'a Reply<BTreeSet<(Uuid, i64)>>),
+    /// This includes reassembled multicasts that SEQUENCER, above fragmentation, has not passed up.
+    PartlyReceived {
+        /// The sequencer, and the seqno up to which its stream has reached the asking layer.
+        ordered_up_to: Option<(Uuid, i64)>,
+        /// Receives the result.
+        reply: &'a Reply<BTreeSet<(Uuid, i64)>>,
+    },
     /// Whether a multicast was delivered out of order, ahead of an earlier one of its sender
     /// (reliable multicast, total order). The digest cannot express this, so state transfer
     /// postpones taking a snapshot.

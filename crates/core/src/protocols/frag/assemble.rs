@@ -62,6 +62,16 @@ pub(super) struct Assembler {
     last_fragments: BTreeMap<(Uuid, i64), LastFragment>,
     /// Whether other members may have installed a merged view that this member has not.
     pub(super) merge_imminent: bool,
+    /// The reassembled multicasts that SEQUENCER, above this layer, may still hold.
+    ordered: Vec<OrderedSpan>,
+}
+
+/// The seqnos of the first and last fragment of a message in the sequencer's stream.
+#[derive(Clone, Copy, Debug)]
+struct OrderedSpan {
+    sequencer: Uuid,
+    first: i64,
+    last: i64,
 }
 
 /// The position of a message's last fragment in its sender's multicasts or unicasts.
@@ -249,6 +259,7 @@ impl Assembler {
             unreachable!("the entry was accessed above")
         };
         let (serial, last) = (assembly.serial, assembly.last.take());
+        let first_seqno = assembly.first_seqno;
         match assembly.finish(f, original) {
             Some(mut wire) => {
                 copy_seqno_headers(&mut wire, last.as_deref().unwrap_or(&m.wire));
@@ -259,6 +270,12 @@ impl Assembler {
                 let mut assembled = Message::from(wire);
                 assembled.receipt = m.receipt;
                 assembled.ordered = m.ordered.take();
+                if assembled.headers.get(wire::ProtId::SEQUENCER).is_some()
+                    && let Some((sequencer, first)) = first_seqno
+                    && let Some((_, last)) = assembled.numbered(src)
+                {
+                    self.ordered.push(OrderedSpan { sequencer, first, last });
+                }
                 if sender.completed(class, serial) {
                     assembled.receipt.reassembled = Some(serial);
                 }
@@ -297,6 +314,7 @@ impl Assembler {
             kept
         });
         self.last_fragments.retain(|(m, _), _| keep(*m));
+        self.ordered.retain(|span| keep(span.sequencer));
         credit_to_return
     }
 
@@ -347,9 +365,17 @@ impl Assembler {
         credit_to_return
     }
 
-    /// Returns whether no message is in reassembly.
+    /// Forgets the reassembled ordered multicasts, except those that `is_held` accepts by their
+    /// sequencer and last seqno.
+    pub(super) fn retain_ordered(&mut self, is_held: impl Fn(Uuid, i64) -> bool) {
+        self.ordered.retain(|span| is_held(span.sequencer, span.last));
+    }
+
+    /// Returns whether no message is in reassembly or held by SEQUENCER.
     pub(super) fn is_idle(&self) -> bool {
-        self.last_fragments.is_empty() && self.senders.values().all(|s| s.incomplete.is_empty())
+        self.last_fragments.is_empty()
+            && self.ordered.is_empty()
+            && self.senders.values().all(|s| s.incomplete.is_empty())
     }
 
     /// Forgets all messages, and returns the withheld credit.
@@ -368,13 +394,18 @@ impl Assembler {
     }
 
     /// Returns the stream and first seqno of each incomplete multicast whose first fragment has
-    /// arrived.
-    pub(super) fn partly_received(&self) -> BTreeSet<(Uuid, i64)> {
-        self.senders
-            .values()
-            .flat_map(|s| s.incomplete.values())
-            .filter_map(|a| a.first_seqno)
-            .collect()
+    /// arrived, and of each reassembled one that ends after `ordered_up_to` in the sequencer's stream.
+    pub(super) fn partly_received(
+        &self,
+        ordered_up_to: Option<(Uuid, i64)>,
+    ) -> BTreeSet<(Uuid, i64)> {
+        let incomplete = self.senders.values().flat_map(|s| s.incomplete.values());
+        let mut starts: BTreeSet<(Uuid, i64)> = incomplete.filter_map(|a| a.first_seqno).collect();
+        if let Some((sequencer, seqno)) = ordered_up_to {
+            let held = self.ordered.iter().filter(|s| s.sequencer == sequencer && s.last > seqno);
+            starts.extend(held.map(|s| (sequencer, s.first)));
+        }
+        starts
     }
 
     /// Returns the number of incomplete messages.

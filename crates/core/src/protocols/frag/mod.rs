@@ -293,6 +293,12 @@ impl Protocol for Frag2 {
         if self.assembler.is_idle() {
             return;
         }
+        self.assembler.retain_ordered(|of, last| {
+            let passed_up =
+                cx.ask_above(|reply| Query::DeliveredUpTo { of, multicast: true, reply });
+            passed_up.is_some_and(|seqno| seqno < last)
+                || cx.ask_above(|reply| Query::HeldForView(of, reply)).unwrap_or(false)
+        });
         let arrived = |of, LastFragment { multicast, seqno }| match cx
             .ask_below(|reply| Query::DeliveredUpTo { of, multicast, reply })
         {
@@ -323,7 +329,9 @@ impl Protocol for Frag2 {
             Query::FragmentSize(reply) => reply.send(self.frag_size as u64),
             Query::MaxPayload(reply) => reply.send(size::MAX_PAYLOAD_LEN),
             Query::Reassembling(m, reply) => reply.send(self.assembler.bytes_of(*m)),
-            Query::PartlyReceived(reply) => reply.send(self.assembler.partly_received()),
+            Query::PartlyReceived { ordered_up_to, reply } => {
+                reply.send(self.assembler.partly_received(*ordered_up_to))
+            }
             _ => None,
         }
     }

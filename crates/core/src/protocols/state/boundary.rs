@@ -96,7 +96,12 @@ impl PartialMessages {
     const MAX_LISTED: usize = 16;
 
     pub(super) fn now(cx: &Cx<'_>) -> Self {
-        match cx.ask_below(|reply| Query::PartlyReceived(reply)) {
+        let ordered_up_to = cx.group().members().first().and_then(|&of| {
+            let delivered =
+                cx.ask_below(|reply| Query::DeliveredUpTo { of, multicast: true, reply })?;
+            Some((of, delivered))
+        });
+        match cx.ask_below(|reply| Query::PartlyReceived { ordered_up_to, reply }) {
             Some(incomplete) => Self(incomplete),
             _ => Self::default(),
         }
