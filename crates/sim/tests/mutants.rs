@@ -20,6 +20,7 @@
 #![cfg(feature = "mutants")]
 
 use rgroups_core::stack::mutants::Mutant;
+use rgroups_sim::oracle::Invariant;
 use rgroups_sim::swarm;
 use rgroups_sim::swarm::{Profile, RunSpec};
 
@@ -105,7 +106,7 @@ fn lock_granted_within_a_lease_is_detected() {
     assert_eq!(swarm::run_configuration(&run, false).0.violations, []);
     run.run_spec.mutant = Some(Mutant::LeaseNotAwaited.name().into());
     let violations = swarm::run_configuration(&run, false).0.violations;
-    assert!(violations.iter().any(|v| v.invariant == "K1"), "{violations:?}");
+    assert!(violations.iter().any(|v| v.invariant == Invariant::MutualExclusion), "{violations:?}");
 }
 
 #[test]

@@ -160,8 +160,7 @@ fn paused_member_is_reported_and_memory_stays_bounded() {
     c.run_for(SECOND);
     c.freeze("D");
     let first = stability(&c, "A").oldest.expect("ten messages are not stable");
-    // The documented size limit of the retransmission buffers (invariant F1), computed for four
-    // members.
+    // The documented size limit of the retransmission buffers, computed for four members.
     let ceiling = 4 * STABLE_MAX_BYTES * 5 + CREDITS * 4;
     let mut peak = 0;
     for _ in 0..200 {

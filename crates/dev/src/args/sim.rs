@@ -32,7 +32,7 @@ pub(crate) enum SimAction {
         coverage: bool,
         /// Exit with code 6 if an invariant was checked less often than this file requires.
         ///
-        /// Each line has an invariant, a minimum count and a minimum share: `C5 20000 85%`.
+        /// Each line has an invariant, a minimum count and a minimum share: `delivery 20000 85%`.
         #[arg(long, value_name = "FILE")]
         floors: Option<PathBuf>,
     },

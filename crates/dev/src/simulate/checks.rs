@@ -21,13 +21,13 @@ pub(super) fn floors(file: &Path) -> Result<CheckThresholds, Failure> {
 pub(super) fn report(tally: &Tally, floors: Option<&CheckThresholds>, json: bool) -> bool {
     let missed = floors.map(|f| f.missed(tally)).unwrap_or_default();
     if json {
-        let invariants: Value = tally.rows().into_iter().map(|(i, c)| (i, object(c))).collect();
+        let invariants: Value = tally.rows().map(|(i, c)| (i.name(), object(c))).collect();
         output::object("checks", json!({"invariants": invariants, "missed_floors": missed}));
     } else {
         output::line(
-            "invariant     checked   exempted  limits in docs/reference/guarantees.md (needed/cases)",
+            "invariant                   checked   exempted  limits in docs/reference/guarantees.md (needed/cases)",
         );
-        tally.rows().into_iter().for_each(|(i, c)| output::line(&row(i, c)));
+        tally.rows().for_each(|(i, c)| output::line(&row(i.name(), c)));
         missed.iter().for_each(|m| output::line(m));
     }
     missed.is_empty()
@@ -55,7 +55,7 @@ fn row(invariant: &str, counts: &Counts) -> String {
         })
         .collect();
     let (checked, exempted) = (counts.checked, counts.exempted());
-    format!("{invariant:<10}{checked:>11}{exempted:>11}  {}", exemptions.join(", "))
+    format!("{invariant:<24}{checked:>11}{exempted:>11}  {}", exemptions.join(", "))
         .trim_end()
         .into()
 }

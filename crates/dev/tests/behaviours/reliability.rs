@@ -131,7 +131,7 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
             "try_send_on_a_full_send_window_would_block",
             "nonblocking_send_is_refused_with_its_blockers",
             "blocked_try_send_reports_blockers_and_sends_nothing",
-            "skipped_seqno_is_reported_as_violation_c12",
+            "skipped_seqno_violates_clean_refusal",
             "swarm_passes_with_synchronous_sends",
         ]),
     ),

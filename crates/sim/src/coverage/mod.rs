@@ -1,8 +1,7 @@
 //! Coverage counters: the network faults that affected each kind of message, how blocking
 //! operations ended, and which membership changes followed each other.
 //!
-//! A swarm sums the counters of its seeds into tables. An empty cell is a case that no seed tested
-//! (O3).
+//! A swarm sums the counters of its seeds into tables. An empty cell is a case that no seed tested.
 
 mod events;
 mod waits;

@@ -20,7 +20,7 @@
 //! - Every surviving member eventually learns of a crash, in any order and at any point of the tail
 //!   repair.
 //! - A run ends when the surviving members have installed a view of exactly themselves, or after
-//!   [`CONVERGENCE_TIMEOUT`], which counts as an unfinished membership change (invariant B2).
+//!   [`CONVERGENCE_TIMEOUT`], which counts as an unfinished membership change.
 
 mod cache;
 mod global;

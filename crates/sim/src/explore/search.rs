@@ -8,7 +8,7 @@ use super::global::{Choice, GlobalState, NodeEvent, record};
 use super::scenario::{InitialState, Scenario};
 use crate::history::History;
 use crate::oracle;
-use crate::oracle::{Conditions, Violation};
+use crate::oracle::{Conditions, Invariant, Violation};
 use rgroups_core::{Duration, Time};
 use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -196,7 +196,7 @@ impl Search {
     }
 
     /// Replays the current run and checks it with the oracles. A run that has not `converged` on
-    /// one view of the survivors counts as an unfinished membership change (invariant B2).
+    /// one view of the survivors counts as an unfinished membership change.
     fn check_run(&mut self, converged: bool) -> Verdict {
         let mut history = self.initial.history.clone();
         let path_description = self.replay_path(&mut history);
@@ -207,7 +207,7 @@ impl Search {
         if !converged {
             let text =
                 "the surviving members did not install a view of exactly themselves".to_owned();
-            violations.push(Violation::new("B2", text));
+            violations.push(Violation::new(Invariant::SettledMembership, text));
         }
         let agreement_unknown = oracle::tails::any_flush_incomplete(&history);
         let passed = violations.is_empty();

@@ -3,6 +3,8 @@
 
 use super::search::Search;
 use super::*;
+#[cfg(feature = "mutants")]
+use crate::oracle::Invariant;
 
 /// Allows the given faults per run, with no packet delays and no limit on the number of states.
 fn limits(losses: u8, crashes: u8) -> Limits {
@@ -50,13 +52,9 @@ fn nodes_with_equal_state_behave_identically() {
     assert!(compared > 1000, "{compared}");
 }
 
-/// The id of the invariant that survivors agree on the last multicasts of a departed member.
-#[cfg(feature = "mutants")]
-const TAIL_AGREEMENT: &str = "C11a";
-
 /// Runs a search and returns the ids of the violated invariants.
 #[cfg(feature = "mutants")]
-fn violated_invariants(scenario: &Scenario, limits: &Limits) -> Vec<&'static str> {
+fn violated_invariants(scenario: &Scenario, limits: &Limits) -> Vec<Invariant> {
     let found = run_search(scenario, limits);
     found.counterexamples.iter().flat_map(|f| f.violations.iter().map(|v| v.invariant)).collect()
 }
@@ -70,19 +68,28 @@ fn with_mutant(mutant: rgroups_core::stack::mutants::Mutant) -> Scenario {
 #[test]
 fn explorer_detects_missing_tail_repair() {
     let mutant = rgroups_core::stack::mutants::Mutant::TailsNotRepaired;
-    assert!(violated_invariants(&with_mutant(mutant), &limits(0, 0)).contains(&TAIL_AGREEMENT));
+    assert!(
+        violated_invariants(&with_mutant(mutant), &limits(0, 0))
+            .contains(&Invariant::TailAgreement)
+    );
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn explorer_detects_tail_decision_without_reports() {
     let mutant = rgroups_core::stack::mutants::Mutant::ReportsNotAwaited;
-    assert!(violated_invariants(&with_mutant(mutant), &limits(0, 0)).contains(&TAIL_AGREEMENT));
+    assert!(
+        violated_invariants(&with_mutant(mutant), &limits(0, 0))
+            .contains(&Invariant::TailAgreement)
+    );
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn explorer_detects_installation_of_a_replaced_view() {
     let mutant = rgroups_core::stack::mutants::Mutant::ReplacedViewInstalled;
-    assert!(violated_invariants(&with_mutant(mutant), &limits(1, 1)).contains(&TAIL_AGREEMENT));
+    assert!(
+        violated_invariants(&with_mutant(mutant), &limits(1, 1))
+            .contains(&Invariant::TailAgreement)
+    );
 }

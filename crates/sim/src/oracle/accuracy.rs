@@ -1,5 +1,5 @@
-//! Checks the accuracy of failure detection: a live, reachable member is not suspected (A12), and
-//! neither is a member that has left in an orderly way (A14).
+//! Checks the accuracy of failure detection: a live, reachable member is not suspected, and neither
+//! is a member that has left in an orderly way.
 //!
 //! In a run without loss, delays or paused processes, no live member may ever be suspected. In
 //! other runs this holds for every member that had time to respond, because a suspicion is passed
@@ -7,7 +7,7 @@
 
 use super::faults::{FaultKind, FaultSpan, Faults};
 use super::time_bounds::TimeBounds;
-use super::{Conditions, Exemption, Violation, tally};
+use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use rgroups_core::{Time, Trace, Uuid};
@@ -23,7 +23,7 @@ struct Suspicion {
     history_index: usize,
 }
 
-/// Checks that no live, reachable member is suspected (A12).
+/// Checks that no live, reachable member is suspected.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let faults = Faults::of(h);
@@ -31,7 +31,8 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     // suspecting a live member is exempt only if a fault could have kept it from responding.
     let unjustified = suspicions(h).filter(|s| {
         if c.lossless_and_timely {
-            return tally::violates("A12", ever_died(h, s.of), unannounced_leave(h, s));
+            let exemption = unannounced_leave(h, s);
+            return tally::violates(Invariant::SuspicionAccuracy, ever_died(h, s.of), exemption);
         }
         let Some(bounds) = &c.bounds else { return false };
         let is_present =
@@ -39,17 +40,14 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
         let alive = h.incarnation_of(s.of).filter(is_present);
         let delayed_by_fault =
             alive.is_some_and(|suspect| !could_respond(s, suspect, &faults, bounds));
-        tally::violates(
-            "A12",
-            alive.is_none(),
-            delayed_by_fault.then_some(Exemption::UnresponsiveMember),
-        )
+        let exemption = delayed_by_fault.then_some(Exemption::UnresponsiveMember);
+        tally::violates(Invariant::SuspicionAccuracy, alive.is_none(), exemption)
     });
     unjustified
         .map(|s| {
             let (by, of) = (h.name(s.by), h.name_of(s.of));
             let text = format!("{by} suspected the live member {of} at {}", s.at);
-            Violation::new("A12", text)
+            Violation::new(Invariant::SuspicionAccuracy, text)
         })
         .collect()
 }
@@ -124,7 +122,7 @@ mod tests {
 
     const SECOND: u64 = 1_000_000_000;
 
-    fn found(h: &History, lossless_and_timely: bool) -> Vec<&'static str> {
+    fn found(h: &History, lossless_and_timely: bool) -> Vec<Invariant> {
         names(&check(h, &Conditions { lossless_and_timely, ..conditions() }))
     }
 
@@ -139,14 +137,14 @@ mod tests {
     }
 
     #[test]
-    fn suspected_live_member_violates_a12() {
+    fn suspected_live_member_violates_suspicion_accuracy() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::Trace(suspected()));
-        assert_eq!(found(&h, true), ["A12"]);
+        assert_eq!(found(&h, true), [Invariant::SuspicionAccuracy]);
     }
 
     #[test]
-    fn suspicion_after_a_visible_leave_violates_a12() {
+    fn suspicion_after_a_visible_leave_violates_suspicion_accuracy() {
         let after_leave = |confirmed, crashed: Option<Incarnation>| {
             let mut h = three_members_in_one_view();
             push(&mut h, B, EventKind::LeaveRequested);
@@ -158,19 +156,19 @@ mod tests {
             push(&mut h, survivor, EventKind::Trace(suspected()));
             found(&h, true)
         };
-        assert_eq!(after_leave(true, None), ["A12"]);
-        assert_eq!(after_leave(true, Some(C)), ["A12"]);
+        assert_eq!(after_leave(true, None), [Invariant::SuspicionAccuracy]);
+        assert_eq!(after_leave(true, Some(C)), [Invariant::SuspicionAccuracy]);
         assert!(after_leave(true, Some(A)).is_empty());
         assert!(after_leave(false, None).is_empty());
     }
 
     #[test]
-    fn suspected_responsive_member_violates_a12() {
+    fn suspected_responsive_member_violates_suspicion_accuracy() {
         let mut h = three_members_in_one_view();
         push_at(&mut h, Time(10 * SECOND), Some(B), EventKind::Paused(true));
         push_at(&mut h, Time(20 * SECOND), Some(B), EventKind::Paused(false));
         suspect(&mut h, 22 * SECOND);
-        assert_eq!(found(&h, false), ["A12"]);
+        assert_eq!(found(&h, false), [Invariant::SuspicionAccuracy]);
     }
 
     #[test]

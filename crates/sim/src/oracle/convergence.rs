@@ -1,9 +1,9 @@
-//! Checks convergence (invariants B1 and B2).
+//! Checks convergence.
 //!
 //! Once all faults have ended and the group has had time to recover, the live members share one
 //! view that contains exactly them, and no protocol has work in progress.
 
-use super::{Violation, tally};
+use super::{Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
 use crate::transcript;
@@ -11,9 +11,9 @@ use rgroups_core::{Trace, Uuid};
 use std::collections::BTreeSet;
 
 /// Checks the following, as far as the run has reached the phases that they need:
-/// - All live members share one view (B1), which contains no departed member (A10).
-/// - No membership change is in progress (B2), and every leave completes (A14).
-/// - No send is pending (E8 and F6).
+/// - All live members share one view, which contains no departed member.
+/// - No membership change is in progress, and every leave completes.
+/// - No send is pending.
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -32,13 +32,14 @@ pub fn check(h: &History) -> Vec<Violation> {
     found
 }
 
-/// A14: every member that was asked to leave has left.
+/// [`Invariant::CleanLeave`]: every member that was asked to leave has left.
 fn leaves_ended(h: &History) -> Vec<Violation> {
     let departing = h.all_incarnations().filter(|member| h.departure_of(*member).is_some());
     departing
-        .filter(|member| tally::violates("A14", h.end_of(*member).is_some(), None))
+        .filter(|member| tally::violates(Invariant::CleanLeave, h.end_of(*member).is_some(), None))
         .map(|member| {
-            Violation::new("A14", format!("{} never completed its leave", h.name(member)))
+            let text = format!("{} never completed its leave", h.name(member));
+            Violation::new(Invariant::CleanLeave, text)
         })
         .collect()
 }
@@ -56,21 +57,21 @@ pub fn alive_at(h: &History, history_index: usize) -> Vec<Incarnation> {
         .collect()
 }
 
-/// B1: at `history_index`, all live members share one view that contains exactly them.
+/// [`Invariant::Convergence`]: at `history_index`, all live members share one view that contains
+/// exactly them.
 fn one_view(h: &History, history_index: usize) -> Vec<Violation> {
     let alive = alive_at(h, history_index);
     let expected: BTreeSet<Uuid> = alive.iter().map(|member| h.id(*member)).collect();
     let mut found = Vec::new();
     let mut first = None;
-    ["B1", "B2"].into_iter().for_each(|i| tally::checked(i, alive.len()));
+    tally::checked(Invariant::Convergence, alive.len());
+    tally::checked(Invariant::SettledMembership, alive.len());
     for incarnation in alive {
         let views = h.views_of(incarnation);
         let last = views.iter().rev().find(|(i, _)| *i < history_index).map(|(_, v)| v);
         let Some(v) = last else {
-            found.push(Violation::new(
-                "B1",
-                format!("{} has not installed a view", h.name(incarnation)),
-            ));
+            let text = format!("{} has not installed a view", h.name(incarnation));
+            found.push(Violation::new(Invariant::Convergence, text));
             continue;
         };
         let members: BTreeSet<Uuid> = v.members.iter().copied().collect();
@@ -82,21 +83,21 @@ fn one_view(h: &History, history_index: usize) -> Vec<Violation> {
                 transcript::view(v, h),
                 transcript::names(&live_ids, h)
             );
-            found.push(Violation::new("B1", text));
+            found.push(Violation::new(Invariant::Convergence, text));
         } else if first.get_or_insert(v.id) != &v.id {
             let text = format!(
                 "{} is in a different view, {}",
                 h.name(incarnation),
                 transcript::view(v, h)
             );
-            found.push(Violation::new("B1", text));
+            found.push(Violation::new(Invariant::Convergence, text));
         }
     }
     found
 }
 
-/// A10: at `history_index`, which is after all faults have ended, no view contains a process that
-/// has ended.
+/// [`Invariant::NoStaleMembers`]: at `history_index`, which is after all faults have ended, no view
+/// contains a process that has ended.
 fn no_departed_members(h: &History, history_index: usize) -> Vec<Violation> {
     let has_departed = |m: &Uuid| match h.incarnation_of(*m) {
         Some(incarnation) => h.end_of(incarnation).is_some_and(|end| end < history_index),
@@ -106,20 +107,21 @@ fn no_departed_members(h: &History, history_index: usize) -> Vec<Violation> {
     for incarnation in alive_at(h, history_index) {
         let views = h.views_of(incarnation);
         let Some((_, v)) = views.iter().rev().find(|(i, _)| *i < history_index) else { continue };
-        tally::checked("A10", 1);
+        tally::checked(Invariant::NoStaleMembers, 1);
         if let Some(departed) = v.members.iter().find(|m| has_departed(m)) {
             let (name, shown) = (h.name(incarnation), transcript::view(v, h));
             let text = format!(
                 "{name} is in {shown}, which contains the departed member {}",
                 h.name_of(*departed)
             );
-            found.push(Violation::new("A10", text));
+            found.push(Violation::new(Invariant::NoStaleMembers, text));
         }
     }
     found
 }
 
-/// B2: at `history_index`, no live member is joining, leaving, merging or suspended.
+/// [`Invariant::SettledMembership`]: at `history_index`, no live member is joining, leaving,
+/// merging or suspended.
 fn no_transient_state(h: &History, history_index: usize) -> Vec<Violation> {
     const TRANSIENT: [&str; 4] = ["joining", "leaving", "merging", "suspended"];
     let mut found = Vec::new();
@@ -133,13 +135,13 @@ fn no_transient_state(h: &History, history_index: usize) -> Vec<Violation> {
             });
         if let Some(state) = state.last().filter(|s| TRANSIENT.contains(s)) {
             let text = format!("{} is still {state}", h.name(incarnation));
-            found.push(Violation::new("B2", text));
+            found.push(Violation::new(Invariant::SettledMembership, text));
         }
     }
     found
 }
 
-/// B2: at rest, no member has a pending membership request.
+/// [`Invariant::SettledMembership`]: at rest, no member has a pending membership request.
 fn no_requests(h: &History) -> Vec<Violation> {
     let pending = h.entries.iter().filter_map(|f| match f.event {
         EventKind::RequestsPending(n) if n > 0 => Some((f.incarnation?, n)),
@@ -147,10 +149,10 @@ fn no_requests(h: &History) -> Vec<Violation> {
     });
     let describe =
         |(incarnation, n)| format!("{} has {n} pending requests at rest", h.name(incarnation));
-    pending.map(|p| Violation::new("B2", describe(p))).collect()
+    pending.map(|p| Violation::new(Invariant::SettledMembership, describe(p))).collect()
 }
 
-/// Checks that no send is still pending after faults and traffic have ended (E8 and F6).
+/// Checks that no send is still pending after faults and traffic have ended.
 fn sends_ended(h: &History) -> Vec<Violation> {
     let Some(rest) = h.phase(Phase::AtRest) else { return Vec::new() };
     let mut open = BTreeSet::new();
@@ -158,16 +160,18 @@ fn sends_ended(h: &History) -> Vec<Violation> {
     for (i, f) in h.entries.iter().enumerate() {
         match &f.event {
             EventKind::Sent(m) if i < rest => {
-                tally::checked("E8", 1);
+                tally::checked(Invariant::SendCompletion, 1);
                 open.insert(*m);
             }
             EventKind::Resolved(m, _) if i < rest => {
                 open.remove(m);
             }
-            EventKind::SendsPending(n) if tally::violates("F6", *n == 0, None) => {
+            EventKind::SendsPending(n)
+                if tally::violates(Invariant::ResolvedTokens, *n == 0, None) =>
+            {
                 let name = f.incarnation.map_or("-", |member| h.name(member));
                 let text = format!("{n} sends of {name} were neither admitted nor refused");
-                found.push(Violation::new("F6", text));
+                found.push(Violation::new(Invariant::ResolvedTokens, text));
             }
             _ => {}
         }
@@ -177,7 +181,7 @@ fn sends_ended(h: &History) -> Vec<Violation> {
         let sender = h.message(m).sender;
         if alive.contains(&sender) {
             let text = format!("#{} of {} is still pending", m.0, h.name(sender));
-            found.push(Violation::new("E8", text));
+            found.push(Violation::new(Invariant::SendCompletion, text));
         }
     }
     found
@@ -196,58 +200,58 @@ mod tests {
     }
 
     #[test]
-    fn partitioned_group_violates_b1() {
+    fn partitioned_group_violates_convergence() {
         let mut h = three_members_in_one_view();
         install(&mut h, C, 4, C, &[C]);
         phase(&mut h, Phase::Converged);
-        assert_eq!(names(&check(&h)), ["B1"]);
+        assert_eq!(names(&check(&h)), [Invariant::Convergence]);
     }
 
     #[test]
-    fn departed_member_in_view_violates_a10() {
+    fn departed_member_in_view_violates_no_stale_members() {
         let mut h = three_members_in_one_view();
         push(&mut h, C, EventKind::Died { power_off: true });
         phase(&mut h, Phase::Converged);
-        assert_eq!(names(&check(&h)), ["B1", "A10"]);
+        assert_eq!(names(&check(&h)), [Invariant::Convergence, Invariant::NoStaleMembers]);
     }
 
     #[test]
-    fn unfinished_merge_violates_b2() {
+    fn unfinished_merge_violates_settled_membership() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::Trace(Trace::Membership { state: "merging" }));
         phase(&mut h, Phase::Converged);
-        assert_eq!(names(&check(&h)), ["B2"]);
+        assert_eq!(names(&check(&h)), [Invariant::SettledMembership]);
     }
 
     #[test]
-    fn pending_request_violates_b2() {
+    fn pending_request_violates_settled_membership() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::RequestsPending(1));
-        assert_eq!(names(&check(&h)), ["B2"]);
+        assert_eq!(names(&check(&h)), [Invariant::SettledMembership]);
     }
 
     #[test]
-    fn pending_send_violates_e8() {
+    fn pending_send_violates_send_completion() {
         let mut h = three_members_in_one_view();
         send(&mut h, A, None);
         h.entries.pop();
         phase(&mut h, Phase::AtRest);
-        assert_eq!(names(&check(&h)), ["E8"]);
+        assert_eq!(names(&check(&h)), [Invariant::SendCompletion]);
     }
 
     #[test]
-    fn unfinished_leave_violates_a14() {
+    fn unfinished_leave_violates_clean_leave() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::LeaveRequested);
         phase(&mut h, Phase::Closed);
-        assert_eq!(names(&check(&h)), ["A14"]);
+        assert_eq!(names(&check(&h)), [Invariant::CleanLeave]);
     }
 
     #[test]
-    fn unresolved_token_violates_f6() {
+    fn unresolved_token_violates_resolved_tokens() {
         let mut h = three_members_in_one_view();
         phase(&mut h, Phase::AtRest);
         push(&mut h, A, EventKind::SendsPending(1));
-        assert_eq!(names(&check(&h)), ["F6"]);
+        assert_eq!(names(&check(&h)), [Invariant::ResolvedTokens]);
     }
 }

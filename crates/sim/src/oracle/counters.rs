@@ -1,8 +1,8 @@
 //! Checks that operations on JGroups-compatible counters end in time, and succeed once the group
 //! has converged. Their values are not checked, because COUNTER can lose or repeat an update.
 
-use super::Violation;
 use super::objects::{Availability, Timeouts};
+use super::{Invariant, Violation};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, ObjectOperation};
 use rgroups_core::Time;
@@ -50,12 +50,12 @@ fn operations(h: &History) -> Vec<CounterOperation<'_>> {
     operations
 }
 
-/// J1: an operation ends by its timeout, unless its process is paused.
+/// [`Invariant::CallDeadline`]: an operation ends by its timeout, unless its process is paused.
 fn late(h: &History, operations: &[CounterOperation<'_>]) -> Vec<Violation> {
     let timeouts = Timeouts::of(h);
     let late = operations.iter().filter(|operation| {
         timeouts.is_late(
-            "J1",
+            Invariant::CallDeadline,
             operation.by,
             (operation.begun, operation.ended.map(|(at, _)| at)),
             operation.call.within,
@@ -67,7 +67,7 @@ fn late(h: &History, operations: &[CounterOperation<'_>]) -> Vec<Violation> {
             "{name} exceeded the timeout of {within:?} on counter {}",
             operation.call.object
         );
-        Violation::new("J1", text)
+        Violation::new(Invariant::CallDeadline, text)
     })
     .collect()
 }
@@ -86,7 +86,7 @@ fn unavailable(h: &History, operations: &[CounterOperation<'_>]) -> Vec<Violatio
                 h.name(operation.by),
                 operation.call.object
             );
-            Violation::new("J5", text)
+            Violation::new(Invariant::RpcExecution, text)
         })
         .collect()
 }
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn late_counter_operation_violates_j1_unless_paused() {
+    fn late_counter_operation_violates_call_deadline_unless_paused() {
         for frozen in [false, true] {
             let mut h = three_members_in_one_view();
             begin(&mut h, A, 1, CounterAction::Get);
@@ -120,7 +120,10 @@ mod tests {
             let late = now(&h) + Duration::from_secs(2);
             let end = EventKind::ObjectOpEnded(OpId(1), Ok(0));
             push_at(&mut h, late, Some(A), end);
-            assert_eq!(names(&check(&h)), if frozen { vec![] } else { vec!["J1"] });
+            assert_eq!(
+                names(&check(&h)),
+                if frozen { vec![] } else { vec![Invariant::CallDeadline] }
+            );
         }
     }
 
@@ -133,7 +136,10 @@ mod tests {
             }
             begin(&mut h, B, 1, CounterAction::Get);
             end(&mut h, B, 1, Err(CounterFailure::TimedOut { asked: id(A) }));
-            assert_eq!(names(&check(&h)), if converged { vec!["J5"] } else { vec![] });
+            assert_eq!(
+                names(&check(&h)),
+                if converged { vec![Invariant::RpcExecution] } else { vec![] }
+            );
         }
     }
 }

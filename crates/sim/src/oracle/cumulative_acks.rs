@@ -1,11 +1,10 @@
 //! Checks that acknowledgements are cumulative: a member that acknowledges a synchronous send or a
-//! flush has also processed the earlier messages, or reports that it failed to (invariants H5 to
-//! H7).
+//! flush has also processed the earlier messages, or reports that it failed to.
 //!
 //! A message that a [transferred state](super::transfers) contains counts as processed.
 
 use super::validity::Obligations;
-use super::{Exemption, Violation, tally};
+use super::{Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId, Phase};
 use rgroups_core::stack::app::SyncOutcome;
@@ -128,7 +127,7 @@ impl<'a> Index<'a> {
 }
 
 impl SyncOp<'_> {
-    fn violation(&self, h: &History, invariant: &'static str, why: &str) -> Violation {
+    fn violation(&self, h: &History, invariant: Invariant, why: &str) -> Violation {
         let operation = match self.kind {
             SyncKind::Send(m, _) => format!("#{}", m.0),
             SyncKind::Flush(op) => format!("flush {}", op.0 as u32),
@@ -148,8 +147,8 @@ impl SyncOp<'_> {
     }
 }
 
-/// Checks that an acknowledgement covers all earlier messages (H5), that failures to process them
-/// are reported (H6), and that every flush ends (H7).
+/// Checks that an acknowledgement covers all earlier messages, that failures to process them are
+/// reported, and that every flush ends.
 pub(super) fn check(h: &History, obligations: &Obligations<'_>) -> Vec<Violation> {
     let index = Index::of(h);
     let mut found = Vec::new();
@@ -164,16 +163,17 @@ pub(super) fn check(h: &History, obligations: &Obligations<'_>) -> Vec<Violation
         {
             if h.departure_of(*incarnation).is_none_or(|at| at > at_rest_index) {
                 let text = format!("flush {} of {} never ended", op.0 as u32, h.name(*incarnation));
-                found.push(Violation::new("H7", text));
+                found.push(Violation::new(Invariant::FlushCompletion, text));
             }
         }
         let flushes = index.sync_ops.iter().filter(|c| matches!(c.kind, SyncKind::Flush(_)));
-        tally::checked("H7", flushes.count() + index.pending_flushes.len());
+        tally::checked(Invariant::FlushCompletion, flushes.count() + index.pending_flushes.len());
     }
     found
 }
 
-/// H5: a member that acknowledged has every earlier message that was addressed to it.
+/// [`Invariant::CumulativeAck`]: a member that acknowledged has every earlier message that was
+/// addressed to it.
 fn has_earlier_messages(
     h: &History,
     index: &Index<'_>,
@@ -201,17 +201,17 @@ fn has_earlier_messages(
                 .exemption(*m, member, *accepted, sync_op.ended)
                 .or_else(|| obligations.exemption(*m, sync_op.caller, *accepted, sync_op.ended))
                 .or(held.then_some(Exemption::DelayedByStateTransfer));
-            if tally::violates("H5", has, exemption) {
+            if tally::violates(Invariant::CumulativeAck, has, exemption) {
                 let why = format!("{} acknowledged without the earlier #{}", h.name(member), m.0);
-                found.push(sync_op.violation(h, "H5", &why));
+                found.push(sync_op.violation(h, Invariant::CumulativeAck, &why));
             }
         }
     }
     found
 }
 
-/// H5: a member that acknowledged a flush has consumed the multicasts that were queued for its
-/// application when the flush began, even if their sender has left.
+/// [`Invariant::CumulativeAck`]: a member that acknowledged a flush has consumed the multicasts
+/// that were queued for its application when the flush began, even if their sender has left.
 fn has_drained_queue(
     h: &History,
     index: &Index<'_>,
@@ -227,16 +227,16 @@ fn has_drained_queue(
                 let consumed =
                     index.consumed.get(&(member, *m)).is_some_and(|at| *at < sync_op.ended);
                 let has = consumed || obligations.transfers.covers(member, *m, sync_op.ended);
-                tally::violates("H5", has, None)
+                tally::violates(Invariant::CumulativeAck, has, None)
             })?;
             let why = format!("{} acknowledged with #{} in its queue", h.name(member), m.0);
-            Some(sync_op.violation(h, "H5", &why))
+            Some(sync_op.violation(h, Invariant::CumulativeAck, &why))
         },
     )
 }
 
-/// H6: a member that failed to process a message that the operation covers is not listed as having
-/// acknowledged.
+/// [`Invariant::ReportedFailure`]: a member that failed to process a message that the operation
+/// covers is not listed as having acknowledged.
 ///
 /// A failure need only be reported once. It suffices that another operation of the same caller and
 /// kind (send or flush) reports it, if that operation began before this one ended.
@@ -281,9 +281,9 @@ fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec
         let exemption = (separated(sync_op.caller, failed) || separated(*member, caller))
             .then_some(Exemption::SeparatedMembers)
             .or(lost.then_some(Exemption::CrashedSender));
-        if tally::violates("H6", reported, exemption) {
+        if tally::violates(Invariant::ReportedFailure, reported, exemption) {
             let why = format!("{} acknowledged but failed to process #{}", h.name(*member), m.0);
-            found.push(sync_op.violation(h, "H6", &why));
+            found.push(sync_op.violation(h, Invariant::ReportedFailure, &why));
         }
     }
     found
@@ -297,7 +297,7 @@ mod tests {
 
     const FLUSH: OpId = OpId(1 << 39);
 
-    fn found(h: &History) -> Vec<&'static str> {
+    fn found(h: &History) -> Vec<Invariant> {
         let mut names = names(&super::super::delivery::check(h, &conditions()));
         names.retain(|name| name.starts_with('H'));
         names
@@ -317,7 +317,7 @@ mod tests {
 
     /// A multicasts a message, `consume` processes it at B, and B then acknowledges a flush or a
     /// later message.
-    fn after(flush: bool, consume: impl Fn(&mut History, MessageId)) -> Vec<&'static str> {
+    fn after(flush: bool, consume: impl Fn(&mut History, MessageId)) -> Vec<Invariant> {
         let mut h = three_members_in_one_view();
         let earlier = send(&mut h, A, None);
         deliver(&mut h, B, earlier);
@@ -334,27 +334,30 @@ mod tests {
     }
 
     #[test]
-    fn ack_without_earlier_message_violates_h5() {
+    fn ack_without_earlier_message_violates_cumulative_ack() {
         for flush in [false, true] {
             assert_eq!(after(flush, |h, m| push(h, B, EventKind::Consumed(m))), [""; 0]);
-            assert_eq!(after(flush, |_, _| {}), ["H5"]);
+            assert_eq!(after(flush, |_, _| {}), [Invariant::CumulativeAck]);
         }
     }
 
     #[test]
-    fn ack_hiding_a_failure_violates_h6() {
+    fn ack_hiding_a_failure_violates_reported_failure() {
         let fail = |h: &mut History, m| {
             push(h, B, EventKind::ProcessingFails(true));
             push(h, B, EventKind::Consumed(m));
         };
-        assert_eq!((after(false, fail), after(true, fail)), (vec!["H6"], vec!["H6"]));
+        assert_eq!(
+            (after(false, fail), after(true, fail)),
+            (vec![Invariant::ReportedFailure], vec![Invariant::ReportedFailure])
+        );
     }
 
     #[test]
-    fn unfinished_flush_violates_h7() {
+    fn unfinished_flush_violates_flush_completion() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::FlushStarted(FLUSH, None));
         phase(&mut h, Phase::AtRest);
-        assert_eq!(found(&h), ["H7"]);
+        assert_eq!(found(&h), [Invariant::FlushCompletion]);
     }
 }

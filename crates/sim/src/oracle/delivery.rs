@@ -1,25 +1,25 @@
-//! Checks reliable delivery (invariants C1 to C10): exactly once, in order and without gaps,
-//! between members that stay in a common view.
+//! Checks reliable delivery: exactly once, in order and without gaps, between members that stay in
+//! a common view.
 //!
-//! C10 requires that callbacks for the ordered messages of one sender do not overlap. Simulated
-//! applications have no callbacks and take their messages from one stream, so the oracle checks
-//! that they take them in delivery order.
+//! [`Invariant::SerialConsumption`] requires that callbacks for the ordered messages of one sender
+//! do not overlap. Simulated applications have no callbacks and take their messages from one
+//! stream, so the oracle checks that they take them in delivery order.
 //!
-//! The `validity` module checks that accepted messages arrive (C5 to C8). A multicast that a
-//! transferred state contains counts as delivered.
+//! The `validity` module checks that accepted messages arrive. A multicast that a transferred state
+//! contains counts as delivered.
 
 use super::transfers::{ViewFilter, in_stack_order};
 use super::validity::Obligations;
-use super::{Conditions, Exemption, Violation, tally};
+use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
 use rgroups_core::{OpResult, Uuid, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Checks the integrity, order and completeness of all deliveries (C1 to C10). A message counts as
-/// never delivered only in the phase [`AtRest`](crate::history::Phase::AtRest), because it may
-/// still be in flight before then.
+/// Checks the integrity, order and completeness of all deliveries. A message counts as never
+/// delivered only in the phase [`AtRest`](crate::history::Phase::AtRest), because it may still be
+/// in flight before then.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -134,7 +134,7 @@ fn accepted(h: &History) -> BTreeMap<MessageId, usize> {
 
 pub(super) fn violation(
     h: &History,
-    invariant: &'static str,
+    invariant: Invariant,
     at: Incarnation,
     m: MessageId,
     why: &str,
@@ -143,8 +143,8 @@ pub(super) fn violation(
     Violation::new(invariant, format!("#{} of {sender} at {}: {why}", m.0, h.name(at)))
 }
 
-/// C1: a delivered message is exactly as it was sent, and is delivered only once, even across an
-/// exclusion.
+/// [`Invariant::Integrity`]: a delivered message is exactly as it was sent, and is delivered only
+/// once, even across an exclusion.
 fn integrity(h: &History, log: &MemberLog) -> Vec<Violation> {
     let mut found = Vec::new();
     for (_, f) in h.entries_of(log.incarnation) {
@@ -154,14 +154,15 @@ fn integrity(h: &History, log: &MemberLog) -> Vec<Violation> {
                 h.name(log.incarnation),
                 h.name_of(*from)
             );
-            found.push(Violation::new("C1", text));
+            found.push(Violation::new(Invariant::Integrity, text));
         }
     }
     let mut seen = BTreeSet::new();
-    tally::checked("C1", log.deliveries.len());
+    tally::checked(Invariant::Integrity, log.deliveries.len());
     for d in &log.deliveries {
         let sent = h.message(d.message);
-        let mut report = |why| found.push(violation(h, "C1", log.incarnation, d.message, why));
+        let mut report =
+            |why| found.push(violation(h, Invariant::Integrity, log.incarnation, d.message, why));
         if h.id(sent.sender) != d.from {
             report("delivered with the wrong sender");
         }
@@ -178,41 +179,44 @@ fn integrity(h: &History, log: &MemberLog) -> Vec<Violation> {
     found
 }
 
-/// C2: the ordered multicasts of one sender, and its ordered unicasts, are each delivered in FIFO
-/// order.
+/// [`Invariant::FifoOrder`]: the ordered multicasts of one sender, and its ordered unicasts, are
+/// each delivered in FIFO order.
 fn fifo(h: &History, log: &MemberLog) -> Vec<Violation> {
     let mut last: BTreeMap<(Uuid, bool), &Delivered> = BTreeMap::new();
     let mut found = Vec::new();
     for d in log.deliveries.iter().filter(|d| h.message(d.message).ordered) {
         if let Some(before) = last.insert((d.from, d.multicast), d)
-            && tally::violates("C2", before.message <= d.message, None)
+            && tally::violates(Invariant::FifoOrder, before.message <= d.message, None)
         {
             let why = format!("delivered after #{}", before.message.0);
-            found.push(violation(h, "C2", log.incarnation, d.message, &why));
+            found.push(violation(h, Invariant::FifoOrder, log.incarnation, d.message, &why));
         }
     }
     found
 }
 
-/// C4: only messages of members of the current view are delivered.
+/// [`Invariant::SenderInView`]: only messages of members of the current view are delivered.
 fn from_members_only(h: &History, log: &MemberLog) -> Vec<Violation> {
-    tally::checked("C4", log.deliveries.len());
+    tally::checked(Invariant::SenderInView, log.deliveries.len());
     let from_non_members =
         log.deliveries.iter().filter(|d| !log.view_at(d.at).is_some_and(|v| v.contains(d.from)));
     from_non_members
-        .map(|d| violation(h, "C4", log.incarnation, d.message, "its sender is not in the view"))
+        .map(|d| {
+            let text = "its sender is not in the view";
+            violation(h, Invariant::SenderInView, log.incarnation, d.message, text)
+        })
         .collect()
 }
 
-/// C3: between two messages delivered in one epoch (a period in which the sender stays in the view,
-/// with no merge), no message sent in that epoch is missing.
+/// [`Invariant::NoGaps`]: between two messages delivered in one epoch (a period in which the sender
+/// stays in the view, with no merge), no message sent in that epoch is missing.
 fn no_gap(h: &History, log: &MemberLog, obligations: &Obligations<'_>) -> Vec<Violation> {
     let mut last: BTreeMap<(Uuid, bool), &Delivered> = BTreeMap::new();
     let mut found = Vec::new();
     for d in log.deliveries.iter().filter(|d| h.message(d.message).ordered) {
         let Some(before) = last.insert((d.from, d.multicast), d) else { continue };
         let separated = !log.stays_in_view_without_merge(d.from, before.at, d.at);
-        tally::checked("C3", usize::from(!separated));
+        tally::checked(Invariant::NoGaps, usize::from(!separated));
         // Look for a message with an id between the two deliveries that belongs to the same
         // ordered stream and was accepted for sending. It was skipped, unless a transferred state
         // contains it.
@@ -230,32 +234,34 @@ fn no_gap(h: &History, log: &MemberLog, obligations: &Obligations<'_>) -> Vec<Vi
                     let exemption =
                         exemption.or(obligations.transfers.exemption(log.incarnation, *m, seen));
                     let covered = obligations.transfers.covers(log.incarnation, *m, seen);
-                    !covered && tally::violates("C3", false, exemption)
+                    !covered && tally::violates(Invariant::NoGaps, false, exemption)
                 })
         });
         if let Some(m) = missing {
             let why = format!("skipped between #{} and #{}", before.message.0, d.message.0);
-            found.push(violation(h, "C3", log.incarnation, m, &why));
+            found.push(violation(h, Invariant::NoGaps, log.incarnation, m, &why));
         }
     }
     found
 }
 
-/// C9: an unreliable message is delivered at most once, unless the network duplicated it. It has no
-/// seqno by which a duplicate could be detected.
+/// [`Invariant::UnreliableOnce`]: an unreliable message is delivered at most once, unless the
+/// network duplicated it. It has no seqno by which a duplicate could be detected.
 fn unreliable_once(h: &History, log: &MemberLog, c: &Conditions) -> Vec<Violation> {
     let exemption = c.duplication.then_some(Exemption::UnreliableDuplicates);
     let mut seen = BTreeSet::new();
     let unreliable = log.deliveries.iter().filter(|d| !h.message(d.message).reliable);
-    let repeated = unreliable.filter(|d| tally::violates("C9", seen.insert(d.message), exemption));
+    let repeated = unreliable
+        .filter(|d| tally::violates(Invariant::UnreliableOnce, seen.insert(d.message), exemption));
     repeated
         .map(|d| {
-            violation(h, "C9", log.incarnation, d.message, "unreliable message delivered twice")
+            let text = "unreliable message delivered twice";
+            violation(h, Invariant::UnreliableOnce, log.incarnation, d.message, text)
         })
         .collect()
 }
 
-/// C9: an unreliable message is never retransmitted.
+/// [`Invariant::UnreliableOnce`]: an unreliable message is never retransmitted.
 fn never_retransmitted(h: &History) -> Vec<Violation> {
     let repeated = h.entries.iter().filter_map(|f| match f.event {
         EventKind::UnreliableRepeated(m) => Some((f.incarnation?, m)),
@@ -263,13 +269,14 @@ fn never_retransmitted(h: &History) -> Vec<Violation> {
     });
     repeated
         .map(|(incarnation, m)| {
-            violation(h, "C9", incarnation, m, "unreliable message retransmitted")
+            let text = "unreliable message retransmitted";
+            violation(h, Invariant::UnreliableOnce, incarnation, m, text)
         })
         .collect()
 }
 
-/// C10: the application takes the ordered multicasts of one sender, and its ordered unicasts, each
-/// in delivery order.
+/// [`Invariant::SerialConsumption`]: the application takes the ordered multicasts of one sender,
+/// and its ordered unicasts, each in delivery order.
 fn consumed_in_order(h: &History, log: &MemberLog) -> Vec<Violation> {
     let mut waiting: BTreeMap<(Uuid, bool), VecDeque<MessageId>> = BTreeMap::new();
     let mut found = Vec::new();
@@ -281,13 +288,15 @@ fn consumed_in_order(h: &History, log: &MemberLog) -> Vec<Violation> {
             EventKind::Consumed(m) if h.message(m).ordered => {
                 let sent = h.message(m);
                 let queue = waiting.get_mut(&(h.id(sent.sender), sent.to.is_none()));
-                if tally::violates("C10", queue.and_then(VecDeque::pop_front) == Some(m), None) {
+                let holds = queue.and_then(VecDeque::pop_front) == Some(m);
+                if tally::violates(Invariant::SerialConsumption, holds, None) {
+                    let text = "consumed out of delivery order";
                     found.push(violation(
                         h,
-                        "C10",
+                        Invariant::SerialConsumption,
                         log.incarnation,
                         m,
-                        "consumed out of delivery order",
+                        text,
                     ));
                 }
             }
@@ -303,7 +312,7 @@ mod tests {
     use super::*;
     use crate::history::Phase;
 
-    fn found(h: &History) -> Vec<&'static str> {
+    fn found(h: &History) -> Vec<Invariant> {
         names(&check(h, &conditions()))
     }
 
@@ -319,29 +328,29 @@ mod tests {
     }
 
     #[test]
-    fn duplicate_delivery_violates_c1() {
+    fn duplicate_delivery_violates_integrity() {
         let mut h = three_members_in_one_view();
         let m = send(&mut h, A, Some(B));
         deliver(&mut h, B, m);
         deliver(&mut h, B, m);
-        assert!(found(&h).contains(&"C1"));
+        assert!(found(&h).contains(&Invariant::Integrity));
     }
 
     #[test]
-    fn delivery_to_wrong_member_violates_c1() {
+    fn delivery_to_wrong_member_violates_integrity() {
         let mut h = three_members_in_one_view();
         let m = send(&mut h, A, Some(B));
         deliver(&mut h, C, m);
-        assert_eq!(found(&h), ["C1"]);
+        assert_eq!(found(&h), [Invariant::Integrity]);
     }
 
     #[test]
-    fn reordered_delivery_violates_c2() {
+    fn reordered_delivery_violates_fifo_order() {
         let mut h = three_members_in_one_view();
         let (m1, m2) = (send(&mut h, A, None), send(&mut h, A, None));
         deliver(&mut h, B, m2);
         deliver(&mut h, B, m1);
-        assert_eq!(found(&h), ["C2"]);
+        assert_eq!(found(&h), [Invariant::FifoOrder]);
     }
 
     #[test]
@@ -355,12 +364,12 @@ mod tests {
     }
 
     #[test]
-    fn skipped_message_violates_c3() {
+    fn skipped_message_violates_no_gaps() {
         let mut h = three_members_in_one_view();
         let (m1, _, m3) = (send(&mut h, A, None), send(&mut h, A, None), send(&mut h, A, None));
         deliver(&mut h, B, m1);
         deliver(&mut h, B, m3);
-        assert_eq!(found(&h), ["C3"]);
+        assert_eq!(found(&h), [Invariant::NoGaps]);
     }
 
     #[test]
@@ -382,39 +391,39 @@ mod tests {
     }
 
     #[test]
-    fn delivery_from_excluded_member_violates_c4() {
+    fn delivery_from_excluded_member_violates_sender_in_view() {
         let mut h = three_members_in_one_view();
         let m = send(&mut h, C, None);
         install(&mut h, A, 4, A, &[A, B]);
         deliver(&mut h, A, m);
-        assert_eq!(found(&h), ["C4"]);
+        assert_eq!(found(&h), [Invariant::SenderInView]);
     }
 
     #[test]
-    fn duplicate_unreliable_delivery_violates_c9() {
+    fn duplicate_unreliable_delivery_violates_unreliable_once() {
         let mut h = three_members_in_one_view();
         let m = send(&mut h, A, Some(B));
         (h.messages[0].ordered, h.messages[0].reliable) = (false, false);
         deliver(&mut h, B, m);
         deliver(&mut h, B, m);
-        assert_eq!(found(&h), ["C9"]);
+        assert_eq!(found(&h), [Invariant::UnreliableOnce]);
     }
 
     #[test]
-    fn retransmitted_unreliable_message_violates_c9() {
+    fn retransmitted_unreliable_message_violates_unreliable_once() {
         let mut h = three_members_in_one_view();
         let m = send(&mut h, A, Some(B));
         push(&mut h, A, EventKind::UnreliableRepeated(m));
-        assert_eq!(found(&h), ["C9"]);
+        assert_eq!(found(&h), [Invariant::UnreliableOnce]);
     }
 
     #[test]
-    fn out_of_order_consumption_violates_c10() {
+    fn out_of_order_consumption_violates_serial_consumption() {
         let mut h = three_members_in_one_view();
         let (m1, m2) = (send(&mut h, A, Some(B)), send(&mut h, A, Some(B)));
         deliver(&mut h, B, m1);
         deliver(&mut h, B, m2);
         push(&mut h, B, EventKind::Consumed(m2));
-        assert_eq!(found(&h), ["C10"]);
+        assert_eq!(found(&h), [Invariant::SerialConsumption]);
     }
 }

@@ -1,12 +1,11 @@
-//! Checks that crashes and leaves are handled by the fast paths, not by the fallback timeouts (A13
-//! and A14).
+//! Checks that crashes and leaves are handled by the fast paths, not by the fallback timeouts.
 //!
 //! A crash is *witnessed* if a member sees its connection to the killed process close. A power-off
 //! closes no connection, so only missed heartbeats reveal it.
 
 use super::faults::{FaultKind, Faults, member_violation};
 use super::time_bounds::TimeBounds;
-use super::{Conditions, Exemption, Violation, tally};
+use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Evidence, Time, Trace};
 use std::collections::BTreeSet;
@@ -15,8 +14,8 @@ use std::collections::BTreeSet;
 /// the ring after a departure, including the verification of the suspicion.
 const RING_REPAIR: Duration = Duration::from_secs(4);
 
-/// Checks that a witnessed crash does not wait for the heartbeat timeout (A13) and that leaves are
-/// confirmed (A14). Does nothing if the run has no time bounds.
+/// Checks that a witnessed crash does not wait for the heartbeat timeout and that leaves are
+/// confirmed. Does nothing if the run has no time bounds.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
@@ -30,7 +29,8 @@ fn before(at: Time, by: Duration) -> Time {
     Time(at.0.saturating_sub(by.as_nanos() as u64))
 }
 
-/// A14: neither packet loss nor concurrent leaves prevent the confirmation of a leave.
+/// [`Invariant::CleanLeave`]: neither packet loss nor concurrent leaves prevent the confirmation of
+/// a leave.
 fn leaves_are_confirmed(h: &History, faults: &Faults, bounds: &TimeBounds) -> Vec<Violation> {
     let mut found = Vec::new();
     for f in &h.entries {
@@ -40,20 +40,16 @@ fn leaves_are_confirmed(h: &History, faults: &Faults, bounds: &TimeBounds) -> Ve
         let disturbed = !faults.none_in(before(f.at, bounds.merge()), f.at);
         let exemption = (disturbed || h.views_of(incarnation).is_empty())
             .then_some(Exemption::UnconfirmedLeave);
-        if tally::violates("A14/confirmed", *confirmed, exemption) {
-            found.push(member_violation(
-                h,
-                "A14",
-                incarnation,
-                &format!("left at {} without confirmation", f.at),
-            ));
+        if tally::violates(Invariant::ConfirmedLeave, *confirmed, exemption) {
+            let text = format!("left at {} without confirmation", f.at);
+            found.push(member_violation(h, Invariant::CleanLeave, incarnation, &text));
         }
     }
     found
 }
 
-/// A13: once a member has seen the connection to a killed process close, the group does not wait
-/// for that process to miss its heartbeats.
+/// [`Invariant::TimelyExclusion`]: once a member has seen the connection to a killed process close,
+/// the group does not wait for that process to miss its heartbeats.
 fn witnessed_crashes_are_detected_promptly(
     h: &History,
     faults: &Faults,
@@ -99,11 +95,11 @@ fn witnessed_crashes_are_detected_promptly(
                     (false, true) => Some(Exemption::DeadlinesDuringFaults),
                     (false, false) => None,
                 };
-                if tally::violates("A13/prompt", prompt, exemption) {
+                if tally::violates(Invariant::PromptExclusion, prompt, exemption) {
                     let name = h.name_of(*member);
                     let text =
                         format!("needed the heartbeat timeout for the witnessed crash of {name}");
-                    found.push(member_violation(h, "A13", incarnation, &text));
+                    found.push(member_violation(h, Invariant::TimelyExclusion, incarnation, &text));
                 }
             }
             _ => {}
@@ -122,8 +118,8 @@ mod tests {
     }
 
     #[test]
-    fn unconfirmed_leave_without_a_crash_violates_a14() {
-        for (crash, expected) in [(false, &["A14"][..]), (true, &[])] {
+    fn unconfirmed_leave_without_a_crash_violates_clean_leave() {
+        for (crash, expected) in [(false, &[Invariant::CleanLeave][..]), (true, &[])] {
             let mut h = three_members_in_one_view();
             if crash {
                 push_at(&mut h, at(1), Some(A), EventKind::Died { power_off: true });
@@ -134,9 +130,11 @@ mod tests {
     }
 
     #[test]
-    fn suspicion_lost_with_its_accuser_violates_a13() {
+    fn suspicion_lost_with_its_accuser_violates_timely_exclusion() {
         let silence = Evidence::Silence(Duration::from_secs(8));
-        for (why, expected) in [(silence, &["A13"][..]), (Evidence::ReportedByPeer, &[])] {
+        for (why, expected) in
+            [(silence, &[Invariant::TimelyExclusion][..]), (Evidence::ReportedByPeer, &[])]
+        {
             let mut h = three_members_in_one_view();
             let member = id(B);
             push_at(&mut h, at(1), Some(B), EventKind::Died { power_off: false });

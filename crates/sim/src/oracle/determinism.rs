@@ -1,26 +1,27 @@
-//! Compares two runs of one seed for equal transcripts (O1) and equal deliveries (C17).
+//! Compares two runs of one seed for equal transcripts and equal deliveries.
 //!
 //! The same stack must produce the same run. Different bundling and fragmentation (smaller packets,
 //! more fragments) produce a different run with the same deliveries.
 
 use super::transfers::Transfers;
-use super::{Violation, tally};
+use super::{Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
 use rgroups_core::OpResult;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Checks O1: two runs of `seed` have the same transcript hash.
+/// Checks [`Invariant::Determinism`]: two runs of `seed` have the same transcript hash.
 #[must_use]
 pub fn check_same_transcript(seed: u64, first: u64, second: u64) -> Option<Violation> {
-    tally::violates("O1", first == second, None).then(|| {
+    tally::violates(Invariant::Determinism, first == second, None).then(|| {
         let text =
             format!("seed {seed} produced different transcripts, {first:016x} and {second:016x}");
-        Violation::new("O1", text)
+        Violation::new(Invariant::Determinism, text)
     })
 }
 
-/// Checks C17: each pair of processes has the same sequence of ordered deliveries in both runs.
+/// Checks [`Invariant::TransparentFraming`]: each pair of processes has the same sequence of
+/// ordered deliveries in both runs.
 ///
 /// Only messages that were sent after the last view change and accepted in both runs are compared,
 /// because the order of joins and the available capacity depend on timing.
@@ -40,7 +41,7 @@ pub fn check_same_deliveries(one: &History, other: &History) -> Vec<Violation> {
     };
     let (a, b) = (sequences(one, wanted), sequences(other, |to, m| wanted(to, *in_one.get(&m)?)));
     let pairs: BTreeSet<Pair> = a.keys().chain(b.keys()).copied().collect();
-    tally::checked("C17", pairs.len());
+    tally::checked(Invariant::TransparentFraming, pairs.len());
     let nothing = Vec::new();
     let differ = pairs.into_iter().filter_map(|pair| {
         let (x, y) = (a.get(&pair).unwrap_or(&nothing), b.get(&pair).unwrap_or(&nothing));
@@ -54,7 +55,7 @@ pub fn check_same_deliveries(one: &History, other: &History) -> Vec<Violation> {
             shown(x.get(at)),
             shown(y.get(at))
         );
-        Some(Violation::new("C17", text))
+        Some(Violation::new(Invariant::TransparentFraming, text))
     });
     differ.collect()
 }
@@ -119,7 +120,7 @@ mod tests {
     use super::super::fixtures::*;
     use super::*;
 
-    fn names_of(one: &History, other: &History) -> Vec<&'static str> {
+    fn names_of(one: &History, other: &History) -> Vec<Invariant> {
         names(&check_same_deliveries(one, other))
     }
 
@@ -145,18 +146,21 @@ mod tests {
             deliver(&mut longer, B, m);
         }
         assert!(names_of(&run([0, 1]), &longer).is_empty());
-        assert_eq!(names_of(&run([1, 0]), &longer), ["C17"]);
+        assert_eq!(names_of(&run([1, 0]), &longer), [Invariant::TransparentFraming]);
     }
 
     #[test]
-    fn different_deliveries_violate_c17() {
-        assert_eq!(names_of(&run([0, 1]), &run([1, 0])), ["C17"]);
-        assert_eq!(names_of(&run([0, 1]), &run([0, 0])), ["C17"]);
+    fn different_deliveries_violate_transparent_framing() {
+        assert_eq!(names_of(&run([0, 1]), &run([1, 0])), [Invariant::TransparentFraming]);
+        assert_eq!(names_of(&run([0, 1]), &run([0, 0])), [Invariant::TransparentFraming]);
     }
 
     #[test]
-    fn different_transcripts_violate_o1() {
+    fn different_transcripts_violate_determinism() {
         assert_eq!(check_same_transcript(7, 1, 1), None);
-        assert_eq!(check_same_transcript(7, 1, 2).map(|v| v.invariant), Some("O1"));
+        assert_eq!(
+            check_same_transcript(7, 1, 2).map(|v| v.invariant),
+            Some(Invariant::Determinism)
+        );
     }
 }

@@ -6,7 +6,7 @@
 //! An `EventKind::Network` entry that names an incarnation records a reset of that process's
 //! connections.
 
-use super::{Exemption, Violation, tally};
+use super::{Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Time};
@@ -160,7 +160,7 @@ impl Faults {
     pub(crate) fn is_late(
         &self,
         h: &History,
-        invariant: &'static str,
+        invariant: Invariant,
         of: Incarnation,
         during: Range<Time>,
         within: Duration,
@@ -208,7 +208,7 @@ pub(crate) fn run_lasted_until(h: &History, at: Time) -> bool {
 /// Creates a violation whose text starts with the name of `member`.
 pub(crate) fn member_violation(
     h: &History,
-    invariant: &'static str,
+    invariant: Invariant,
     member: Incarnation,
     text: &str,
 ) -> Violation {

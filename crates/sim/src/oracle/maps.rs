@@ -1,8 +1,8 @@
 //! Checks that every member responds to the changes of a JGroups-compatible map once the group has
 //! converged. The entries are not checked, because faults can leave replicas different.
 
-use super::Violation;
 use super::objects::Availability;
+use super::{Invariant, Violation};
 use crate::history::{EventKind, History, MapChangeResult, MapHistoryEvent};
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub fn check(h: &History) -> Vec<Violation> {
                 if availability.violates(started[id], *result != MapChangeResult::Unanswered) {
                     let text =
                         format!("{} failed to make change {id} after convergence", h.name(by));
-                    found.push(Violation::new("J5", text));
+                    found.push(Violation::new(Invariant::RpcExecution, text));
                 }
             }
         }
@@ -47,7 +47,10 @@ mod tests {
             push(&mut h, A, EventKind::Map(MapHistoryEvent::ChangeStarted(1, Change::Clear)));
             let ended = MapHistoryEvent::ChangeEnded(1, MapChangeResult::Unanswered);
             push(&mut h, A, EventKind::Map(ended));
-            assert_eq!(names(&check(&h)), if converged { vec!["J5"] } else { vec![] });
+            assert_eq!(
+                names(&check(&h)),
+                if converged { vec![Invariant::RpcExecution] } else { vec![] }
+            );
         }
     }
 }

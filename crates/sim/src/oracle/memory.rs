@@ -1,9 +1,9 @@
 //! Checks that a simulated member's memory use is bounded and that it leaks no handles.
 //!
-//! - Message buffers never exceed their size limits (invariants F1 and F2).
-//! - Once all traffic has ended and every member has received every message, the buffers are empty
-//!   (F3), and send and receive windows exist only for current members (F4).
-//! - Every handle is closed (F5).
+//! - Message buffers never exceed their size limits.
+//! - Once all traffic has ended and every member has received every message, the buffers are empty,
+//!   and send and receive windows exist only for current members.
+//! - Every handle is closed.
 //!
 //! The leak check counts the handles that an I/O driver would hold for a process: its connections
 //! and its single timer (there are no tasks). Two checks on each incarnation rule out leaks over
@@ -12,17 +12,17 @@
 //! have joined and left.
 
 use super::faults::member_violation;
-use super::{Conditions, Exemption, Violation, exclusions, tally};
+use super::{Conditions, Exemption, Invariant, Violation, exclusions, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
 use rgroups_core::stack::query::{WindowGauge, WindowKind};
 use std::collections::BTreeMap;
 
 /// Checks that:
-/// - Buffers are within their size limits in every sample (F1 and F2).
+/// - Buffers are within their size limits in every sample.
 /// - After the idle period at the end of the run, which has no faults and no application traffic,
-///   buffers are empty (F3) and only current members have windows (F4).
-/// - No handle is leaked, either after that idle period or when a process ends (F5).
+///   buffers are empty and only current members have windows.
+/// - No handle is leaked, either after that idle period or when a process ends.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -70,15 +70,12 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     if let Some(end) = end {
         for incarnation in super::convergence::alive_at(h, end) {
             if let Some(bytes) = assembling.get(&incarnation).filter(|bytes| **bytes > 0) {
-                found.push(member_violation(
-                    h,
-                    "F3",
-                    incarnation,
-                    &format!("keeps {bytes} bytes of orphaned fragments"),
-                ));
+                let text = format!("keeps {bytes} bytes of orphaned fragments");
+                found.push(member_violation(h, Invariant::DrainedBuffers, incarnation, &text));
             }
             let Some(list) = last.get(&incarnation) else { continue };
-            ["F3", "F4"].into_iter().for_each(|i| tally::checked(i, list.len()));
+            tally::checked(Invariant::DrainedBuffers, list.len());
+            tally::checked(Invariant::MemberWindows, list.len());
             found.extend(windows_are_empty(h, incarnation, list));
             found.extend(only_members(h, incarnation, list, end));
         }
@@ -86,8 +83,8 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     found
 }
 
-/// F1: retained multicasts are bounded by a multiple of `STABLE.max_bytes` plus a multiple of
-/// `max_credits`.
+/// [`Invariant::BoundedBuffers`]: retained multicasts are bounded by a multiple of
+/// `STABLE.max_bytes` plus a multiple of `max_credits`.
 fn below_ceiling(
     h: &History,
     c: &Conditions,
@@ -97,10 +94,11 @@ fn below_ceiling(
 ) -> Option<Violation> {
     let ceiling = multicast_ceiling(c);
     let held: u64 = list.iter().filter(|g| g.kind == WindowKind::Multicast).map(|g| g.bytes).sum();
-    tally::violates("F1", held <= ceiling, excess_exemption(held, ceiling, exempt)).then(|| {
+    let exemption = excess_exemption(held, ceiling, exempt);
+    tally::violates(Invariant::BoundedBuffers, held <= ceiling, exemption).then(|| {
         let text =
             format!("{} holds {held} bytes of multicasts, limit {ceiling}", h.name(incarnation));
-        Violation::new("F1", text)
+        Violation::new(Invariant::BoundedBuffers, text)
     })
 }
 
@@ -116,12 +114,12 @@ fn multicast_ceiling(c: &Conditions) -> u64 {
         + (c.max_credits + c.largest_message) * c.members * 2
 }
 
-/// F2: the total of all buffers is bounded.
+/// [`Invariant::BoundedMemory`]: the total of all buffers is bounded.
 ///
-/// The ceiling is that of retained multicasts (F1) plus three times the maximum credit for each
-/// peer and each pool (multicast and unicast): once for sent data, once for received data, and once
-/// for unread data beyond the credit (E7). A receiver can hold such data just after a join, or when
-/// it grants credit in advance because its application is blocked in an operation and cannot read.
+/// The ceiling is that of retained multicasts plus three times the maximum credit for each peer and
+/// each pool (multicast and unicast): once for sent data, once for received data, and once for
+/// unread data beyond the credit. A receiver can hold such data just after a join, or when it
+/// grants credit in advance because its application is blocked in an operation and cannot read.
 fn all_buffers(
     h: &History,
     c: &Conditions,
@@ -136,13 +134,14 @@ fn all_buffers(
     let peers = (h.incarnations.len() as u64).max(c.members);
     let each = POOLS * SENT_RECEIVED_AND_GRANTED_IN_ADVANCE * (c.max_credits + c.largest_message);
     let ceiling = multicast_ceiling(c) + peers * each;
-    tally::violates("F2", sum <= ceiling, excess_exemption(sum, ceiling, exempt)).then(|| {
+    let exemption = excess_exemption(sum, ceiling, exempt);
+    tally::violates(Invariant::BoundedMemory, sum <= ceiling, exemption).then(|| {
         let text = format!("{} buffers {sum} bytes, limit {ceiling}", h.name(incarnation));
-        Violation::new("F2", text)
+        Violation::new(Invariant::BoundedMemory, text)
     })
 }
 
-/// F5: no connection or timer is leaked.
+/// [`Invariant::NoLeaks`]: no connection or timer is leaked.
 fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
     // One transport connection and one monitor connection in each direction. There are briefly two
     // transport connections if both sides connect at once.
@@ -168,17 +167,13 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
                 }
             }
             EventKind::Left { .. } => {
-                tally::checked("F5", 1);
+                tally::checked(Invariant::NoLeaks, 1);
                 if let Some((connections, timer)) =
                     last.get(&incarnation).filter(|handles_held| **handles_held != (0, false))
                 {
                     let text = format!("{connections} open connections (timer set: {timer})");
-                    found.push(member_violation(
-                        h,
-                        "F5",
-                        incarnation,
-                        &format!("left with {text}"),
-                    ));
+                    let text = format!("left with {text}");
+                    found.push(member_violation(h, Invariant::NoLeaks, incarnation, &text));
                 }
             }
             _ => {}
@@ -192,12 +187,12 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
             continue;
         };
         let text = format!("has {connections} connections, too many for {} nodes", c.members);
-        found.push(member_violation(h, "F5", incarnation, &text));
+        found.push(member_violation(h, Invariant::NoLeaks, incarnation, &text));
     }
     found
 }
 
-/// F3: all windows are empty.
+/// [`Invariant::DrainedBuffers`]: all windows are empty.
 fn windows_are_empty(
     h: &History,
     incarnation: Incarnation,
@@ -211,11 +206,11 @@ fn windows_are_empty(
         non_empty.kind,
         h.name_of(non_empty.peer)
     );
-    Some(Violation::new("F3", text))
+    Some(Violation::new(Invariant::DrainedBuffers, text))
 }
 
-/// F4: only members have multicast windows. Unicast windows of former members may remain until they
-/// expire.
+/// [`Invariant::MemberWindows`]: only members have multicast windows. Unicast windows of former
+/// members may remain until they expire.
 fn only_members(
     h: &History,
     incarnation: Incarnation,
@@ -230,7 +225,7 @@ fn only_members(
         h.name(incarnation),
         h.name_of(non_member.peer)
     );
-    Some(Violation::new("F4", text))
+    Some(Violation::new(Invariant::MemberWindows, text))
 }
 
 #[cfg(test)]
@@ -251,49 +246,51 @@ mod tests {
         }
     }
 
-    fn found(h: &History) -> Vec<&'static str> {
+    fn found(h: &History) -> Vec<Invariant> {
         names(&check(h, &conditions()))
     }
 
     #[test]
-    fn buffer_above_its_ceiling_violates_f1() {
+    fn buffer_above_its_ceiling_violates_bounded_buffers() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::Windows(vec![gauge(B, 25_000, 9)]));
         assert!(found(&h).is_empty());
         push(&mut h, A, EventKind::Windows(vec![gauge(B, 25_001, 9)]));
-        assert_eq!(found(&h), ["F1"]);
+        assert_eq!(found(&h), [Invariant::BoundedBuffers]);
     }
 
     #[test]
-    fn non_empty_buffer_at_the_end_violates_f3() {
+    fn non_empty_buffer_at_the_end_violates_drained_buffers() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::Windows(vec![gauge(B, 10, 1)]));
         phase(&mut h, Phase::End);
-        assert_eq!(found(&h), ["F3"]);
+        assert_eq!(found(&h), [Invariant::DrainedBuffers]);
     }
 
     #[test]
-    fn orphaned_fragments_violate_f3() {
+    fn orphaned_fragments_violate_drained_buffers() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::ReassemblyBytes(100));
         phase(&mut h, Phase::End);
-        assert_eq!(found(&h), ["F3"]);
+        assert_eq!(found(&h), [Invariant::DrainedBuffers]);
     }
 
     #[test]
-    fn window_for_non_member_violates_f4() {
+    fn window_for_non_member_violates_member_windows() {
         let mut h = three_members_in_one_view();
         install(&mut h, A, 4, A, &[A, C]);
         push(&mut h, A, EventKind::Windows(vec![gauge(B, 0, 0)]));
         phase(&mut h, Phase::End);
-        assert_eq!(found(&h), ["F4"]);
+        assert_eq!(found(&h), [Invariant::MemberWindows]);
     }
 
     #[test]
-    fn total_above_its_ceiling_violates_f2() {
-        // The ceiling of F1, and 3 peers with 2 pools of 3 times 1,500 bytes.
+    fn total_above_its_ceiling_violates_bounded_memory() {
+        // The ceiling of `BoundedBuffers`, and 3 peers with 2 pools of 3 times 1,500 bytes.
         let ceiling = 25_000 + 3 * 2 * 3 * 1_500;
-        for (unread, expected) in [(ceiling - 20_100, [].as_slice()), (ceiling - 20_099, &["F2"])] {
+        for (unread, expected) in
+            [(ceiling - 20_100, [].as_slice()), (ceiling - 20_099, &[Invariant::BoundedMemory])]
+        {
             let mut h = three_members_in_one_view();
             push(&mut h, A, EventKind::Windows(vec![gauge(B, 20_000, 9)]));
             push(&mut h, A, EventKind::ReassemblyBytes(100));
@@ -303,10 +300,12 @@ mod tests {
     }
 
     #[test]
-    fn leaked_connection_or_timer_violates_f5() {
-        for (connections, timer, expected) in
-            [(0, false, [].as_slice()), (1, false, &["F5"]), (0, true, &["F5"])]
-        {
+    fn leaked_connection_or_timer_violates_no_leaks() {
+        for (connections, timer, expected) in [
+            (0, false, [].as_slice()),
+            (1, false, &[Invariant::NoLeaks]),
+            (0, true, &[Invariant::NoLeaks]),
+        ] {
             let mut h = three_members_in_one_view();
             push(&mut h, A, EventKind::Handles { connections: 3, timer: true });
             push(&mut h, A, EventKind::Handles { connections, timer });
@@ -316,8 +315,8 @@ mod tests {
     }
 
     #[test]
-    fn accumulated_connections_violate_f5() {
-        for (connections, expected) in [(8, [].as_slice()), (9, &["F5"])] {
+    fn accumulated_connections_violate_no_leaks() {
+        for (connections, expected) in [(8, [].as_slice()), (9, &[Invariant::NoLeaks])] {
             let mut h = three_members_in_one_view();
             push(&mut h, A, EventKind::Handles { connections, timer: true });
             phase(&mut h, Phase::End);

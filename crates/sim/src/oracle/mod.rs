@@ -1,14 +1,13 @@
 //! The *oracles*: functions that check the history of a simulated run against the invariants.
 //!
-//! Each oracle reads the [`History`] and reports violations by invariant id. No oracle depends on
-//! the internals of a protocol. The letter of an id names its group: A views, B convergence, C
-//! delivery, D order, E credit, F memory, G stability, H synchronous sends, I state transfer, J
-//! RPC, K shared objects, M transport, N reporting to the application, O the simulator itself.
+//! Each oracle reads the [`History`] and reports each violation of an [`Invariant`]. No oracle
+//! depends on the internals of a protocol.
 //!
 //! [`Conditions`] tells the oracles which guarantees and bounds apply to the run. They report each
 //! case to [`tally`], with the [`Exemption`] that excuses it, if any.
 //!
-#![doc = include_str!("invariants.md")]
+//! Swarms run all oracles on every seed, and must detect the deliberate bugs in
+//! `rgroups_core::stack::mutants`.
 
 pub mod accuracy;
 pub mod calls;
@@ -22,6 +21,7 @@ pub mod determinism;
 mod exclusions;
 mod exemption;
 mod faults;
+mod invariant;
 pub mod maps;
 pub mod memory;
 mod objects;
@@ -49,6 +49,7 @@ pub mod windows;
 pub mod wire;
 
 pub use exemption::Exemption;
+pub use invariant::Invariant;
 
 use crate::history::{EventKind, History, Phase};
 use std::fmt;
@@ -58,14 +59,14 @@ use transfers::{ViewFilter, in_stack_order};
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The id of the invariant, such as `"C2"`.
-    pub invariant: &'static str,
+    /// The violated invariant.
+    pub invariant: Invariant,
     /// A description of the violation that names the members involved.
     pub text: String,
 }
 
 impl Violation {
-    pub(crate) fn new(invariant: &'static str, text: String) -> Self {
+    pub(crate) fn new(invariant: Invariant, text: String) -> Self {
         Self { invariant, text }
     }
 }
@@ -171,10 +172,12 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
 
 /// Reports the history entries that are violations in themselves: livelocks and panics.
 fn livelocks_and_panics(h: &History) -> Vec<Violation> {
-    tally::checked("F7", 1);
+    tally::checked(Invariant::NoLivelock, 1);
     let of = |event: &EventKind| match event {
-        EventKind::Livelock => Some(("F7", "too many steps without time passing".to_owned())),
-        EventKind::Panicked(why) => Some(("PANIC", why.clone())),
+        EventKind::Livelock => {
+            Some((Invariant::NoLivelock, "too many steps without time passing".to_owned()))
+        }
+        EventKind::Panicked(why) => Some((Invariant::NoPanic, why.clone())),
         _ => None,
     };
     let found = h.entries.iter().filter_map(|f| {
@@ -209,7 +212,7 @@ mod catalogue;
 pub(crate) mod fixtures {
     //! Helpers that build histories for tests.
 
-    use super::{Conditions, TimeBounds};
+    use super::{Conditions, Invariant, TimeBounds};
     use crate::connections::Incarnation;
     use crate::history::{EventKind, History, HistoryEntry, MessageId, Phase, SentMessage};
     use crate::network::Host;
@@ -345,8 +348,8 @@ pub(crate) mod fixtures {
     }
 
     /// Returns the violated invariants.
-    pub(crate) fn names(found: &[super::Violation]) -> Vec<&'static str> {
-        let mut names: Vec<&'static str> = found.iter().map(|v| v.invariant).collect();
+    pub(crate) fn names(found: &[super::Violation]) -> Vec<Invariant> {
+        let mut names: Vec<Invariant> = found.iter().map(|v| v.invariant).collect();
         names.dedup();
         names
     }
@@ -358,18 +361,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn livelock_is_f7_and_panic_keeps_its_message() {
+    fn livelock_is_reported_and_panic_keeps_its_message() {
         let mut h = three_started_nodes();
         push(&mut h, A, EventKind::Livelock);
         push(&mut h, B, EventKind::Panicked("boom".into()));
         let found = livelocks_and_panics(&h);
-        assert_eq!(names(&found), ["F7", "PANIC"]);
+        assert_eq!(names(&found), [Invariant::NoLivelock, Invariant::NoPanic]);
         assert!(found[1].text.contains("boom"));
     }
 
     #[test]
     fn violations_are_limited_per_invariant() {
-        let many = vec![Violation::new("C2", String::new()); 10];
+        let many = vec![Violation::new(Invariant::FifoOrder, String::new()); 10];
         assert_eq!(limit_per_invariant(many).len(), 3);
     }
 }

@@ -2,7 +2,7 @@
 //! linearizability.
 
 use super::faults::Faults;
-use super::tally;
+use super::{Invariant, tally};
 use crate::connections::Incarnation;
 use crate::history::{History, Phase};
 use crate::linearizability::Verdict;
@@ -24,7 +24,7 @@ impl<'a> Timeouts<'a> {
     /// Returns whether an operation outlasted its timeout while its process was running.
     pub(super) fn is_late(
         &self,
-        invariant: &'static str,
+        invariant: Invariant,
         by: Incarnation,
         (begun, ended): (Time, Option<Time>),
         within: Duration,
@@ -49,12 +49,13 @@ impl Availability {
 
     /// Returns whether the outcome of an operation that began at `begun` is a violation.
     pub(super) fn violates(&self, begun: Time, succeeded: bool) -> bool {
-        self.since.is_some_and(|at| begun >= at) && tally::violates("J5", succeeded, None)
+        self.since.is_some_and(|at| begun >= at)
+            && tally::violates(Invariant::RpcExecution, succeeded, None)
     }
 }
 
 /// Counts the linearizability check of one object, and describes a violation.
-pub(super) fn not_linearizable(invariant: &'static str, verdict: Verdict) -> Option<String> {
+pub(super) fn not_linearizable(invariant: Invariant, verdict: Verdict) -> Option<String> {
     tally::checked(invariant, 1);
     match verdict {
         Verdict::Linearizable => None,

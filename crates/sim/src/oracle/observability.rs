@@ -1,4 +1,4 @@
-//! Checks that problems are reported to the application (N1).
+//! Checks that problems are reported to the application.
 //!
 //! An exclusion is preceded by a suspicion event, every affected member sees a merge, and a blocked
 //! sender learns which members it is waiting for.
@@ -7,7 +7,7 @@
 //! `EventKind::Blocked` notifications that the application received.
 
 use super::faults::{member_violation, run_lasted_until};
-use super::{Exemption, Violation, tally};
+use super::{Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Trace, Uuid};
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 /// The maximum time for which a send queue may be blocked without an event.
 const MAX_SILENT_WAIT: Duration = Duration::from_secs(5);
 
-/// Checks that exclusions, merges and long waits for credit are reported (N1).
+/// Checks that exclusions, merges and long waits for credit are reported.
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     h.all_incarnations()
@@ -58,11 +58,11 @@ fn unexplained_exclusion(h: &History, incarnation: Incarnation) -> Option<Violat
             |m: Uuid| of_creator.iter().any(|(_, v)| v.id.id < view.id.id && v.contains(m));
         let removed = before.without(view).into_iter().find(|m| {
             let exemption = (!follows || !creator_knew(*m)).then_some(Exemption::ConcurrentViews);
-            tally::violates("N1", is_explained(*m, *at), exemption)
+            tally::violates(Invariant::Observability, is_explained(*m, *at), exemption)
         })?;
         let text =
             format!("lost {} in view {} without a reported cause", h.name_of(removed), view.id.id);
-        Some(member_violation(h, "N1", incarnation, &text))
+        Some(member_violation(h, Invariant::Observability, incarnation, &text))
     })
 }
 
@@ -81,14 +81,16 @@ fn hidden_merge(h: &History, incarnation: Incarnation) -> Option<Violation> {
             its_views.iter().any(|(_, v)| v.id.id <= before.id.id && v.contains(h.id(incarnation)))
         };
         let returned = view.without(before).into_iter().find(|m| {
-            removed.contains(m) && had_view(*m) && tally::violates("N1", view.is_merge(), None)
+            removed.contains(m)
+                && had_view(*m)
+                && tally::violates(Invariant::Observability, view.is_merge(), None)
         })?;
         let text = format!(
             "saw {} return in view {}, which is not a merged view",
             h.name_of(returned),
             view.id.id
         );
-        Some(member_violation(h, "N1", incarnation, &text))
+        Some(member_violation(h, Invariant::Observability, incarnation, &text))
     })
 }
 
@@ -115,8 +117,8 @@ fn unreported_block(h: &History, incarnation: Incarnation) -> Option<Violation> 
             });
         let text = || format!("has waited for credit since {} without an event", f.at);
         (run_lasted_until(h, f.at + MAX_SILENT_WAIT)
-            && tally::violates("N1", is_accounted_for, None))
-        .then(|| member_violation(h, "N1", incarnation, &text()))
+            && tally::violates(Invariant::Observability, is_accounted_for, None))
+        .then(|| member_violation(h, Invariant::Observability, incarnation, &text()))
     })
 }
 
@@ -127,32 +129,32 @@ mod tests {
     use rgroups_core::Pool;
 
     #[test]
-    fn unrequested_leave_violates_n1() {
+    fn unrequested_leave_violates_observability() {
         let mut h = three_members_in_one_view();
         push(&mut h, C, EventKind::Trace(Trace::Membership { state: "leaving" }));
         install(&mut h, A, 4, A, &[A, B]);
-        assert_eq!(names(&check(&h)), ["N1"]);
+        assert_eq!(names(&check(&h)), [Invariant::Observability]);
     }
 
     #[test]
-    fn unreported_exclusion_violates_n1() {
+    fn unreported_exclusion_violates_observability() {
         let mut h = three_members_in_one_view();
         install(&mut h, A, 4, A, &[A, B]);
-        assert_eq!(names(&check(&h)), ["N1"]);
+        assert_eq!(names(&check(&h)), [Invariant::Observability]);
     }
 
     #[test]
-    fn return_without_a_merge_violates_n1() {
+    fn return_without_a_merge_violates_observability() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::SuspectNotified(id(C)));
         install(&mut h, A, 4, A, &[A, B]);
         assert_eq!(check(&h), []);
         install(&mut h, A, 6, A, &[A, B, C]);
-        assert_eq!(names(&check(&h)), ["N1"]);
+        assert_eq!(names(&check(&h)), [Invariant::Observability]);
     }
 
     #[test]
-    fn late_blocked_event_violates_n1() {
+    fn late_blocked_event_violates_observability() {
         let notified_after = |delay| {
             let mut h = three_members_in_one_view();
             let at = now(&h);
@@ -165,6 +167,9 @@ mod tests {
             names(&check(&h))
         };
         assert!(notified_after(MAX_SILENT_WAIT).is_empty());
-        assert_eq!(notified_after(MAX_SILENT_WAIT + Duration::from_nanos(1)), ["N1"]);
+        assert_eq!(
+            notified_after(MAX_SILENT_WAIT + Duration::from_nanos(1)),
+            [Invariant::Observability]
+        );
     }
 }

@@ -1,13 +1,12 @@
-//! Checks total order (D1).
+//! Checks total order.
 //!
 //! Two members deliver their common messages in the same order for as long as they install the same
-//! sequence of views. Loss and duplication are covered by the `delivery` (C1 to C6) and `sequencer`
-//! (D2) oracles.
+//! sequence of views. Loss and duplication are covered by the `delivery` and `sequencer` oracles.
 //!
 //! Members that use NAKACK4 keep no copies of a departed member's multicasts, so they cannot repair
 //! a difference in its tail.
 
-use super::{Exemption, Violation, tally};
+use super::{Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
 use rgroups_core::types::capabilities;
@@ -23,7 +22,7 @@ struct ViewPeriod {
     unrepaired: bool,
 }
 
-/// Checks that each pair of members delivers its common messages in the same order (D1).
+/// Checks that each pair of members delivers its common messages in the same order.
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let incarnations: Vec<(Incarnation, Vec<ViewPeriod>)> =
@@ -36,17 +35,17 @@ pub fn check(h: &History) -> Vec<Violation> {
             let outside_tail = |span: &[MessageId]| -> Vec<MessageId> {
                 span.iter().copied().filter(|m| !tail.contains(m)).collect()
             };
-            tally::checked("D1", common_spans.len());
+            tally::checked(Invariant::TotalOrder, common_spans.len());
             found.extend(
                 common_spans.iter().find_map(|(x, y)| difference(h, *a, &outside_tail(x), *b, y)),
             );
             if !tail.is_empty() {
                 let same = common_spans.iter().all(|(x, y)| difference(h, *a, x, *b, y).is_none());
-                tally::violates("D1", same, Some(Exemption::NoTailRepair));
+                tally::violates(Invariant::TotalOrder, same, Some(Exemption::NoTailRepair));
             }
             if common_spans.len() > 1 {
                 let same = difference(h, *a, &all(of_a), *b, &all(of_b)).is_none();
-                tally::violates("D1", same, Some(Exemption::SeparatedMembers));
+                tally::violates(Invariant::TotalOrder, same, Some(Exemption::SeparatedMembers));
             }
         }
     }
@@ -130,7 +129,7 @@ fn difference(
         of(pair[1]),
         h.name(b)
     );
-    Some(Violation::new("D1", text))
+    Some(Violation::new(Invariant::TotalOrder, text))
 }
 
 #[cfg(test)]
@@ -139,14 +138,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn different_delivery_orders_violate_d1() {
+    fn different_delivery_orders_violate_total_order() {
         let mut h = three_members_in_one_view();
         let (m1, m2) = (send(&mut h, A, None), send(&mut h, B, None));
         for (incarnation, order) in [(A, [m1, m2]), (B, [m1, m2]), (C, [m2, m1])] {
             order.into_iter().for_each(|m| deliver(&mut h, incarnation, m));
         }
         let found = check(&h);
-        assert_eq!((names(&found), found.len()), (["D1"].into(), 2), "C differs from A and from B");
+        assert_eq!(
+            (names(&found), found.len()),
+            ([Invariant::TotalOrder].into(), 2),
+            "C differs from A and from B"
+        );
     }
 
     #[test]

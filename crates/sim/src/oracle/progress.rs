@@ -1,19 +1,19 @@
-//! Checks that each side of a partition converges on its own (B3), and that no fault causes a storm
-//! of views (B4).
+//! Checks that each side of a partition converges on its own, and that no fault causes a storm of
+//! views.
 
 use super::convergence::alive_at;
 use super::faults::{FaultKind, Faults, index_after, member_violation, run_lasted_until};
 use super::time_bounds::TimeBounds;
 use super::timeliness::view_at;
-use super::{Conditions, Exemption, Violation, tally};
+use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, HistoryEntry};
 use crate::network::Host;
 use rgroups_core::{Time, Uuid};
 use std::collections::BTreeSet;
 
-/// Checks that each side of a long partition converges (B3) and that the number of views is bounded
-/// (B4). Does nothing if the run has no time bounds.
+/// Checks that each side of a long partition converges and that the number of views is bounded.
+/// Does nothing if the run has no time bounds.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
@@ -48,7 +48,8 @@ fn is_change(event: &EventKind) -> bool {
     )
 }
 
-/// B3: the members of each side of a partition share one view that contains exactly them.
+/// [`Invariant::PartitionViews`]: the members of each side of a partition share one view that
+/// contains exactly them.
 fn sides_converge(
     h: &History,
     down_links: &[(Host, Host)],
@@ -74,13 +75,14 @@ fn sides_converge(
             && view.is_some_and(|v| expected == v.members.iter().copied().collect())
     };
     let text = format!("has not converged with its side of the partition at {at}");
-    let unsettled =
-        alive.iter().filter(|member| tally::violates("B3", is_settled(**member), exemption));
-    unsettled.map(|member| member_violation(h, "B3", *member, &text)).collect()
+    let unsettled = alive.iter().filter(|member| {
+        tally::violates(Invariant::PartitionViews, is_settled(**member), exemption)
+    });
+    unsettled.map(|member| member_violation(h, Invariant::PartitionViews, *member, &text)).collect()
 }
 
-/// B4: a member installs at most five views, plus four per change and four per elapsed failure
-/// detection period.
+/// [`Invariant::BoundedViews`]: a member installs at most five views, plus four per change and four
+/// per elapsed failure detection period.
 fn excessive_views(h: &History, changes: &[&HistoryEntry], bounds: &TimeBounds) -> Vec<Violation> {
     let max_views = |at: Time| {
         let rounds = at.since(Time::ZERO).div_duration_f64(bounds.detection) as usize;
@@ -88,15 +90,11 @@ fn excessive_views(h: &History, changes: &[&HistoryEntry], bounds: &TimeBounds) 
     };
     let check_member = |incarnation| {
         let times = h.views_of(incarnation).into_iter().map(|(i, _)| h.entries[i].at);
-        let (views, at) = (1..)
-            .zip(times)
-            .find(|(views, at)| tally::violates("B4", *views <= max_views(*at), None))?;
-        Some(member_violation(
-            h,
-            "B4",
-            incarnation,
-            &format!("installed too many views: {views} by {at}"),
-        ))
+        let (views, at) = (1..).zip(times).find(|(views, at)| {
+            tally::violates(Invariant::BoundedViews, *views <= max_views(*at), None)
+        })?;
+        let text = format!("installed too many views: {views} by {at}");
+        Some(member_violation(h, Invariant::BoundedViews, incarnation, &text))
     };
     h.all_incarnations().filter_map(check_member).collect()
 }
@@ -122,18 +120,18 @@ mod tests {
     }
 
     #[test]
-    fn view_spanning_a_partition_violates_b3() {
+    fn view_spanning_a_partition_violates_partition_views() {
         assert_eq!(split(48, &[C]), []);
         assert_eq!(split(47, &[C, B]), []);
-        assert_eq!(names(&split(48, &[C, B])), ["B3"]);
+        assert_eq!(names(&split(48, &[C, B])), [Invariant::PartitionViews]);
     }
 
     #[test]
-    fn too_many_views_violate_b4() {
+    fn too_many_views_violate_bounded_views() {
         let mut h = three_started_nodes();
         (0..17).for_each(|n| install(&mut h, A, n, A, &[A]));
         assert_eq!(check(&h, &conditions()), []);
         install(&mut h, A, 17, A, &[A]);
-        assert_eq!(names(&check(&h, &conditions())), ["B4"]);
+        assert_eq!(names(&check(&h, &conditions())), [Invariant::BoundedViews]);
     }
 }

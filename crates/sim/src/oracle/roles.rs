@@ -1,12 +1,12 @@
-//! Checks the coordinator role: a coordinator has only one successor (A7), and there is exactly one
-//! coordinator once faults have ended and the group has converged (A16).
+//! Checks the coordinator role: a coordinator has only one successor, and there is exactly one
+//! coordinator once faults have ended and the group has converged.
 //!
 //! Two different views with the same number show that two members took over as coordinator.
 
 use super::convergence::alive_at;
 use super::faults::{Faults, member_violation};
 use super::time_bounds::TimeBounds;
-use super::{Conditions, Exemption, Violation, tally};
+use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
 use crate::transcript;
@@ -14,8 +14,8 @@ use rgroups_core::{Time, Trace, View, ViewId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Checks that a coordinator has only one successor (A7) if the run has time bounds, and that there
-/// is exactly one coordinator (A16) in the phases from convergence on.
+/// Checks that a coordinator has only one successor if the run has time bounds, and that there is
+/// exactly one coordinator in the phases from convergence on.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -34,8 +34,9 @@ struct Installed {
     by: Vec<(Incarnation, Time)>,
 }
 
-/// A7: if two different views have the same number, the members that are listed in both must all
-/// install the same one, unless a fault or a suspicion could have separated them.
+/// [`Invariant::SingleSuccessor`]: if two different views have the same number, the members that
+/// are listed in both must all install the same one, unless a fault or a suspicion could have
+/// separated them.
 ///
 /// A fault can take as long as a view change to affect the views, so members count as connected
 /// only if there was no fault for that long.
@@ -53,7 +54,7 @@ fn single_successor(h: &History, faults: &Faults, bounds: &TimeBounds) -> Vec<Vi
     let mut found = Vec::new();
     for same_number in views_by_number(h).values() {
         let views: Vec<&Installed> = same_number.values().collect();
-        tally::checked("A7", usize::from(views.len() == 1));
+        tally::checked(Invariant::SingleSuccessor, usize::from(views.len() == 1));
         for (i, v) in views.iter().enumerate() {
             for w in &views[i + 1..] {
                 found.extend(divergence(h, v, w, &is_undisturbed));
@@ -95,14 +96,16 @@ fn divergence(
     });
     let (p, q, ..) = pairs.into_iter().find(|(_, _, at, then)| {
         let disturbed = !is_undisturbed(*at.min(then), *at.max(then));
-        tally::violates("A7", false, disturbed.then_some(Exemption::ConcurrentViews))
+        let exemption = disturbed.then_some(Exemption::ConcurrentViews);
+        tally::violates(Invariant::SingleSuccessor, false, exemption)
     })?;
     let (a, b) = (transcript::view(&v.view, h), transcript::view(&w.view, h));
     let text = format!("{} installed {a} and {} {b} without a fault", h.name(p), h.name(q));
-    Some(Violation::new("A7", text))
+    Some(Violation::new(Invariant::SingleSuccessor, text))
 }
 
-/// A16: a member acts as coordinator if and only if it is the first member of its view.
+/// [`Invariant::SingleCoordinator`]: a member acts as coordinator if and only if it is the first
+/// member of its view.
 fn one_coordinator(h: &History, history_index: usize) -> Vec<Violation> {
     let mut found = Vec::new();
     for incarnation in alive_at(h, history_index) {
@@ -112,14 +115,15 @@ fn one_coordinator(h: &History, history_index: usize) -> Vec<Violation> {
         };
         let first = view.coordinator() == h.id(incarnation);
         let acts_as_coordinator = role_at(h, incarnation, history_index) == Some("coordinator");
-        if tally::violates("A16", first == acts_as_coordinator, None) {
+        if tally::violates(Invariant::SingleCoordinator, first == acts_as_coordinator, None) {
             let shown = transcript::view(view, h);
             let role = if acts_as_coordinator {
                 "acts as coordinator"
             } else {
                 "does not act as coordinator"
             };
-            found.push(member_violation(h, "A16", incarnation, &format!("{role} of {shown}")));
+            let text = format!("{role} of {shown}");
+            found.push(member_violation(h, Invariant::SingleCoordinator, incarnation, &text));
         }
     }
     found
@@ -144,7 +148,7 @@ mod tests {
     use super::*;
     use crate::network::Host;
 
-    fn found(h: &History) -> Vec<&'static str> {
+    fn found(h: &History) -> Vec<Invariant> {
         names(&check(h, &conditions()))
     }
 
@@ -153,11 +157,11 @@ mod tests {
     }
 
     #[test]
-    fn two_successors_violate_a7() {
+    fn two_successors_violate_single_successor() {
         let mut h = three_members_in_one_view();
         install(&mut h, B, 4, B, &[B, C]);
         install(&mut h, C, 4, C, &[C, B]);
-        assert_eq!(found(&h), ["A7"]);
+        assert_eq!(found(&h), [Invariant::SingleSuccessor]);
     }
 
     #[test]
@@ -171,19 +175,19 @@ mod tests {
     }
 
     #[test]
-    fn second_coordinator_violates_a16() {
+    fn second_coordinator_violates_single_coordinator() {
         let mut h = three_members_in_one_view();
         role(&mut h, A, "coordinator");
         role(&mut h, B, "coordinator");
         phase(&mut h, Phase::Converged);
-        assert_eq!(found(&h), ["A16"]);
+        assert_eq!(found(&h), [Invariant::SingleCoordinator]);
     }
 
     #[test]
-    fn missing_coordinator_violates_a16() {
+    fn missing_coordinator_violates_single_coordinator() {
         let mut h = three_members_in_one_view();
         role(&mut h, A, "member");
         phase(&mut h, Phase::Converged);
-        assert_eq!(found(&h), ["A16"]);
+        assert_eq!(found(&h), [Invariant::SingleCoordinator]);
     }
 }

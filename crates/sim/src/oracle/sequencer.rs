@@ -1,8 +1,7 @@
-//! Checks that a sequencer change loses and duplicates no message (D2), and delays no send for long
-//! (D3).
+//! Checks that a sequencer change loses and duplicates no message, and delays no send for long.
 //!
-//! The reliable delivery invariants (C1 to C6) apply to totally ordered messages too, and ensure
-//! that messages in flight arrive. D2 adds two properties:
+//! The reliable delivery invariants apply to totally ordered messages too, and ensure that messages
+//! in flight arrive. [`Invariant::SequencerFailover`] adds two properties:
 //! - No message is delivered twice, even if its sender was excluded and has returned.
 //! - Members that move together to a view with a new sequencer have delivered the same part of the
 //!   old sequencer's stream, regardless of which members sent the messages.
@@ -11,14 +10,14 @@ use super::faults::{Faults, run_lasted_until};
 use super::synchrony::sending_views;
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
-use super::{Conditions, Exemption, Violation, delivery, tally};
+use super::{Conditions, Exemption, Invariant, Violation, delivery, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
 use rgroups_core::{Time, Trace, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Checks every sequencer change for lost or duplicated messages (D2) and delayed sends (D3).
+/// Checks every sequencer change for lost or duplicated messages and delayed sends.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found: Vec<Violation> =
@@ -50,10 +49,14 @@ fn duplicate_deliveries(h: &History, incarnation: Incarnation) -> Vec<Violation>
         EventKind::Delivered { message, multicast: true, .. } => Some(message),
         _ => None,
     });
-    let duplicates =
-        delivered.filter(|m| is_ordered(h, *m) && tally::violates("D2", seen.insert(*m), None));
+    let duplicates = delivered.filter(|m| {
+        is_ordered(h, *m) && tally::violates(Invariant::SequencerFailover, seen.insert(*m), None)
+    });
     duplicates
-        .map(|m| delivery::violation(h, "D2", incarnation, m, "ordered message delivered twice"))
+        .map(|m| {
+            let text = "ordered message delivered twice";
+            delivery::violation(h, Invariant::SequencerFailover, incarnation, m, text)
+        })
         .collect()
 }
 
@@ -152,28 +155,26 @@ fn difference(
             let holds = lacking_member.before.contains(*m)
                 || transfers.covers(lacking_member.incarnation, **m, usize::MAX);
             (message.loopback || message.sender != lacking_member.incarnation)
-                && tally::violates("D2", holds, exemption)
+                && tally::violates(Invariant::SequencerFailover, holds, exemption)
         };
         let m = deliverer.delivered_in_view.iter().find(violates)?;
-        Some(Violation::new(
-            "D2",
-            format!(
-                "between views {} and {}, {} delivered #{} of {} (ordered by {}), but {} did not",
-                deliverer.view.id.id,
-                deliverer.next.id.id,
-                h.name(deliverer.incarnation),
-                m.0,
-                h.name(h.message(*m).sender),
-                h.name_of(deliverer.view.coordinator()),
-                h.name(lacking_member.incarnation)
-            ),
-        ))
+        let text = format!(
+            "between views {} and {}, {} delivered #{} of {} (ordered by {}), but {} did not",
+            deliverer.view.id.id,
+            deliverer.next.id.id,
+            h.name(deliverer.incarnation),
+            m.0,
+            h.name(h.message(*m).sender),
+            h.name_of(deliverer.view.coordinator()),
+            h.name(lacking_member.incarnation)
+        );
+        Some(Violation::new(Invariant::SequencerFailover, text))
     };
     find_missing(a, b).or_else(|| find_missing(b, a))
 }
 
-/// D3: a send that overlaps a sequencer change ends within the combined bounds of a view change,
-/// tail repair and delivery. Each further fault restarts the period.
+/// [`Invariant::TimelyFailover`]: a send that overlaps a sequencer change ends within the combined
+/// bounds of a view change, tail repair and delivery. Each further fault restarts the period.
 fn delayed_sends(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
     let allowed = bounds.view_change() + TAIL_REPAIR + bounds.delivery(true);
@@ -194,10 +195,10 @@ fn delayed_sends(h: &History, c: &Conditions) -> Vec<Violation> {
                 continue;
             }
             let slow_reader = slow_reads.iter().any(|(f, t)| *f <= deadline && *t >= since);
-            if tally::violates("D3", to <= deadline, slow_reader.then_some(Exemption::Backpressure))
-            {
+            let exemption = slow_reader.then_some(Exemption::Backpressure);
+            if tally::violates(Invariant::TimelyFailover, to <= deadline, exemption) {
                 let why = format!("sent at {from}, delayed by a sequencer change until {to}");
-                found.push(delivery::violation(h, "D3", incarnation, m, &why));
+                found.push(delivery::violation(h, Invariant::TimelyFailover, incarnation, m, &why));
             }
         }
     }
@@ -252,7 +253,7 @@ mod tests {
     use super::*;
     use rgroups_core::{Duration, OpResult};
 
-    fn found(h: &History) -> Vec<&'static str> {
+    fn found(h: &History) -> Vec<Invariant> {
         names(&check(h, &conditions()))
     }
 
@@ -276,8 +277,8 @@ mod tests {
     }
 
     #[test]
-    fn different_sequencer_tails_violate_d2() {
-        assert_eq!(found(&after_sequencer_departs(false, false)), ["D2"]);
+    fn different_sequencer_tails_violate_sequencer_failover() {
+        assert_eq!(found(&after_sequencer_departs(false, false)), [Invariant::SequencerFailover]);
     }
 
     #[test]
@@ -311,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn redelivery_after_sender_returns_violates_d2() {
+    fn redelivery_after_sender_returns_violates_sequencer_failover() {
         let mut h = three_members_in_one_view();
         let m = send(&mut h, C, None);
         deliver(&mut h, B, m);
@@ -319,11 +320,11 @@ mod tests {
         install(&mut h, B, 5, A, &[A, B, C]);
         assert!(found(&h).is_empty());
         deliver(&mut h, B, m);
-        assert_eq!(found(&h), ["D2"]);
+        assert_eq!(found(&h), [Invariant::SequencerFailover]);
     }
 
     /// A crashes, B sends and installs a new view, and the send ends `seconds` later.
-    fn send_ending_after(seconds: u64, inject_fault: impl Fn(&mut History)) -> Vec<&'static str> {
+    fn send_ending_after(seconds: u64, inject_fault: impl Fn(&mut History)) -> Vec<Invariant> {
         let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::Died { power_off: false });
         inject_fault(&mut h);
@@ -337,9 +338,9 @@ mod tests {
     }
 
     #[test]
-    fn send_delayed_by_sequencer_change_violates_d3() {
+    fn send_delayed_by_sequencer_change_violates_timely_failover() {
         assert!(send_ending_after(20, |_| ()).is_empty());
-        assert_eq!(send_ending_after(40, |_| ()), ["D3"]);
+        assert_eq!(send_ending_after(40, |_| ()), [Invariant::TimelyFailover]);
     }
 
     #[test]

@@ -1,9 +1,8 @@
-//! Checks stability and digests (invariants G1 to G3): no message is purged while a member may
-//! still need it.
+//! Checks stability and digests: no message is purged while a member may still need it.
 //!
 //! The simulator detects a premature purge during the run, and records it as `PurgedTooEarly`.
 
-use super::{Violation, tally};
+use super::{Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use crate::transcript;
@@ -11,8 +10,8 @@ use rgroups_core::stack::query::WindowKind;
 use rgroups_core::{Trace, Uuid};
 use std::collections::BTreeMap;
 
-/// Checks that only messages that all members have are purged (G1), that the seqnos of each window
-/// are consistent (G2), and that stability never regresses (G3).
+/// Checks that only messages that all members have are purged, that the seqnos of each window are
+/// consistent, and that stability never regresses.
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -23,17 +22,17 @@ pub fn check(h: &History) -> Vec<Violation> {
         match &f.event {
             EventKind::PurgedTooEarly { .. } => {
                 let text = format!("{} {}", h.name(incarnation), transcript::describe(&f.event, h));
-                found.push(Violation::new("G1", text));
+                found.push(Violation::new(Invariant::SafePurge, text));
             }
             EventKind::Trace(Trace::Purged { of, upto }) => {
                 let before = purged.insert((incarnation, *of), *upto).unwrap_or(i64::MIN);
-                tally::checked("G1", 1);
-                if tally::violates("G3", before <= *upto, None) {
+                tally::checked(Invariant::SafePurge, 1);
+                if tally::violates(Invariant::MonotonicStability, before <= *upto, None) {
                     let (name, of) = (h.name(incarnation), h.name_of(*of));
                     let text = format!(
                         "{name} purged the messages of {of} up to {before}, then up to {upto}"
                     );
-                    found.push(Violation::new("G3", text));
+                    found.push(Violation::new(Invariant::MonotonicStability, text));
                 }
             }
             // The window of a member restarts if that member leaves the view and returns.
@@ -44,7 +43,7 @@ pub fn check(h: &History) -> Vec<Violation> {
             EventKind::Windows(list) => {
                 for g in list.iter().filter(|g| g.kind == WindowKind::Multicast) {
                     let before = delivered.insert((incarnation, g.peer), g.delivered);
-                    tally::checked("G2", 1);
+                    tally::checked(Invariant::ConsistentDigests, 1);
                     // The delivered seqno never decreases, and lies between the low and the
                     // received seqno.
                     let shrank = before.is_some_and(|b| b > g.delivered);
@@ -59,7 +58,7 @@ pub fn check(h: &History) -> Vec<Violation> {
                             g.delivered,
                             g.received
                         );
-                        found.push(Violation::new("G2", text));
+                        found.push(Violation::new(Invariant::ConsistentDigests, text));
                     }
                 }
             }
@@ -75,7 +74,7 @@ mod tests {
     use super::*;
     use rgroups_core::stack::query::WindowGauge;
 
-    fn found(h: &History) -> Vec<&'static str> {
+    fn found(h: &History) -> Vec<Invariant> {
         names(&check(h))
     }
 
@@ -95,35 +94,35 @@ mod tests {
     }
 
     #[test]
-    fn premature_purge_violates_g1() {
+    fn premature_purge_violates_safe_purge() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::PurgedTooEarly { of: id(B), upto: 5, behind: vec![(id(C), 4)] });
-        assert_eq!(found(&h), ["G1"]);
+        assert_eq!(found(&h), [Invariant::SafePurge]);
     }
 
     #[test]
-    fn delivered_above_received_seqno_violates_g2() {
+    fn delivered_above_received_seqno_violates_consistent_digests() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, window(1, 3, 3));
         assert!(found(&h).is_empty());
         push(&mut h, A, window(1, 4, 3));
-        assert_eq!(found(&h), ["G2"]);
+        assert_eq!(found(&h), [Invariant::ConsistentDigests]);
     }
 
     #[test]
-    fn decreasing_delivered_seqno_violates_g2() {
+    fn decreasing_delivered_seqno_violates_consistent_digests() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, window(1, 3, 3));
         push(&mut h, A, window(1, 2, 3));
-        assert_eq!(found(&h), ["G2"]);
+        assert_eq!(found(&h), [Invariant::ConsistentDigests]);
     }
 
     #[test]
-    fn regressing_stability_violates_g3() {
+    fn regressing_stability_violates_monotonic_stability() {
         let mut h = three_members_in_one_view();
         for upto in [5, 4] {
             push(&mut h, A, EventKind::Trace(Trace::Purged { of: id(B), upto }));
         }
-        assert_eq!(found(&h), ["G3"]);
+        assert_eq!(found(&h), [Invariant::MonotonicStability]);
     }
 }

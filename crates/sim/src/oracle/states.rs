@@ -1,4 +1,4 @@
-//! Checks state transfer (invariants I1 to I3).
+//! Checks state transfer.
 //!
 //! A state request ends in time, and the state together with the later deliveries contains each
 //! multicast exactly once.
@@ -6,7 +6,7 @@
 //! This can be checked because a simulated application's state lists the multicasts that it has.
 
 use super::faults::{Faults, member_violation};
-use super::{Exemption, Violation, tally};
+use super::{Exemption, Invariant, Violation, tally};
 use crate::cluster::StateTransferResult;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, HistoryEntry, MessageId, Phase};
@@ -27,9 +27,8 @@ struct StateRequest<'a> {
     received_state: Option<&'a [MessageId]>,
 }
 
-/// Checks that state requests end in time (I1), that states match their providers' deliveries (I2),
-/// and that buffered state data fits its window (I3). `ordered` is whether the stack has total
-/// order.
+/// Checks that state requests end in time, that states match their providers' deliveries, and that
+/// buffered state data fits its window. `ordered` is whether the stack has total order.
 #[must_use]
 pub fn check(h: &History, ordered: bool) -> Vec<Violation> {
     let state_requests = state_requests(h);
@@ -54,9 +53,9 @@ pub fn check(h: &History, ordered: bool) -> Vec<Violation> {
     found
 }
 
-/// I2: if a member reports that `count` messages of a sender are missing from a transferred state,
-/// the state lacks at least that many. The history does not record which RPCs a state contains, so
-/// every RPC of the sender is assumed to be missing.
+/// [`Invariant::ConsistentState`]: if a member reports that `count` messages of a sender are
+/// missing from a transferred state, the state lacks at least that many. The history does not
+/// record which RPCs a state contains, so every RPC of the sender is assumed to be missing.
 fn false_missing_report(
     h: &History,
     history_index: usize,
@@ -97,21 +96,19 @@ fn false_missing_report(
             && latest.is_some_and(during)
     };
     let duplicate = !holds && ordered && h.entries_of(incarnation).any(merge_during_transfer);
-    tally::violates("I2", holds, duplicate.then_some(Exemption::OrderedTwiceAcrossMerge))
-        .then(|| member_violation(h, "I2", incarnation, &text()))
+    let exemption = duplicate.then_some(Exemption::OrderedTwiceAcrossMerge);
+    tally::violates(Invariant::ConsistentState, holds, exemption)
+        .then(|| member_violation(h, Invariant::ConsistentState, incarnation, &text()))
 }
 
-/// I3: the unread bytes of a streamed state never exceed the window. The other oracles check that
-/// views and other transfers make progress meanwhile.
+/// [`Invariant::StateWindow`]: the unread bytes of a streamed state never exceed the window. The
+/// other oracles check that views and other transfers make progress meanwhile.
 fn beyond_window(h: &History, f: &HistoryEntry) -> Option<Violation> {
     let EventKind::StateUnread { bytes, window } = f.event else { return None };
-    let incarnation = f.incarnation.filter(|_| tally::violates("I3", bytes <= window, None))?;
-    Some(member_violation(
-        h,
-        "I3",
-        incarnation,
-        &format!("buffers {bytes} state bytes at {}, window {window}", f.at),
-    ))
+    let incarnation =
+        f.incarnation.filter(|_| tally::violates(Invariant::StateWindow, bytes <= window, None))?;
+    let text = format!("buffers {bytes} state bytes at {}, window {window}", f.at);
+    Some(member_violation(h, Invariant::StateWindow, incarnation, &text))
 }
 
 fn state_requests(h: &History) -> Vec<StateRequest<'_>> {
@@ -147,7 +144,7 @@ fn state_requests(h: &History) -> Vec<StateRequest<'_>> {
 }
 
 impl StateRequest<'_> {
-    fn violation(&self, h: &History, invariant: &'static str, text: &str) -> Violation {
+    fn violation(&self, h: &History, invariant: Invariant, text: &str) -> Violation {
         member_violation(
             h,
             invariant,
@@ -200,7 +197,7 @@ impl StateRequest<'_> {
     }
 }
 
-/// I1: a state request ends by its timeout, unless the requester is paused.
+/// [`Invariant::TimelyState`]: a state request ends by its timeout, unless the requester is paused.
 fn in_time(h: &History, request: &StateRequest<'_>, faults: &Faults) -> Option<Violation> {
     // The timeout starts no earlier than the first view.
     let first_view =
@@ -211,12 +208,18 @@ fn in_time(h: &History, request: &StateRequest<'_>, faults: &Faults) -> Option<V
         (None, None) => h.entries.last()?.at,
     };
     let text = || format!("still pending at {ended}, timeout {:?}", request.timeout);
-    let late = faults.is_late(h, "I1", request.requester_id, began..ended, request.timeout);
-    late.then(|| request.violation(h, "I1", &text()))
+    let late = faults.is_late(
+        h,
+        Invariant::TimelyState,
+        request.requester_id,
+        began..ended,
+        request.timeout,
+    );
+    late.then(|| request.violation(h, Invariant::TimelyState, &text()))
 }
 
-/// I1: without faults, a request yields a state. A sole member is notified that there is no
-/// provider.
+/// [`Invariant::TimelyState`]: without faults, a request yields a state. A sole member is notified
+/// that there is no provider.
 fn succeeds_at_rest(h: &History, request: &StateRequest<'_>) -> Option<Violation> {
     if request.began < h.phase(Phase::FinalRound)? {
         return None;
@@ -228,7 +231,8 @@ fn succeeds_at_rest(h: &History, request: &StateRequest<'_>) -> Option<Violation
     };
     let outcome = request.ended.map_or_else(|| "nothing".to_owned(), |(_, e)| format!("{e:?}"));
     let text = format!("ended with {outcome} although no fault was active");
-    tally::violates("I1", correct, None).then(|| request.violation(h, "I1", &text))
+    tally::violates(Invariant::TimelyState, correct, None)
+        .then(|| request.violation(h, Invariant::TimelyState, &text))
 }
 
 /// Returns the multicasts that a member's application had before history index `until`: its last
@@ -247,7 +251,8 @@ fn known_multicasts(h: &History, member: Incarnation, until: usize) -> Vec<Messa
     known_multicasts
 }
 
-/// I2: the state equals the provider's multicasts at the time it received the request.
+/// [`Invariant::ConsistentState`]: the state equals the provider's multicasts at the time it
+/// received the request.
 fn wrong_contents(
     h: &History,
     request: &StateRequest<'_>,
@@ -256,14 +261,18 @@ fn wrong_contents(
     let provider = request.provider(h).filter(|_| request.received_state.is_some())?;
     let holds = request.snapshot_index(h, request.began).is_some();
     let late = !holds && request.snapshot_index(h, request.first_attempt(state_requests)).is_some();
-    if !tally::violates("I2", holds, late.then_some(Exemption::LateStateResponse)) {
+    if !tally::violates(
+        Invariant::ConsistentState,
+        holds,
+        late.then_some(Exemption::LateStateResponse),
+    ) {
         return None;
     }
     let text = format!("the state does not match the deliveries of provider {}", h.name(provider));
-    Some(request.violation(h, "I2", &text))
+    Some(request.violation(h, Invariant::ConsistentState, &text))
 }
 
-/// I2: no message is both in a state and delivered after it.
+/// [`Invariant::ConsistentState`]: no message is both in a state and delivered after it.
 fn duplicate(h: &History, member: Incarnation) -> Option<Violation> {
     let mut known_multicasts: BTreeSet<MessageId> = BTreeSet::new();
     for (_, f) in h.entries_of(member) {
@@ -272,12 +281,8 @@ fn duplicate(h: &History, member: Incarnation) -> Option<Violation> {
             EventKind::Delivered { message, multicast: true, .. }
                 if h.message(*message).reliable && !known_multicasts.insert(*message) =>
             {
-                return Some(member_violation(
-                    h,
-                    "I2",
-                    member,
-                    &format!("received #{} twice, at {}", message.0, f.at),
-                ));
+                let text = format!("received #{} twice, at {}", message.0, f.at);
+                return Some(member_violation(h, Invariant::ConsistentState, member, &text));
             }
             _ => {}
         }
@@ -285,8 +290,8 @@ fn duplicate(h: &History, member: Incarnation) -> Option<Violation> {
     None
 }
 
-/// I2: the requester also has every multicast that the provider delivered after taking the
-/// snapshot, if both stayed in one group.
+/// [`Invariant::ConsistentState`]: the requester also has every multicast that the provider
+/// delivered after taking the snapshot, if both stayed in one group.
 fn gap(
     h: &History,
     request: &StateRequest<'_>,
@@ -345,11 +350,11 @@ fn gap(
         } else {
             exemption.or_else(|| reordering_exemption(m))
         };
-        tally::violates("I2", requester_messages.contains(m), exemption)
+        tally::violates(Invariant::ConsistentState, requester_messages.contains(m), exemption)
     };
     let m = { lacking }.find(|m| is_required(m) && is_lost(m))?;
     let text = format!("#{} is neither in the state nor delivered after it", m.0);
-    Some(request.violation(h, "I2", &text))
+    Some(request.violation(h, Invariant::ConsistentState, &text))
 }
 
 /// Returns the exemption under which a member may deliver other multicasts of `sender` than the
@@ -384,12 +389,12 @@ mod tests {
     use rgroups_core::Time;
 
     #[test]
-    fn state_bytes_beyond_the_window_violate_i3() {
+    fn state_bytes_beyond_the_window_violate_state_window() {
         let mut h = three_members_in_one_view();
         push(&mut h, B, EventKind::StateUnread { bytes: 100, window: 100 });
         assert_eq!(check(&h, false), []);
         push(&mut h, B, EventKind::StateUnread { bytes: 101, window: 100 });
-        assert_eq!(names(&check(&h, false)), ["I3"]);
+        assert_eq!(names(&check(&h, false)), [Invariant::StateWindow]);
     }
 
     /// B requests the state of A, which has delivered one message, and receives `state`. Then
@@ -424,19 +429,28 @@ mod tests {
     }
 
     #[test]
-    fn state_differing_from_provider_violates_i2() {
-        assert_eq!(names(&after_state_transfer(|_| Vec::new(), |_, _| {})), ["I2"]);
+    fn state_differing_from_provider_violates_consistent_state() {
+        assert_eq!(
+            names(&after_state_transfer(|_| Vec::new(), |_, _| {})),
+            [Invariant::ConsistentState]
+        );
     }
 
     #[test]
-    fn redelivery_of_state_contents_violates_i2() {
-        assert_eq!(names(&after_state_transfer(|m| vec![m], |h, m| deliver(h, B, m))), ["I2"]);
+    fn redelivery_of_state_contents_violates_consistent_state() {
+        assert_eq!(
+            names(&after_state_transfer(|m| vec![m], |h, m| deliver(h, B, m))),
+            [Invariant::ConsistentState]
+        );
     }
 
     #[test]
-    fn false_missing_report_violates_i2() {
+    fn false_missing_report_violates_consistent_state() {
         let report = EventKind::Trace(Trace::MissingFromState { from: id(A), count: 1 });
-        assert_eq!(names(&after_state_transfer(|m| vec![m], |h, _| push(h, B, report))), ["I2"]);
+        assert_eq!(
+            names(&after_state_transfer(|m| vec![m], |h, _| push(h, B, report))),
+            [Invariant::ConsistentState]
+        );
     }
 
     /// A delivers one more message than B receives.
@@ -452,8 +466,8 @@ mod tests {
     }
 
     #[test]
-    fn gap_after_state_violates_i2_unless_exempt() {
-        assert_eq!(names(&lacks_one(|_| {})), ["I2"]);
+    fn gap_after_state_violates_consistent_state_unless_exempt() {
+        assert_eq!(names(&lacks_one(|_| {})), [Invariant::ConsistentState]);
         let unknown = EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] });
         assert!(lacks_one(|h| push(h, B, unknown)).is_empty());
         assert!(lacks_one(|h| push(h, B, EventKind::Died { power_off: false })).is_empty());
@@ -484,19 +498,19 @@ mod tests {
     }
 
     #[test]
-    fn late_state_request_violates_i1() {
+    fn late_state_request_violates_timely_state() {
         assert!(ends_after(Some(1_020), false).is_empty());
-        assert_eq!(names(&ends_after(Some(1_100), false)), ["I1"]);
-        assert_eq!(names(&ends_after(None, false)), ["I1"]);
+        assert_eq!(names(&ends_after(Some(1_100), false)), [Invariant::TimelyState]);
+        assert_eq!(names(&ends_after(None, false)), [Invariant::TimelyState]);
         assert!(ends_after(Some(1_100), true).is_empty(), "the process was paused");
     }
 
     #[test]
-    fn failed_state_request_without_faults_violates_i1() {
+    fn failed_state_request_without_faults_violates_timely_state() {
         let mut h = three_members_in_one_view();
         phase(&mut h, Phase::FinalRound);
         push(&mut h, B, EventKind::StateFetchStarted(OpId(1), Duration::from_secs(1)));
         push(&mut h, B, EventKind::StateFetched(OpId(1), StateTransferResult::NoOtherMember));
-        assert_eq!(names(&check(&h, false)), ["I1"]);
+        assert_eq!(names(&check(&h, false)), [Invariant::TimelyState]);
     }
 }

@@ -1,5 +1,5 @@
-//! Checks synchronous sends (H1 to H4): they end in time, and their outcome states accurately which
-//! members have the message.
+//! Checks synchronous sends: they end in time, and their outcome states accurately which members
+//! have the message.
 //!
 //! The checks allow for tail repair and for state transfers, which delay or replace deliveries.
 
@@ -7,7 +7,7 @@ use super::faults::{Faults, run_lasted_until};
 use super::time_bounds::TimeBounds;
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
-use super::{Conditions, Exemption, Violation, tally};
+use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId, Phase};
 use rgroups_core::stack::app::{SyncEnd, SyncOutcome};
@@ -45,9 +45,9 @@ impl EndedSend<'_> {
     }
 }
 
-/// Checks that synchronous sends end by their timeout (H1), and that their outcomes are accurate
-/// (H2) and list every addressee (H3). If the run has time bounds, also checks that a send ends
-/// once it has no member to wait for (H4).
+/// Checks that synchronous sends end by their timeout, and that their outcomes are accurate and
+/// list every addressee. If the run has time bounds, also checks that a send ends once it has no
+/// member to wait for.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let faults = Faults::of(h);
@@ -64,7 +64,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     }
     for ended_send in ended_sends(h) {
         found.extend(acks_are_accurate(h, &ended_send, &consumed));
-        tally::checked("H3", 1);
+        tally::checked(Invariant::CompleteOutcome, 1);
         found.extend(lists_addressees(h, &ended_send, arrived.get(&ended_send.message).copied()));
     }
     found
@@ -153,7 +153,7 @@ fn first_deliveries(h: &History) -> BTreeMap<MessageId, Time> {
     first
 }
 
-/// H1: a synchronous send ends by its timeout.
+/// [`Invariant::SyncDeadline`]: a synchronous send ends by its timeout.
 fn in_time(h: &History, wait: &SyncSend, faults: &Faults) -> Option<Violation> {
     let timeout = wait.timeout?;
     let began = h.entries[wait.from].at;
@@ -161,11 +161,14 @@ fn in_time(h: &History, wait: &SyncSend, faults: &Faults) -> Option<Violation> {
         (Some(i), _) | (None, Some(i)) => h.entries[i].at,
         (None, None) => h.entries.last()?.at,
     };
-    let late = faults.is_late(h, "H1", wait.sender, began..ended, timeout);
-    late.then(|| violation(h, (wait.message, wait.sender), "H1", "exceeded its timeout".into()))
+    let late = faults.is_late(h, Invariant::SyncDeadline, wait.sender, began..ended, timeout);
+    late.then(|| {
+        let text = "exceeded its timeout".into();
+        violation(h, (wait.message, wait.sender), Invariant::SyncDeadline, text)
+    })
 }
 
-/// The inputs to the deadline for a send that has no member left to wait for (H4).
+/// The inputs to the deadline for a send that has no member left to wait for.
 struct DeadlineInputs<'a> {
     faults: &'a Faults,
     bounds: &'a TimeBounds,
@@ -181,9 +184,9 @@ fn lossless_from(h: &History, c: &Conditions) -> Option<Time> {
     }
 }
 
-/// H4: once every receiver has the message or has departed, or the sender is leaving, the send ends
-/// within the time of a view change, extended by faults. No send is pending after its sender has
-/// left.
+/// [`Invariant::SyncCompletion`]: once every receiver has the message or has departed, or the
+/// sender is leaving, the send ends within the time of a view change, extended by faults. No send
+/// is pending after its sender has left.
 fn pending_without_receivers(
     h: &History,
     wait: &SyncSend,
@@ -191,10 +194,12 @@ fn pending_without_receivers(
     arrived: Option<Time>,
     inputs: &DeadlineInputs<'_>,
 ) -> Option<Violation> {
-    let h4_violation = |text: String| Some(violation(h, (wait.message, wait.sender), "H4", text));
+    let incomplete = |text: String| {
+        Some(violation(h, (wait.message, wait.sender), Invariant::SyncCompletion, text))
+    };
     let left = h.entries_of(wait.sender).find(|(_, f)| matches!(f.event, EventKind::Left { .. }));
     if left.is_some_and(|(i, _)| i > wait.from && wait.ended.is_none_or(|e| e > i)) {
-        return h4_violation("still pending when its sender left".into());
+        return incomplete("still pending when its sender left".into());
     }
     let leaves =
         h.entries_of(wait.sender).find(|(_, f)| matches!(f.event, EventKind::LeaveRequested));
@@ -208,11 +213,12 @@ fn pending_without_receivers(
     let departed = h.end_of(wait.sender).is_some_and(|i| h.entries[i].at <= deadline);
     let ended = wait.ended.is_some_and(|i| h.entries[i].at <= deadline);
     // A pending send is not a violation if its sender or the run ended before the deadline.
-    if !ended && (departed || !run_lasted_until(h, deadline)) || !tally::violates("H4", ended, None)
+    if !ended && (departed || !run_lasted_until(h, deadline))
+        || !tally::violates(Invariant::SyncCompletion, ended, None)
     {
         return None;
     }
-    h4_violation(format!("still pending at {deadline}, with no member to wait for since {since}"))
+    incomplete(format!("still pending at {deadline}, with no member to wait for since {since}"))
 }
 
 /// Returns the history index from which every member that the send may wait for has departed or has
@@ -267,8 +273,8 @@ fn addressees(h: &History, message: MessageId, view: &View) -> BTreeSet<Uuid> {
     }
 }
 
-/// H2: every member listed as having acknowledged has the message, as the level requires. A send is
-/// complete if and only if no member is missing.
+/// [`Invariant::TruthfulAck`]: every member listed as having acknowledged has the message, as the
+/// level requires. A send is complete if and only if no member is missing.
 fn acks_are_accurate(
     h: &History,
     ended_send: &EndedSend<'_>,
@@ -279,7 +285,7 @@ fn acks_are_accurate(
         let end = ended_send.outcome.end;
         let text =
             format!("ended as {end:?} with {} members missing", ended_send.outcome.missing.len());
-        return Some(violation(h, ended_send.key(), "H2", text));
+        return Some(violation(h, ended_send.key(), Invariant::TruthfulAck, text));
     }
     let has_message = |m: &&Uuid| match ended_send.level {
         // This level only requires the message to be in a receive window. The history does not show
@@ -309,12 +315,13 @@ fn acks_are_accurate(
         .outcome
         .acknowledged
         .iter()
-        .find(|m| tally::violates("H2", has_message(m), exemption(**m)))?;
+        .find(|m| tally::violates(Invariant::TruthfulAck, has_message(m), exemption(**m)))?;
     let text = format!("{} acknowledged without having the message", h.name_of(*false_ack));
-    Some(violation(h, ended_send.key(), "H2", text))
+    Some(violation(h, ended_send.key(), Invariant::TruthfulAck, text))
 }
 
-/// H3: the outcome lists exactly the addressees in the view in which the message was transmitted.
+/// [`Invariant::CompleteOutcome`]: the outcome lists exactly the addressees in the view in which
+/// the message was transmitted.
 ///
 /// That is the view in which the send began or, if the message was queued, a later view no later
 /// than the first delivery. Members listed as having left did leave, and members listed as missing
@@ -338,7 +345,7 @@ fn lists_addressees(
         wrong = wrong.or(Some(why));
     }
     let text = wrong.unwrap_or_else(|| "ended without a view".into());
-    Some(violation(h, ended_send.key(), "H3", text))
+    Some(violation(h, ended_send.key(), Invariant::CompleteOutcome, text))
 }
 
 /// Describes the error in the outcome's member lists, assuming that the message was transmitted in
@@ -382,7 +389,7 @@ fn listing_error(
 fn violation(
     h: &History,
     (message, sender): (MessageId, Incarnation),
-    invariant: &'static str,
+    invariant: Invariant,
     why: String,
 ) -> Violation {
     Violation::new(invariant, format!("#{} of {}: {why}", message.0, h.name(sender)))
@@ -461,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn late_sync_send_violates_h1() {
+    fn late_sync_send_violates_sync_deadline() {
         let early = ended(Some(Duration::from_nanos(1)), [&[A, B], &[], &[C]]);
         assert!(early.is_empty(), "within the clock tolerance");
         let mut h = three_members_in_one_view();
@@ -470,28 +477,30 @@ mod tests {
             push(&mut h, B, EventKind::Slowed(Duration::ZERO));
         }
         end(&mut h, m, [&[A, B], &[], &[C]]);
-        assert_eq!(names(&found(&h)), ["H1"]);
+        assert_eq!(names(&found(&h)), [Invariant::SyncDeadline]);
     }
 
     #[test]
-    fn ack_before_consumption_violates_h2() {
-        assert_eq!(names(&ended(None, [&[A, B, C], &[], &[]])), ["H2"]);
+    fn ack_before_consumption_violates_truthful_ack() {
+        assert_eq!(names(&ended(None, [&[A, B, C], &[], &[]])), [Invariant::TruthfulAck]);
     }
 
     #[test]
-    fn member_wrongly_listed_as_left_violates_h3() {
-        assert_eq!(names(&ended(None, [&[A, B], &[C], &[]])), ["H3"]);
+    fn member_wrongly_listed_as_left_violates_complete_outcome() {
+        assert_eq!(names(&ended(None, [&[A, B], &[C], &[]])), [Invariant::CompleteOutcome]);
     }
 
     #[test]
-    fn unlisted_member_violates_h3() {
-        assert_eq!(names(&ended(None, [&[A, B], &[], &[]])), ["H3"]);
+    fn unlisted_member_violates_complete_outcome() {
+        assert_eq!(names(&ended(None, [&[A, B], &[], &[]])), [Invariant::CompleteOutcome]);
     }
 
     #[test]
-    fn listing_a_later_joiner_violates_h3() {
+    fn listing_a_later_joiner_violates_complete_outcome() {
         const D: Incarnation = Incarnation(3);
-        for (joins_first, expected) in [(false, ["H3"].as_slice()), (true, &[])] {
+        for (joins_first, expected) in
+            [(false, [Invariant::CompleteOutcome].as_slice()), (true, &[])]
+        {
             let mut h = three_members_in_one_view();
             add(&mut h, D, "D");
             let mut m = MessageId(0);
@@ -508,17 +517,17 @@ mod tests {
     }
 
     #[test]
-    fn departed_member_listed_as_missing_violates_h3() {
+    fn departed_member_listed_as_missing_violates_complete_outcome() {
         let mut h = three_members_in_one_view();
         let m = begin(&mut h, None);
         install(&mut h, A, 4, A, &[A, B]);
         end(&mut h, m, [&[A, B], &[], &[C]]);
-        assert_eq!(names(&found(&h)), ["H3"]);
+        assert_eq!(names(&found(&h)), [Invariant::CompleteOutcome]);
     }
 
     #[test]
-    fn member_listed_twice_violates_h3() {
-        assert_eq!(names(&ended(None, [&[A, B, B], &[], &[C]])), ["H3"]);
+    fn member_listed_twice_violates_complete_outcome() {
+        assert_eq!(names(&ended(None, [&[A, B, B], &[], &[C]])), [Invariant::CompleteOutcome]);
     }
 
     /// A waits for C without a timeout, and C crashes after one second.
@@ -528,16 +537,16 @@ mod tests {
         m
     }
 
-    fn a_minute_later(h: &mut History) -> Vec<&'static str> {
+    fn a_minute_later(h: &mut History) -> Vec<Invariant> {
         push_at(h, at(60), None, EventKind::Network("on".into()));
         names(&found(h))
     }
 
     #[test]
-    fn waiting_only_for_a_dead_member_violates_h4() {
+    fn waiting_only_for_a_dead_member_violates_sync_completion() {
         let mut h = three_members_in_one_view();
         c_dies(&mut h);
-        assert_eq!(a_minute_later(&mut h), ["H4"]);
+        assert_eq!(a_minute_later(&mut h), [Invariant::SyncCompletion]);
     }
 
     #[test]
@@ -571,25 +580,25 @@ mod tests {
         let lossy = Conditions { loss: 0.1, ..conditions() };
         assert!(check(&h, &lossy).is_empty());
         push_at(&mut h, at(90), None, EventKind::Network("on".into()));
-        assert_eq!(names(&check(&h, &lossy)), ["H4"]);
+        assert_eq!(names(&check(&h, &lossy)), [Invariant::SyncCompletion]);
     }
 
     #[test]
-    fn sync_send_pending_after_leave_violates_h4() {
+    fn sync_send_pending_after_leave_violates_sync_completion() {
         let mut h = three_members_in_one_view();
         begin(&mut h, None);
         push(&mut h, A, EventKind::Left { confirmed: true });
-        assert_eq!(names(&found(&h)), ["H4"]);
+        assert_eq!(names(&found(&h)), [Invariant::SyncCompletion]);
         let mut h = three_members_in_one_view();
         begin(&mut h, None);
         push(&mut h, A, EventKind::LeaveRequested);
-        assert_eq!(a_minute_later(&mut h), ["H4"]);
+        assert_eq!(a_minute_later(&mut h), [Invariant::SyncCompletion]);
     }
 
     #[test]
-    fn pending_sync_send_with_timeout_violates_h1() {
+    fn pending_sync_send_with_timeout_violates_sync_deadline() {
         let mut h = three_members_in_one_view();
         begin(&mut h, Some(Duration::from_secs(5)));
-        assert_eq!(a_minute_later(&mut h), ["H1"]);
+        assert_eq!(a_minute_later(&mut h), [Invariant::SyncDeadline]);
     }
 }

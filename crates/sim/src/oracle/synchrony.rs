@@ -1,4 +1,4 @@
-//! Checks view synchrony (invariant C11b) in the history of a simulated run.
+//! Checks view synchrony in the history of a simulated run.
 //!
 //! If two members install the same view and then the same next view, they must deliver the same set
 //! of reliable multicasts between the two installations. This also applies if the first view
@@ -14,7 +14,7 @@ use super::convergence::alive_at;
 use super::faults::Faults;
 use super::tails::{MIN_REPORT_WAIT, waited_since, was_unreachable};
 use super::transfers::Transfers;
-use super::{Conditions, Exemption, Violation, tally};
+use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, HistoryEntry, MessageId, Phase};
 use rgroups_core::types::capabilities;
@@ -40,7 +40,7 @@ struct ViewPeriod {
     delivered: BTreeSet<MessageId>,
 }
 
-/// Checks that members deliver the same multicasts between the same two views (C11b).
+/// Checks that members deliver the same multicasts between the same two views.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let periods: Vec<ViewPeriod> =
@@ -97,8 +97,8 @@ fn not_synchronous_index(h: &History, incarnation: Incarnation, view: ViewId) ->
 /// cause.
 ///
 /// A view change without the event is never a violation. It is still counted in the oracle
-/// statistics, under `C11b/event`, so that they show how often an exemption would hide a false
-/// alarm.
+/// statistics, under [`Invariant::SynchronyWarning`], so that they show how often an exemption
+/// would hide a false alarm.
 fn false_alarm(
     h: &History,
     c: &Conditions,
@@ -198,12 +198,10 @@ fn false_alarm(
     } else {
         None
     };
-    tally::violates("C11b/event", holds, exemption).then(|| {
+    tally::violates(Invariant::SynchronyWarning, holds, exemption).then(|| {
         let (name, view) = (h.name(incarnation), view.id.id);
-        Violation::new(
-            "C11b",
-            format!("{name} raised NotSynchronous for view {view} without cause"),
-        )
+        let text = format!("{name} raised NotSynchronous for view {view} without cause");
+        Violation::new(Invariant::ViewSynchrony, text)
     })
 }
 
@@ -354,8 +352,8 @@ fn delivery_mismatch(
     let first = differences.next();
     let representative = first.iter().copied().chain(differences).find(|d| d.3.is_none()).or(first);
     let exempt = (a.exempt || b.exempt).then_some(Exemption::UnsynchronizedView);
-    let violated =
-        tally::violates("C11b", representative.is_none(), representative.map_or(exempt, |d| d.3));
+    let exemption = representative.map_or(exempt, |d| d.3);
+    let violated = tally::violates(Invariant::ViewSynchrony, representative.is_none(), exemption);
     let (m, deliverer, lacking_member, _) = representative.filter(|_| violated)?;
     let (deliverer, lacking_member) =
         (h.name(deliverer.incarnation), h.name(lacking_member.incarnation));
@@ -364,7 +362,7 @@ fn delivery_mismatch(
         "in view {view}, {deliverer} delivered #{} of {sender}, but {lacking_member} did not",
         m.0
     );
-    Some(Violation::new("C11b", text))
+    Some(Violation::new(Invariant::ViewSynchrony, text))
 }
 
 #[cfg(test)]
@@ -401,19 +399,19 @@ mod tests {
         [A, B, C].into_iter().for_each(|member| install(h, member, n));
     }
 
-    fn found(h: &History) -> Vec<&'static str> {
+    fn found(h: &History) -> Vec<Invariant> {
         names(&[check(h, &conditions()), check_events(h, &conditions())].concat())
     }
 
     #[test]
-    fn different_deliveries_in_a_view_violate_c11b() {
+    fn different_deliveries_in_a_view_violate_view_synchrony() {
         let mut h = three_synchronous_members();
         let m = send(&mut h, A, None);
         [A, B].into_iter().for_each(|member| deliver(&mut h, member, m));
         all_install(&mut h, 4);
         deliver(&mut h, C, m);
         all_install(&mut h, 5);
-        assert_eq!(found(&h), ["C11b"]);
+        assert_eq!(found(&h), [Invariant::ViewSynchrony]);
     }
 
     #[test]
@@ -427,7 +425,9 @@ mod tests {
 
     #[test]
     fn not_synchronous_event_requires_different_deliveries() {
-        for (receivers, expected) in [(&[A, B][..], &[][..]), (&[A, B, C], &["C11b"])] {
+        for (receivers, expected) in
+            [(&[A, B][..], &[][..]), (&[A, B, C], &[Invariant::ViewSynchrony])]
+        {
             let mut h = three_synchronous_members();
             let m = send(&mut h, A, None);
             receivers.iter().for_each(|member| deliver(&mut h, *member, m));
@@ -459,7 +459,7 @@ mod tests {
         assert!(found(&sent_before_c_joined(frag_limit + 1)).is_empty());
         assert_eq!(
             found(&sent_before_c_joined(frag_limit)),
-            ["C11b"],
+            [Invariant::ViewSynchrony],
             "the message is not fragmented"
         );
     }
@@ -472,6 +472,6 @@ mod tests {
         all_install(&mut h, 6);
         [A, B].into_iter().for_each(|member| deliver(&mut h, member, old));
         all_install(&mut h, 7);
-        assert_eq!(found(&h), ["C11b"]);
+        assert_eq!(found(&h), [Invariant::ViewSynchrony]);
     }
 }

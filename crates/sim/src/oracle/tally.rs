@@ -5,17 +5,18 @@
 //! [`collect`] of the calling thread and are discarded if there is none.
 //!
 //! ```
-//! use rgroups_sim::oracle::{Exemption, tally};
+//! use rgroups_sim::oracle::{Exemption, Invariant, tally};
 //!
-//! let (delivered, sender_crashed) = (false, true);
+//! let delivered = false;
+//! let crashed = true;
 //! let (violated, counts) = tally::collect(|| {
-//!     tally::violates("C5", delivered, sender_crashed.then_some(Exemption::CrashedSender))
+//!     tally::violates(Invariant::Delivery, delivered, crashed.then_some(Exemption::CrashedSender))
 //! });
 //! assert!(!violated);
-//! assert_eq!(counts.of("C5").exempted(), 1);
+//! assert_eq!(counts.of(Invariant::Delivery).exempted(), 1);
 //! ```
 
-use super::Exemption;
+use super::{Exemption, Invariant};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -23,9 +24,9 @@ thread_local! {
     static CURRENT: RefCell<Option<Tally>> = const { RefCell::new(None) };
 }
 
-/// Case counts by invariant. A time bound is counted separately from its invariant, as `C5/time`.
+/// Case counts by invariant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tally(BTreeMap<&'static str, Counts>);
+pub struct Tally(BTreeMap<Invariant, Counts>);
 
 /// The cases of one invariant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,25 +65,19 @@ impl Counts {
 impl Tally {
     /// Returns the counts of one invariant, which are zero if it had no cases.
     #[must_use]
-    pub fn of(&self, invariant: &str) -> Counts {
-        self.0.get(invariant).cloned().unwrap_or_default()
+    pub fn of(&self, invariant: Invariant) -> Counts {
+        self.0.get(&invariant).cloned().unwrap_or_default()
     }
 
-    /// Returns every invariant with its counts, in catalogue order (A2 before A10).
-    #[must_use]
-    pub fn rows(&self) -> Vec<(&'static str, &Counts)> {
-        let mut rows: Vec<_> = self.0.iter().map(|(name, counts)| (*name, counts)).collect();
-        rows.sort_by_key(|(name, _)| {
-            let digits = name.matches(|c: char| c.is_ascii_digit()).count();
-            (name.chars().next(), digits)
-        });
-        rows
+    /// Returns every invariant with its counts, in declaration order.
+    pub fn rows(&self) -> impl Iterator<Item = (Invariant, &Counts)> {
+        self.0.iter().map(|(invariant, counts)| (*invariant, counts))
     }
 
     /// Adds the counts of another run.
     pub fn add(&mut self, other: &Tally) {
         for (invariant, added) in &other.0 {
-            let total = self.0.entry(invariant).or_default();
+            let total = self.0.entry(*invariant).or_default();
             total.checked += added.checked;
             for (exemption, exempted) in &added.exemptions {
                 let sum = total.exemptions.entry(*exemption).or_default();
@@ -100,7 +95,7 @@ pub fn collect<T>(oracles: impl FnOnce() -> T) -> (T, Tally) {
     (result, CURRENT.replace(outer).unwrap_or_default())
 }
 
-fn record(invariant: &'static str, update: impl FnOnce(&mut Counts)) {
+fn record(invariant: Invariant, update: impl FnOnce(&mut Counts)) {
     CURRENT.with_borrow_mut(|tally| {
         if let Some(tally) = tally {
             update(tally.0.entry(invariant).or_default());
@@ -109,13 +104,13 @@ fn record(invariant: &'static str, update: impl FnOnce(&mut Counts)) {
 }
 
 /// Records `cases` cases to which no exemption applies.
-pub fn checked(invariant: &'static str, cases: usize) {
+pub fn checked(invariant: Invariant, cases: usize) {
     record(invariant, |counts| counts.checked += cases as u64);
 }
 
 /// Records one case and returns whether it is a violation: the property does not hold and no
 /// exemption applies.
-pub fn violates(invariant: &'static str, holds: bool, exemption: Option<Exemption>) -> bool {
+pub fn violates(invariant: Invariant, holds: bool, exemption: Option<Exemption>) -> bool {
     record(invariant, |counts| match exemption {
         None => counts.checked += 1,
         Some(exemption) => {
@@ -136,19 +131,27 @@ mod tests {
         let exemption = Some(Exemption::Backpressure);
         let cases =
             [(true, None), (false, None), (true, exemption), (false, exemption), (true, exemption)];
-        let (found, mut tally) =
-            collect(|| cases.map(|(holds, applicable)| violates("C5", holds, applicable)));
+        let (found, mut tally) = collect(|| {
+            cases.map(|(holds, applicable)| violates(Invariant::Delivery, holds, applicable))
+        });
         assert_eq!(found, [false, true, false, false, false]);
         tally.add(&tally.clone());
-        let counts = tally.of("C5");
+        let counts = tally.of(Invariant::Delivery);
         assert_eq!((counts.checked, counts.percent_checked()), (4, 40));
         assert_eq!(counts.exemptions[&Exemption::Backpressure], Exempted { cases: 6, needed: 2 });
     }
 
     #[test]
-    fn rows_are_in_catalogue_order() {
-        let ((), tally) = collect(|| ["B1", "A10", "A2"].into_iter().for_each(|i| checked(i, 1)));
-        let names: Vec<&str> = tally.rows().into_iter().map(|(name, _)| name).collect();
-        assert_eq!(names, ["A2", "A10", "B1"]);
+    fn rows_are_in_declaration_order() {
+        let ((), tally) = collect(|| {
+            [Invariant::Convergence, Invariant::NoStaleMembers, Invariant::ViewOrder]
+                .into_iter()
+                .for_each(|i| checked(i, 1))
+        });
+        let names: Vec<Invariant> = tally.rows().map(|(name, _)| name).collect();
+        assert_eq!(
+            names,
+            [Invariant::ViewOrder, Invariant::NoStaleMembers, Invariant::Convergence]
+        );
     }
 }

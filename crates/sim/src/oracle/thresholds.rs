@@ -2,19 +2,20 @@
 //!
 //! Without them, a swarm would pass unnoticed if an oracle checked nothing or exempted every case.
 
+use super::Invariant;
 use super::tally::Tally;
 use std::str::FromStr;
 
-/// The thresholds for all invariants, parsed from the file given to `sim run --thresholds`.
+/// The thresholds for all invariants, parsed from the file given to `sim run --floors`.
 ///
 /// Each line has an invariant, the minimum number of checked cases, and the minimum percentage of
-/// its cases that is checked rather than exempted: `C5 20000 85%`. `#` starts a comment.
+/// its cases that is checked rather than exempted: `delivery 20000 85%`. `#` starts a comment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckThresholds(Vec<Threshold>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Threshold {
-    invariant: String,
+    invariant: Invariant,
     /// The minimum number of checked cases.
     checked: u64,
     /// The minimum percentage of cases that is checked rather than exempted.
@@ -22,11 +23,14 @@ struct Threshold {
 }
 
 impl Threshold {
-    fn parse(line: &str) -> Option<Self> {
+    fn parse(line: &str) -> Result<Self, String> {
+        let malformed = || format!("expected `INVARIANT COUNT PERCENT%`, found {line:?}");
         let fields: Vec<&str> = line.split_whitespace().collect();
-        let [invariant, checked, percent] = fields[..] else { return None };
-        let percent = percent.strip_suffix('%')?.parse().ok().filter(|p| *p <= 100)?;
-        Some(Self { invariant: invariant.to_owned(), checked: checked.parse().ok()?, percent })
+        let [invariant, checked, percent] = fields[..] else { return Err(malformed()) };
+        let checked = checked.parse().map_err(|_| malformed())?;
+        let percent = percent.strip_suffix('%').and_then(|p| p.parse().ok());
+        let percent = percent.filter(|p| *p <= 100).ok_or_else(malformed)?;
+        Ok(Self { invariant: invariant.parse()?, checked, percent })
     }
 }
 
@@ -36,12 +40,10 @@ impl FromStr for CheckThresholds {
     fn from_str(text: &str) -> Result<Self, String> {
         let lines =
             text.lines().map(|raw_line| raw_line.split('#').next().unwrap_or_default().trim());
-        let thresholds =
-            (1..).zip(lines).filter(|(_, raw_line)| !raw_line.is_empty()).map(|(n, line)| {
-                Threshold::parse(line).ok_or_else(|| {
-                    format!("line {n}: expected `INVARIANT COUNT PERCENT%`, found {line:?}")
-                })
-            });
+        let thresholds = (1..)
+            .zip(lines)
+            .filter(|(_, raw_line)| !raw_line.is_empty())
+            .map(|(n, line)| Threshold::parse(line).map_err(|e| format!("line {n}: {e}")));
         thresholds.collect::<Result<_, _>>().map(Self)
     }
 }
@@ -51,7 +53,7 @@ impl CheckThresholds {
     #[must_use]
     pub fn missed(&self, tally: &Tally) -> Vec<String> {
         let missed = self.0.iter().filter_map(|threshold| {
-            let counts = tally.of(&threshold.invariant);
+            let counts = tally.of(threshold.invariant);
             let (checked, percent) = (counts.checked, counts.percent_checked());
             (checked < threshold.checked || percent < threshold.percent).then(|| {
                 format!(
@@ -72,16 +74,27 @@ mod tests {
     #[test]
     fn low_count_low_share_and_absent_invariant_miss_floors() {
         let (_, tally) = tally::collect(|| {
-            tally::checked("C5", 3);
-            tally::violates("C5", true, Some(Exemption::Backpressure))
+            tally::checked(Invariant::Delivery, 3);
+            tally::violates(Invariant::Delivery, true, Some(Exemption::Backpressure))
         });
         let missed = |text: &str| text.parse::<CheckThresholds>().unwrap().missed(&tally).len();
-        assert_eq!(missed("# comment\n\nC5 3 75% # reached"), 0);
-        assert_eq!(missed("C5 4 75%\nC5 3 76%\nC6 1 0%"), 3);
+        assert_eq!(missed("# comment\n\ndelivery 3 75% # reached"), 0);
+        assert_eq!(missed("delivery 4 75%\ndelivery 3 76%\nno-gaps 1 0%"), 3);
+    }
+
+    #[test]
+    fn unknown_invariant_is_an_error() {
+        let error = "fifo 3 75%".parse::<CheckThresholds>().unwrap_err();
+        assert_eq!(error, "line 1: unknown invariant \"fifo\"");
     }
 
     #[test]
     fn parse_error_names_the_line() {
-        assert!("C5 3 75%\nC6 3".parse::<CheckThresholds>().unwrap_err().starts_with("line 2:"));
+        assert!(
+            "delivery 3 75%\nno-gaps 3"
+                .parse::<CheckThresholds>()
+                .unwrap_err()
+                .starts_with("line 2:")
+        );
     }
 }

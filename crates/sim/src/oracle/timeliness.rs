@@ -1,5 +1,5 @@
-//! Checks the time bounds of membership changes: a failed member is excluded from all views (A13),
-//! and a joining member is admitted (A15).
+//! Checks the time bounds of membership changes: a failed member is excluded from all views, and a
+//! joining member is admitted.
 //!
 //! A *cold start* is the simultaneous start of the first processes, without an existing group.
 
@@ -8,7 +8,7 @@ use super::faults::{
 };
 use super::roles::role_at;
 use super::time_bounds::TimeBounds;
-use super::{Conditions, Exemption, Violation, tally};
+use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use crate::transcript;
@@ -16,8 +16,8 @@ use rgroups_core::{Duration, Time, Uuid, View};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Checks that failed members are excluded in time (A13) and that joins complete in time (A15).
-/// Does nothing if the run has no time bounds.
+/// Checks that failed members are excluded in time and that joins complete in time. Does nothing if
+/// the run has no time bounds.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
@@ -31,7 +31,8 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
 /// The time that tail repair may add to a view change.
 pub(super) const TAIL_REPAIR: Duration = Duration::from_secs(3);
 
-/// A13: a member that was killed, or paused beyond the deadline, is in no surviving member's view.
+/// [`Invariant::TimelyExclusion`]: a member that was killed, or paused beyond the deadline, is in
+/// no surviving member's view.
 ///
 /// Every other intervening fault restarts the period, so the bound scales with the number of
 /// simultaneous crashes. The period includes the merge timeout, because a merge in progress may
@@ -48,7 +49,7 @@ fn late_exclusions(h: &History, faults: &Faults, bounds: &TimeBounds) -> Vec<Vio
             continue;
         }
         for incarnation in survivors(h, span.from, deadline, failed) {
-            tally::checked("A13", 1);
+            tally::checked(Invariant::TimelyExclusion, 1);
             let view = view_at(h, incarnation, deadline);
             if let Some(v) = view.filter(|v| v.contains(h.id(failed))) {
                 let text = format!(
@@ -57,7 +58,7 @@ fn late_exclusions(h: &History, faults: &Faults, bounds: &TimeBounds) -> Vec<Vio
                     h.name(failed),
                     span.from
                 );
-                found.push(member_violation(h, "A13", incarnation, &text));
+                found.push(member_violation(h, Invariant::TimelyExclusion, incarnation, &text));
             }
         }
     }
@@ -72,7 +73,8 @@ fn stops_process(span: &FaultSpan) -> bool {
     }
 }
 
-/// A15: a process installs its first view in time if a coordinator is alive and reachable.
+/// [`Invariant::TimelyJoin`]: a process installs its first view in time if a coordinator is alive
+/// and reachable.
 ///
 /// The bound is one join timeout in a run without loss, delays or paused processes. Otherwise it is
 /// three, because the process may first discover a coordinator that has departed.
@@ -92,9 +94,10 @@ fn late_joins(h: &History, faults: &Faults, c: &Conditions, bounds: &TimeBounds)
         }
         let exemption =
             (!faults.none_in(since, deadline)).then_some(Exemption::DeadlinesDuringFaults);
-        if tally::violates("A15", view_at(h, incarnation, deadline).is_some(), exemption) {
+        let holds = view_at(h, incarnation, deadline).is_some();
+        if tally::violates(Invariant::TimelyJoin, holds, exemption) {
             let text = format!("started at {started} and has not installed a view by {deadline}");
-            found.push(member_violation(h, "A15", incarnation, &text));
+            found.push(member_violation(h, Invariant::TimelyJoin, incarnation, &text));
         }
     }
     found
@@ -110,8 +113,8 @@ fn has_coordinator(h: &History, joiner: Incarnation, from: Time, to: Time) -> bo
     })
 }
 
-/// A15: processes that start simultaneously form one view in time, provided that no other process
-/// starts meanwhile.
+/// [`Invariant::TimelyJoin`]: processes that start simultaneously form one view in time, provided
+/// that no other process starts meanwhile.
 fn cold_start(h: &History, faults: &Faults, bounds: &TimeBounds) -> Vec<Violation> {
     const START_WINDOW: Duration = Duration::from_secs(1);
     let all = starts(h);
@@ -134,10 +137,10 @@ fn cold_start(h: &History, faults: &Faults, bounds: &TimeBounds) -> Vec<Violatio
     let unjoined = initial_members.iter().filter(|(member, _)| {
         let view = view_at(h, *member, deadline);
         let formed = view.is_some_and(|v| expected == v.members.iter().copied().collect());
-        tally::violates("A15", formed, exemption)
+        tally::violates(Invariant::TimelyJoin, formed, exemption)
     });
     let text = format!("shares no view at {deadline} with all members that started with it");
-    unjoined.map(|(member, _)| member_violation(h, "A15", *member, &text)).collect()
+    unjoined.map(|(member, _)| member_violation(h, Invariant::TimelyJoin, *member, &text)).collect()
 }
 
 fn earlier(at: Time, by: Duration) -> Time {
@@ -171,7 +174,7 @@ mod tests {
     use super::*;
     use rgroups_core::Trace;
 
-    fn found(h: &History) -> Vec<&'static str> {
+    fn found(h: &History) -> Vec<Invariant> {
         names(&check(h, &conditions()))
     }
 
@@ -185,22 +188,22 @@ mod tests {
     }
 
     #[test]
-    fn dead_member_left_in_view_violates_a13() {
+    fn dead_member_left_in_view_violates_timely_exclusion() {
         let mut h = three_members_in_one_view();
         push_at(&mut h, at(1), Some(C), EventKind::Died { power_off: true });
         install(&mut h, A, 4, A, &[A, B]);
         extend_run_to(&mut h, 90);
         let violations = check(&h, &conditions());
-        assert_eq!(names(&violations), ["A13"]);
+        assert_eq!(names(&violations), [Invariant::TimelyExclusion]);
         assert!(violations[0].text.starts_with("B "));
     }
 
     #[test]
-    fn long_paused_member_left_in_view_violates_a13() {
+    fn long_paused_member_left_in_view_violates_timely_exclusion() {
         let mut h = three_members_in_one_view();
         push_at(&mut h, at(1), Some(C), EventKind::Paused(true));
         extend_run_to(&mut h, 90);
-        assert_eq!(found(&h), ["A13"]);
+        assert_eq!(found(&h), [Invariant::TimelyExclusion]);
         let mut h = three_members_in_one_view();
         push_at(&mut h, at(1), Some(C), EventKind::Paused(true));
         push_at(&mut h, at(5), Some(C), EventKind::Paused(false));
@@ -218,11 +221,11 @@ mod tests {
     }
 
     #[test]
-    fn unfinished_join_violates_a15() {
+    fn unfinished_join_violates_timely_join() {
         let mut h = led_by_a();
         add(&mut h, B, "B");
         extend_run_to(&mut h, 90);
-        assert_eq!(found(&h), ["A15"]);
+        assert_eq!(found(&h), [Invariant::TimelyJoin]);
     }
 
     #[test]
@@ -235,12 +238,12 @@ mod tests {
     }
 
     #[test]
-    fn cold_start_into_two_groups_violates_a15() {
+    fn cold_start_into_two_groups_violates_timely_join() {
         let mut h = three_started_nodes();
         install(&mut h, A, 1, A, &[A, B]);
         install(&mut h, B, 1, A, &[A, B]);
         install(&mut h, C, 0, C, &[C]);
         extend_run_to(&mut h, 90);
-        assert_eq!(found(&h), ["A15"]);
+        assert_eq!(found(&h), [Invariant::TimelyJoin]);
     }
 }

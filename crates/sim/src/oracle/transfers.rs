@@ -257,9 +257,10 @@ fn end_of_iteration(h: &History, history_index: usize) -> usize {
 mod tests {
     use super::super::fixtures::*;
     use super::*;
+    use crate::oracle::Invariant;
 
     /// B takes the state of C while a multicast of A is in flight; the run comes to rest.
-    fn violations(in_state: bool, provider_delivers: bool, reported: bool) -> Vec<&'static str> {
+    fn violations(in_state: bool, provider_delivers: bool, reported: bool) -> Vec<Invariant> {
         let mut h = three_members_in_one_view();
         let m = send(&mut h, A, None);
         deliver(&mut h, A, m);
@@ -284,14 +285,14 @@ mod tests {
     #[test]
     fn state_covers_only_the_multicasts_it_contains() {
         assert_eq!(violations(true, true, false), [""; 0]);
-        assert_eq!(violations(false, true, false), ["C7"]);
-        assert_eq!(violations(false, true, true), ["C7"]);
+        assert_eq!(violations(false, true, false), [Invariant::FirstDelivery]);
+        assert_eq!(violations(false, true, true), [Invariant::FirstDelivery]);
     }
 
     #[test]
     fn message_missed_by_provider_must_be_reported() {
         assert_eq!(violations(false, false, true), [""; 0]);
-        assert_eq!(violations(false, false, false), ["C7"]);
+        assert_eq!(violations(false, false, false), [Invariant::FirstDelivery]);
     }
 
     #[test]

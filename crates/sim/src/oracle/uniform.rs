@@ -1,4 +1,4 @@
-//! Checks uniform total order (D4).
+//! Checks uniform total order.
 //!
 //! A member delivers a message only once every other member of its view has received it. Each of
 //! those members therefore delivers it too, unless it crashes or leaves before the next view. This
@@ -8,13 +8,13 @@
 //! of the stack, because a state transfer may withhold them from the application.
 
 use super::transfers::{Transfers, ViewFilter, in_stack_order};
-use super::{Exemption, Violation, tally};
+use super::{Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
 use rgroups_core::ViewId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Checks that a message that one member delivers is delivered by all survivors of its view (D4).
+/// Checks that a message that one member delivers is delivered by all survivors of its view.
 #[must_use]
 pub fn check(h: &History) -> Option<Violation> {
     let h = &in_stack_order(h, ViewFilter::Seen);
@@ -76,11 +76,8 @@ pub fn check(h: &History) -> Option<Violation> {
                 let exemption = warned.then_some(Exemption::NonUniformDelivery);
                 let exemption = exemption
                     .or((!was_member_at_send(survivor)).then_some(Exemption::SentBeforeJoin));
-                tally::violates(
-                    "D4",
-                    has_message,
-                    exemption.or(transfers.exemption(**survivor, m, usize::MAX)),
-                )
+                let exemption = exemption.or(transfers.exemption(**survivor, m, usize::MAX));
+                tally::violates(Invariant::UniformDelivery, has_message, exemption)
             })?;
         let text = format!(
             "{} delivered #{} as uniform, but {} never delivered it",
@@ -88,7 +85,7 @@ pub fn check(h: &History) -> Option<Violation> {
             m.0,
             h.name(*lacking_member)
         );
-        Some(Violation::new("D4", text))
+        Some(Violation::new(Invariant::UniformDelivery, text))
     })
 }
 
@@ -98,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unreported_non_uniform_delivery_violates_d4() {
+    fn unreported_non_uniform_delivery_violates_uniform_delivery() {
         for reported in [false, true] {
             let mut h = three_members_in_one_view();
             let m = send(&mut h, A, None);
@@ -107,7 +104,10 @@ mod tests {
             }
             deliver(&mut h, A, m);
             install(&mut h, B, 4, B, &[B, C]);
-            assert_eq!(check(&h).map(|v| v.invariant), (!reported).then_some("D4"));
+            assert_eq!(
+                check(&h).map(|v| v.invariant),
+                (!reported).then_some(Invariant::UniformDelivery)
+            );
         }
     }
 }

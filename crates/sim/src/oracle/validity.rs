@@ -1,5 +1,5 @@
-//! Checks validity (C5 to C8): an accepted message reaches every member that stays in a view with
-//! its sender, by delivery or in a transferred state.
+//! Checks validity: an accepted message reaches every member that stays in a view with its sender,
+//! by delivery or in a transferred state.
 //!
 //! The message arrives within ten retransmission rounds after the last fault, wait for credit or
 //! state transfer that could delay it. In any case it arrives before the run is [at
@@ -10,7 +10,7 @@ use super::faults::{Faults, index_after, run_lasted_until};
 use super::time_bounds::TimeBounds;
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
-use super::{Conditions, Exemption, Violation, tally};
+use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId, Phase};
 use rgroups_core::{Duration, Time, Trace, Uuid, View};
@@ -111,8 +111,8 @@ impl<'a> Obligations<'a> {
         }
     }
 
-    /// Checks that accepted messages are delivered in time (C5 to C8), including those of a member
-    /// that leaves (A14).
+    /// Checks that accepted messages are delivered in time, including those of a member that
+    /// leaves.
     pub(super) fn check(&self, c: &Conditions) -> Vec<Violation> {
         let mut found = Vec::new();
         if let Some(at_rest_index) = self.h.phase(Phase::AtRest) {
@@ -149,8 +149,8 @@ impl<'a> Obligations<'a> {
         found
     }
 
-    /// A14: the messages that a member had accepted when it closed arrive too, unless the close
-    /// reports otherwise.
+    /// [`Invariant::CleanLeave`]: the messages that a member had accepted when it closed arrive
+    /// too, unless the close reports otherwise.
     fn lost_in_leaves(&self, at_rest_index: usize) -> Vec<Violation> {
         let h = self.h;
         let close = |incarnation: Incarnation| {
@@ -189,14 +189,10 @@ impl<'a> Obligations<'a> {
                 let exemption = exemption.or((!connected).then_some(Exemption::SeparatedMembers));
                 let exemption = exemption
                     .or_else(|| self.lost_in_transit(*m, to.incarnation, *at, at_rest_index));
-                if tally::violates("A14", self.has(to.incarnation, *m, at_rest_index), exemption) {
-                    found.push(violation(
-                        h,
-                        "A14",
-                        to.incarnation,
-                        *m,
-                        "lost in a leave and not reported",
-                    ));
+                let holds = self.has(to.incarnation, *m, at_rest_index);
+                if tally::violates(Invariant::CleanLeave, holds, exemption) {
+                    let text = "lost in a leave and not reported";
+                    found.push(violation(h, Invariant::CleanLeave, to.incarnation, *m, text));
                 }
             }
         }
@@ -240,7 +236,7 @@ impl<'a> Obligations<'a> {
                     continue;
                 }
                 let exemption = self.exemption(*m, to, *accepted, end);
-                if tally::violates("C5/time", self.has(to, *m, end), exemption) {
+                if tally::violates(Invariant::DeliveryTime, self.has(to, *m, end), exemption) {
                     let text =
                         format!("sent at {at}, not delivered within {allowed:?} (by {deadline})");
                     found.push(violation(h, self.invariant_of(*m, *accepted), to, *m, &text));
@@ -339,18 +335,19 @@ impl<'a> Obligations<'a> {
     }
 
     /// Returns the invariant that covers `m`:
-    /// - C8 for an out-of-band message.
-    /// - C7 for the first message to its destination, if sent in the sender's first view.
-    /// - C6 for the last message, whose loss no later message reveals.
-    /// - C5 otherwise.
-    fn invariant_of(&self, m: MessageId, accepted: usize) -> &'static str {
+    /// - [`Invariant::OobDelivery`] for an out-of-band message.
+    /// - [`Invariant::FirstDelivery`] for the first message to its destination, if sent in the
+    ///   sender's first view.
+    /// - [`Invariant::LastDelivery`] for the last message, whose loss no later message reveals.
+    /// - [`Invariant::Delivery`] otherwise.
+    fn invariant_of(&self, m: MessageId, accepted: usize) -> Invariant {
         let sent = self.h.message(m);
         let in_first_view = self.logs[sent.sender.0].views_before(accepted) == 1;
         match self.streams.get(&(sent.sender, sent.to.as_deref())).filter(|_| sent.ordered) {
-            None => "C8",
-            Some((first, _)) if *first == m && in_first_view => "C7",
-            Some((_, last)) if *last == m => "C6",
-            Some(_) => "C5",
+            None => Invariant::OobDelivery,
+            Some((first, _)) if *first == m && in_first_view => Invariant::FirstDelivery,
+            Some((_, last)) if *last == m => Invariant::LastDelivery,
+            Some(_) => Invariant::Delivery,
         }
     }
 }
@@ -402,7 +399,7 @@ mod tests {
     use super::super::fixtures::*;
     use super::*;
 
-    fn found(h: &History) -> Vec<&'static str> {
+    fn found(h: &History) -> Vec<Invariant> {
         names(&super::super::delivery::check(h, &conditions()))
     }
 
@@ -411,7 +408,7 @@ mod tests {
     }
 
     /// Returns a history in which A, B and C are in their second view, so that no message counts as
-    /// the first after a join (C7).
+    /// the first after a join.
     fn settled() -> History {
         let mut h = three_started_nodes();
         for (n, incarnation) in [(2, A), (2, B), (2, C)] {
@@ -424,8 +421,8 @@ mod tests {
     }
 
     #[test]
-    fn unreported_loss_in_a_leave_violates_a14() {
-        for (is_reported, violated) in [(false, &["A14"][..]), (true, &[])] {
+    fn unreported_loss_in_a_leave_violates_clean_leave() {
+        for (is_reported, violated) in [(false, &[Invariant::CleanLeave][..]), (true, &[])] {
             let mut h = three_members_in_one_view();
             send(&mut h, A, Some(B));
             push(&mut h, A, EventKind::LeaveRequested);
@@ -439,44 +436,44 @@ mod tests {
     }
 
     #[test]
-    fn undelivered_message_violates_c5() {
+    fn undelivered_message_violates_delivery() {
         let mut h = settled();
         let (m, later) = (send(&mut h, A, None), send(&mut h, A, None));
         for (incarnation, m) in [(A, m), (A, later), (B, m), (B, later), (C, later)] {
             deliver(&mut h, incarnation, m);
         }
         at_rest(&mut h);
-        assert_eq!(found(&h), ["C5"]);
+        assert_eq!(found(&h), [Invariant::Delivery]);
     }
 
     #[test]
-    fn undelivered_last_message_violates_c6() {
+    fn undelivered_last_message_violates_last_delivery() {
         let mut h = settled();
         let (m, last) = (send(&mut h, A, Some(B)), send(&mut h, A, Some(B)));
         deliver(&mut h, B, m);
         let _ = last;
         at_rest(&mut h);
-        assert_eq!(found(&h), ["C6"]);
+        assert_eq!(found(&h), [Invariant::LastDelivery]);
     }
 
     #[test]
-    fn undelivered_first_message_violates_c7() {
+    fn undelivered_first_message_violates_first_delivery() {
         let mut h = three_members_in_one_view();
         let (first, m) = (send(&mut h, A, None), send(&mut h, A, None));
         for (incarnation, m) in [(A, first), (A, m), (B, first), (B, m), (C, m)] {
             deliver(&mut h, incarnation, m);
         }
         at_rest(&mut h);
-        assert_eq!(found(&h), ["C7"]);
+        assert_eq!(found(&h), [Invariant::FirstDelivery]);
     }
 
     #[test]
-    fn lost_oob_message_violates_c8() {
+    fn lost_oob_message_violates_oob_delivery() {
         let mut h = three_members_in_one_view();
         send(&mut h, A, Some(B));
         h.messages[0].ordered = false;
         at_rest(&mut h);
-        assert_eq!(found(&h), ["C8"]);
+        assert_eq!(found(&h), [Invariant::OobDelivery]);
     }
 
     #[test]
@@ -489,8 +486,8 @@ mod tests {
     }
 
     #[test]
-    fn late_last_message_without_a_fault_violates_c6() {
-        for (fault, expected) in [(false, ["C6"].as_slice()), (true, &[])] {
+    fn late_last_message_without_a_fault_violates_last_delivery() {
+        for (fault, expected) in [(false, [Invariant::LastDelivery].as_slice()), (true, &[])] {
             let mut h = settled();
             let (first, last) = (send(&mut h, A, Some(B)), send(&mut h, A, Some(B)));
             deliver(&mut h, B, first);
@@ -529,9 +526,10 @@ mod tests {
 
     #[test]
     fn other_subgroup_may_lack_messages_from_before_a_merge() {
-        for (partitions, expected) in
-            [([&[A][..], &[B, C][..]], [].as_slice()), ([&[A, B][..], &[C][..]], &["C6"])]
-        {
+        for (partitions, expected) in [
+            ([&[A][..], &[B, C][..]], [].as_slice()),
+            ([&[A, B][..], &[C][..]], &[Invariant::LastDelivery]),
+        ] {
             let mut h = three_members_in_one_view();
             let (first, m) = (send(&mut h, A, Some(B)), send(&mut h, A, Some(B)));
             deliver(&mut h, B, first);
@@ -553,6 +551,6 @@ mod tests {
         send(&mut h, A, Some(B));
         install(&mut h, B, 1, A, &[A, B]);
         at_rest(&mut h);
-        assert_eq!(found(&h), ["C7"]);
+        assert_eq!(found(&h), [Invariant::FirstDelivery]);
     }
 }

@@ -3,7 +3,7 @@
 //! Merges are followed through `Trace::Merge`, which has the step "started" at the merge leader and
 //! "asked" at a member that contributes its subgroup.
 
-use super::{Violation, is_after, tally};
+use super::{Invariant, Violation, is_after, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
 use crate::transcript;
@@ -12,19 +12,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Checks that:
-/// - Views have valid members (A1 and A5), increasing numbers (A2) and valid creators (A4).
-/// - Members agree on the view for each id (A3), and so do the layers of a stack (A6).
-/// - Views show the metadata of their members (A17).
-/// - Merged views are formed from views that existed (A8).
-/// - No dead member returns (A9), and views do not change after convergence (A11).
+/// - Views have valid members, increasing numbers and valid creators.
+/// - Members agree on the view for each id, and so do the layers of a stack.
+/// - Views show the metadata of their members.
+/// - Merged views are formed from views that existed.
+/// - No dead member returns, and views do not change after convergence.
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut by_id: BTreeMap<ViewId, (Incarnation, Arc<View>)> = BTreeMap::new();
     for incarnation in h.all_incarnations() {
         let views = h.views_of(incarnation);
-        ["A1", "A3", "A5", "A6", "A17"].into_iter().for_each(|i| tally::checked(i, views.len()));
-        ["A2", "A4"].into_iter().for_each(|i| tally::checked(i, views.len().saturating_sub(1)));
+        tally::checked(Invariant::SelfInclusion, views.len());
+        tally::checked(Invariant::ViewAgreement, views.len());
+        tally::checked(Invariant::ValidMembers, views.len());
+        tally::checked(Invariant::LayerAgreement, views.len());
+        tally::checked(Invariant::ViewMetadata, views.len());
+        tally::checked(Invariant::ViewOrder, views.len().saturating_sub(1));
+        tally::checked(Invariant::ViewCreator, views.len().saturating_sub(1));
         for (_, v) in &views {
             found.extend(members_are_valid(h, incarnation, v));
             found.extend(shows_metadata(h, incarnation, v));
@@ -32,7 +37,8 @@ pub fn check(h: &History) -> Vec<Violation> {
             if known.members != v.members || known.subgroups.len() != v.subgroups.len() {
                 let (a, b) = (transcript::view(known, h), transcript::view(v, h));
                 let (p, q) = (h.name(*first), h.name(incarnation));
-                found.push(Violation::new("A3", format!("{p} installed {a}, {q} installed {b}")));
+                let text = format!("{p} installed {a}, {q} installed {b}");
+                found.push(Violation::new(Invariant::ViewAgreement, text));
             }
         }
         for pair in views.windows(2) {
@@ -47,50 +53,58 @@ pub fn check(h: &History) -> Vec<Violation> {
     found
 }
 
-/// A1 and A5: a view contains the member that installs it, no duplicates and no unknown members.
+/// [`Invariant::SelfInclusion`] and [`Invariant::ValidMembers`]: a view contains the member that
+/// installs it, no duplicates and no unknown members.
 fn members_are_valid(h: &History, incarnation: Incarnation, v: &View) -> Option<Violation> {
     let at = |invariant, why: &str| {
         let text = format!("{} installed {}: {why}", h.name(incarnation), transcript::view(v, h));
         Some(Violation::new(invariant, text))
     };
     if !v.contains(h.id(incarnation)) {
-        return at("A1", "the view does not contain this member");
+        return at(Invariant::SelfInclusion, "the view does not contain this member");
     }
     let distinct: BTreeSet<Uuid> = v.members.iter().copied().collect();
     if distinct.len() != v.members.len() {
-        return at("A5", "the view contains a member twice");
+        return at(Invariant::ValidMembers, "the view contains a member twice");
     }
     if v.members.iter().any(|m| h.incarnation_of(*m).is_none()) {
-        return at("A5", "a member never asked to join");
+        return at(Invariant::ValidMembers, "a member never asked to join");
     }
     None
 }
 
-/// A17: a view shows exactly the metadata with which each of its members started.
+/// [`Invariant::ViewMetadata`]: a view shows exactly the metadata with which each of its members
+/// started.
 fn shows_metadata(h: &History, incarnation: Incarnation, v: &View) -> Option<Violation> {
     let wrong = v.members_with_extensions().find_map(|(m, shown)| {
         h.incarnation_of(m).filter(|i| h.incarnations[i.0].extension.as_ref() != shown)
     })?;
     let (p, view, q) = (h.name(incarnation), transcript::view(v, h), h.name(wrong));
-    Some(Violation::new("A17", format!("{p} installed {view} with wrong metadata for {q}")))
+    let text = format!("{p} installed {view} with wrong metadata for {q}");
+    Some(Violation::new(Invariant::ViewMetadata, text))
 }
 
-/// A2 and A4: of two consecutive views, the second has a higher number and a known creator.
+/// [`Invariant::ViewOrder`] and [`Invariant::ViewCreator`]: of two consecutive views, the second
+/// has a higher number and a known creator.
 fn follows(h: &History, incarnation: Incarnation, old: &View, new: &View) -> Option<Violation> {
     let text = |why: &str| {
         let (a, b) = (transcript::view(old, h), transcript::view(new, h));
         format!("{} installed {b} after {a}: {why}", h.name(incarnation))
     };
     if new.id.id <= old.id.id {
-        return Some(Violation::new("A2", text("the view number does not increase")));
+        return Some(Violation::new(
+            Invariant::ViewOrder,
+            text("the view number does not increase"),
+        ));
     }
     let creator = new.id.creator;
     let creator_known = creator == new.coordinator() || old.contains(creator) || new.is_merge();
-    (!creator_known).then(|| Violation::new("A4", text("its creator is not a known member")))
+    (!creator_known)
+        .then(|| Violation::new(Invariant::ViewCreator, text("its creator is not a known member")))
 }
 
-/// A4: the creator in the id of a merged view led that merge. A member that only contributed may
-/// never learn of the view, and could then reuse the id for another view (A3).
+/// [`Invariant::ViewCreator`]: the creator in the id of a merged view led that merge. A member that
+/// only contributed may never learn of the view, and could then reuse the id for another view.
 fn creator_led_merge(
     h: &History,
     incarnation: Incarnation,
@@ -111,12 +125,13 @@ fn creator_led_merge(
     }
     (contributed && !led).then(|| {
         let (p, view) = (h.name(incarnation), transcript::view(v, h));
-        Violation::new("A4", format!("{p} installed {view}: its creator did not lead the merge"))
+        let text = format!("{p} installed {view}: its creator did not lead the merge");
+        Violation::new(Invariant::ViewCreator, text)
     })
 }
 
-/// A6: every layer that receives views receives the same ones as the application, in the same
-/// order.
+/// [`Invariant::LayerAgreement`]: every layer that receives views receives the same ones as the
+/// application, in the same order.
 fn layers_agree(
     h: &History,
     incarnation: Incarnation,
@@ -140,12 +155,12 @@ fn layers_agree(
             "layer {layer} of {} and its application saw different views",
             h.name(incarnation)
         );
-        Violation::new("A6", text)
+        Violation::new(Invariant::LayerAgreement, text)
     })
 }
 
-/// A8: a merged view is formed from views that existed, is newer than all of them, and adds no
-/// member.
+/// [`Invariant::MergeSubgroups`]: a merged view is formed from views that existed, is newer than
+/// all of them, and adds no member.
 fn merges_are_sound(
     h: &History,
     incarnation: Incarnation,
@@ -154,11 +169,11 @@ fn merges_are_sound(
 ) -> Vec<Violation> {
     let mut found = Vec::new();
     for (_, v) in views.iter().filter(|(_, v)| v.is_merge()) {
-        tally::checked("A8", 1);
+        tally::checked(Invariant::MergeSubgroups, 1);
         let mut report = |why: &str| {
             let text =
                 format!("{} installed {}: {why}", h.name(incarnation), transcript::view(v, h));
-            found.push(Violation::new("A8", text));
+            found.push(Violation::new(Invariant::MergeSubgroups, text));
         };
         if v.subgroups.iter().any(|s| s.id.id >= v.id.id) {
             report("a subgroup is not older than the merged view");
@@ -189,7 +204,8 @@ fn installs_in_layer(event: &EventKind, id: ViewId) -> bool {
     matches!(event, EventKind::Trace(Trace::ViewReachedLayer { view, .. }) if *view == id)
 }
 
-/// A9: a member that left or died and was then excluded never returns under the same UUID.
+/// [`Invariant::NoResurrection`]: a member that left or died and was then excluded never returns
+/// under the same UUID.
 fn no_resurrection(
     h: &History,
     incarnation: Incarnation,
@@ -207,17 +223,18 @@ fn no_resurrection(
             |(i, v): &(usize, Arc<View>)| *i > end && !v.contains(departed) && !was_installed(v.id);
         let excluded = views[first..].iter().position(after).map(|i| first + i);
         let Some(excluded) = excluded else { continue };
-        tally::checked("A9", 1);
+        tally::checked(Invariant::NoResurrection, 1);
         if let Some((_, v)) = views[excluded..].iter().find(|(_, v)| v.contains(departed)) {
             let (p, q) = (h.name(other), h.name(incarnation));
             let text = format!("{p} had departed, but {q} installed {}", transcript::view(v, h));
-            return Some(Violation::new("A9", text));
+            return Some(Violation::new(Invariant::NoResurrection, text));
         }
     }
     None
 }
 
-/// A11: after convergence, no member installs another view in the absence of faults.
+/// [`Invariant::ViewCause`]: after convergence, no member installs another view in the absence of
+/// faults.
 fn stays_stable(
     h: &History,
     incarnation: Incarnation,
@@ -225,11 +242,12 @@ fn stays_stable(
 ) -> Option<Violation> {
     let end = h.phase(Phase::End).unwrap_or(h.entries.len());
     let takes_part = |at: usize| h.departure_of(incarnation).is_none_or(|i| i > at);
-    tally::checked("A11", usize::from(h.phase(Phase::Converged).is_some_and(takes_part)));
+    let cases = usize::from(h.phase(Phase::Converged).is_some_and(takes_part));
+    tally::checked(Invariant::ViewCause, cases);
     let (_, v) = views.iter().find(|(i, _)| *i < end && is_after(h, Phase::Converged, *i))?;
     let text =
         format!("{} installed {} after convergence", h.name(incarnation), transcript::view(v, h));
-    Some(Violation::new("A11", text))
+    Some(Violation::new(Invariant::ViewCause, text))
 }
 
 #[cfg(test)]
@@ -237,7 +255,7 @@ mod tests {
     use super::super::fixtures::*;
     use super::*;
 
-    fn found(h: &History) -> Vec<&'static str> {
+    fn found(h: &History) -> Vec<Invariant> {
         names(&check(h))
     }
 
@@ -247,46 +265,46 @@ mod tests {
     }
 
     #[test]
-    fn view_without_local_member_violates_a1() {
+    fn view_without_local_member_violates_self_inclusion() {
         let mut h = three_started_nodes();
         install(&mut h, C, 2, A, &[A, B]);
-        assert_eq!(found(&h), ["A1"]);
+        assert_eq!(found(&h), [Invariant::SelfInclusion]);
     }
 
     #[test]
-    fn view_without_metadata_violates_a17() {
+    fn view_without_metadata_violates_view_metadata() {
         let mut h = three_started_nodes();
         h.incarnations[B.0].extension = rgroups_core::types::extension::Extension::of([("k", "v")]);
         install(&mut h, A, 2, A, &[A, B]);
-        assert_eq!(found(&h), ["A17"]);
+        assert_eq!(found(&h), [Invariant::ViewMetadata]);
     }
 
     #[test]
-    fn repeated_view_number_violates_a2() {
+    fn repeated_view_number_violates_view_order() {
         let mut h = three_members_in_one_view();
         install(&mut h, B, 3, A, &[A, B, C]);
-        assert_eq!(found(&h), ["A2"]);
+        assert_eq!(found(&h), [Invariant::ViewOrder]);
     }
 
     #[test]
-    fn different_views_with_one_id_violate_a3() {
+    fn different_views_with_one_id_violate_view_agreement() {
         let mut h = three_started_nodes();
         install(&mut h, A, 2, A, &[A, B]);
         install(&mut h, B, 2, A, &[B, A]);
-        assert!(found(&h).contains(&"A3"));
+        assert!(found(&h).contains(&Invariant::ViewAgreement));
     }
 
     #[test]
-    fn view_created_by_non_member_violates_a4() {
+    fn view_created_by_non_member_violates_view_creator() {
         let mut h = three_started_nodes();
         install(&mut h, A, 1, A, &[A, B]);
         install(&mut h, A, 2, C, &[A, B]);
-        assert_eq!(found(&h), ["A4"]);
+        assert_eq!(found(&h), [Invariant::ViewCreator]);
     }
 
     #[test]
-    fn merged_view_created_by_non_leader_violates_a4() {
-        for (step, expected) in [("asked", &["A4"][..]), ("started", &[])] {
+    fn merged_view_created_by_non_leader_violates_view_creator() {
+        for (step, expected) in [("asked", &[Invariant::ViewCreator][..]), ("started", &[])] {
             let mut h = three_started_nodes();
             install(&mut h, A, 1, A, &[A]);
             install(&mut h, B, 1, B, &[B]);
@@ -299,44 +317,44 @@ mod tests {
     }
 
     #[test]
-    fn unknown_member_violates_a5() {
+    fn unknown_member_violates_valid_members() {
         let mut h = three_started_nodes();
         install(&mut h, A, 1, A, &[A, Incarnation(9)]);
-        assert_eq!(found(&h), ["A5"]);
+        assert_eq!(found(&h), [Invariant::ValidMembers]);
     }
 
     #[test]
-    fn layer_with_different_view_violates_a6() {
+    fn layer_with_different_view_violates_layer_agreement() {
         let mut h = three_members_in_one_view();
         let seen = view(4, A, &[A]).id;
         push(&mut h, A, EventKind::Trace(Trace::ViewReachedLayer { layer: 9, view: seen }));
-        assert_eq!(found(&h), ["A6"]);
+        assert_eq!(found(&h), [Invariant::LayerAgreement]);
     }
 
     #[test]
-    fn merge_of_nonexistent_view_violates_a8() {
+    fn merge_of_nonexistent_view_violates_merge_subgroups() {
         let mut h = three_started_nodes();
         install(&mut h, A, 1, A, &[A]);
         let mut merged = view(5, A, &[A, B]);
         merged.subgroups = vec![view(1, A, &[A]), view(3, B, &[B])].into();
         push(&mut h, A, EventKind::View(Arc::new(merged)));
-        assert_eq!(found(&h), ["A8"]);
+        assert_eq!(found(&h), [Invariant::MergeSubgroups]);
     }
 
     #[test]
-    fn returning_dead_member_violates_a9() {
+    fn returning_dead_member_violates_no_resurrection() {
         let mut h = three_members_in_one_view();
         push(&mut h, C, EventKind::Died { power_off: false });
         install(&mut h, A, 4, A, &[A, B]);
         install(&mut h, A, 5, A, &[A, B, C]);
-        assert_eq!(found(&h), ["A9"]);
+        assert_eq!(found(&h), [Invariant::NoResurrection]);
     }
 
     #[test]
-    fn view_after_convergence_violates_a11() {
+    fn view_after_convergence_violates_view_cause() {
         let mut h = three_members_in_one_view();
         phase(&mut h, Phase::Converged);
         install(&mut h, A, 4, A, &[A, B, C]);
-        assert_eq!(found(&h), ["A11"]);
+        assert_eq!(found(&h), [Invariant::ViewCause]);
     }
 }

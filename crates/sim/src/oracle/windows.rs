@@ -1,4 +1,4 @@
-//! Checks memory bounds (invariants F1 and F2) in stacks with bounded windows (NAKACK4, UNICAST4).
+//! Checks memory bounds in stacks with bounded windows (NAKACK4, UNICAST4).
 //!
 //! The window capacity bounds both the unacknowledged messages and the messages that the
 //! application has not read.
@@ -6,7 +6,7 @@
 //! The bounds allow for control traffic and `NO_FC` messages, which bypass flow control.
 
 use super::faults::Faults;
-use super::{Conditions, Exemption, Violation, WindowCapacity, exclusions, tally};
+use super::{Conditions, Exemption, Invariant, Violation, WindowCapacity, exclusions, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use rgroups_core::services::store::MAX_OPERATION_BYTES;
@@ -22,7 +22,7 @@ const CONTROL_BYTES: u64 = 20_000;
 /// leader, each exceeded by at most one operation.
 const STORE_BYTES: u64 = 2 * (1_000_000 + MAX_OPERATION_BYTES as u64);
 
-/// Checks the size of each window (F1) and the unread bytes of each sender (F2) in every sample.
+/// Checks the size of each window and the unread bytes of each sender in every sample.
 #[must_use]
 pub fn check(h: &History, c: &Conditions, w: &WindowCapacity) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -44,9 +44,9 @@ pub fn check(h: &History, c: &Conditions, w: &WindowCapacity) -> Vec<Violation> 
     found
 }
 
-/// F1: a send window holds at most its capacity plus the messages that are sent even if it is full
-/// (control messages and messages flagged `NO_FC`). A multicast receive window holds the messages
-/// that arrived out of order, and only its size in bytes is checked.
+/// [`Invariant::BoundedBuffers`]: a send window holds at most its capacity plus the messages that
+/// are sent even if it is full (control messages and messages flagged `NO_FC`). A multicast receive
+/// window holds the messages that arrived out of order, and only its size in bytes is checked.
 ///
 /// `sampled` is the history index of the sample `g`. `state_window` is the byte limit of a
 /// streaming state transfer, if the run has one.
@@ -94,14 +94,14 @@ fn window_overflow(
     };
     let holds = fits(g.messages, g.bytes);
     let exempt = (!holds && sends && fits_without_control()).then_some(Exemption::ControlTraffic);
-    tally::violates("F1", holds, exempt).then(|| {
+    tally::violates(Invariant::BoundedBuffers, holds, exempt).then(|| {
         let (name, peer, kind) = (h.name(incarnation), h.name_of(g.peer), g.kind);
         let text = format!(
             "{name} holds {} messages and {} bytes ({kind:?} window of {peer}), \
              limits {} and {bytes}",
             g.messages, g.bytes, w.messages
         );
-        Violation::new("F1", text)
+        Violation::new(Invariant::BoundedBuffers, text)
     })
 }
 
@@ -151,8 +151,8 @@ fn acknowledgements_may_lag(h: &History, c: &Conditions, sampled: usize) -> bool
     c.loss > 0.0 || slow_reader || !Faults::of(h).none_in(Time::ZERO, h.entries[sampled].at)
 }
 
-/// F2: the bytes from one sender that the application has not read are bounded by a multicast
-/// window and a unicast window, each plus one large message.
+/// [`Invariant::BoundedMemory`]: the bytes from one sender that the application has not read are
+/// bounded by a multicast window and a unicast window, each plus one large message.
 ///
 /// The bound is doubled because an application cannot read while it waits for one of its own
 /// operations, such as a blocked send. During that wait, its stack acknowledges up to one window of
@@ -167,9 +167,10 @@ fn unread_overflow(
     exempt: Option<Exemption>,
 ) -> Option<Violation> {
     let limit = 2 * (2 * w.bytes + 2 * c.largest_message) + h.no_fc_bytes(from);
-    tally::violates("F2", bytes <= limit, exempt).then(|| {
+    tally::violates(Invariant::BoundedMemory, bytes <= limit, exempt).then(|| {
         let (name, from) = (h.name(incarnation), h.name_of(from));
-        Violation::new("F2", format!("{name}: {bytes} unread bytes from {from}, limit {limit}"))
+        let text = format!("{name}: {bytes} unread bytes from {from}, limit {limit}");
+        Violation::new(Invariant::BoundedMemory, text)
     })
 }
 
@@ -180,7 +181,7 @@ mod tests {
 
     const W: WindowCapacity = WindowCapacity { messages: 10, bytes: 1_000 };
 
-    fn found(h: &History) -> Vec<&'static str> {
+    fn found(h: &History) -> Vec<Invariant> {
         names(&check(h, &conditions(), &W))
     }
 
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn overfull_send_window_violates_f1() {
+    fn overfull_send_window_violates_bounded_buffers() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, window(WindowKind::Multicast, A, 74, 21_000));
         push(&mut h, A, window(WindowKind::UnicastSend, B, 74, 21_000));
@@ -208,7 +209,7 @@ mod tests {
         push(&mut h, A, window(WindowKind::Multicast, A, 75, 0));
         push(&mut h, A, window(WindowKind::UnicastSend, B, 1, 21_001));
         assert_eq!(check(&h, &conditions(), &W).len(), 2);
-        assert_eq!(found(&h), ["F1"]);
+        assert_eq!(found(&h), [Invariant::BoundedBuffers]);
     }
 
     #[test]
@@ -222,10 +223,10 @@ mod tests {
             found(&h)
         };
         assert!(after_no_fc(3, None, 77).is_empty());
-        assert_eq!(after_no_fc(3, None, 78), ["F1"]);
+        assert_eq!(after_no_fc(3, None, 78), [Invariant::BoundedBuffers]);
         assert!(after_no_fc(50, None, 84).is_empty());
-        assert_eq!(after_no_fc(50, None, 85), ["F1"]);
-        assert_eq!(after_no_fc(50, Some(B), 75), ["F1"]);
+        assert_eq!(after_no_fc(50, None, 85), [Invariant::BoundedBuffers]);
+        assert_eq!(after_no_fc(50, Some(B), 75), [Invariant::BoundedBuffers]);
     }
 
     #[test]
@@ -247,18 +248,18 @@ mod tests {
         };
         assert!(after_a_fault(false, 75, 21_000).is_empty());
         assert!(after_a_fault(true, 75, 21_500).is_empty());
-        assert_eq!(after_a_fault(false, 75, 21_001), ["F1"]);
-        assert_eq!(after_a_fault(true, 75, 21_501), ["F1"]);
-        assert_eq!(after_a_fault(true, 76, 21_000), ["F1"]);
+        assert_eq!(after_a_fault(false, 75, 21_001), [Invariant::BoundedBuffers]);
+        assert_eq!(after_a_fault(true, 75, 21_501), [Invariant::BoundedBuffers]);
+        assert_eq!(after_a_fault(true, 76, 21_000), [Invariant::BoundedBuffers]);
     }
 
     #[test]
-    fn unread_bytes_beyond_the_windows_violate_f2() {
+    fn unread_bytes_beyond_the_windows_violate_bounded_memory() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::UnreadBytes(vec![(id(B), 6_000)]));
         assert!(found(&h).is_empty());
         push(&mut h, A, EventKind::UnreadBytes(vec![(id(B), 6_001)]));
-        assert_eq!(found(&h), ["F2"]);
+        assert_eq!(found(&h), [Invariant::BoundedMemory]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Checks network traffic (C12 to C16).
+//! Checks network traffic.
 //!
 //! Seqnos have no gaps, an idle group is quiet, retransmissions are few, only available messages
 //! are requested, and no packet exceeds the maximum size.
@@ -8,7 +8,7 @@
 
 use super::faults::{Faults, member_violation};
 use super::transfers::Transfers;
-use super::{Conditions, Exemption, Violation, tally};
+use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId, Phase};
 use rgroups_core::stack::app::OpResult;
@@ -16,8 +16,8 @@ use rgroups_core::stack::query::WindowKind;
 use rgroups_core::{DropReason, Duration, Time, Trace, Uuid, View};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Checks seqnos (C12), idle traffic (C13), the number of retransmissions (C14), retransmission
-/// requests (C15) and packet sizes (C16).
+/// Checks seqnos, idle traffic, the number of retransmissions, retransmission requests and packet
+/// sizes.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = seqno_gaps(h);
@@ -29,8 +29,8 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     found
 }
 
-/// C12: a refused message uses no seqno, so a sender's seqnos have no gaps. A refused message is
-/// never delivered.
+/// [`Invariant::CleanRefusal`]: a refused message uses no seqno, so a sender's seqnos have no gaps.
+/// A refused message is never delivered.
 fn seqno_gaps(h: &History) -> Vec<Violation> {
     let mut last: BTreeMap<(Incarnation, Option<Uuid>), i64> = BTreeMap::new();
     let mut refused: BTreeSet<MessageId> = BTreeSet::new();
@@ -46,7 +46,7 @@ fn seqno_gaps(h: &History) -> Vec<Violation> {
             }
             EventKind::Delivered { message, .. } if refused.contains(message) => {
                 let text = format!("delivered #{}, which was refused", message.0);
-                found.push(member_violation(h, "C12", incarnation, &text));
+                found.push(member_violation(h, Invariant::CleanRefusal, incarnation, &text));
                 continue;
             }
             // A member that rejoins restarts its seqnos.
@@ -59,9 +59,9 @@ fn seqno_gaps(h: &History) -> Vec<Violation> {
         let before = last.insert((incarnation, to), seqno).unwrap_or(0);
         // A new unicast connection starts at seqno 1.
         let new_connection = to.is_some() && seqno == 1;
-        if tally::violates("C12", seqno == before + 1 || new_connection, None) {
+        if tally::violates(Invariant::CleanRefusal, seqno == before + 1 || new_connection, None) {
             let text = format!("sent seqno {seqno} after {before} to {}", destination(h, to));
-            found.push(member_violation(h, "C12", incarnation, &text));
+            found.push(member_violation(h, Invariant::CleanRefusal, incarnation, &text));
         }
     }
     found
@@ -71,13 +71,13 @@ fn destination(h: &History, to: Option<Uuid>) -> String {
     to.map_or_else(|| "all".to_owned(), |to| h.name_of(to))
 }
 
-/// C13: while applications send nothing and no packets are lost, there are no data messages and no
-/// requests.
+/// [`Invariant::Quiescence`]: while applications send nothing and no packets are lost, there are no
+/// data messages and no requests.
 fn traffic_while_idle(h: &History) -> Vec<Violation> {
     let (Some(start), Some(end)) = (h.phase(Phase::Quiet), h.phase(Phase::End)) else {
         return Vec::new();
     };
-    tally::checked("C13", 1);
+    tally::checked(Invariant::Quiescence, 1);
     let activities = h.entries[start..end].iter().filter_map(|f| match (&f.event, f.incarnation) {
         (EventKind::Trace(t), Some(incarnation)) => {
             let activity = match t {
@@ -93,17 +93,13 @@ fn traffic_while_idle(h: &History) -> Vec<Violation> {
     });
     activities
         .map(|(incarnation, at, activity)| {
-            member_violation(
-                h,
-                "C13",
-                incarnation,
-                &format!("{activity} at {at}, in the quiet phase"),
-            )
+            let text = format!("{activity} at {at}, in the quiet phase");
+            member_violation(h, Invariant::Quiescence, incarnation, &text)
         })
         .collect()
 }
 
-/// C14: few messages are retransmitted.
+/// [`Invariant::BoundedResends`]: few messages are retransmitted.
 ///
 /// If loss is the only fault, the whole run counts. Otherwise the count starts at convergence, and
 /// excludes earlier messages, which may need repair. It also excludes:
@@ -130,7 +126,7 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
     let mut pre_join = PreJoinMulticasts::default();
     let counted = |exempt: bool| {
         u64::from(tally::violates(
-            "C14",
+            Invariant::BoundedResends,
             false,
             exempt.then_some(Exemption::RedundantRetransmissions),
         ))
@@ -207,7 +203,7 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
             _ => {}
         }
     }
-    tally::checked("C14", transmissions);
+    tally::checked(Invariant::BoundedResends, transmissions);
     // With few messages the allowed share is below one, so always allow one retransmission.
     let limit =
         ((3.0 * loss + 0.001) * transmissions as f64 + 3.0 * c.dropped_by_path as f64).max(1.0);
@@ -215,7 +211,7 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
         let text = format!(
             "{retransmitted} retransmissions for {transmissions} transmissions, limit {limit:.1}"
         );
-        Violation::new("C14", text)
+        Violation::new(Invariant::BoundedResends, text)
     })
 }
 
@@ -283,7 +279,8 @@ fn is_older(
 /// The time after its first view for which a member counts as newly joined.
 const JOIN_GRACE: Duration = Duration::from_secs(1);
 
-/// C15: a retransmission request names only seqnos that were sent and are missing.
+/// [`Invariant::ValidNaks`]: a retransmission request names only seqnos that were sent and are
+/// missing.
 fn requests(h: &History) -> Vec<Violation> {
     // The highest seqno sent, by sender and, for unicasts, by receiver.
     let mut highest: BTreeMap<(Uuid, Option<Uuid>), i64> = BTreeMap::new();
@@ -304,14 +301,14 @@ fn requests(h: &History) -> Vec<Violation> {
                     WindowKind::UnicastSend | WindowKind::UnicastReceive => Some(h.id(incarnation)),
                 };
                 let sent = highest.get(&(*of, to)).copied().unwrap_or_default();
-                if tally::violates("C15", first > delivered && *last <= sent, None) {
+                if tally::violates(Invariant::ValidNaks, first > delivered && *last <= sent, None) {
                     let text = format!(
                         "at {} requested seqnos {first}-{last} of {} \
                          (highest delivered {delivered}, highest sent {sent})",
                         f.at,
                         h.name_of(*of)
                     );
-                    found.push(member_violation(h, "C15", incarnation, &text));
+                    found.push(member_violation(h, Invariant::ValidNaks, incarnation, &text));
                 }
             }
             _ => {}
@@ -320,38 +317,38 @@ fn requests(h: &History) -> Vec<Violation> {
     found
 }
 
-/// C15: without faults, no member receives a request for a message that it does not have. A network
-/// that drops, duplicates or delays packets may deliver a request after the message was purged.
+/// [`Invariant::ValidNaks`]: without faults, no member receives a request for a message that it
+/// does not have. A network that drops, duplicates or delays packets may deliver a request after
+/// the message was purged.
 fn unavailable_requests(h: &History, c: &Conditions) -> Vec<Violation> {
     let faulty = !Faults::of(h).spans().is_empty() || c.loss > 0.0 || c.duplication;
     let exemption = faulty.then_some(Exemption::RedundantRetransmissions);
     let asked = h.entries.iter().filter_map(|f| match f.event {
-        EventKind::SeqnosNotFound(n) if tally::violates("C15", n == 0, exemption) => {
+        EventKind::SeqnosNotFound(n)
+            if tally::violates(Invariant::ValidNaks, n == 0, exemption) =>
+        {
             Some((f.incarnation?, n))
         }
         _ => None,
     });
     asked
         .map(|(process, n)| {
-            member_violation(h, "C15", process, &format!("was asked for {n} unavailable seqnos"))
+            let text = format!("was asked for {n} unavailable seqnos");
+            member_violation(h, Invariant::ValidNaks, process, &text)
         })
         .collect()
 }
 
-/// C16: no packet exceeds the maximum size.
+/// [`Invariant::PacketSize`]: no packet exceeds the maximum size.
 fn packets(h: &History) -> Vec<Violation> {
-    tally::checked("C16", h.incarnations.len());
+    tally::checked(Invariant::PacketSize, h.incarnations.len());
     let large = h.entries.iter().filter_map(|f| match f.event {
         EventKind::OversizedPacket(n) => Some((f.incarnation?, n, f.at)),
         _ => None,
     });
     let describe = |(process, n, at): (Incarnation, usize, Time)| {
-        member_violation(
-            h,
-            "C16",
-            process,
-            &format!("sent an oversized packet of {n} bytes at {at}"),
-        )
+        let text = format!("sent an oversized packet of {n} bytes at {at}");
+        member_violation(h, Invariant::PacketSize, process, &text)
     };
     large.map(describe).collect()
 }
@@ -362,7 +359,7 @@ mod tests {
     use super::*;
     use rgroups_core::types::send::SendRefusal;
 
-    fn found(h: &History) -> Vec<&'static str> {
+    fn found(h: &History) -> Vec<Invariant> {
         names(&check(h, &conditions()))
     }
 
@@ -373,35 +370,35 @@ mod tests {
     }
 
     #[test]
-    fn skipped_seqno_is_reported_as_violation_c12() {
+    fn skipped_seqno_violates_clean_refusal() {
         let mut h = three_members_in_one_view();
         send_seqnos(&mut h, [1, 2]);
         assert!(found(&h).is_empty());
         send_seqnos(&mut h, [4]);
-        assert_eq!(found(&h), ["C12"]);
+        assert_eq!(found(&h), [Invariant::CleanRefusal]);
     }
 
     #[test]
-    fn delivery_of_refused_message_violates_c12() {
+    fn delivery_of_refused_message_violates_clean_refusal() {
         let mut h = three_members_in_one_view();
         let m = send(&mut h, A, None);
         let refused = OpResult::Refused(SendRefusal::WouldBlock { by: vec![id(B)] });
         push(&mut h, A, EventKind::Resolved(m, refused));
         deliver(&mut h, B, m);
-        assert_eq!(found(&h), ["C12"]);
+        assert_eq!(found(&h), [Invariant::CleanRefusal]);
     }
 
     #[test]
-    fn traffic_in_quiet_phase_violates_c13() {
+    fn traffic_in_quiet_phase_violates_quiescence() {
         let mut h = three_members_in_one_view();
         phase(&mut h, Phase::Quiet);
         send_seqnos(&mut h, [1]);
         phase(&mut h, Phase::End);
-        assert_eq!(found(&h), ["C13"]);
+        assert_eq!(found(&h), [Invariant::Quiescence]);
     }
 
     #[test]
-    fn excess_retransmissions_after_startup_violate_c14() {
+    fn excess_retransmissions_after_startup_violate_bounded_resends() {
         let resent = |at: u64, seqno: i64, retransmitted: u32| {
             let mut h = three_members_in_one_view();
             send_seqnos(&mut h, 1..=500);
@@ -414,7 +411,7 @@ mod tests {
             found(&h)
         };
         assert!(resent(10, 7, 1).is_empty());
-        assert_eq!(resent(10, 7, 2), ["C14"]);
+        assert_eq!(resent(10, 7, 2), [Invariant::BoundedResends]);
         assert!(resent(1, 7, 2).is_empty());
         assert!(resent(10, 1, 2).is_empty());
     }
@@ -437,8 +434,8 @@ mod tests {
             found(&h)
         };
         assert!(resent(7).is_empty());
-        assert_eq!(resent(8), ["C14"]);
-        assert_eq!(resent(4), ["C14"]);
+        assert_eq!(resent(8), [Invariant::BoundedResends]);
+        assert_eq!(resent(4), [Invariant::BoundedResends]);
     }
 
     fn request_range(h: &mut History, range: (i64, i64), delivered: i64) {
@@ -449,28 +446,28 @@ mod tests {
     }
 
     #[test]
-    fn request_for_unsent_seqno_violates_c15() {
+    fn request_for_unsent_seqno_violates_valid_naks() {
         let mut h = three_members_in_one_view();
         send_seqnos(&mut h, [1, 2]);
         request_range(&mut h, (2, 2), 1);
         assert!(found(&h).is_empty());
         request_range(&mut h, (2, 3), 1);
-        assert_eq!(found(&h), ["C15"]);
+        assert_eq!(found(&h), [Invariant::ValidNaks]);
     }
 
     #[test]
-    fn request_for_delivered_seqno_violates_c15() {
+    fn request_for_delivered_seqno_violates_valid_naks() {
         let mut h = three_members_in_one_view();
         send_seqnos(&mut h, [1, 2]);
         request_range(&mut h, (2, 2), 2);
-        assert_eq!(found(&h), ["C15"]);
+        assert_eq!(found(&h), [Invariant::ValidNaks]);
     }
 
     #[test]
-    fn unavailable_seqno_without_faults_violates_c15() {
+    fn unavailable_seqno_without_faults_violates_valid_naks() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::SeqnosNotFound(1));
-        assert_eq!(found(&h), ["C15"]);
+        assert_eq!(found(&h), [Invariant::ValidNaks]);
         let mut h = three_members_in_one_view();
         push(&mut h, C, EventKind::Died { power_off: false });
         push(&mut h, A, EventKind::SeqnosNotFound(1));
@@ -478,9 +475,9 @@ mod tests {
     }
 
     #[test]
-    fn oversized_packet_violates_c16() {
+    fn oversized_packet_violates_packet_size() {
         let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::OversizedPacket(70_000));
-        assert_eq!(found(&h), ["C16"]);
+        assert_eq!(found(&h), [Invariant::PacketSize]);
     }
 }

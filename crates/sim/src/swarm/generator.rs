@@ -157,6 +157,7 @@ impl RunSpecSource for Generator {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::oracle::Invariant;
     use std::collections::BTreeSet;
 
     /// Returns a generator that draws every choice except `feature`.
@@ -218,6 +219,6 @@ mod tests {
             Generator { stack: Some(Stack::WindowBased), ..pinning(Feature::ViewSynchrony, true) };
         assert!(generator.validate().unwrap_err().contains("view_synchrony"));
         let outcome = crate::swarm::run_seed(1, &generator.run_spec(1));
-        assert_eq!(outcome.violations[0].invariant, "PLAN");
+        assert_eq!(outcome.violations[0].invariant, Invariant::ValidPlan);
     }
 }

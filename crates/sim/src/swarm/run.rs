@@ -16,7 +16,7 @@ use crate::network::Link;
 use crate::oracle;
 use crate::oracle::tally::Tally;
 use crate::oracle::time_bounds::TimeBounds;
-use crate::oracle::{Conditions, Violation, determinism, tally};
+use crate::oracle::{Conditions, Invariant, Violation, determinism, tally};
 use crate::store::{Lock, StoreCall, StoreRequest, StoreSetup};
 use rgroups_core::plan::Tier;
 use rgroups_core::services::map::Change;
@@ -73,8 +73,8 @@ pub fn replay(seed: u64, run_spec: &RunSpec) -> (Outcome, Vec<String>) {
 }
 
 /// Runs a seed. Every twentieth seed, if it passes, runs a second time to check that the transcript
-/// is identical (O1). With the `lan` profile, such a seed also runs with small and with large
-/// fragments and packets, to check that the deliveries are the same (C17).
+/// is identical. With the `lan` profile, such a seed also runs with small and with large fragments
+/// and packets, to check that the deliveries are the same.
 fn run_and_compare(seed: u64, run_spec: &RunSpec, keep_lines: bool) -> (Outcome, Vec<String>) {
     const RERUN_EVERY: u64 = 20;
     let c = Configuration::draw(seed, run_spec);
@@ -99,7 +99,7 @@ fn run_and_compare(seed: u64, run_spec: &RunSpec, keep_lines: bool) -> (Outcome,
     (outcome, lines)
 }
 
-/// Checks that deliveries are the same with large packets and fragments as with small ones (C17).
+/// Checks that deliveries are the same with large packets and fragments as with small ones.
 #[must_use]
 pub fn check_packet_size_independence(c: &Configuration) -> Vec<Violation> {
     let run_with_sizes = |small| {
@@ -117,7 +117,7 @@ pub fn check_packet_size_independence(c: &Configuration) -> Vec<Violation> {
 pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<String>) {
     let tier = c.plan().tier();
     if let Err(why) = c.validate() {
-        let violations = vec![Violation::new("PLAN", why)];
+        let violations = vec![Violation::new(Invariant::ValidPlan, why)];
         return (Outcome { seed: c.seed, tier, violations, ..Outcome::default() }, Vec::new());
     }
     crate::panics::silence();
@@ -295,7 +295,7 @@ impl Run {
         let live: BTreeSet<Uuid> = live.collect();
         if listed != live {
             let what = format!("the discovery store lists {listed:?} instead of {live:?}");
-            self.ping_store_violation = Some(Violation::new("DISCOVERY", what));
+            self.ping_store_violation = Some(Violation::new(Invariant::DiscoveryEntries, what));
         }
     }
 
@@ -304,7 +304,7 @@ impl Run {
         for (when, action) in &c.schedule {
             let now = self.cluster.now().since(rgroups_core::Time::ZERO);
             self.cluster.run_for(when.saturating_sub(now));
-            // This profile checks that each side converges during the partition (B3). A restarted member
+            // This profile checks that each side converges during the partition. A restarted member
             // knows no address, so it needs the store for that.
             let is_outage = matches!(action, Action::Partition(_))
                 && c.run_spec.profile != Profile::LongPartition;
@@ -363,7 +363,7 @@ impl Run {
         }
     }
 
-    /// Ends all faults. Returns whether all live members converge on one view in time (B1).
+    /// Ends all faults. Returns whether all live members converge on one view in time.
     fn converge(&mut self) -> bool {
         self.cluster.note(EventKind::Phase(Phase::Healed));
         self.cluster.end_all_faults(self.healthy);

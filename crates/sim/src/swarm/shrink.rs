@@ -9,7 +9,7 @@ use super::draw::{Action, Configuration};
 use super::run::run_configuration;
 use super::{RunSpec, node_name};
 use crate::network::Link;
-use crate::oracle::Violation;
+use crate::oracle::{Invariant, Violation};
 use rgroups_core::Duration;
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -120,8 +120,8 @@ pub fn shrink(
 struct Shrinker<'a> {
     /// The complete configuration of the seed.
     drawn: &'a Configuration,
-    /// The id of the invariant that a smaller selection must still violate.
-    invariant: &'static str,
+    /// The invariant that a smaller selection must still violate.
+    invariant: Invariant,
     /// The smallest selection found that still violates `invariant`.
     best: Selection,
     violations: Vec<Violation>,

@@ -1,12 +1,15 @@
 //! Replays the swarm failures saved in `regressions/`. See `docs/internals/simulator.md`.
 
+use rgroups_sim::oracle::Invariant;
 use rgroups_sim::swarm;
 use rgroups_sim::swarm::Configuration;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Scenarios that still fail, with the invariants that they violate. Remove a line with its fix.
-const KNOWN_FAILING: &[(&str, &str)] = &[("welcome-of-stale-leader", "K9")];
+/// Scenarios that still fail, once for each invariant that they violate. Remove an entry with its
+/// fix.
+const KNOWN_FAILING: &[(&str, Invariant)] =
+    &[("welcome-of-stale-leader", Invariant::LockRetention)];
 
 #[test]
 fn saved_scenarios_pass_unless_known_to_fail() {
@@ -20,11 +23,8 @@ fn saved_scenarios_pass_unless_known_to_fail() {
         let scenario: Configuration = text.parse().unwrap_or_else(|e| panic!("{name}: {e}"));
         let violations = swarm::run_configuration(&scenario, false).0.violations;
         details.extend(violations.iter().map(|v| format!("{name}: {v}\n")));
-        let invariants: BTreeSet<&str> = violations.iter().map(|v| v.invariant).collect();
-        if !invariants.is_empty() {
-            failing.insert((name, Vec::from_iter(invariants).join(" ")));
-        }
+        failing.extend(violations.iter().map(|v| (name.clone(), v.invariant)));
     }
-    let known = KNOWN_FAILING.iter().map(|(n, i)| ((*n).to_owned(), (*i).to_owned())).collect();
+    let known = KNOWN_FAILING.iter().map(|(n, i)| ((*n).to_owned(), *i)).collect();
     assert_eq!(failing, known, "\n{details}");
 }

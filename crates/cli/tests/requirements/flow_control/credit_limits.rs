@@ -77,7 +77,7 @@ fn credit_above_the_memory_budget_warns_once() {
     let config = config.set("UFC", "max_credits", "2M").expect("valid");
     let join = |budget| {
         let builder = Channel::builder(config.clone()).memory_budget(budget);
-        block_on(builder.connect("s0-8")).expect("joined")
+        block_on(builder.connect("credit-limits")).expect("joined")
     };
     let (_first, mut events) = join(u64::MAX);
     let mut members = |n| {

@@ -1,4 +1,4 @@
-//! Checks RPCs (invariants J1 to J6).
+//! Checks RPCs.
 //!
 //! An RPC ends in time, with one result per target that matches the events at that target. No
 //! member executes an RPC twice, and every response arrives.
@@ -11,7 +11,7 @@ mod results;
 use super::faults::{Faults, member_violation, run_lasted_until};
 use super::transfers::Transfers;
 use super::validity::credit_waits;
-use super::{Conditions, Exemption, Violation, tally};
+use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::cluster::{RpcBehaviour, has_taken_effect, rpc_index};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase, ResponseKind, RpcRecord, RpcResult};
@@ -40,7 +40,7 @@ struct Executions {
     responded: BTreeMap<(OpId, Uuid), (usize, ResponseKind)>,
 }
 
-/// Checks the deadline, the results and the executions of every RPC (J1 to J6).
+/// Checks the deadline, the results and the executions of every RPC.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     if h.calls.is_empty() {
@@ -94,32 +94,35 @@ fn collect_rpcs(h: &History) -> (Vec<Rpc<'_>>, Executions) {
     (rpcs.into_values().collect(), executions)
 }
 
-fn violation(h: &History, c: &Rpc<'_>, invariant: &'static str, text: &str) -> Violation {
+fn violation(h: &History, c: &Rpc<'_>, invariant: Invariant, text: &str) -> Violation {
     member_violation(h, invariant, c.record.caller, &format!("RPC {}: {text}", rpc_index(c.op)))
 }
 
-/// J1: an RPC ends by its deadline, unless the caller is paused.
+/// [`Invariant::CallDeadline`]: an RPC ends by its deadline, unless the caller is paused.
 fn in_time(h: &History, c: &Rpc<'_>, faults: &Faults) -> Option<Violation> {
     let began = h.entries[c.began].at;
     let ended = match (c.ended, h.end_of(c.record.caller)) {
         (Some((i, _)), _) | (None, Some(i)) => h.entries[i].at,
         (None, None) => h.entries.last()?.at,
     };
-    let late = faults.is_late(h, "J1", c.record.caller, began..ended, c.record.within);
+    let late =
+        faults.is_late(h, Invariant::CallDeadline, c.record.caller, began..ended, c.record.within);
     let text =
         || format!("began at {began}, still pending at {ended}, timeout {:?}", c.record.within);
-    late.then(|| violation(h, c, "J1", &text()))
+    late.then(|| violation(h, c, Invariant::CallDeadline, &text()))
 }
 
-/// J1: no RPC is pending after its caller has left.
+/// [`Invariant::CallDeadline`]: no RPC is pending after its caller has left.
 fn not_after_leaving(h: &History, c: &Rpc<'_>) -> Option<Violation> {
     let left =
         h.entries_of(c.record.caller).find(|(_, f)| matches!(f.event, EventKind::Left { .. }))?.0;
     let pending_after_leave = left > c.began && c.ended.is_none_or(|(i, _)| i > left);
-    pending_after_leave.then(|| violation(h, c, "J1", "still pending when its caller left"))
+    pending_after_leave
+        .then(|| violation(h, c, Invariant::CallDeadline, "still pending when its caller left"))
 }
 
-/// J2: an RPC is refused only if the caller is not yet or no longer a member.
+/// [`Invariant::RpcResults`]: an RPC is refused only if the caller is not yet or no longer a
+/// member.
 fn refused(h: &History, c: &Rpc<'_>, result: &RpcResult) -> Option<Violation> {
     let end = c.ended.map_or(usize::MAX, |(i, _)| i);
     let known = || h.entries_of(c.record.caller).take_while(|(i, _)| *i <= end);
@@ -129,11 +132,13 @@ fn refused(h: &History, c: &Rpc<'_>, result: &RpcResult) -> Option<Violation> {
             || !known().any(|(i, f)| matches!(f.event, EventKind::View(_)) && i < c.began)
     };
     let justified = matches!(result, Err(SendRefusal::Closed)) && is_non_member();
-    tally::violates("J2", justified, None)
-        .then(|| violation(h, c, "J2", &format!("refused without cause: {result:?}")))
+    tally::violates(Invariant::RpcResults, justified, None).then(|| {
+        violation(h, c, Invariant::RpcResults, &format!("refused without cause: {result:?}"))
+    })
 }
 
-/// J5: an RPC is executed at most once, with the right caller, and only by its targets.
+/// [`Invariant::RpcExecution`]: an RPC is executed at most once, with the right caller, and only by
+/// its targets.
 ///
 /// An RPC to all members may also reach members that join while it is in flight, and members of
 /// another partition after a merge. Neither are in the view in which the RPC began.
@@ -150,15 +155,17 @@ fn at_most_once(h: &History, rpcs: &[Rpc<'_>], executions: &Executions) -> Vec<V
         };
         for ((_, m), times) in executions.executed.iter().filter(|((op, _), _)| *op == rpc.op) {
             let name = h.name_of(*m);
-            if tally::violates("J5", times.len() == 1, None) {
+            if tally::violates(Invariant::RpcExecution, times.len() == 1, None) {
                 let text = format!("executed by {name} {} times", times.len());
-                found.push(violation(h, rpc, "J5", &text));
+                found.push(violation(h, rpc, Invariant::RpcExecution, &text));
             }
             if !is_for(*m) {
-                found.push(violation(h, rpc, "J5", &format!("executed by non-target {name}")));
+                let text = format!("executed by non-target {name}");
+                found.push(violation(h, rpc, Invariant::RpcExecution, &text));
             }
             if times.iter().any(|(_, by)| *by != h.id(rpc.record.caller)) {
-                found.push(violation(h, rpc, "J5", &format!("{name} saw the wrong caller")));
+                let text = format!("{name} saw the wrong caller");
+                found.push(violation(h, rpc, Invariant::RpcExecution, &text));
             }
         }
     }
@@ -186,7 +193,8 @@ fn first_views(h: &History, c: &Rpc<'_>) -> Vec<Arc<View>> {
     possible
 }
 
-/// J5: in the absence of faults, a response arrives within the delivery bound of a unicast.
+/// [`Invariant::RpcExecution`]: in the absence of faults, a response arrives within the delivery
+/// bound of a unicast.
 fn responses_arrive(
     h: &History,
     c: &Conditions,
@@ -224,9 +232,9 @@ fn responses_arrive(
         if !received && (ended_early || !run_lasted_until(h, deadline)) {
             continue;
         }
-        if tally::violates("J5/time", received, exemption) {
+        if tally::violates(Invariant::RpcResponseTime, received, exemption) {
             let text = format!("the response that {} sent at {at} did not arrive", h.name_of(*m));
-            found.push(violation(h, rpc, "J5", &text));
+            found.push(violation(h, rpc, Invariant::RpcExecution, &text));
         }
     }
     found
@@ -244,13 +252,13 @@ fn stay_in_common_view(h: &History, a: Incarnation, b: Incarnation, from: Time, 
     })
 }
 
-/// J5, and J6 for nested RPCs: all targets respond to an RPC that begins after all faults have
-/// ended.
+/// [`Invariant::RpcExecution`], and [`Invariant::NestedRpc`] for nested RPCs: all targets respond
+/// to an RPC that begins after all faults have ended.
 fn completes_at_rest(h: &History, c: &Rpc<'_>) -> Option<Violation> {
     let rest = h.phase(Phase::FinalRound)?;
     let invariant = match c.record.behaviour {
-        RpcBehaviour::Respond => "J5",
-        RpcBehaviour::Nest(_) => "J6",
+        RpcBehaviour::Respond => Invariant::RpcExecution,
+        RpcBehaviour::Nest(_) => Invariant::NestedRpc,
         RpcBehaviour::After(_)
         | RpcBehaviour::Fail
         | RpcBehaviour::Unknown

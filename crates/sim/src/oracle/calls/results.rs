@@ -1,5 +1,4 @@
-//! Checks the per-target results of an RPC (J2 to J4): they are accurate, and they justify the end
-//! of the RPC.
+//! Checks the per-target results of an RPC: they are accurate, and they justify the end of the RPC.
 //!
 //! A target that receives a state transfer meanwhile may skip the RPC, and reports whether the
 //! state includes its effect (`CoveredByState`) or not (`MissingFromState`).
@@ -9,6 +8,7 @@ use super::super::transfers::Transfers;
 use super::{Executions, Exemption, Rpc, Violation, first_views, tally, violation};
 use crate::cluster::{StateTransferResult, value};
 use crate::history::{EventKind, History, ResponseKind};
+use crate::oracle::Invariant;
 use rgroups_core::services::rpc::{Failure, MemberResponse, Status, Unreachable, Wait};
 use rgroups_core::{Time, Uuid, View};
 use std::collections::BTreeSet;
@@ -31,15 +31,16 @@ impl EndedRpc<'_> {
         let mut add_violation = |invariant, text: Option<String>| {
             found.extend(text.map(|t| violation(h, self.rpc, invariant, &t)));
         };
-        tally::checked("J2", self.rows.len());
-        tally::checked("J4", 1);
-        add_violation("J2", self.wrong_targets(h));
+        tally::checked(Invariant::RpcResults, self.rows.len());
+        tally::checked(Invariant::RpcEarlyReturn, 1);
+        add_violation(Invariant::RpcResults, self.wrong_targets(h));
         for row in self.rows {
-            add_violation("J2", self.wrong_status(h, row, executions, &views));
-            add_violation("J3", self.awaits_removed_target(h, row, executions, &views));
+            add_violation(Invariant::RpcResults, self.wrong_status(h, row, executions, &views));
+            let text = self.awaits_removed_target(h, row, executions, &views);
+            add_violation(Invariant::RpcTargetRemoval, text);
         }
-        add_violation("J3", self.outlives_all_targets(h, &views));
-        add_violation("J4", self.ended_too_early());
+        add_violation(Invariant::RpcTargetRemoval, self.outlives_all_targets(h, &views));
+        add_violation(Invariant::RpcEarlyReturn, self.ended_too_early());
         found
     }
 
@@ -81,8 +82,8 @@ impl EndedRpc<'_> {
         !v.contains(m) || v.merges_from_different_views(h.id(self.rpc.record.caller), m)
     }
 
-    /// J2: there is one row for each explicit target, or for each member of the view in which the
-    /// RPC began.
+    /// [`Invariant::RpcResults`]: there is one row for each explicit target, or for each member of
+    /// the view in which the RPC began.
     fn wrong_targets(&self, h: &History) -> Option<String> {
         let rows: Vec<Uuid> = self.rows.iter().map(|r| r.member).collect();
         let correct = match &self.rpc.record.to {
@@ -96,7 +97,7 @@ impl EndedRpc<'_> {
         (!correct).then(|| format!("has results for the wrong targets: {}", names.join(", ")))
     }
 
-    /// J2: the status of a target matches the events at that target.
+    /// [`Invariant::RpcResults`]: the status of a target matches the events at that target.
     fn wrong_status(
         &self,
         h: &History,
@@ -190,9 +191,9 @@ impl EndedRpc<'_> {
             .then_some(Exemption::DelayedByStateTransfer)
     }
 
-    /// J3: once a view removes a target, the RPC stops waiting for it. The target must not end as
-    /// timed out or still awaited, and a response that it sends after that view must not be
-    /// accepted.
+    /// [`Invariant::RpcTargetRemoval`]: once a view removes a target, the RPC stops waiting for it.
+    /// The target must not end as timed out or still awaited, and a response that it sends after
+    /// that view must not be accepted.
     fn awaits_removed_target(
         &self,
         h: &History,
@@ -210,7 +211,8 @@ impl EndedRpc<'_> {
             }
             Status::Left | Status::Unreachable(_) => false,
         };
-        let late = tally::violates("J3", !late, self.state_transfer_exemption(h, *at));
+        let exemption = self.state_transfer_exemption(h, *at);
+        let late = tally::violates(Invariant::RpcTargetRemoval, !late, exemption);
         late.then(|| {
             format!(
                 "{} was removed at {at}, but has status {:?}",
@@ -220,21 +222,22 @@ impl EndedRpc<'_> {
         })
     }
 
-    /// J3: an RPC ends when all its targets have been removed.
+    /// [`Invariant::RpcTargetRemoval`]: an RPC ends when all its targets have been removed.
     fn outlives_all_targets(&self, h: &History, views: &[(Time, Arc<View>)]) -> Option<String> {
         let mut open: BTreeSet<Uuid> = self.rows.iter().map(|r| r.member).collect();
         for (at, v) in self.views_while_pending(h, views, true) {
             open.retain(|m| !self.is_removed(h, *m, v));
             if open.is_empty() {
-                let late = tally::violates("J3", false, self.state_transfer_exemption(h, *at));
+                let exemption = self.state_transfer_exemption(h, *at);
+                let late = tally::violates(Invariant::RpcTargetRemoval, false, exemption);
                 return late.then(|| format!("still pending after its last target left at {at}"));
             }
         }
         None
     }
 
-    /// J4: while a target is still awaited, an RPC ends only if it has as many values from distinct
-    /// members as its wait mode requires.
+    /// [`Invariant::RpcEarlyReturn`]: while a target is still awaited, an RPC ends only if it has
+    /// as many values from distinct members as its wait mode requires.
     fn ended_too_early(&self) -> Option<String> {
         if self.rows.iter().all(|r| r.status != Status::NotAwaited) {
             return None;

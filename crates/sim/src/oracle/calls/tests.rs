@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 const WITHIN: Duration = Duration::from_secs(2);
 
-fn found(h: &History) -> Vec<&'static str> {
+fn found(h: &History) -> Vec<Invariant> {
     names(&check(h, &conditions()))
 }
 
@@ -78,12 +78,12 @@ fn rpc_with_all_responses_passes() {
 }
 
 #[test]
-fn late_rpc_violates_j1() {
+fn late_rpc_violates_call_deadline() {
     for (ended, violates) in [(2, false), (3, true)] {
         let mut h = three_members_in_one_view();
         let op = call(&mut h, A, Some(&[B]), Wait::All);
         end_at(&mut h, at(ended), op, &[(B, TIMED_OUT)]);
-        assert_eq!(found(&h) == ["J1"], violates, "{ended} s");
+        assert_eq!(found(&h) == [Invariant::CallDeadline], violates, "{ended} s");
     }
 }
 
@@ -97,12 +97,12 @@ fn rpc_on_a_slow_host_may_be_two_turns_late() {
         install(&mut h, again, 4, again, &[again, B]);
         let op = call(&mut h, again, Some(&[B]), Wait::All);
         end_at(&mut h, at(2) + Duration::from_millis(late), op, &[(B, TIMED_OUT)]);
-        assert_eq!(found(&h).contains(&"J1"), violates, "{late} ms");
+        assert_eq!(found(&h).contains(&Invariant::CallDeadline), violates, "{late} ms");
     }
 }
 
 #[test]
-fn pending_rpc_of_a_running_caller_violates_j1() {
+fn pending_rpc_of_a_running_caller_violates_call_deadline() {
     let frozen = EventKind::Paused(true);
     for (event, violates) in [
         (EventKind::Network("on".into()), true),
@@ -113,21 +113,21 @@ fn pending_rpc_of_a_running_caller_violates_j1() {
         call(&mut h, A, Some(&[B]), Wait::All);
         push_at(&mut h, at(1), Some(A), event);
         push_at(&mut h, at(9), None, EventKind::Network("on".into()));
-        assert_eq!(found(&h) == ["J1"], violates);
+        assert_eq!(found(&h) == [Invariant::CallDeadline], violates);
     }
 }
 
 #[test]
-fn rpc_pending_after_leave_violates_j1() {
+fn rpc_pending_after_leave_violates_call_deadline() {
     let mut h = three_members_in_one_view();
     call(&mut h, A, Some(&[B]), Wait::All);
     push(&mut h, A, EventKind::LeaveRequested);
     push(&mut h, A, EventKind::Left { confirmed: true });
-    assert_eq!(found(&h), ["J1"]);
+    assert_eq!(found(&h), [Invariant::CallDeadline]);
 }
 
 #[test]
-fn wrong_target_status_violates_j2() {
+fn wrong_target_status_violates_rpc_results() {
     let error = |text: &str| Status::Failed(Failure::Error { class: None, message: text.into() });
     let non_member = Status::Unreachable(Unreachable::NotMember);
     let unsent = Status::TimedOut { sent: false };
@@ -158,12 +158,12 @@ fn wrong_target_status_violates_j2() {
         let moment = if when == 0 { now(&h) } else { at(when) };
         end_at(&mut h, moment, op, &[(B, status.clone())]);
         assert_eq!(found(&h).is_empty(), valid, "{given:?} {status:?}");
-        assert!(valid || found(&h).contains(&"J2"));
+        assert!(valid || found(&h).contains(&Invariant::RpcResults));
     }
 }
 
 #[test]
-fn wrong_duplicate_or_missing_targets_violate_j2() {
+fn wrong_duplicate_or_missing_targets_violate_rpc_results() {
     let rows = |of: &[Incarnation], op| {
         of.iter().map(|process| answered(op, *process)).collect::<Vec<_>>()
     };
@@ -180,12 +180,12 @@ fn wrong_duplicate_or_missing_targets_violate_j2() {
         let op = call(&mut h, A, to, Wait::All);
         of.iter().for_each(|process| execute(&mut h, *process, op, ResponseKind::Value));
         end(&mut h, op, &rows(of, op));
-        assert_eq!(found(&h).contains(&"J2"), !valid, "{to:?} {of:?}");
+        assert_eq!(found(&h).contains(&Invariant::RpcResults), !valid, "{to:?} {of:?}");
     }
 }
 
 #[test]
-fn refused_rpc_violates_j2_unless_caller_is_leaving() {
+fn refused_rpc_violates_rpc_results_unless_caller_is_leaving() {
     for leaves in [true, false] {
         let mut h = three_members_in_one_view();
         if leaves {
@@ -215,37 +215,41 @@ fn without_b(merge: bool) -> (History, OpId) {
 }
 
 #[test]
-fn awaiting_a_departed_target_violates_j3() {
+fn awaiting_a_departed_target_violates_rpc_target_removal() {
     for merge in [false, true] {
         for (status, when) in [(Status::Left, 1), (TIMED_OUT, 2)] {
             let (mut h, op) = without_b(merge);
             end_at(&mut h, at(when), op, &[(B, status.clone()), answered(op, C)]);
             let valid = status == Status::Left;
-            assert_eq!(found(&h), if valid { vec![] } else { vec!["J3"] }, "{status:?}");
+            assert_eq!(
+                found(&h),
+                if valid { vec![] } else { vec![Invariant::RpcTargetRemoval] },
+                "{status:?}"
+            );
         }
     }
 }
 
 #[test]
-fn response_after_exclusion_violates_j3() {
+fn response_after_exclusion_violates_rpc_target_removal() {
     let (mut h, op) = without_b(false);
     push_at(&mut h, at(1), None, EventKind::Network("on".into()));
     execute(&mut h, B, op, ResponseKind::Value);
     end(&mut h, op, &[answered(op, B), answered(op, C)]);
-    assert_eq!(found(&h), ["J3"]);
+    assert_eq!(found(&h), [Invariant::RpcTargetRemoval]);
 }
 
 #[test]
-fn rpc_outliving_all_targets_violates_j3() {
+fn rpc_outliving_all_targets_violates_rpc_target_removal() {
     let mut h = three_members_in_one_view();
     let op = call(&mut h, A, Some(&[B]), Wait::All);
     install(&mut h, A, 4, A, &[A, C]);
     end_at(&mut h, at(1), op, &[(B, Status::Left)]);
-    assert_eq!(found(&h), ["J3"]);
+    assert_eq!(found(&h), [Invariant::RpcTargetRemoval]);
 }
 
 #[test]
-fn rpc_ended_early_by_an_error_violates_j4() {
+fn rpc_ended_early_by_an_error_violates_rpc_early_return() {
     for (wait, given, valid) in [
         (Wait::First, [ResponseKind::Value, ResponseKind::Error], true),
         (Wait::First, [ResponseKind::Error, ResponseKind::Error], false),
@@ -268,28 +272,32 @@ fn rpc_ended_early_by_an_error_violates_j4() {
         }
         rows.push((C, Status::NotAwaited));
         end(&mut h, op, &rows);
-        assert_eq!(found(&h), if valid { vec![] } else { vec!["J4"] }, "{wait:?} {given:?}");
+        assert_eq!(
+            found(&h),
+            if valid { vec![] } else { vec![Invariant::RpcEarlyReturn] },
+            "{wait:?} {given:?}"
+        );
     }
 }
 
 #[test]
-fn duplicate_execution_violates_j5() {
+fn duplicate_execution_violates_rpc_execution() {
     let mut h = three_members_in_one_view();
     let op = call(&mut h, A, Some(&[B]), Wait::All);
     execute(&mut h, B, op, ResponseKind::Value);
     execute(&mut h, B, op, ResponseKind::Value);
     end(&mut h, op, &[answered(op, B)]);
-    assert_eq!(found(&h), ["J5"]);
+    assert_eq!(found(&h), [Invariant::RpcExecution]);
 }
 
 #[test]
-fn execution_by_non_target_violates_j5() {
+fn execution_by_non_target_violates_rpc_execution() {
     let mut h = three_members_in_one_view();
     let op = call(&mut h, A, Some(&[B]), Wait::All);
     execute(&mut h, B, op, ResponseKind::Value);
     execute(&mut h, C, op, ResponseKind::Value);
     end(&mut h, op, &[answered(op, B)]);
-    assert_eq!(found(&h), ["J5"]);
+    assert_eq!(found(&h), [Invariant::RpcExecution]);
 }
 
 #[test]
@@ -322,7 +330,7 @@ fn joining_member_may_execute_only_rpcs_to_all() {
 }
 
 #[test]
-fn lost_response_violates_j5() {
+fn lost_response_violates_rpc_execution() {
     for (given_after, violates) in [(Duration::ZERO, true), (Duration::from_secs(11), false)] {
         let mut h = three_members_in_one_view();
         let began = at(20);
@@ -332,22 +340,22 @@ fn lost_response_violates_j5() {
         push_at(&mut h, began + given_after, None, EventKind::Network("on".into()));
         execute(&mut h, B, op, ResponseKind::Value);
         end_at(&mut h, at(40), op, &[(B, TIMED_OUT)]);
-        assert_eq!(found(&h) == ["J5"], violates, "{given_after:?}");
+        assert_eq!(found(&h) == [Invariant::RpcExecution], violates, "{given_after:?}");
     }
 }
 
 #[test]
-fn missing_response_at_rest_violates_j5() {
-    assert_eq!(unanswered_at_rest(RpcBehaviour::Respond), ["J5"]);
+fn missing_response_at_rest_violates_rpc_execution() {
+    assert_eq!(unanswered_at_rest(RpcBehaviour::Respond), [Invariant::RpcExecution]);
     assert!(unanswered_at_rest(RpcBehaviour::Hang).is_empty());
 }
 
 #[test]
-fn missing_nested_response_at_rest_violates_j6() {
-    assert_eq!(unanswered_at_rest(RpcBehaviour::Nest(2)), ["J6"]);
+fn missing_nested_response_at_rest_violates_nested_rpc() {
+    assert_eq!(unanswered_at_rest(RpcBehaviour::Nest(2)), [Invariant::NestedRpc]);
 }
 
-fn unanswered_at_rest(behaviour: RpcBehaviour) -> Vec<&'static str> {
+fn unanswered_at_rest(behaviour: RpcBehaviour) -> Vec<Invariant> {
     let mut h = three_members_in_one_view();
     phase(&mut h, Phase::FinalRound);
     let op = call_with(&mut h, A, Some(&[B]), Wait::All, behaviour);

@@ -1,5 +1,5 @@
-//! Checks that no credit is duplicated (E2), lost (E4) or used by protocol messages (E6), by
-//! comparing both ends of every credit account [at rest](crate::history::Phase::AtRest).
+//! Checks that no credit is duplicated, lost or used by protocol messages, by comparing both ends
+//! of every credit account [at rest](crate::history::Phase::AtRest).
 //!
 //! At rest, the sender's balance and the bytes that the receiver has not granted back add up to the
 //! maximum, with five exceptions. Four of them arise when an account begins, that is, when a join
@@ -8,13 +8,13 @@
 //! to the new account at the other. JGroups messages carry no view id, so the receiver cannot tell
 //! to which account a message belongs.
 //!
-//! The sum can exceed the maximum (E2) because of:
+//! The sum can exceed the maximum because of:
 //! - Messages that were sent before the account had begun at both ends and counted after it began
 //!   at the receiver. This happens in a burst around a join, or between the exchange of digests in
 //!   a merge and the merged view.
 //! - Grants of the old account that arrive in the new one, while part of the new one is in use.
 //!
-//! The sum can fall below the maximum (E4) because of:
+//! The sum can fall below the maximum because of:
 //! - Messages that were charged after the account began at the sender and before it began at the
 //!   receiver, which may have skipped them or counted them in its old account.
 //! - Grants that were lost, or that arrived before the account began at the sender.
@@ -24,7 +24,7 @@
 //! Neither error accumulates. An excess disappears as soon as the sender's balance reaches the
 //! maximum, and the first credit request repairs a deficit (decision 008).
 
-use super::super::{Exemption, Violation, tally};
+use super::super::{Exemption, Invariant, Violation, tally};
 use super::grants::{Grant, Grants};
 use super::meter::{FlowControlTraffic, cost_between};
 use super::send_costs::{SendCosts, account_start_time};
@@ -81,9 +81,9 @@ pub(super) fn check(
         let drift = explained && !exact;
         tally::violates(invariant, exact, drift.then_some(Exemption::CreditDrift))
     };
-    if violates("E2", sum <= at_sender.max, sum <= at_sender.max + excess) {
+    if violates(Invariant::NoExcessCredit, sum <= at_sender.max, sum <= at_sender.max + excess) {
         let text = format!("{parts} exceeds {} by more than the explained {excess}", at_sender.max);
-        found.push(Violation::new("E2", text));
+        found.push(Violation::new(Invariant::NoExcessCredit, text));
     }
     let sent_before_receiver_start = cost_between(
         meter.sent(pool, p.sender, receiver),
@@ -93,10 +93,10 @@ pub(super) fn check(
     let deficit = sent_before_receiver_start
         + lost_grants(grants, &start_times)
         + skipped_at_merge(h, meter, p, &start_times);
-    if violates("E4", sum >= at_sender.max, sum + deficit >= at_sender.max) {
+    if violates(Invariant::NoLostCredit, sum >= at_sender.max, sum + deficit >= at_sender.max) {
         let text =
             format!("{parts} is below {} by more than the explained {deficit}", at_sender.max);
-        found.push(Violation::new("E4", text));
+        found.push(Violation::new(Invariant::NoLostCredit, text));
     }
     // A message that the stack accepted may wait for credit and pass flow control in any later
     // view. The application's sends are therefore compared with the admitted bytes over the whole
@@ -105,13 +105,14 @@ pub(super) fn check(
     let sent = send_costs.total(pool, p.sender, receiver);
     let admitted =
         cost_between(meter.sent(pool, p.sender, receiver), start_times.sender, Time(u64::MAX));
-    if tally::violates("E6", unwrapped <= sent && at_sender.charged <= admitted, None) {
+    let holds = unwrapped <= sent && at_sender.charged <= admitted;
+    if tally::violates(Invariant::FreeControl, holds, None) {
         let text = format!(
             "{s} to {r} ({pool:?}): {} bytes charged for {admitted} admitted; in the whole run, \
              {unwrapped} bytes admitted for {sent} sent by the application",
             at_sender.charged
         );
-        found.push(Violation::new("E6", text));
+        found.push(Violation::new(Invariant::FreeControl, text));
     }
     found
 }

@@ -1,9 +1,8 @@
-//! Checks credit grants (E9): a sender applies only the credit that the receiver granted, and only
-//! once.
+//! Checks credit grants: a sender applies only the credit that the receiver granted, and only once.
 //!
 //! The receiver traces a grant as `Granted`, and the sender as `Credited` when it applies it.
 
-use super::super::{Violation, tally};
+use super::super::{Invariant, Violation, tally};
 use crate::history::{EventKind, History};
 use rgroups_core::{Pool, Time, Trace, Uuid, ViewId};
 use std::collections::BTreeMap;
@@ -37,7 +36,7 @@ pub(super) fn match_grants(h: &History) -> (Grants, Vec<Violation>) {
             EventKind::Trace(Trace::Credited { from, pool, bytes }) => {
                 let list = grants.entry((*pool, *from, local)).or_default();
                 let open = list.iter_mut().find(|g| g.applied.is_none() && g.bytes == *bytes);
-                tally::checked("E9", 1);
+                tally::checked(Invariant::IdempotentGrants, 1);
                 match open {
                     Some(g) => g.applied = Some(f.at),
                     None => {
@@ -48,7 +47,7 @@ pub(super) fn match_grants(h: &History) -> (Grants, Vec<Violation>) {
                             f.at,
                             h.name_of(*from)
                         );
-                        found.push(Violation::new("E9", text));
+                        found.push(Violation::new(Invariant::IdempotentGrants, text));
                     }
                 }
             }
@@ -58,7 +57,7 @@ pub(super) fn match_grants(h: &History) -> (Grants, Vec<Violation>) {
     (grants, found)
 }
 
-/// E9: credit from a non-member is ignored.
+/// [`Invariant::IdempotentGrants`]: credit from a non-member is ignored.
 pub(super) fn from_non_members(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();
     for incarnation in h.all_incarnations() {
@@ -83,7 +82,7 @@ pub(super) fn from_non_members(h: &History) -> Vec<Violation> {
                          from non-member {from} ({pool:?})",
                         f.at
                     );
-                    found.push(Violation::new("E9", text));
+                    found.push(Violation::new(Invariant::IdempotentGrants, text));
                 }
                 _ => {}
             }

@@ -8,7 +8,7 @@
 //! in which an account is opened may therefore precede or follow the opening, and the checks allow
 //! for both.
 
-use super::super::{Violation, tally};
+use super::super::{Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use rgroups_core::stack::trace::Admitted;
@@ -139,7 +139,7 @@ impl<'a> FlowControlTraffic<'a> {
         self.counted_charges.get(&(pool, from, to)).into_iter().flatten().copied()
     }
 
-    /// E6: only application data passes flow control.
+    /// [`Invariant::FreeControl`]: only application data passes flow control.
     pub(super) fn protocol_traffic(&self) -> Vec<Violation> {
         let mut found = Vec::new();
         for ((incarnation, _), sent_charges) in &self.sent_charges {
@@ -147,12 +147,13 @@ impl<'a> FlowControlTraffic<'a> {
                 let known = |id: &ProtId| {
                     WRAPPING_PROTOCOLS.contains(id) || HEADER_ONLY_PROTOCOLS.contains(id)
                 };
-                if tally::violates("E6/message", message.headers.iter().all(known), None) {
+                let holds = message.headers.iter().all(known);
+                if tally::violates(Invariant::OnlyDataCharged, holds, None) {
                     let (name, at, headers) =
                         (self.h.name(*incarnation), charge.at, &message.headers);
                     let text =
                         format!("{name} at {at}: a message with headers {headers:?} used credit");
-                    found.push(Violation::new("E6", text));
+                    found.push(Violation::new(Invariant::FreeControl, text));
                 }
             }
         }

@@ -1,5 +1,4 @@
-//! Checks flow control (invariants E1 to E9): credit stays within its bounds, and so does the data
-//! queued at a receiver.
+//! Checks flow control: credit stays within its bounds, and so does the data queued at a receiver.
 //!
 //! The checks compare samples of the accounts with the traffic that passed flow control, and allow
 //! for the traffic that bypassed it with the `NO_FC` flag.
@@ -12,7 +11,7 @@ mod send_costs;
 mod tests;
 mod view_changes;
 
-use super::{Conditions, Violation, exclusions, tally};
+use super::{Conditions, Invariant, Violation, exclusions, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, HistoryEntry, Phase};
 use conservation::AccountEnds;
@@ -25,9 +24,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Checks that:
-/// - Balances and unread bytes are bounded (E1 and E7), and new accounts are full (E5).
-/// - Only application messages use credit (E6), and each grant is applied at most once (E9).
-/// - At rest, no credit is duplicated (E2) or lost (E4), and only members have accounts (E3).
+/// - Balances and unread bytes are bounded, and new accounts are full.
+/// - Only application messages use credit, and each grant is applied at most once.
+/// - At rest, no credit is duplicated or lost, and only members have accounts.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -49,7 +48,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     found
 }
 
-/// E1: the balance of each account stays within its bounds.
+/// [`Invariant::CreditBounds`]: the balance of each account stays within its bounds.
 fn within_bounds(
     h: &History,
     c: &Conditions,
@@ -64,21 +63,21 @@ fn within_bounds(
         // are two queues (regular and out-of-band), so it can be negative by two messages.
         let lowest = -2 * i64::try_from(c.largest_message.max(a.max)).unwrap_or(i64::MAX / 2);
         let too_much = a.balance > a.max || a.shown > a.balance as i64;
-        if tally::violates("E1", !too_much && a.shown >= lowest, None) {
+        if tally::violates(Invariant::CreditBounds, !too_much && a.shown >= lowest, None) {
             let (name, peer) = (h.name(incarnation), h.name_of(a.peer));
             let text = format!(
                 "account of {name} for {peer} ({pool:?}) is out of bounds at {at}: \
                  balance {}, shown {}, max {}",
                 a.balance, a.shown, a.max
             );
-            found.push(Violation::new("E1", text));
+            found.push(Violation::new(Invariant::CreditBounds, text));
         }
     }
     found
 }
 
-/// E7: the bytes from one sender that the application has not read are bounded by the credit of
-/// both pools plus one message in each.
+/// [`Invariant::ReceiverMemory`]: the bytes from one sender that the application has not read are
+/// bounded by the credit of both pools plus one message in each.
 ///
 /// The bound is doubled because a sender can exceed its credit in two cases:
 /// - In the first view that contains both members, the sender may already have sent data before the
@@ -89,19 +88,20 @@ fn receiver_memory(h: &History, c: &Conditions) -> Vec<Violation> {
     const POOLS: u64 = 2;
     let limit = |from| POOLS * 2 * (c.max_credits + c.largest_message) + h.no_fc_bytes(from);
     let samples = exclusions::unread(h).into_iter();
-    let over = samples
-        .filter(|(.., from, bytes, exempt)| tally::violates("E7", *bytes <= limit(*from), *exempt));
+    let over = samples.filter(|(.., from, bytes, exempt)| {
+        tally::violates(Invariant::ReceiverMemory, *bytes <= limit(*from), *exempt)
+    });
     over.map(|(i, incarnation, from, bytes, _)| {
         let limit = limit(from);
         let (name, from, at) = (h.name(incarnation), h.name_of(from), h.entries[i].at);
         let text = format!("{name} at {at}: {bytes} unread bytes from {from}, limit {limit}");
-        Violation::new("E7", text)
+        Violation::new(Invariant::ReceiverMemory, text)
     })
     .collect()
 }
 
-/// Checks the first sample that each member takes at rest for duplicated credit (E2), wrong
-/// accounts (E3), lost credit (E4) and credit used by protocol messages (E6).
+/// Checks the first sample that each member takes at rest for duplicated credit, wrong accounts,
+/// lost credit and credit used by protocol messages.
 fn at_rest(
     h: &History,
     send_costs: &SendCosts<'_>,
@@ -141,7 +141,7 @@ fn at_rest(
     found
 }
 
-/// E3: a member has accounts for exactly the members of its view.
+/// [`Invariant::MemberAccounts`]: a member has accounts for exactly the members of its view.
 fn accounts_match_view(
     h: &History,
     incarnation: Incarnation,
@@ -152,13 +152,13 @@ fn accounts_match_view(
     let view = view?;
     let actual: BTreeSet<Uuid> = list.iter().map(|a| a.peer).collect();
     let expected: BTreeSet<Uuid> = view.members.iter().copied().collect();
-    tally::violates("E3", actual == expected, None).then(|| {
+    tally::violates(Invariant::MemberAccounts, actual == expected, None).then(|| {
         let text = format!(
             "{} keeps {pool:?} accounts for {}, but the members are {}",
             h.name(incarnation),
             crate::transcript::names(&Vec::from_iter(actual), h),
             crate::transcript::names(&view.members, h)
         );
-        Violation::new("E3", text)
+        Violation::new(Invariant::MemberAccounts, text)
     })
 }

@@ -108,7 +108,7 @@ fn merge(h: &mut History, at: Incarnation, n: u64) {
     push(h, at, EventKind::View(Arc::new(v)));
 }
 
-fn found(h: &History) -> Vec<&'static str> {
+fn found(h: &History) -> Vec<Invariant> {
     names(&check(h, &conditions()))
 }
 
@@ -123,19 +123,19 @@ fn full_accounts_pass() {
 }
 
 #[test]
-fn balance_above_maximum_violates_e1() {
+fn balance_above_maximum_violates_credit_bounds() {
     let mut h = three_members_in_one_view();
     sample(&mut h, A, B, |a| a.balance = 1_001);
-    assert_eq!(found(&h), ["E1"]);
+    assert_eq!(found(&h), [Invariant::CreditBounds]);
 }
 
 #[test]
-fn duplicated_credit_violates_e2() {
+fn duplicated_credit_violates_no_excess_credit() {
     let mut h = three_members_in_one_view();
     come_to_rest(&mut h);
     sample_full(&mut h, A);
     sample(&mut h, B, A, |a| a.ungranted = 1);
-    assert_eq!(found(&h), ["E2"]);
+    assert_eq!(found(&h), [Invariant::NoExcessCredit]);
 }
 
 #[test]
@@ -153,23 +153,23 @@ fn excess_credit_is_bounded_by_traffic_in_flight() {
     assert!(found(&h).is_empty());
     h.entries.truncate(end);
     sample(&mut h, B, A, |a| a.ungranted = 301);
-    assert_eq!(found(&h), ["E2"]);
+    assert_eq!(found(&h), [Invariant::NoExcessCredit]);
 }
 
 #[test]
-fn extra_or_missing_account_violates_e3() {
+fn extra_or_missing_account_violates_member_accounts() {
     let mut h = three_started_nodes();
     install(&mut h, A, 1, A, &[A]);
     phase(&mut h, Phase::AtRest);
     push(&mut h, A, EventKind::Credits(MULTICAST, vec![account(A), account(B)]));
-    assert_eq!(found(&h), ["E3"]);
+    assert_eq!(found(&h), [Invariant::MemberAccounts]);
     h.entries.pop();
     push(&mut h, A, EventKind::Credits(MULTICAST, Vec::new()));
-    assert_eq!(found(&h), ["E3"]);
+    assert_eq!(found(&h), [Invariant::MemberAccounts]);
 }
 
 #[test]
-fn lost_credit_violates_e4() {
+fn lost_credit_violates_no_lost_credit() {
     let mut h = three_members_in_one_view();
     let m = multicast(&mut h, A, 300);
     for incarnation in [A, B, C] {
@@ -182,12 +182,15 @@ fn lost_credit_violates_e4() {
         h.entries.truncate(end);
         sample(&mut h, A, B, |a| (a.balance, a.charged) = (700, 300));
         sample(&mut h, B, A, |a| a.ungranted = ungranted_bytes);
-        assert_eq!(found(&h), if ungranted_bytes == 300 { vec![] } else { vec!["E4"] });
+        assert_eq!(
+            found(&h),
+            if ungranted_bytes == 300 { vec![] } else { vec![Invariant::NoLostCredit] }
+        );
     }
 }
 
 #[test]
-fn lost_grant_does_not_violate_e4() {
+fn lost_grant_does_not_violate_no_lost_credit() {
     let mut h = three_members_in_one_view();
     let m = multicast(&mut h, A, 300);
     deliver(&mut h, B, m);
@@ -199,32 +202,32 @@ fn lost_grant_does_not_violate_e4() {
 }
 
 #[test]
-fn partly_used_new_account_violates_e5() {
+fn partly_used_new_account_violates_account_lifecycle() {
     let mut h = three_members_in_one_view();
     let m = multicast(&mut h, A, 300);
     deliver(&mut h, B, m);
     merge(&mut h, A, 5);
     sample(&mut h, A, B, |a| a.balance = 700);
-    assert_eq!(found(&h), ["E5"], "the sender's end");
+    assert_eq!(found(&h), [Invariant::AccountLifecycle], "the sender's end");
     h.entries.pop();
     merge(&mut h, B, 5);
     sample(&mut h, B, A, |a| a.ungranted = 300);
-    assert_eq!(found(&h), ["E5"], "the receiver's end");
+    assert_eq!(found(&h), [Invariant::AccountLifecycle], "the receiver's end");
 }
 
 #[test]
-fn waiting_for_a_departed_member_violates_e5() {
+fn waiting_for_a_departed_member_violates_account_lifecycle() {
     let mut h = three_members_in_one_view();
     let m = send(&mut h, A, Some(C));
     let resolved = h.entries.pop();
     install(&mut h, A, 4, A, &[A, B]);
-    assert_eq!(found(&h), ["E5"]);
+    assert_eq!(found(&h), [Invariant::AccountLifecycle]);
     h.entries.extend(resolved);
     assert!(found(&h).is_empty(), "#{} ended immediately", m.0);
 }
 
 #[test]
-fn charged_protocol_message_violates_e6() {
+fn charged_protocol_message_violates_free_control() {
     let mut h = three_members_in_one_view();
     let m = multicast(&mut h, A, 300);
     deliver(&mut h, B, m);
@@ -232,24 +235,28 @@ fn charged_protocol_message_violates_e6() {
     come_to_rest(&mut h);
     sample(&mut h, A, B, |a| (a.balance, a.charged) = (500, 500));
     sample(&mut h, B, A, |a| a.ungranted = 500);
-    assert_eq!(found(&h), ["E6"]);
+    assert_eq!(found(&h), [Invariant::FreeControl]);
 }
 
 #[test]
-fn admitted_protocol_header_violates_e6() {
+fn admitted_protocol_header_violates_free_control() {
     let mut h = three_members_in_one_view();
     admit(&mut h, A, 0, &[ProtId::GMS]);
-    assert_eq!(found(&h), ["E6"]);
+    assert_eq!(found(&h), [Invariant::FreeControl]);
 }
 
 #[test]
 fn account_with_rpc_traffic_is_checked() {
     let mut h = merged_after_an_rpc();
     sample(&mut h, A, B, |a| a.balance = 700);
-    assert_eq!(found(&h), ["E5"]);
+    assert_eq!(found(&h), [Invariant::AccountLifecycle]);
 
-    let cases: [(u64, u64, &[&str]); 4] =
-        [(200, 200, &[]), (200, 201, &["E2"]), (200, 199, &["E4"]), (201, 201, &["E6"])];
+    let cases: [(u64, u64, &[Invariant]); 4] = [
+        (200, 200, &[]),
+        (200, 201, &[Invariant::NoExcessCredit]),
+        (200, 199, &[Invariant::NoLostCredit]),
+        (201, 201, &[Invariant::FreeControl]),
+    ];
     for (charged, ungranted, expected) in cases {
         let mut h = merged_after_an_rpc();
         come_to_rest(&mut h);
@@ -268,7 +275,7 @@ fn message_counted_twice_is_not_drift() {
     come_to_rest(&mut h);
     sample_full(&mut h, A);
     sample(&mut h, B, A, |a| a.ungranted = 300);
-    assert_eq!(found(&h), ["E2"]);
+    assert_eq!(found(&h), [Invariant::NoExcessCredit]);
 }
 
 #[test]
@@ -286,35 +293,35 @@ fn only_messages_before_account_start_may_be_uncounted() {
         come_to_rest(&mut h);
         sample(&mut h, A, B, |a| (a.balance, a.charged) = (700, 300));
         sample_full(&mut h, B);
-        assert_eq!(found(&h), if early { vec![] } else { vec!["E4"] });
+        assert_eq!(found(&h), if early { vec![] } else { vec![Invariant::NoLostCredit] });
     }
 }
 
 #[test]
-fn too_many_unread_bytes_violate_e7() {
+fn too_many_unread_bytes_violate_receiver_memory() {
     let mut h = three_members_in_one_view();
     push(&mut h, A, EventKind::UnreadBytes(vec![(id(B), 6_000)]));
     assert!(found(&h).is_empty());
     push(&mut h, A, EventKind::UnreadBytes(vec![(id(B), 6_001)]));
-    assert_eq!(found(&h), ["E7"]);
+    assert_eq!(found(&h), [Invariant::ReceiverMemory]);
 }
 
 #[test]
-fn grant_applied_twice_violates_e9() {
+fn grant_applied_twice_violates_idempotent_grants() {
     let mut h = three_members_in_one_view();
     grant(&mut h, B, A, 300);
     credit(&mut h, A, B, 300);
     assert!(found(&h).is_empty());
     credit(&mut h, A, B, 300);
-    assert_eq!(found(&h), ["E9"]);
+    assert_eq!(found(&h), [Invariant::IdempotentGrants]);
 }
 
 #[test]
-fn credit_from_non_member_violates_e9() {
+fn credit_from_non_member_violates_idempotent_grants() {
     let mut h = three_members_in_one_view();
     install(&mut h, A, 4, A, &[A, B]);
     trace(&mut h, A, Trace::ViewReachedLayer { layer: 10, view: view(4, A, &[A, B]).id });
     grant(&mut h, C, A, 300);
     credit(&mut h, A, C, 300);
-    assert_eq!(found(&h), ["E9"]);
+    assert_eq!(found(&h), [Invariant::IdempotentGrants]);
 }

@@ -1,9 +1,9 @@
-//! Checks how views affect credit accounts (E5).
+//! Checks how views affect credit accounts.
 //!
 //! Both ends of a new account start with the maximum credit, and a send stops waiting for a member
 //! that has departed.
 
-use super::super::{Violation, tally};
+use super::super::{Invariant, Violation, tally};
 use super::meter::{FlowControlTraffic, cost_between};
 use super::send_costs::account_begins;
 use crate::connections::Incarnation;
@@ -80,7 +80,7 @@ fn new_account(
     let (begun, sampled) = (h.entries[since.start].at, h.entries[since.end].at);
     let used = cost_between(meter.sent(pool, incarnation, a.peer), begun, sampled);
     let received = cost_between(meter.counted(pool, a.peer, incarnation), begun, sampled);
-    tally::checked("E5", 1);
+    tally::checked(Invariant::AccountLifecycle, 1);
     let counted = a.unconsumed + a.ungranted;
     let text = if a.balance + used < a.max {
         format!("balance {} of {}, but only {used} bytes were sent since", a.balance, a.max)
@@ -91,7 +91,7 @@ fn new_account(
     };
     let (name, with) = (h.name(incarnation), h.name_of(a.peer));
     let text = format!("account of {name} for {with} ({pool:?}), opened at {begun}: {text}");
-    Some(Violation::new("E5", text))
+    Some(Violation::new(Invariant::AccountLifecycle, text))
 }
 
 /// Checks that the view that removes a member also ends the pending unicasts to it.
@@ -107,7 +107,7 @@ fn sends_to_removed_member_end(
     for (i, f) in h.entries_of(incarnation) {
         match &f.event {
             EventKind::Sent(m) if i < at && is_for(*m) => {
-                tally::checked("E5", 1);
+                tally::checked(Invariant::AccountLifecycle, 1);
                 open.insert(*m);
             }
             EventKind::Resolved(m, _) if f.at <= began + UNBLOCK_BOUND => {
@@ -124,7 +124,7 @@ fn sends_to_removed_member_end(
     let late = open.into_iter().map(|m| {
         let (name, removed) = (h.name(incarnation), h.name_of(removed));
         let text = format!("#{} of {name} still waits for {removed}, removed at {began}", m.0);
-        Violation::new("E5", text)
+        Violation::new(Invariant::AccountLifecycle, text)
     });
     late.collect()
 }

@@ -1,11 +1,11 @@
-//! Checks that state is lost only when that is unavoidable (K8), and never silently (K13).
+//! Checks that state is lost only when that is unavoidable, and never silently.
 //!
 //! The checks distinguish when a generation begins, in the memory of the leading voter, from when
 //! an application first sees it in a status.
 
 use super::liveness::final_round_with_quorum;
 use super::timeline::{Event, Timeline};
-use crate::oracle::{Violation, tally};
+use crate::oracle::{Invariant, Violation, tally};
 use crate::store::{CLEARED_KEYS, Condition, StoreEvent, StoreRequest};
 use rgroups_core::Time;
 use rgroups_core::services::store::{Availability, CounterAction};
@@ -25,15 +25,19 @@ pub(super) fn check(t: &Timeline<'_>) -> Vec<Violation> {
     for pair in reported.windows(2) {
         let begins = |e: &&Event<'_>| matches!(e.kind, StoreEvent::Stores(g) if *g == pair[1]);
         let Some(begin) = t.events.iter().find(begins) else { continue };
-        tally::checked("K8", 1);
-        found.extend(avoidable(t, *begin, pair[0]).map(|text| t.violation("K8", *begin, &text)));
+        tally::checked(Invariant::StoreSurvival, 1);
+        found.extend(
+            avoidable(t, *begin, pair[0])
+                .map(|text| t.violation(Invariant::StoreSurvival, *begin, &text)),
+        );
     }
     found.extend(silent_generations(t));
     found.extend(silent_counter_resets(t));
     found
 }
 
-/// K8: explains why the generation that began with `begin` should not have replaced `previous`.
+/// [`Invariant::StoreSurvival`]: explains why the generation that began with `begin` should not
+/// have replaced `previous`.
 fn avoidable(t: &Timeline<'_>, begin: Event<'_>, previous: u64) -> Option<String> {
     let (low, high) = t.quorum(Time::ZERO..=begin.at);
     // A state transfer withholds views from the application, but not the voters in a status.
@@ -79,7 +83,8 @@ fn avoidable(t: &Timeline<'_>, begin: Event<'_>, previous: u64) -> Option<String
         .then(|| format!("began a generation after waiting only {waited:?} for absent voters"))
 }
 
-/// K13: a member that saw one generation is told of the loss before it gets to see the next.
+/// [`Invariant::ReportedLoss`]: a member that saw one generation is told of the loss before it gets
+/// to see the next.
 fn silent_generations(t: &Timeline<'_>) -> Vec<Violation> {
     let (mut generations, mut told) = (BTreeMap::new(), BTreeSet::new());
     let mut found = Vec::new();
@@ -92,8 +97,9 @@ fn silent_generations(t: &Timeline<'_>) -> Vec<Violation> {
                     continue;
                 }
                 let was_told = told.remove(&event.by);
-                if before.is_some() && tally::violates("K13", was_told, None) {
-                    found.push(t.violation("K13", *event, "changed generation without StateLost"));
+                if before.is_some() && tally::violates(Invariant::ReportedLoss, was_told, None) {
+                    let text = "changed generation without StateLost";
+                    found.push(t.violation(Invariant::ReportedLoss, *event, text));
                 }
             }
             _ => {}
@@ -102,7 +108,8 @@ fn silent_generations(t: &Timeline<'_>) -> Vec<Violation> {
     found
 }
 
-/// K13: a member that used a counter gets an error before it reads it in another generation.
+/// [`Invariant::ReportedLoss`]: a member that used a counter gets an error before it reads it in
+/// another generation.
 fn silent_counter_resets(t: &Timeline<'_>) -> Vec<Violation> {
     let mut used = BTreeMap::new();
     let mut found = Vec::new();
@@ -118,9 +125,9 @@ fn silent_counter_resets(t: &Timeline<'_>) -> Vec<Violation> {
             (CounterAction::Set(_), Ok(_)) => drop(used.insert(key, generation)),
             (_, Ok(_)) => {
                 used.insert(key, generation);
-                if tally::violates("K13", !is_stale, None) {
+                if tally::violates(Invariant::ReportedLoss, !is_stale, None) {
                     let text = format!("counter {counter} was reset without an error");
-                    found.push(t.violation("K13", *event, &text));
+                    found.push(t.violation(Invariant::ReportedLoss, *event, &text));
                 }
             }
         }
@@ -128,7 +135,8 @@ fn silent_counter_resets(t: &Timeline<'_>) -> Vec<Violation> {
     found
 }
 
-/// K13: if the only write of a key was acknowledged and is missing at rest, its writer was told.
+/// [`Invariant::ReportedLoss`]: if the only write of a key was acknowledged and is missing at rest,
+/// its writer was told.
 pub(super) fn unreported_discards(t: &Timeline<'_>) -> Vec<Violation> {
     if final_round_with_quorum(t).is_none() {
         return Vec::new();
@@ -150,10 +158,14 @@ pub(super) fn unreported_discards(t: &Timeline<'_>) -> Vec<Violation> {
         for event in t.events_of(end.by).filter(|event| event.index > end.index) {
             was_told |= matches!(event.kind, StoreEvent::StateLost);
             if let StoreEvent::Sampled(watched) = event.kind
-                && tally::violates("K13", was_told || watched.entries.contains_key(&key), None)
+                && tally::violates(
+                    Invariant::ReportedLoss,
+                    was_told || watched.entries.contains_key(&key),
+                    None,
+                )
             {
                 let text = format!("the write of key {key} was discarded without StateLost");
-                return Some(t.violation("K13", end, &text));
+                return Some(t.violation(Invariant::ReportedLoss, end, &text));
             }
         }
         None

@@ -1,4 +1,4 @@
-//! Checks that counters and map keys are linearizable within each generation (K7).
+//! Checks that counters and map keys are linearizable within each generation.
 //!
 //! A generation outlasts restarts of the voters. In a later generation a key starts with an unknown
 //! value, and a counter starts at 0 or fails until it is set. A value is identified by the
@@ -9,7 +9,7 @@ use super::timeline::{Operation, Timeline};
 use crate::linearizability::models::{Counter, CounterOp};
 use crate::linearizability::{self, Call, Model};
 use crate::oracle::objects::not_linearizable;
-use crate::oracle::{Violation, tally};
+use crate::oracle::{Invariant, Violation, tally};
 use crate::store::{CLEARED_KEYS, Condition, StoreReply, StoreRequest};
 use rgroups_core::services::store::CounterAction;
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,16 +89,22 @@ pub(super) fn check(t: &Timeline<'_>) -> Vec<Violation> {
     let mut problems = wrong_entries(t);
     for generation in generations {
         for (counter, calls) in counter_calls(t, generation) {
-            let why = not_linearizable("K7", linearizability::check(&Counter(0), &calls));
+            let why = not_linearizable(
+                Invariant::Linearizability,
+                linearizability::check(&Counter(0), &calls),
+            );
             problems.extend(why.map(|why| format!("counter {counter} in {generation} {why}")));
         }
         let model = Key { starts_absent: Some(generation) == first };
         for (key, calls) in key_calls(t, generation) {
-            let why = not_linearizable("K7", linearizability::check(&model, &calls));
+            let why = not_linearizable(
+                Invariant::Linearizability,
+                linearizability::check(&model, &calls),
+            );
             problems.extend(why.map(|why| format!("key {key} in generation {generation} {why}")));
         }
     }
-    problems.into_iter().map(|text| Violation::new("K7", text)).collect()
+    problems.into_iter().map(|text| Violation::new(Invariant::Linearizability, text)).collect()
 }
 
 /// Returns an operation as a call in `generation`, unless it had no effect there.
@@ -191,7 +197,7 @@ fn wrong_entries(t: &Timeline<'_>) -> Vec<String> {
         let holds = written.is_some_and(|(keys, op)| keys.contains(&key) && op != KeyOp::Get)
             && *versions.entry(entry.writer).or_insert(entry.version) == entry.version
             && *writers.entry(entry.version).or_insert(entry.writer) == entry.writer;
-        if tally::violates("K7", holds, None) {
+        if tally::violates(Invariant::Linearizability, holds, None) {
             problems.push(format!("operation {} found the invalid {entry:?} in key {key}", of.id));
         }
     }

@@ -1,5 +1,5 @@
-//! Checks that operations end in time (K4), that they succeed after the faults (K3) but never in a
-//! minority (K11), and that watched objects converge (K10).
+//! Checks that operations end in time, that they succeed after the faults but never in a minority,
+//! and that watched objects converge.
 //!
 //! To show this, the [final round](crate::history::Phase::FinalRound) acquires every lock and reads
 //! the counters and keys, after all faults and earlier operations have ended.
@@ -8,7 +8,7 @@ use super::timeline::{NEVER, Operation, Timeline};
 use crate::history::{EventKind, Phase};
 use crate::network::Host;
 use crate::oracle::objects::Timeouts;
-use crate::oracle::{Violation, tally};
+use crate::oracle::{Invariant, Violation, tally};
 use crate::store::{StoreEvent, StoreReply, StoreRequest, Watched};
 use rgroups_core::Time;
 use rgroups_core::services::store::{Failure, Rejection};
@@ -27,9 +27,9 @@ pub(super) fn check(t: &Timeline<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
     for op in t.operations.values() {
         let period = (op.started.at, op.ended.map(|(end, _)| end.at));
-        if timeouts.is_late("K4", op.started.by, period, op.call.within) {
+        if timeouts.is_late(Invariant::StoreDeadline, op.started.by, period, op.call.within) {
             let text = format!("operation {} outlasted {:?}", op.id, op.call.within);
-            found.push(t.violation("K4", op.started, &text));
+            found.push(t.violation(Invariant::StoreDeadline, op.started, &text));
         }
         found.extend(minority_success(t, op, &cuts));
     }
@@ -48,7 +48,8 @@ pub(super) fn final_round_with_quorum(t: &Timeline<'_>) -> Option<usize> {
     (running.count() >= t.quorum(Time::ZERO..=NEVER).1.max(1)).then_some(start)
 }
 
-/// K3: with a quorum of voters, every operation of the final round succeeds.
+/// [`Invariant::StoreAvailability`]: with a quorum of voters, every operation of the final round
+/// succeeds.
 fn final_failure(t: &Timeline<'_>, op: &Operation<'_>) -> Option<Violation> {
     let result = op.ended.map(|(_, result)| result);
     let was_lost = || t.events.iter().any(|event| matches!(event.kind, StoreEvent::StateLost));
@@ -58,12 +59,14 @@ fn final_failure(t: &Timeline<'_>, op: &Operation<'_>) -> Option<Violation> {
         Some(Err(Failure::Rejected(Rejection::StateLost))) => was_lost(),
         _ => false,
     };
-    tally::violates("K3", holds, None).then(|| {
-        t.violation("K3", op.started, &format!("{:?} ended with {result:?}", op.call.request))
+    tally::violates(Invariant::StoreAvailability, holds, None).then(|| {
+        let text = format!("{:?} ended with {result:?}", op.call.request);
+        t.violation(Invariant::StoreAvailability, op.started, &text)
     })
 }
 
-/// K10: all watchers have the same entries, which the final reads confirm, and no leader remains.
+/// [`Invariant::WatchConvergence`]: all watchers have the same entries, which the final reads
+/// confirm, and no leader remains.
 fn divergence(t: &Timeline<'_>, last: &[&Operation<'_>]) -> Vec<Violation> {
     let expires = |writer| {
         let request = t.operations.get(&writer).map(|op| op.call.request);
@@ -91,13 +94,14 @@ fn divergence(t: &Timeline<'_>, last: &[&Operation<'_>]) -> Vec<Violation> {
         } else {
             watched.leader.map(|(leader, _)| format!("{} is still elected", t.h.name_of(leader)))
         };
-        tally::checked("K10", 1);
-        found.extend(problem.map(|text| t.violation("K10", *event, &text)));
+        tally::checked(Invariant::WatchConvergence, 1);
+        found.extend(problem.map(|text| t.violation(Invariant::WatchConvergence, *event, &text)));
     }
     found
 }
 
-/// K11: an operation succeeds only if it can have reached a quorum of running voters.
+/// [`Invariant::QuorumRequired`]: an operation succeeds only if it can have reached a quorum of
+/// running voters.
 fn minority_success(t: &Timeline<'_>, op: &Operation<'_>, cuts: &Cuts<'_>) -> Option<Violation> {
     let (end, _) = op.success().filter(|_| t.setup.quorum > 0)?;
     let first = cuts.partition_point(|(at, _)| *at < op.started.at).saturating_sub(1);
@@ -115,7 +119,9 @@ fn minority_success(t: &Timeline<'_>, op: &Operation<'_>, cuts: &Cuts<'_>) -> Op
         reached.insert(*next);
     }
     let voters = running.iter().filter(|voter| reached.contains(voter)).count();
-    tally::violates("K11", voters >= t.quorum(op.started.at..=end.at).0, None).then(|| {
-        t.violation("K11", end, &format!("operation {} succeeded with {voters} voters", op.id))
-    })
+    tally::violates(Invariant::QuorumRequired, voters >= t.quorum(op.started.at..=end.at).0, None)
+        .then(|| {
+            let text = format!("operation {} succeeded with {voters} voters", op.id);
+            t.violation(Invariant::QuorumRequired, end, &text)
+        })
 }

@@ -1,8 +1,8 @@
-//! Checks locks, semaphores and elections (K1, K2, K9, K12).
+//! Checks locks, semaphores and elections.
 
 use super::timeline::{Event, NEVER, Operation, Timeline};
 use crate::oracle::faults::FaultKind;
-use crate::oracle::{Violation, tally};
+use crate::oracle::{Invariant, Violation, tally};
 use crate::store::{Lock, StoreEvent, StoreReply, StoreRequest};
 use rgroups_core::services::store::LockLoss;
 use rgroups_core::{Duration, Time};
@@ -79,36 +79,39 @@ fn hold<'a>(t: &'a Timeline<'a>, op: &'a Operation<'a>) -> Option<Hold<'a>> {
     Some(hold)
 }
 
-/// K1: a lock is granted only under a lease, and its holder is told when the lease runs out.
+/// [`Invariant::MutualExclusion`]: a lock is granted only under a lease, and its holder is told
+/// when the lease runs out.
 fn outlived_lease(t: &Timeline<'_>, hold: &Hold<'_>) -> Option<Violation> {
     let run_end = t.h.entries.last().map_or(NEVER, |f| f.at);
     let latest = t.faults.latest_allowed_end(t.h, hold.granted.by, hold.expired, Duration::ZERO);
     let holds = hold.granted.at < hold.expired && hold.given_up.min(run_end) <= latest;
-    tally::violates("K1", holds, None).then(|| {
+    tally::violates(Invariant::MutualExclusion, holds, None).then(|| {
         let text = format!("kept {} after its lease ended at {}", hold.lock.name, hold.expired);
-        t.violation("K1", hold.granted, &text)
+        t.violation(Invariant::MutualExclusion, hold.granted, &text)
     })
 }
 
-/// K1: a lock never has more holders than permits.
+/// [`Invariant::MutualExclusion`]: a lock never has more holders than permits.
 fn excess_holder(t: &Timeline<'_>, hold: &Hold<'_>, earlier: &[&Hold<'_>]) -> Option<Violation> {
     let others = earlier.iter().filter(|other| other.covers(hold.granted.at));
     let others: Vec<&str> = others.map(|other| t.h.name(other.granted.by)).collect();
-    tally::violates("K1", others.len() < hold.lock.permits as usize, None).then(|| {
-        let text = format!("acquired {} while {others:?} held it", hold.lock.name);
-        t.violation("K1", hold.granted, &text)
-    })
+    tally::violates(Invariant::MutualExclusion, others.len() < hold.lock.permits as usize, None)
+        .then(|| {
+            let text = format!("acquired {} while {others:?} held it", hold.lock.name);
+            t.violation(Invariant::MutualExclusion, hold.granted, &text)
+        })
 }
 
-/// K2: tokens increase. Concurrent grants of a semaphore may reach their applications in any order.
+/// [`Invariant::FencingOrder`]: tokens increase. Concurrent grants of a semaphore may reach their
+/// applications in any order.
 fn stale_token(t: &Timeline<'_>, hold: &Hold<'_>, earlier: &[&Hold<'_>]) -> Option<Violation> {
     let precedes = |h: &Hold<'_>| hold.lock.permits == 1 || h.granted.at < hold.op.started.at;
     let other =
         earlier.iter().find(|h| h.token == hold.token || h.token > hold.token && precedes(h));
-    tally::checked("K2", 1);
+    tally::checked(Invariant::FencingOrder, 1);
     other.map(|other| {
         let text = format!("got token {} of {} after {}", hold.token, hold.lock.name, other.token);
-        t.violation("K2", hold.granted, &text)
+        t.violation(Invariant::FencingOrder, hold.granted, &text)
     })
 }
 
@@ -118,7 +121,8 @@ fn is_connected(t: &Timeline<'_>, from: Time, to: Time) -> bool {
     spans.all(|span| span.to + AFTERMATH < from || span.from > to)
 }
 
-/// K9: a holder keeps its lock while it shares its views with a quorum of voters that have the state.
+/// [`Invariant::LockRetention`]: a holder keeps its lock while it shares its views with a quorum of
+/// voters that have the state.
 fn needless_loss(t: &Timeline<'_>, hold: &Hold<'_>) -> Option<Violation> {
     let (by, to) = (hold.granted.by, hold.given_up);
     // Only the last lease period can have caused an expiry.
@@ -141,10 +145,10 @@ fn needless_loss(t: &Timeline<'_>, hold: &Hold<'_>) -> Option<Violation> {
     if steady < t.quorum(from..=to).1 || !is_connected(t, from, to) {
         return None;
     }
-    tally::checked("K9", 1);
+    tally::checked(Invariant::LockRetention, 1);
     let (event, why) = hold.lost.filter(|(_, why)| *why != LockLoss::Closed)?;
     let text = format!("lost {} ({why:?}) although {steady} voters had the state", hold.lock.name);
-    Some(t.violation("K9", event, &text))
+    Some(t.violation(Invariant::LockRetention, event, &text))
 }
 
 /// Returns whether both holders had the same single view with a voter from `from` to `to`, and no
@@ -162,7 +166,8 @@ fn are_together(t: &Timeline<'_>, holds: [&Hold<'_>; 2], from: Time, to: Time) -
         && t.faults.none_in(from, to)
 }
 
-/// K12: once the holders of a split brain share a view, no more than the permits remain.
+/// [`Invariant::LockReconciliation`]: once the holders of a split brain share a view, no more than
+/// the permits remain.
 fn unreconciled(t: &Timeline<'_>, hold: &Hold<'_>, rivals: &[&Hold<'_>]) -> Option<Violation> {
     let installed = t.views.get(&hold.granted.by)?.iter().map(|(at, _)| *at);
     let starts = installed.filter(|at| hold.covers(*at)).chain([hold.granted.at]);
@@ -173,14 +178,14 @@ fn unreconciled(t: &Timeline<'_>, hold: &Hold<'_>, rivals: &[&Hold<'_>]) -> Opti
         };
         let holders = rivals.iter().filter(remains).count();
         let holds = !hold.covers(to) || holders <= hold.lock.permits as usize;
-        tally::violates("K12", holds, None).then(|| {
+        tally::violates(Invariant::LockReconciliation, holds, None).then(|| {
             let text = format!("is one of {holders} holders of {} at {to}", hold.lock.name);
-            t.violation("K12", hold.granted, &text)
+            t.violation(Invariant::LockReconciliation, hold.granted, &text)
         })
     })
 }
 
-/// K12: a holder is not revoked in favour of one with a lower token.
+/// [`Invariant::LockReconciliation`]: a holder is not revoked in favour of one with a lower token.
 fn lower_token_won(t: &Timeline<'_>, hold: &Hold<'_>, rivals: &[&Hold<'_>]) -> Option<Violation> {
     let (lost, _) = hold.lost.filter(|(_, why)| *why == LockLoss::Revoked)?;
     let (from, to) = (lost.at, lost.at + RECONCILIATION);
@@ -190,9 +195,10 @@ fn lower_token_won(t: &Timeline<'_>, hold: &Hold<'_>, rivals: &[&Hold<'_>]) -> O
             && rival.covers(to)
             && are_together(t, [hold, rival], from, to)
     };
-    tally::checked("K12", 1);
+    tally::checked(Invariant::LockReconciliation, 1);
     rivals.iter().find(won).map(|winner| {
         let (name, theirs) = (hold.lock.name, winner.token);
-        t.violation("K12", lost, &format!("lost {name} with token {} to {theirs}", hold.token))
+        let text = format!("lost {name} with token {} to {theirs}", hold.token);
+        t.violation(Invariant::LockReconciliation, lost, &text)
     })
 }

@@ -1,4 +1,4 @@
-//! Checks STORE's locks, counters and maps (K1 to K4, K7 to K13).
+//! Checks STORE's locks, counters and maps.
 //!
 //! The checks assume that at most 2N − 1 voters run at a time under a quorum of N, and that wall
 //! clocks differ by less than one lease. They use only what applications were told, the faults that

@@ -4,6 +4,7 @@ use super::check;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
 use crate::network::Host;
+use crate::oracle::Invariant;
 use crate::oracle::fixtures::*;
 use crate::store::*;
 use rgroups_core::services::store::{Availability, CounterAction, Failure, LockLoss, Status};
@@ -68,110 +69,114 @@ fn come_to_rest(h: &mut History) {
     phase(h, Phase::AtRest);
 }
 
-fn violated(h: &History) -> Vec<&'static str> {
+fn violated(h: &History) -> Vec<Invariant> {
     names(&check(h, true))
 }
 
 #[test]
-fn two_lock_holders_violate_k1() {
+fn two_lock_holders_violate_mutual_exclusion() {
     let mut h = voters(2);
     run(&mut h, A, ACQUIRE, StoreReply::Token(1));
     assert!(violated(&h).is_empty());
     run(&mut h, B, ACQUIRE, StoreReply::Token(2));
-    assert_eq!(violated(&h), ["K1"]);
+    assert_eq!(violated(&h), [Invariant::MutualExclusion]);
 }
 
 #[test]
-fn lock_kept_after_its_lease_violates_k1() {
+fn lock_kept_after_its_lease_violates_mutual_exclusion() {
     let mut h = voters(2);
     run(&mut h, A, ACQUIRE, StoreReply::Token(1));
     wait(&mut h, SECOND * 100);
-    assert_eq!(violated(&h), ["K1"]);
+    assert_eq!(violated(&h), [Invariant::MutualExclusion]);
 }
 
 #[test]
-fn repeated_fencing_token_violates_k2() {
+fn repeated_fencing_token_violates_fencing_order() {
     let mut h = voters(2);
     let hold = run(&mut h, A, ACQUIRE, StoreReply::Token(1));
     tell(&mut h, A, StoreEvent::Released(hold));
     run(&mut h, B, ACQUIRE, StoreReply::Token(1));
-    assert_eq!(violated(&h), ["K2"]);
+    assert_eq!(violated(&h), [Invariant::FencingOrder]);
 }
 
 #[test]
-fn unavailable_lock_at_rest_violates_k3() {
+fn unavailable_lock_at_rest_violates_store_availability() {
     let mut h = voters(2);
     phase(&mut h, Phase::FinalRound);
     let op = start(&mut h, A, ACQUIRE);
     tell(&mut h, A, StoreEvent::Ended(op, Err(Failure::NotGranted)));
     phase(&mut h, Phase::AtRest);
-    assert_eq!(violated(&h), ["K3"]);
+    assert_eq!(violated(&h), [Invariant::StoreAvailability]);
 }
 
 #[test]
-fn late_lock_timeout_violates_k4() {
+fn late_lock_timeout_violates_store_deadline() {
     let mut h = voters(2);
     start(&mut h, A, ACQUIRE);
     wait(&mut h, SECOND * 2);
-    assert_eq!(violated(&h), ["K4"]);
+    assert_eq!(violated(&h), [Invariant::StoreDeadline]);
 }
 
 #[test]
-fn lost_increment_and_stale_read_violate_k7() {
+fn lost_increment_and_stale_read_violate_linearizability() {
     let mut h = voters(2);
     run(&mut h, A, ADD, StoreReply::Count(1));
     run(&mut h, B, ADD, StoreReply::Count(1));
-    assert_eq!(violated(&h), ["K7"]);
+    assert_eq!(violated(&h), [Invariant::Linearizability]);
     let mut h = voters(2);
     run(&mut h, A, PUT, StoreReply::Entry(true, None));
     run(&mut h, B, StoreRequest::Get(20), StoreReply::Entry(true, None));
-    assert_eq!(violated(&h), ["K7"]);
+    assert_eq!(violated(&h), [Invariant::Linearizability]);
 }
 
 #[test]
-fn avoidable_generation_violates_k8() {
-    for (emptied, expected) in [(&[B, C][..], &[][..]), (&[B], &["K8"])] {
+fn avoidable_generation_violates_store_survival() {
+    for (emptied, expected) in [(&[B, C][..], &[][..]), (&[B], &[Invariant::StoreSurvival])] {
         let mut h = voters(2);
         begin_generation(&mut h, emptied);
         assert_eq!(violated(&h), expected);
     }
     let mut h = voters(3);
     begin_generation(&mut h, &[B]);
-    assert_eq!(violated(&h), ["K8"], "absent voters were not awaited");
+    assert_eq!(violated(&h), [Invariant::StoreSurvival], "absent voters were not awaited");
 }
 
 #[test]
-fn lock_lost_without_a_fault_violates_k9() {
+fn lock_lost_without_a_fault_violates_lock_retention() {
     let mut h = voters(2);
     let hold = run(&mut h, A, ACQUIRE, StoreReply::Token(1));
     tell(&mut h, A, StoreEvent::LockLost(hold, LockLoss::Revoked));
-    assert_eq!(violated(&h), ["K9"]);
+    assert_eq!(violated(&h), [Invariant::LockRetention]);
 }
 
 #[test]
-fn different_replicas_violate_k10() {
+fn different_replicas_violate_watch_convergence() {
     let mut h = voters(2);
     come_to_rest(&mut h);
     let entries = [(1, Stored { writer: 1, version: 1 })].into();
     tell(&mut h, A, StoreEvent::Sampled(Watched { entries, leader: None }));
     tell(&mut h, B, StoreEvent::Sampled(Watched::default()));
-    assert_eq!(violated(&h), ["K10"]);
+    assert_eq!(violated(&h), [Invariant::WatchConvergence]);
 }
 
 #[test]
-fn write_in_a_minority_violates_k11() {
+fn write_in_a_minority_violates_quorum_required() {
     let mut h = voters(2);
     let (at, cut) = (now(&h), [(Host(0), Host(1)), (Host(0), Host(2))]);
     push_at(&mut h, at, None, EventKind::Partitioned(cut.into()));
     run(&mut h, B, ADD, StoreReply::Count(1));
     assert!(violated(&h).is_empty());
     run(&mut h, A, ADD, StoreReply::Count(2));
-    assert_eq!(violated(&h), ["K11"]);
+    assert_eq!(violated(&h), [Invariant::QuorumRequired]);
 }
 
 #[test]
-fn unresolved_split_brain_violates_k12() {
-    for (loser, expected) in [(Some(0), &[][..]), (Some(1), &["K12"]), (None, &["K12"])] {
+fn unresolved_split_brain_violates_lock_reconciliation() {
+    for (loser, expected) in [
+        (Some(0), &[][..]),
+        (Some(1), &[Invariant::LockReconciliation]),
+        (None, &[Invariant::LockReconciliation]),
+    ] {
         let mut h = voters(0);
         let holds =
             [(A, 1), (B, 2)].map(|(by, n)| (by, run(&mut h, by, ACQUIRE, StoreReply::Token(n))));
@@ -184,19 +189,19 @@ fn unresolved_split_brain_violates_k12() {
 }
 
 #[test]
-fn silent_state_loss_violates_k13() {
+fn silent_state_loss_violates_reported_loss() {
     let mut h = voters(2);
     begin_generation(&mut h, &[B, C]);
     report(&mut h, B, 2);
-    assert_eq!(violated(&h), ["K13"], "a new generation");
+    assert_eq!(violated(&h), [Invariant::ReportedLoss], "a new generation");
     let mut h = voters(2);
     run(&mut h, A, ADD, StoreReply::Count(1));
     begin_generation(&mut h, &[B, C]);
     run(&mut h, A, ADD, StoreReply::Count(1));
-    assert_eq!(violated(&h), ["K13"], "a reset counter");
+    assert_eq!(violated(&h), [Invariant::ReportedLoss], "a reset counter");
     let mut h = voters(0);
     run(&mut h, A, PUT, StoreReply::Entry(true, None));
     come_to_rest(&mut h);
     tell(&mut h, A, StoreEvent::Sampled(Watched::default()));
-    assert_eq!(violated(&h), ["K13"], "a discarded write");
+    assert_eq!(violated(&h), [Invariant::ReportedLoss], "a discarded write");
 }

@@ -2,8 +2,8 @@
 
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
-use crate::oracle::Violation;
 use crate::oracle::faults::{Faults, member_violation};
+use crate::oracle::{Invariant, Violation};
 use crate::store::{StoreCall, StoreEvent, StoreReply, StoreRequest, StoreSetup, Stored};
 use rgroups_core::services::store::Failure;
 use rgroups_core::{Time, View};
@@ -158,7 +158,12 @@ impl<'a> Timeline<'a> {
         (low as usize, high as usize)
     }
 
-    pub(super) fn violation(&self, id: &'static str, event: Event<'_>, text: &str) -> Violation {
-        member_violation(self.h, id, event.by, &format!("at {}: {text}", event.at))
+    pub(super) fn violation(
+        &self,
+        invariant: Invariant,
+        event: Event<'_>,
+        text: &str,
+    ) -> Violation {
+        member_violation(self.h, invariant, event.by, &format!("at {}: {text}", event.at))
     }
 }

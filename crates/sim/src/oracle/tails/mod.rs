@@ -1,20 +1,20 @@
-//! Checks tail repair (C11a): the survivors of a view change have delivered the same tail, or raise
+//! Checks tail repair: the survivors of a view change have delivered the same tail, or raise
 //! `FlushIncomplete`.
 //!
 //! Before they install the view, the survivors report which multicasts of the departed member they
 //! have, and repair the differences from the copies that they keep. Members that use NAKACK4 keep
 //! no copies, so they must raise the event for every removal.
 //!
-//! False alarms are checked too, as `C11a/event`: raising `FlushIncomplete` is a violation unless
-//! deliveries differed or a documented exemption applied. The statistics count every removal of a
-//! member as a case, with or without the event. The share of exempted cases therefore shows how
-//! often a false alarm would go unnoticed.
+//! False alarms are checked too, as [`Invariant::TailWarning`]: raising `FlushIncomplete` is a
+//! violation unless deliveries differed or a documented exemption applied. The statistics count
+//! every removal of a member as a case, with or without the event. The share of exempted cases
+//! therefore shows how often a false alarm would go unnoticed.
 //!
 //! A member's wait for the repair lasts from the trace step "frozen" until it installs the view.
 
 use super::faults::{FaultKind, Faults};
 use super::transfers::Transfers;
-use super::{Conditions, Exemption, Violation, tally};
+use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, HistoryEntry, MessageId};
 use crate::network::Host;
@@ -67,7 +67,7 @@ pub(super) const MIN_REPORT_WAIT: Duration = Duration::from_millis(750);
 /// The maximum time to re-establish connections after a fault has ended.
 const RECOVERY: Duration = Duration::from_secs(2);
 
-/// Checks that survivors agree on tails (C11a), for a stack without total order.
+/// Checks that survivors agree on tails, for a stack without total order.
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let run = TailChecker::of(h, false);
@@ -191,7 +191,7 @@ impl<'a> TailChecker<'a> {
         } else {
             None
         };
-        let violated = tally::violates("C11a", difference.is_none(), exemption);
+        let violated = tally::violates(Invariant::TailAgreement, difference.is_none(), exemption);
         let (m, deliverer, lacking_member) = difference.filter(|_| violated)?;
         let (deliverer, sender, lacking_member) =
             (h.name(deliverer), h.name(sender), h.name(lacking_member));
@@ -199,7 +199,7 @@ impl<'a> TailChecker<'a> {
         let text = format!(
             "before view {view}, {deliverer} delivered #{m} of {sender}, but {lacking_member} did not"
         );
-        Some(Violation::new("C11a", text))
+        Some(Violation::new(Invariant::TailAgreement, text))
     }
 
     /// Checks a `FlushIncomplete` that `incarnation` raised after a view because it discarded an
@@ -238,16 +238,12 @@ impl<'a> TailChecker<'a> {
             | EventKind::ObjectOpStarted(_) => true,
             _ => false,
         });
-        tally::violates(
-            "C11a/event",
-            holds,
-            may_be_hidden.then_some(Exemption::OrderedInSkippedView),
-        )
-        .then(|| {
+        let exemption = may_be_hidden.then_some(Exemption::OrderedInSkippedView);
+        tally::violates(Invariant::TailWarning, holds, exemption).then(|| {
             let (name, sender) = (h.name(incarnation), h.name(sender));
             let text =
                 format!("{name} raised FlushIncomplete for {sender}, but has all its messages");
-            Violation::new("C11a", text)
+            Violation::new(Invariant::TailAgreement, text)
         })
     }
 
@@ -319,10 +315,10 @@ impl<'a> TailChecker<'a> {
             FlushIncompleteEvent { at: h.entries[p.at].at, since: p.waited_since, of: removed };
         let incomplete = p.incomplete.as_ref().unwrap_or(&hypothetical);
         let holds = p.incomplete.is_none() || self.deliveries_differ(p, incomplete, peers);
-        tally::violates("C11a/event", holds, self.exemption(p, incomplete)).then(|| {
+        tally::violates(Invariant::TailWarning, holds, self.exemption(p, incomplete)).then(|| {
             let (name, view) = (h.name(p.incarnation), p.to.id.id);
             let text = format!("{name} raised FlushIncomplete before view {view} without cause");
-            Violation::new("C11a", text)
+            Violation::new(Invariant::TailAgreement, text)
         })
     }
 
@@ -489,12 +485,12 @@ impl<'a> TailChecker<'a> {
         let named = p.incomplete.as_ref().map_or(&[][..], |event| &event.of);
         let holds = removed.iter().all(|m| named.contains(m))
             && named.iter().all(|m| removed.contains(m) || self.merge_replaced_sequencer(p, *m));
-        tally::violates("C11a/event", holds, None).then(|| {
+        tally::violates(Invariant::TailWarning, holds, None).then(|| {
             let name = self.h.name(p.incarnation);
             let view = p.to.id.id;
             let text =
                 format!("{name} did not report exactly the members that view {view} removes");
-            Violation::new("C11a", text)
+            Violation::new(Invariant::TailAgreement, text)
         })
     }
 

@@ -40,8 +40,8 @@ fn survivors_with_the_same_messages_agree() {
 }
 
 #[test]
-fn different_tails_violate_c11a() {
-    assert_eq!(names(&after_a_departs(false, false, false)), ["C11a"]);
+fn different_tails_violate_tail_agreement() {
+    assert_eq!(names(&after_a_departs(false, false, false)), [Invariant::TailAgreement]);
 }
 
 /// A sends one message in a view of A and `others`, and departs. Only B delivers the message.
@@ -59,7 +59,7 @@ fn sent_in_view_with(others: &[Incarnation]) -> Vec<Violation> {
 
 #[test]
 fn message_sent_in_a_view_without_a_member_is_not_due() {
-    assert_eq!(names(&sent_in_view_with(&[B, C])), ["C11a"]);
+    assert_eq!(names(&sent_in_view_with(&[B, C])), [Invariant::TailAgreement]);
     assert!(sent_in_view_with(&[B]).is_empty());
 }
 
@@ -75,7 +75,7 @@ fn wait_for_view(h: &mut History, since: Time) {
 
 #[test]
 fn fault_justifies_flush_incomplete_only_after_timeout() {
-    assert_eq!(names(&after_a_departs(true, true, true)), ["C11a"]);
+    assert_eq!(names(&after_a_departs(true, true, true)), [Invariant::TailAgreement]);
 }
 
 #[test]
@@ -99,8 +99,8 @@ fn both_report_incomplete(happens: impl FnOnce(&mut History)) -> Vec<Violation> 
 }
 
 #[test]
-fn flush_incomplete_without_faults_violates_c11a() {
-    assert_eq!(names(&both_report_incomplete(|_| {})), ["C11a"]);
+fn flush_incomplete_without_faults_violates_tail_agreement() {
+    assert_eq!(names(&both_report_incomplete(|_| {})), [Invariant::TailAgreement]);
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn past_fault_does_not_justify_flush_incomplete() {
         push(h, C, EventKind::Paused(false));
         push(h, C, EventKind::ConsumptionRate(None));
     });
-    assert_eq!(names(&found), ["C11a"]);
+    assert_eq!(names(&found), [Invariant::TailAgreement]);
 }
 
 /// Removes B from a group without tail repair. The survivors, of which A is the coordinator, raise

@@ -1,8 +1,7 @@
 //! Tests of a pair of accounts on a lossy network.
 //!
-//! They check that credit stays within its bounds (E1) and is neither duplicated (E2) nor lost
-//! (E4), that receiver memory is bounded (E7), and that duplicate grants and requests have no
-//! effect (E9).
+//! They check that credit stays within its bounds and is neither duplicated nor lost, that receiver
+//! memory is bounded, and that duplicate grants and requests have no effect.
 
 use crate::protocols::flow::credits::{Account, AckState, CreditLimits};
 use crate::{Rng, Time};

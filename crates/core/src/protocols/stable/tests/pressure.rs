@@ -1,4 +1,4 @@
-//! The loss of STABLE messages blocks the senders instead of exhausting memory (behaviour B01).
+//! The loss of STABLE messages blocks the senders instead of exhausting memory.
 
 use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::protocols::reliable::{
@@ -16,7 +16,7 @@ const ROUND: u64 = 20_000;
 const CREDITS: u64 = 20_000;
 /// Maximum bytes of a member's own unstable multicasts.
 const OWN_LIMIT: u64 = 3 * ROUND + 2 * CREDITS;
-/// The upper bound on retained messages for three members, in bytes (invariant F1).
+/// The upper bound on retained messages for three members, in bytes.
 const CEILING: u64 = 4 * ROUND * 4 + CREDITS * 3;
 
 /// Returns a cluster of members 0, 1 and 2, with 0 as the coordinator.

@@ -1,4 +1,4 @@
-//! How joins, leaves, rejoins and merges create and position windows (R07, R08, R09).
+//! How joins, leaves, rejoins and merges create and position windows.
 
 use super::*;
 use crate::{MembershipEvent, StabilityEvent};

@@ -1,4 +1,4 @@
-//! Lost messages are recovered in time, after which traffic stops (R01, R05, S1-3, S1-4).
+//! Lost messages are recovered in time, after which traffic stops (S1-3, S1-4).
 //!
 //! The members of `group` have plain UUIDs, and so count as JGroups members.
 

@@ -1,4 +1,4 @@
-//! Exactly-once delivery on every path, with ordering only among regular messages (R04, R12, R19).
+//! Exactly-once delivery on every path, with ordering only among regular messages.
 
 use super::*;
 use crate::protocols::faults::{Discard, DiscardConfig};

@@ -1,4 +1,4 @@
-//! Members retain exactly the messages that are not stable (S0-21, S0-22, G1).
+//! Members retain exactly the messages that are not stable (S0-21, S0-22).
 
 use super::*;
 use crate::StabilityEvent;

@@ -1,4 +1,4 @@
-//! Opening, replacing and closing connections (R07, R17, R18, B04).
+//! Opening, replacing and closing connections.
 
 use super::*;
 

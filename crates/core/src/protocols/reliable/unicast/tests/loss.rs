@@ -1,5 +1,5 @@
 //! Recovery from the loss of first, middle and last messages, acknowledgements and requests, after
-//! which traffic stops (R01, R05).
+//! which traffic stops.
 
 use super::*;
 

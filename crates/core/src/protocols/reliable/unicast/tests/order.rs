@@ -1,5 +1,4 @@
-//! Exactly-once delivery, in order for regular messages and immediate for out-of-band ones (R04,
-//! C9).
+//! Exactly-once delivery, in order for regular messages and immediate for out-of-band ones.
 
 use super::*;
 
