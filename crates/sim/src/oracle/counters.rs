@@ -77,7 +77,9 @@ fn unavailable(h: &History, operations: &[CounterOperation<'_>]) -> Vec<Violatio
     let availability = Availability::of(h);
     let refused = operations.iter().filter_map(|operation| {
         let (_, result) = operation.ended?;
-        availability.violates(operation.begun, result.is_ok()).then_some((operation, result))
+        availability
+            .violates(Invariant::RpcExecution, operation.begun, result.is_ok())
+            .then_some((operation, result))
     });
     refused
         .map(|(operation, why)| {

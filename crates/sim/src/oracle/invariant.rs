@@ -219,6 +219,7 @@ invariants! {
     /// Only successful responses end an RPC early.
     RpcEarlyReturn = "rpc-early-return",
     /// An RPC executes at most once, only at its targets, and its response arrives.
+    /// After convergence, so does the response of a JGroups-compatible counter or map.
     RpcExecution = "rpc-execution",
     /// Without faults, a response arrives in time.
     RpcResponseTime = "rpc-execution/time",

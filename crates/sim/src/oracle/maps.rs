@@ -19,7 +19,11 @@ pub fn check(h: &History) -> Vec<Violation> {
                 started.insert(id, entry.at);
             }
             MapHistoryEvent::ChangeEnded(id, result) => {
-                if availability.violates(started[id], *result != MapChangeResult::Unanswered) {
+                if availability.violates(
+                    Invariant::RpcExecution,
+                    started[id],
+                    *result != MapChangeResult::Unanswered,
+                ) {
                     let text =
                         format!("{} failed to make change {id} after convergence", h.name(by));
                     found.push(Violation::new(Invariant::RpcExecution, text));

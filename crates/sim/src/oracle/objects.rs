@@ -48,9 +48,8 @@ impl Availability {
     }
 
     /// Returns whether the outcome of an operation that began at `begun` is a violation.
-    pub(super) fn violates(&self, begun: Time, succeeded: bool) -> bool {
-        self.since.is_some_and(|at| begun >= at)
-            && tally::violates(Invariant::RpcExecution, succeeded, None)
+    pub(super) fn violates(&self, invariant: Invariant, begun: Time, succeeded: bool) -> bool {
+        self.since.is_some_and(|at| begun >= at) && tally::violates(invariant, succeeded, None)
     }
 }
 
