@@ -52,7 +52,7 @@ fn nodes_with_equal_state_behave_identically() {
     assert!(compared > 1000, "{compared}");
 }
 
-/// Runs a search and returns the ids of the violated invariants.
+/// Runs a search and returns the violated invariants.
 #[cfg(feature = "mutants")]
 fn violated_invariants(scenario: &Scenario, limits: &Limits) -> Vec<Invariant> {
     let found = run_search(scenario, limits);

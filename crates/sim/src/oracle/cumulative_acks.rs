@@ -336,7 +336,7 @@ mod tests {
     #[test]
     fn ack_without_earlier_message_violates_cumulative_ack() {
         for flush in [false, true] {
-            assert_eq!(after(flush, |h, m| push(h, B, EventKind::Consumed(m))), [""; 0]);
+            assert_eq!(after(flush, |h, m| push(h, B, EventKind::Consumed(m))), []);
             assert_eq!(after(flush, |_, _| {}), [Invariant::CumulativeAck]);
         }
     }

@@ -284,14 +284,14 @@ mod tests {
 
     #[test]
     fn state_covers_only_the_multicasts_it_contains() {
-        assert_eq!(violations(true, true, false), [""; 0]);
+        assert_eq!(violations(true, true, false), []);
         assert_eq!(violations(false, true, false), [Invariant::FirstDelivery]);
         assert_eq!(violations(false, true, true), [Invariant::FirstDelivery]);
     }
 
     #[test]
     fn message_missed_by_provider_must_be_reported() {
-        assert_eq!(violations(false, false, true), [""; 0]);
+        assert_eq!(violations(false, false, true), []);
         assert_eq!(violations(false, false, false), [Invariant::FirstDelivery]);
     }
 

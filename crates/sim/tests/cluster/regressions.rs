@@ -14,7 +14,7 @@ const KNOWN_FAILING: &[(&str, Invariant)] =
 #[test]
 fn saved_scenarios_pass_unless_known_to_fail() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/regressions");
-    let mut failing = BTreeSet::new();
+    let mut failing: BTreeSet<(String, Invariant)> = BTreeSet::new();
     let mut details = String::new();
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
