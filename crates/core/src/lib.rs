@@ -42,10 +42,9 @@ pub use types::rng::Rng;
 pub use types::send::SendRefusal;
 pub use types::suspicion::{Evidence, Suspicion};
 pub use types::time::Time;
-pub use types::token::{
-    Consumed, Disposition, OpId, Pool, Receipt, RsvpTag, SendToken, SyncLevel, Withdrawal,
-};
+pub use types::token::{Consumed, Disposition, OpId, Pool, Receipt, SendToken, Withdrawal};
 pub use types::view::{View, ViewId};
+pub use wire::envelope::SyncLevel;
 
 pub use core::time::Duration;
 pub use stack::context::Cx;

@@ -21,7 +21,7 @@ crate::tests![
     suspicion_alone_does_not_end_the_wait => "S1-7", "S4-8";
     close_ends_the_wait_and_lists_missing_members => "S1-8", "S4-8";
     duplicate_acknowledgements_are_harmless => "S1-9", "S4-8";
-    ids_in_use_stay_below_half_of_the_space => "S1-9";
+    many_outstanding_sends_keep_distinct_ids => "S1-9";
     each_sync_send_has_its_own_timeout => "S1-10", "S4-8", "S4-9";
 ];
 
@@ -210,10 +210,9 @@ fn duplicate_acknowledgements_are_harmless() {
     assert_eq!(gauge(&c, "A", "RSVP", "pending_rsvp_requests"), 0);
 }
 
-/// With RSVP_NB the sender does not wait, but each message's RSVP request id stays in use until all
-/// members have acknowledged the message. At most half of the 14-bit id space may be in use;
-/// further messages wait in the admission layer.
-fn ids_in_use_stay_below_half_of_the_space() {
+/// With RSVP_NB the sender does not wait. Ids have 64 bits, so the sends never use half of them, and
+/// each is completed by its own acknowledgements.
+fn many_outstanding_sends_keep_distinct_ids() {
     let total = crate::workload_size(9_000, 70_000, "messages");
     let mut c = group_of(2, 28, StackPlan::udp().with("RSVP", "timeout", "1000000"));
     set_consumer_stopped(&mut c, "B", true);
@@ -228,12 +227,12 @@ fn ids_in_use_stay_below_half_of_the_space() {
     }
     c.run_for(SECOND);
     let pending = gauge(&c, "A", "RSVP", "pending_rsvp_requests");
-    assert_eq!(pending, 0x2000, "half of 14 bits");
-    assert_eq!(gauge(&c, "A", "ADMISSION", "waiting_messages"), total - 0x2000);
+    assert_eq!(pending, total);
+    assert_eq!(gauge(&c, "A", "ADMISSION", "waiting_messages"), 0);
     set_consumer_stopped(&mut c, "B", false);
     let done = |c: &Cluster| gauge(c, "A", "RSVP", "pending_rsvp_requests") == 0;
     assert!(c.run_until(SECOND * 60, done));
-    assert_eq!(gauge(&c, "A", "ADMISSION", "waiting_messages"), 0);
+    assert_eq!(gauge(&c, "A", "RSVP", "syncs_complete"), total);
 }
 
 fn each_sync_send_has_its_own_timeout() {

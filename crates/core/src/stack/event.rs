@@ -234,12 +234,13 @@ pub enum AckEvent {
     /// missed.
     Unacknowledged(Vec<Uuid>),
     /// Up, from the reliable layers: a message that requests an acknowledgement is in the window,
-    /// with all its fragments. Earlier messages may still be missing.
+    /// with all its fragments. Earlier messages may still be missing. Emitted only for the level
+    /// `OnReceive` and for this member's own multicasts.
     SyncArrived {
         /// Its sender.
         from: Uuid,
-        /// The id in the RSVP header.
-        id: i16,
+        /// The id of the send.
+        id: u64,
     },
     /// Up, from a layer above the reliable layers: it has dropped a reliable message, which will
     /// not be retransmitted.
@@ -257,8 +258,8 @@ pub enum AckEvent {
     /// Down, from RSVP: retransmits a synchronous send to the members whose acknowledgement is
     /// overdue.
     RepeatSync {
-        /// The id in the RSVP header.
-        id: i16,
+        /// The id of the send.
+        id: u64,
         /// The members that have not acknowledged.
         to: Vec<Uuid>,
     },
@@ -274,8 +275,8 @@ pub enum AckEvent {
     /// this member and all earlier messages have arrived. RSVP can use this in place of an RSVP
     /// acknowledgement that it has not received.
     SyncCovered {
-        /// The id in the RSVP header.
-        id: i16,
+        /// The id of the send.
+        id: u64,
         /// The member at which they arrived; `None` means every member of the view.
         by: Option<Uuid>,
     },

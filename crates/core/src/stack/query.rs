@@ -116,10 +116,9 @@ pub enum Query<'a> {
     /// The number of bytes buffered for fragmented messages of the given sender that are not
     /// completely received yet (fragmentation).
     Reassembling(Uuid, &'a Reply<u64>),
-    /// The number of this member's synchronous sends that still wait for acknowledgements (RSVP).
-    /// Admission uses it to limit the number of such sends. No reply means that the stack has no
-    /// RSVP layer.
-    PendingSyncSends(&'a Reply<u64>),
+    /// The members that block further synchronous sends to subsets, because too many copies of earlier
+    /// ones wait for credit (RSVP). No reply means that such sends may proceed.
+    SubsetBlockers(&'a Reply<Vec<Uuid>>),
     /// How many more bytes of unicasts can be buffered for a sender that is not in the view (GMS).
     ///
     /// GMS holds such unicasts until a view includes their sender, up to a limit per sender and a
@@ -241,7 +240,8 @@ pub enum Query<'a> {
     SendTimeout(Pool, &'a Reply<Duration>),
     /// The longest time until a silent member is suspected (FD_ALL3).
     SuspicionDelay(&'a Reply<Duration>),
-    /// The level and timeout that apply to a message flagged `RSVP` (RSVP).
+    /// The level and timeout that apply to a message flagged `RSVP` (RSVP). No reply means that the
+    /// stack has no RSVP layer.
     SyncDefaults(&'a Reply<(SyncLevel, Duration)>),
     /// The leader and term of the named election according to the local replica, or `None` if it has
     /// no leader. There is no reply unless the replica is current (STORE).

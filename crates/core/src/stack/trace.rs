@@ -181,7 +181,7 @@ pub enum Trace {
         /// The member that acknowledged.
         by: Uuid,
         /// The RSVP id of the send.
-        id: i16,
+        id: u64,
     },
     /// A merge step.
     Merge {

@@ -86,7 +86,7 @@ impl Cluster {
     }
 
     /// Like [`Cluster::over`], and adds the layers from `middle` above flow control.
-    fn with_layers(
+    pub(crate) fn with_layers(
         below: &dyn Fn() -> Vec<Box<dyn Protocol>>,
         middle: &dyn Fn() -> Vec<Box<dyn Protocol>>,
         ids: Vec<Uuid>,

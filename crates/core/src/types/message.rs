@@ -138,13 +138,13 @@ pub fn receipt_request_header() -> Header {
 
 /// Returns whether `m` is a [receipt request](receipt_request_header).
 pub(crate) fn is_receipt_request(m: &wire::Message) -> bool {
-    m.headers.get(ProtId::GMS).is_some() && m.headers.get(ProtId::RSVP).is_some()
+    m.headers.get(ProtId::GMS).is_some() && m.headers.ack_request().is_some()
 }
 
 /// Returns whether `m` is a message of the membership protocol. A receipt request is not: it must
 /// keep its place among the application's messages.
 pub(crate) fn is_membership_message(m: &wire::Message) -> bool {
-    m.headers.get(ProtId::GMS).is_some() && m.headers.get(ProtId::RSVP).is_none()
+    m.headers.get(ProtId::GMS).is_some() && m.headers.ack_request().is_none()
 }
 
 /// The fork stack of topic messages. Their fork channel is the name of the topic.

@@ -85,26 +85,6 @@ pub enum Pool {
     Ordered,
 }
 
-/// The point at which a member acknowledges a synchronous send.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum SyncLevel {
-    /// The message is in the member's receive window. Earlier messages may still be missing.
-    OnReceive,
-    /// The member has received the message and all earlier multicasts and unicasts that the sender
-    /// addressed to it. This also applies to out-of-band messages.
-    OnContiguous,
-    /// The application has consumed the message and all earlier messages of its sender.
-    #[default]
-    OnDeliver,
-}
-
-/// Identifies a synchronous send to acknowledge when a message is consumed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RsvpTag {
-    /// The id in the RSVP header.
-    pub id: i16,
-}
-
 /// The credit and acknowledgement that are due when a received message is consumed.
 ///
 /// Flow control and RSVP fill it in on the way up. The consumer of the message sums receipts into a
@@ -117,8 +97,8 @@ pub struct Receipt {
     pub epoch: u32,
     /// The credit to return, in bytes.
     pub bytes: u32,
-    /// A synchronous send to acknowledge.
-    pub rsvp: Option<RsvpTag>,
+    /// Whether a synchronous send waits for the consumption.
+    pub rsvp: bool,
     /// The id of the counter with which RSVP tracks the message until it is consumed, so that it
     /// can acknowledge synchronous sends that follow it; 0 if there is none.
     pub segment_id: u32,
@@ -157,8 +137,8 @@ pub struct Consumed {
     pub bytes: u64,
     /// Messages consumed.
     pub messages: u32,
-    /// A synchronous send to acknowledge.
-    pub rsvp: Option<RsvpTag>,
+    /// Whether a synchronous send waits for the consumption.
+    pub rsvp: bool,
     /// The id of the counter with which RSVP tracks the unconsumed messages, copied from
     /// [`Receipt::segment_id`]; 0 if there is none.
     pub segment_id: u32,
@@ -190,7 +170,7 @@ impl Consumed {
     pub fn absorb(&mut self, other: &Consumed) -> bool {
         let account = |c: &Consumed| (c.from, c.pool, c.epoch, c.segment_id, c.disposition);
         let same = account(self) == account(other);
-        if !same || other.rsvp.is_some() || other.reassembled.is_some() {
+        if !same || other.rsvp || other.reassembled.is_some() {
             return false;
         }
         self.bytes += other.bytes;

@@ -321,7 +321,7 @@ impl Events {
         let mut awaited = false;
         self.has_read |= self.last.take().is_some();
         for c in self.held.drain(..) {
-            awaited |= c.rsvp.is_some() || c.reassembled.is_some();
+            awaited |= c.rsvp || c.reassembled.is_some();
             if !self.unreported.iter_mut().rev().take(8).any(|o| o.absorb(&c)) {
                 self.unreported.push(c);
             }
@@ -503,7 +503,7 @@ mod tests {
     use crate::driver::shared::{ChannelStatus, Shared};
     use crate::driver::subscriptions::Subscriptions;
     use crate::watch::Watch;
-    use rgroups_core::{Pool, Receipt, RsvpTag, wire};
+    use rgroups_core::{Pool, Receipt, wire};
 
     const FROM: Uuid = Uuid::new(1, 1);
 
@@ -538,11 +538,10 @@ mod tests {
         Events::new(Arc::new(Owner { shared: Arc::new(shared) }))
     }
 
-    fn deliver(events: &Events, rsvp: &[Option<i16>]) {
-        let message = |id: &Option<i16>| {
+    fn deliver(events: &Events, rsvp: &[bool]) {
+        let message = |&rsvp: &bool| {
             let body = wire::Body::bytes(vec![0u8; 200]);
             let mut m = rgroups_core::Message::from(wire::Message::multicast(body));
-            let rsvp = id.map(|id| RsvpTag { id });
             m.receipt = Receipt { pool: Pool::Multicast, bytes: 200, rsvp, ..Receipt::default() };
             m
         };
@@ -565,12 +564,12 @@ mod tests {
     #[test]
     fn sync_send_within_a_batch_is_acknowledged_with_it() {
         let mut events = events(64_000);
-        deliver(&events, &[None, Some(7), None, None]);
+        deliver(&events, &[false, true, false, false]);
         let mut batch = Vec::new();
         assert_eq!(crate::block_on(events.next_batch(&mut batch, 3)), 3);
         assert!(reported(&events).is_empty(), "nothing is consumed yet");
         assert!(events.try_next().is_some());
-        let acknowledged = |c: &Consumed| c.rsvp == Some(RsvpTag { id: 7 });
+        let acknowledged = |c: &Consumed| c.rsvp;
         assert!(reported(&events).iter().any(acknowledged));
     }
 
@@ -599,7 +598,7 @@ mod tests {
     #[test]
     fn slow_reader_returns_credit_incrementally() {
         let mut events = events(400);
-        deliver(&events, &[None; 5]);
+        deliver(&events, &[false; 5]);
         let mut returned = Vec::new();
         for _ in 0..5 {
             assert!(events.try_next().is_some());

@@ -109,10 +109,8 @@ fn idle_total_order_group_accepts_any_size_at_once() {
     }
 }
 
-/// RSVP allows only 8,192 outstanding request ids. Sending more unacknowledged RSVP messages than
-/// that must not lose any of them.
 #[test]
-fn exhausting_rsvp_ids_loses_no_message() {
+fn many_unacknowledged_sends_lose_no_message() {
     const COUNT: u32 = 20_000;
     let mut members = cluster(&config(Kind::InProcess), 2);
     let (ch, to) = (members[0].ch.clone(), members[1].ch.address());

@@ -293,7 +293,7 @@ pub enum EventKind {
     ConnectedTo(Vec<Incarnation>),
     /// Sample at rest: the members for which the stack keeps an address or a window.
     KnownPeers(Vec<Uuid>),
-    /// Sample at rest: unfinished joins, leaves, suspicions and merges, and RSVP ids in use.
+    /// Sample at rest: unfinished joins, leaves, suspicions and merges, and synchronous sends.
     RequestsPending(u64),
     /// Sample at rest: sends that were neither admitted nor refused.
     SendsPending(u64),

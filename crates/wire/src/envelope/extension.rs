@@ -1,6 +1,7 @@
 //! The contents of an envelope.
 
 use super::repair::{Commit, Report};
+use super::rsvp::{AckProbe, AckRequest, AckResult, FlushStep};
 use crate::Uuid;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -133,6 +134,36 @@ pub enum Extension {
     StateContents(Box<StateContents>),
     /// On a STATE_RSP: the highest SEQUENCER seqno of each author that the state contains.
     StateOrdered(Vec<(Uuid, i64)>),
+    /// On an application message: the sender waits for an [`Ack`](Self::Ack).
+    AckRequest(AckRequest),
+    /// Answers [`AckRequest`](Self::AckRequest) or [`AckProbe`](Self::AckProbe).
+    Ack {
+        /// The id of the send.
+        id: u64,
+        /// What has become of the message.
+        result: AckResult,
+    },
+    /// Asks whether the receiver has missed a synchronous multicast.
+    AckProbe(AckProbe),
+    /// On an ordered synchronous multicast: the acknowledgement also covers unordered ones.
+    CoversUnordered {
+        /// The sender's last seqno.
+        seqno: i64,
+    },
+    /// On an unordered synchronous multicast: the acknowledgement also covers ordered ones.
+    CoversOrdered {
+        /// The number of the sender's view, which identifies the sequencer.
+        view: u64,
+        /// The sequencer's seqno up to which the sender has delivered.
+        seqno: i64,
+    },
+    /// A message of a flush.
+    Flush {
+        /// The number that the caller gave the flush.
+        number: u64,
+        /// The request or reply.
+        step: Box<FlushStep>,
+    },
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]
     Unreadable(Box<[u8]>),

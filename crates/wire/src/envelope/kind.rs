@@ -67,6 +67,12 @@ impl Extension {
             Self::StateReassembling(..) => annotation("StateReassembling", ProtId::STATE),
             Self::StateContents(..) => annotation("StateContents", ProtId::STATE),
             Self::StateOrdered(..) => annotation("StateOrdered", ProtId::STATE),
+            Self::AckRequest(..) => annotation("AckRequest", ProtId::RSVP),
+            Self::Ack { .. } => control("Ack", ProtId::RSVP),
+            Self::AckProbe(..) => control("AckProbe", ProtId::RSVP),
+            Self::CoversUnordered { .. } => annotation("CoversUnordered", ProtId::RSVP),
+            Self::CoversOrdered { .. } => annotation("CoversOrdered", ProtId::RSVP),
+            Self::Flush { .. } => control("Flush", ProtId::RSVP),
             Self::Unreadable(..) => control("Unreadable", ProtId::ENVELOPE),
         }
     }

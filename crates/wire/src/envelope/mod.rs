@@ -17,9 +17,13 @@ mod extension;
 mod kind;
 pub mod ranges;
 pub mod repair;
+mod rsvp;
 
 pub use extension::{Extension, StateContents, ViewRef};
 pub use kind::{Kind, Role};
+pub use rsvp::{
+    AckProbe, AckRequest, AckResult, ConsumptionStatus, FlushStep, StreamSeqnos, SyncLevel,
+};
 
 use crate::{Decode, DecodeErrorKind, Decoded, Encode, Reader, Writer};
 use alloc::boxed::Box;

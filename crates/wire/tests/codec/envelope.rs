@@ -2,7 +2,10 @@
 
 use crate::common::unhex;
 use rgroups_wire::envelope::repair::{Commit, DeliverySet, Report, SenderState, WindowSummary};
-use rgroups_wire::envelope::{StateContents, VERSION, ViewRef};
+use rgroups_wire::envelope::{
+    AckProbe, AckRequest, AckResult, ConsumptionStatus, FlushStep, StateContents, StreamSeqnos,
+    SyncLevel, VERSION, ViewRef,
+};
 use rgroups_wire::header::EncryptHeader;
 use rgroups_wire::{Body, Decode, Encode, Extension, Message, Uuid, fuzzing};
 
@@ -11,6 +14,10 @@ const VIEW: ViewRef = ViewRef { creator: MEMBER, id: 7 };
 
 /// One value of each kind, in order, with its encoding after the version. `M` is [`MEMBER`].
 fn vectors() -> Vec<(Extension, &'static str)> {
+    let request = |level| Extension::AckRequest(AckRequest { id: 1 << 32, level });
+    let flush = |step| Extension::Flush { number: 5, step: Box::new(step) };
+    let seqnos = StreamSeqnos { view: 7, streams: vec![(MEMBER, 9)] };
+    let status = ConsumptionStatus { failures: 2, not_receiving: true, incomplete: false };
     vec![
         (Extension::LeaderRequest { round: 5, election: "db".into() }, "00 05 02 6462"),
         (
@@ -46,6 +53,24 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (Extension::StateReassembling(vec![(MEMBER, 9)]), "19 01 M 12"),
         (Extension::StateContents(Box::new(contents())), "1a 01 M 12 01 M 00 08"),
         (Extension::StateOrdered(vec![(MEMBER, 9)]), "1b 01 M 12"),
+        (request(SyncLevel::OnReceive), "1c 8080808010 00"),
+        (request(SyncLevel::OnContiguous), "1c 8080808010 01"),
+        (request(SyncLevel::OnDeliver), "1c 8080808010 02"),
+        (Extension::Ack { id: 5, result: AckResult::Acknowledged }, "1d 05 00"),
+        (Extension::Ack { id: 5, result: AckResult::Received }, "1d 05 01"),
+        (Extension::Ack { id: 5, result: AckResult::NotReceiving }, "1d 05 02"),
+        (Extension::Ack { id: 5, result: AckResult::Failed }, "1d 05 03"),
+        (Extension::Ack { id: 5, result: AckResult::Missed }, "1d 05 04"),
+        (
+            Extension::AckProbe(AckProbe { id: 5, view: 7, own_stream: true, seqno: 9 }),
+            "1e 05 07 01 12",
+        ),
+        (Extension::CoversUnordered { seqno: 9 }, "1f 12"),
+        (Extension::CoversOrdered { view: 7, seqno: 9 }, "20 07 12"),
+        (flush(FlushStep::RequestSeqnos), "21 05 00"),
+        (flush(FlushStep::LastSeqnos(seqnos.clone())), "21 05 01 07 01 M 12"),
+        (flush(FlushStep::AwaitTarget(seqnos)), "21 05 02 07 01 M 12"),
+        (flush(FlushStep::TargetReached(status)), "21 05 03 02 01 00"),
     ]
 }
 

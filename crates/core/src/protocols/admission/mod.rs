@@ -13,7 +13,6 @@ pub use allowance::ALLOWANCE as NO_FC_ALLOWANCE;
 pub use lingering::LONGEST_LINGER;
 
 use crate::protocols::reliable::MIN_MESSAGE_COST;
-use crate::protocols::rsvp::MAX_OUTSTANDING;
 use crate::stack::app;
 use crate::stack::app::{StateEnd, StateFailure};
 use crate::stack::query::SendCapacity;
@@ -185,7 +184,7 @@ impl Admission {
             msg.flags -= Flags::NO_RELIABILITY;
         } else if msg.has(Flags::NO_RELIABILITY) {
             // An unreliable message requests no acknowledgements. If it were lost, none would
-            // arrive, and its RSVP id would never be released.
+            // arrive.
             msg.flags -= Flags::RSVP_NB;
         }
         if let (Some(op), Some(at)) = (send.op, deadline) {
@@ -288,7 +287,7 @@ impl Admission {
             return Some(refusal);
         }
         let no_rsvp =
-            send.sync.is_some() && cx.ask_below(|reply| Query::PendingSyncSends(reply)).is_none();
+            send.sync.is_some() && cx.ask_below(|reply| Query::SyncDefaults(reply)).is_none();
         no_rsvp.then_some(SendRefusal::NoRsvp)
     }
 
@@ -313,7 +312,7 @@ impl Admission {
     #[cold]
     fn flush(&mut self, op: OpId, timeout: Option<Duration>, cx: &mut Cx<'_>) {
         self.operations.insert(op, PendingLocation::Below);
-        let why = match cx.ask_below(|reply| Query::PendingSyncSends(reply)) {
+        let why = match cx.ask_below(|reply| Query::SyncDefaults(reply)) {
             _ if self.state != State::Open => SendRefusal::Closed,
             None => SendRefusal::NoRsvp,
             Some(_) => {
@@ -370,10 +369,6 @@ impl Admission {
         // they report does not reflect them yet. Count the bytes and messages passed down here.
         let (mut bytes, mut messages) = (0u64, 0u64);
         let mut paths: Vec<Path> = Vec::new();
-        let mut free_rsvp_ids = match cx.ask_below(|reply| Query::PendingSyncSends(reply)) {
-            Some(open) => (MAX_OUTSTANDING as u64).saturating_sub(open),
-            _ => u64::MAX,
-        };
         for key in self.waiting.keys().copied().collect::<Vec<_>>() {
             let Some(mut queue) = self.waiting.remove(&key) else { continue };
             let mut capacity = self.capacity(key, queue.front().map_or(0, |w| w.bytes), cx);
@@ -384,7 +379,6 @@ impl Admission {
             }
             let mut open = capacity.queue_open;
             while open
-                && free_rsvp_ids > 0
                 && let Some(next) = queue.front()
                 && blocked_by_earlier(&self.waiting, &next.msg).is_none()
             {
@@ -402,8 +396,6 @@ impl Admission {
                 self.count -= 1;
                 bytes = bytes.saturating_add(w.bytes);
                 messages += 1;
-                free_rsvp_ids -=
-                    u64::from(w.msg.sync.is_some() || w.msg.has(Flags::RSVP | Flags::RSVP_NB));
                 open = bytes < capacity.free_bytes && messages < capacity.free_messages;
                 self.pass_down(w.msg, messages > 1, cx);
                 start_head_wait(&mut queue, cx.now);

@@ -5,7 +5,6 @@
 //! each addressee. A synchronous message whose acknowledgement also confirms earlier messages must
 //! not overtake them.
 
-use crate::protocols::rsvp::MAX_OUTSTANDING;
 use crate::protocols::stable::stability_blockers;
 use crate::stack::query::SendCapacity;
 use crate::stack::queued::{Filter, Path, Paths};
@@ -151,11 +150,10 @@ pub(super) fn capacity(
         Destination::All => query_capacity(None),
         Destination::One(member) => query_capacity(Some(member)),
         // Each copy waits below for its own credit, so that a slow member blocks no other. The
-        // message waits here only while RSVP has no free id.
-        Destination::Subset => match cx.ask_below(|reply| Query::PendingSyncSends(reply)) {
-            Some(open) if open >= MAX_OUTSTANDING as u64 => query_capacity(None),
-            _ => None,
-        },
+        // message waits here only while too many copies do.
+        Destination::Subset => cx
+            .ask_below(|reply| Query::SubsetBlockers(reply))
+            .map(|limited_by| SendCapacity { limited_by, ..SendCapacity::default() }),
     };
     let mut capacity = match replied {
         Some(capacity) => capacity,

@@ -17,7 +17,7 @@ pub struct ProtocolNames(Vec<ProtId>);
 impl ProtocolNames {
     /// Returns whether `m` has a header of any of these protocols.
     fn any(&self, m: &Message) -> bool {
-        self.0.iter().any(|id| m.headers.get(*id).is_some())
+        m.headers.by_owner().any(|(id, _)| self.0.contains(&id))
     }
 }
 

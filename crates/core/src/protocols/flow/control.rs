@@ -591,7 +591,7 @@ fn trace_admitted(msg: &Message, cx: &mut Cx<'_>) {
             to: msg.dest.as_ref().and_then(crate::wire::Address::uuid),
             loopback: !msg.hints.contains(Hints::DONT_LOOPBACK),
             bytes: msg.length() as u64,
-            headers: msg.headers.iter().map(|(id, _)| id).collect(),
+            headers: msg.headers.by_owner().map(|(id, _)| id).collect(),
             fragment_of: fragment_of(msg).map(|(id, _)| id),
         })
     });

@@ -114,6 +114,7 @@ fn is_encodable(m: &wire::Message) -> bool {
     let is_simple = |header: &Header| match header {
         Header::NakAck(NakAckHeader::Msg(_))
         | Header::Unicast(UnicastHeader::Data { .. })
+        | Header::Envelope(wire::Extension::AckRequest(_) | wire::Extension::Ack { .. })
         | Header::Rsvp(_) => true,
         Header::Correlator(h) => {
             h.excluded.as_ref().is_none_or(|list| list.len() <= 4 && list.iter().all(is_uuid))

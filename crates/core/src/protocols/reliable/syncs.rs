@@ -3,10 +3,9 @@
 //! The receiver detects when a synchronous message is completely in its window. The sender records
 //! the sequence numbers of its synchronous messages. A fragmented message is complete when all its
 //! fragments are, and only the first fragment carries the RSVP id.
-//!
-//! [synchronous sends]: crate::protocols::rsvp
 
 use crate::wire;
+use crate::wire::envelope::AckRequest;
 use crate::wire::header::{FragHeader, RsvpKind, UnicastHeader};
 use crate::wire::{Flags, Header, ProtId};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -16,24 +15,28 @@ use alloc::vec::Vec;
 /// acknowledged on delivery instead.
 const MAX_PARTIAL: usize = 64;
 
-/// The RSVP id and fragment header of a message or fragment that requests an acknowledgement.
+/// The request and fragment header of a message or fragment that requests an acknowledgement.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SyncHeaders {
-    id: Option<i16>,
+    request: Option<AckRequest>,
     fragment: Option<FragHeader>,
 }
 
-/// Returns the RSVP id and fragment header of `m`, if it belongs to a synchronous send.
+/// Returns the request and fragment header of `m`, if it belongs to a synchronous send.
 pub(super) fn sync_headers(m: &wire::Message) -> Option<SyncHeaders> {
     if !m.flags.intersects(Flags::RSVP | Flags::RSVP_NB) {
         return None;
     }
-    let id = match m.headers.get(ProtId::RSVP) {
-        Some(Header::Rsvp(h)) if h.kind == RsvpKind::Request => Some(h.id),
-        _ => None,
-    };
+    let request = m.headers.ack_request();
     let fragment = m.headers.fragment();
-    (id.is_some() || fragment.is_some()).then_some(SyncHeaders { id, fragment })
+    if request.is_some() || fragment.is_some() {
+        return Some(SyncHeaders { request, fragment });
+    }
+    // The request of a JGroups member has no level, but its sender waits too.
+    match m.headers.get(ProtId::RSVP)? {
+        Header::Rsvp(h) if h.kind == RsvpKind::Request => Some(SyncHeaders { request, fragment }),
+        _ => None,
+    }
 }
 
 /// The partly received fragmented synchronous messages of one sender.
@@ -49,22 +52,22 @@ struct PartialMessage {
     /// The indices of the received fragments. A fragment can arrive twice, under different
     /// sequence numbers.
     received: BTreeSet<i32>,
-    /// The RSVP id, known once the first fragment has arrived.
-    id: Option<i16>,
+    /// The request, known once the first fragment has arrived.
+    request: Option<AckRequest>,
 }
 
 impl SyncArrivalTracker {
-    /// Records that the window accepted a message with these headers. Returns the RSVP id once the
+    /// Records that the window accepted a message with these headers. Returns the request once the
     /// message is complete.
-    pub(super) fn note(&mut self, sync_headers: SyncHeaders) -> Option<i16> {
+    pub(super) fn note(&mut self, sync_headers: SyncHeaders) -> Option<AckRequest> {
         let Some(FragHeader { id: fragment, frag, total, .. }) = sync_headers.fragment else {
-            return sync_headers.id;
+            return sync_headers.request;
         };
         let part = self.open.entry(fragment).or_default();
         part.received.insert(frag);
-        part.id = part.id.or(sync_headers.id);
+        part.request = part.request.or(sync_headers.request);
         if part.received.len() as i64 >= i64::from(total) {
-            return self.open.remove(&fragment)?.id;
+            return self.open.remove(&fragment)?.request;
         }
         if self.open.len() > MAX_PARTIAL {
             self.open.pop_first();
@@ -83,16 +86,16 @@ pub(super) struct SeqnoRange {
 /// The unacknowledged synchronous messages of one send window, by RSVP id.
 #[derive(Debug, Default)]
 pub(super) struct SentSyncMessages {
-    sent: BTreeMap<i16, SeqnoRange>,
+    sent: BTreeMap<u64, SeqnoRange>,
     /// The RSVP id and number of unsent fragments of each partly sent message, by fragmentation id.
-    fragmented: BTreeMap<i64, (i16, i32)>,
+    fragmented: BTreeMap<i64, (u64, i32)>,
 }
 
 impl SentSyncMessages {
     /// Records that `m` was assigned `seqno`.
     pub(super) fn note(&mut self, m: &wire::Message, seqno: i64) {
         let Some(sync_headers) = sync_headers(m) else { return };
-        if let Some(id) = sync_headers.id {
+        if let Some(AckRequest { id, .. }) = sync_headers.request {
             self.sent.insert(id, SeqnoRange { first: seqno, last: seqno });
             if let Some(FragHeader { id: fragment, total, .. }) = sync_headers.fragment {
                 self.fragmented.insert(fragment, (id, total - 1));
@@ -112,22 +115,22 @@ impl SentSyncMessages {
 
     /// Returns the sequence numbers of message `id`, if it is completely sent and not yet
     /// removed by [`SentSyncMessages::take_acknowledged`].
-    pub(super) fn seqnos(&self, id: i16) -> Option<SeqnoRange> {
+    pub(super) fn seqnos(&self, id: u64) -> Option<SeqnoRange> {
         self.sent.get(&id).filter(|_| self.is_fully_sent(id)).copied()
     }
 
     /// Returns whether all fragments of message `id` have been sent.
-    fn is_fully_sent(&self, id: i16) -> bool {
+    fn is_fully_sent(&self, id: u64) -> bool {
         !self.fragmented.values().any(|(open, _)| *open == id)
     }
 
     /// Removes the messages that end at or below `seqno`, up to which all receivers have
     /// acknowledged, and returns their RSVP ids.
-    pub(super) fn take_acknowledged(&mut self, seqno: i64) -> Vec<i16> {
-        let is_acked = |(_, n): &(&i16, &SeqnoRange)| seqno.wrapping_sub(n.last) >= 0;
-        let ids: Vec<i16> = self.sent.iter().filter(is_acked).map(|(id, _)| *id).collect();
-        let ids: Vec<i16> = ids.into_iter().filter(|id| self.is_fully_sent(*id)).collect();
-        self.sent.retain(|id, _| !ids.contains(id));
+    pub(super) fn take_acknowledged(&mut self, seqno: i64) -> Vec<u64> {
+        let is_acked = |(_, n): &(&u64, &SeqnoRange)| seqno.wrapping_sub(n.last) >= 0;
+        let ids: Vec<u64> = self.sent.iter().filter(is_acked).map(|(id, _)| *id).collect();
+        let ids: Vec<u64> = ids.into_iter().filter(|id| self.is_fully_sent(*id)).collect();
+        self.sent.retain(|id, _| ids.binary_search(id).is_err());
         ids
     }
 }
@@ -144,7 +147,9 @@ pub(super) fn unicast_seqno(m: &wire::Message) -> Option<i64> {
 mod tests {
     use super::*;
     use crate::wire::Body;
-    use crate::wire::header::RsvpHeader;
+    use crate::wire::envelope::{Extension, SyncLevel};
+
+    const REQUEST: AckRequest = AckRequest { id: 7, level: SyncLevel::OnReceive };
 
     fn part(frag: i32, total: i32) -> wire::Message {
         let header =
@@ -155,15 +160,14 @@ mod tests {
         if frag > 0 {
             return m;
         }
-        let request = RsvpHeader { kind: RsvpKind::Request, id: 7 };
-        m.with_header(ProtId::RSVP, Header::Rsvp(request))
+        m.with_extension(Extension::AckRequest(REQUEST))
     }
 
     #[test]
     fn fragmented_sync_arrives_with_its_last_missing_fragment() {
         let mut sync_arrivals = SyncArrivalTracker::default();
         let mut note = |frag| sync_headers(&part(frag, 3)).and_then(|m| sync_arrivals.note(m));
-        assert_eq!((note(2), note(0), note(0), note(1)), (None, None, None, Some(7)));
+        assert_eq!((note(2), note(0), note(0), note(1)), (None, None, None, Some(REQUEST)));
     }
 
     #[test]

@@ -1,39 +1,22 @@
 //! The receive side of RSVP: decides when a synchronous message is acknowledged (decision 020).
 //!
-//! - *Received* is reported by the reliable layers ([`AckEvent::SyncArrived`]), because the message
-//!   may wait in a window behind a gap.
-//! - *Contiguous* holds for a regular message when it reaches this layer. An out-of-band message
-//!   waits until the window has advanced past it.
-//! - *Delivered* holds when the application has consumed the message and all earlier ones (see
-//!   [`consumption`](super::consumption)). If that takes long, the sender is notified that the
-//!   message has arrived, so that it does not retransmit it.
-//!
-//! These three levels are `SyncLevel::OnReceive`, `OnContiguous` and `OnDeliver`. The sender of a
-//! synchronous message, which waits for the acknowledgements, encodes the level in the top two bits
-//! of the id in the header (`wire_id`). A `Source` is a sender and a flag that selects its
-//! multicasts (true) or its unicasts. A `Coverage` is the set of earlier messages that an
-//! acknowledgement also confirms. It *spans streams* if it includes both multicasts that the sender
-//! sent directly and ones that went through the total-order sequencer.
-//!
-//! A received message carries a `receipt`, which records the flow-control credit and the
-//! acknowledgement that are due once the message is *consumed* (processed or discarded).
-//! `Pool::Exempt` in a receipt means that flow control did not count the message. A `Disposition`
-//! is the result of consuming a message: handled, discarded because the application has chosen not
-//! to receive, or failed, in order from best to worst. `capabilities::is_rgroups` tells from flags
-//! in a member's UUID whether it runs rgroups or JGroups.
+//! - [`SyncLevel::OnReceive`] is reported by the reliable layers, because the message may wait in a
+//!   window behind a gap.
+//! - [`SyncLevel::OnContiguous`] holds for a regular message when it reaches this layer. An
+//!   out-of-band message waits until the window has advanced past it.
+//! - [`SyncLevel::OnDeliver`] is tracked by [`consumption`](super::consumption). If it takes long, the
+//!   sender is notified that the message has arrived, so that it does not retransmit it.
 
 use super::consumption::{ConsumptionTracker, Source};
 use super::coverage::Coverage;
-use super::flush_payload::FlushPayload;
-use super::{ARRIVAL_NOTICE, ID_MASK, Rsvp, level_of, with_level};
+use super::jgroups::{ShortId, uses_envelope};
+use super::{ARRIVAL_NOTICE, Rsvp};
 use crate::types::batch::ProtIdSet;
-use crate::types::capabilities;
 use crate::types::small_map::SmallMap;
+use crate::wire::envelope::{AckRequest, AckResult, Extension};
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{Body, Flags, Header, ProtId};
-use crate::{
-    Batch, Consumed, Cx, Disposition, Message, Pool, RsvpTag, SyncLevel, Time, Uuid, View, wire,
-};
+use crate::{Batch, Consumed, Cx, Disposition, Message, Pool, SyncLevel, Time, Uuid, View, wire};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -46,7 +29,7 @@ const MAX_ACKED_IN_WINDOW: usize = 65_536;
 pub(super) struct PendingAcks {
     pub(super) tracker: ConsumptionTracker,
     /// Messages that were acknowledged while still in a window.
-    acked_in_window: BTreeSet<(Uuid, i16)>,
+    acked_in_window: BTreeSet<(Uuid, u64)>,
     /// The messages that lower layers have dropped in this turn, with their senders.
     pub(super) dropped: Vec<(Uuid, Message)>,
     /// Out-of-band messages that wait for earlier messages.
@@ -68,7 +51,7 @@ pub(super) struct PendingAcks {
 struct AckBehindGap {
     source: Source,
     coverage: Coverage,
-    id: i16,
+    id: u64,
 }
 
 impl PendingAcks {
@@ -79,7 +62,7 @@ impl PendingAcks {
     }
 
     /// Returns whether the message `id` of `source` has arrived and is yet to be acknowledged.
-    pub(super) fn has_pending_ack(&self, source: Source, id: i16) -> bool {
+    pub(super) fn has_pending_ack(&self, source: Source, id: u64) -> bool {
         self.behind_gap.iter().any(|a| a.source == source && a.id == id)
             || self.tracker.has_pending_ack(source, id)
     }
@@ -90,46 +73,43 @@ impl PendingAcks {
     }
 }
 
-fn response(to: Uuid, id: i16) -> wire::Message {
-    let header = RsvpHeader { kind: RsvpKind::Response, id };
-    wire::Message::unicast(to, Body::Empty)
-        .into_control()
-        .with_flags(Flags::RSVP | Flags::OOB)
-        .with_header(ProtId::RSVP, Header::Rsvp(header))
-}
-
 impl Rsvp {
     /// Tracks incoming application messages, and handles and removes RSVP's own messages.
     pub(super) fn receive(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        let (src, oob) = (batch.src, batch.oob);
+        let src = batch.src;
+        let oob = batch.oob;
         let source = (src, batch.multicast);
         if !batch.header_ids().intersects(ProtIdSet::of(ProtId::RSVP)) {
             return self.acks.tracker.track_batch(source, batch.messages_mut(), &self.streams);
         }
         batch.retain(|m| {
-            let Some(Header::Rsvp(h)) = m.headers.get(ProtId::RSVP) else {
-                self.acks.tracker.track_message(source, m, &self.streams);
+            if !self.handle_control(src, m, cx) {
+                self.handle_message(source, oob, m, cx);
                 return true;
-            };
-            let h = *h;
-            match h.kind {
-                RsvpKind::Request => {
-                    self.acks.tracker.track_message(source, m, &self.streams);
-                    self.handle_request(source, oob, h.id, m, cx);
-                }
-                RsvpKind::Response => self.acknowledged(src, h.id, cx),
-                RsvpKind::RequestOnly => {
-                    if let Some(payload) = FlushPayload::read(m) {
-                        self.flush_step(src, payload, cx);
-                    }
-                }
             }
-            let keep = h.kind == RsvpKind::Request;
-            if !keep && m.receipt.pool != Pool::Exempt {
+            if m.receipt.pool != Pool::Exempt {
                 cx.mark_consumed(Consumed::one(src, m.receipt));
             }
-            keep
+            false
         });
+    }
+
+    /// Handles `m` and returns true if it is one of RSVP's own messages.
+    fn handle_control(&mut self, src: Uuid, m: &Message, cx: &mut Cx<'_>) -> bool {
+        for extension in m.headers.extensions() {
+            match extension {
+                Extension::Ack { id, result } => self.acknowledged(src, *id, *result, cx),
+                Extension::AckProbe(probe) => self.receive_probe(src, *probe),
+                Extension::Flush { number, step } => self.flush_step(src, *number, step, cx),
+                _ => continue,
+            }
+            return true;
+        }
+        let Some(Header::Rsvp(header)) = m.headers.get(ProtId::RSVP) else { return false };
+        if header.kind == RsvpKind::Response {
+            self.handle_jgroups_response(src, header.id, cx);
+        }
+        header.kind != RsvpKind::Request
     }
 
     /// Counts the messages that lower layers have dropped as failed. Runs at the end of a turn,
@@ -141,61 +121,53 @@ impl Rsvp {
                 continue;
             }
             let source = (src, m.is_multicast());
-            self.acks.tracker.track_message(source, &mut m, &self.streams);
-            if let Some(&Header::Rsvp(RsvpHeader { kind: RsvpKind::Request, id })) =
-                m.headers.get(ProtId::RSVP)
-            {
-                self.handle_request(source, m.has(Flags::OOB), id, &mut m, cx);
-            }
+            self.handle_message(source, m.has(Flags::OOB), &mut m, cx);
             let consumed = Consumed::one(src, m.receipt);
             self.consumed(&Consumed { disposition: Disposition::Failed, ..consumed }, cx);
         }
     }
 
-    /// Returns the level that `src` requested with this id.
-    fn requested_level(&self, src: Uuid, wire_id: i16, cx: &Cx<'_>) -> SyncLevel {
-        if src == cx.local() {
-            return self.level_of_own(wire_id);
+    /// Returns the request that `m` carries, if any.
+    fn request_of(&self, source: Source, m: &Message, cx: &Cx<'_>) -> Option<AckRequest> {
+        let (src, multicast) = source;
+        if !uses_envelope(src, cx) {
+            let &Header::Rsvp(RsvpHeader { kind: RsvpKind::Request, id }) =
+                m.headers.get(ProtId::RSVP)?
+            else {
+                return None;
+            };
+            return Some(AckRequest { id: id as u64, level: self.default_level() });
         }
-        match capabilities::is_rgroups(src) {
-            true => level_of(wire_id).unwrap_or(self.default_level()),
-            false => self.default_level(),
+        let mut request = m.headers.ack_request()?;
+        if multicast && src == cx.local() {
+            // The sender of a multicast does not wait for its own application to consume it.
+            request.level = SyncLevel::OnReceive;
         }
+        Some(request)
     }
 
-    /// Acknowledges the request in `m`, or schedules its acknowledgement.
-    fn handle_request(
-        &mut self,
-        source: Source,
-        oob: bool,
-        wire_id: i16,
-        m: &mut Message,
-        cx: &mut Cx<'_>,
-    ) {
+    /// Tracks an application message. If it is synchronous, sends or schedules its acknowledgement.
+    fn handle_message(&mut self, source: Source, oob: bool, m: &mut Message, cx: &mut Cx<'_>) {
+        self.acks.tracker.track_message(source, m, &self.streams);
+        let Some(AckRequest { id, level }) = self.request_of(source, m, cx) else { return };
         let src = source.0;
-        let coverage = self.streams.coverage_of(src, m);
-        match self.requested_level(src, wire_id, cx) {
+        let coverage = self.streams.coverage_of(m);
+        match level {
             SyncLevel::OnReceive => {
-                if !self.acks.acked_in_window.remove(&(src, wire_id)) {
-                    self.acknowledge(src, wire_id, Disposition::Handled, cx);
+                if !self.acks.acked_in_window.remove(&(src, id)) {
+                    self.respond(src, id, AckResult::Acknowledged, cx);
                 }
             }
             SyncLevel::OnContiguous => {
                 if !oob && !coverage.spans_streams(m) {
-                    self.acknowledge(src, wire_id, Disposition::Handled, cx);
+                    self.respond(src, id, AckResult::Acknowledged, cx);
                 } else {
-                    self.acks.behind_gap.push(AckBehindGap { source, coverage, id: wire_id });
+                    self.acks.behind_gap.push(AckBehindGap { source, coverage, id });
                 }
             }
             SyncLevel::OnDeliver => {
-                m.receipt.rsvp = Some(RsvpTag { id: wire_id });
-                self.acks.tracker.schedule_ack(
-                    source,
-                    wire_id,
-                    m.receipt.segment_id,
-                    coverage,
-                    cx.now,
-                );
+                m.receipt.rsvp = true;
+                self.acks.tracker.schedule_ack(source, id, m.receipt.segment_id, coverage, cx.now);
                 if cx.armed(ARRIVAL_NOTICE).is_none() {
                     cx.arm(ARRIVAL_NOTICE, cx.now + self.config.resend_interval / 2);
                 }
@@ -204,14 +176,13 @@ impl Rsvp {
     }
 
     /// Handles the arrival of a message of `from`, with all its fragments, in a receive window.
-    pub(super) fn arrived(&mut self, from: Uuid, wire_id: i16, cx: &mut Cx<'_>) {
-        let received = self.requested_level(from, wire_id, cx) == SyncLevel::OnReceive;
-        if !received || !cx.is_member(from) {
+    pub(super) fn arrived(&mut self, from: Uuid, id: u64, cx: &mut Cx<'_>) {
+        if !uses_envelope(from, cx) || !cx.is_member(from) {
             return;
         }
-        self.acknowledge(from, wire_id, Disposition::Handled, cx);
+        self.respond(from, id, AckResult::Acknowledged, cx);
         if self.acks.acked_in_window.len() < MAX_ACKED_IN_WINDOW {
-            self.acks.acked_in_window.insert((from, wire_id));
+            self.acks.acked_in_window.insert((from, id));
         }
     }
 
@@ -232,7 +203,12 @@ impl Rsvp {
         }
         let due = self.acks.tracker.due(source, |c| self.streams.has_delivered(source, c, cx));
         for pending in &due {
-            self.acknowledge(source.0, pending.id, pending.disposition, cx);
+            let result = match pending.disposition {
+                Disposition::Handled => AckResult::Acknowledged,
+                Disposition::NotReceiving => AckResult::NotReceiving,
+                Disposition::Failed => AckResult::Failed,
+            };
+            self.respond(source.0, pending.id, result, cx);
         }
         if self.acks.tracker.may_be_due(source) {
             self.acks.consumed_sources.insert(source, ());
@@ -241,8 +217,7 @@ impl Rsvp {
         }
     }
 
-    /// Sends the acknowledgements whose missing messages have arrived. Runs at the end of a turn
-    /// (one event-loop iteration).
+    /// Sends the acknowledgements whose missing messages have arrived. Runs at the end of a turn.
     pub(super) fn acknowledge_ready(&mut self, cx: &mut Cx<'_>) {
         if self.acks.is_in_order() {
             return;
@@ -250,7 +225,7 @@ impl Rsvp {
         let behind_gap = core::mem::take(&mut self.acks.behind_gap);
         for a in behind_gap {
             if self.streams.has_delivered(a.source, &a.coverage, cx) {
-                self.acknowledge(a.source.0, a.id, Disposition::Handled, cx);
+                self.respond(a.source.0, a.id, AckResult::Acknowledged, cx);
             } else {
                 self.acks.behind_gap.push(a);
             }
@@ -261,47 +236,47 @@ impl Rsvp {
         }
     }
 
-    fn acknowledge(&mut self, to: Uuid, wire_id: i16, disposition: Disposition, cx: &mut Cx<'_>) {
-        let failed = disposition == Disposition::Failed;
-        self.acks.failures += u64::from(failed);
-        let understands = to == cx.local() || capabilities::is_rgroups(to);
-        let response_id = match (disposition, understands) {
-            (Disposition::Handled, _) | (Disposition::NotReceiving, false) => wire_id,
-            (Disposition::NotReceiving, true) => {
-                with_level(wire_id as u16 & ID_MASK, SyncLevel::OnContiguous)
-            }
-            (Disposition::Failed, true) => super::without_level(wire_id),
-            // JGroups has no negative acknowledgement, so no response is sent and the JGroups
-            // member's send times out.
-            (Disposition::Failed, false) => return,
-        };
+    /// Sends `result` for the request `id`, in the format that `to` understands.
+    pub(super) fn respond(&mut self, to: Uuid, id: u64, result: AckResult, cx: &mut Cx<'_>) {
+        self.acks.failures += u64::from(result == AckResult::Failed);
         if to == cx.local() {
-            return self.acknowledged(to, response_id, cx);
+            return self.acknowledged(to, id, result, cx);
         }
         if !cx.is_member(to) {
             return;
         }
-        self.acks.sent += 1;
-        let mut reply = response(to, response_id).with_flags(Flags::DONT_BUNDLE);
-        self.acks.failure_reported_to.extend(failed.then_some(to));
-        if self.acks.failure_reported_to.contains(&to) {
-            reply.flags -= Flags::OOB;
+        let mut response = wire::Message::unicast(to, Body::Empty).into_control();
+        if uses_envelope(to, cx) {
+            response.headers.put_extension(Extension::Ack { id, result });
+        } else if matches!(result, AckResult::Acknowledged | AckResult::NotReceiving) {
+            let header = RsvpHeader { kind: RsvpKind::Response, id: id as ShortId };
+            response.headers.put(ProtId::RSVP, Header::Rsvp(header));
+        } else {
+            // JGroups takes every response for a success. After a failure, its send times out.
+            return;
         }
-        cx.send_down(reply);
+        if result == AckResult::Failed {
+            self.acks.failure_reported_to.insert(to);
+        }
+        response.flags |= match result {
+            AckResult::Received => Flags::RSVP | Flags::OOB,
+            // In order, so that it cannot overtake the acknowledgement.
+            AckResult::Missed => Flags::RSVP,
+            _ if self.acks.failure_reported_to.contains(&to) => Flags::RSVP | Flags::DONT_BUNDLE,
+            _ => Flags::RSVP | Flags::DONT_BUNDLE | Flags::OOB,
+        };
+        self.acks.sent += 1;
+        cx.send_down(response);
     }
 
     /// Notifies the senders of long-unconsumed multicasts that they have arrived. Each notice is
-    /// sent once, early enough to prevent a retransmission. JGroups members get none, because they
-    /// would mistake it for the acknowledgement.
+    /// sent once, early enough to prevent a retransmission.
     pub(super) fn send_arrival_notices(&mut self, cx: &mut Cx<'_>) {
         let interval = self.config.resend_interval;
         let now = cx.now;
         let until = Time(now.0.saturating_sub((interval / 4).as_nanos() as u64));
         for (to, id) in self.acks.tracker.take_unnotified(until) {
-            if to != cx.local() && cx.is_member(to) && capabilities::is_rgroups(to) {
-                let id = with_level(id as u16 & ID_MASK, SyncLevel::OnReceive);
-                cx.send_down(response(to, id));
-            }
+            self.respond(to, id, AckResult::Received, cx);
         }
         if self.acks.tracker.has_unnotified() {
             cx.arm(ARRIVAL_NOTICE, now + interval / 2);

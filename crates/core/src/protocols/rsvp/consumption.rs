@@ -7,14 +7,6 @@
 //! messages, and a segment is finished when it and all earlier segments are fully consumed. An
 //! out-of-band message that overtakes others also ends its segment, and messages that arrive later
 //! with a lower seqno are counted in that segment.
-//!
-//! A *synchronous* message is one whose sender waits for acknowledgements. A received message
-//! carries a `receipt`, which records the flow-control credit and the acknowledgement that are due
-//! once the message is *consumed* (processed or discarded). The receipt also names the message's
-//! segment. A `Disposition` is the result of consuming a message: handled, discarded because the
-//! application has chosen not to receive, or failed, in order from best to worst. A `Coverage`
-//! holds the highest seqnos that an acknowledgement confirms, and `StreamState` compares a
-//! message's seqno with it. A *flush* waits until all multicasts sent so far are consumed.
 
 use super::coverage::{Coverage, StreamState};
 use crate::wire::Flags;
@@ -35,7 +27,7 @@ const MAX_SEGMENTS: usize = 4096;
 /// A pending acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PendingAck {
-    pub(super) id: i16,
+    pub(super) id: u64,
     /// The worst result with which the application consumed the messages since the previous
     /// acknowledgement. Set when this acknowledgement becomes due.
     pub(super) disposition: Disposition,
@@ -166,7 +158,7 @@ impl ConsumptionTracker {
     pub(super) fn schedule_ack(
         &mut self,
         source: Source,
-        id: i16,
+        id: u64,
         segment_id: u32,
         coverage: Coverage,
         now: Time,
@@ -186,7 +178,7 @@ impl ConsumptionTracker {
     }
 
     /// Returns whether the acknowledgement `id` waits for the application.
-    pub(super) fn has_pending_ack(&self, source: Source, id: i16) -> bool {
+    pub(super) fn has_pending_ack(&self, source: Source, id: u64) -> bool {
         self.by_source
             .get(&source)
             .into_iter()
@@ -207,7 +199,7 @@ impl ConsumptionTracker {
 
     /// Returns the multicast acknowledgements that have been pending since `until` or earlier and
     /// whose senders were not notified, and marks them as notified.
-    pub(super) fn take_unnotified(&mut self, until: Time) -> Vec<(Uuid, i16)> {
+    pub(super) fn take_unnotified(&mut self, until: Time) -> Vec<(Uuid, u64)> {
         let multicasts = self.by_source.iter_mut().filter(|((_, multicast), _)| *multicast);
         let pending = multicasts.flat_map(|((of, _), segments)| {
             segments.iter_mut().flat_map(|s| &mut s.pending).map(|o| (*of, o))
@@ -334,7 +326,6 @@ impl ConsumptionTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::RsvpTag;
     use crate::wire::header::NakAckHeader;
     use crate::wire::{
         Body, Header, ProtId, {self},
@@ -349,14 +340,14 @@ mod tests {
         let streams = StreamState::default();
         tracker.track_message(ALL, &mut m, &streams);
         if synchronous {
-            m.receipt.rsvp = Some(RsvpTag { id: number as i16 });
-            let coverage = streams.coverage_of(ALL.0, &m);
-            tracker.schedule_ack(ALL, number as i16, m.receipt.segment_id, coverage, Time::ZERO);
+            m.receipt.rsvp = true;
+            let coverage = streams.coverage_of(&m);
+            tracker.schedule_ack(ALL, number as u64, m.receipt.segment_id, coverage, Time::ZERO);
         }
         Consumed::one(ALL.0, m.receipt)
     }
 
-    fn ids(pending: AckList) -> Vec<i16> {
+    fn ids(pending: AckList) -> Vec<u64> {
         pending.into_iter().map(|o| o.id).collect()
     }
 

@@ -8,28 +8,15 @@
 //! number) in the stream that does not carry that multicast, so that receivers can wait for both
 //! (docs/reference/wire-extensions.md).
 //!
-//! The *sequencer* is the coordinator, in its role of ordering multicasts. Its *term* lasts until
-//! the coordinator changes or views merge. `Path::Ordered` is the route through the sequencer; the
-//! other paths use the sender's own stream. A `Source` is a sender and a flag that selects its
-//! multicasts (true) or its unicasts. `m.ordered` is set on a message that arrived in the
-//! sequencer's stream. The *admission layer* queues the application's sends above this layer.
-//! SEQUENCER2's header is only borrowed to carry the position.
+//! Positions in the sequencer's stream are comparable only within one term, which lasts until the
+//! coordinator changes or views merge.
 
 use super::consumption::Source;
-use super::flush_payload::StreamSeqnos;
 use crate::protocols::reliable::{connection_id, sequence_number};
 use crate::stack::query::StreamPosition;
 use crate::stack::queued::Path;
-use crate::types::capabilities;
-use crate::wire::header::Sequencer2Header;
-use crate::wire::{Flags, Header, ProtId};
+use crate::wire::{Extension, Flags};
 use crate::{Cx, Message, Query, Uuid, View};
-
-/// Header type: the sequence number of the sender's last own multicast.
-const OWN_POSITION: u8 = 8;
-/// Header type: the sequence number up to which the sender has delivered the sequencer's stream,
-/// and the low 16 bits of the number of its view.
-const ORDERED_POSITION: u8 = 9;
 
 /// The last covered message in each stream of a sender.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,7 +48,7 @@ pub(super) struct StreamState {
 
 /// Returns whether every message of `source` up to `number` has been passed to the application.
 ///
-/// Only reliable at the end of a turn (one event-loop iteration), when no batch is on its way up.
+/// Only reliable at the end of a turn, when no batch is on its way up.
 pub(super) fn is_delivered(source: Source, number: i64, cx: &Cx<'_>) -> bool {
     let (of, multicast) = source;
     let delivered = match cx.ask_below(|reply| Query::DeliveredUpTo { of, multicast, reply }) {
@@ -130,13 +117,11 @@ impl StreamState {
 
     /// Returns a stream position at or after every multicast that this member has sent on `path`,
     /// except for those that are still queued.
-    pub(super) fn position(&self, path: Path, cx: &Cx<'_>) -> Option<StreamSeqnos> {
+    pub(super) fn position(&self, path: Path, cx: &Cx<'_>) -> Option<(Uuid, i64)> {
         let stream = if path == Path::Ordered { self.sequencer?.0 } else { cx.local() };
         let digest = cx.ask_below(|reply| Query::DigestOf(stream, reply))?;
         let pair = digest.get(stream)?;
-        let streams =
-            [(stream, if path == Path::Ordered { pair.delivered } else { pair.received })].into();
-        Some(StreamSeqnos { view: self.view, streams })
+        Some((stream, if path == Path::Ordered { pair.delivered } else { pair.received }))
     }
 
     /// Records an outgoing message.
@@ -153,41 +138,28 @@ impl StreamState {
         if cx.mutant(crate::stack::mutants::Mutant::AckCoversOnePath) {
             return;
         }
-        let Some((sequencer, _)) = self.sequencer else { return };
         if !self.sent_unordered || cx.ask_below(|reply| Query::Sequencer(reply)).is_none() {
             return;
         }
-        let of = |member| match cx.ask_below(|reply| Query::DigestOf(member, reply)) {
-            Some(digest) => digest.get(member),
-            _ => None,
-        };
-        let position = match Path::of(m, true, cx) {
-            Path::Ordered => of(cx.local()).map(|p| (OWN_POSITION, p.received)),
-            Path::Regular | Path::OutOfBand => {
-                of(sequencer).map(|p| (ORDERED_POSITION, p.delivered))
+        if Path::of(m, true, cx) == Path::Ordered {
+            if let Some((_, seqno)) = self.position(Path::Regular, cx) {
+                m.headers.put_extension(Extension::CoversUnordered { seqno });
             }
-        };
-        if let Some((kind, seqno)) = position {
-            let header = Sequencer2Header { kind, seqno, count: self.view as u16 };
-            m.headers.put(ProtId::SEQUENCER2, Header::Sequencer2(header));
+        } else if let Some((_, seqno)) = self.position(Path::Ordered, cx) {
+            m.headers.put_extension(Extension::CoversOrdered { view: self.view, seqno });
         }
     }
 
-    /// Returns the coverage of the acknowledgement of `m`, a synchronous message of `src`.
-    pub(super) fn coverage_of(&self, src: Uuid, m: &Message) -> Coverage {
+    /// Returns the coverage of the acknowledgement of `m`.
+    pub(super) fn coverage_of(&self, m: &Message) -> Coverage {
         let mut coverage = Coverage { ordered: None, ..self.position_of(m) };
-        if let Some(Header::Sequencer2(h)) = m.headers.get(ProtId::SEQUENCER2)
-            && capabilities::is_rgroups(src)
-        {
-            let ahead = h.count.wrapping_sub(self.view as u16) as i16;
-            let view = self.view.saturating_add_signed(ahead.into());
-            match h.kind {
-                OWN_POSITION => coverage.own_stream = coverage.own_stream.max(Some(h.seqno)),
-                ORDERED_POSITION => {
-                    // The stream's seqnos are comparable only within one sequencer's term.
-                    let same_term = self.sequencer.is_some_and(|(_, since)| since <= view);
-                    let position = OrderedPosition { view, number: h.seqno };
-                    coverage.ordered = same_term.then_some(position);
+        for extension in m.headers.extensions() {
+            match *extension {
+                Extension::CoversUnordered { seqno } => {
+                    coverage.own_stream = coverage.own_stream.max(Some(seqno));
+                }
+                Extension::CoversOrdered { view, seqno } if !self.term_began_after(view) => {
+                    coverage.ordered = Some(OrderedPosition { view, number: seqno });
                 }
                 _ => {}
             }
@@ -240,19 +212,5 @@ impl StreamState {
         let has_own_stream =
             |n| is_delivered(source, n, cx) || coverage.connection.is_some_and(is_replaced);
         coverage.own_stream.is_none_or(has_own_stream) && coverage.ordered.is_none_or(ordered)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::wire::Encode;
-
-    /// The vectors of docs/reference/wire-extensions.md.
-    #[test]
-    fn the_headers_match_the_documented_bytes() {
-        let bytes = |kind| Sequencer2Header { kind, seqno: 5, count: 3 }.to_bytes();
-        assert_eq!(bytes(OWN_POSITION)[..], [8, 1, 5, 0, 3]);
-        assert_eq!(bytes(ORDERED_POSITION)[..], [9, 1, 5, 0, 3]);
     }
 }

@@ -14,28 +14,22 @@
 //! A JGroups member does not take part. The flush covers those of its messages that some rgroups
 //! member had received when it replied, and the JGroups member counts as done once STABLE reports
 //! the target as stable.
-//!
-//! The *caller* is the member that starts the flush, and the *target* is the seqno to reach in each
-//! sender's multicasts. `capabilities::flushes` tells from a flag in a member's UUID whether it
-//! handles flush messages; JGroups members do not. The *driver* is the event loop that takes the
-//! application's requests from a queue and submits them to the stack. Each submitted message gets a
-//! local *serial number* in send order, before it has a seqno. A message is *consumed* once the
-//! application has processed or discarded it, and its `Disposition` says which. Consumption is
-//! counted per *segment*, a group of consecutive messages of one sender. A *probe* (a query whether
-//! a member has missed a synchronous multicast) only shares the message format of flush.
 
-use super::Rsvp;
+use super::addressees::{Addressees, Status};
 use super::consumption::Source;
 use super::coverage::is_delivered;
-use super::flush_payload::{ConsumptionStatus, FlushMessage, FlushPayload, StreamSeqnos};
 use super::reports::OperationKind;
-use crate::stack::app::{Backlog, SyncEnd, SyncOutcome};
+use super::{Rsvp, stays};
+use crate::stack::app::{Backlog, SyncEnd};
 use crate::stack::queued::{Filter, Paths};
 use crate::types::capabilities;
+use crate::wire::envelope::{ConsumptionStatus, Extension, FlushStep, StreamSeqnos};
+use crate::wire::{self, Flags};
 use crate::{
-    Cx, Digest, Dir, Disposition, Duration, OpId, Query, SendToken, StabilityEvent, Time, TimerKey,
-    Uuid, View,
+    Cx, Digest, Dir, Disposition, Duration, Message, OpId, Priority, Query, SendToken,
+    StabilityEvent, Time, TimerKey, Uuid, View,
 };
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -102,14 +96,10 @@ struct Flush {
     target: BTreeMap<Uuid, i64>,
     /// The highest view number of the caller and of the members that have replied.
     view: u64,
-    /// The members that have not reached the target.
-    awaited: Vec<Uuid>,
-    /// The members that have reached the target, with their status.
-    reached: Vec<(Uuid, ConsumptionStatus)>,
-    /// The members without flush support that count as done because the target is stable.
-    by_stability: Vec<Uuid>,
-    /// The members that left before reaching the target.
-    left: Vec<Uuid>,
+    /// The progress of the second phase.
+    addressees: Addressees,
+    /// The [`ConsumptionStatus::failures`] of each member that has reached the target.
+    failures: Vec<(Uuid, u64)>,
     repeat_at: Time,
 }
 
@@ -134,7 +124,7 @@ impl Flush {
 /// The condition that a first-phase reply waits for.
 #[derive(Clone, Copy, Debug)]
 enum ReplyCondition {
-    /// The request has just arrived. It waits for the end of the turn (one event-loop iteration),
+    /// The request has just arrived. It waits for the end of the turn,
     /// by which the driver has reported how many requests it has accepted from the application.
     Received,
     /// Waits until the driver has submitted this many application requests to the stack, which are
@@ -209,10 +199,8 @@ impl Rsvp {
             unreplied,
             target: BTreeMap::new(),
             view: self.streams.view(),
-            awaited,
-            reached: Vec::new(),
-            by_stability: Vec::new(),
-            left: Vec::new(),
+            addressees: Addressees::new(awaited),
+            failures: Vec::new(),
             repeat_at: cx.now,
         };
         self.flushes.started.insert(number, flush);
@@ -241,12 +229,7 @@ impl Rsvp {
         let ready = remove_if(&mut self.flushes.seqno_requests, is_ready);
         for ((caller, number), _) in ready {
             let sent = StreamSeqnos { view: self.streams.view(), streams: Self::last_seqnos(cx) };
-            match caller == cx.local() {
-                true => self.handle_sent(number, caller, &sent, cx),
-                false => cx.send_down(after_multicasts(
-                    FlushPayload { number, step: FlushMessage::LastSeqnos(sent) }.message(caller),
-                )),
-            }
+            self.send_step(caller, number, FlushStep::LastSeqnos(sent), cx);
         }
     }
 
@@ -270,24 +253,20 @@ impl Rsvp {
         for number in expired {
             self.end_flush(number, SyncEnd::TimedOut, cx);
         }
-        let local = cx.local();
-        let mut targets = Vec::new();
-        for (number, flush) in self.flushes.started.iter_mut().filter(|(_, f)| f.repeat_at <= now) {
+        let mut requests = Vec::new();
+        for (&number, flush) in self.flushes.started.iter_mut().filter(|(_, f)| f.repeat_at <= now)
+        {
             flush.repeat_at = now + REPEAT_AFTER;
-            let (to, step) = match flush.unreplied.is_empty() {
-                false => (flush.unreplied.clone(), FlushMessage::RequestSeqnos),
-                true => (flush.awaited.clone(), FlushMessage::AwaitTarget(flush.positions())),
-            };
-            let payload = FlushPayload { number: *number, step };
-            for m in to.into_iter().filter(|m| *m != local && capabilities::flushes(*m)) {
-                cx.send_down(after_multicasts(payload.message(m)));
-            }
-            if flush.unreplied.is_empty() && flush.awaited.contains(&local) {
-                targets.push((*number, flush.positions()));
+            if flush.unreplied.is_empty() {
+                let step = FlushStep::AwaitTarget(flush.positions());
+                requests.extend(flush.addressees.silent().map(|m| (m, number, step.clone())));
+            } else {
+                let others = flush.unreplied.iter().filter(|m| **m != cx.local());
+                requests.extend(others.map(|m| (*m, number, FlushStep::RequestSeqnos)));
             }
         }
-        for (number, target) in targets {
-            self.await_target(local, number, &target, cx);
+        for (to, number, step) in requests {
+            self.send_step(to, number, step, cx);
         }
         let next = self.flushes.started.values().map(|f| match f.until {
             Some(until) => f.repeat_at.min(until),
@@ -298,26 +277,46 @@ impl Rsvp {
         }
     }
 
-    /// Handles a flush or probe step from `from`.
-    #[cold]
-    pub(super) fn flush_step(&mut self, from: Uuid, payload: FlushPayload, cx: &mut Cx<'_>) {
-        if !capabilities::flushes(from) || !cx.is_member(from) || from == cx.local() {
+    /// Sends a step to `to`, which may be this member, if it takes part in flushes.
+    fn send_step(&mut self, to: Uuid, number: u64, step: FlushStep, cx: &mut Cx<'_>) {
+        if to == cx.local() {
+            return self.flush_step(to, number, &step, cx);
+        }
+        if !capabilities::flushes(to) {
             return;
         }
-        let number = payload.number;
-        match payload.step {
-            FlushMessage::RequestSeqnos
+        let is_last = matches!(step, FlushStep::TargetReached(_));
+        let mut message = unreliable_message(to, Extension::Flush { number, step: Box::new(step) });
+        if !is_last {
+            // A seqno that overtook its multicast would cause a needless retransmission.
+            message.priority = Priority::AfterMulticasts;
+        }
+        cx.send_down(message);
+    }
+
+    /// Handles a step of the flush `number`.
+    #[cold]
+    pub(super) fn flush_step(
+        &mut self,
+        from: Uuid,
+        number: u64,
+        step: &FlushStep,
+        cx: &mut Cx<'_>,
+    ) {
+        if !cx.is_member(from) {
+            return;
+        }
+        match step {
+            FlushStep::RequestSeqnos
                 if self.flushes.seqno_requests.contains_key(&(from, number)) => {}
-            FlushMessage::RequestSeqnos => insert_bounded(
+            FlushStep::RequestSeqnos => insert_bounded(
                 &mut self.flushes.seqno_requests,
                 (from, number),
                 ReplyCondition::Received,
             ),
-            FlushMessage::LastSeqnos(sent) => self.handle_sent(number, from, &sent, cx),
-            FlushMessage::AwaitTarget(target) => self.await_target(from, number, &target, cx),
-            FlushMessage::TargetReached(status) => self.reached(number, from, Some(status), cx),
-            FlushMessage::Probe(position) => self.receive_probe(from, number, &position),
-            FlushMessage::Missed => self.missed(from, number, cx),
+            FlushStep::LastSeqnos(sent) => self.handle_sent(number, from, sent, cx),
+            FlushStep::AwaitTarget(target) => self.await_target(from, number, target, cx),
+            FlushStep::TargetReached(status) => self.reached(number, from, *status, cx),
         }
     }
 
@@ -398,34 +397,21 @@ impl Rsvp {
                 failures: self.flushes.local_failures.get(&caller).copied().unwrap_or(0),
                 not_receiving: self.flushes.not_receiving && caller != local,
             };
-            match caller == local {
-                true => self.reached(number, local, Some(status), cx),
-                false => {
-                    let payload =
-                        FlushPayload { number, step: FlushMessage::TargetReached(status) };
-                    cx.send_down(payload.message(caller));
-                }
-            }
+            self.send_step(caller, number, FlushStep::TargetReached(status), cx);
         }
     }
 
-    /// Records that `by` has reached the target. `status` is `None` if `by` does not support flush
-    /// and sent no reply, and STABLE has shown that it has delivered the target.
-    fn reached(
-        &mut self,
-        number: u64,
-        by: Uuid,
-        status: Option<ConsumptionStatus>,
-        cx: &mut Cx<'_>,
-    ) {
+    /// Records that `by` has reached the target.
+    fn reached(&mut self, number: u64, by: Uuid, reply: ConsumptionStatus, cx: &mut Cx<'_>) {
         let Some(flush) = self.flushes.started.get_mut(&number) else { return };
-        let Some(at) = flush.awaited.iter().position(|m| *m == by) else { return };
-        flush.awaited.remove(at);
-        flush.reached.push((by, status.unwrap_or_default()));
-        if status.is_none() {
-            flush.by_stability.push(by);
-        }
-        if flush.awaited.is_empty() {
+        let Some(status) = flush.addressees.awaited_mut(by) else { return };
+        *status = match reply {
+            ConsumptionStatus { incomplete: true, .. } => Status::Failed,
+            ConsumptionStatus { not_receiving: true, .. } => Status::NotReceiving,
+            _ => Status::Acknowledged,
+        };
+        flush.failures.push((by, reply.failures));
+        if flush.addressees.is_settled() {
             self.end_flush(number, SyncEnd::Complete, cx);
         }
     }
@@ -433,16 +419,15 @@ impl Rsvp {
     /// Marks the members that do not support flush as done if `stable`, which every member has
     /// delivered, covers the target.
     pub(super) fn flush_stable(&mut self, stable: &Digest, cx: &mut Cx<'_>) {
-        let mut reached = Vec::new();
-        for (number, flush) in self.flushes.started.iter().filter(|(_, f)| f.unreplied.is_empty()) {
+        for number in self.flushes.started.keys().copied().collect::<Vec<_>>() {
+            let Some(flush) = self.flushes.started.get_mut(&number) else { continue };
             let covers = |(m, n): (&Uuid, &i64)| stable.get(*m).is_none_or(|p| p.delivered >= *n);
-            if flush.target.iter().all(covers) {
-                let others = flush.awaited.iter().filter(|m| !capabilities::flushes(**m));
-                reached.extend(others.map(|m| (*number, *m)));
+            if flush.unreplied.is_empty() && flush.target.iter().all(covers) {
+                flush.addressees.settle(Status::Inferred, |m| !capabilities::flushes(m));
             }
-        }
-        for (number, member) in reached {
-            self.reached(number, member, None, cx);
+            if flush.addressees.is_settled() {
+                self.end_flush(number, SyncEnd::Complete, cx);
+            }
         }
     }
 
@@ -453,19 +438,13 @@ impl Rsvp {
         self.flushes.seqno_requests.retain(|(caller, _), _| view.contains(*caller));
         self.flushes.local_failures.retain(|m, _| view.contains(*m));
         self.flushes.failures_reported.retain(|m, _| view.contains(*m));
-        // A member that a merge brings back has skipped the messages sent in its absence and will
-        // never deliver them, so it is treated as having left.
-        let local = cx.local();
-        let stays = |m: &Uuid| view.contains(*m) && !view.merges_from_different_views(local, *m);
         for number in self.flushes.started.keys().copied().collect::<Vec<_>>() {
             let Some(flush) = self.flushes.started.get_mut(&number) else { continue };
-            let gone = flush.awaited.iter().copied().filter(|m| !stays(m));
-            flush.left.extend(gone.collect::<Vec<_>>());
-            flush.awaited.retain(stays);
+            flush.addressees.settle(Status::Left, |m| !stays(m, view, cx));
             flush.view = flush.view.max(view.id.id);
             let was_in_second_phase = flush.unreplied.is_empty();
-            flush.unreplied.retain(stays);
-            if flush.awaited.is_empty() {
+            flush.unreplied.retain(|m| stays(*m, view, cx));
+            if flush.addressees.is_settled() {
                 self.end_flush(number, SyncEnd::Complete, cx);
             } else if !was_in_second_phase {
                 self.start_second_phase(number, cx);
@@ -489,34 +468,26 @@ impl Rsvp {
     }
 
     fn end_flush(&mut self, number: u64, end: SyncEnd, cx: &mut Cx<'_>) {
-        let Some(flush) = self.flushes.started.remove(&number) else { return };
+        let Some(mut flush) = self.flushes.started.remove(&number) else { return };
         self.flushes.seqno_requests.remove(&(cx.local(), number));
         self.flushes.targets.remove(&(cx.local(), number));
         if self.flushes.started.is_empty() {
             cx.disarm(FLUSH);
         }
-        let mut outcome = SyncOutcome {
-            acknowledged: Vec::new(),
-            left: flush.left,
-            failed: Vec::new(),
-            not_receiving: Vec::new(),
-            by_stability: flush.by_stability,
-            missing: flush.awaited,
-            end,
-        };
-        for (member, status) in flush.reached {
-            let reported = self.flushes.failures_reported.get(&member).copied().unwrap_or(0);
-            let failed = status.failures > 0 && status.failures != reported;
-            if status.failures != reported && end != SyncEnd::Abandoned && cx.is_member(member) {
-                self.flushes.failures_reported.insert(member, status.failures);
+        for (member, failures) in flush.failures {
+            if failures == self.flushes.failures_reported.get(&member).copied().unwrap_or(0) {
+                continue;
             }
-            let list = match (failed || status.incomplete, status.not_receiving) {
-                (true, _) => &mut outcome.failed,
-                (false, true) => &mut outcome.not_receiving,
-                (false, false) => &mut outcome.acknowledged,
-            };
-            list.push(member);
+            if end != SyncEnd::Abandoned && cx.is_member(member) {
+                self.flushes.failures_reported.insert(member, failures);
+            }
+            if failures > 0
+                && let Some(status) = flush.addressees.status_mut(member)
+            {
+                *status = Status::Failed;
+            }
         }
+        let outcome = flush.addressees.into_outcome(end);
         if end != SyncEnd::Abandoned {
             self.reports.record(flush.op, OperationKind::Flush, &outcome.failed);
         }
@@ -524,7 +495,7 @@ impl Rsvp {
     }
 }
 
-/// Keeps a message that names this member's last seqno behind the multicasts in the send queue.
-fn after_multicasts(message: crate::wire::Message) -> crate::Message {
-    crate::Message { priority: crate::Priority::AfterMulticasts, ..message.into() }
+/// Builds a request that is repeated until it has a reply, or the reply to such a request.
+pub(super) fn unreliable_message(to: Uuid, extension: Extension) -> Message {
+    wire::Message::of_extension(to, extension).with_flags(Flags::DONT_BUNDLE).into()
 }

@@ -1,53 +1,41 @@
 //! RSVP: synchronous sends and flush (`org.jgroups.protocols.RSVP`).
 //!
-//! A synchronous message carries an id, and every receiver acknowledges it at the level that the
-//! sender requested. The level is encoded in the top two bits of the id, and only rgroups members
-//! interpret it. The wait ends when no acknowledgement is missing, at the timeout, when the channel
-//! closes, or when the caller cancels it. The outcome lists every addressee. Retransmission is left
-//! to the reliable layers, so REQ_ONLY is never sent as a reminder.
+//! A *synchronous send* completes when its addressees have acknowledged the message. The message
+//! carries a 64-bit id and a [level](crate::SyncLevel). JGroups members get JGroups' header too, which has a 16-bit
+//! id and no level. The wait also ends at the timeout, when the channel closes, or when the caller
+//! cancels it. Retransmission is left to the reliable layers, so REQ_ONLY is never sent.
 //!
-//! `waiting` is the send side and `acks` the receive side. `flush` waits for the multicasts of
-//! all members.
-//!
-//! The *level* of a synchronous send says when a receiver acknowledges: once the message has
-//! arrived (`OnReceive`), once all earlier ones have too (`OnContiguous`), or once the application
-//! has consumed them all (`OnDeliver`). An acknowledgement also *covers* (confirms) the sender's
-//! earlier messages, except at the first level. A *probe* asks a member whether it has missed a
-//! message and will therefore never acknowledge it.
-//!
-//! A `SendToken` travels with an outgoing message and is resolved when flow control *admits* the
-//! message (lets it pass) or the message is refused. The *admission layer*, above this one, queues
-//! the application's sends and *withdraws* those that time out or are cancelled before they are
-//! admitted. The *reliable layers* are reliable multicast and unicast, below this one.
+//! `send` and `waiting` are the send side, and `acks` is the receive side. `flush` waits for the
+//! multicasts of all members.
 
 mod acks;
+mod addressees;
 mod consumption;
 mod coverage;
 mod flush;
-mod flush_payload;
+mod jgroups;
 mod probes;
-mod receipts;
 mod reports;
+mod send;
 #[cfg(test)]
 mod tests;
 mod waiting;
 
-use crate::stack::app::SyncEnd;
-use crate::stack::query::SendCapacity;
 use crate::types::small_map::SmallMap;
 use crate::wire::ProtId;
+use crate::wire::envelope::AckProbe;
 use crate::{
     AckEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FrequentEvents, Group,
     Interests, MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow,
-    SendRefusal, Spec, StabilityEvent, SyncLevel, TimerKey, Traffic, Uuid,
+    SendRefusal, Spec, StabilityEvent, TimerKey, Traffic, Uuid, View,
 };
 use acks::PendingAcks;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 use coverage::StreamState;
 use flush::{FLUSH, Flushes};
-use waiting::{Counters, PendingSync, Unadmitted};
+use waiting::{Counters, PendingSync};
 
 crate::attributes! {
     /// Synchronous sends (`RSVP`).
@@ -65,45 +53,40 @@ crate::attributes! {
     }
 }
 
-/// Ids have 14 bits. An id is in use until every addressee has responded or left, even after a
-/// timeout. With half of the ids in use, further sends wait.
-const ID_MASK: u16 = 0x3fff;
-pub(crate) const MAX_OUTSTANDING: usize = 0x2000;
+/// The number of messages waiting for credit at which further sends to subsets wait in the admission
+/// layer. Their copies enter flow control's queues even if those are full.
+const MAX_QUEUED_COPIES: usize = 16_384;
 
-/// Timer for retransmitting messages whose acknowledgements are overdue.
+/// Timer for retransmitting messages whose acknowledgements are overdue. The key of a send's
+/// deadline is its id.
 const REMIND: TimerKey = TimerKey(u64::MAX);
 /// Timer for notifying senders of messages that have arrived and wait for the application.
 const ARRIVAL_NOTICE: TimerKey = TimerKey(u64::MAX - 2);
 
 /// The RSVP layer.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Rsvp {
     config: RsvpConfig,
-    next_id: u16,
-    /// The synchronous sends whose id is in use, by id.
-    syncs: SmallMap<u16, PendingSync>,
+    /// The id of the latest synchronous send. The first id is 1.
+    last_id: u64,
+    syncs: SmallMap<u64, PendingSync>,
     /// Messages that flow control has not admitted yet, by the key of their token.
-    unadmitted: SmallMap<u64, Unadmitted>,
+    queued: SmallMap<u64, send::QueuedCopy>,
     next_key: u64,
-    /// JGroups members that have acknowledged a message, and so are known to run RSVP.
-    known_responders: BTreeSet<Uuid>,
-    /// For each JGroups member and wire id, the number of earlier sends that stopped waiting for
-    /// that member without its acknowledgement. That many acknowledgements are ignored if they
-    /// arrive, so that they cannot complete a later send that reuses the id.
-    late_acks: BTreeMap<(Uuid, i16), u64>,
+    jgroups: jgroups::ExpectedResponses,
     /// Whether `MayHaveNoRsvp` was emitted.
     warned: bool,
     /// Members that failed to handle or missed a message, and that no outcome has reported to a
     /// caller yet, for example because the send had timed out. The next send at level `OnDeliver`
     /// that such a member acknowledges lists it as failed.
     unreported_failures: BTreeSet<Uuid>,
-    receipts: receipts::Receipts,
     reports: reports::FailureReports,
     /// The view and sequencer, which determine the earlier messages that an acknowledgement covers.
     streams: StreamState,
     acks: PendingAcks,
     flushes: Flushes,
-    probes: Vec<probes::Probe>,
+    /// The probes that have arrived in this turn, with their senders.
+    probes: Vec<(Uuid, AckProbe)>,
     counters: Counters,
 }
 
@@ -111,24 +94,7 @@ impl Rsvp {
     /// Creates the layer.
     #[must_use]
     pub fn new(config: RsvpConfig) -> Self {
-        Self {
-            config,
-            next_id: 0,
-            syncs: SmallMap::default(),
-            unadmitted: SmallMap::default(),
-            next_key: 0,
-            known_responders: BTreeSet::new(),
-            late_acks: BTreeMap::new(),
-            warned: false,
-            unreported_failures: BTreeSet::new(),
-            receipts: receipts::Receipts::default(),
-            reports: reports::FailureReports::default(),
-            streams: StreamState::default(),
-            acks: PendingAcks::default(),
-            flushes: Flushes::default(),
-            probes: Vec::new(),
-            counters: Counters::default(),
-        }
+        Self { config, ..Self::default() }
     }
 }
 
@@ -168,23 +134,17 @@ impl Protocol for Rsvp {
     }
 
     fn on_sent(&mut self, key: u64, result: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
-        let Some(Unadmitted { id, copy_for, caller }) = self.unadmitted.remove(&key) else {
-            return;
-        };
-        if let Some(caller) = caller {
+        let Some(mut copy) = self.queued.remove(&key) else { return };
+        if self.queued.len() + 1 == MAX_QUEUED_COPIES {
+            cx.raise(Dir::Up, FlowEvent::Writable);
+        }
+        if let Some(caller) = copy.caller.take() {
             cx.resolve(caller, result.clone());
         }
-        if let Err(why) = result {
-            return self.refused(id, copy_for, why, cx);
+        match result {
+            Ok(()) => self.admitted(&copy, cx),
+            Err(why) => self.refused(&copy, why, cx),
         }
-        self.expect_receipts(id, cx);
-        let Some(sync) = self.syncs.get_mut(&id) else { return };
-        sync.admitted(cx.now + self.config.resend_interval);
-        sync.unadmitted = sync.unadmitted.saturating_sub(1);
-        if sync.until.is_some_and(|at| at <= cx.now) {
-            return self.finish(id, SyncEnd::TimedOut, cx);
-        }
-        self.finish_if_complete(id, cx);
     }
 
     fn run_down(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
@@ -243,7 +203,7 @@ impl Protocol for Rsvp {
             }
             (Dir::Up, Event::Ack(AckEvent::ReceiptConfirmed(by))) => self.handle_receipt(*by, cx),
             (Dir::Up, Event::Ack(AckEvent::SyncCovered { id, by })) => {
-                self.handle_reliable_receipt(*id, *by, cx)
+                self.handle_covered(*id, *by, cx)
             }
             // `Closing` ends only the flushes. Synchronous sends are ended by the `Withdraw` events
             // that follow it, one for each operation.
@@ -263,20 +223,11 @@ impl Protocol for Rsvp {
     }
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
-        if key == REMIND {
-            return self.repeat(cx);
-        }
-        if key == FLUSH {
-            return self.advance_flushes(cx);
-        }
-        if key == ARRIVAL_NOTICE {
-            return self.send_arrival_notices(cx);
-        }
-        let id = key.0 as u16;
-        // If flow control has not admitted the application's message yet, the timeout is left to
-        // the admission layer, which withdraws the message and reports it as not sent.
-        if self.syncs.get(&id).is_some_and(|s| s.admitted || s.op.is_none()) {
-            self.finish(id, SyncEnd::TimedOut, cx);
+        match key {
+            REMIND => self.repeat(cx),
+            FLUSH => self.advance_flushes(cx),
+            ARRIVAL_NOTICE => self.send_arrival_notices(cx),
+            TimerKey(id) => self.expire(id, cx),
         }
     }
 
@@ -301,15 +252,10 @@ impl Protocol for Rsvp {
 
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
-            Query::PendingSyncSends(reply) => reply.send(self.syncs.len() as u64),
             Query::SyncDefaults(reply) => reply.send((self.default_level(), self.config.timeout)),
-            // No id is free for another synchronous send. Reporting no capacity makes ordinary
-            // messages wait as well, so that they cannot overtake a waiting synchronous one.
-            Query::SendCapacity { reply, .. } if self.syncs.len() >= MAX_OUTSTANDING => {
-                reply.send(SendCapacity {
-                    limited_by: self.awaited_by_oldest_send(),
-                    ..SendCapacity::default()
-                })
+            Query::SubsetBlockers(reply) if self.queued.len() >= MAX_QUEUED_COPIES => {
+                let oldest = self.queued.values().find_map(|copy| copy.dest);
+                reply.send(oldest.into_iter().collect())
             }
             _ => None,
         }
@@ -317,33 +263,15 @@ impl Protocol for Rsvp {
 
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         out("pending_rsvp_requests", self.syncs.len() as u64);
+        out("syncs", self.last_id);
         self.counters.inspect(out);
         self.acks.inspect(out);
         self.flushes.inspect(out);
     }
 }
 
-/// Encodes the level as 1 to 3 in the top two bits of an id. In a response, 0 means that the
-/// application failed to handle the message.
-fn with_level(id: u16, level: SyncLevel) -> i16 {
-    let bits = match level {
-        SyncLevel::OnReceive => 1,
-        SyncLevel::OnContiguous => 2,
-        SyncLevel::OnDeliver => 3,
-    };
-    (bits << 14 | id) as i16
-}
-
-/// Clears the level bits of an id.
-fn without_level(wire_id: i16) -> i16 {
-    (wire_id as u16 & ID_MASK) as i16
-}
-
-fn level_of(wire_id: i16) -> Option<SyncLevel> {
-    match wire_id as u16 >> 14 {
-        1 => Some(SyncLevel::OnReceive),
-        2 => Some(SyncLevel::OnContiguous),
-        3 => Some(SyncLevel::OnDeliver),
-        _ => None,
-    }
+/// Returns whether `member` is still awaited in `view`. A member that a merge brings back is not,
+/// because it skips the messages that were sent in its absence.
+fn stays(member: Uuid, view: &View, cx: &Cx<'_>) -> bool {
+    view.contains(member) && !view.merges_from_different_views(cx.local(), member)
 }

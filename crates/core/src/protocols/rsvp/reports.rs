@@ -3,10 +3,6 @@
 //! The application can drop a future after its outcome is ready, without reading it. Each failure
 //! is reported only once, so the failures in that outcome would be lost. They are looked up here
 //! and reported again in the next outcome.
-//!
-//! An *outcome* is the result of a synchronous send or a flush, both of which wait for confirmation
-//! from other members. It lists a member as *failed* if that member dropped a message or its
-//! application could not process one. `OpId` identifies the application's operation.
 
 use crate::{OpId, Uuid};
 use alloc::collections::VecDeque;

@@ -1,27 +1,18 @@
 //! Tests of how synchronous sends complete.
 //!
 //! `rgroups_uuid(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
-//!
-//! The *level* of a synchronous send says when a receiver acknowledges: once the message has
-//! arrived (`OnReceive`), once all earlier ones have too (`OnContiguous`), or once the application
-//! has consumed them all (`OnDeliver`). `AckOptions::to` restricts a multicast to a *subset* of the
-//! members. A message is *admitted* once flow control lets it pass.
-//!
-//! `Cluster` runs one stack per member on a simulated network and addresses members by index
-//! from 0. `step` exchanges messages until all members are idle, `run` also advances the time, and
-//! the network drops the messages for which `lose(from, to, message)` is true. With
-//! `consuming[i] = false`, the application of member `i` reads no messages until `resume(i)`.
-//! `outcome` returns the acknowledgements of a finished send, `refusal` the reason why it was not
-//! sent, and `result` is `None` while it is pending.
 
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
+use crate::protocols::sequencer::{Sequencer, SequencerConfig};
+use crate::stack::app::SyncEnd;
 use crate::testing::cluster::{Cluster, rgroups_uuid};
 use crate::testing::test_stack::{TestStack, id, view};
 use crate::types::send;
+use crate::wire::envelope::{AckResult, Extension};
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{Address, Body, Flags, Header};
-use crate::{AckEvent, MembershipEvent, MessageBatch, OpId, View, wire};
+use crate::{AckEvent, MembershipEvent, MessageBatch, OpId, SyncLevel, View, wire};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -288,17 +279,19 @@ fn ack_with_wrong_id_or_from_non_member_is_ignored() {
     c.consuming[1] = false;
     let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.step();
-    let right = with_level(0, SyncLevel::OnDeliver);
-    let wrong = with_level(0, SyncLevel::OnReceive);
-    let ack = |from: Uuid, id: i16| {
-        let header = RsvpHeader { kind: RsvpKind::Response, id };
+    let right = 1;
+    let ack = |from: Uuid, id: u64| {
         let mut m = wire::Message::unicast(rgroups_uuid(1), Body::Empty)
             .with_flags(Flags::OOB | Flags::NO_FC)
-            .with_header(ProtId::RSVP, Header::Rsvp(header));
+            .with_extension(Extension::Ack { id, result: AckResult::Acknowledged });
         m.src = Some(from.into());
         m
     };
-    for m in [ack(rgroups_uuid(2), wrong), ack(rgroups_uuid(2), 77), ack(rgroups_uuid(9), right)] {
+    for m in [
+        ack(rgroups_uuid(2), right + (1 << 32)),
+        ack(rgroups_uuid(2), 77),
+        ack(rgroups_uuid(9), right),
+    ] {
         c.members[0].arrive(1, m);
     }
     c.step();
@@ -309,23 +302,47 @@ fn ack_with_wrong_id_or_from_non_member_is_ignored() {
 }
 
 #[test]
-fn sends_wait_when_half_of_the_ids_are_in_use() {
-    let mut c = cluster(2);
-    c.lose = Box::new(|_, _, m| m.has(Flags::RSVP) && m.headers.get(ProtId::RSVP).is_some());
-    let s = || send::AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) };
-    for _ in 0..MAX_OUTSTANDING {
-        send(&mut c, wire::Message::multicast(Body::Empty).with_flags(Flags::NO_FC), s());
+fn unacknowledged_sends_do_not_block_further_sends() {
+    const SENDS: usize = 20_000;
+    let mut c = cluster(3);
+    c.consuming[1] = false;
+    for _ in 0..SENDS {
+        let m = wire::Message::unicast(c.id(1), Body::Empty);
+        send(&mut c, m, sync(SyncLevel::OnDeliver));
+        c.step();
     }
-    let first = c.resolved[0].len();
-    let beyond = send(&mut c, small_multicast(), s());
+    assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), SENDS as u64);
+    let m = wire::Message::unicast(c.id(2), Body::Empty);
+    let op = send(&mut c, m, sync(SyncLevel::OnDeliver));
     c.step();
-    assert_eq!((first, c.result(0, beyond)), (0, None));
-    assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), MAX_OUTSTANDING as u64);
+    assert_eq!(c.outcome(0, op).map(|o| o.end), Some(SyncEnd::Complete));
+    c.run(11 * SECOND);
+    assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0, "timed-out sends keep no state");
+}
+
+#[test]
+fn copies_that_wait_for_credit_are_bounded() {
+    let (mut c, _) = try_send_to_subset();
+    let to = Some([c.id(1)].into());
+    let options = send::AckOptions { to, ..sync(SyncLevel::OnReceive) };
+    for _ in 0..MAX_QUEUED_COPIES {
+        send(&mut c, small_multicast(), options.clone());
+    }
+    let beyond = send(&mut c, small_multicast(), options);
+    c.step();
     assert_eq!(c.gauge(0, "ADMISSION", "waiting_messages"), 1);
-    c.lose = Box::new(|_, _, _| false);
-    c.install(&[0]);
+    c.resume(1);
+    c.run(SECOND);
+    assert_eq!(c.outcome(0, beyond).map(|o| o.end), Some(SyncEnd::Complete));
+}
+
+#[test]
+fn rgroups_members_exchange_no_jgroups_header() {
+    let mut c = cluster(2);
+    c.lose = Box::new(|_, _, m| m.headers.get(ProtId::RSVP).is_some());
+    let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.step();
-    assert!(c.outcome(0, beyond).is_some());
+    assert_eq!(c.outcome(0, op).map(|o| o.acknowledged.len()), Some(2));
 }
 
 #[test]
@@ -340,12 +357,6 @@ fn late_ack_does_not_complete_a_later_send() {
             c.cancel(0, first);
         }
         c.run(SECOND);
-        // Sends to itself use up the other ids.
-        for _ in 0..ID_MASK {
-            let own = wire::Message::unicast(c.id(0), Body::Empty);
-            send(&mut c, own, sync(SyncLevel::OnReceive));
-            c.step();
-        }
         let second = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
         c.step();
         consume_as(&mut c, 1, crate::Disposition::Handled);
@@ -407,36 +418,80 @@ fn a_jgroups_sender_gets_no_acknowledgement_for_a_failed_message() {
     assert_eq!(c.outcome(0, op).map(|o| &o.missing[..]), Some(&[c.id(1)][..]));
 }
 
-#[test]
-fn late_jgroups_ack_does_not_complete_reused_id() {
-    let ids = [rgroups_uuid(1), id(2)].into();
-    let mut c = Cluster::of(ids, &MfcConfig::default(), &UfcConfig::default(), 60_000);
-    c.consuming[1] = false;
-    // JGroups does not report that a message is waiting for the application.
-    c.lose = Box::new(|from, _, m| {
-        let header = m.headers.get(ProtId::RSVP);
-        let is_receipt = |h: &RsvpHeader| level_of(h.id) == Some(SyncLevel::OnReceive);
-        from == id(2) && matches!(header, Some(Header::Rsvp(h)) if is_receipt(h))
-    });
-    send(
-        &mut c,
-        small_multicast(),
-        send::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) },
-    );
-    c.run(SECOND);
-    assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0, "the peer may not run RSVP");
-    for _ in 0..ID_MASK {
-        let own = wire::Message::unicast(c.id(0), Body::Empty);
-        send(&mut c, own, sync(SyncLevel::OnReceive));
+/// Sends to the JGroups member `to` until the next 16-bit id equals the latest one.
+fn wrap_short_ids(c: &mut Cluster, to: Uuid) {
+    for _ in 1..u16::MAX {
+        send(c, wire::Message::unicast(to, Body::Empty), sync(SyncLevel::OnReceive));
         c.step();
     }
+}
+
+#[test]
+fn late_jgroups_ack_does_not_complete_reused_id() {
+    let ids = [rgroups_uuid(1), id(2), id(3)].into();
+    let mut c = Cluster::of(ids, &MfcConfig::default(), &UfcConfig::default(), 60_000);
+    c.consuming[1] = false;
+    send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
+    c.run(11 * SECOND);
+    assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0);
+    wrap_short_ids(&mut c, id(3));
     let second = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.step();
     consume_as(&mut c, 1, crate::Disposition::Handled);
     assert_eq!(c.result(0, second), None, "only the first message was consumed");
     c.resume(1);
     c.step();
-    assert_eq!(c.outcome(0, second).map(|o| o.acknowledged.len()), Some(2));
+    assert_eq!(c.outcome(0, second).map(|o| o.acknowledged.len()), Some(3));
+}
+
+#[test]
+fn late_ack_of_a_jgroups_joiner_does_not_complete_reused_id() {
+    let ids = [rgroups_uuid(1), rgroups_uuid(2), id(3), id(4)].into();
+    let sequencer =
+        || Vec::from([Box::new(Sequencer::new(SequencerConfig::default())) as Box<dyn Protocol>]);
+    let mut c = Cluster::with_layers(
+        &Vec::new,
+        &sequencer,
+        ids,
+        &MfcConfig::default(),
+        &UfcConfig::default(),
+        60_000,
+    );
+    c.install(&[1, 0, 2]);
+    c.step();
+    c.consuming[3] = false;
+    // The message is admitted before the join, and ordered after it.
+    let first = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
+    c.install(&[1, 0, 2, 3]);
+    c.step();
+    assert_eq!(c.outcome(0, first).map(|o| o.acknowledged.len()), Some(3));
+    assert_eq!(c.delivered[3].len(), 1);
+    wrap_short_ids(&mut c, id(3));
+    let second = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
+    c.step();
+    consume_as(&mut c, 3, crate::Disposition::Handled);
+    assert_eq!(c.result(0, second), None, "only the first message was consumed");
+    c.resume(3);
+    c.step();
+    assert_eq!(c.outcome(0, second).map(|o| o.acknowledged.len()), Some(4));
+}
+
+#[test]
+fn jgroups_member_that_joins_while_a_request_is_queued_is_not_awaited() {
+    let mfc = MfcConfig { max_credits: crate::types::attributes::ByteSize(1000), ..<_>::default() };
+    let ids = [rgroups_uuid(1), rgroups_uuid(2), id(3)].into();
+    let mut c = Cluster::of(ids, &mfc, &UfcConfig::default(), 60_000);
+    c.install(&[0, 1]);
+    c.consuming[1] = false;
+    c.send(0, wire::Message::multicast(Body::bytes([0].repeat(1000))));
+    let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
+    c.step();
+    assert_eq!(c.delivered[1].len(), 1, "the request waits for credit");
+    c.install(&[0, 1, 2]);
+    c.resume(1);
+    c.run(SECOND);
+    assert_eq!(c.outcome(0, op).map(|o| &o.acknowledged[..]), Some(&[c.id(0), c.id(1)][..]));
+    assert_eq!(c.delivered[2].last().map(|(_, payload)| &payload[..]), Some(&b"hello"[..]));
 }
 
 /// The peer misses a message whose send has timed out or was cancelled. Returns the number of members
@@ -457,13 +512,8 @@ fn acknowledgements_after_a_missed_message(cancel: bool) -> Option<usize> {
     }
     c.run(SECOND);
     c.lose = Box::new(|_, _, _| false);
-    // The response to a probe. The serial number of the first message is 0 or 1.
-    for serial in 0..2 {
-        let number = serial << 16 | u64::from(with_level(0, SyncLevel::OnDeliver) as u16);
-        let response =
-            flush_payload::FlushPayload { number, step: flush_payload::FlushMessage::Missed };
-        c.send(1, response.message(c.id(0)));
-    }
+    let missed = Extension::Ack { id: 1, result: AckResult::Missed };
+    c.send(1, wire::Message::unicast(c.id(0), Body::Empty).into_control().with_extension(missed));
     c.step();
     assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0);
     let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));

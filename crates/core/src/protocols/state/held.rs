@@ -67,7 +67,7 @@ impl FetchBuffer {
                     let Receipt { rsvp, segment_id, .. } = m.receipt;
                     credit.push(Consumed::one(
                         src,
-                        Receipt { rsvp: None, segment_id: 0, ..m.receipt },
+                        Receipt { rsvp: false, segment_id: 0, ..m.receipt },
                     ));
                     m.receipt = Receipt { rsvp, segment_id, ..Receipt::default() };
                 }

@@ -156,7 +156,7 @@ impl CommandQueue {
         if state.phase == Phase::Closed {
             return;
         }
-        let is_awaited = consumed.iter().any(|c| c.rsvp.is_some() || c.reassembled.is_some());
+        let is_awaited = consumed.iter().any(|c| c.rsvp || c.reassembled.is_some());
         state.unannounced_bytes += consumed.iter().map(|c| c.bytes).sum::<u64>();
         for one in consumed {
             let is_merged = match state.requests.back_mut() {

@@ -9,7 +9,8 @@ use super::{Phase, ReliableMulticast};
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Extension, Flags, Header, ProtId};
 use crate::{
-    AckEvent, AppEvent, Batch, Cx, Dir, DropReason, MembershipEvent, Message, Trace, Uuid,
+    AckEvent, AppEvent, Batch, Cx, Dir, DropReason, MembershipEvent, Message, SyncLevel, Trace,
+    Uuid,
 };
 
 /// Returns the NAKACK header of protocol `id`, if `m` has one.
@@ -52,8 +53,10 @@ impl ReliableMulticast {
                     (sync_headers, acceptance)
                 {
                     awaited = true;
-                    if let Some(id) = sync_arrivals.note(sync_headers) {
-                        cx.raise(Dir::Up, AckEvent::SyncArrived { from: src, id });
+                    if let Some(request) = sync_arrivals.note(sync_headers)
+                        && (request.level == SyncLevel::OnReceive || src == cx.local())
+                    {
+                        cx.raise(Dir::Up, AckEvent::SyncArrived { from: src, id: request.id });
                     }
                 }
                 match acceptance {

@@ -13,7 +13,7 @@ impl ReliableMulticast {
     /// For a fragmented message only the first and last fragments are sent, which lets the receiver
     /// detect and request the rest. Messages that all members have delivered are already purged and
     /// are skipped.
-    pub(super) fn repeat(&mut self, id: i16, to: &[Uuid], cx: &mut Cx<'_>) {
+    pub(super) fn repeat(&mut self, id: u64, to: &[Uuid], cx: &mut Cx<'_>) {
         let Some(seqnos) = self.syncs.seqnos(id) else { return };
         let mut list = Vec::from([seqnos.first, seqnos.last]);
         list.dedup();

@@ -13,7 +13,8 @@ use crate::types::message::is_membership_message;
 use crate::wire::header::UnicastHeader;
 use crate::wire::{Extension, Flags, Header, ProtId};
 use crate::{
-    AckEvent, Batch, Cx, Dir, DropReason, Duration, Message, MessageRun, Query, RunFlow, Time, Uuid,
+    AckEvent, Batch, Cx, Dir, DropReason, Duration, Message, MessageRun, Query, RunFlow, SyncLevel,
+    Time, Uuid,
 };
 use alloc::vec::Vec;
 
@@ -49,8 +50,10 @@ impl ReceiveConnection {
     /// Records that the window accepted a synchronous message or fragment from `peer`.
     fn arrived(&mut self, peer: Uuid, sync_headers: SyncHeaders, cx: &mut Cx<'_>) {
         self.awaited = true;
-        if let Some(id) = self.sync_arrivals.note(sync_headers) {
-            cx.raise(Dir::Up, AckEvent::SyncArrived { from: peer, id });
+        if let Some(request) = self.sync_arrivals.note(sync_headers)
+            && request.level == SyncLevel::OnReceive
+        {
+            cx.raise(Dir::Up, AckEvent::SyncArrived { from: peer, id: request.id });
         }
     }
 }

@@ -1,0 +1,94 @@
+//! The extensions of synchronous sends and flush.
+
+use crate::Uuid;
+use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
+
+/// The point at which a member acknowledges a synchronous send.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub enum SyncLevel {
+    /// The message is in the member's receive window. Earlier messages may still be missing.
+    OnReceive,
+    /// The member has received the message and all earlier multicasts and unicasts that the sender
+    /// addressed to it. This also applies to out-of-band messages.
+    OnContiguous,
+    /// The application has consumed the message and all earlier messages of its sender.
+    #[default]
+    OnDeliver,
+}
+
+/// Requests an acknowledgement of the application message that carries it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AckRequest {
+    /// The id of the send, which the sender never reuses.
+    pub id: u64,
+    /// When the receiver acknowledges.
+    pub level: SyncLevel,
+}
+
+/// A receiver's response to an [`AckRequest`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AckResult {
+    /// The message has reached the requested level.
+    Acknowledged,
+    /// The message waits for the application and needs no retransmission. Another result follows.
+    Received,
+    /// The member discarded the message because it has chosen not to receive.
+    NotReceiving,
+    /// The member dropped, or failed to process, the message or an earlier one.
+    Failed,
+    /// The reply to an [`AckProbe`]: no other result follows. Unless a final result came before, the
+    /// member has missed the message.
+    Missed,
+}
+
+/// Asks whether the receiver has missed a synchronous multicast.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AckProbe {
+    /// The id of the send.
+    pub id: u64,
+    /// The number of the sender's current view.
+    pub view: u64,
+    /// Whether `seqno` counts the multicasts of the sender, rather than those of the sequencer.
+    pub own_stream: bool,
+    /// A sequence number at or after the message.
+    pub seqno: i64,
+}
+
+/// A request or reply in one of the two phases of a flush.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FlushStep {
+    /// Requests the member's last multicast seqnos.
+    RequestSeqnos,
+    /// The highest multicast seqnos that the member has received from itself, from its sequencer, and
+    /// from the members that do not support flush.
+    LastSeqnos(StreamSeqnos),
+    /// Requests a reply once the application has consumed all multicasts up to these seqnos.
+    AwaitTarget(StreamSeqnos),
+    /// Reports that those multicasts are consumed.
+    TargetReached(ConsumptionStatus),
+}
+
+/// A sequence number in the multicast stream of each listed sender, taken in one view.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamSeqnos {
+    /// The number of the view. A member that has installed it expects no more multicasts from the
+    /// members that it removed.
+    pub view: u64,
+    /// A sequence number for each listed sender.
+    pub streams: Vec<(Uuid, i64)>,
+}
+
+/// The outcome of a member's consumption of multicasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConsumptionStatus {
+    /// The number of times that the member's application has failed to handle multicasts since the
+    /// caller of the flush joined that member's view.
+    pub failures: u64,
+    /// Whether the member discards multicasts because it has chosen not to receive.
+    pub not_receiving: bool,
+    /// Whether a listed sender was removed before all of its messages had arrived.
+    pub incomplete: bool,
+}
