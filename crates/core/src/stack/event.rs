@@ -186,8 +186,8 @@ pub enum StabilityEvent {
 /// Agreeing on delivered messages before a view is installed.
 #[derive(Clone, Debug)]
 pub enum FlushEvent {
-    /// Down, from GMS: this view is accepted but *frozen*: it is not installed until the surviving
-    /// members agree on the last multicasts of the departed ones. Completes with `Repaired`.
+    /// Down, from GMS: this view is accepted, but is not installed until the surviving members
+    /// agree on the last multicasts of the departed ones. Completes with `Repaired`.
     Freeze {
         /// The view.
         view: Arc<View>,

@@ -246,10 +246,10 @@ The members run the UDP or TCP preset with a failure detection timeout of 5 s,
 and multicast continuously. The partition lasts 20 s. In cases with a crash, a
 member crashes 8 s into the partition.
 
-- *cut*: the direction in which packets are dropped.
-- *crash*: the side on which a member crashes.
-- *views*: the number of view installations, summed over all members.
-- *convergence*: the time from the end of the partition until all members share one view.
+- Column `cut`: the direction in which packets are dropped.
+- Column `crash`: the side on which a member crashes.
+- Column `views`: the number of view installations, summed over all members.
+- Column `convergence`: the time from the end of the partition until all members share a view.
 
 The test fails if convergence takes longer than 15 s or
 if an oracle reports a violation. By default, and in CI, it runs every eleventh case.

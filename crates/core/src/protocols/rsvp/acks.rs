@@ -4,8 +4,8 @@
 //!   window behind a gap.
 //! - [`SyncLevel::OnContiguous`] holds for a regular message when it reaches this layer. An
 //!   out-of-band message waits until the window has advanced past it.
-//! - [`SyncLevel::OnDeliver`] is tracked by [`consumption`](super::consumption). If it takes long, the
-//!   sender is notified that the message has arrived, so that it does not retransmit it.
+//! - [`SyncLevel::OnDeliver`] is tracked by [`consumption`](super::consumption). If it takes long,
+//!   the sender is notified that the message has arrived, so that it does not retransmit it.
 
 use super::consumption::{ConsumptionTracker, Source};
 use super::coverage::Coverage;

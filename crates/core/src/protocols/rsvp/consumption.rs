@@ -122,9 +122,8 @@ impl ConsumptionTracker {
         messages.iter_mut().for_each(|m| Self::track_in_segment(segments, m, streams));
     }
 
-    /// Like [`ConsumptionTracker::track_batch`], for a run of `n` messages (consecutive messages
-    /// processed as a unit). Returns the id of their segment, or `None` without counting them if
-    /// they might not all belong to one.
+    /// Like [`ConsumptionTracker::track_batch`], for a run of `n` messages. Returns the id of their
+    /// segment, or `None` without counting them if they might not all belong to one.
     pub(super) fn track_run(&mut self, source: Source, n: usize) -> Option<u32> {
         let last = &mut self.last_segment_id;
         let segments =
@@ -153,8 +152,8 @@ impl ConsumptionTracker {
         m.receipt.segment_id = segments[at].segment_id;
     }
 
-    /// Schedules the acknowledgement `id` for when the message counted in segment `segment_id`, and all
-    /// messages in `coverage`, are consumed.
+    /// Schedules the acknowledgement `id` for when the message counted in segment `segment_id`, and
+    /// all messages in `coverage`, are consumed.
     pub(super) fn schedule_ack(
         &mut self,
         source: Source,

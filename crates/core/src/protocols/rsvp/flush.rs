@@ -339,8 +339,8 @@ impl Rsvp {
         }
     }
 
-    /// Starts waiting for `target` on behalf of `caller`, and requests the missing messages. A target
-    /// of a later view is ignored; the caller repeats it.
+    /// Starts waiting for `target` on behalf of `caller`, and requests the missing messages. A
+    /// target of a later view is ignored; the caller repeats it.
     fn await_target(&mut self, caller: Uuid, number: u64, target: &StreamSeqnos, cx: &mut Cx<'_>) {
         let key = (caller, number);
         if target.view <= self.streams.view() && !self.flushes.targets.contains_key(&key) {

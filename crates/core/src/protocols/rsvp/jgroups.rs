@@ -1,9 +1,9 @@
 //! Matches responses in JGroups' formats with their sends.
 //!
-//! These responses do not identify a send: an RSVP id has 16 bits and wraps around, and the response
-//! to a [receipt request](crate::types::message::receipt_request_header) has no id. They can also
-//! overtake each other. They are therefore counted, and the sends that share an id are acknowledged
-//! together, once the member has answered all of them.
+//! These responses do not identify a send: an RSVP id has 16 bits and wraps around, and the
+//! response to a [receipt request](crate::types::message::receipt_request_header) has no id. They
+//! can also overtake each other. They are therefore counted, and the sends that share an id are
+//! acknowledged together, once the member has answered all of them.
 
 use super::probes::SyncMulticast;
 use crate::types::capabilities::is_rgroups;
@@ -11,8 +11,8 @@ use crate::{Cx, Uuid, View};
 use alloc::collections::{BTreeMap, VecDeque};
 use smallvec::SmallVec;
 
-/// Returns whether `peer` and this member exchange extensions rather than JGroups' RSVP header. This
-/// member has a JGroups UUID only when a test emulates JGroups.
+/// Returns whether `peer` and this member exchange extensions rather than JGroups' RSVP header.
+/// This member has a JGroups UUID only when a test emulates JGroups.
 pub(super) fn uses_envelope(peer: Uuid, cx: &Cx<'_>) -> bool {
     (is_rgroups(peer) && is_rgroups(cx.local())) || peer == cx.local()
 }
@@ -34,7 +34,8 @@ type SendIds = SmallVec<[u64; 1]>;
 pub(super) struct ExpectedResponses {
     last_id: ShortId,
     peers: BTreeMap<Uuid, Peer>,
-    /// The admitted multicasts that may still be on their way to the sequencer, and so reach a joiner.
+    /// The admitted multicasts that may still be on their way to the sequencer, and so reach a
+    /// joiner.
     in_transit: VecDeque<(SyncMulticast, ShortId)>,
 }
 
@@ -110,7 +111,8 @@ impl ExpectedResponses {
         for &member in view.members.iter() {
             let peer = self.peers.entry(member).or_default();
             if view.merges_from_different_views(cx.local(), member) {
-                // These requests may have been lost in the partition, and their id cannot be avoided.
+                // These requests may have been lost in the partition, and their id cannot be
+                // avoided.
                 peer.unanswered.remove(&RECEIPT);
             }
             if !peer.has_joined && !is_rgroups(member) {

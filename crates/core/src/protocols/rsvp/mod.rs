@@ -1,9 +1,10 @@
 //! RSVP: synchronous sends and flush (`org.jgroups.protocols.RSVP`).
 //!
 //! A *synchronous send* completes when its addressees have acknowledged the message. The message
-//! carries a 64-bit id and a [level](crate::SyncLevel). JGroups members get JGroups' header too, which has a 16-bit
-//! id and no level. The wait also ends at the timeout, when the channel closes, or when the caller
-//! cancels it. Retransmission is left to the reliable layers, so REQ_ONLY is never sent.
+//! carries a 64-bit id and a [level](crate::SyncLevel). JGroups members get JGroups' header too,
+//! which has a 16-bit id and no level. The wait also ends at the timeout, when the channel closes,
+//! or when the caller cancels it. Retransmission is left to the reliable layers, so REQ_ONLY is
+//! never sent.
 //!
 //! `send` and `waiting` are the send side, and `acks` is the receive side. `flush` waits for the
 //! multicasts of all members.
@@ -53,8 +54,8 @@ crate::attributes! {
     }
 }
 
-/// The number of messages waiting for credit at which further sends to subsets wait in the admission
-/// layer. Their copies enter flow control's queues even if those are full.
+/// The number of messages waiting for credit at which further sends to subsets wait in the
+/// admission layer. Their copies enter flow control's queues even if those are full.
 const MAX_QUEUED_COPIES: usize = 16_384;
 
 /// Timer for retransmitting messages whose acknowledgements are overdue. The key of a send's
@@ -148,7 +149,7 @@ impl Protocol for Rsvp {
     }
 
     fn run_down(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        // A run (consecutive messages processed as a unit) contains no synchronous messages.
+        // A run contains no synchronous messages.
         RunFlow::Pass
     }
 

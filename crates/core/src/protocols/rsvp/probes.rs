@@ -1,10 +1,10 @@
 //! Ends the wait for a member that will never acknowledge a synchronous multicast.
 //!
-//! When the sequencer (the member that orders multicasts) is replaced, members can disagree on
-//! which of its multicasts was the last. A member can also skip messages when it installs a merged
-//! view that their sender never installs. In both cases the member has missed the message but stays
-//! in the sender's view, so the sender would wait indefinitely. The sender therefore sends a probe,
-//! which asks the member whether it has missed the message (docs/reference/wire-extensions.md).
+//! When the sequencer is replaced, members can disagree on which of its multicasts was the last. A
+//! member can also skip messages when it installs a merged view that their sender never installs.
+//! In both cases the member has missed the message but stays in the sender's view, so the sender
+//! would wait indefinitely. The sender therefore sends a probe, which asks the member whether it
+//! has missed the message (docs/reference/wire-extensions.md).
 
 use super::Rsvp;
 use super::coverage::Coverage;
@@ -22,8 +22,8 @@ const MAX_PROBES: usize = 8192;
 pub(super) struct SyncMulticast {
     /// See [`Message::serial`].
     serial: u64,
-    /// The view whose members are the addressees. Its event may reach this layer after the send, and
-    /// must then not remove any of them.
+    /// The view whose members are the addressees. Its event may reach this layer after the send,
+    /// and must then not remove any of them.
     pub(super) addressed_view: Option<ViewId>,
     /// The number of the last view that this layer had installed.
     view: u64,

@@ -18,8 +18,9 @@ use crate::{
 use alloc::vec::Vec;
 use core::mem;
 
-/// A synchronous message that flow control has not admitted yet. A message to a subset of the members
-/// is sent as one unicast copy per addressee, and some copies may outlive the [`PendingSync`].
+/// A synchronous message that flow control has not admitted yet. A message to a subset of the
+/// members is sent as one unicast copy per addressee, and some copies may outlive the
+/// [`PendingSync`].
 #[derive(Debug)]
 pub(super) struct QueuedCopy {
     id: u64,
@@ -118,8 +119,8 @@ impl Rsvp {
         Flow::Stop
     }
 
-    /// Returns the id for JGroups' RSVP header, if `msg` needs one. Emits `MayHaveNoRsvp` before the
-    /// first wait for a member that may never respond.
+    /// Returns the id for JGroups' RSVP header, if `msg` needs one. Emits `MayHaveNoRsvp` before
+    /// the first wait for a member that may never respond.
     fn short_id_for(&mut self, msg: &Message, to: &[Uuid], cx: &mut Cx<'_>) -> Option<ShortId> {
         if msg.headers.get(ProtId::GMS).is_some() {
             return Some(RECEIPT);
@@ -166,7 +167,8 @@ impl Rsvp {
         if let Some(multicast) = self.syncs.get(&copy.id).and_then(|sync| sync.multicast) {
             self.jgroups.record_multicast(multicast, short_id, cx);
         }
-        // A member that joined while a multicast was queued responds too, although it is not awaited.
+        // A member that joined while a multicast was queued responds too, although it is not
+        // awaited.
         let receivers =
             if copy.dest.is_some() { copy.dest.as_slice() } else { cx.group().members() };
         for &member in receivers {

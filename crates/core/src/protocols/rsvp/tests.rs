@@ -494,8 +494,8 @@ fn jgroups_member_that_joins_while_a_request_is_queued_is_not_awaited() {
     assert_eq!(c.delivered[2].last().map(|(_, payload)| &payload[..]), Some(&b"hello"[..]));
 }
 
-/// The peer misses a message whose send has timed out or was cancelled. Returns the number of members
-/// that acknowledge the next send.
+/// The peer misses a message whose send has timed out or was cancelled. Returns the number of
+/// members that acknowledge the next send.
 fn acknowledgements_after_a_missed_message(cancel: bool) -> Option<usize> {
     let ids = [1, 2]
         .map(|n| crate::types::capabilities::tagged(n << 32, n, crate::types::capabilities::FLUSH));

@@ -37,8 +37,9 @@ pub(super) enum Phase {
     Queued { copies: usize },
     /// A copy was admitted, so the message can no longer be withdrawn.
     Sent,
-    /// The wait for a multicast has ended, and no caller has learned which members are missing. They
-    /// are still [probed](super::probes), so that a later send reports those that missed the message.
+    /// The wait for a multicast has ended, and no caller has learned which members are missing.
+    /// They are still [probed](super::probes), so that a later send reports those that missed the
+    /// message.
     Detached,
 }
 

@@ -38,8 +38,7 @@ crate::attributes! {
         reconciliation_timeout: Duration = Duration::from_secs(10),
         /// The timeout of an operation that does not specify one. Default 60 s.
         timeout: Duration = Duration::from_secs(60),
-        /// Accepted but has no effect, because requests are always sent at the end of a turn (one
-        /// event-loop iteration).
+        /// Accepted but has no effect, because requests are always sent at the end of a turn.
         bypass_bundling: bool = false,
     }
 }

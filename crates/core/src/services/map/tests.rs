@@ -1,9 +1,4 @@
 //! Tests of map changes, snapshots and the choice of the surviving partition.
-//!
-//! A `Replica` is one member's copy of the map, and a `Change` is an update of it. `Unusable` is
-//! the reason why a key, value or RPC is invalid. `Lost` is an entry that differed when a replica
-//! was replaced by another member's snapshot. The *surviving partition* is the one whose replica
-//! all members adopt after a merge. `Value::Java` holds a Java serialization stream.
 
 use super::*;
 use crate::View;

@@ -3,9 +3,8 @@
 //! A, B and C are members 0, 1 and 2. `g.block_link(from, to)` drops the messages in that
 //! direction.
 //!
-//! The coordinator (the first member of the view) executes the requests, and the next member is its
-//! *backup*. `g.add(i)` starts an increment at member `i`, and `g.value(i, op)` is its result, or
-//! `None` while it is pending. `g.install(n, members)` installs view number `n` at those members.
+//! `g.add(i)` starts an increment at member `i`, and `g.value(i, op)` is its result, or `None`
+//! while it is pending. `g.install(n, members)` installs view number `n` at those members.
 //! `CounterPayload::Ask` is the request message, and a `CounterOwner` identifies a request by
 //! member and id.
 
