@@ -1,7 +1,7 @@
 //! The logs of all members of a run, indexed for the checker.
 //!
-//! Each member process logs a [record](crate::blackbox::record) for every call, delivery and view. `run.json`
-//! names the scenario and the members.
+//! Each member logs a [record](crate::blackbox::record) for every call, delivery and view.
+//! `run.json` names the scenario and the members.
 
 mod coordination;
 
