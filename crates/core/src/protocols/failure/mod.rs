@@ -1,4 +1,7 @@
 //! Failure detection: heartbeats, monitored connections, verification of suspects.
+//!
+//! A *suspect* is a member that a failure detector considers dead. It is verified before GMS
+//! excludes it.
 
 pub mod fd_all3;
 pub mod fd_sock2;

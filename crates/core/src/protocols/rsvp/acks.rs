@@ -35,7 +35,7 @@ pub(super) struct PendingAcks {
     /// Out-of-band messages that wait for earlier messages.
     behind_gap: Vec<AckBehindGap>,
     /// Sources whose next acknowledgement no longer waits for the application. It is sent at the
-    /// end of the event-loop iteration, or later if an earlier message has not arrived yet.
+    /// end of the turn, or later if an earlier message has not arrived yet.
     consumed_sources: SmallMap<Source, ()>,
     /// Members to which this member has reported that its application failed to handle a message.
     /// That response and all later ones to such a member are sent without `OOB`, so that a later

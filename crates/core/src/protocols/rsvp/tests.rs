@@ -1,6 +1,4 @@
 //! Tests of how synchronous sends complete.
-//!
-//! `rgroups_uuid(n)` is the UUID of an rgroups member, and `id(n)` that of a JGroups member.
 
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
