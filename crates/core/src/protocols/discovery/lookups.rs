@@ -23,8 +23,8 @@ const MAX_ADDRESSES: usize = 4096;
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 /// Maximum delay before a failed lookup is repeated.
 const MAX_RETRY: Duration = Duration::from_secs(16);
-/// Delay before a coordinator checks the entries of a new view. The coordinator of a merged partition
-/// may have deleted them just before it installed that view.
+/// Delay before a coordinator checks the entries of a new view. The coordinator of a merged
+/// partition may have deleted them just before it installed that view.
 const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 /// Maximum time between lookups. MERGE3 requests them more often, unless it uses multicast.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);

@@ -130,8 +130,8 @@ impl Discovery {
         self.respond(to, &descriptions, cx);
     }
 
-    /// Tells a joiner of a TCP stack the address of the coordinator, which may not be among its seeds.
-    /// The record does not name it as the coordinator, so the joiner asks it directly.
+    /// Tells a joiner of a TCP stack the address of the coordinator, which may not be among its
+    /// seeds. The record does not name it as the coordinator, so the joiner asks it directly.
     fn coordinator_hint(&self, to: Uuid, cx: &Cx<'_>) -> Option<PingData> {
         let is_joiner = is_rgroups(to) && !is_observer(to) && !cx.is_member(to);
         let is_needed = is_joiner && self.role == Role::Server && !self.requests_reach_all();

@@ -48,7 +48,8 @@ pub(super) struct Account {
 }
 
 impl Account {
-    /// Creates an account with full credit. `both_rgroups` is true if both ends are rgroups members.
+    /// Creates an account with full credit. `both_rgroups` is true if both ends are rgroups
+    /// members.
     pub(super) fn new(limits: &CreditLimits, epoch: u32, both_rgroups: bool) -> Self {
         Self {
             epoch,
@@ -151,8 +152,8 @@ impl Outgoing {
     /// `due` means that `max_block_time` has elapsed. Before that, a request is sent only if the
     /// peer is not expected to grant without one: either this sender has too much credit left for
     /// the peer's grant threshold to be reached, or the peer has needed a request before. If
-    /// [`Outgoing::needs_request_cap`], `request_cap` is the amount that the peer has received and not granted
-    /// back.
+    /// [`Outgoing::needs_request_cap`], `request_cap` is the amount that the peer has received and
+    /// not granted back.
     pub(super) fn request(
         &mut self,
         need: u64,

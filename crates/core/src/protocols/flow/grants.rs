@@ -143,8 +143,8 @@ impl FlowControl {
     /// Returns the bytes that `m` has received from this member and not granted back, or `None`
     /// unless `m` is a JGroups member whose requests must be limited to that amount. A unicast
     /// counts as received once it is acknowledged. Multicasts are not acknowledged, so all that
-    /// were sent count as received. That is safe because the send window (`FlowEvent::SendWindowStatus`)
-    /// limits how many can be outstanding.
+    /// were sent count as received. That is safe because the send window
+    /// (`FlowEvent::SendWindowStatus`) limits how many can be outstanding.
     pub(super) fn request_cap(&self, m: Uuid, cx: &Cx<'_>) -> Option<u64> {
         let a = self.accounts.get(&m).filter(|a| a.outgoing.needs_request_cap())?;
         let used = self.settings.limits.max.saturating_sub(a.outgoing.balance());

@@ -11,7 +11,8 @@ use crate::wire::ProtId;
 use crate::{Cx, MessageRun, RunFlow, Trace};
 
 impl FlowControl {
-    /// Charges a run if credit covers all of it and none of its kind is queued; otherwise splits it.
+    /// Charges a run if credit covers all of it and none of its kind is queued; otherwise splits
+    /// it.
     pub(super) fn charge_run(&mut self, run: &MessageRun, cx: &mut Cx<'_>) -> RunFlow {
         if self.accounts.is_empty() {
             return RunFlow::Pass;

@@ -165,8 +165,8 @@ struct Assembly {
 }
 
 impl Assembler {
-    /// Adds a fragment, and appends the credit to return now to `credit_to_return`. `original` is the
-    /// unfragmented message if this member sent it.
+    /// Adds a fragment, and appends the credit to return now to `credit_to_return`. `original` is
+    /// the unfragmented message if this member sent it.
     pub(super) fn add(
         &mut self,
         src: Uuid,
@@ -394,7 +394,8 @@ impl Assembler {
     }
 
     /// Returns the stream and first seqno of each incomplete multicast whose first fragment has
-    /// arrived, and of each reassembled one that ends after `ordered_up_to` in the sequencer's stream.
+    /// arrived, and of each reassembled one that ends after `ordered_up_to` in the sequencer's
+    /// stream.
     pub(super) fn partly_received(
         &self,
         ordered_up_to: Option<(Uuid, i64)>,

@@ -264,7 +264,8 @@ impl Protocol for Frag2 {
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         if let (Dir::Up, Event::Membership(MembershipEvent::View(view))) = (dir, ev) {
             // Flow control has refused its part of the envelopes by now. The others wait in the
-            // reliable layers and belong to the previous view, because joiners lack their beginning.
+            // reliable layers and belong to the previous view, because joiners lack their
+            // beginning.
             self.sending.retain(|_, send| {
                 let is_begun = matches!(send.awaited, Awaited::Last(_));
                 if let Some(token) = send.token.take_if(|_| is_begun) {

@@ -1,8 +1,8 @@
 //! Evicts a member at the application's request, and reports why members depart (decision 085).
 //!
 //! The requester repeats a notice to all rgroups members, so that each knows the reason.
-//! The evicted member acknowledges it and stops. The requester then has the coordinator exclude that
-//! member. Without an acknowledgement, it does so after [`NOTIFY_TIMEOUT`].
+//! The evicted member acknowledges it and stops. The requester then has the coordinator exclude
+//! that member. Without an acknowledgement, it does so after [`NOTIFY_TIMEOUT`].
 
 use super::leaving::acknowledge;
 use super::{EVICT, Gms};

@@ -282,7 +282,8 @@ impl Gms {
         // Acknowledge to the view's creator, which collects the acknowledgements. If the creator is
         // not in the view, acknowledge to the sender of the response, which has succeeded it.
         let ack_to = if view.contains(creator) { creator } else { src };
-        // A JGroups coordinator admits any stack. Of two incompatible members, the later one leaves.
+        // A JGroups coordinator admits any stack. Of two incompatible members, the later one
+        // leaves.
         let local = cx.local();
         let older = view.members_with_extensions().take_while(|(m, _)| *m != local);
         if let Some(difference) = join_difference((local, cx.group().extension.as_ref()), older) {

@@ -242,7 +242,8 @@ impl Gms {
             Role::Leaving(_) => self.confirm_leave(src, cx),
             // This member did not request to leave. A sender had it removed after running out of
             // flow control credit, because the local application consumed none of that sender's
-            // messages; or its link to another member failed. The others continue without this member until a merge brings it back.
+            // messages; or its link to another member failed. The others continue without this
+            // member until a merge brings it back.
             Role::Member | Role::Coordinator if self.is_member(src) => {
                 self.counters.forced_leaves += 1;
                 acknowledge(src, cx);

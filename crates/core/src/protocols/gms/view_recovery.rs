@@ -52,8 +52,8 @@ impl Gms {
     }
 
     /// Continues alone if other members of the local view have had a newer view for so long that
-    /// they must have excluded this member, and cannot merge with it. Their heartbeats still arrive,
-    /// so failure detection would never end this member's wait for their credit.
+    /// they must have excluded this member, and cannot merge with it. Their heartbeats still
+    /// arrive, so failure detection would never end this member's wait for their credit.
     fn split_off_if_excluded(&mut self, from: Uuid, cx: &mut Cx<'_>) {
         let is_settled =
             self.pending.is_none() && matches!(self.role, Role::Member | Role::Coordinator);

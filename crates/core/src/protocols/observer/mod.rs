@@ -39,8 +39,8 @@ const TICK: TimerKey = TimerKey(0);
 /// How long a request without a timeout waits for the first view.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Requests the views of the cluster. The result is empty if no member responded within the timeout.
-/// A new request withdraws the previous one.
+/// Requests the views of the cluster. The result is empty if no member responded within the
+/// timeout. A new request withdraws the previous one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observe {
     /// The election whose leader is wanted as well.

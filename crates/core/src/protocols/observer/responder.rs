@@ -1,7 +1,7 @@
 //! A member's responses to [observers](super).
 //!
-//! The discovery layer owns the responder, because every stack that can be found has that layer, and
-//! because no layer above it then sees a message of a non-member.
+//! The discovery layer owns the responder, because every stack that can be found has that layer,
+//! and because no layer above it then sees a message of a non-member.
 
 use super::messages::{Request, Response};
 use crate::{AppEvent, Cx, DropReason, Message, Notice, Operation, Query, ServiceId};

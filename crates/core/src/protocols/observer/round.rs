@@ -178,8 +178,8 @@ impl Round {
         self.listed().into_iter().filter(is_unnamed).take(MAX_WANTED).collect()
     }
 
-    /// Returns the report of the first voter of `view` that has responded. The first voter orders all
-    /// operations, so its replica is the most recent.
+    /// Returns the report of the first voter of `view` that has responded. The first voter orders
+    /// all operations, so its replica is the most recent.
     fn leader_report(&self, view: &View) -> Option<Option<(Uuid, u64)>> {
         view.members.iter().find_map(|member| self.leaders.get(member).copied())
     }

@@ -163,7 +163,8 @@ impl RequestSchedule {
 
 /// Minimum time until the next early request.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
-/// An identical request within this time is a duplicate. It is below [`MIN_PAUSE`] to allow for jitter.
+/// An identical request within this time is a duplicate. It is below [`MIN_PAUSE`] to allow for
+/// jitter.
 const DUPLICATE_WINDOW: Duration = Duration::from_micros(500);
 
 /// Counters of retransmission requests and retransmissions.

@@ -26,7 +26,8 @@ pub(super) enum Slot {
 const SEGMENT: usize = 64;
 type Segment = Box<[Slot; SEGMENT]>;
 
-/// Allocates a segment. Collecting it writes only the tags, whereas a constant array is written whole.
+/// Allocates a segment. Collecting it writes only the tags, whereas a constant array is written
+/// whole.
 fn empty_segment() -> Segment {
     let slots: Box<[Slot]> = (0..SEGMENT).map(|_| Slot::Empty).collect();
     slots.try_into().unwrap_or_else(|_| unreachable!("the length is SEGMENT"))

@@ -26,18 +26,20 @@ const CHUNK: usize = 4096;
 /// A message stored in a window.
 #[derive(Clone, Debug)]
 pub(super) enum StoredMessage {
-    /// A message that matches the window's [`SharedFields`]. If `wrapped`, the payload is a multicast
-    /// that SEQUENCER has wrapped, and the SEQUENCER header is rebuilt from the payload too.
+    /// A message that matches the window's [`SharedFields`]. If `wrapped`, the payload is a
+    /// multicast that SEQUENCER has wrapped, and the SEQUENCER header is rebuilt from the payload
+    /// too.
     Plain { flags: Flags, hints: Hints, wrapped: bool, payload: Bytes },
-    /// A small RPC, synchronous send or acknowledgement in its wire format, with a payload of `length`
-    /// bytes. That is a third of the size of `Full`, and needs no allocation of its own.
+    /// A small RPC, synchronous send or acknowledgement in its wire format, with a payload of
+    /// `length` bytes. That is a third of the size of `Full`, and needs no allocation of its own.
     Encoded { flags: Flags, hints: Hints, length: u16, bytes: Bytes },
     /// Any other message, stored in full.
     Full(Box<wire::Message>),
 }
 
 impl StoredMessage {
-    /// Creates an entry without flags or hints for a payload that matches the window's [`SharedFields`].
+    /// Creates an entry without flags or hints for a payload that matches the window's
+    /// [`SharedFields`].
     pub(super) fn without_flags(payload: Bytes, wrapped: bool) -> Self {
         StoredMessage::Plain { flags: Flags::default(), hints: Hints::default(), wrapped, payload }
     }

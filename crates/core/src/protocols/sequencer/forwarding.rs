@@ -154,8 +154,8 @@ impl OwnMessages {
         });
     }
 
-    /// Returns whether messages must come back from `sequencer` before more are forwarded. A JGroups
-    /// sequencer may drop forwards, which only a later one reveals, so it has no limit.
+    /// Returns whether messages must come back from `sequencer` before more are forwarded. A
+    /// JGroups sequencer may drop forwards, which only a later one reveals, so it has no limit.
     fn is_window_full(&self, sequencer: Uuid) -> bool {
         self.sent_bytes >= MAX_FORWARDED_BYTES && crate::types::capabilities::is_rgroups(sequencer)
     }

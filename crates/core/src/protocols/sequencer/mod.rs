@@ -437,8 +437,8 @@ impl Protocol for Sequencer {
                 self.install(view, cx);
                 return Flow::Stop;
             }
-            // A joiner skips a fragmented message that began before its first view. The other members
-            // hold that message until the joiner has reported a position beyond it.
+            // A joiner skips a fragmented message that began before its first view. The other
+            // members hold that message until the joiner has reported a position beyond it.
             (Dir::Up, Event::State(StateEvent::Skipped { of, .. }))
                 if self.sequencer() == Some(*of) =>
             {

@@ -103,9 +103,9 @@ impl Stable {
         }
     }
 
-    /// Asks the rgroups members that have not voted in the running round to report. A member that joined
-    /// recently has received too little to report by volume, and its periodic report may never precede
-    /// the next view.
+    /// Asks the rgroups members that have not voted in the running round to report. A member that
+    /// joined recently has received too little to report by volume, and its periodic report may
+    /// never precede the next view.
     pub(super) fn solicit_votes(&self, cx: &mut Cx<'_>) {
         let (Some(round), Some(view)) = (&self.round, &self.view) else { return };
         if round.voted() == 0 {

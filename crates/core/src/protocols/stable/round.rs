@@ -6,7 +6,8 @@ use crate::wire::SeqnoPair;
 use crate::{ReferenceDigest, Uuid, View};
 use alloc::vec::Vec;
 
-/// The votes (reported digests) of one round. `votes` and `tallies` are indexed by rank in the view.
+/// The votes (reported digests) of one round. `votes` and `tallies` are indexed by rank in the
+/// view.
 #[derive(Debug)]
 pub(super) struct Round {
     /// The number of the stability vector against which each member encoded its vote (0: none), or

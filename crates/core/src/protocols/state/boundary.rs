@@ -55,7 +55,8 @@ impl SnapshotBoundary {
                 Extension::StateContents(contents) => {
                     boundary.contents = Some(Contents::from_wire(contents)?)
                 }
-                // Without the unreadable part, the requester might assume that the state has no gaps.
+                // Without the unreadable part, the requester might assume that the state has no
+                // gaps.
                 Extension::Unreadable(_) => return None,
                 _ => {}
             }

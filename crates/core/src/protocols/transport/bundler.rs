@@ -232,8 +232,8 @@ impl Bundler {
         Some(self.open.remove(self.find(target).ok()?).1.close(target))
     }
 
-    /// Closes and returns the next open frame at the end of a turn. Frames with only control traffic
-    /// come first, so that heartbeats and acknowledgements do not wait behind bulk data.
+    /// Closes and returns the next open frame at the end of a turn. Frames with only control
+    /// traffic come first, so that heartbeats and acknowledgements do not wait behind bulk data.
     ///
     /// `is_backlogged` returns whether congestion control is still holding earlier packets for a
     /// target. A frame for such a target stays open if all its messages have `Priority::Data`: it

@@ -240,21 +240,23 @@ attributes! {
         max_size: ByteSize = ByteSize(64_000),
         /// Whether the connections of the transport and of STATE_SOCK use TLS 1.3. Default false.
         tls_enabled as "tls.enabled": bool = false,
-        /// The file with this member's private key and certificate chain: PEM, PKCS#12 or JKS. It is
-        /// read again when it changes. Required with `tls.enabled`.
+        /// The file with this member's private key and certificate chain: PEM, PKCS#12 or JKS. It
+        /// is read again when it changes. Required with `tls.enabled`.
         tls_keystore_path as "tls.keystore_path": Option<String> = None,
         /// The password of the keystore and of its private key. PEM files have none. Default none.
         tls_keystore_password as "tls.keystore_password": Option<Secret> = None,
-        /// The format of the keystore, for JGroups. rgroups detects it from the content. Default none.
+        /// The format of the keystore, for JGroups. rgroups detects it from the content. Default
+        /// none.
         tls_keystore_type as "tls.keystore_type": Option<String> = None,
         /// The alias of the private key. Default none: the first private key.
         tls_keystore_alias as "tls.keystore_alias": Option<String> = None,
-        /// The file with the trusted certificates, of authorities or of members: PEM, PKCS#12 or JKS.
-        /// It is read again when it changes. Default none: the keystore.
+        /// The file with the trusted certificates, of authorities or of members: PEM, PKCS#12 or
+        /// JKS. It is read again when it changes. Default none: the keystore.
         tls_truststore_path as "tls.truststore_path": Option<String> = None,
         /// The password of the truststore. Default none.
         tls_truststore_password as "tls.truststore_password": Option<Secret> = None,
-        /// The format of the truststore, for JGroups. rgroups detects it from the content. Default none.
+        /// The format of the truststore, for JGroups. rgroups detects it from the content. Default
+        /// none.
         tls_truststore_type as "tls.truststore_type": Option<String> = None,
         /// Whether a connecting peer must present a trusted certificate. With NONE or WANT, any
         /// process can join. Default NONE, as in JGroups.

@@ -3,8 +3,8 @@
 //!
 //! The coordinator sees nothing wrong in that case, but neither member can get credit or
 //! acknowledgements from the other, which in time blocks the whole group. A member that receives
-//! nothing from a peer, or waits for its credit, therefore probes it and then asks others to. If the
-//! peer keeps responding to them, the member has one of the two removed from the view.
+//! nothing from a peer, or waits for its credit, therefore probes it and then asks others to. If
+//! the peer keeps responding to them, the member has one of the two removed from the view.
 
 use super::{VerifySuspect2, probe};
 use crate::View;
@@ -22,8 +22,8 @@ use core::time::Duration;
 /// in the first case and one more in the second; then only one of them is removed.
 const TIMEOUTS_TO_REMOVE: (u32, u32) = (5, 7);
 
-/// A check that has not been continued for this long starts again. It exceeds the heartbeat interval
-/// of JGroups' stack files.
+/// A check that has not been continued for this long starts again. It exceeds the heartbeat
+/// interval of JGroups' stack files.
 const CHECK_EXPIRY: Duration = Duration::from_secs(15);
 /// How long the coordinator waits before it merges with a member that it has removed. The link has
 /// probably not recovered yet, and each attempt blocks the senders again.
@@ -93,7 +93,8 @@ impl VerifySuspect2 {
         }
     }
 
-    /// Returns the member to remove, `peer` or this member, once the link has failed for long enough.
+    /// Returns the member to remove, `peer` or this member, once the link has failed for long
+    /// enough.
     fn choose_removal(&self, peer: Uuid, cx: &Cx<'_>) -> Option<Uuid> {
         let check = self.link_checks.get(&peer)?;
         let is_sending = check.last_seqno != last_seqno(cx)

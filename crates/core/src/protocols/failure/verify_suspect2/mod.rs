@@ -107,8 +107,8 @@ struct Suspect {
 }
 
 impl Suspect {
-    /// Returns when the suspicion is confirmed, unless the suspect responds. After a refusal that is
-    /// immediately, or at `together_at` if it is set.
+    /// Returns when the suspicion is confirmed, unless the suspect responds. After a refusal that
+    /// is immediately, or at `together_at` if it is set.
     fn expires_at(&self, together_at: Option<Time>) -> Time {
         match (self.refused_at, together_at) {
             (None, _) => self.deadline,

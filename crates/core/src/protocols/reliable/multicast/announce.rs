@@ -120,10 +120,10 @@ impl ReliableMulticast {
 
     /// Returns the memory cost of the send window, in bytes.
     ///
-    /// Each message counts as at least `MIN_MESSAGE_COST` bytes, but only if all members are rgroups
-    /// members. A JGroups member sends its STABLE report after a given number of actual payload
-    /// bytes. With the minimum cost, small messages would fill the window and block the sender long
-    /// before that report is sent.
+    /// Each message counts as at least `MIN_MESSAGE_COST` bytes, but only if all members are
+    /// rgroups members. A JGroups member sends its STABLE report after a given number of actual
+    /// payload bytes. With the minimum cost, small messages would fill the window and block the
+    /// sender long before that report is sent.
     fn send_window_cost(&self, group: &Group) -> u64 {
         let window = &self.send_state.window;
         let least = match group.members().iter().all(|m| capabilities::is_rgroups(*m)) {

@@ -222,8 +222,8 @@ impl ReliableMulticast {
                 self.complete_syncs_upto(low, cx);
                 continue;
             }
-            // The digest includes messages that are still queued at their sender or in flight, so it
-            // shows a loss only if the sender's messages have stopped arriving.
+            // The digest includes messages that are still queued at their sender or in flight, so
+            // it shows a loss only if the sender's messages have stopped arriving.
             let before = self.stable_received.get(&m).copied();
             let progressed_at = match before {
                 Some(before) if before.local != window.received() => Some(cx.now),

@@ -64,9 +64,9 @@ impl SendConnection {
         self.state = ConnectionState::Open;
     }
 
-    /// Returns a probe, which follows the last message of a burst because the receiver cannot detect
-    /// the loss of that message. UNICAST4 also probes instead of retransmitting, since there an
-    /// overdue acknowledgement usually indicates a slow application.
+    /// Returns a probe, which follows the last message of a burst because the receiver cannot
+    /// detect the loss of that message. UNICAST4 also probes instead of retransmitting, since there
+    /// an overdue acknowledgement usually indicates a slow application.
     fn probe(&self) -> Extension {
         Extension::UnicastProbe { conn_id: self.conn_id, highest: self.window.received() }
     }
@@ -130,8 +130,8 @@ impl SendConnection {
         !(moved && many) && now.since(self.used_at) >= interval + interval / 2
     }
 
-    /// Returns whether `timestamp` is newer than all timestamps seen, and records it if so. Timestamps
-    /// wrap, so they are compared by difference.
+    /// Returns whether `timestamp` is newer than all timestamps seen, and records it if so.
+    /// Timestamps wrap, so they are compared by difference.
     fn is_fresh(&mut self, timestamp: i32) -> bool {
         let fresh = self.timestamp == 0 || timestamp.wrapping_sub(self.timestamp) > 0;
         if fresh {
@@ -199,8 +199,8 @@ impl ReliableUnicast {
         self.reap_later(cx);
     }
 
-    /// Assigns sequence numbers to a run and retains its messages. The first message of a connection
-    /// has a different header, and so is never part of a run.
+    /// Assigns sequence numbers to a run and retains its messages. The first message of a
+    /// connection has a different header, and so is never part of a run.
     pub(super) fn assign_run_seqnos(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
         let peer = run.to().filter(|peer| self.has_capacity_for(*peer, run, cx));
         let conn = peer.and_then(|peer| self.sends.get_mut(&peer));

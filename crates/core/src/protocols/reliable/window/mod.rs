@@ -234,7 +234,8 @@ impl Window {
     }
 
     /// Records a received message run as delivered, and stores it if the window retains messages.
-    /// [`Window::can_accept_run`] must hold for `first`. `id` is the protocol whose header carries the sequence numbers.
+    /// [`Window::can_accept_run`] must hold for `first`. `id` is the protocol whose header carries
+    /// the sequence numbers.
     pub(crate) fn store_run(
         &mut self,
         id: ProtId,

@@ -124,8 +124,8 @@ const REDUCTIONS_TO_TRUST: u32 = 6;
 /// above a fixed rate does too (as in BBR version 2).
 ///
 /// Other flows may have kept the queue full since the first sample. Unless the minimum round-trip
-/// time is too short to hide a queue, every loss therefore counts as congestion at first. If a queue
-/// exists, the reductions of this and the other flows make the round-trip time vary.
+/// time is too short to hide a queue, every loss therefore counts as congestion at first. If a
+/// queue exists, the reductions of this and the other flows make the round-trip time vary.
 #[derive(Debug, Default)]
 pub(super) struct LossClassifier {
     /// The cumulative sum of the losses in excess of [`TOLERATED_LOSS`]; never negative.

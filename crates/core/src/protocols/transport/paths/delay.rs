@@ -1,7 +1,7 @@
 //! Limits the congestion window so that the queue at the bottleneck stays short.
 //!
-//! A loss-based window alone fills the queue. That delays all traffic on the link, and starves flows
-//! that keep little data queued, such as Linux TCP behind a local traffic shaper. The limit
+//! A loss-based window alone fills the queue. That delays all traffic on the link, and starves
+//! flows that keep little data queued, such as Linux TCP behind a local traffic shaper. The limit
 //! therefore shrinks while the queueing delay stays above a target, as in CoDel (RFC 8289).
 //!
 //! If the delay stays high even at the smallest window, other flows are filling the queue. The

@@ -225,8 +225,8 @@ impl Paths {
     }
 
     /// Recomputes the members that get unicast copies of multicasts. The responses of JGroups
-    /// members do not show whether IP multicast reaches them, so they get copies whenever an rgroups
-    /// member does.
+    /// members do not show whether IP multicast reaches them, so they get copies whenever an
+    /// rgroups member does.
     pub(super) fn update_unicast_receivers(&mut self) {
         let failed = |m: &Uuid| {
             self.paths.get(m).is_some_and(|p| p.multicast_route == MulticastRoute::Unicast)

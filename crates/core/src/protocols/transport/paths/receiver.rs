@@ -75,8 +75,8 @@ impl Receiver {
         Report { packets, receive_window: u32::try_from(window).unwrap_or(u32::MAX) }
     }
 
-    /// Adds a segment of the packet `number`, and returns the packet if it is complete. A segment of
-    /// another packet replaces the sender's incomplete one.
+    /// Adds a segment of the packet `number`, and returns the packet if it is complete. A segment
+    /// of another packet replaces the sender's incomplete one.
     pub(super) fn reassemble(
         &mut self,
         sender: Uuid,

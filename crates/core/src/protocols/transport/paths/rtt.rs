@@ -59,8 +59,8 @@ impl RttEstimator {
         self.min().is_none_or(|min| min > MIN_QUEUE_DELAY)
     }
 
-    /// Returns whether the latest samples exceed the minimum by more than `1 / divisor` of it, which
-    /// shows packets waiting in a queue on the path.
+    /// Returns whether the latest samples exceed the minimum by more than `1 / divisor` of it,
+    /// which shows packets waiting in a queue on the path.
     pub(super) fn shows_queueing(&self, divisor: u32) -> bool {
         self.0.is_some_and(|e| {
             let delay = e.recent[0].max(e.recent[1]).saturating_sub(e.min);

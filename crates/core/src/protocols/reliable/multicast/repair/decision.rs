@@ -91,8 +91,8 @@ pub(super) fn pick_retransmitter(
     holders.get(attempt % holders.len().max(1)).copied()
 }
 
-/// Removes from `delivery_set` the messages that could not be fetched. The result ends before the first
-/// message that `window` lacks, and is not certain.
+/// Removes from `delivery_set` the messages that could not be fetched. The result ends before the
+/// first message that `window` lacks, and is not certain.
 pub(super) fn shortened(window: &Window, delivery_set: &DeliverySet) -> DeliverySet {
     let upto = match missing_from_window(window, delivery_set)
         .find(|n| !is_after(*n, delivery_set.upto))

@@ -138,8 +138,9 @@ struct ActiveRepair {
     reported_at: Option<Time>,
     /// The first message that was missing when the last decision arrived.
     first_missing: Option<(Uuid, i64)>,
-    /// Number of times that a decision arrived while the first missing message was still `first_missing`,
-    /// that is, without progress. If it is nonzero, other survivors are asked for the messages too.
+    /// Number of times that a decision arrived while the first missing message was still
+    /// `first_missing`, that is, without progress. If it is nonzero, other survivors are asked for
+    /// the messages too.
     stalled_replies: usize,
 }
 

@@ -137,8 +137,9 @@ impl ReliableMulticast {
         let Some(active) = waits.filter(|_| src != cx.local()) else {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
-        // Once `report_to_others_if_stalled` has sent reports to other survivors, they reply with decisions
-        // too. Only their messages were wanted, so ignore a decision that is not from the decider.
+        // Once `report_to_others_if_stalled` has sent reports to other survivors, they reply with
+        // decisions too. Only their messages were wanted, so ignore a decision that is not from the
+        // decider.
         if active.stalled_replies > 0 && active.decider(cx.local(), cx.now) != Some(src) {
             return;
         }
