@@ -128,17 +128,6 @@ impl Message {
         self.encode_with(addresses, cluster, w);
     }
 
-    /// Reads an element of a list with destination `dest` and source `src`.
-    pub fn decode_listed(
-        dest: Option<&Address>,
-        src: Option<&Address>,
-        r: &mut Reader,
-    ) -> Decoded<Self> {
-        let type_id = r.i16("message type")?;
-        let container = Container { dest, src, position: Position::Listed, cluster: None };
-        Self::decode_in(type_id, container, r)
-    }
-
     /// Returns the number of bytes that [`encode_listed`](Self::encode_listed) writes. A bundler
     /// sums these sizes to stay below its `max_size`.
     #[must_use]

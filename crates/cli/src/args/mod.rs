@@ -16,8 +16,8 @@ pub(crate) use objects::{
     LockSupervisorArgs, MapArgs, MapVerb, NodeArgs, Quorum, QuorumArgs,
 };
 pub(crate) use observe::{LeaderArgs, ObserveArgs, StatusArgs, ViewArgs};
-pub use stack::StackArgs;
 pub(crate) use stack::{ConfigAction, ConfigArgs, StackFormat};
+pub use stack::{StackArgs, ip};
 pub(crate) use up::{UpAction, UpArgs, UpCtlArgs, UpMemberArgs};
 
 use clap::builder::ArgPredicate;

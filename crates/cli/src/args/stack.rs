@@ -61,7 +61,7 @@ pub(super) fn host(text: &str) -> Result<Endpoint, String> {
 }
 
 /// Parses an IP address, or resolves a host name to its first IPv4 address, or else IPv6 address.
-pub(super) fn ip(text: &str) -> Result<IpAddr, String> {
+pub fn ip(text: &str) -> Result<IpAddr, String> {
     text.parse().or_else(|_| {
         let found = (text, 0)
             .to_socket_addrs()

@@ -78,17 +78,14 @@ impl Printer {
 
     /// Adds an event other than a message, if it is of interest to users.
     pub(super) async fn event(&mut self, ch: &Channel, event: &Event) {
-        match event {
-            Event::View(view) => {
-                output::await_names(ch, view).await;
-                if self.json {
-                    let fields = output::view_json(ch, view);
-                    self.stdout.push_line(&output::object_line("view", fields));
-                } else {
-                    self.stderr.push_line(&format!("** view {}", output::view(ch, view)));
-                }
+        if let Event::View(view) = event {
+            output::await_names(ch, view).await;
+            if self.json {
+                let fields = output::view_json(ch, view);
+                self.stdout.push_line(&output::object_line("view", fields));
+            } else {
+                self.stderr.push_line(&format!("** view {}", output::view(ch, view)));
             }
-            _ => {}
         }
     }
 

@@ -79,16 +79,30 @@ fn wait(channel: &blocking::Channel, level: SyncLevel, seconds: u32) -> rgroups:
 #[test]
 #[ignore = "needs JGroups"]
 fn rust_sender_is_acknowledged_by_java_at_every_level() {
-    let world = TestGroup::new("udp");
+    acknowledge_at_every_level("5.5");
+}
+
+#[test]
+#[ignore = "needs JGroups 5.3 and 5.4"]
+fn older_java_members_ignore_the_envelope() {
+    acknowledge_at_every_level("5.3");
+    acknowledge_at_every_level("5.4");
+}
+
+/// Each request has an envelope beside JGroups' header.
+fn acknowledge_at_every_level(version: &'static str) {
+    let world = TestGroup::of_version("udp", version);
     let java = world.java_with("J", RSVP, "50s");
     java.expect_line("^joined");
-    let channel = rust_member(&world, &java);
+    let config = Config::udp().set("UDP", "wire_version", version).expect("a supported version");
+    let channel = rust_member_with(config, &world, &java);
     for level in [SyncLevel::OnReceive, SyncLevel::OnContiguous, SyncLevel::OnDeliver] {
         let outcome = wait(&channel, level, 30);
         assert_eq!((outcome.end, outcome.acknowledged.len()), (SyncEnd::Complete, 2));
         assert!(outcome.by_stability.is_empty(), "the Java member has RSVP");
         java.expect_line("^multicast R sure");
     }
+    crate::report::warnings(&[java]);
 }
 
 #[test]

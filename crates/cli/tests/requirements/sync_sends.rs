@@ -22,6 +22,7 @@ crate::tests![
     close_ends_the_wait_and_lists_missing_members => "S1-8", "S4-8";
     duplicate_acknowledgements_are_harmless => "S1-9", "S4-8";
     many_outstanding_sends_keep_distinct_ids => "S1-9";
+    ids_in_use_stay_below_half_of_the_space => "S1-9";
     each_sync_send_has_its_own_timeout => "S1-10", "S4-8", "S4-9";
 ];
 
@@ -213,8 +214,20 @@ fn duplicate_acknowledgements_are_harmless() {
 /// With RSVP_NB the sender does not wait. Ids have 64 bits, so the sends never use half of them, and
 /// each is completed by its own acknowledgements.
 fn many_outstanding_sends_keep_distinct_ids() {
+    let c = group_of(2, 28, StackPlan::udp().with("RSVP", "timeout", "1000000"));
+    send_to_stopped_consumer(c, u64::MAX);
+}
+
+/// A Java member needs 16-bit ids, so further messages wait in the admission layer.
+fn ids_in_use_stay_below_half_of_the_space() {
+    let mut c = group_of(1, 28, StackPlan::udp().with("RSVP", "timeout", "1000000"));
+    c.start_java("B");
+    c.run_for(SECOND * 10);
+    send_to_stopped_consumer(c, 0x2000);
+}
+
+fn send_to_stopped_consumer(mut c: Cluster, max_pending: u64) {
     let total = crate::workload_size(9_000, 70_000, "messages");
-    let mut c = group_of(2, 28, StackPlan::udp().with("RSVP", "timeout", "1000000"));
     set_consumer_stopped(&mut c, "B", true);
     for n in 0..total {
         let message = Message::multicast(Body::bytes("x")).with_flags(Flags::RSVP_NB);
@@ -227,8 +240,8 @@ fn many_outstanding_sends_keep_distinct_ids() {
     }
     c.run_for(SECOND);
     let pending = gauge(&c, "A", "RSVP", "pending_rsvp_requests");
-    assert_eq!(pending, total);
-    assert_eq!(gauge(&c, "A", "ADMISSION", "waiting_messages"), 0);
+    assert_eq!(pending, total.min(max_pending));
+    assert_eq!(gauge(&c, "A", "ADMISSION", "waiting_messages"), total - pending);
     set_consumer_stopped(&mut c, "B", false);
     let done = |c: &Cluster| gauge(c, "A", "RSVP", "pending_rsvp_requests") == 0;
     assert!(c.run_until(SECOND * 60, done));

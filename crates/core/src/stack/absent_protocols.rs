@@ -6,12 +6,11 @@
 
 use super::LayerInfo;
 use crate::types::batch::ProtIdSet;
-use crate::types::capabilities::is_rgroups;
 use crate::types::metadata::RESERVED_PREFIX;
 use crate::wire::envelope::Role;
 use crate::wire::header::{RsvpKind, SequencerKind};
-use crate::wire::{Header, ProtId};
-use crate::{Batch, Consumed, Cx, DropReason, Receipt, Uuid};
+use crate::wire::{Extension, Header, ProtId};
+use crate::{Batch, Consumed, Cx, DropReason, Receipt};
 use alloc::boxed::Box;
 
 /// The kind of a SEQUENCER2 header on an application message.
@@ -45,7 +44,7 @@ impl AbsentProtocolFilter {
         let src = batch.src;
         batch.retain(|m| {
             let is_absent =
-                |(id, h): &(ProtId, &Header)| !self.present.contains(id) && !is_rider(h, src);
+                |(id, h): &(ProtId, &Header)| !self.present.contains(id) && !is_rider(h);
             let Some((id, header)) = m.headers.iter().find(is_absent) else { return true };
             if wraps_application_data(header) {
                 cx.mark_dropped(src, m.receipt);
@@ -61,15 +60,14 @@ impl AbsentProtocolFilter {
     }
 }
 
-/// Returns whether a message from `src` with `header` is deliverable without the header's protocol.
-fn is_rider(header: &Header, src: Uuid) -> bool {
+/// Returns whether a message with `header` is deliverable without the header's protocol.
+fn is_rider(header: &Header) -> bool {
     match header {
         Header::Tp(_) | Header::Perf(_) | Header::RoundTrip(_) | Header::Info(_) => true,
         Header::Rsvp(h) => h.kind == RsvpKind::Request,
-        // A sequencer sends its own multicasts without an envelope.
+        // A sequencer sends its own multicasts without wrapping them.
         Header::Sequencer(h) => h.kind == SequencerKind::Bcast,
-        // rgroups members use this header to add stream positions to application messages.
-        Header::Sequencer2(h) => h.kind == SEQUENCER2_BCAST || is_rgroups(src),
+        Header::Sequencer2(h) => h.kind == SEQUENCER2_BCAST,
         Header::Envelope(extension) => extension.kind().role == Role::Annotation,
         Header::Relay(h) => h.kind == RELAY_DATA,
         // The driver routes the messages of topics by this header.
@@ -90,5 +88,6 @@ fn wraps_application_data(header: &Header) -> bool {
             | Header::Batch2
             | Header::Daisy(_)
             | Header::Fork(_)
+            | Header::Envelope(Extension::Unreadable(_))
     )
 }

@@ -116,8 +116,8 @@ pub enum Query<'a> {
     /// The number of bytes buffered for fragmented messages of the given sender that are not
     /// completely received yet (fragmentation).
     Reassembling(Uuid, &'a Reply<u64>),
-    /// The members that block further synchronous sends to subsets, because too many copies of earlier
-    /// ones wait for credit (RSVP). No reply means that such sends may proceed.
+    /// The members that block further synchronous sends to subsets, because too many earlier ones
+    /// are pending (RSVP). No reply means that such sends may proceed.
     SubsetBlockers(&'a Reply<Vec<Uuid>>),
     /// How many more bytes of unicasts can be buffered for a sender that is not in the view (GMS).
     ///

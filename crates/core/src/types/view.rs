@@ -121,13 +121,6 @@ impl View {
         self.members.iter().copied().filter(|m| !other.contains(*m)).collect()
     }
 
-    /// Returns the member after `m` in view order, wrapping around at the end.
-    #[must_use]
-    pub fn successor_of(&self, m: Uuid) -> Option<Uuid> {
-        let r = self.rank(m)?;
-        Some(self.members[(r + 1) % self.members.len()])
-    }
-
     /// Converts from the wire type. Returns `None` if the view is empty, has a duplicate member or
     /// an address that is not a member UUID, or has a negative number.
     #[must_use]

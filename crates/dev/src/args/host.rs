@@ -28,7 +28,7 @@ impl FromStr for Host {
         if name.is_empty() || name.contains(char::is_whitespace) {
             return Err(format!("{name:?} is not an IP address or a host name; {EXPECTED}"));
         }
-        let address = super::stack::ip(name)?;
+        let address = rgroups_cli::args::ip(name)?;
         if address.is_unspecified() || address.is_multicast() {
             return Err(format!("{address} is not the unicast address of a host; {EXPECTED}"));
         }

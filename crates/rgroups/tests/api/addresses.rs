@@ -163,9 +163,7 @@ fn mping_discovers_tcp_members() {
 #[test]
 #[ignore = "needs IPv6"]
 fn mping_discovers_tcp_members_over_ipv6() {
-    if let Some(ip) = ipv6_multicast_source() {
-        exchange_messages(&mut cluster(&mping(&ip.to_string()), 2));
-    }
+    exchange_messages(&mut cluster(&mping(&ipv6_multicast_source().to_string()), 2));
 }
 
 #[test]

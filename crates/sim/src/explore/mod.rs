@@ -45,13 +45,7 @@ pub struct Limits {
     pub max_states: Option<u64>,
 }
 
-impl Limits {
-    /// Returns the budget that tail repair must tolerate: two losses and one crash.
-    #[must_use]
-    pub fn two_losses_one_crash() -> Self {
-        Self { losses: 2, crashes: 1, delays: 0, max_states: None }
-    }
-}
+impl Limits {}
 
 #[cfg(test)]
 mod tests;

@@ -299,7 +299,16 @@ mod tests {
 
     fn found(h: &History) -> Vec<Invariant> {
         let mut names = names(&super::super::delivery::check(h, &conditions()));
-        names.retain(|name| name.starts_with('H'));
+        let of_acks = [
+            Invariant::SyncDeadline,
+            Invariant::TruthfulAck,
+            Invariant::CompleteOutcome,
+            Invariant::SyncCompletion,
+            Invariant::CumulativeAck,
+            Invariant::ReportedFailure,
+            Invariant::FlushCompletion,
+        ];
+        names.retain(|name| of_acks.contains(name));
         names
     }
 

@@ -114,6 +114,9 @@ impl State {
 
 /// The time for which a message is blocked before the application is notified.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
+/// The most waiting messages that are passed down before the capacity is queried again. It bounds
+/// the excess over limits that a layer reports only once they are reached, as RSVP does.
+const MAX_BURST: u64 = 8192;
 
 /// Timer for passing down more queued messages after the layers below have processed the previous
 /// ones.
@@ -379,6 +382,7 @@ impl Admission {
             }
             let mut open = capacity.queue_open;
             while open
+                && messages < MAX_BURST
                 && let Some(next) = queue.front()
                 && blocked_by_earlier(&self.waiting, &next.msg).is_none()
             {

@@ -22,6 +22,7 @@ mod send;
 mod tests;
 mod waiting;
 
+use crate::stack::query::SendCapacity;
 use crate::types::small_map::SmallMap;
 use crate::wire::ProtId;
 use crate::wire::envelope::AckProbe;
@@ -58,6 +59,10 @@ crate::attributes! {
 /// admission layer. Their copies enter flow control's queues even if those are full.
 const MAX_QUEUED_COPIES: usize = 16_384;
 
+/// The number of pending sends with a 16-bit id at which further messages wait, so that fewer than
+/// half of these ids are in use. Sends to rgroups members alone need no such id.
+const MAX_SHORT_IDS: usize = 8192;
+
 /// Timer for retransmitting messages whose acknowledgements are overdue. The key of a send's
 /// deadline is its id.
 const REMIND: TimerKey = TimerKey(u64::MAX);
@@ -75,6 +80,8 @@ pub struct Rsvp {
     queued: SmallMap<u64, send::QueuedCopy>,
     next_key: u64,
     jgroups: jgroups::ExpectedResponses,
+    /// The entries of `syncs` that wait with a 16-bit id.
+    with_short_id: BTreeSet<u64>,
     /// Whether `MayHaveNoRsvp` was emitted.
     warned: bool,
     /// Members that failed to handle or missed a message, and that no outcome has reported to a
@@ -96,6 +103,15 @@ impl Rsvp {
     #[must_use]
     pub fn new(config: RsvpConfig) -> Self {
         Self { config, ..Self::default() }
+    }
+
+    /// If too many 16-bit ids are in use, returns the members that have not answered the oldest.
+    fn short_id_blockers(&self) -> Option<Vec<Uuid>> {
+        if self.with_short_id.len() < MAX_SHORT_IDS {
+            return None;
+        }
+        let oldest = self.syncs.get(self.with_short_id.first()?)?;
+        Some(oldest.addressees.silent().collect())
     }
 }
 
@@ -258,6 +274,12 @@ impl Protocol for Rsvp {
                 let oldest = self.queued.values().find_map(|copy| copy.dest);
                 reply.send(oldest.into_iter().collect())
             }
+            Query::SubsetBlockers(reply) => reply.send(self.short_id_blockers()?),
+            // Ordinary messages wait too, so that they cannot overtake a synchronous one.
+            Query::SendCapacity { reply, .. } => reply.send(SendCapacity {
+                limited_by: self.short_id_blockers()?,
+                ..SendCapacity::default()
+            }),
             _ => None,
         }
     }

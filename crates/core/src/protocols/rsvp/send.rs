@@ -81,6 +81,7 @@ impl Rsvp {
         msg.headers.put_extension(Extension::AckRequest(AckRequest { id, level }));
         let short_id = self.short_id_for(msg, addressees.members(), cx);
         if let Some(id) = short_id {
+            self.with_short_id.insert(self.last_id);
             msg.headers.put(ProtId::RSVP, Header::Rsvp(RsvpHeader { kind: RsvpKind::Request, id }));
         }
         let op = msg.token.as_ref().and_then(SendToken::op);

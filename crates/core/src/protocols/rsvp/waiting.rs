@@ -4,7 +4,7 @@ use super::addressees::{Addressees, Status};
 use super::jgroups::{RECEIPT, ShortId};
 use super::probes::SyncMulticast;
 use super::reports::OperationKind;
-use super::{REMIND, Rsvp, stays};
+use super::{MAX_SHORT_IDS, REMIND, Rsvp, stays};
 use crate::stack::app::SyncEnd;
 use crate::types::capabilities;
 use crate::wire::envelope::AckResult;
@@ -252,6 +252,9 @@ impl Rsvp {
     pub(super) fn remove(&mut self, id: u64, cx: &mut Cx<'_>) -> Option<PendingSync> {
         let sync = self.syncs.remove(&id)?;
         cx.disarm(TimerKey(id));
+        if self.with_short_id.remove(&id) && self.with_short_id.len() + 1 == MAX_SHORT_IDS {
+            cx.raise(Dir::Up, FlowEvent::Writable);
+        }
         if self.syncs.is_empty() {
             cx.disarm(REMIND);
         }

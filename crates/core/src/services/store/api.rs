@@ -223,7 +223,6 @@ pub struct LockStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockHolder {
     /// The member.
-    #[serde(with = "super::message::uuid")]
     pub member: Uuid,
     /// The fencing token of the grant.
     pub token: u64,

@@ -231,19 +231,3 @@ impl Messenger {
         }
     }
 }
-
-/// Serializes a member as 16 big-endian bytes.
-pub(super) mod uuid {
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    use crate::Uuid;
-
-    pub(crate) fn serialize<S: Serializer>(member: &Uuid, to: S) -> Result<S::Ok, S::Error> {
-        (member.msb.to_be_bytes(), member.lsb.to_be_bytes()).serialize(to)
-    }
-
-    pub(crate) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Uuid, D::Error> {
-        let (msb, lsb) = Deserialize::deserialize(from)?;
-        Ok(Uuid::new(u64::from_be_bytes(msb), u64::from_be_bytes(lsb)))
-    }
-}

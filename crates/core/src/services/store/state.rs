@@ -44,12 +44,7 @@ pub(super) enum Command {
     /// The first entry of an epoch.
     Begin(EpochId),
     /// Replaces the member's session by a new one that holds `claims`.
-    Open {
-        #[serde(with = "super::message::uuid")]
-        member: Uuid,
-        lease: Duration,
-        claims: Vec<Claim>,
-    },
+    Open { member: Uuid, lease: Duration, claims: Vec<Claim> },
     /// Executes a request, and drops the session's results below `floor`.
     Request { session: SessionId, id: RequestId, floor: RequestId, op: Operation },
     /// Stops the renewal of a session's lease, and withdraws its queued requests.
@@ -83,7 +78,6 @@ pub(super) struct Claim {
 /// requests so that a repeated request is not executed twice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Session {
-    #[serde(with = "super::message::uuid")]
     pub(super) member: Uuid,
     pub(super) lease: Duration,
     /// Whether the member was removed. The session then only holds locks until its lease expires.

@@ -20,10 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const MIN_MESSAGE_COST: u64 = 128;
 
 /// The protocols that wrap application data in messages of their own.
-const WRAPPING_PROTOCOLS: [ProtId; 6] = [
+const WRAPPING_PROTOCOLS: [ProtId; 5] = [
     ProtId::REQUEST_CORRELATOR,
     ProtId::SEQUENCER,
-    ProtId::SEQUENCER2,
     ProtId::STATE_TRANSFER,
     ProtId::STATE,
     ProtId::STATE_SOCK,
