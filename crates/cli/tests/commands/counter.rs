@@ -1,7 +1,6 @@
 //! `counter`: a value persists across processes while a node, or with `--jgroups` any member, holds it.
 //!
-//! Exit code 6 means that a compare-and-swap failed, and RG0902 that the coordinator refused an
-//! operation.
+//! Exit code 6 means that a compare-and-swap failed, and RG0902 that an operation timed out.
 
 use crate::common::{CommandOutput, Net, Proc, TIMEOUT};
 use crate::nodes::{error, node};
@@ -78,7 +77,7 @@ fn jgroups_counter_names_a_coordinator_without_counter() {
     let ended = counter(&net, &[&["add", "1", "--within=1s"][..], &JGROUPS].concat());
     assert_eq!(ended.code, Some(1), "{ended:?}");
     let error = &ended.objects()[0]["error"];
-    assert_eq!(error["code"], "RG0904", "{error}");
+    assert_eq!(error["code"], "RG0902", "{error}");
     let message = error["message"].as_str().unwrap();
     assert!(
         message.contains("tickets") && message.contains("waiting for coordinator A"),

@@ -55,7 +55,8 @@ impl StackPlan {
         let mut custom: Vec<(String, String)> = self.protocols.iter().filter_map(entry).collect();
         // The two orders of SEQUENCER and fragmentation differ on the wire.
         if self.is_below(self.fragmentation(), "SEQUENCER") {
-            let key = format!("{CUSTOM_PREFIX}{}", ProtId::SEQUENCER.0);
+            // No protocol has a negative id.
+            let key = format!("{CUSTOM_PREFIX}-{}", ProtId::SEQUENCER.0);
             custom.push((key, "SEQUENCER above fragmentation".into()));
         }
         let custom = custom.iter().map(|(key, name)| (key.as_str(), name.as_str()));

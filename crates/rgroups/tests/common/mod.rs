@@ -36,8 +36,7 @@ pub(crate) fn config(kind: Kind) -> Config {
             .and_then(|c| c.set("PING", "join_wait", "300ms"))
             .expect("valid"),
         Kind::Tcp => {
-            let free = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr());
-            let first: SocketAddr = free.expect("a free port");
+            let first = reserve_tcp_ports();
             Config::tcp([first.into()])
                 .set("TCP", "bind_addr", "127.0.0.1")
                 .and_then(|c| c.set("TCP", "bind_port", &first.port().to_string()))
@@ -49,6 +48,18 @@ pub(crate) fn config(kind: Kind) -> Config {
             Config::in_process().set("SHARED_LOOPBACK", "hub", &format!("test {n}")).expect("valid")
         }
     }
+}
+
+/// Returns the first of nine ports that no other test uses. The port before them stays bound as a
+/// lock, and the ports 100 higher are left to FD_SOCK2.
+fn reserve_tcp_ports() -> SocketAddr {
+    for port in (12_000..20_000).step_by(10).filter(|port| port % 200 < 100) {
+        if let Ok(lock) = TcpListener::bind(("127.0.0.1", port)) {
+            std::mem::forget(lock);
+            return ([127, 0, 0, 1], port + 1).into();
+        }
+    }
+    panic!("no free ports");
 }
 
 /// Starts `n` members named A, B, C and D, and waits until each has installed the full view.

@@ -23,8 +23,11 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found: Vec<Violation> =
         h.all_incarnations().flat_map(|member| duplicate_deliveries(h, member)).collect();
     let mut by_views: BTreeMap<(ViewId, ViewId), Vec<Transition>> = BTreeMap::new();
-    for p in h.all_incarnations().flat_map(|member| transitions(h, member)) {
-        by_views.entry((p.view.id, p.next.id)).or_default().push(p);
+    // A stack with NAKACK4 promises no agreement on the sequencer's stream.
+    if c.windows.is_none() {
+        for p in h.all_incarnations().flat_map(|member| transitions(h, member)) {
+            by_views.entry((p.view.id, p.next.id)).or_default().push(p);
+        }
     }
     let sending_views = sending_views(h);
     let transfers = Transfers::of(h);
@@ -133,17 +136,11 @@ fn difference(
             let message = h.message(**m);
             let unfragmented = message.size as u64 <= c.frag_size;
             let sent_in_view = sending_views.get(*m) == Some(&lacking_member.view.id);
-            // Without view synchrony, a lagging member can deliver in this view a message that the
-            // others delivered before `lacking_member` joined. `lacking_member` need not deliver
-            // such a message.
-            let joined = h.views_of(lacking_member.incarnation).first().map(|(_, v)| v.id.id);
-            let sent_before_join =
-                c.windows.is_some() && sending_views.get(*m).map(|v| v.id) < joined;
             let merged = lacking_member.view.merges_from_different_views(
                 h.id(lacking_member.incarnation),
                 h.id(message.sender),
             );
-            let same_origin = same_origin && !sent_before_join && !merged;
+            let same_origin = same_origin && !merged;
             // The difference is exempt if either member raised `FlushIncomplete`, if the message
             // may predate the join of the member that lacks it, or if that member reported it as
             // missing from a transferred state.

@@ -144,15 +144,22 @@ fn four_senders_share_a_port() {
 
 #[test]
 fn sender_that_starts_behind_a_full_queue_takes_only_its_share() {
+    // The queue that the second sender finds depends on when it starts.
+    [99, 100, 104, 107].into_iter().for_each(assert_fair_shares);
+}
+
+fn assert_fair_shares(second_starts_at: u32) {
     let link = Link::ethernet(100, 256_000);
     let mut c = group(1, link, &["A", "B", "C"]);
     let message = Outgoing::new(Some("C"), 50_000);
     let mut received = [0_usize; 2];
     let (mut sent, mut seen) = ([0; 2], 0);
-    // B joins in after two seconds. Shares are measured over the last five.
+    // B joins in after about two seconds. Shares are measured over the last five.
     let mut before = received;
     for step in 0..500 {
-        for (i, name) in ["A", "B"].into_iter().enumerate().take(1 + usize::from(step >= 100)) {
+        for (i, name) in
+            ["A", "B"].into_iter().enumerate().take(1 + usize::from(step >= second_starts_at))
+        {
             while sent[i] < received[i] + 40 {
                 c.send(name, &message);
                 sent[i] += 1;

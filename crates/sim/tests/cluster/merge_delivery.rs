@@ -410,6 +410,7 @@ fn nakack4_reinstated_sequencer_ignores_stale_forward() {
     drop_messages(&mut c, "B", "A", "SEQUENCER", "*");
     drop_messages(&mut c, "D", "C", "SEQUENCER", "*");
     let sent = ["B", "D"].map(|name| send(&mut c, name, None, 20));
+    let healed = c.history().entries.len();
     c.heal();
     c.run_until(30 * SECOND, |c| c.view("A").is_some_and(|v| v.is_merge()));
     c.clear_rules();
@@ -422,8 +423,14 @@ fn nakack4_reinstated_sequencer_ignores_stale_forward() {
     assert!(sent.iter().all(|m| delivered(&c, former).contains(m)));
     // Only the subgroup whose sequencer was replaced may have missed the last messages that its
     // sequencer ordered, so only its members report an incomplete flush.
-    assert_eq!(first.map(|name| flush_incomplete(&c, name)), [false; 2]);
-    assert_eq!([former, sender].map(|name| flush_incomplete(&c, name)), [true; 2]);
+    let reports_at_merge = |name| {
+        c.history().entries[healed..].iter().any(|entry| {
+            entry.incarnation == c.incarnation(name)
+                && matches!(entry.event, EventKind::Trace(Trace::FlushIncomplete { .. }))
+        })
+    };
+    assert_eq!(first.map(reports_at_merge), [false; 2]);
+    assert_eq!([former, sender].map(reports_at_merge), [true; 2]);
 
     c.start("J");
     await_members(&mut c, "J", 5);

@@ -1,9 +1,11 @@
 //! Members whose protocol stacks or metadata differ.
 
-use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::reliable::Unicast4Config;
 use rgroups_core::protocols::sequencer::SequencerConfig;
+use rgroups_core::types::send::{AckOptions, SendRequest};
+use rgroups_core::wire::{Body, Extension, Message};
+use rgroups_core::{Command, Duration, OpId, SyncLevel};
 use rgroups_sim::history::EventKind;
 use rgroups_sim::{Cluster, Settings};
 
@@ -109,4 +111,25 @@ fn metadata_survives_a_new_coordinator_and_a_merge() {
             assert_eq!(extension, plan(name).extension().as_ref(), "{name} in {view}");
         }
     }
+}
+
+#[test]
+fn message_with_an_extension_of_a_later_version_is_reported_as_failed() {
+    let mut c = Cluster::new(Settings::new(1, StackPlan::udp()));
+    c.form(&["A", "B"]);
+    let to = c.history().id(c.incarnation("B").unwrap());
+    let message =
+        Message::unicast(to, Body::bytes("x")).with_extension(Extension::from_contents(&[2, 0]));
+    let sync = Some(AckOptions { level: SyncLevel::OnDeliver, timeout: None, to: None });
+    let send =
+        SendRequest { op: Some(OpId(10_000_000)), message, try_only: false, deadline: None, sync };
+    c.command("A", Command::Send(send));
+    c.run_for(SECOND);
+    let mut failures = 0;
+    c.node("A").unwrap().stack().inspect(&mut |_, name, value| {
+        if name == "failures_told" {
+            failures = value;
+        }
+    });
+    assert_eq!(failures, 1);
 }

@@ -277,7 +277,7 @@ fn paused_decider_is_replaced_after_a_second(coordinator: Coordinator) {
 
 fn repair_costs_two_small_messages_per_non_decider(coordinator: Coordinator) {
     let mut g = Group::of(coordinator, &["A", "B", "C", "S"]);
-    g.c.start_capturing_messages(&["NAKACK2 Repair"]);
+    g.c.start_capturing_messages(&["NAKACK2"]);
     g.multicast_only_to("S", TAIL, &["K", "A", "B", "C"]);
     g.c.run_for(5 * SECOND);
     assert_eq!(repair_messages(&g.c), Vec::<usize>::new(), "no repair without a departure");
@@ -293,7 +293,8 @@ fn repair_costs_two_small_messages_per_non_decider(coordinator: Coordinator) {
 /// Returns the sizes of the reports and decisions that were sent, in bytes.
 fn repair_messages(c: &Cluster) -> Vec<usize> {
     let captured = c.network().message_counter().expect("message capture was started").captured();
-    captured.iter().flat_map(|k| k.message.headers.extensions()).map(Encode::encoded_len).collect()
+    let extensions = captured.iter().flat_map(|k| k.message.headers.extensions());
+    extensions.filter(|e| e.kind().name.starts_with("Repair")).map(Encode::encoded_len).collect()
 }
 
 fn messages_after_unrecoverable_gap_are_dropped(coordinator: Coordinator) {

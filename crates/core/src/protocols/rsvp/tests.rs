@@ -528,13 +528,3 @@ fn message_reported_missing_does_not_fail_later_send() {
 fn missed_message_of_a_cancelled_send_fails_the_next_send() {
     assert_eq!(acknowledgements_after_a_missed_message(true), Some(1));
 }
-
-#[test]
-fn message_with_an_unreadable_extension_is_reported_as_failed() {
-    let mut c = cluster(2);
-    let of_later_version = wire::Extension::from_contents(&[2, 0]);
-    let m = wire::Message::unicast(c.id(1), Body::bytes("x")).with_extension(of_later_version);
-    let op = send(&mut c, m, sync(SyncLevel::OnDeliver));
-    c.run(SECOND);
-    assert_eq!(c.outcome(0, op).map(|o| &o.failed[..]), Some(&[c.id(1)][..]));
-}

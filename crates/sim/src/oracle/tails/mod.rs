@@ -733,8 +733,19 @@ fn transitions(h: &History, incarnation: Incarnation) -> Vec<Transition> {
         _ => None,
     });
     let raised: Vec<(usize, Time, &Vec<Uuid>)> = raised.collect();
+    // The history lists a turn's traces before its views, so only the traces show to which of
+    // several views of one turn an event belongs.
+    let mut reached_top = BTreeMap::new();
+    for (i, entry) in h.entries_of(incarnation) {
+        if let EventKind::Trace(Trace::ViewReachedLayer { view, .. }) = entry.event {
+            reached_top.insert(view, i);
+        }
+    }
+    let end_of =
+        |(at, view): &(usize, Arc<View>)| reached_top.get(&view.id).map_or(*at, |i| *i.min(at));
     let transition = |w: &[(usize, Arc<View>)]| {
-        let (between, to) = (w[0].0..w[1].0, Arc::clone(&w[1].1));
+        let between = end_of(&w[0])..end_of(&w[1]);
+        let to = Arc::clone(&w[1].1);
         let since = waited_since(h, incarnation, to.id, w[0].0, w[1].0);
         let mut events = raised.iter().filter(|(i, _, _)| between.contains(i)).peekable();
         let at = events.peek().map(|(_, at, _)| *at);

@@ -19,6 +19,8 @@ const TARGET: Duration = Duration::from_millis(2);
 const INTERVAL: Duration = Duration::from_millis(20);
 /// How long the delay must stay above the target at the smallest window to prove competition.
 const COMPETITION_AFTER: Duration = Duration::from_millis(100);
+/// The time within which two reductions to the smallest window show that this flow is starved.
+const STARVED_WITHIN: Duration = Duration::from_secs(1);
 /// How long a raised target applies. The competing flows may have ended by then.
 const RAISED_FOR: Duration = Duration::from_secs(20);
 
@@ -32,6 +34,8 @@ pub(super) struct DelayLimit {
     state: State,
     /// A raised target and the time at which it expires.
     raised: Option<(Duration, Time)>,
+    /// When a reduction last reached the smallest window.
+    reached_minimum: Option<Time>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -50,11 +54,27 @@ enum State {
 
 impl DelayLimit {
     pub(super) fn new(segment: u64) -> Self {
-        Self { limit: u64::MAX, segment, state: State::BelowTarget, raised: None }
+        Self {
+            limit: u64::MAX,
+            segment,
+            state: State::BelowTarget,
+            raised: None,
+            reached_minimum: None,
+        }
     }
 
     pub(super) fn limit(&self) -> u64 {
         self.limit
+    }
+
+    /// Raises the target slightly if reductions keep ending at the smallest window. Another flow then
+    /// tolerates more delay, for example because it has never seen the queue empty, and would keep
+    /// most of the link.
+    fn on_minimum_reached(&mut self, target: Duration, now: Time) {
+        let previous = self.reached_minimum.replace(now);
+        if previous.is_some_and(|at| now.since(at) < STARVED_WITHIN) {
+            self.raised = Some((target * 21 / 20, now + RAISED_FOR));
+        }
     }
 
     /// Handles an acknowledgement. `window` is the window in use, in bytes.
@@ -78,6 +98,9 @@ impl DelayLimit {
             }
             State::AboveTarget { .. } if window > minimum => {
                 self.limit = (window * 7 / 10).max(minimum);
+                if self.limit == minimum {
+                    self.on_minimum_reached(target, now);
+                }
                 State::AboveTarget { reduce_from: now }
             }
             State::AboveTarget { .. } => State::AtMinimum { since: now, lowest: delay },
