@@ -184,22 +184,10 @@ pub(crate) fn timestamp() -> String {
 
 /// Formats a Unix time as RFC 3339, in UTC with millisecond precision.
 pub(crate) fn rfc3339(secs: u64, ms: u32) -> String {
-    let (y, mo, d) = civil_date((secs / 86_400) as i64);
-    let (h, mi, s) = (secs / 3600 % 24, secs / 60 % 60, secs % 60);
-    format!("{y:04}-{mo:02}-{d:02}T{h:02}:{mi:02}:{s:02}.{ms:03}Z")
-}
-
-/// Converts days since 1970-01-01 to year, month and day (Howard Hinnant, "chrono-compatible
-/// low-level date algorithms").
-fn civil_date(days: i64) -> (i64, i64, i64) {
-    let z = days + 719_468;
-    let era = z.div_euclid(146_097);
-    let doe = z.rem_euclid(146_097);
-    let yoe = (doe - doe / 1460 + doe / 36_524 - doe / 146_096) / 365;
-    let doy = doe - (365 * yoe + yoe / 4 - yoe / 100);
-    let mp = (5 * doy + 2) / 153;
-    let month = if mp < 10 { mp + 3 } else { mp - 9 };
-    (yoe + era * 400 + i64::from(month <= 2), month, doy - (153 * mp + 2) / 5 + 1)
+    // RFC 3339 ends with the year 9999, but a capture can contain any time.
+    const LATEST: Duration = Duration::from_secs(253_402_300_799);
+    let since = Duration::from_secs(secs).saturating_add(Duration::from_millis(ms.into()));
+    humantime::format_rfc3339_millis(UNIX_EPOCH + since.min(LATEST)).to_string()
 }
 
 /// Returns the peak resident memory of this process in bytes, if the OS reports it. Mapped files,
@@ -229,10 +217,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn civil_date_matches_calendar() {
-        assert_eq!(civil_date(0), (1970, 1, 1));
-        assert_eq!(civil_date(20_788), (2026, 12, 1));
-        assert_eq!(civil_date(11_016), (2000, 2, 29));
+    fn timestamps_match_the_calendar() {
+        assert_eq!(rfc3339(0, 0), "1970-01-01T00:00:00.000Z");
+        assert_eq!(rfc3339(11_016 * 86_400, 7), "2000-02-29T00:00:00.007Z");
+        assert_eq!(rfc3339(u64::MAX, 999), "9999-12-31T23:59:59.000Z");
     }
 
     #[test]

@@ -13,8 +13,8 @@ use crate::protocols::flow::{FragmentRefusal, fragment_of};
 use crate::stack::query::{Outstanding, SendCapacity};
 use crate::wire::Hints;
 use crate::{
-    AppEvent, Cx, Dir, Flow, FlowEvent, Message, OpId, Pool, SendRefusal, Time, TimerKey, Trace,
-    Uuid, Withdrawal,
+    AppEvent, Cx, Dir, Flow, FlowEvent, Message, OpId, Pool, SendRefusal, SendToken, Time,
+    TimerKey, Trace, Uuid, Withdrawal,
 };
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -42,6 +42,10 @@ pub(super) struct Backlog {
     messages: u64,
     /// Discards the remaining fragments of a refused message.
     refused: FragmentRefusal,
+    /// The tokens of the messages released since [`Backlog::release`] last returned `None`.
+    released: Vec<SendToken>,
+    /// Whether the backlog was full before those messages were released.
+    was_full: bool,
     /// Number of times that a destination became blocked.
     blockings: u64,
     /// Total time that destinations spent blocked, excluding those that are still blocked.
@@ -90,6 +94,8 @@ impl Backlog {
             bytes: 0,
             messages: 0,
             refused: FragmentRefusal::default(),
+            released: Vec::new(),
+            was_full: false,
             blockings: 0,
             blocked_time: Duration::ZERO,
         }
@@ -172,21 +178,28 @@ impl Backlog {
     }
 
     /// Dequeues the first message for `dest` if it `fits` into the window.
+    ///
+    /// Call it until it returns `None`. Only then are the layers above notified, because the messages
+    /// that they send in response would overtake released ones, which would then appear lost.
     pub(super) fn release(
         &mut self,
         dest: Option<Uuid>,
         fits: impl FnOnce(&Message) -> bool,
         cx: &mut Cx<'_>,
     ) -> Option<Message> {
-        let queue = self.queues.get_mut(&dest)?;
-        if !fits(&queue.list.front()?.msg) {
+        if !self.queued(dest).next().is_some_and(fits) {
+            for token in self.released.drain(..) {
+                cx.resolve(token, Ok(()));
+            }
+            let was_full = core::mem::take(&mut self.was_full);
+            self.signal_if_writable(was_full, cx);
             return None;
         }
-        let was_full = self.is_full();
-        let w = self.queues.get_mut(&dest)?.list.pop_front()?;
+        self.was_full |= self.is_full();
+        let mut w = self.queues.get_mut(&dest)?.list.pop_front()?;
         self.forget(&w);
         self.end_if_empty(dest, cx);
-        self.signal_if_writable(was_full, cx);
+        self.released.extend(w.msg.token.take());
         Some(w.msg)
     }
 
