@@ -239,6 +239,7 @@ impl ChannelBuilder {
         self
     }
 
+    #[cfg(feature = "jgroups-objects")]
     pub(crate) fn config(&self) -> &Config {
         &self.config
     }

@@ -52,6 +52,7 @@ mod values;
 mod workers;
 
 pub use client::Targets;
+#[cfg(feature = "jgroups-objects")]
 pub(crate) use client::invoke;
 pub use filter::Filter;
 pub use method::{CallError, Method};
