@@ -50,13 +50,18 @@ pub(crate) fn config(kind: Kind) -> Config {
     }
 }
 
-/// Returns the first of nine ports that no other test uses. The port before them stays bound as a
-/// lock, and the ports 100 higher are left to FD_SOCK2.
+/// Returns the first of ten ports that no concurrent test of this process uses. They are below the
+/// ephemeral range, and the ports 100 higher are left to FD_SOCK2.
 fn reserve_tcp_ports() -> SocketAddr {
-    for port in (12_000..20_000).step_by(10).filter(|port| port % 200 < 100) {
-        if let Ok(lock) = TcpListener::bind(("127.0.0.1", port)) {
-            std::mem::forget(lock);
-            return ([127, 0, 0, 1], port + 1).into();
+    const BLOCKS: u32 = 400;
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    for _ in 0..BLOCKS {
+        let block =
+            (std::process::id() % BLOCKS * 61 + NEXT.fetch_add(1, Ordering::Relaxed)) % BLOCKS;
+        let port = 12_000 + block / 10 * 200 + block % 10 * 10;
+        let first = SocketAddr::from(([127, 0, 0, 1], port as u16));
+        if TcpListener::bind(first).is_ok() {
+            return first;
         }
     }
     panic!("no free ports");
