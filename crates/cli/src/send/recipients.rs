@@ -14,7 +14,7 @@ pub(super) enum Response {
     /// It could not process a message.
     Failed,
     /// It does not receive messages.
-    NotReceiving,
+    NotSubscribed,
 }
 
 /// The result of a transfer for one member.
@@ -25,7 +25,7 @@ pub(super) enum Status {
     /// It joined during the transfer and confirmed every message from then on.
     JoinedLate,
     /// It does not receive messages.
-    NotReceiving,
+    NotSubscribed,
     /// It left or was excluded before it had confirmed every message.
     Left,
     /// It could not process a message, or stopped receiving.
@@ -40,7 +40,7 @@ enum Role {
     #[default]
     Unknown,
     Receiver,
-    NotReceiving,
+    NotSubscribed,
     Failed,
 }
 
@@ -110,7 +110,7 @@ impl Recipients {
         let Some(recipient) = self.members.get_mut(&member) else { return };
         recipient.role = match (recipient.role, response) {
             (Role::Unknown | Role::Receiver, Response::Acknowledged(_)) => Role::Receiver,
-            (Role::Unknown | Role::NotReceiving, Response::NotReceiving) => Role::NotReceiving,
+            (Role::Unknown | Role::NotSubscribed, Response::NotSubscribed) => Role::NotSubscribed,
             // Any other combination is a failure, including a member that first acknowledged
             // messages and later responded that it does not receive them.
             _ => Role::Failed,
@@ -133,7 +133,7 @@ impl Recipient {
         let joined_late = self.joined_after.is_some_and(|missed| missed > 0);
         Some(match (self.role, self.presence) {
             _ if self.joined_after == Some(sent) => return None,
-            (Role::NotReceiving, _) => Status::NotReceiving,
+            (Role::NotSubscribed, _) => Status::NotSubscribed,
             (Role::Failed, _) => Status::Failed,
             _ if self.confirmed == Some(sent) && joined_late => Status::JoinedLate,
             _ if self.confirmed == Some(sent) => Status::Confirmed,
@@ -204,7 +204,7 @@ mod tests {
     fn receiver_that_stops_receiving_fails() {
         let mut recipients = Recipients::new([b()]);
         recipients.record_response(b(), Response::Acknowledged(None));
-        recipients.record_response(b(), Response::NotReceiving);
+        recipients.record_response(b(), Response::NotSubscribed);
         assert_eq!(status(&recipients, 5), Some(Status::Failed));
     }
 

@@ -40,7 +40,7 @@ impl Summary {
     fn is_failure(&self, status: Status) -> bool {
         match status {
             Status::Confirmed | Status::JoinedLate => false,
-            Status::NotReceiving => self.unicast,
+            Status::NotSubscribed => self.unicast,
             Status::Left | Status::Failed | Status::TimedOut => true,
         }
     }
@@ -50,8 +50,8 @@ impl Summary {
             let name = format!("{} ({})", output::escaped(&member.name), member.address);
             Some(match member.status {
                 Status::Confirmed => return None,
-                Status::NotReceiving if !self.unicast => return None,
-                Status::NotReceiving => format!("error: {name} does not receive messages"),
+                Status::NotSubscribed if !self.unicast => return None,
+                Status::NotSubscribed => format!("error: {name} does not receive messages"),
                 Status::JoinedLate => {
                     format!("warning: {name} joined during the transfer and missed its start")
                 }
@@ -71,7 +71,7 @@ impl Summary {
             let status = match m.status {
                 Status::Confirmed => "confirmed",
                 Status::JoinedLate => "joined_late",
-                Status::NotReceiving => "not_receiving",
+                Status::NotSubscribed => "not_subscribed",
                 Status::Left => "left",
                 Status::Failed => "failed",
                 Status::TimedOut => "timed_out",

@@ -228,7 +228,7 @@ impl Task {
         for (members, response) in [
             (&outcome.acknowledged, Response::Acknowledged(covers)),
             (&outcome.failed, Response::Failed),
-            (&outcome.not_receiving, Response::NotReceiving),
+            (&outcome.not_subscribed, Response::NotSubscribed),
         ] {
             members.iter().for_each(|member| self.recipients.record_response(*member, response));
         }

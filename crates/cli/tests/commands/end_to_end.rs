@@ -1,7 +1,7 @@
 //! `send` reports success only for data that every addressed `recv` has written out.
 //!
 //! The summary of `send` gives each recipient a status: `confirmed`, `left` (it left the view
-//! before confirming), `failed` (it did not process a message) or `not_receiving` (it discards all
+//! before confirming), `failed` (it did not process a message) or `not_subscribed` (it discards all
 //! messages by choice). Exit code 5 means partial success.
 
 #![allow(clippy::unwrap_used, reason = "helper functions of tests")]
@@ -189,7 +189,7 @@ fn non_receiving_member_fails_only_unicasts() {
     next_message(&mut b);
 
     let unicast = net.start("send", "U", &["--to", "A1", "--", "x"]).wait(TIMEOUT);
-    assert_not_confirmed_by(&unicast, "A1", &["not_receiving"]);
+    assert_not_confirmed_by(&unicast, "A1", &["not_subscribed"]);
 
     let mut second = net.start("send", "A2", &["--members", "3"]);
     second.write("from A2");
@@ -198,7 +198,7 @@ fn non_receiving_member_fails_only_unicasts() {
     assert_eq!(first.code, Some(0), "{first:?}");
     second.write("after A1 has left");
     let second = finish(second);
-    assert_eq!((second.code, status_of(&second, "A1")), (Some(0), "not_receiving".into()));
+    assert_eq!((second.code, status_of(&second, "A1")), (Some(0), "not_subscribed".into()));
     assert_eq!(second.object("summary")["others"], 1);
 }
 
@@ -216,7 +216,7 @@ fn commands_that_discard_messages_do_not_confirm_them() {
         let mut member = net.start_subcommand(command, "B", args);
         wait_for_size(&mut member, 1);
         let sender = net.start("send", "A", &["--to", "B", "--", "x"]).wait(TIMEOUT);
-        assert_not_confirmed_by(&sender, "B", &["not_receiving"]);
+        assert_not_confirmed_by(&sender, "B", &["not_subscribed"]);
     }
 }
 

@@ -409,7 +409,7 @@ pub struct SyncOutcome {
     /// Members that dropped, or failed to process, the message or an earlier one that it covers.
     pub failed: Vec<Uuid>,
     /// Members that discarded the message because they have chosen not to receive.
-    pub not_receiving: Vec<Uuid>,
+    pub not_subscribed: Vec<Uuid>,
     /// The members of `acknowledged` whose acknowledgement was inferred. These are JGroups members
     /// that did not respond, but for which the stability protocol or the reliable layer has shown
     /// that the message arrived.

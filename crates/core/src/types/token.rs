@@ -117,7 +117,7 @@ pub enum Disposition {
     #[default]
     Handled,
     /// They were discarded because the application has chosen not to receive messages.
-    NotReceiving,
+    NotSubscribed,
     /// The application failed to process them, or they were dropped.
     Failed,
 }

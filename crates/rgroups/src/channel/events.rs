@@ -35,7 +35,7 @@ pub(crate) enum Delivery {
 ///
 /// **Dropping `Events` makes the member send-only.** Later messages are discarded, their credit is
 /// returned, and synchronous sends list the member in
-/// [`not_receiving`](crate::SyncOutcome::not_receiving). If the reader had begun to read messages,
+/// [`not_subscribed`](crate::SyncOutcome::not_subscribed). If the reader had begun to read messages,
 /// those that it leaves unread are reported as [`failed`](crate::SyncOutcome::failed). If it is
 /// dropped by a panic, so are the current message and all later ones. To keep the other events, use
 /// [`Events::ignore_messages`].
@@ -241,7 +241,7 @@ impl Events {
     ///
     /// Messages that were not returned yet are discarded as the stream is polled. Their credit is
     /// returned, and synchronous sends list this member in
-    /// [`not_receiving`](crate::SyncOutcome::not_receiving) instead of `acknowledged`. Keep polling
+    /// [`not_subscribed`](crate::SyncOutcome::not_subscribed) instead of `acknowledged`. Keep polling
     /// the stream, or senders wait for this member. This cannot be undone.
     pub fn ignore_messages(&mut self) {
         self.mark_consumed();
@@ -334,7 +334,7 @@ impl Events {
 
     /// Like [`Events::mark_consumed`], but reports the messages with the outcome `disposition`,
     /// unless they already have a worse one. From best to worst, the outcomes are `Handled`,
-    /// `NotReceiving` and `Failed`.
+    /// `NotSubscribed` and `Failed`.
     fn mark_consumed_as(&mut self, disposition: Disposition) {
         self.hold_run();
         self.held.iter_mut().for_each(|c| c.disposition = c.disposition.max(disposition));
@@ -371,7 +371,7 @@ impl Events {
         loop {
             match self.dequeue()? {
                 Delivery::Event(Event::Message(_)) if self.ignores_messages => {
-                    self.mark_consumed_as(Disposition::NotReceiving);
+                    self.mark_consumed_as(Disposition::NotSubscribed);
                 }
                 delivery => return Some(delivery),
             }
@@ -481,7 +481,7 @@ impl Drop for Events {
     fn drop(&mut self) {
         let panicked = std::thread::panicking();
         self.mark_consumed_as(if panicked { Disposition::Failed } else { Disposition::Handled });
-        let later = if panicked { Disposition::Failed } else { Disposition::NotReceiving };
+        let later = if panicked { Disposition::Failed } else { Disposition::NotSubscribed };
         let unread =
             if self.has_read && !self.ignores_messages { Disposition::Failed } else { later };
         while self.take_ready().is_some() {}

@@ -40,7 +40,7 @@ impl Default for AckOptions {
 
 /// The result of [`Channel::send_and_wait`] or [`Channel::flush`].
 ///
-/// Every member that was waited for is in exactly one of `acknowledged`, `not_receiving`, `failed`,
+/// Every member that was waited for is in exactly one of `acknowledged`, `not_subscribed`, `failed`,
 /// `left` and `missing`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -65,7 +65,7 @@ pub struct SyncOutcome {
     /// Members that discard all messages because they are send-only: they have dropped their
     /// [`Events`](crate::Events) or ignore messages. This is not a failure. Only at
     /// [`SyncLevel::OnDeliver`] and for a flush.
-    pub not_receiving: Vec<Address>,
+    pub not_subscribed: Vec<Address>,
     /// The reason why the wait ended.
     pub end: SyncEnd,
 }
@@ -225,7 +225,7 @@ impl Channel {
                 missing: by.into_iter().map(Address).collect(),
                 by_stability: Vec::new(),
                 failed: Vec::new(),
-                not_receiving: Vec::new(),
+                not_subscribed: Vec::new(),
                 end: SyncEnd::NotSent,
             }),
             OpResult::Refused(r) => Err(refusal(r)),
@@ -274,7 +274,7 @@ impl From<app::SyncOutcome> for SyncOutcome {
             left: addresses(o.left),
             missing: addresses(o.missing),
             failed: addresses(o.failed),
-            not_receiving: addresses(o.not_receiving),
+            not_subscribed: addresses(o.not_subscribed),
             end: match o.end {
                 CoreEnd::Complete => SyncEnd::Complete,
                 CoreEnd::TimedOut => SyncEnd::TimedOut,

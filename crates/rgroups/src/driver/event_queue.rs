@@ -327,7 +327,7 @@ mod tests {
     fn abandoned_queue_releases_all_messages() {
         let q = EventQueue::new(1000, 16_000_000);
         assert!(q.push(batch(vec![message(Pool::Multicast, 500)])).is_empty());
-        assert_eq!(q.abandon(Disposition::Failed, Disposition::NotReceiving)[0].bytes, 500);
+        assert_eq!(q.abandon(Disposition::Failed, Disposition::NotSubscribed)[0].bytes, 500);
         assert_eq!(q.push(batch(vec![message(Pool::Multicast, 700)]))[0].bytes, 700);
         assert_eq!(q.gauges(), (0, 0, 0, 0));
     }

@@ -100,7 +100,7 @@ fn send_only_member_is_neither_acknowledged_nor_failed() {
     drop(events);
     for outcome in [send_and_wait(&a.ch, Message::multicast("x")), flush(&a.ch)] {
         assert_eq!(outcome.acknowledged, [a.ch.address()]);
-        assert_eq!(outcome.not_receiving, [b.address()]);
+        assert_eq!(outcome.not_subscribed, [b.address()]);
         assert!(outcome.is_success());
     }
 }
@@ -124,7 +124,7 @@ fn a_member_that_ignores_messages_gets_views_and_is_not_acknowledged() {
         block_on(a.send(Message::multicast(vec![0; 50_000]))).expect("sent");
     }
     for outcome in [send_and_wait(&a, Message::multicast("x")), flush(&a)] {
-        assert!(outcome.not_receiving.contains(&b.address()), "{outcome:?}");
+        assert!(outcome.not_subscribed.contains(&b.address()), "{outcome:?}");
         assert!(outcome.is_success());
     }
     block_on(a.close()).expect("closed");

@@ -317,7 +317,7 @@ mod tests {
             acknowledged: vec![id(B)],
             left: Vec::new(),
             failed: Vec::new(),
-            not_receiving: Vec::new(),
+            not_subscribed: Vec::new(),
             by_stability: Vec::new(),
             missing: Vec::new(),
             end: SyncEnd::Complete,

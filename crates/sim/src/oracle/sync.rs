@@ -357,7 +357,7 @@ fn listing_error(
 ) -> Option<String> {
     let ((_, first), later) = views.split_first()?;
     let (o, sender_id) = (ended_send.outcome, h.id(ended_send.sender));
-    let lists = [&o.acknowledged, &o.failed, &o.not_receiving, &o.left, &o.missing];
+    let lists = [&o.acknowledged, &o.failed, &o.not_subscribed, &o.left, &o.missing];
     let listed: BTreeSet<Uuid> = lists.into_iter().flatten().copied().collect();
     if listed.len() < lists.into_iter().map(Vec::len).sum() {
         return Some("the outcome lists a member twice".into());
@@ -444,7 +444,7 @@ mod tests {
             end,
             by_stability: Vec::new(),
             failed: Vec::new(),
-            not_receiving: Vec::new(),
+            not_subscribed: Vec::new(),
         };
         push(h, A, EventKind::Resolved(m, OpResult::Synced(outcome)));
     }

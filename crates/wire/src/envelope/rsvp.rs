@@ -36,7 +36,7 @@ pub enum AckResult {
     /// The message waits for the application and needs no retransmission. Another result follows.
     Received,
     /// The member discarded the message because it has chosen not to receive.
-    NotReceiving,
+    NotSubscribed,
     /// The member dropped, or failed to process, the message or an earlier one.
     Failed,
     /// The reply to an [`AckProbe`]: no other result follows. Unless a final result came before, the
@@ -88,7 +88,7 @@ pub struct ConsumptionStatus {
     /// caller of the flush joined that member's view.
     pub failures: u64,
     /// Whether the member discards multicasts because it has chosen not to receive.
-    pub not_receiving: bool,
+    pub not_subscribed: bool,
     /// Whether a listed sender was removed before all of its messages had arrived.
     pub incomplete: bool,
 }

@@ -17,7 +17,7 @@ fn vectors() -> Vec<(Extension, &'static str)> {
     let request = |level| Extension::AckRequest(AckRequest { id: 1 << 32, level });
     let flush = |step| Extension::Flush { number: 5, step: Box::new(step) };
     let seqnos = StreamSeqnos { view: 7, streams: vec![(MEMBER, 9)] };
-    let status = ConsumptionStatus { failures: 2, not_receiving: true, incomplete: false };
+    let status = ConsumptionStatus { failures: 2, not_subscribed: true, incomplete: false };
     vec![
         (Extension::LeaderRequest { round: 5, election: "db".into() }, "00 05 02 6462"),
         (
@@ -58,7 +58,7 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (request(SyncLevel::OnDeliver), "1c 8080808010 02"),
         (Extension::Ack { id: 5, result: AckResult::Acknowledged }, "1d 05 00"),
         (Extension::Ack { id: 5, result: AckResult::Received }, "1d 05 01"),
-        (Extension::Ack { id: 5, result: AckResult::NotReceiving }, "1d 05 02"),
+        (Extension::Ack { id: 5, result: AckResult::NotSubscribed }, "1d 05 02"),
         (Extension::Ack { id: 5, result: AckResult::Failed }, "1d 05 03"),
         (Extension::Ack { id: 5, result: AckResult::Missed }, "1d 05 04"),
         (

@@ -205,7 +205,7 @@ impl Rsvp {
         for pending in &due {
             let result = match pending.disposition {
                 Disposition::Handled => AckResult::Acknowledged,
-                Disposition::NotReceiving => AckResult::NotReceiving,
+                Disposition::NotSubscribed => AckResult::NotSubscribed,
                 Disposition::Failed => AckResult::Failed,
             };
             self.respond(source.0, pending.id, result, cx);
@@ -248,7 +248,7 @@ impl Rsvp {
         let mut response = wire::Message::unicast(to, Body::Empty).into_control();
         if uses_envelope(to, cx) {
             response.headers.put_extension(Extension::Ack { id, result });
-        } else if matches!(result, AckResult::Acknowledged | AckResult::NotReceiving) {
+        } else if matches!(result, AckResult::Acknowledged | AckResult::NotSubscribed) {
             let header = RsvpHeader { kind: RsvpKind::Response, id: id as ShortId };
             response.headers.put(ProtId::RSVP, Header::Rsvp(header));
         } else {

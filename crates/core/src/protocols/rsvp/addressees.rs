@@ -14,7 +14,7 @@ pub(super) enum Status {
     Acknowledged,
     /// A protocol other than RSVP has shown that the message arrived.
     Inferred,
-    NotReceiving,
+    NotSubscribed,
     Failed,
     Left,
 }
@@ -78,7 +78,7 @@ impl Addressees {
             acknowledged: self.members,
             left: Vec::new(),
             failed: Vec::new(),
-            not_receiving: Vec::new(),
+            not_subscribed: Vec::new(),
             by_stability: Vec::new(),
             missing: Vec::new(),
             end,
@@ -90,7 +90,7 @@ impl Addressees {
                 Status::Silent | Status::Received => outcome.missing.push(member),
                 Status::Acknowledged => {}
                 Status::Inferred => outcome.by_stability.push(member),
-                Status::NotReceiving => outcome.not_receiving.push(member),
+                Status::NotSubscribed => outcome.not_subscribed.push(member),
                 Status::Failed => outcome.failed.push(member),
                 Status::Left => outcome.left.push(member),
             }

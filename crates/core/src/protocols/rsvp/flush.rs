@@ -54,7 +54,7 @@ pub(super) struct Flushes {
     /// Failures of this member's application since each member joined the view.
     local_failures: BTreeMap<Uuid, u64>,
     /// Whether this member's application discards multicasts because it has chosen not to receive.
-    not_receiving: bool,
+    not_subscribed: bool,
     /// For each member, its failure count as of the last flush outcome. The member is listed as
     /// failed again only if it reports a different, non-zero count.
     failures_reported: BTreeMap<Uuid, u64>,
@@ -65,7 +65,7 @@ impl Flushes {
     pub(super) fn note(&mut self, disposition: Disposition, members: &[Uuid]) {
         match disposition {
             Disposition::Handled => {}
-            Disposition::NotReceiving => self.not_receiving = true,
+            Disposition::NotSubscribed => self.not_subscribed = true,
             Disposition::Failed => {
                 members.iter().for_each(|m| *self.local_failures.entry(*m).or_default() += 1);
             }
@@ -395,7 +395,7 @@ impl Rsvp {
             let status = ConsumptionStatus {
                 incomplete,
                 failures: self.flushes.local_failures.get(&caller).copied().unwrap_or(0),
-                not_receiving: self.flushes.not_receiving && caller != local,
+                not_subscribed: self.flushes.not_subscribed && caller != local,
             };
             self.send_step(caller, number, FlushStep::TargetReached(status), cx);
         }
@@ -407,7 +407,7 @@ impl Rsvp {
         let Some(status) = flush.addressees.awaited_mut(by) else { return };
         *status = match reply {
             ConsumptionStatus { incomplete: true, .. } => Status::Failed,
-            ConsumptionStatus { not_receiving: true, .. } => Status::NotReceiving,
+            ConsumptionStatus { not_subscribed: true, .. } => Status::NotSubscribed,
             _ => Status::Acknowledged,
         };
         flush.failures.push((by, reply.failures));

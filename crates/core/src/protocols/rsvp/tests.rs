@@ -380,9 +380,9 @@ fn a_member_that_does_not_receive_is_listed_as_such() {
     c.consuming[1] = false;
     let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.step();
-    consume_as(&mut c, 1, crate::Disposition::NotReceiving);
+    consume_as(&mut c, 1, crate::Disposition::NotSubscribed);
     let o = c.outcome(0, op).expect("the send has completed");
-    assert_eq!((&o.acknowledged[..], &o.not_receiving[..]), (&[c.id(0)][..], &[c.id(1)][..]));
+    assert_eq!((&o.acknowledged[..], &o.not_subscribed[..]), (&[c.id(0)][..], &[c.id(1)][..]));
 }
 
 #[test]

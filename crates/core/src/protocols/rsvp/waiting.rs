@@ -100,7 +100,7 @@ impl Rsvp {
         let new = match result {
             AckResult::Acknowledged => Status::Acknowledged,
             AckResult::Received => Status::Received,
-            AckResult::NotReceiving => Status::NotReceiving,
+            AckResult::NotSubscribed => Status::NotSubscribed,
             AckResult::Failed | AckResult::Missed => Status::Failed,
         };
         self.counters.acks_received += 1;

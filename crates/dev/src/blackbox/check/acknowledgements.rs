@@ -63,7 +63,7 @@ fn check_outcome(
     report: &mut Report,
 ) {
     let mut listed =
-        [&outcome.acknowledged[..], &outcome.unacknowledged, &outcome.not_receiving].concat();
+        [&outcome.acknowledged[..], &outcome.unacknowledged, &outcome.not_subscribed].concat();
     listed.sort_unstable();
     let addressed = match call.send().and_then(|send| send.to) {
         Some(to) => Some(vec![to]),
@@ -76,7 +76,7 @@ fn check_outcome(
         && addressed.is_none_or(|members| members.iter().all(|m| listed.contains(m)))
         && (!outcome.success || outcome.unacknowledged.is_empty())
         // Every member in this test reads its messages, so none may be reported as not receiving.
-        && outcome.not_receiving.is_empty();
+        && outcome.not_subscribed.is_empty();
     report.expect(Rule::Outcome, valid, || {
         format!("{} returned {outcome:x?}", history.describe(caller, call))
     });

@@ -270,7 +270,7 @@ fn an_outcome_accounts_for_every_member_once() {
             success,
             acknowledged: acknowledged.into(),
             unacknowledged: unacknowledged.into(),
-            not_receiving: Vec::new(),
+            not_subscribed: Vec::new(),
             view_unchanged: true,
         };
         s.log(A, Record::Return { id, result: CallResult::Outcome(outcome) });

@@ -139,7 +139,7 @@ impl Load {
                 success: outcome.is_success(),
                 acknowledged: member_ids(&outcome.acknowledged),
                 unacknowledged: member_ids(&unacknowledged),
-                not_receiving: member_ids(&outcome.not_receiving),
+                not_subscribed: member_ids(&outcome.not_subscribed),
                 view_unchanged: self.channel.view().id() == view_at_call,
             }),
         }

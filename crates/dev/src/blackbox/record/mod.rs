@@ -120,7 +120,7 @@ pub(crate) struct Outcome {
     pub(crate) acknowledged: Vec<MemberId>,
     /// The members that are reported as left, failed or missing.
     pub(crate) unacknowledged: Vec<MemberId>,
-    pub(crate) not_receiving: Vec<MemberId>,
+    pub(crate) not_subscribed: Vec<MemberId>,
     /// Whether the same view was installed before and after the call.
     pub(crate) view_unchanged: bool,
 }
