@@ -149,13 +149,13 @@ impl Drop for Java {
     }
 }
 
-/// Starts a Java member that reports version 5.4.8. JGroups reads its version from a file on the
+/// Starts a Java member that reports `version`. JGroups reads its version from a file on the
 /// class path, which this function shadows.
-fn old_java(name: &str, stack_xml: &str) -> Java {
+fn old_java(name: &str, version: &str, stack_xml: &str) -> Java {
     let class_path = std::env::var("RGROUPS_JGROUPS_CP").expect("RGROUPS_JGROUPS_CP");
     let folder = std::env::temp_dir().join(format!("rgroups-old-{name}-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("writable");
-    let version = "jgroups.version=5.4.8.Final\njgroups.codename=old\n";
+    let version = format!("jgroups.version={version}.Final\njgroups.codename=old\n");
     std::fs::write(folder.join("JGROUPS_VERSION.properties"), version).expect("written");
     let file = folder.join("plan.xml");
     std::fs::write(&file, format!("<config xmlns=\"urn:org:jgroups\">{stack_xml}</config>"))
@@ -188,7 +188,7 @@ fn a_java_member_of_another_version_is_found_by_multicast() {
         "<UDP bind_addr=\"127.0.0.1\" mcast_port=\"{port}\" ip_ttl=\"0\"/><PING/>\
          <FD_ALL3 interval=\"500\"/><pbcast.NAKACK2/><UNICAST3/><pbcast.STABLE/><pbcast.GMS/>"
     );
-    let _old = old_java("udp", &stack_xml);
+    let _old = old_java("udp", "5.4.8", &stack_xml);
     let ended = retry_until_version_mismatch(|| {
         on_loopback(port, &["--cluster", "chat", "--listen", "3s"])
     });
@@ -200,24 +200,43 @@ fn a_java_member_of_another_version_is_found_by_multicast() {
     assert_eq!(ended.code, Some(6));
 }
 
-#[test]
-#[ignore = "needs JGroups"]
-fn a_java_member_of_another_version_is_found_over_tcp() {
+/// Runs `doctor` over TCP against a Java member that reports `version`.
+fn probe_java_over_tcp(version: &str) -> CommandOutput {
     let port = port();
     let stack_xml = format!(
         "<TCP bind_addr=\"127.0.0.1\" bind_port=\"{port}\" port_range=\"0\"/>\
          <TCPPING initial_hosts=\"127.0.0.1[{port}]\"/><pbcast.NAKACK2/><UNICAST3/>\
          <pbcast.STABLE/><pbcast.GMS/>"
     );
-    let _old = old_java("tcp", &stack_xml);
+    let _old = old_java(&format!("tcp-{version}"), version, &stack_xml);
     let hosts = format!("--hosts=127.0.0.1:{port}");
     let own = format!("-DTCP.bind_port={}", port + 1);
     let args = ["--json", "doctor", "--transport", "tcp", "-DTCP.bind_addr=127.0.0.1", &own];
     let extra_args = ["-DTCPPING.port_range=0", "--cluster", "chat", &hosts];
-    let ended = retry_until_version_mismatch(|| run(&[&args[..], &extra_args].concat()));
+    retry_until_version_mismatch(|| run(&[&args[..], &extra_args].concat()))
+}
+
+/// `doctor` repeats a rejected handshake in each supported version, so this member responds.
+#[test]
+#[ignore = "needs JGroups"]
+fn a_java_member_of_another_version_is_found_over_tcp() {
+    let ended = probe_java_over_tcp("5.4.8");
+    let found = texts(&ended, "fail", "versions");
+    assert!(
+        found[0].contains("version 5.4.8 is incompatible with local version 5.5.6"),
+        "{found:?}"
+    );
+    assert!(remedy(&ended, "fail", "versions").contains("wire_version to 5.4.8"));
+    assert_eq!(ended.code, Some(6));
+}
+
+#[test]
+#[ignore = "needs JGroups"]
+fn a_java_member_of_an_unsupported_version_is_found_over_tcp() {
+    let ended = probe_java_over_tcp("5.1.0");
     let found = texts(&ended, "fail", "versions");
     assert!(found[0].contains("closed the connection after the handshake"), "{found:?}");
-    assert!(remedy(&ended, "fail", "versions").contains("version other than 5.5.6"));
+    assert!(remedy(&ended, "fail", "versions").contains("or after 5.5.6"));
     assert_eq!(ended.code, Some(6));
 }
 
