@@ -122,30 +122,6 @@ pub(crate) fn decode_addr_seq(
     Ok(list)
 }
 
-/// Reads a list whose elements may be null, as JGroups' generic address lists allow.
-pub fn decode_nullable_addrs(r: &mut Reader) -> Decoded<Option<Vec<Option<Address>>>> {
-    let n = r.i16("address list")?;
-    if n == -1 {
-        return Ok(None);
-    }
-    let n = r.count(i64::from(n), 1, "address list")?;
-    let mut list = Vec::new();
-    for _ in 0..n {
-        list.push(decode_addr(r)?);
-    }
-    Ok(Some(list))
-}
-
-/// Writes a list whose elements may be null.
-pub fn encode_nullable_addrs(list: Option<&[Option<Address>]>, w: &mut impl Writer) {
-    let Some(list) = list else { return w.i16(-1) };
-    let list = &list[..list.len().min(i16::MAX as usize)];
-    w.i16(list.len() as i16);
-    for a in list {
-        encode_addr(a.as_ref(), w);
-    }
-}
-
 /// Writes the flags byte and the body of a non-null address.
 impl Encode for Address {
     #[inline]

@@ -105,7 +105,7 @@ fn check(file: &str, stack: &StackArgs, json: bool) -> Result<u8, Failure> {
 fn print_tier(tier: Tier, reasons: &[String]) {
     let meaning = match tier {
         Tier::Native => "the protocols of the udp and tcp presets; all guarantees apply",
-        Tier::Compatible => "JGroups' behaviour; see docs/reference/guarantees.md#support-tiers",
+        Tier::Compatible => "only JGroups' behaviour and truthful acknowledgements are guaranteed",
     };
     output::line(&format!("tier: {tier} ({meaning})"));
     for reason in reasons {

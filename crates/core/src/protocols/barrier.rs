@@ -41,12 +41,9 @@ impl Barrier {
 impl Protocol for Barrier {
     fn spec(&self) -> Spec {
         Spec {
-            name: "BARRIER",
-            id: None,
             interests: Interests::default(),
             provides: &[Facility::Barrier],
-            needs_below: &[],
-            needs_above: &[],
+            ..Spec::new("BARRIER")
         }
     }
 

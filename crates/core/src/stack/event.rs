@@ -160,8 +160,6 @@ pub enum StabilityEvent {
     /// Down, from GMS at a merge: like `SetDigest`, and also advances windows that are behind the
     /// digest.
     MergeDigest(Digest),
-    /// Down, from state transfer: replaces all windows except this member's own.
-    OverwriteDigest(Digest),
     /// Down, from STABLE: every member has delivered up to `delivered`. `received` is the highest
     /// sequence number that any member has received.
     Stable(Digest),
@@ -242,6 +240,8 @@ pub enum AckEvent {
         /// The id of the send.
         id: u64,
     },
+    /// Up, from total order: this member has missed this author's multicast with this seqno.
+    MissedOrdered(Uuid, i64),
     /// Up, from a layer above the reliable layers: it has dropped a reliable message, which will
     /// not be retransmitted.
     Dropped {

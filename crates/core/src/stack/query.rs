@@ -14,6 +14,7 @@
 
 use crate::stack::app::Backlog;
 use crate::stack::queued::Filter;
+use crate::wire::envelope::LastOrdered;
 use crate::{Digest, Pool, Suspicion, SyncLevel, Time, Uuid};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -187,6 +188,11 @@ pub enum Query<'a> {
     MaxPayload(&'a Reply<u64>),
     /// The member that orders multicasts; `None` before the first view (total order).
     Sequencer(&'a Reply<Option<Uuid>>),
+    /// This member's last ordered multicast, if it has one (total order).
+    LastOrdered(&'a Reply<LastOrdered>),
+    /// Whether this multicast of this author was addressed to the local member, which has delivered
+    /// neither it nor a later one (total order).
+    LacksOrdered(Uuid, LastOrdered, &'a Reply<bool>),
     /// Whether this non-member may have joined and left in views that the local member skips (GMS).
     /// Other members may then have delivered its ordered messages.
     InSkippedView(Uuid, &'a Reply<bool>),

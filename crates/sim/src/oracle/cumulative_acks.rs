@@ -103,6 +103,30 @@ impl<'a> Index<'a> {
         index
     }
 
+    /// Returns whether an operation with the caller and kind of `op` listed `member` as failed after
+    /// history index `at`, and began before `op` ended.
+    fn reported(&self, h: &History, op: &SyncOp<'_>, member: Incarnation, at: usize) -> bool {
+        let is_flush = |c: &SyncOp<'_>| matches!(c.kind, SyncKind::Flush(_));
+        let reports = |c: &&SyncOp<'_>| c.ended > at && c.outcome.failed.contains(&h.id(member));
+        let mut others = self.sync_ops.iter().filter(|c| c.caller == op.caller).filter(reports);
+        others.any(|c| is_flush(c) == is_flush(op) && c.began <= op.ended)
+    }
+
+    /// Returns whether the failure of `m` may have been reported to a send before `op` that never
+    /// returned because the caller crashed. The history then does not show the report.
+    fn report_is_lost(&self, h: &History, op: &SyncOp<'_>, m: MessageId) -> bool {
+        let SyncKind::Send(sync_message, _) = op.kind else { return false };
+        let is_open = |k: &MessageId| !self.returned.contains_key(k);
+        let mut open = (m.0..sync_message.0).map(MessageId).filter(is_open).map(|k| h.message(k));
+        let held = open.any(|k| match k.sync {
+            Some((SyncLevel::OnDeliver, _)) => k.sender == op.caller,
+            Some((SyncLevel::OnContiguous, _)) => k.sender == op.caller && k.to.is_none(),
+            _ => false,
+        });
+        let is_crash = |end: usize| matches!(h.entries[end].event, EventKind::Died { .. });
+        held && h.end_of(op.caller).is_some_and(is_crash)
+    }
+
     /// Returns whether the acknowledgement of `sync_op` by `member` also guarantees that `member`
     /// has the earlier message `m`.
     fn covers(&self, h: &History, sync_op: &SyncOp<'_>, m: MessageId, member: Incarnation) -> bool {
@@ -195,11 +219,20 @@ fn has_earlier_messages(
             };
             let held =
                 !consumes && obligations.transfers.is_fetching(member, *accepted..sync_op.ended);
+            // A lost sequencer tail is exempt only if the caller was told.
+            let exemption_of = |to| match obligations.exemption(*m, to, *accepted, sync_op.ended) {
+                Some(Exemption::LostSequencerTail)
+                    if !index.reported(h, sync_op, member, *accepted)
+                        && !index.report_is_lost(h, sync_op, *m) =>
+                {
+                    obligations.transfers.exemption(to, *m, sync_op.ended)
+                }
+                other => other,
+            };
             // A flush does not wait for the messages of a member that has left the caller's view,
             // so the case is also exempt if the sender of `m` was separated from the caller.
-            let exemption = obligations
-                .exemption(*m, member, *accepted, sync_op.ended)
-                .or_else(|| obligations.exemption(*m, sync_op.caller, *accepted, sync_op.ended))
+            let exemption = exemption_of(member)
+                .or_else(|| exemption_of(sync_op.caller))
                 .or(held.then_some(Exemption::DelayedByStateTransfer));
             if tally::violates(Invariant::CumulativeAck, has, exemption) {
                 let why = format!("{} acknowledged without the earlier #{}", h.name(member), m.0);
@@ -241,7 +274,6 @@ fn has_drained_queue(
 /// A failure need only be reported once. It suffices that another operation of the same caller and
 /// kind (send or flush) reports it, if that operation began before this one ended.
 fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec<Violation> {
-    let is_flush = |c: &SyncOp<'_>| matches!(c.kind, SyncKind::Flush(_));
     let mut found = Vec::new();
     for (member, m, at) in index.failures.iter().filter(|(_, _, at)| *at < sync_op.ended) {
         let sync_message =
@@ -252,10 +284,7 @@ fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec
         if !covered || !is_listed || !sync_op.awaits_consumption(*member) {
             continue;
         }
-        let reports = |c: &&SyncOp<'_>| c.ended > *at && c.outcome.failed.contains(&h.id(*member));
-        let mut others =
-            index.sync_ops.iter().filter(|c| c.caller == sync_op.caller).filter(reports);
-        let reported = others.any(|c| is_flush(c) == is_flush(sync_op) && c.began <= sync_op.ended);
+        let reported = index.reported(h, sync_op, *member, *at);
         // A view that separates the two members resets the state that each keeps for the other, so
         // an unreported failure may be forgotten.
         let (caller, failed) = (h.id(sync_op.caller), h.id(*member));
@@ -265,19 +294,7 @@ fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec
             let mut during = views[first..].iter().take_while(|(i, _)| *i < sync_op.ended);
             during.any(|(_, v)| !v.contains(other) || v.merges_from_different_views(caller, failed))
         };
-        // The failure may have been reported to an earlier synchronous send that never returned
-        // because the caller crashed. The history then does not show the report.
-        let held = |sync_message: MessageId| {
-            let is_open = |k: &MessageId| !index.returned.contains_key(k);
-            (m.0..sync_message.0).map(MessageId).filter(is_open).map(|k| h.message(k)).any(|k| {
-                k.sender == sync_op.caller && matches!(k.sync, Some((SyncLevel::OnDeliver, _)))
-            })
-        };
-        let crashed = h
-            .end_of(sync_op.caller)
-            .is_some_and(|end| matches!(h.entries[end].event, EventKind::Died { .. }));
-        let lost = crashed
-            && matches!(sync_op.kind, SyncKind::Send(sync_message, _) if held(sync_message));
+        let lost = index.report_is_lost(h, sync_op, *m);
         let exemption = (separated(sync_op.caller, failed) || separated(*member, caller))
             .then_some(Exemption::SeparatedMembers)
             .or(lost.then_some(Exemption::CrashedSender));

@@ -329,6 +329,116 @@ fn nakack4_reports_incomplete_flush_whether_or_not_tails_differ() {
     }
 }
 
+/// An operation whose acknowledgement covers B's earlier multicasts.
+#[derive(Clone, Copy, Debug)]
+enum Covering {
+    Send(SyncLevel),
+    OobSend(SyncLevel),
+    FlushBy(&'static str),
+}
+
+const COVERING: [Covering; 6] = [
+    Covering::Send(SyncLevel::OnDeliver),
+    Covering::Send(SyncLevel::OnContiguous),
+    Covering::OobSend(SyncLevel::OnDeliver),
+    Covering::OobSend(SyncLevel::OnContiguous),
+    Covering::FlushBy("B"),
+    Covering::FlushBy("D"),
+];
+
+/// Runs `operation` to completion, and returns the names of the members that it lists as failed.
+fn failed_members(c: &mut Cluster, operation: Covering) -> Vec<String> {
+    let start = c.history().entries.len();
+    match operation {
+        Covering::Send(level) | Covering::OobSend(level) => {
+            let mut message = Outgoing::new(None, 20);
+            message.sync = Some(send::AckOptions { level, timeout: None, to: None });
+            message.oob = matches!(operation, Covering::OobSend(_));
+            c.send("B", &message).expect("member should be running");
+        }
+        Covering::FlushBy(name) => {
+            c.flush(name, None).expect("member should be running");
+        }
+    }
+    c.run_for(20 * SECOND);
+    let outcome = c.history().entries[start..].iter().find_map(|entry| match &entry.event {
+        EventKind::Resolved(_, OpResult::Synced(outcome))
+        | EventKind::FlushEnded(_, OpResult::Synced(outcome)) => Some(outcome),
+        _ => None,
+    });
+    let failed = &outcome.expect("the operation should end").failed;
+    failed.iter().map(|m| c.history().name_of(*m)).collect()
+}
+
+/// Returns a group in which only C lacks the multicasts of B that A has ordered.
+fn with_unreceived_tail() -> Cluster {
+    let plan = ordered(with_small_limits(StackPlan::udp_new()));
+    let mut c = group(1, plan, &["A", "B", "C", "D"]);
+    c.block_link("A", "C");
+    for _ in 0..5 {
+        send(&mut c, "B", None, 20);
+    }
+    c.run_for(10 * MILLISECOND);
+    c
+}
+
+#[test]
+fn lost_sequencer_tail_fails_an_operation_that_spans_the_crash() {
+    for operation in COVERING {
+        let mut c = with_unreceived_tail();
+        c.crash("A");
+        assert_eq!(failed_members(&mut c, operation), ["C"], "{operation:?}");
+        assert!(failed_members(&mut c, operation).is_empty(), "{operation:?}");
+    }
+}
+
+#[test]
+fn lost_sequencer_tail_fails_one_later_operation() {
+    for operation in COVERING {
+        for later_size in [None, Some(20), Some(10_000)] {
+            let case = format!("{operation:?} after {later_size:?}");
+            let mut c = with_unreceived_tail();
+            c.crash("A");
+            await_view(&mut c, &["B", "C", "D"]);
+            // The lost messages were not addressed to a joiner.
+            c.start("E");
+            await_view(&mut c, &["B", "C", "D", "E"]);
+            if let Some(size) = later_size {
+                send(&mut c, "B", None, size);
+            }
+            assert_eq!(failed_members(&mut c, operation), ["C"], "{case}");
+            assert!(failed_members(&mut c, operation).is_empty(), "{case}");
+        }
+    }
+}
+
+#[test]
+fn send_without_an_outcome_does_not_hide_a_lost_sequencer_tail() {
+    for operation in COVERING {
+        let mut c = with_unreceived_tail();
+        c.crash("A");
+        await_view(&mut c, &["B", "C", "D"]);
+        let flags = rgroups_core::wire::Flags::RSVP_NB;
+        c.send("B", &Outgoing { flags, ..Outgoing::new(None, 20) });
+        c.run_for(SECOND);
+        assert_eq!(failed_members(&mut c, operation), ["C"], "{operation:?}");
+    }
+}
+
+#[test]
+fn messages_of_another_partition_are_no_lost_sequencer_tail() {
+    for operation in COVERING {
+        let mut c = with_unreceived_tail();
+        c.freeze("C");
+        await_view(&mut c, &["A", "B", "D"]);
+        c.crash("A");
+        await_view(&mut c, &["B", "D"]);
+        c.resume("C");
+        await_view(&mut c, &["B", "C", "D"]);
+        assert!(failed_members(&mut c, operation).is_empty(), "{operation:?}");
+    }
+}
+
 #[test]
 fn joiner_unicast_follows_view_held_by_state_transfer() {
     let mut c = group(1, StackPlan::udp(), &["A", "B"]);

@@ -1,7 +1,7 @@
 //! The contents of an envelope.
 
 use super::repair::{Commit, Report};
-use super::rsvp::{AckProbe, AckRequest, AckResult, FlushStep};
+use super::rsvp::{AckProbe, AckRequest, AckResult, FlushStep, LastOrdered};
 use crate::Uuid;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -164,6 +164,8 @@ pub enum Extension {
         /// The request or reply.
         step: Box<FlushStep>,
     },
+    /// On a multicast: an earlier multicast of its author, which the receiver may have missed.
+    Follows(LastOrdered),
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]
     Unreadable(Box<[u8]>),

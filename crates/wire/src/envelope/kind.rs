@@ -73,6 +73,7 @@ impl Extension {
             Self::CoversUnordered { .. } => annotation("CoversUnordered", ProtId::RSVP),
             Self::CoversOrdered { .. } => annotation("CoversOrdered", ProtId::RSVP),
             Self::Flush { .. } => control("Flush", ProtId::RSVP),
+            Self::Follows(..) => annotation("Follows", ProtId::RSVP),
             Self::Unreadable(..) => control("Unreadable", ProtId::ENVELOPE),
         }
     }

@@ -22,11 +22,14 @@ mod rsvp;
 pub use extension::{Extension, StateContents, ViewRef};
 pub use kind::{Kind, Role};
 pub use rsvp::{
-    AckProbe, AckRequest, AckResult, ConsumptionStatus, FlushStep, StreamSeqnos, SyncLevel,
+    AckProbe, AckRequest, AckResult, ConsumptionStatus, FlushStep, LastOrdered, StreamSeqnos,
+    SyncLevel,
 };
 
 use crate::{Decode, DecodeErrorKind, Decoded, Encode, Reader, Writer};
 use alloc::boxed::Box;
+use postcard::de_flavors::{Flavor, Slice};
+use serde::de::DeserializeOwned;
 
 /// The version of the envelope's contents. Adding a kind does not change it.
 pub const VERSION: u8 = 1;
@@ -44,7 +47,7 @@ impl Extension {
     #[must_use]
     pub fn from_contents(contents: &[u8]) -> Self {
         if let [VERSION, body @ ..] = contents
-            && let Ok((extension, [])) = postcard::take_from_bytes(body)
+            && let Some(extension) = from_postcard(body)
         {
             return extension;
         }
@@ -65,6 +68,38 @@ impl Extension {
     /// Encodes the contents into `buffer`. Returns `None` if they are too long or unreadable.
     fn encode_inline<'a>(&self, buffer: &'a mut [u8; INLINE_LEN]) -> Option<&'a mut [u8]> {
         postcard::to_slice(&(VERSION, self), buffer).ok()
+    }
+}
+
+/// Decodes all of `bytes`. Lists grow as their elements are read, whatever length they declare.
+pub(crate) fn from_postcard<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let mut deserializer = postcard::Deserializer::from_flavor(NoPreallocation(Slice::new(bytes)));
+    let value = T::deserialize(&mut deserializer).ok()?;
+    deserializer.finalize().ok()?.is_empty().then_some(value)
+}
+
+/// An input that claims to be empty. Postcard passes the declared length of a list on to serde, which
+/// allocates for it, only if that many bytes remain.
+struct NoPreallocation<'de>(Slice<'de>);
+
+impl<'de> Flavor<'de> for NoPreallocation<'de> {
+    type Remainder = &'de [u8];
+    type Source = &'de [u8];
+
+    fn pop(&mut self) -> postcard::Result<u8> {
+        self.0.pop()
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(0)
+    }
+
+    fn try_take_n(&mut self, count: usize) -> postcard::Result<&'de [u8]> {
+        self.0.try_take_n(count)
+    }
+
+    fn finalize(self) -> postcard::Result<Self::Remainder> {
+        self.0.finalize()
     }
 }
 

@@ -79,6 +79,18 @@ pub struct StreamSeqnos {
     pub view: u64,
     /// A sequence number for each listed sender.
     pub streams: Vec<(Uuid, i64)>,
+    /// The last ordered multicast of each listed author.
+    pub ordered: Vec<(Uuid, LastOrdered)>,
+}
+
+/// The latest multicast of an author that has come back to it from a sequencer. The author does not
+/// forward it again, so a member that lacks it at the end of that sequencer's stream has missed it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastOrdered {
+    /// The number of the view in which it came back.
+    pub view: u64,
+    /// The author's SEQUENCER seqno.
+    pub seqno: i64,
 }
 
 /// The outcome of a member's consumption of multicasts.

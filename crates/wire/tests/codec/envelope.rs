@@ -3,8 +3,8 @@
 use crate::common::unhex;
 use rgroups_wire::envelope::repair::{Commit, DeliverySet, Report, SenderState, WindowSummary};
 use rgroups_wire::envelope::{
-    AckProbe, AckRequest, AckResult, ConsumptionStatus, FlushStep, StateContents, StreamSeqnos,
-    SyncLevel, VERSION, ViewRef,
+    AckProbe, AckRequest, AckResult, ConsumptionStatus, FlushStep, LastOrdered, StateContents,
+    StreamSeqnos, SyncLevel, VERSION, ViewRef,
 };
 use rgroups_wire::header::EncryptHeader;
 use rgroups_wire::{Body, Decode, Encode, Extension, Message, Uuid, fuzzing};
@@ -16,7 +16,9 @@ const VIEW: ViewRef = ViewRef { creator: MEMBER, id: 7 };
 fn vectors() -> Vec<(Extension, &'static str)> {
     let request = |level| Extension::AckRequest(AckRequest { id: 1 << 32, level });
     let flush = |step| Extension::Flush { number: 5, step: Box::new(step) };
-    let seqnos = StreamSeqnos { view: 7, streams: vec![(MEMBER, 9)] };
+    let last = LastOrdered { view: 6, seqno: 4 };
+    let seqnos =
+        StreamSeqnos { view: 7, streams: vec![(MEMBER, 9)], ordered: vec![(MEMBER, last)] };
     let status = ConsumptionStatus { failures: 2, not_subscribed: true, incomplete: false };
     vec![
         (Extension::LeaderRequest { round: 5, election: "db".into() }, "00 05 02 6462"),
@@ -68,9 +70,10 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (Extension::CoversUnordered { seqno: 9 }, "1f 12"),
         (Extension::CoversOrdered { view: 7, seqno: 9 }, "20 07 12"),
         (flush(FlushStep::RequestSeqnos), "21 05 00"),
-        (flush(FlushStep::LastSeqnos(seqnos.clone())), "21 05 01 07 01 M 12"),
-        (flush(FlushStep::AwaitTarget(seqnos)), "21 05 02 07 01 M 12"),
+        (flush(FlushStep::LastSeqnos(seqnos.clone())), "21 05 01 07 01 M 12 01 M 06 08"),
+        (flush(FlushStep::AwaitTarget(seqnos)), "21 05 02 07 01 M 12 01 M 06 08"),
         (flush(FlushStep::TargetReached(status)), "21 05 03 02 01 00"),
+        (Extension::Follows(last), "22 06 08"),
     ]
 }
 
@@ -166,6 +169,15 @@ fn truncated_extended_or_newer_contents_are_unreadable() {
         assert!(is_unreadable(&[&contents[..], &[0]].concat()), "{extension:?}");
         assert!(is_unreadable(&[&[VERSION + 1], &contents[1..]].concat()), "{extension:?}");
     }
+}
+
+#[test]
+fn declared_length_of_a_list_is_not_preallocated() {
+    let contents = Extension::StateOrdered(vec![(MEMBER, 9); 100]).to_contents();
+    let Extension::StateOrdered(list) = Extension::from_contents(&contents) else {
+        panic!("the list should decode");
+    };
+    assert_ne!(list.capacity(), 100, "only a preallocated list has exactly this capacity");
 }
 
 #[test]

@@ -3,14 +3,13 @@
 #![allow(clippy::unwrap_used, reason = "the vectors are part of the test")]
 
 use bytes::{Bytes, BytesMut};
-use rgroups_wire::address_codec::{
-    decode_addr, decode_nullable_addrs, encode_addr, encode_nullable_addrs,
-};
+use rgroups_wire::address_codec::{decode_addr, encode_addr};
 use rgroups_wire::tcp::{FdSock2Frame, GRACEFUL_CLOSE, Handshake};
 use rgroups_wire::{
-    CounterPayload, Decode, DecodeErrorKind, Decoded, DeltaView, Digest, Encode, Exception, Frame,
-    Header, JoinRsp, MergeId, Message, MethodCall, PingData, ProtId, Reader, RefDigest, SeqnoList,
-    StablePayload, Value, Version, View, ViewDigest, ViewId, WriteExt, Writer, mping,
+    Address, CounterPayload, Decode, DecodeErrorKind, Decoded, DeltaView, Digest, Encode,
+    Exception, Frame, Header, JoinRsp, MergeId, Message, MethodCall, PingData, ProtId, Reader,
+    RefDigest, SeqnoList, StablePayload, Value, Version, View, ViewDigest, ViewId, WriteExt,
+    Writer, mping,
 };
 use serde_json::Value as Json;
 use std::fmt::Debug;
@@ -183,4 +182,28 @@ fn decode_tcp_frame(r: &mut Reader) -> Decoded<Frame> {
     let n = r.i32("v")?;
     let n = r.count(i64::from(n), 1, "v")?;
     Frame::decode(r.slice(n, "v")?)
+}
+
+/// Reads a list whose elements may be null, as JGroups' generic address lists allow.
+fn decode_nullable_addrs(r: &mut Reader) -> Decoded<Option<Vec<Option<Address>>>> {
+    let n = r.i16("address list")?;
+    if n == -1 {
+        return Ok(None);
+    }
+    let n = r.count(i64::from(n), 1, "address list")?;
+    let mut list = Vec::new();
+    for _ in 0..n {
+        list.push(decode_addr(r)?);
+    }
+    Ok(Some(list))
+}
+
+/// Writes a list whose elements may be null.
+pub fn encode_nullable_addrs(list: Option<&[Option<Address>]>, w: &mut impl Writer) {
+    let Some(list) = list else { return w.i16(-1) };
+    let list = &list[..list.len().min(i16::MAX as usize)];
+    w.i16(list.len() as i16);
+    for a in list {
+        encode_addr(a.as_ref(), w);
+    }
 }

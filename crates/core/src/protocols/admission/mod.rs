@@ -524,8 +524,6 @@ impl Admission {
 impl Protocol for Admission {
     fn spec(&self) -> Spec {
         Spec {
-            name: "ADMISSION",
-            id: None,
             interests: Interests {
                 down: Traffic::Both,
                 events: true,
@@ -533,8 +531,7 @@ impl Protocol for Admission {
                 ..Interests::default()
             },
             provides: &[Facility::Admission],
-            needs_below: &[],
-            needs_above: &[],
+            ..Spec::new("ADMISSION")
         }
     }
 

@@ -3,8 +3,7 @@
 //! With a spread of 0 the order is preserved. Otherwise messages may overtake each other, as in a
 //! network.
 
-use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
-use crate::{Batch, Cx, Flow, Message, SendRefusal, Time, TimerKey, attributes};
+use crate::{Batch, Cx, Flow, Message, Protocol, SendRefusal, Spec, Time, TimerKey, attributes};
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
@@ -68,14 +67,7 @@ impl Delay {
 
 impl Protocol for Delay {
     fn spec(&self) -> Spec {
-        Spec {
-            name: "DELAY",
-            id: None,
-            interests: Interests { down: Traffic::Both, up: Traffic::Both, ..Interests::default() },
-            provides: &[Facility::Faults],
-            needs_below: &[],
-            needs_above: &[],
-        }
+        super::spec("DELAY")
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {

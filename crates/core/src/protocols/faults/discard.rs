@@ -3,8 +3,7 @@
 //! It is usually placed directly above the transport, where the reliable protocols repair the loss.
 //! Loopback messages pass unless `excludes_self` is false.
 
-use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
-use crate::{Batch, Cx, DropReason, Flow, Message, attributes};
+use crate::{Batch, Cx, DropReason, Flow, Message, Protocol, Spec, attributes};
 
 attributes! {
     /// Drops messages at random, for tests (JGroups `DISCARD`).
@@ -38,14 +37,7 @@ impl Discard {
 
 impl Protocol for Discard {
     fn spec(&self) -> Spec {
-        Spec {
-            name: "DISCARD",
-            id: None,
-            interests: Interests { down: Traffic::Both, up: Traffic::Both, ..Interests::default() },
-            provides: &[Facility::Faults],
-            needs_below: &[],
-            needs_above: &[],
-        }
+        super::spec("DISCARD")
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {

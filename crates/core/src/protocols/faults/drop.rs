@@ -3,10 +3,9 @@
 //! In JGroups the filters are set programmatically. Here they are protocol names, so that a
 //! configuration file can set them too.
 
-use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::types::attributes::AttrValue;
 use crate::wire::ProtId;
-use crate::{Batch, Cx, DropReason, Flow, Message, attributes};
+use crate::{Batch, Cx, DropReason, Flow, Message, Protocol, Spec, attributes};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -71,14 +70,7 @@ impl Drop {
 
 impl Protocol for Drop {
     fn spec(&self) -> Spec {
-        Spec {
-            name: "DROP",
-            id: None,
-            interests: Interests { down: Traffic::Both, up: Traffic::Both, ..Interests::default() },
-            provides: &[Facility::Faults],
-            needs_below: &[],
-            needs_above: &[],
-        }
+        super::spec("DROP")
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {

@@ -2,8 +2,7 @@
 //!
 //! Only the original carries the send token.
 
-use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
-use crate::{Batch, Cx, Flow, Message, attributes};
+use crate::{Batch, Cx, Flow, Message, Protocol, Spec, attributes};
 
 attributes! {
     /// Duplicates messages, for tests (JGroups `DUPL`).
@@ -47,14 +46,7 @@ impl Dupl {
 
 impl Protocol for Dupl {
     fn spec(&self) -> Spec {
-        Spec {
-            name: "DUPL",
-            id: None,
-            interests: Interests { down: Traffic::Both, up: Traffic::Both, ..Interests::default() },
-            provides: &[Facility::Faults],
-            needs_below: &[],
-            needs_above: &[],
-        }
+        super::spec("DUPL")
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {

@@ -1,7 +1,6 @@
 //! SHUFFLE: reorders messages, like a network with several paths.
 
-use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
-use crate::{Batch, Cx, Flow, Message, SendRefusal, TimerKey, attributes};
+use crate::{Batch, Cx, Flow, Message, Protocol, SendRefusal, Spec, TimerKey, attributes};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -60,14 +59,7 @@ impl Shuffle {
 
 impl Protocol for Shuffle {
     fn spec(&self) -> Spec {
-        Spec {
-            name: "SHUFFLE",
-            id: None,
-            interests: Interests { down: Traffic::Both, up: Traffic::Both, ..Interests::default() },
-            provides: &[Facility::Faults],
-            needs_below: &[],
-            needs_above: &[],
-        }
+        super::spec("SHUFFLE")
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {

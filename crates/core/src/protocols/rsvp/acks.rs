@@ -152,6 +152,13 @@ impl Rsvp {
         let Some(AckRequest { id, level }) = self.request_of(source, m, cx) else { return };
         let src = source.0;
         let coverage = self.streams.coverage_of(m);
+        for extension in m.headers.extensions() {
+            if let Extension::Follows(last) = *extension
+                && level != SyncLevel::OnReceive
+            {
+                self.losses.covered.insert((src, id), last);
+            }
+        }
         match level {
             SyncLevel::OnReceive => {
                 if !self.acks.acked_in_window.remove(&(src, id)) {
@@ -160,7 +167,7 @@ impl Rsvp {
             }
             SyncLevel::OnContiguous => {
                 if !oob && !coverage.spans_streams(m) {
-                    self.respond(src, id, AckResult::Acknowledged, cx);
+                    self.respond_cumulative(source, id, AckResult::Acknowledged, cx);
                 } else {
                     self.acks.behind_gap.push(AckBehindGap { source, coverage, id });
                 }
@@ -208,7 +215,7 @@ impl Rsvp {
                 Disposition::NotSubscribed => AckResult::NotSubscribed,
                 Disposition::Failed => AckResult::Failed,
             };
-            self.respond(source.0, pending.id, result, cx);
+            self.respond_cumulative(source, pending.id, result, cx);
         }
         if self.acks.tracker.may_be_due(source) {
             self.acks.consumed_sources.insert(source, ());
@@ -225,7 +232,7 @@ impl Rsvp {
         let behind_gap = core::mem::take(&mut self.acks.behind_gap);
         for a in behind_gap {
             if self.streams.has_delivered(a.source, &a.coverage, cx) {
-                self.respond(a.source.0, a.id, AckResult::Acknowledged, cx);
+                self.respond_cumulative(a.source, a.id, AckResult::Acknowledged, cx);
             } else {
                 self.acks.behind_gap.push(a);
             }

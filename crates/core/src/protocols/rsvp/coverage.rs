@@ -147,6 +147,9 @@ impl StreamState {
             }
         } else if let Some((_, seqno)) = self.position(Path::Ordered, cx) {
             m.headers.put_extension(Extension::CoversOrdered { view: self.view, seqno });
+            if let Some(last) = cx.ask_below(|reply| Query::LastOrdered(reply)) {
+                m.headers.put_extension(Extension::Follows(last));
+            }
         }
     }
 

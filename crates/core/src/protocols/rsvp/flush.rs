@@ -23,7 +23,7 @@ use super::{Rsvp, stays};
 use crate::stack::app::{Backlog, SyncEnd};
 use crate::stack::queued::{Filter, Paths};
 use crate::types::capabilities;
-use crate::wire::envelope::{ConsumptionStatus, Extension, FlushStep, StreamSeqnos};
+use crate::wire::envelope::{ConsumptionStatus, Extension, FlushStep, LastOrdered, StreamSeqnos};
 use crate::wire::{self, Flags};
 use crate::{
     Cx, Digest, Dir, Disposition, Duration, Message, OpId, Priority, Query, SendToken,
@@ -47,8 +47,8 @@ pub(super) struct Flushes {
     started: BTreeMap<u64, Flush>,
     /// Pending first-phase requests, by caller and flush number.
     seqno_requests: BTreeMap<(Uuid, u64), ReplyCondition>,
-    /// Pending second-phase requests, each with its [`ConsumptionStatus::incomplete`] so far.
-    targets: BTreeMap<(Uuid, u64), (TargetWait, bool)>,
+    /// Pending second-phase requests.
+    targets: BTreeMap<(Uuid, u64), Target>,
     /// The number of the last flush that this member started.
     last: u64,
     /// Failures of this member's application since each member joined the view.
@@ -94,6 +94,8 @@ struct Flush {
     unreplied: Vec<Uuid>,
     /// The seqno to reach, for each sender.
     target: BTreeMap<Uuid, i64>,
+    /// The last ordered multicast of each member that has replied.
+    ordered: Vec<(Uuid, LastOrdered)>,
     /// The highest view number of the caller and of the members that have replied.
     view: u64,
     /// The progress of the second phase.
@@ -108,12 +110,14 @@ impl Flush {
         StreamSeqnos {
             view: self.view,
             streams: self.target.iter().map(|(m, n)| (*m, *n)).collect(),
+            ordered: self.ordered.clone(),
         }
     }
 
     /// Extends the target with the reply of a member.
     fn extend_target(&mut self, sent: &StreamSeqnos) {
         self.view = self.view.max(sent.view);
+        self.ordered.extend(&sent.ordered);
         for (m, n) in &sent.streams {
             let known = self.target.entry(*m).or_insert(*n);
             *known = (*known).max(*n);
@@ -133,6 +137,15 @@ enum ReplyCondition {
     /// Waits until all accepted multicasts with a lower local serial number than this have left the
     /// send queues and been assigned sequence numbers.
     AwaitingSeqnos(u64),
+}
+
+/// A pending second-phase request.
+#[derive(Debug)]
+struct Target {
+    wait: TargetWait,
+    /// [`ConsumptionStatus::incomplete`] so far.
+    incomplete: bool,
+    ordered: Vec<(Uuid, LastOrdered)>,
 }
 
 /// The condition that a second-phase reply waits for.
@@ -198,6 +211,7 @@ impl Rsvp {
             until,
             unreplied,
             target: BTreeMap::new(),
+            ordered: Vec::new(),
             view: self.streams.view(),
             addressees: Addressees::new(awaited),
             failures: Vec::new(),
@@ -228,7 +242,10 @@ impl Rsvp {
         };
         let ready = remove_if(&mut self.flushes.seqno_requests, is_ready);
         for ((caller, number), _) in ready {
-            let sent = StreamSeqnos { view: self.streams.view(), streams: Self::last_seqnos(cx) };
+            let streams = Self::last_seqnos(cx);
+            let last = cx.ask_below(|reply| Query::LastOrdered(reply));
+            let ordered = last.into_iter().map(|last| (cx.local(), last)).collect();
+            let sent = StreamSeqnos { view: self.streams.view(), streams, ordered };
             self.send_step(caller, number, FlushStep::LastSeqnos(sent), cx);
         }
     }
@@ -349,7 +366,8 @@ impl Rsvp {
                 .map(|(m, n)| (*m, crate::wire::SeqnoPair { delivered: *n, received: *n }))
                 .collect();
             let wait = TargetWait::Receiving(target.streams.clone());
-            insert_bounded(&mut self.flushes.targets, key, (wait, false));
+            let target = Target { wait, incomplete: false, ordered: target.ordered.clone() };
+            insert_bounded(&mut self.flushes.targets, key, target);
             cx.raise(Dir::Down, StabilityEvent::HighestSent(sent));
         }
     }
@@ -362,7 +380,7 @@ impl Rsvp {
         }
         let local = cx.local();
         let tracker = &mut self.acks.tracker;
-        let is_done = |(caller, _): &(Uuid, u64), (wait, incomplete): &mut (TargetWait, bool)| loop {
+        let is_done = |(caller, _): &(Uuid, u64), Target { wait, incomplete, .. }: &mut Target| loop {
             match wait {
                 TargetWait::Receiving(positions) => {
                     positions.retain(|(m, n)| match cx.is_member(*m) {
@@ -391,7 +409,10 @@ impl Rsvp {
             }
         };
         let done = remove_if(&mut self.flushes.targets, is_done);
-        for ((caller, number), (_, incomplete)) in done {
+        for ((caller, number), Target { incomplete, ordered, .. }) in done {
+            for (author, last) in ordered {
+                self.check_for_loss(author, last, cx);
+            }
             let status = ConsumptionStatus {
                 incomplete,
                 failures: self.flushes.local_failures.get(&caller).copied().unwrap_or(0),

@@ -15,6 +15,7 @@ mod consumption;
 mod coverage;
 mod flush;
 mod jgroups;
+mod losses;
 mod probes;
 mod reports;
 mod send;
@@ -85,14 +86,15 @@ pub struct Rsvp {
     /// Whether `MayHaveNoRsvp` was emitted.
     warned: bool,
     /// Members that failed to handle or missed a message, and that no outcome has reported to a
-    /// caller yet, for example because the send had timed out. The next send at level `OnDeliver`
-    /// that such a member acknowledges lists it as failed.
+    /// caller yet, for example because the send had timed out. The next send at level `OnDeliver`,
+    /// or multicast at `OnContiguous`, that such a member acknowledges lists it as failed.
     unreported_failures: BTreeSet<Uuid>,
     reports: reports::FailureReports,
     /// The view and sequencer, which determine the earlier messages that an acknowledgement covers.
     streams: StreamState,
     acks: PendingAcks,
     flushes: Flushes,
+    losses: losses::Losses,
     /// The probes that have arrived in this turn, with their senders.
     probes: Vec<(Uuid, AckProbe)>,
     counters: Counters,
@@ -188,6 +190,7 @@ impl Protocol for Rsvp {
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
                 self.streams.install(view);
                 self.forget_departed(view);
+                self.losses.forget_departed(view);
                 self.install(view, cx);
                 self.install_flush_view(view, cx);
             }
@@ -218,6 +221,7 @@ impl Protocol for Rsvp {
                 self.acks.dropped.push((*from, Message { ordered: ordered.clone(), ..message }));
                 return Flow::Stop;
             }
+            (Dir::Up, Event::Ack(AckEvent::MissedOrdered(of, n))) => self.record_loss(*of, *n, cx),
             (Dir::Up, Event::Ack(AckEvent::ReceiptConfirmed(by))) => self.handle_receipt(*by, cx),
             (Dir::Up, Event::Ack(AckEvent::SyncCovered { id, by })) => {
                 self.handle_covered(*id, *by, cx)

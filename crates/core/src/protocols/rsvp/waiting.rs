@@ -115,8 +115,10 @@ impl Rsvp {
                 }
             }
             if !matches!(result, AckResult::Received | AckResult::Missed) {
-                let reports_earlier = sync.token.is_some() && sync.level == SyncLevel::OnDeliver;
-                if reports_earlier && self.unreported_failures.remove(&by) {
+                // The failure may be a missed multicast, which `OnContiguous` covers too.
+                let reports_earlier = sync.level == SyncLevel::OnDeliver
+                    || (sync.level == SyncLevel::OnContiguous && sync.multicast.is_some());
+                if reports_earlier && sync.token.is_some() && self.unreported_failures.remove(&by) {
                     *status = Status::Failed;
                 }
                 cx.trace(|| Trace::RsvpAcked { by, id });

@@ -10,11 +10,12 @@ use super::seen::DeliveredSeqnos;
 use super::stale_order::{ends_term, is_void};
 use crate::types::capabilities;
 use crate::types::message::multicast_seqno;
+use crate::wire::envelope::LastOrdered;
 use crate::wire::header::{SequencerHeader, SequencerKind};
-use crate::wire::{Address, Decode, Header, ProtId, Reader};
+use crate::wire::{Address, Decode, Extension, Header, ProtId, Reader};
 use crate::{
-    AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, FlushEvent, MembershipEvent, Message,
-    Ordered, Pool, Query, Receipt, StateEvent, Trace, Uuid, View, wire,
+    AckEvent, AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, FlushEvent, MembershipEvent,
+    Message, Ordered, Pool, Query, Receipt, StateEvent, Trace, Uuid, View, wire,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -43,6 +44,8 @@ pub(super) struct DeliveryState {
     rejoined_by_merge: BTreeSet<Uuid>,
     /// Removed members whose discarded messages were reported in this view.
     reported: BTreeSet<Uuid>,
+    /// For each member, the number of the view since which it has shared this member's views.
+    together_since: BTreeMap<Uuid, u64>,
 }
 
 /// The sequencer accounts that the messages passed to the application are charged to.
@@ -113,11 +116,18 @@ impl DeliveryState {
             past_sequencers: BTreeSet::new(),
             rejoined_by_merge: BTreeSet::new(),
             reported: BTreeSet::new(),
+            together_since: BTreeMap::new(),
         }
     }
 
     pub(super) fn seen(&self) -> &DeliveredSeqnos {
         &self.seen
+    }
+
+    /// Answers [`Query::LacksOrdered`].
+    pub(super) fn lacks(&self, author: Uuid, last: LastOrdered) -> bool {
+        let addressed = self.together_since.get(&author).is_some_and(|view| *view <= last.view);
+        addressed && !self.seen.has(author, last.seqno)
     }
 
     /// Returns whether the sequencer's stream waits for a view.
@@ -187,6 +197,10 @@ impl DeliveryState {
     pub(super) fn on_view(&mut self, former: Option<Uuid>, view: &View, local: Uuid) {
         self.seen.on_view(view);
         self.reported.clear();
+        self.together_since.retain(|m, _| view.contains(*m) && view.from_same_view(local, *m));
+        for member in view.members.iter() {
+            self.together_since.entry(*member).or_insert(view.id.id);
+        }
         self.rejoined_by_merge.retain(|m| view.contains(*m));
         self.rejoined_by_merge
             .extend(view.members.iter().filter(|m| view.merges_from_different_views(local, **m)));
@@ -239,6 +253,7 @@ impl DeliveryState {
         }
         self.awaiting_joiner_view.clear();
         self.former.clear();
+        self.together_since.clear();
         self.past_sequencers.clear();
     }
 }
@@ -419,6 +434,13 @@ impl Sequencer {
                 return return_credit(src, receipt, cx);
             }
         };
+        for extension in m.headers.extensions() {
+            if let Extension::Follows(last) = *extension
+                && self.delivering.lacks(sender, last)
+            {
+                cx.raise(Dir::Up, AckEvent::MissedOrdered(sender, last.seqno));
+            }
+        }
         let loopback_disabled =
             sender == cx.local() && self.own_messages.is_loopback_disabled(seqno);
         let partial = is_non_final_fragment(&m);
@@ -505,6 +527,12 @@ impl Sequencer {
             return false;
         }
         self.delivering.rejoined_by_merge.remove(&sender);
+        if own
+            && !partial
+            && let Some(view) = &self.view
+        {
+            self.own_messages.set_last_ordered(LastOrdered { view: view.id.id, seqno });
+        }
         let wanted = returned.is_none_or(|r| !r.loopback_disabled);
         self.counters.delivered += u64::from(wanted);
         wanted

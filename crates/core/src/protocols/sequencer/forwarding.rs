@@ -14,6 +14,7 @@ use crate::protocols::flow::fragment_of;
 use crate::stack::queued::{Entry, Path};
 use crate::stack::size;
 use crate::types::capabilities;
+use crate::wire::envelope::LastOrdered;
 use crate::wire::header::SequencerKind;
 use crate::wire::{Body, Encode, Extension, Flags, Hints, ProtId, Wrapped};
 use crate::{Cx, Message, OpId, SendRefusal, SendToken, Uuid, Withdrawal, wire};
@@ -41,6 +42,10 @@ pub(super) struct OwnMessages {
     /// If set, the next forward carries this view number, to notify the sequencer that this member
     /// restarts its forwarding and that its earlier forwards are void.
     pending_restart_view: Option<i64>,
+    pub(super) last_ordered: Option<LastOrdered>,
+    /// The value of `last_ordered` while it stems from an earlier sequencer. Every message carries it,
+    /// because any of them may be withdrawn.
+    follows: Option<LastOrdered>,
 }
 
 /// A multicast of this member.
@@ -140,8 +145,16 @@ impl OwnMessages {
         }
     }
 
+    pub(super) fn set_last_ordered(&mut self, last: LastOrdered) {
+        self.last_ordered = Some(last);
+        self.follows = None;
+    }
+
     /// Appends an application message.
     fn push(&mut self, mut msg: Message) {
+        if let Some(last) = self.follows {
+            msg.headers.put_extension(Extension::Follows(last));
+        }
         self.last += 1;
         self.waiting_bytes += msg.length() as u64;
         let token = msg.token.take();
@@ -292,6 +305,12 @@ impl OwnMessages {
         }
         (self.sent_count, self.sent_bytes) = (0, 0);
         self.waiting_bytes = self.messages.iter().map(|s| s.message.length() as u64).sum();
+        self.follows = self.last_ordered;
+        if let Some(last) = self.follows {
+            for entry in &mut self.messages {
+                entry.message.headers.put_extension(Extension::Follows(last));
+            }
+        }
         self.mode = mode;
         self.pending_restart_view = pending_restart_view;
     }

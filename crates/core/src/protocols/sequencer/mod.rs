@@ -525,6 +525,8 @@ impl Protocol for Sequencer {
                 reply.send(crate::stack::size::TOTAL_ORDER_OVERHEAD as usize)
             }
             Query::Sequencer(reply) => reply.send(self.sequencer()),
+            Query::LastOrdered(reply) => reply.send(self.own_messages.last_ordered?),
+            Query::LacksOrdered(of, last, reply) => reply.send(self.delivering.lacks(*of, *last)),
             Query::DeliveredAhead(reply) if self.uniform.is_overtaken(self.sequencer()) => {
                 reply.send(true)
             }

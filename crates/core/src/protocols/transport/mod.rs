@@ -265,7 +265,6 @@ fn frame_writer<'a>(
 impl Protocol for Transport {
     fn spec(&self) -> Spec {
         Spec {
-            name: self.config.name(),
             id: Some(ProtId::TP),
             interests: Interests {
                 down: Traffic::Both,
@@ -274,8 +273,7 @@ impl Protocol for Transport {
                 ..Interests::default()
             },
             provides: &[Facility::Transport],
-            needs_below: &[],
-            needs_above: &[],
+            ..Spec::new(self.config.name())
         }
     }
 

@@ -1,7 +1,7 @@
 //! Builds and encodes values using only the fields of a test vector.
 
 use bytes::{Bytes, BytesMut};
-use rgroups_wire::address_codec::{encode_addr, encode_nullable_addrs};
+use rgroups_wire::address_codec::encode_addr;
 use rgroups_wire::exception::Exception;
 use rgroups_wire::header::{FdSock2Header, FdSock2Kind};
 use rgroups_wire::tcp::{FdSock2Frame, Handshake, encode_graceful_close};
@@ -13,7 +13,7 @@ use rgroups_wire::{
 use serde_json::Value as Json;
 use std::fmt::Debug;
 
-use crate::common::{Vector, encode_header, encode_view_opt};
+use crate::common::{Vector, encode_header, encode_nullable_addrs, encode_view_opt};
 use crate::golden::parse::{
     addr, bytes, digest, flag, int, ip_addr, member, members, ref_digest, text, view, view_id,
 };

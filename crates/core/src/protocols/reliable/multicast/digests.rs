@@ -63,11 +63,6 @@ impl ReliableMulticast {
                     }
                 }
             }
-            Event::Stability(StabilityEvent::OverwriteDigest(d)) => {
-                for (m, pair) in d.iter() {
-                    self.set_window(m, pair, cx);
-                }
-            }
             Event::Stability(StabilityEvent::HighestSent(d)) => {
                 for (m, pair) in d.iter() {
                     // Restore the window of `m` if a pending view had excluded it, but not while

@@ -128,11 +128,6 @@ fn merge_digest_only_advances_receive_windows() {
     assert_eq!(windows(&b, 2).received, 1);
     b.event_down(Event::Stability(StabilityEvent::MergeDigest(digest_from(&[(1, 8, 8)]))));
     assert_eq!(windows(&b, 1).delivered, 8);
-    b.event_down(Event::Stability(StabilityEvent::OverwriteDigest(digest_from(&[
-        (1, 4, 4),
-        (2, 70, 70),
-    ]))));
-    assert_eq!((windows(&b, 1).delivered, windows(&b, 2).received), (4, 1));
 }
 
 #[test]
