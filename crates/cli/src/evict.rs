@@ -20,7 +20,7 @@ pub(crate) async fn run(a: &EvictArgs, json: bool) -> Result<u8, Failure> {
         let mut observer = observe::start(&a.cluster, config.clone())?;
         let views = observer.reports(SEARCH_TIMEOUT).await.map_err(|e| observe::failure(&e))?;
         let member = Snapshot::new(&a.cluster, &views, &[]).resolve(&a.member)?;
-        let joining = join::builder_with(&a.join, config)?.join(&a.cluster);
+        let joining = join::builder_with(&a.join, config)?.administrative().join(&a.cluster);
         Ok((join::within_timeout(&a.cluster, &a.join, joining).await?, member))
     };
     host_cluster::session(joining, async |ch, member| evict(ch, member, a, json).await).await

@@ -44,7 +44,7 @@ pub(crate) async fn run(
 
 /// Joins as a non-voter or, with `--quorum none`, as a voter that accepts split brain.
 pub(crate) async fn join(a: &HostClusterArgs) -> Result<Channel, Failure> {
-    let builder = a.lease.apply(join::builder(&a.join)?);
+    let builder = a.lease.apply(join::builder(&a.join)?.administrative());
     let non_voter = builder.clone().partitions(Partitions::NonVoter).join(&a.cluster);
     join::within_timeout(&a.cluster, &a.join, async {
         if a.quorum != Some(Quorum::None) {
@@ -144,7 +144,7 @@ pub(crate) fn jgroups_builder(
     a: &HostClusterArgs,
     config: rgroups::Config,
 ) -> Result<rgroups::ChannelBuilder, Failure> {
-    let builder = join::builder_with(&a.join, config)?;
+    let builder = join::builder_with(&a.join, config)?.administrative();
     match a.quorum {
         Some(Quorum::None) => Ok(builder.partitions(Partitions::AllowSplitBrain)),
         Some(Quorum::Voters(_)) | None => Err(Failure::usage(

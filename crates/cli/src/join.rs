@@ -169,7 +169,10 @@ pub(crate) fn builder_with(a: &JoinArgs, config: Config) -> Result<ChannelBuilde
         .hint("use --transport udp or tcp, or run: rgroups up --transport inproc"));
     }
     // With RSVP, `send` learns whether a command has consumed its messages or receives none.
-    let builder = Channel::builder(config.with_rsvp());
+    let mut builder = Channel::builder(config.with_rsvp());
+    if a.administrative {
+        builder = builder.administrative();
+    }
     Ok(match &a.name {
         Some(name) => builder.name(name.as_str()),
         None => builder,

@@ -26,6 +26,7 @@ mod evict;
 pub mod failure;
 mod host_cluster;
 pub mod join;
+mod json;
 mod key;
 mod leader;
 mod lock;

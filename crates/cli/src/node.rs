@@ -21,7 +21,7 @@ pub(crate) async fn run(a: &NodeArgs, json: bool) -> Result<u8, Failure> {
         }
     };
     let config = join::config(a.join.transport, &a.join.hosts, &a.join.stack)?;
-    let builder = join::builder_with(&a.join, config.clone())?;
+    let builder = join::builder_with(&a.join, config.clone())?.administrative();
     let monitor = Arc::<OnceLock<_>>::default();
     if let Some(address) = a.http.http {
         // Listen before the join, so that a probe can tell a joining node from a dead one.

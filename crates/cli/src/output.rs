@@ -81,17 +81,21 @@ pub(crate) fn printable(message: &str) -> String {
     message.chars().map(escape).collect()
 }
 
-/// Formats a value for display: a string as escaped text, anything else as JSON in which the
-/// non-printable characters are escaped.
+/// Formats a value for display: a string as escaped text, anything else like [`json_text`].
 pub(crate) fn value(value: &Value) -> String {
+    match value {
+        Value::String(text) => escaped(text),
+        other => json_text(other),
+    }
+}
+
+/// Formats a value as JSON in which the non-printable characters are escaped.
+pub(crate) fn json_text(value: &Value) -> String {
     let escape = |c: char| match c.is_ascii_graphic() || c.escape_debug().len() == 1 {
         true => c.to_string(),
         false => c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")).collect(),
     };
-    match value {
-        Value::String(text) => escaped(text),
-        other => other.to_string().chars().map(escape).collect(),
-    }
+    value.to_string().chars().map(escape).collect()
 }
 
 /// Formats a payload for display: UTF-8 of up to 4096 bytes as escaped text, anything else as its

@@ -2,18 +2,66 @@
 
 use crate::args::{RequestArgs, WaitMode};
 use crate::failure::Failure;
+use crate::json::{self, Json};
 use crate::signals::{Signals, leave};
 use crate::{join, members, output, values};
-use rgroups::rpc::{CallOptions, JavaClass, Responses, RpcError, ValueCall};
+use rgroups::rpc::{CallError, CallOptions, JavaClass, Method, RpcError, Targets, ValueCall};
 use rgroups::{Address, Channel, Diagnose, ObjectValue};
-use serde_json::json;
+use serde_json::{Value, json};
+
+/// The RPC that the arguments describe.
+enum Request {
+    /// A typed method and its argument.
+    Typed(Method<Value, Json, Json>, Value),
+    /// A method that takes JGroups values.
+    Values(ValueCall),
+}
+
+/// One member's result.
+type Response = Result<Json, CallError<Json>>;
+
+impl Request {
+    fn parse(a: &RequestArgs) -> Result<Self, Failure> {
+        if let Some(data) = &a.data {
+            // A method has a static name, and the process makes only one call.
+            let method = Method::new(a.method.clone().leak());
+            return Ok(Self::Typed(method, json::parse(data.as_bytes(), "--data")?));
+        }
+        if !a.headers.to_headers().is_empty() {
+            return Err(Failure::usage("--header applies only to typed methods")
+                .hint("pass the argument with --data JSON"));
+        }
+        call(&a.method, &a.args).map(Self::Values)
+    }
+
+    async fn invoke(
+        self,
+        ch: &Channel,
+        to: Targets,
+        options: CallOptions,
+    ) -> Result<Vec<(Address, Response)>, RpcError> {
+        let mut responses = Vec::new();
+        match self {
+            Self::Typed(method, argument) => {
+                responses.extend(ch.call_many(to, method, &argument, options).await?);
+            }
+            Self::Values(call) => {
+                for (member, result) in ch.call_values(to, call, options).await? {
+                    let result = result.map(|value| Json(values::json(&value)));
+                    responses.push((member, result.map_err(CallError::Rpc)));
+                }
+            }
+        }
+        Ok(responses)
+    }
+}
 
 /// Runs the command.
 pub(crate) async fn run(a: &RequestArgs, json: bool) -> Result<u8, Failure> {
-    let call = call(&a.method, &a.args)?;
+    let call = Request::parse(a)?;
     let mut signals = Signals::new()?;
-    let ch =
-        join::within_timeout(&a.cluster, &a.join, join::builder(&a.join)?.join(&a.cluster)).await?;
+    let builder = join::builder(&a.join)?.administrative();
+    let ch = join::within_timeout(&a.cluster, &a.join, builder.join(&a.cluster)).await?;
     let outcome = tokio::select! {
         code = request(a, call, json, &ch) => code,
         code = signals.next() => Ok(code),
@@ -32,47 +80,63 @@ fn call(method: &str, args: &[String]) -> Result<ValueCall, Failure> {
     })
 }
 
-async fn request(
-    a: &RequestArgs,
-    call: ValueCall,
-    json: bool,
-    ch: &Channel,
-) -> Result<u8, Failure> {
+async fn request(a: &RequestArgs, call: Request, json: bool, ch: &Channel) -> Result<u8, Failure> {
     members::wait_for(a.members, a.join.timeout, ch).await?;
     let to = match &a.to {
-        Some(name) => vec![members::resolve(ch, name).await?],
+        Some(name) => Targets::from(members::resolve(ch, name).await?),
         None => {
             output::await_names(ch, &ch.view()).await;
-            ch.view().members().iter().copied().filter(|m| *m != ch.address()).collect()
+            a.role.clone().map_or(Targets::All, Targets::Role)
         }
     };
-    let options = CallOptions { wait: a.wait.into(), timeout: a.within, ..CallOptions::default() };
-    let responses = ch.call_values(to, call, options).await;
+    let options = CallOptions {
+        wait: a.wait.into(),
+        timeout: a.within,
+        headers: a.headers.to_headers(),
+        ..CallOptions::default()
+    };
+    let responses = call.invoke(ch, to, options).await;
     let responses =
         responses.map_err(|e| Failure::run(format!("request failed: {e}")).coded(e.code()))?;
-    responses.iter().for_each(|(member, response)| show(ch, member, response, json));
+    for (member, response) in &responses {
+        show(ch, *member, response, json);
+    }
     Ok(if is_complete(a.wait, &responses) { 0 } else { 5 })
 }
 
 /// Returns whether every awaited response arrived with a value.
-fn is_complete(wait: WaitMode, responses: &Responses<ObjectValue>) -> bool {
-    let not_awaited = |e: &RpcError| matches!(e, RpcError::NotAwaited(_));
-    responses.errors().all(|(_, e)| not_awaited(e))
-        && (wait == WaitMode::None || responses.ok().count() > 0)
+fn is_complete(wait: WaitMode, responses: &[(Address, Response)]) -> bool {
+    let mut has_value = false;
+    for (_, response) in responses {
+        match response {
+            Ok(_) => has_value = true,
+            Err(CallError::Rpc(RpcError::NotAwaited(_))) => {}
+            Err(_) => return false,
+        }
+    }
+    has_value || wait == WaitMode::None
 }
 
-fn show(ch: &Channel, member: Address, response: &Result<ObjectValue, RpcError>, json: bool) {
+fn show(ch: &Channel, member: Address, response: &Response, json: bool) {
     if json {
         let mut fields = json!({"member": output::name(ch, member)});
         match response {
-            Ok(value) => fields["value"] = values::json(value),
-            Err(e) => fields["error"] = json!({"code": e.code(), "message": text_of(e)}),
+            Ok(Json(value)) => fields["value"] = value.clone(),
+            Err(CallError::Handler(Json(value))) => {
+                let e = CallError::Handler(value.clone());
+                fields["error"] =
+                    json!({"code": e.code(), "message": e.to_string(), "value": value});
+            }
+            Err(CallError::Rpc(e)) => {
+                fields["error"] = json!({"code": e.code(), "message": text_of(e)});
+            }
         }
         return output::object("row", fields);
     }
     let text = match response {
-        Ok(value) => output::escaped(&values::text(value)),
-        Err(e) => format!("error: {}", output::escaped(&text_of(e))),
+        Ok(Json(value)) => output::value(value),
+        Err(CallError::Handler(Json(value))) => format!("error: {}", output::value(value)),
+        Err(CallError::Rpc(e)) => format!("error: {}", output::escaped(&text_of(e))),
     };
     output::line(&format!("{}  {text}", output::member(ch, member)));
 }

@@ -33,7 +33,8 @@ pub(crate) async fn run(a: &StateArgs, json: bool) -> Result<u8, Failure> {
 
 async fn get(a: &StateGetArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
-    let (ch, events) = join::join_for_state(&a.cluster, &a.join, a.protocol).await?;
+    let options = crate::args::JoinArgs { administrative: true, ..a.join.clone() };
+    let (ch, events) = join::join_for_state(&a.cluster, &options, a.protocol).await?;
     // Messages sent during the transfer are not needed and must not block their senders.
     drop(events);
     let outcome = tokio::select! {

@@ -26,14 +26,6 @@ fn bytes(hex: &str) -> Option<Vec<u8>> {
     pairs.remainder().is_empty().then(|| pairs.map(|p| (p[0] << 4 | p[1]) as u8).collect())
 }
 
-/// Formats a value as unescaped text.
-pub(crate) fn text(value: &ObjectValue) -> String {
-    match json(value) {
-        Value::String(text) => text,
-        other => other.to_string(),
-    }
-}
-
 /// Converts a value to JSON.
 pub(crate) fn json(value: &ObjectValue) -> Value {
     let hex = |b: &[u8]| b.iter().map(|b| format!("{b:02x}")).collect::<String>();

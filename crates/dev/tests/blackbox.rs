@@ -13,13 +13,17 @@ const RUNS: [(&str, &str, &str); 4] = [
 ];
 
 /// Rules that every run must have applied at least once.
-const RULES: [&str; 12] = [
+const RULES: [&str; 16] = [
     "Integrity",
     "NoGap",
     "NoLoss",
     "Acknowledged",
     "Coverage",
     "Flush",
+    "RouteOrder",
+    "RouteAcknowledged",
+    "RouteFlush",
+    "TopicLoss",
     "MutualExclusion",
     "FencingToken",
     "Counter",

@@ -1,25 +1,70 @@
-//! Joins a cluster, multicasts a greeting, and prints views and messages.
+//! The README's example: publishes a greeting, and waits until every running copy has printed it.
 //!
 //! ```text
-//! cargo run --example quickstart          # in two terminals
+//! cargo run --example quickstart          # in any number of terminals
 //! ```
 
-use rgroups::{Channel, Config, Event, Message, block_on};
+use rgroups::topic::Item;
+use rgroups::{Channel, ChannelBuilder, Config};
+use std::error::Error;
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
-    block_on(async {
-        let (ch, mut events) = Channel::builder(Config::udp()).connect("demo").await?;
-        ch.send(Message::multicast("hello, group")).await?;
-        while let Some(ev) = events.next().await {
-            match ev {
-                Event::View(v) => println!("view {}", ch.describe(&v)),
-                Event::Message(m) => {
-                    let from = m.source().and_then(|a| ch.name_of(a)).unwrap_or_default();
-                    println!("{from}: {}", m.text().unwrap_or("(not text)"));
-                }
-                _ => {}
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let builder = Channel::builder(Config::udp()); // discovers members by IP multicast
+    let (channel, copies) = join_and_greet(builder).await?;
+    println!("copies that have printed the greeting: {copies}");
+
+    tokio::signal::ctrl_c().await?;
+    Ok(channel.close().await?)
+}
+
+async fn join_and_greet(mut builder: ChannelBuilder) -> Result<(Channel, usize), Box<dyn Error>> {
+    let mut greetings = builder.subscribe::<String>("greetings");
+    let channel = builder.join("hello").await?;
+    tokio::spawn(async move {
+        // Asking for the next item acknowledges the previous one.
+        while let Some(item) = greetings.next().await {
+            match item {
+                Item::Message(message) => println!("{}: {}", message.source, message.value),
+                Item::Gap(gap) => eprintln!("{gap}"),
+                Item::StateRequest(_) => {}
             }
         }
-        Ok(())
-    })
+    });
+
+    let topic = channel.topic::<String>("greetings");
+    let outcome = topic.publish_and_wait(&"hello".to_owned()).await?;
+    Ok((channel, outcome.acknowledged.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use rgroups::testing::TestNet;
+
+    use super::join_and_greet;
+
+    #[test]
+    fn every_copy_acknowledges_as_copies_start_and_restart() {
+        TestNet::run(1, async |net| {
+            let hosts = net.hosts(["a", "b", "c", "d", "e", "f"]);
+            let mut channels = Vec::new();
+            for host in &hosts {
+                let (channel, copies) =
+                    join_and_greet(host.builder()).await.expect("a copy starts");
+                channels.push(channel);
+                assert_eq!(copies, channels.len());
+            }
+            for host in &hosts {
+                channels.remove(0).close().await.expect("the oldest copy leaves");
+                let (channel, copies) = join_and_greet(host.builder()).await.expect("it restarts");
+                channels.push(channel);
+                assert_eq!(copies, hosts.len());
+            }
+
+            let [.., youngest] = &hosts;
+            youngest.crash();
+            let (_channel, copies) = join_and_greet(youngest.builder()).await.expect("it restarts");
+            assert_eq!(copies, hosts.len());
+        });
+    }
 }

@@ -23,6 +23,7 @@
 //! }
 //! ```
 
+use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -39,6 +40,15 @@ pub trait Codec: 'static {
     /// Fails if the format cannot represent the value.
     fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError>;
 
+    /// Appends the encoding of a value to `out`. The default copies the result of [`Codec::encode`].
+    ///
+    /// # Errors
+    /// Fails if the format cannot represent the value. `out` may then hold a part of the encoding.
+    fn encode_into<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        out.extend_from_slice(&Self::encode(value)?);
+        Ok(())
+    }
+
     /// Decodes a value that occupies all of `bytes`, which come from the network.
     ///
     /// # Errors
@@ -46,28 +56,89 @@ pub trait Codec: 'static {
     fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>;
 }
 
+/// Encodes the values of a topic. Implemented by every [`Codec`] and by [`Raw`]; implement it
+/// directly for a format that does not use serde.
+pub trait Encoder<T>: 'static {
+    /// Appends the encoding of a value to `out`, whose existing bytes must not be changed.
+    ///
+    /// # Errors
+    /// Fails if the format cannot represent the value.
+    fn encode_value(value: &T, out: &mut Vec<u8>) -> Result<(), CodecError>;
+}
+
+/// Decodes the values of a topic. The counterpart of [`Encoder`].
+pub trait Decoder<T>: 'static {
+    /// Decodes a value that occupies all of `bytes`, which come from the network.
+    ///
+    /// # Errors
+    /// Fails if the bytes are not an encoding of a `T`.
+    fn decode_value(bytes: Bytes) -> Result<T, CodecError>;
+}
+
+impl<T: Serialize, C: Codec> Encoder<T> for C {
+    fn encode_value(value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        C::encode_into(value, out)
+    }
+}
+
+impl<T: DeserializeOwned, C: Codec> Decoder<T> for C {
+    fn decode_value(bytes: Bytes) -> Result<T, CodecError> {
+        C::decode(&bytes)
+    }
+}
+
+/// The encoding of a topic of [`Bytes`], which are sent unchanged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Raw;
+
+impl Encoder<Bytes> for Raw {
+    #[inline]
+    fn encode_value(value: &Bytes, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        out.extend_from_slice(value);
+        Ok(())
+    }
+}
+
+impl Decoder<Bytes> for Raw {
+    #[inline]
+    fn decode_value(bytes: Bytes) -> Result<Bytes, CodecError> {
+        Ok(bytes)
+    }
+}
+
 /// CBOR (RFC 8949), the default codec.
 ///
 /// The format is self-describing: a value of another type fails to decode, and a struct can gain
-/// optional fields during a rolling upgrade.
+/// optional fields during a rolling upgrade. Decoding fails beyond 256 levels of nesting.
+///
+/// serde encodes a `Vec<u8>` as an array of integers, which is slow and up to twice as large. For
+/// binary data, use [`Bytes`] (with its cargo feature `serde`), `serde_bytes`, or [`Raw`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cbor;
 
 impl Codec for Cbor {
     fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
         let mut bytes = Vec::new();
-        match ciborium::into_writer(value, &mut bytes) {
-            Ok(()) => Ok(bytes),
-            Err(ciborium::ser::Error::Value(why)) => Err(why.into()),
-            Err(ciborium::ser::Error::Io(why)) => Err(why.into()),
+        Self::encode_into(value, &mut bytes)?;
+        Ok(bytes)
+    }
+
+    fn encode_into<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        match cbor2::to_writer(value, out) {
+            Ok(()) => Ok(()),
+            Err(cbor2::ser::Error::Value(why)) => Err(why.into()),
+            Err(error) => Err(error.into()),
         }
     }
 
-    fn decode<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, CodecError> {
-        use ciborium::de::Error;
-        match ciborium::from_reader(&mut bytes) {
-            Ok(value) if bytes.is_empty() => Ok(value),
-            Ok(_) => Err(format!("{} trailing bytes after the value", bytes.len()).into()),
+    fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+        use cbor2::de::{Deserializer, Error};
+        let mut deserializer = Deserializer::from_slice(bytes);
+        match T::deserialize(&mut deserializer) {
+            Ok(value) => match bytes.len() - deserializer.offset() {
+                0 => Ok(value),
+                trailing => Err(format!("{trailing} trailing bytes after the value").into()),
+            },
             Err(Error::Semantic(_, why)) => Err(why.into()),
             Err(Error::Syntax(offset)) => Err(format!("invalid CBOR at byte {offset}").into()),
             Err(Error::Io(_)) => Err("the CBOR value is truncated".into()),
@@ -77,7 +148,7 @@ impl Codec for Cbor {
 }
 
 /// Encodes a value, and returns an error as text.
-pub(crate) fn encode<C: Codec, T: Serialize + ?Sized>(value: &T) -> Result<bytes::Bytes, String> {
+pub(crate) fn encode<C: Codec, T: Serialize + ?Sized>(value: &T) -> Result<Bytes, String> {
     C::encode(value).map(Into::into).map_err(|why| why.to_string())
 }
 

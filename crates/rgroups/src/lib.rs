@@ -7,6 +7,7 @@
 //! without a broker or a separate server.
 //!
 //! ```
+//! use rgroups::topic::Item;
 //! use rgroups::{Channel, Config, Partitions};
 //! use std::time::Duration;
 //!
@@ -24,8 +25,8 @@
 //!     prices.put("tea".into(), 3).await?;
 //!     changed.publish(&"tea".into()).await?;
 //!
-//!     if let Some(change) = changes.next().await {
-//!         assert_eq!(prices.get(&change?.value).await?, Some(3));
+//!     if let Some(Item::Message(change)) = changes.next().await {
+//!         assert_eq!(prices.get(&change.value).await?, Some(3));
 //!     }
 //!     Ok(channel.shutdown(Duration::from_secs(10)).await?)
 //! }
@@ -55,9 +56,10 @@
 //! - Coordination needs a [partition policy](Partitions): a quorum of voters, or split brain
 //!   accepted. The voters keep the state in memory only, and report when it may have been lost.
 //! - Every surviving member receives a sender's messages once and in order. Messages are not
-//!   replayed after a partition.
+//!   replayed after a partition; a subscription reports a [`Gap`](topic::Gap) instead.
 //! - [`Channel::send`] and [`Topic::publish`](topic::Topic::publish) resolve when flow control has
-//!   accepted the message; [`Channel::send_and_wait`] reports which members have received it.
+//!   accepted the message. [`Topic::publish_and_wait`](topic::Topic::publish_and_wait),
+//!   [`Channel::send_and_wait`] and [`Channel::flush`] report which members have consumed it.
 //! - Senders run at the pace of the slowest reader, which bounds memory without dropping messages.
 //!   Read every [`Subscription`](topic::Subscription) and [`Events`], or drop it.
 //! - RPC handlers and leader jobs run on the caller's tokio runtime. So do the protocols, but a
@@ -72,6 +74,7 @@ pub mod blocking;
 mod channel;
 pub mod codec;
 mod config;
+mod coop;
 mod diag;
 pub mod discovery;
 mod driver;
@@ -89,27 +92,26 @@ mod watch;
 pub use channel::events::Events;
 pub use channel::receiver::{Failed, Receiver};
 pub use channel::{
-    AckOptions, Admin, Channel, ChannelBuilder, Driver, Pump, SyncEnd, SyncLevel, SyncOutcome,
-    TrySend, Views,
+    AckOptions, Admin, Channel, ChannelBuilder, Driver, Pump, RoleViews, SyncEnd, SyncLevel,
+    SyncOutcome, TrySend, Views,
 };
 pub use config::{Config, ConfigLoader, Setting, StackFile, presets, registry};
+pub use coop::block_on;
+pub use driver::delivery::Receipt;
 pub use driver::state::{State, StatePart, StateReader, StateResponder, StateWriter};
 pub use driver::{Event, Step};
 pub use net::bind::{
     BIND_VARIABLE, BindChoice, BindOrigin, IpVersion, NetInterface, NoBindAddress,
     choose_bind_addr, interfaces,
 };
-/// Runs a future to completion on the current thread, for programs without an async runtime.
-#[doc(no_inline)]
-pub use pollster::block_on;
 pub use rgroups_core::Endpoint;
 pub use rgroups_core::plan::Tier;
 pub use rgroups_core::services::store::{Availability, Partitions};
 pub use rgroups_core::types::metadata::MetadataError;
 pub use services::coordination::{
-    Campaign, CoordinationError, CoordinationErrorKind, Counter, Election, Leader, Leaders, Lock,
-    LockGuard, LockHolder, LockLoss, LockStatus, Map, MapChanges, MapEvent, QuorumStatus,
-    QuorumStatuses, Semaphore, Versioned,
+    Campaign, CoordinationError, CoordinationErrorKind, Counter, Election, JobFailure, Leader,
+    Leaders, Lock, LockGuard, LockHolder, LockLoss, LockStatus, Map, MapChanges, MapEvent,
+    QuorumStatus, QuorumStatuses, Semaphore, Versioned,
 };
 #[cfg(feature = "jgroups-objects")]
 pub use services::jgroups;
@@ -123,6 +125,7 @@ pub use types::error::{
     CloseError, ConfigError, ConnectError, Diagnose, ObserveError, SendError, TrySendError,
 };
 pub use types::eviction::{EvictError, Evicted, Eviction};
+pub use types::headers::Headers;
 pub use types::member_report::{
     Directions, MemberReport, NotReady, PeerReport, QuorumReport, Removal, ViewChange,
 };

@@ -74,7 +74,8 @@ impl Listener {
     }
 }
 
-/// Implements `Stream` and an inherent `next` for a type with the method `poll_item`.
+/// Implements `Stream` and an inherent `next` for a type with the method `poll_item`. Both use the
+/// cooperative budget.
 macro_rules! stream {
     ([$($generics:tt)*] $type:ty => $item:ty) => {
         impl<$($generics)*> $type {
@@ -83,7 +84,7 @@ macro_rules! stream {
             /// # Cancel safety
             /// This method is cancel safe. An item is consumed only when it is returned.
             pub async fn next(&mut self) -> Option<$item> {
-                std::future::poll_fn(|cx| self.poll_item(cx)).await
+                std::future::poll_fn(|cx| $crate::coop::poll_budgeted(cx, |cx| self.poll_item(cx))).await
             }
         }
 
@@ -94,7 +95,7 @@ macro_rules! stream {
                 self: std::pin::Pin<&mut Self>,
                 cx: &mut std::task::Context<'_>,
             ) -> std::task::Poll<Option<$item>> {
-                self.get_mut().poll_item(cx)
+                $crate::coop::poll_budgeted(cx, |cx| self.get_mut().poll_item(cx))
             }
         }
     };

@@ -163,10 +163,6 @@ impl Observations {
                     "timeout"
                 }
                 Err(CallError::Rpc(RpcError::Left(_))) if name == "KILLED" => "left",
-                Err(CallError::Rpc(RpcError::Overloaded(_))) if name == "PAUSED" => {
-                    self.unsent.entry(member).or_default().push(n);
-                    "overloaded"
-                }
                 Err(other) => {
                     self.violations.push(format!("call {n} of {name}: {other}"));
                     "wrong"

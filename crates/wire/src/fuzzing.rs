@@ -113,8 +113,23 @@ pub fn envelope(data: &[u8]) {
     assert_eq!(redecoded, Ok(extension), "extension does not round-trip");
 }
 
+/// Decodes a route frame, and its body as a control message.
+pub fn route_frame(data: &[u8]) {
+    use crate::route::{OneWayCall, RouteControl, RouteFrame};
+
+    let Some(frame) = RouteFrame::read(data) else { return };
+    assert_eq!(RouteFrame::read(&frame.to_bytes()), Some(frame), "frame does not round-trip");
+    let _ = OneWayCall::read(frame.body).map(|call| call.excludes(crate::Uuid::new(0, 0)));
+    if let Some(control) = RouteControl::read(frame.body) {
+        let encoded = control.to_frame();
+        let redecoded = RouteFrame::read(&encoded).and_then(|f| RouteControl::read(f.body));
+        assert_eq!(redecoded, Some(control), "control message does not round-trip");
+    }
+}
+
 /// Runs every protocol payload decoder on the same bytes.
 pub fn payload(data: &[u8]) {
+    route_frame(data);
     let data = Bytes::copy_from_slice(data);
     check_round_trip::<JoinRsp>(&data);
     check_round_trip::<ViewDigest>(&data);
@@ -127,6 +142,10 @@ pub fn payload(data: &[u8]) {
     check_round_trip::<crate::header::FdSockCache>(&data);
     if let Some((size, stream)) = data.split_first_chunk() {
         let _ = crate::zlib::decompress(stream, u16::from_be_bytes(*size).into(), MAX_FRAME);
+    }
+    if crate::header_block::is_valid(&data) {
+        let encoded = crate::header_block::encode(crate::header_block::entries(&data));
+        assert_eq!(encoded, data, "header block does not round-trip");
     }
     let _ = crate::throwable::read(&data);
     if let Ok(entries) = crate::java_map::read(&data) {

@@ -27,6 +27,7 @@ pub mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod header;
+pub mod header_block;
 pub mod headers;
 pub mod ids;
 pub mod java_map;
@@ -42,6 +43,7 @@ mod object_codec;
 pub mod ping;
 pub mod primitive;
 pub mod reader;
+pub mod route;
 pub mod run;
 pub mod show;
 pub mod stable_payload;

@@ -1,6 +1,6 @@
 //! Arguments of `request` and `serve`.
 
-use super::{JoinArgs, duration};
+use super::{HeaderArgs, JoinArgs, duration};
 use clap::{Args, ValueEnum};
 use rgroups::rpc::Wait;
 use std::time::Duration;
@@ -13,9 +13,17 @@ pub(crate) struct RequestArgs {
     pub(crate) method: String,
     /// Method arguments: text, or int:5, long:5, double:0.5, bool:true, bytes:0aff, null:.
     pub(crate) args: Vec<String>,
-    /// Call only the member with this name or address (default: all other members).
+    /// Call a typed method with this argument, such as '{"item": "apple"}', '[6, 3]' or null.
+    #[arg(long, value_name = "JSON", conflicts_with = "args", allow_negative_numbers = true)]
+    pub(crate) data: Option<String>,
+    #[command(flatten)]
+    pub(crate) headers: HeaderArgs,
+    /// Call only the member with this name or address (default: all application members).
     #[arg(long, value_name = "MEMBER")]
     pub(crate) to: Option<String>,
+    /// Call only the members with this role.
+    #[arg(long, conflicts_with = "to")]
+    pub(crate) role: Option<String>,
     /// Responses to wait for.
     #[arg(long, value_enum, default_value_t = WaitMode::All)]
     pub(crate) wait: WaitMode,

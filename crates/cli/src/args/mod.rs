@@ -22,7 +22,7 @@ pub(crate) use up::{UpAction, UpArgs, UpCtlArgs, UpMemberArgs};
 
 use clap::builder::ArgPredicate;
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use rgroups::Endpoint;
+use rgroups::{Endpoint, Headers};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -99,14 +99,14 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups chat demo -n alice
     Chat(ChatArgs),
-    /// Send lines, a file or generated messages to a cluster.
+    /// Send lines, a file or generated messages to a cluster, or publish JSON to a topic.
     ///
     /// Exits with 0 only if every addressed member has confirmed the data. Exit code 5: a member
     /// left, was excluded, failed or did not confirm in time; the output names it.
     ///
     /// Example: echo hello | rgroups send demo --members 2
     Send(SendArgs),
-    /// Print or store the messages sent in a cluster.
+    /// Print or store the messages sent in a cluster, or those of a topic.
     ///
     /// A message is confirmed to its sender only after it has been written.
     ///
@@ -255,6 +255,10 @@ pub(crate) struct JoinArgs {
     /// Logical name of this member (default: the host name and a number).
     #[arg(short, long)]
     pub(crate) name: Option<String>,
+    /// Stay out of the application's views, RPC targets and acknowledgements. Implied by lock,
+    /// counter, map, quorum, request, evict, node and state get.
+    #[arg(long)]
+    pub(crate) administrative: bool,
     /// Comma-separated addresses for discovery over TCP, such as node1:7800 or 192.0.2.7[7800]
     /// (default with --transport tcp: 127.0.0.1:7800).
     #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = stack::host)]
@@ -401,23 +405,70 @@ pub(crate) struct SendArgs {
     /// Size of generated messages in bytes.
     #[arg(long, default_value_t = 100, requires = "count")]
     pub(crate) size: usize,
+    /// Publish to this typed topic. The text, the file or each line is one JSON value.
+    #[arg(long, value_name = "NAME", conflicts_with = "count")]
+    pub(crate) topic: Option<String>,
+    /// Acknowledgement to await for each message of the topic.
+    #[arg(long, value_enum, default_value_t = AckLevel::Deliver, requires = "topic")]
+    #[arg(value_name = "LEVEL")]
+    pub(crate) ack: AckLevel,
+    #[command(flatten)]
+    pub(crate) headers: HeaderArgs,
     /// Send only to the member with this name or address.
     #[arg(long, value_name = "MEMBER")]
     pub(crate) to: Option<String>,
     /// Wait until the view has at least N members before sending.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) members: usize,
-    /// Maximum time to wait for the recipients to confirm that they have consumed all messages.
+    /// Maximum time to wait for the recipients to confirm that they have consumed all messages;
+    /// with --topic, for each message.
     #[arg(long, value_parser = duration, default_value = "120s", value_name = "TIME")]
     pub(crate) confirm: Duration,
     #[command(flatten)]
     pub(crate) join: JoinArgs,
 }
 
+/// The acknowledgements that a publisher can wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum AckLevel {
+    /// Wait only for flow control.
+    None,
+    /// Every member has received the message, whether or not it is subscribed.
+    Receive,
+    /// Every member has received the message and all earlier ones.
+    Contiguous,
+    /// Every subscriber has consumed the message.
+    Deliver,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct HeaderArgs {
+    /// Add a header, which only rgroups members support; may be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = header)]
+    header: Vec<(String, String)>,
+}
+
+impl HeaderArgs {
+    pub(crate) fn to_headers(&self) -> Headers {
+        self.header.iter().cloned().collect()
+    }
+}
+
+fn header(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
+        _ => Err("expected NAME=VALUE, such as tenant=acme".to_owned()),
+    }
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct RecvArgs {
     /// Cluster name.
     pub(crate) cluster: String,
+    /// Subscribe to this typed topic, and print its values as JSON. --raw and --out write one
+    /// value per line.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) topic: Option<String>,
     /// Stop after N messages.
     #[arg(long, value_name = "N")]
     pub(crate) count: Option<u64>,

@@ -2,7 +2,7 @@
 
 use crate::failure::Failure;
 use crate::{output, values};
-use ciborium::Value as Cbor;
+use cbor2::Value as Cbor;
 use rgroups::ObjectValue;
 use serde_json::{Value, json};
 

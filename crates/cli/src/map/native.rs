@@ -5,7 +5,7 @@ use super::{Action, Printer};
 use crate::args::MapArgs;
 use crate::failure::Failure;
 use crate::host_cluster;
-use ciborium::Value as Cbor;
+use cbor2::Value as Cbor;
 use rgroups::{Channel, Map, MapEvent};
 use serde_json::json;
 

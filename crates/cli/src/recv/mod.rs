@@ -7,16 +7,20 @@
 mod pace;
 mod printer;
 mod sink;
+mod source;
 mod stop;
 
 use crate::args::RecvArgs;
 use crate::failure::Failure;
+use crate::json::Json;
 use crate::totals::Totals;
-use crate::{confirmation, join, output};
+use crate::{confirmation, output};
 use bytes::Bytes;
 use pace::RateLimiter;
 use printer::Printer;
-use rgroups::{Address, Channel, Event, Events, Message};
+use rgroups::topic::{Item, TopicMessage};
+use rgroups::{Address, Channel, Event, Message};
+use source::{Incoming, Source};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
@@ -41,12 +45,12 @@ pub(crate) async fn run(args: &RecvArgs, json: bool) -> Result<u8, Failure> {
     }
     let mut stop = Stop::new()?;
     let printer = Printer::open(args, json).map_err(|e| Failure::run(e.to_string()))?;
-    let (ch, events) = join::join(&args.cluster, &args.join).await?;
+    let (ch, source) = Source::join(args).await?;
     stop.start_timer(args);
     let mut receiver = Receiver {
         args,
         ch: ch.clone(),
-        events,
+        source,
         printer,
         stop,
         totals: BTreeMap::new(),
@@ -54,8 +58,8 @@ pub(crate) async fn run(args: &RecvArgs, json: bool) -> Result<u8, Failure> {
         first_message: None,
     };
     let outcome = receiver.run().await;
-    // Keep `receiver` alive until the member has left. Dropping its `Events` earlier would report
-    // to senders that this member does not receive messages at all.
+    // Keep `receiver` alive until the member has left. Dropping its source earlier would report
+    // to senders that this member is not subscribed.
     if let Some(evicted) = ch.evicted() {
         return Err(evicted.clone().into());
     }
@@ -84,7 +88,7 @@ enum Abort {
 struct Receiver<'a> {
     args: &'a RecvArgs,
     ch: Channel,
-    events: Events,
+    source: Source,
     printer: Printer,
     stop: Stop,
     totals: BTreeMap<Address, Totals>,
@@ -115,29 +119,38 @@ impl Receiver<'_> {
     async fn receive(&mut self) -> Result<Option<Reason>, Abort> {
         let mut remaining = self.args.count.unwrap_or(u64::MAX);
         let mut pace = self.args.rate.map(RateLimiter::new);
-        let mut batch = Vec::new();
         while remaining > 0 {
             let limit = if pace.is_some() { 1 } else { remaining.min(BATCH as u64) as usize };
-            tokio::select! {
+            let batch = tokio::select! {
                 biased;
                 reason = self.stop.wait() => return Ok(Some(reason)),
-                taken = self.events.next_batch(&mut batch, limit) => if taken == 0 {
-                    return Err(Abort::Closed);
-                },
+                batch = self.source.next_batch(limit) => batch,
+            };
+            if batch.is_empty() {
+                return Err(Abort::Closed);
             }
             let mut bytes = 0;
-            for event in batch.drain(..) {
-                if let Event::Message(message) = &event {
-                    if let Some(size) = self.accept(message) {
-                        remaining -= 1;
-                        bytes += size;
+            for incoming in batch {
+                match incoming {
+                    Incoming::Event(Event::Message(message)) => {
+                        if let Some(size) = self.accept(&message) {
+                            remaining -= 1;
+                            bytes += size;
+                        }
                     }
-                } else {
-                    self.printer.event(&self.ch, &event).await;
+                    Incoming::Event(event) => self.printer.event(&self.ch, &event).await,
+                    Incoming::Topic(Item::Message(message)) => {
+                        remaining -= 1;
+                        bytes += self.accept_value(&message);
+                    }
+                    Incoming::Topic(Item::Gap(gap)) => self.printer.gap(&self.ch, &gap),
+                    Incoming::Topic(Item::StateRequest(_)) => {}
                 }
             }
             self.flush().await?;
-            if let Some(pace) = pace.as_mut().filter(|_| remaining > 0) {
+            if remaining > 0
+                && let Some(pace) = &mut pace
+            {
                 tokio::select! {
                     () = pace.wait(bytes) => {}
                     reason = self.stop.wait() => return Ok(Some(reason)),
@@ -163,8 +176,18 @@ impl Receiver<'_> {
         if sender.is_rgroups() {
             self.unconfirmed.insert(sender);
         }
-        self.printer.message(|| output::member(&self.ch, sender), &payload);
+        self.printer.message(|| output::member(&self.ch, sender), message.headers(), &payload);
         Some(payload.len())
+    }
+
+    /// Adds a topic message to the output, and returns the size of its JSON text in bytes.
+    fn accept_value(&mut self, message: &TopicMessage<Json>) -> usize {
+        let TopicMessage { source, value: Json(value), headers, .. } = message;
+        let text = value.to_string();
+        self.first_message.get_or_insert_with(Instant::now);
+        self.totals.entry(*source).or_default().add(text.as_bytes());
+        self.printer.value(&output::member(&self.ch, *source), headers, value);
+        text.len()
     }
 
     /// Records that `sender` has requested confirmation. A probe, which only asks whether this
@@ -190,20 +213,24 @@ impl Receiver<'_> {
         let mut deadline = start + MIN_LINGER;
         loop {
             let until = if self.unconfirmed.is_empty() { deadline } else { start + limit };
-            match timeout_at(until, self.events.next()).await {
-                Ok(Some(Event::Message(message))) => {
+            let Ok(mut batch) = timeout_at(until, self.source.next_batch(1)).await else { return };
+            match batch.pop() {
+                Some(Incoming::Event(Event::Message(message))) => {
                     let Some(sender) = message.source() else { continue };
                     if confirmation::is_request(&message) {
                         self.note_request(sender, &message);
                         deadline = (Instant::now() + MIN_LINGER).min(start + limit);
                     } else {
-                        self.events.fail();
+                        self.source.fail();
                         self.unconfirmed.remove(&sender);
                     }
                 }
-                Ok(Some(Event::View(view))) => self.unconfirmed.retain(|s| view.contains(*s)),
-                Ok(Some(_)) => {}
-                Ok(None) | Err(_) => return,
+                Some(Incoming::Event(Event::View(view))) => {
+                    self.unconfirmed.retain(|s| view.contains(*s))
+                }
+                Some(Incoming::Topic(Item::Message(_))) => self.source.fail(),
+                Some(_) => {}
+                None => return,
             }
             // `timeout_at` never expires while events are ready, so check the deadline explicitly.
             if Instant::now() >= until {

@@ -4,8 +4,9 @@ use super::sink::Sink;
 use crate::args::RecvArgs;
 use crate::output;
 use crate::totals::Totals;
-use rgroups::{Channel, Event};
-use serde_json::json;
+use rgroups::topic::Gap;
+use rgroups::{Channel, Event, Headers};
+use serde_json::{Value, json};
 use std::fmt::Write;
 use std::io;
 
@@ -55,7 +56,12 @@ impl Printer {
     }
 
     /// Adds a message. `from` returns the escaped name of its sender.
-    pub(super) fn message(&mut self, from: impl FnOnce() -> String, payload: &[u8]) {
+    pub(super) fn message(
+        &mut self,
+        from: impl FnOnce() -> String,
+        headers: &Headers,
+        payload: &[u8],
+    ) {
         let sink = self.file.as_mut().unwrap_or(&mut self.stdout);
         match self.format {
             Format::None => {}
@@ -64,16 +70,49 @@ impl Printer {
                 sink.buffer.extend_from_slice(payload);
                 sink.buffer.push(b'\n');
             }
-            Format::Text => sink.push_line(&format!("[{}] {}", from(), escape(payload))),
+            Format::Text => {
+                sink.push_line(&format!("{} {}", prefix(&from(), headers), escape(payload)))
+            }
             Format::Json => {
                 let text = std::str::from_utf8(payload).ok();
                 let mut fields = json!({"from": from(), "bytes": payload.len(), "text": text});
                 if text.is_none() {
                     fields["hex"] = output::hex(payload).into();
                 }
-                sink.push_line(&output::object_line("message", fields));
+                sink.push_line(&message_line(fields, headers));
             }
         }
+    }
+
+    /// Adds a topic message of the publisher with the escaped name `from`.
+    pub(super) fn value(&mut self, from: &str, headers: &Headers, value: &Value) {
+        let line = match self.format {
+            Format::None => return,
+            Format::Payload | Format::Raw => output::json_text(value),
+            Format::Text => format!("{} {}", prefix(from, headers), output::json_text(value)),
+            Format::Json => message_line(json!({"from": from, "value": value}), headers),
+        };
+        self.file.as_mut().unwrap_or(&mut self.stdout).push_line(&line);
+    }
+
+    /// Adds a notice that messages of the topic may be missing at this point.
+    pub(super) fn gap(&mut self, ch: &Channel, gap: &Gap) {
+        if !self.json {
+            self.stderr.push_line(&format!("** gap: {}", output::printable(&gap.to_string())));
+            return;
+        }
+        let caused_by =
+            |reason: &str, member| json!({"reason": reason, "member": output::name(ch, member)});
+        let mut fields = match gap {
+            Gap::Separated => json!({"reason": "separated"}),
+            Gap::MemberLost { member } => caused_by("member_lost", *member),
+            Gap::Overflow { count } => json!({"reason": "overflow", "count": count}),
+            Gap::Dropped { from } => caused_by("dropped", *from),
+            Gap::Decode { from, .. } => caused_by("decode", *from),
+            _ => json!({"reason": "other"}),
+        };
+        fields["message"] = gap.to_string().into();
+        self.stdout.push_line(&output::object_line("gap", fields));
     }
 
     /// Adds an event other than a message, if it is of interest to users.
@@ -116,6 +155,23 @@ impl Printer {
         let _ = self.stderr.flush().await;
         Ok(())
     }
+}
+
+/// Formats the sender and the headers of a message: `[A tenant=acme]`.
+fn prefix(from: &str, headers: &Headers) -> String {
+    let mut text = format!("[{from}");
+    for (name, value) in headers.iter() {
+        let _ = write!(text, " {}={}", name.escape_debug(), value.escape_debug());
+    }
+    text + "]"
+}
+
+/// Returns the JSON line of a message with these `fields`, and its headers if it has any.
+fn message_line(mut fields: Value, headers: &Headers) -> String {
+    for (name, value) in headers.iter() {
+        fields["headers"][name] = json!(value);
+    }
+    output::object_line("message", fields)
 }
 
 /// Escapes a payload for a terminal without losing any byte.

@@ -5,6 +5,7 @@
 mod input;
 mod recipients;
 mod summary;
+mod topic;
 mod tracker;
 
 use crate::args::SendArgs;
@@ -22,10 +23,13 @@ use tracker::Tracker;
 pub(crate) async fn run(args: &SendArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let input = Input::open(args)?;
-    let (ch, events) = join::join(&args.cluster, &args.join).await?;
-    // Dropping the event stream signals to other senders that this member does not receive
-    // messages.
-    drop(events);
+    let mut builder = join::builder(&args.join)?;
+    if args.topic.is_some() {
+        topic::check(args, &input)?;
+        builder = builder.administrative();
+    }
+    // Without an event stream, other senders see this member as not subscribed.
+    let ch = join::within_timeout(&args.cluster, &args.join, builder.join(&args.cluster)).await?;
     let send_and_report = async {
         let summary = transfer(args, input, &ch).await?;
         summary.print(json);
@@ -45,6 +49,10 @@ async fn transfer(args: &SendArgs, mut input: Input, ch: &Channel) -> Result<Sum
         Some(name) => Some(members::resolve(ch, name).await?),
         None => None,
     };
+    if let Some(name) = &args.topic {
+        return topic::publish(args, name, to, input, ch).await;
+    }
+    let headers = args.headers.to_headers();
     let tracker = Tracker::start(ch, to, &input, args).await?;
     let start = Instant::now();
     let mut totals = Totals::default();
@@ -53,7 +61,7 @@ async fn transfer(args: &SendArgs, mut input: Input, ch: &Channel) -> Result<Sum
             Some(member) => Message::unicast(member, payload.clone()),
             None => Message::multicast(payload.clone()),
         };
-        match ch.send(message).await {
+        match ch.send(message.with_headers(headers.clone())).await {
             Ok(()) => {
                 tracker.message_sent();
                 totals.add(&payload);
@@ -72,6 +80,7 @@ async fn transfer(args: &SendArgs, mut input: Input, ch: &Channel) -> Result<Sum
         totals,
         elapsed: start.elapsed(),
         members,
+        awaited: true,
         unicast: to.is_some(),
         confirm_timeout: args.confirm,
     })

@@ -3,7 +3,7 @@
 //! The outcome of the last confirmation request is not enough: it says nothing about members that
 //! were excluded, or excluded and merged back, before that request.
 
-use rgroups::Address;
+use rgroups::{Address, SyncOutcome};
 use std::collections::BTreeMap;
 
 /// A member's response to a confirmation request or probe.
@@ -13,7 +13,7 @@ pub(super) enum Response {
     Acknowledged(Option<u64>),
     /// It could not process a message.
     Failed,
-    /// It does not receive messages.
+    /// It is not subscribed.
     NotSubscribed,
 }
 
@@ -24,7 +24,7 @@ pub(super) enum Status {
     Confirmed,
     /// It joined during the transfer and confirmed every message from then on.
     JoinedLate,
-    /// It does not receive messages.
+    /// It is not subscribed.
     NotSubscribed,
     /// It left or was excluded before it had confirmed every message.
     Left,
@@ -105,6 +105,17 @@ impl Recipients {
         }
     }
 
+    /// Records the responses to a request that `covers` this many messages.
+    pub(super) fn record_outcome(&mut self, outcome: &SyncOutcome, covers: Option<u64>) {
+        for (members, response) in [
+            (&outcome.acknowledged, Response::Acknowledged(covers)),
+            (&outcome.failed, Response::Failed),
+            (&outcome.not_subscribed, Response::NotSubscribed),
+        ] {
+            members.iter().for_each(|member| self.record_response(*member, response));
+        }
+    }
+
     /// Records a response from `member`.
     pub(super) fn record_response(&mut self, member: Address, response: Response) {
         let Some(recipient) = self.members.get_mut(&member) else { return };
@@ -112,7 +123,7 @@ impl Recipients {
             (Role::Unknown | Role::Receiver, Response::Acknowledged(_)) => Role::Receiver,
             (Role::Unknown | Role::NotSubscribed, Response::NotSubscribed) => Role::NotSubscribed,
             // Any other combination is a failure, including a member that first acknowledged
-            // messages and later responded that it does not receive them.
+            // messages and later responded that it is not subscribed.
             _ => Role::Failed,
         };
         if let Response::Acknowledged(covered) = response

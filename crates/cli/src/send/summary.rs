@@ -12,6 +12,8 @@ pub(super) struct Summary {
     pub(super) totals: Totals,
     pub(super) elapsed: Duration,
     pub(super) members: Vec<MemberReport>,
+    /// Whether acknowledgements were awaited. If not, `members` is empty.
+    pub(super) awaited: bool,
     /// Whether the messages went to one member, which must then be a receiver.
     pub(super) unicast: bool,
     pub(super) confirm_timeout: Duration,
@@ -26,11 +28,18 @@ impl Summary {
     /// Prints the summary to standard output and a line per problem to standard error.
     pub(super) fn print(&self, json: bool) {
         self.problems().for_each(|line| anstream::eprintln!("{line}"));
+        if self.awaited && !self.unicast && !self.has_subscriber() {
+            output::warning("no member is subscribed, so the messages were discarded");
+        }
         if json {
             output::object("summary", self.to_json());
         } else {
             output::line(&self.to_text());
         }
+    }
+
+    fn has_subscriber(&self) -> bool {
+        self.members.iter().any(|m| m.status != Status::NotSubscribed)
     }
 
     fn confirmed(&self) -> usize {
@@ -51,7 +60,7 @@ impl Summary {
             Some(match member.status {
                 Status::Confirmed => return None,
                 Status::NotSubscribed if !self.unicast => return None,
-                Status::NotSubscribed => format!("error: {name} does not receive messages"),
+                Status::NotSubscribed => format!("error: {name} is not subscribed"),
                 Status::JoinedLate => {
                     format!("warning: {name} joined during the transfer and missed its start")
                 }
@@ -82,7 +91,7 @@ impl Summary {
             "messages": self.totals.messages,
             "bytes": self.totals.bytes,
             "sha256": self.totals.sha256(),
-            "confirmed": self.is_success(),
+            "confirmed": self.awaited && self.is_success(),
             "others": self.confirmed(),
             "recipients": self.members.iter().map(member).collect::<Vec<_>>(),
             "seconds": self.elapsed.as_secs_f64(),
@@ -92,12 +101,16 @@ impl Summary {
 
     fn to_text(&self) -> String {
         let confirmed = self.confirmed();
-        let result = if !self.is_success() {
+        let result = if !self.awaited {
+            "no acknowledgement requested".to_owned()
+        } else if !self.is_success() {
             let failed = self.members.iter().filter(|m| self.is_failure(m.status));
             let names: Vec<String> = failed.map(|m| output::escaped(&m.name)).collect();
             format!("not confirmed by {}", names.join(", "))
         } else if self.members.is_empty() {
             "no other member in the group".to_owned()
+        } else if !self.has_subscriber() {
+            "no member is subscribed".to_owned()
         } else if confirmed < self.members.len() {
             format!("confirmed by {confirmed} of {} other members", self.members.len())
         } else if confirmed == 1 {
@@ -130,6 +143,7 @@ mod tests {
             totals: Totals::default(),
             elapsed: Duration::ZERO,
             members: statuses.iter().zip('B'..).map(member).collect(),
+            awaited: true,
             unicast: false,
             confirm_timeout: Duration::ZERO,
         };
@@ -141,6 +155,7 @@ mod tests {
         assert!(!text(&[]).contains("confirmed"));
         assert!(text(&[Status::Confirmed, Status::Left]).contains("not confirmed by C;"));
         assert!(text(&[Status::Confirmed, Status::JoinedLate]).contains("by 1 of 2 other"));
+        assert!(text(&[Status::NotSubscribed]).contains("no member is subscribed"));
         assert!(text(&[Status::Confirmed; 2]).contains("confirmed by all 2 others"));
     }
 }

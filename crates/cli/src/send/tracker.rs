@@ -204,7 +204,9 @@ impl Task {
         if view.id() == self.view.id() {
             return;
         }
-        let other_partitions = view.subgroups().iter().filter(|g| g.id() != self.view.id());
+        // An administrative member changes the id of this member's partition without a new view.
+        let is_own = |g: &View| g.id() == self.view.id() || g.members() == self.view.members();
+        let other_partitions = view.subgroups().iter().filter(|g| !is_own(g));
         let separated: Vec<Address> = other_partitions.flat_map(View::members).copied().collect();
         self.recipients.view_changed(view.members(), &separated);
         if sending && self.to.is_none() {
@@ -225,13 +227,7 @@ impl Task {
             Err(SendError::NotMember(_)) => return Ok(()),
             Err(e) => return Err(Failure::run(format!("cannot confirm delivery: {e}"))),
         };
-        for (members, response) in [
-            (&outcome.acknowledged, Response::Acknowledged(covers)),
-            (&outcome.failed, Response::Failed),
-            (&outcome.not_subscribed, Response::NotSubscribed),
-        ] {
-            members.iter().for_each(|member| self.recipients.record_response(*member, response));
-        }
+        self.recipients.record_outcome(&outcome, covers);
         Ok(())
     }
 

@@ -64,7 +64,7 @@ fn all_commands_share_one_cluster() {
     let mut coordinator = net.start("recv", "recv", &["--summary"]);
     coordinator.view(TIMEOUT, &["recv"]);
     let _node = node(&net, "node", "1", &[]);
-    let _views = follow_views(&net);
+    let mut views = follow_views(&net);
     let mut map = net.start("map", "map", &["m", "watch"]);
     let mut counter = net.start("counter", "counter", &["c", "watch", "--every=100ms"]);
     let hold = ["l", "--", "sh", "-c", "echo {}; exec cat"];
@@ -73,7 +73,9 @@ fn all_commands_share_one_cluster() {
     for member in [&mut map, &mut counter, &mut holder, &mut server] {
         member.find(TIMEOUT, |_| true);
     }
-    coordinator.find(TIMEOUT, |v| v["type"] == "view" && names(v).len() == 6);
+    views.find(TIMEOUT, |v| v["type"] == "view" && names(v).len() == 6);
+    let (_, next) = coordinator.find(TIMEOUT, |v| v["type"] == "view");
+    assert_eq!(names(&next), ["recv", "serve"], "the other commands are administrative");
 
     let succeed = |command: &str, args: &[&str]| {
         let ended = net.start(command, "X", args).wait(TIMEOUT * 2);

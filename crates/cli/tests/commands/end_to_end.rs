@@ -215,7 +215,9 @@ fn commands_that_discard_messages_do_not_confirm_them() {
         let net = Net::udp();
         let mut member = net.start_subcommand(command, "B", args);
         wait_for_size(&mut member, 1);
-        let sender = net.start("send", "A", &["--to", "B", "--", "x"]).wait(TIMEOUT);
+        // Only an administrative sender sees a node.
+        let sender =
+            net.start("send", "A", &["--administrative", "--to", "B", "--", "x"]).wait(TIMEOUT);
         assert_not_confirmed_by(&sender, "B", &["not_subscribed"]);
     }
 }

@@ -33,6 +33,7 @@ mod state_size;
 mod supervision;
 mod terminal;
 mod transfer;
+mod typed;
 mod up;
 mod view;
 mod warnings;

@@ -67,3 +67,22 @@ fn invalid_typed_argument_exits_with_2() {
     let ended = request(&Net::udp(), &["m", "int:x"]);
     assert_eq!(ended.code, Some(2), "{ended:?}");
 }
+
+#[test]
+fn administrative_commands_are_neither_targets_nor_in_views() {
+    let net = Net::udp();
+    let greet = ["greet", "--", "echo", "hello"];
+    let mut server = start_server(&net, "B", &["B"], &greet);
+    let mut tap = net.start("recv", "T", &["--administrative"]);
+    tap.view(TIMEOUT, &["B", "T"]);
+
+    let all = request(&net, &["greet"]);
+    assert_eq!((all.code, rows(&all).len()), (Some(0), 1), "{all:?}");
+    let nobody = request(&net, &["greet", "--role=worker"]);
+    assert_eq!(nobody.code, Some(1), "{nobody:?}");
+    assert!(crate::nodes::error(&nobody).contains("worker"), "{nobody:?}");
+
+    let _second = start_server(&net, "C", &["B", "C"], &greet);
+    let (_, next) = server.find(TIMEOUT, |v| v["type"] == "view");
+    assert_eq!(common::names(&next), ["B", "C"]);
+}

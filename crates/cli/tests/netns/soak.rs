@@ -11,6 +11,7 @@ use crate::members;
 use crate::topology::Topology;
 use rgroups::rpc::Method;
 use rgroups::security::Keyring;
+use rgroups::topic::Item;
 use rgroups::{Channel, Config, CoordinationError, Partitions};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -97,8 +98,11 @@ async fn use_all_services(checker: Checker, channel: Channel) -> Result<(), Coor
         (channel.topic::<(u64, String)>("ticks").subscribe(), checker.clone());
     tokio::spawn(async move {
         let mut last = BTreeMap::new();
-        while let Some(tick) = ticks.next().await {
-            let Ok(tick) = tick.map_err(|e| reader.check("topic", false, e)) else { continue };
+        while let Some(item) = ticks.next().await {
+            let Item::Message(tick) = item else {
+                reader.check("topic", false, item);
+                continue;
+            };
             let previous = last.insert(tick.source, tick.value.0);
             reader.check("topic", previous.is_none_or(|p| p + 1 == tick.value.0), previous);
         }

@@ -39,6 +39,20 @@ RGROUPS_REWRITE=1 cargo test -p rgroups-cli --test requirements page_is_up_to_da
 |---|---|---|
 ";
 
+const ROUTES_HEAD: &str = "
+## Raw messages, topics, fork channels and RPC
+
+The suite in `crates/rgroups/tests/api/routes/` repeats the requirements that an application can
+observe through the public API. Each test runs on every kind of route that it applies to:
+
+```sh
+cargo test -p rgroups --test api routes::
+```
+
+| test | requirements |
+|---|---|
+";
+
 const EXPERIMENTS_HEAD: &str = "
 ## Experiments
 
@@ -59,11 +73,32 @@ pub(crate) fn render(tests: &[(&'static str, &'static [&'static str])]) -> Strin
         let names: Vec<&str> = of_id.map(|(name, _)| *name).collect();
         let _ = writeln!(text, "| {id} | {description} | {} |", cell(&names));
     }
+    text += ROUTES_HEAD;
+    for module in ["flow_control", "sync_sends", "flush"] {
+        text += &route_suite_rows(module);
+    }
     text += EXPERIMENTS_HEAD;
     for Experiment { id, scenario, jgroups, rgroups, tests } in EXPERIMENTS {
         let _ = writeln!(text, "| {id} | {scenario} | {jgroups} | {rgroups} | {} |", cell(tests));
     }
     text
+}
+
+/// Returns one row for each test in a module of the route suite that names its requirements.
+fn route_suite_rows(module: &str) -> String {
+    let path = format!("{}/../rgroups/tests/api/routes/{module}.rs", env!("CARGO_MANIFEST_DIR"));
+    let source = std::fs::read_to_string(path).expect("the module exists");
+    let mut rows = String::new();
+    for test in source.split("/// Requirements: ").skip(1) {
+        let ids = test.lines().next().expect("a list of ids");
+        for id in ids.split(", ") {
+            assert!(REQUIREMENTS.iter().any(|(known, _)| *known == id), "unknown requirement {id}");
+        }
+        let (_, signature) = test.split_once("fn ").expect("a function");
+        let (name, _) = signature.split_once('(').expect("a parameter list");
+        let _ = writeln!(rows, "| `{module}::{name}` | {ids} |");
+    }
+    rows
 }
 
 /// Prints the amounts and run times of the tests whose size varies.

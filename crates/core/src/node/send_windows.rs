@@ -102,6 +102,17 @@ impl SendWindows {
         Ok(())
     }
 
+    /// Records a message that is accepted although it does not fit the window.
+    pub fn exceed(&mut self, queue: QueueId, cost: u64) {
+        if let QueueId::Unicast(to) = queue {
+            self.unicast.entry(to).or_default();
+        }
+        if let Some(w) = self.get_mut(queue) {
+            w.available = w.available.saturating_sub(cost);
+            w.queued += cost;
+        }
+    }
+
     /// Records a send that waits for its result, and closes its queue until it has completed.
     pub fn enqueue_waiting(&mut self, queue: QueueId, cost: u64) {
         if let QueueId::Unicast(to) = queue {

@@ -6,6 +6,7 @@
 use crate::stack::size::framed_payload_len;
 use crate::types::attributes::ByteSize;
 use crate::wire::header::CompressHeader;
+use crate::wire::route::RouteFrame;
 use crate::wire::{
     self, Body, Decode, DecodeError, DecodeErrorKind, Decoded, Encode, Header, ProtId, zlib,
 };
@@ -114,7 +115,10 @@ impl Protocol for Compress {
                 (m.to_bytes(), true)
             }
         };
-        if original.len() > self.max_size {
+        // RSVP must be able to read the route of a frame.
+        let hides_route = RouteFrame::has_magic(&original)
+            && cx.ask_below(|reply| crate::Query::SyncDefaults(reply)).is_some();
+        if original.len() > self.max_size || hides_route {
             return Flow::Pass;
         }
         let compressed = zlib::compress(&original, self.level);

@@ -70,7 +70,7 @@ fn is_rider(header: &Header) -> bool {
         Header::Sequencer2(h) => h.kind == SEQUENCER2_BCAST,
         Header::Envelope(extension) => extension.kind().role == Role::Annotation,
         Header::Relay(h) => h.kind == RELAY_DATA,
-        // The driver routes the messages of topics by this header.
+        // This header only keeps a message of rgroups away from JGroups' main channel.
         Header::Fork(h) => h.stack.as_deref().is_some_and(|s| s.starts_with(RESERVED_PREFIX)),
         _ => false,
     }

@@ -38,6 +38,15 @@ pub enum Command {
         /// The timeout; `None` waits indefinitely.
         timeout: Option<Duration>,
     },
+    /// Like [`Command::Flush`] without a timeout, but the multicasts only have to be queued for the
+    /// applications. It reports no failures of consumption.
+    AwaitDelivery(OpId),
+    /// Reports whether a task that reads messages waits for an operation. Only then do operations
+    /// cause an [overdraft](crate::protocols::flow::credits). True until it is first reported.
+    ReaderWaits(bool),
+    /// Reports that named [routes](crate::wire::route::Route) are in use; see
+    /// [`Group::uses_routes`](crate::Group::uses_routes).
+    UsesRoutes,
     /// Reports that the application has consumed delivered messages.
     Consumed(Vec<Consumed>),
     /// Reports how far the driver is behind the application, so that a flush can cover messages
@@ -287,6 +296,11 @@ pub enum AppEvent {
         from: Uuid,
         /// The number of messages.
         count: u64,
+    },
+    /// A reliable message was dropped by a layer or lost with a sequencer, and is not retransmitted.
+    Dropped {
+        /// Its sender.
+        from: Uuid,
     },
     /// This member founds a new group. Emitted before its first view.
     Founded {

@@ -327,14 +327,18 @@ impl Cx<'_> {
     /// sends that cover it fail.
     pub(crate) fn drop_received(&mut self, from: Uuid, m: &Message) {
         self.mark_dropped(from, m.receipt);
-        // The receipt informs RSVP only if the message has passed it.
-        if m.receipt.segment_id != 0 || m.has(wire::Flags::NO_RELIABILITY) {
+        if m.has(wire::Flags::NO_RELIABILITY) {
             return;
         }
         // A message that is dropped below the reliable layers is retransmitted.
         let multicast = m.is_multicast();
-        if self.ask_below(|reply| Query::DeliveredUpTo { of: from, multicast, reply }).is_some() {
-            let message = Box::new(wire::Message { body: wire::Body::Empty, ..m.wire.clone() });
+        if self.ask_below(|reply| Query::DeliveredUpTo { of: from, multicast, reply }).is_none() {
+            return;
+        }
+        self.notify_app(AppEvent::Dropped { from });
+        // The receipt informs RSVP only if the message has passed it.
+        if m.receipt.segment_id == 0 {
+            let message = Box::new(m.wire.clone());
             self.raise(Dir::Up, AckEvent::Dropped { from, message, ordered: m.ordered.clone() });
         }
     }

@@ -270,6 +270,8 @@ pub enum AckEvent {
         op: OpId,
         /// The deadline; `None` waits indefinitely.
         until: Option<crate::Time>,
+        /// Whether the applications must also have consumed the multicasts.
+        awaits_consumption: bool,
     },
     /// Up, from the reliable layers: their own acknowledgements show that a synchronous send of
     /// this member and all earlier messages have arrived. RSVP can use this in place of an RSVP

@@ -220,6 +220,9 @@ impl Stack {
             | Command::FetchState(_)
             | Command::Flush { .. }
             | Command::Backlog(_)
+            | Command::AwaitDelivery(_)
+            | Command::ReaderWaits(_)
+            | Command::UsesRoutes
             | Command::AnswerState(_)
             | Command::TakeState(_)
             | Command::Operation(_)) => self.enter_command(now, cmd),

@@ -167,6 +167,9 @@ pub enum Query<'a> {
     /// Whether the admission layer's queue of waiting messages is full. Admission replies only if
     /// it is, with the maximum number of messages.
     QueueFull(&'a Reply<u64>),
+    /// The cost in bytes of the messages that wait in the admission layer although their sends have
+    /// completed.
+    AcceptedBytes(&'a Reply<u64>),
     /// The size in bytes up to which packets are filled (transport).
     PacketSize(&'a Reply<u64>),
     /// The bytes that a layer adds to every message that it wraps in another (total order).

@@ -95,6 +95,22 @@ pub fn synchronizes(m: Uuid) -> bool {
     capabilities(m) & VIEW_SYNCHRONY != 0
 }
 
+/// The member is administrative: it runs all protocols, but is not part of the application.
+pub const ADMINISTRATIVE: u32 = 64;
+
+/// Returns whether `m` is an administrative member.
+#[must_use]
+pub fn is_administrative(m: Uuid) -> bool {
+    capabilities(m) & ADMINISTRATIVE != 0
+}
+
+/// Returns whether the application of `viewer` counts `m` as a member. Administrative members are
+/// visible only to each other.
+#[must_use]
+pub fn is_visible_to(m: Uuid, viewer: Uuid) -> bool {
+    !is_administrative(m) || is_administrative(viewer)
+}
+
 /// The member runs STORE.
 pub const STORE: u32 = 128;
 

@@ -34,6 +34,9 @@ pub struct Group {
     pub addresses: AddressBook,
     /// Whether an operation of the local application is pending. Written by the admission layer.
     pub calls_pending: bool,
+    /// Whether a blocked route may hold so much of the credit that the others never reach the grant
+    /// threshold. If so, a sender requests credit as soon as it lacks it.
+    pub uses_routes: bool,
     /// The wall-clock time at [`Time::ZERO`], in microseconds since 1970. Written by the driver.
     pub(crate) wall_clock_origin: u64,
     /// The wire format that this member uses.
@@ -83,6 +86,7 @@ impl Group {
             view: None,
             addresses,
             calls_pending: false,
+            uses_routes: false,
             wall_clock_origin: 0,
             wire: crate::wire::Context::default(),
             socket: SocketLimits::default(),
@@ -138,6 +142,7 @@ impl Group {
                 self.addresses.learn(member, name, physical);
             }
             GroupChange::PacketPayload(bytes) => self.packet_payload = bytes,
+            GroupChange::UsesRoutes => self.uses_routes = true,
             GroupChange::CallsPending(p) => self.calls_pending = p,
         }
     }
@@ -159,6 +164,8 @@ pub enum GroupChange {
     },
     /// From the admission layer: sets [`Group::calls_pending`].
     CallsPending(bool),
+    /// From the admission layer: sets [`Group::uses_routes`].
+    UsesRoutes,
     /// From the transport: sets [`Group::packet_payload`].
     PacketPayload(usize),
 }

@@ -147,10 +147,7 @@ pub(crate) fn is_membership_message(m: &wire::Message) -> bool {
     m.headers.get(ProtId::GMS).is_some() && m.headers.ack_request().is_none()
 }
 
-/// The fork stack of topic messages. Their fork channel is the name of the topic.
-pub const TOPIC_STACK: &str = "rgroups.topic";
-
-/// Returns the fork stack and the fork channel if `m` belongs to a topic or a fork channel.
+/// Returns the fork stack and the fork channel if `m` belongs to a fork channel.
 #[must_use]
 pub fn fork_of(m: &wire::Message) -> Option<(&str, &str)> {
     let Header::Fork(fork) = m.headers.get(ProtId::FORK)? else { return None };

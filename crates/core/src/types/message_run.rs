@@ -220,6 +220,25 @@ impl MessageRun {
         Some(sum)
     }
 
+    /// Divides the run into runs whose messages have one [route](wire::route::Route) each.
+    pub fn split_by_route(mut self) -> impl Iterator<Item = MessageRun> {
+        let mut rest = core::mem::take(&mut self.payloads).into_vec().into_iter();
+        core::iter::from_fn(move || {
+            let count = wire::route::same_route_len(rest.as_slice());
+            if count == 0 {
+                return None;
+            }
+            let part = MessageRun { payloads: rest.by_ref().take(count).collect(), ..self };
+            if let Some((_, first)) = &mut self.numbers {
+                *first = first.wrapping_add(count as i64);
+            }
+            if let Order::By { sender_seqno, .. } = &mut self.order {
+                *sender_seqno = sender_seqno.wrapping_add(count as i64);
+            }
+            Some(part)
+        })
+    }
+
     /// Expands the run into outgoing messages, which have no source.
     pub fn into_messages(self) -> impl DoubleEndedIterator<Item = Message> + ExactSizeIterator {
         let MessageRun { dest, numbers, payloads, account, order, serial, .. } = self;

@@ -16,6 +16,7 @@ pub mod message_run;
 pub mod metadata;
 pub mod rejection;
 pub mod rng;
+pub mod route;
 pub mod secret;
 pub mod send;
 pub mod signature;

@@ -19,6 +19,7 @@ impl BenchAction {
             BenchAction::Join(a) | BenchAction::Crash(a) => Some(&mut a.workers),
             BenchAction::Idle(_)
             | BenchAction::Compare { .. }
+            | BenchAction::Topics(_)
             | BenchAction::Table(_)
             | BenchAction::Overload(_) => None,
         }
@@ -41,6 +42,13 @@ pub(crate) enum BenchAction {
     ///
     /// Example: cargo dev-bench mcast --nodes 4 --size 1k --time 5s --floor
     Mcast(McastArgs),
+    /// Compare the throughput of topics with that of raw messages, over UDP and TCP at 64 B and 1 KB.
+    ///
+    /// The same members alternate between raw messages, a topic of bytes and a topic of serde
+    /// structs. The defaults take about two minutes.
+    ///
+    /// Example: cargo dev-bench topics
+    Topics(TopicsArgs),
     /// Measure the UDP baseline: bare sockets multicast the load of `mcast`, without any protocol.
     ///
     /// Example: cargo dev-bench udp --nodes 4 --size 1k --time 5s
@@ -77,6 +85,9 @@ pub(crate) enum BenchAction {
         /// Delivery order of the multicasts.
         #[arg(long, value_enum, default_value_t)]
         order: MulticastOrder,
+        /// Publish a string to a typed topic, and repeat each round with raw multicasts as a baseline.
+        #[arg(long)]
+        topic: bool,
     },
     /// Measure RPC performance with a mix of reads and writes, like JGroups' UPerf.
     ///
@@ -311,11 +322,12 @@ pub(crate) struct McastArgs {
     /// Delivery order; `total` inserts SEQUENCER into the stack, above MFC.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) order: MulticastOrder,
-    /// Publish a serde struct to a typed topic with the default codec, instead of sending bytes.
+    /// Publish to a topic instead of sending raw messages (`struct` if no value is given).
     ///
-    /// `--size` counts the struct's data, without the overhead of the encoding.
-    #[arg(long, conflicts_with = "peer")]
-    pub(crate) topic: bool,
+    /// `--size` counts the data, without the overhead of the encoding.
+    #[arg(long, value_enum, value_name = "KIND", conflicts_with = "peer")]
+    #[arg(num_args = 0..=1, default_missing_value = "struct")]
+    pub(crate) topic: Option<TopicKind>,
     /// Also measure the latency at these percentages of the measured capacity (10,50,80 if no value
     /// is given).
     ///
@@ -346,6 +358,45 @@ pub(crate) struct McastArgs {
     /// Make the last member a slow receiver that sleeps this long after each batch.
     #[arg(long, value_parser = duration, default_value = "0s", value_name = "TIME")]
     pub(crate) slow: Duration,
+}
+
+/// The type of a topic's values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum TopicKind {
+    /// Bytes, without encoding.
+    Bytes,
+    /// A serde struct of four scalars and a string, with the default codec.
+    Struct,
+}
+
+/// Options for the comparison of topics with raw messages.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct TopicsArgs {
+    /// Number of members.
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(2..=64))]
+    pub(crate) nodes: u8,
+    /// Comma-separated transport presets.
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "udp,tcp")]
+    pub(crate) transport: Vec<Transport>,
+    /// Comma-separated message sizes in bytes, without the overhead of the encoding.
+    #[arg(long, value_parser = size, value_delimiter = ',', default_value = "64,1k")]
+    pub(crate) size: Vec<usize>,
+    /// Duration of a round.
+    #[arg(long, value_parser = duration, default_value = "1500ms", value_name = "TIME")]
+    pub(crate) time: Duration,
+    /// Number of measured rounds per workload.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=100))]
+    pub(crate) rounds: u8,
+    /// Duration of each workload's warm-up round; 0 disables it.
+    #[arg(long, value_parser = duration, default_value = "500ms", value_name = "TIME")]
+    pub(crate) warm_up: Duration,
+    /// Fail if there is no progress for this long.
+    #[arg(long, value_parser = duration, default_value = "20s", value_name = "TIME")]
+    pub(crate) timeout: Duration,
+    /// Filled in from the global options.
+    #[arg(skip)]
+    pub(crate) stack: StackArgs,
 }
 
 /// An implementation to compare with.
@@ -387,8 +438,6 @@ fn fraction(text: &str) -> Result<f64, String> {
 pub(crate) enum WorkerRole {
     /// A member that sends and receives multicasts.
     Member,
-    /// Like `member`, but through a typed topic.
-    Publisher,
     /// A member that makes sequential calls or replies to them.
     Caller,
     /// Like `caller`, but driven from the application's thread.

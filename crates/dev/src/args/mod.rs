@@ -7,7 +7,7 @@ mod sim;
 
 pub(crate) use bench::{
     BenchAction, BenchArgs, BenchMemberArgs, CallArgs, ChangeArgs, IdleArgs, Implementation, Level,
-    McastArgs, MulticastOrder, RpcArgs, TableArgs, WorkerArgs, WorkerRole,
+    McastArgs, MulticastOrder, RpcArgs, TableArgs, TopicKind, TopicsArgs, WorkerArgs, WorkerRole,
 };
 pub(crate) use host::Host;
 pub(crate) use link::Link;
@@ -64,6 +64,9 @@ impl Command {
         let mut command = Self::parse();
         match &mut command {
             Command::Bench { global, args } => {
+                if let BenchAction::Topics(topics) = &mut args.action {
+                    topics.stack = global.stack.normalized();
+                }
                 if let Some(workers) = args.action.workers() {
                     workers.complete(global.stack.normalized());
                 }

@@ -2,9 +2,9 @@
 //! multicasts): a member that makes these calls one at a time, or replies to them.
 
 use super::load::{Instruction, LatencyRound, Measurements, Report, histogram, recorded};
-use super::machine;
 use super::member::{await_members, builder};
 use super::process::{instructions, send_report};
+use super::{machine, publisher};
 use crate::args::{BenchMemberArgs, Level};
 use bytes::{Bytes, BytesMut};
 use rgroups::{AckOptions, Address, Channel, Event, Events, Message, SyncLevel};
@@ -59,11 +59,18 @@ pub(super) async fn run_pumped(a: &BenchMemberArgs) -> Result<(), String> {
 async fn serve(a: &BenchMemberArgs, ch: Channel, mut events: Events) -> Result<(), String> {
     let mut instructions = instructions();
     let members = await_members(a.nodes, &ch, &mut events).await?;
+    let topic = ch.topic::<String>("calls");
+    let mut subscription = topic.subscribe();
     send_report(&Report::Ready { at: None });
     while let Some(instruction) = instructions.recv().await {
         let Instruction::LatencyRound(calls) = instruction else { continue };
         let (cpu, began) = (machine::process_cpu_micros(), Instant::now());
         let latency = match a.index {
+            0 if calls.topic => {
+                let publishing = publisher::publish(calls, members.len(), &topic);
+                Some(tokio::try_join!(publishing, publisher::consume(&mut subscription))?.0)
+            }
+            _ if calls.topic => publisher::consume(&mut subscription).await.map(|()| None)?,
             0 => Some(call(calls, &members, &ch, &mut events).await?),
             _ => echo(&ch, &mut events).await.map(|()| None)?,
         };

@@ -27,8 +27,14 @@ struct RoundMetrics {
     cpu: f64,
 }
 
-/// Runs `rsvp` at `level`, or `rtt` if there is no level.
-pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Result<u8, Failure> {
+/// Runs `rsvp` at `level`, or `rtt` if there is no level. With `topic`, the members publish, and
+/// their raw multicasts are a further baseline.
+pub(super) async fn run(
+    a: &CallArgs,
+    level: Option<Level>,
+    topic: bool,
+    json: bool,
+) -> Result<u8, Failure> {
     workers::check(&a.workers)?;
     hosts::print(&a.workers, json);
     let timeout_ms = a.workers.timeout.as_millis() as u64;
@@ -39,7 +45,8 @@ pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Resul
     };
     let role = if a.pumped { WorkerRole::Pumped } else { WorkerRole::Caller };
     let mut workers = WorkerPool::start(&a.workers, role).await?;
-    let calls = |count| LatencyRound { level, count, size: a.size, timeout_ms };
+    let calls = |count| LatencyRound { level, topic, count, size: a.size, timeout_ms };
+    let raw_calls = |count| LatencyRound { topic: false, ..calls(count) };
     if a.warm_up > 0 {
         java.run(async |java| {
             let began = Instant::now();
@@ -50,10 +57,18 @@ pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Resul
         })
         .await;
         round(&mut workers, calls(a.warm_up), a).await?;
+        if topic {
+            round(&mut workers, raw_calls(a.warm_up), a).await?;
+        }
     }
-    let (mut rows, mut socket_rounds, mut java_rounds) = (Vec::new(), Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut raw_rounds = Vec::new();
+    let mut socket_rounds = Vec::new();
+    let mut java_rounds = Vec::new();
     for number in 1..=a.rounds {
         let ours = Some(round(&mut workers, calls(a.count), a).await?);
+        let raw =
+            if topic { Some(round(&mut workers, raw_calls(a.count), a).await?) } else { None };
         let bare = match &mut bare_sockets {
             Some(workers) => Some(round(workers, calls(a.count), a).await?),
             None => None,
@@ -61,6 +76,7 @@ pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Resul
         let theirs = java.run(async |java| round(java, calls(a.count), a).await).await;
         let all = [
             ("", ours, &mut rows),
+            (", raw", raw, &mut raw_rounds),
             (", floor", bare, &mut socket_rounds),
             (", java", theirs, &mut java_rounds),
         ];
@@ -79,6 +95,7 @@ pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Resul
         "version": env!("CARGO_PKG_VERSION"), "transport": a.workers.transport.name(),
         "nodes": a.workers.nodes, "size": a.size, "count": a.count,
         "level": level, "order": a.workers.order.name(), "pumped": a.pumped,
+        "topic": topic.then_some("string"),
         "link": super::network::json(a.workers.link), "hosts": hosts::json(&a.workers),
         "config": a.workers.stack.config, "define": a.workers.stack.define,
         "rounds": rows.iter().map(RoundMetrics::json).collect::<Vec<_>>(),
@@ -92,6 +109,7 @@ pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Resul
         [("latency_p50_us", |r| r.latency_us[0]), ("latency_p99_us", |r| r.latency_us[1])];
     let mut text =
         format!("median:  p50 {:.1} µs, p99 {:.1} µs", p50.unwrap_or(0.0), p99.unwrap_or(0.0));
+    text += &baseline::compare(&mut result, "raw", &rows, &raw_rounds, &compared);
     text += &baseline::compare(&mut result, "floor", &rows, &socket_rounds, &compared);
     text += &baseline::compare(&mut result, "java", &rows, &java_rounds, &compared);
     Ok(java.print(result, text, json))

@@ -6,8 +6,7 @@
 //! [`SAMPLE_INTERVAL`].
 
 use super::clock;
-use crate::args::Level;
-use bytes::Bytes;
+use crate::args::{Level, TopicKind};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
@@ -32,6 +31,8 @@ pub(super) struct Round {
     pub(super) senders: usize,
     /// The message size, in bytes.
     pub(super) size: usize,
+    /// The topic to publish to, or `None` for raw messages. Only rgroups members support it.
+    pub(super) topic: Option<TopicKind>,
     /// The time to send for, in milliseconds.
     pub(super) for_ms: u64,
     /// The number of messages per sender; overrides `for_ms`.
@@ -59,7 +60,7 @@ impl Round {
 }
 
 /// The start of every multicast.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Header {
     pub(super) round: u16,
     /// The number of messages that the sender sent before this one in the round.
@@ -70,11 +71,34 @@ pub(super) struct Header {
     pub(super) sent_ns: Option<u64>,
 }
 
-/// A multicast as the value of a typed topic.
-#[derive(Debug, Serialize, Deserialize)]
+/// A multicast as the value of a typed topic: the fields of its [`Header`], and its body as text.
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Update {
-    pub(super) header: Header,
-    pub(super) body: Bytes,
+    round: u16,
+    seqno: u64,
+    last: bool,
+    sent_ns: Option<u64>,
+    pub(super) text: String,
+}
+
+impl Update {
+    /// Like [`write_message`]. The text is a copy of `filler` unless the message is sampled.
+    pub(super) fn write(&mut self, header: Header, filler: &str) {
+        self.round = header.round;
+        self.seqno = header.seqno;
+        self.last = header.last;
+        self.sent_ns = header.sent_ns;
+        self.text.clear();
+        if header.seqno.is_multiple_of(SAMPLE_INTERVAL) {
+            self.text.extend((0..filler.len()).map(|at| char::from(content(header.seqno, at))));
+        } else {
+            self.text.push_str(filler);
+        }
+    }
+
+    pub(super) fn header(&self) -> Header {
+        Header { round: self.round, seqno: self.seqno, last: self.last, sent_ns: self.sent_ns }
+    }
 }
 
 /// An instruction from the parent to a worker process.
@@ -125,6 +149,8 @@ pub(super) struct LatencyRound {
     /// The acknowledgement level of a synchronous multicast, or `None` for a unicast round trip to
     /// process 1.
     pub(super) level: Option<Level>,
+    /// Whether the synchronous multicast is published to a topic (rgroups members only).
+    pub(super) topic: bool,
     /// The number of calls.
     pub(super) count: u64,
     /// The message size, in bytes.
@@ -231,9 +257,9 @@ fn read_message(message: &[u8]) -> Option<(Header, &[u8])> {
     Some((header, body))
 }
 
-/// Returns the expected byte at offset `at` in the body of a sampled message.
+/// Returns the expected ASCII byte at offset `at` in the body of a sampled message.
 fn content(seqno: u64, at: usize) -> u8 {
-    ((seqno / SAMPLE_INTERVAL) as u8).wrapping_add(at as u8)
+    ((seqno / SAMPLE_INTERVAL) as u8).wrapping_add(at as u8) & 0x7f
 }
 
 fn is_intact(body: &[u8], seqno: u64) -> bool {
@@ -342,6 +368,7 @@ mod tests {
         number: 3,
         senders: 2,
         size: 16,
+        topic: None,
         for_ms: 0,
         count: Some(2),
         slow_us: 0,

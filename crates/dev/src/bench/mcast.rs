@@ -24,15 +24,18 @@ pub(super) async fn run(a: &McastArgs, json: bool) -> Result<u8, Failure> {
     let workers = WorkerArgs { order: a.order, ..a.workers.clone() };
     workers::check(&workers)?;
     hosts::print(&workers, json);
-    let role = if a.topic { WorkerRole::Publisher } else { WorkerRole::Member };
-    measure(&McastArgs { workers, ..a.clone() }, "mcast", role, json).await
+    measure(&McastArgs { workers, ..a.clone() }, "mcast", WorkerRole::Member, json).await
 }
 
 /// Runs `udp` or `tcp`, which measure only bare sockets.
 pub(super) async fn bare(a: &McastArgs, transport: Transport, json: bool) -> Result<u8, Failure> {
     let baselines = a.floor || a.peer.is_some();
     let faults = a.workers.loss > 0.0 || !a.slow.is_zero();
-    if baselines || faults || a.order != MulticastOrder::default() || a.topic || !a.load.is_empty()
+    if baselines
+        || faults
+        || a.order != MulticastOrder::default()
+        || a.topic.is_some()
+        || !a.load.is_empty()
     {
         let message = "bare sockets do not support --floor, --peer, --loss, --slow, --order, --topic or --load";
         return Err(Failure::usage(message));
@@ -57,6 +60,7 @@ async fn measure(a: &McastArgs, bench: &str, peer: WorkerRole, json: bool) -> Re
     let mut round = Round {
         senders: usize::from(a.senders.unwrap_or(a.workers.nodes)),
         size: a.size,
+        topic: a.topic,
         slow_us: a.slow.as_micros() as u64,
         ..Round::default()
     };
@@ -157,7 +161,7 @@ fn check_total_order(round: &RoundMeasurements) -> Result<(), Failure> {
 }
 
 /// Runs one round on all workers. Fails if the unfinished workers make no progress for `timeout`.
-async fn run_round(
+pub(super) async fn run_round(
     workers: &mut WorkerPool,
     round: Round,
     timeout: Duration,

@@ -5,7 +5,7 @@
 //! is one measured repetition of the workload.
 //!
 //! The parent starts the worker processes ([`workers`]), starts each round on all of them at once,
-//! and aggregates their reports: throughput ([`mcast`], [`result`]), round-trip latency
+//! and aggregates their reports: throughput ([`mcast`], [`topics`], [`result`]), round-trip latency
 //! ([`calls`]), RPCs ([`rpc`]) and membership changes ([`changes`]). A worker is either a group
 //! member ([`member`], [`caller`], [`invoker`], [`watcher`]) or uses bare sockets. [`load`] defines
 //! the payloads and reports. [`hosts`] places the workers: on this machine, behind the emulated
@@ -32,12 +32,14 @@ mod mcast;
 mod member;
 mod network;
 mod process;
+mod publisher;
 mod receiver;
 mod result;
 mod rpc;
 mod schedule;
 mod sender;
 mod table;
+mod topics;
 mod watcher;
 mod workers;
 
@@ -60,15 +62,16 @@ pub(crate) async fn run(a: &BenchArgs, json: bool) -> Result<u8, Failure> {
 async fn measure(action: &BenchAction, json: bool) -> Result<u8, Failure> {
     match action {
         BenchAction::Mcast(a) => mcast::run(a, json).await,
+        BenchAction::Topics(a) => topics::run(a, json).await.map(|()| 0),
         BenchAction::Udp(a) => mcast::bare(a, Transport::Udp, json).await,
         BenchAction::Tcp(a) => mcast::bare(a, Transport::Tcp, json).await,
         BenchAction::Table(a) => table::run(&table::targets(a), a, json).await,
         BenchAction::Overload(a) => table::run(&table::overload(a), a, json).await,
-        BenchAction::Rtt(a) => calls::run(a, None, json).await,
-        BenchAction::Rsvp { calls, level, order } => {
+        BenchAction::Rtt(a) => calls::run(a, None, false, json).await,
+        BenchAction::Rsvp { calls, level, order, topic } => {
             let mut calls = calls.clone();
             calls.workers.order = *order;
-            calls::run(&calls, Some(*level), json).await
+            calls::run(&calls, Some(*level), *topic, json).await
         }
         BenchAction::Idle(a) => idle::run(a, json).await.map(|()| 0),
         BenchAction::Rpc(a) => rpc::run(a, json).await,
@@ -83,7 +86,7 @@ async fn measure(action: &BenchAction, json: bool) -> Result<u8, Failure> {
 /// Runs the hidden `bench-member` command: one worker process, until its parent exits.
 pub(crate) async fn process(a: &BenchMemberArgs) -> Result<u8, Failure> {
     let done = match (a.peer, a.transport) {
-        (WorkerRole::Member | WorkerRole::Publisher, _) => member::run(a).await,
+        (WorkerRole::Member, _) => member::run(a).await,
         (WorkerRole::Caller, _) => caller::run(a).await,
         (WorkerRole::Pumped, _) => caller::run_pumped(a).await,
         (WorkerRole::Echo, _) => {

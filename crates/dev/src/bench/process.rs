@@ -101,7 +101,6 @@ impl Process {
     ) -> Result<Process, Failure> {
         let peer = match spec.peer {
             WorkerRole::Member => "member",
-            WorkerRole::Publisher => "publisher",
             WorkerRole::Caller => "caller",
             WorkerRole::Pumped => "pumped",
             WorkerRole::Echo => "echo",

@@ -2,10 +2,11 @@
 
 use super::load::{Report, Round, RoundVerifier, Update};
 use super::process::send_report;
-use rgroups::topic::Subscription;
+use crate::args::TopicKind;
+use bytes::Bytes;
+use rgroups::codec::Raw;
+use rgroups::topic::{Item, Subscription, TopicMessage};
 use rgroups::{Address, Channel, Event, Events};
-use std::pin::pin;
-use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 /// Maximum number of messages consumed at a time.
@@ -13,7 +14,7 @@ const BATCH: usize = 512;
 /// Interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// The error of a round whose event stream or subscription ended.
-const CLOSED: &str = "cannot finish the round: the channel closed";
+pub(super) const CLOSED: &str = "cannot finish the round: the channel closed";
 
 /// Consumes and verifies a member's multicasts.
 pub(super) struct Receiver {
@@ -21,8 +22,8 @@ pub(super) struct Receiver {
     /// The addresses of all members, by index.
     pub(super) members: Vec<Address>,
     pub(super) events: Events,
-    /// The subscription that delivers the messages instead of `events`, with `--topic`.
-    pub(super) subscription: Option<Subscription<Update>>,
+    pub(super) bytes: Subscription<Bytes, Raw>,
+    pub(super) updates: Subscription<Update>,
 }
 
 impl Receiver {
@@ -36,13 +37,20 @@ impl Receiver {
         let mut verifier = RoundVerifier::new(round)?;
         let mut last_report = Instant::now();
         let mut batch = Vec::with_capacity(BATCH);
+        let mut payloads = Vec::with_capacity(BATCH);
+        let mut updates = Vec::with_capacity(BATCH);
         while !verifier.is_complete() {
             let events = self.events.next_batch(&mut batch, BATCH);
-            let consumed = match &mut self.subscription {
+            let consumed = match round.topic {
                 None => events.await,
-                Some(subscription) => tokio::select! {
+                Some(TopicKind::Bytes) => tokio::select! {
                     biased;
-                    consumed = consume_updates(subscription, &self.members, &mut verifier) => consumed?,
+                    consumed = self.bytes.next_batch(&mut payloads, BATCH) => consumed,
+                    consumed = events => consumed,
+                },
+                Some(TopicKind::Struct) => tokio::select! {
+                    biased;
+                    consumed = self.updates.next_batch(&mut updates, BATCH) => consumed,
                     consumed = events => consumed,
                 },
             };
@@ -50,6 +58,15 @@ impl Receiver {
                 return Err(CLOSED.to_owned());
             }
             batch.drain(..).try_for_each(|event| self.on_event(event, &mut verifier))?;
+            for item in payloads.drain(..) {
+                let TopicMessage { source, value, .. } = message_of(item)?;
+                verifier.verify(index_of(&self.members, Some(source))?, &value)?;
+            }
+            for item in updates.drain(..) {
+                let TopicMessage { source, value, .. } = message_of(item)?;
+                let from = index_of(&self.members, Some(source))?;
+                verifier.verify_parts(from, value.header(), value.text.as_bytes())?;
+            }
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
@@ -58,6 +75,10 @@ impl Receiver {
                 send_report(&Report::Progress { delivered: verifier.delivered });
             }
         }
+        // The last batch would otherwise hold credit during a round that reads another stream.
+        self.events.ack();
+        self.bytes.ack();
+        self.updates.ack();
         Ok(verifier)
     }
 
@@ -80,27 +101,13 @@ impl Receiver {
     }
 }
 
-/// Waits for a topic message, verifies it and those queued behind it, and returns their number.
-///
-/// Cancel safe, because it waits only before the first message.
-async fn consume_updates(
-    subscription: &mut Subscription<Update>,
-    members: &[Address],
-    verifier: &mut RoundVerifier,
-) -> Result<usize, String> {
-    let mut next = Poll::Ready(subscription.next().await);
-    let mut consumed = 0;
-    while let Poll::Ready(message) = next {
-        let message = message.ok_or(CLOSED)?.map_err(|e| e.to_string())?;
-        let Update { header, body } = message.value;
-        verifier.verify_parts(index_of(members, Some(message.source))?, header, &body)?;
-        consumed += 1;
-        if consumed == BATCH {
-            break;
-        }
-        next = pin!(subscription.next()).poll(&mut Context::from_waker(Waker::noop()));
+/// Returns the message in `item`. Any other item fails the round.
+pub(super) fn message_of<T>(item: Item<T>) -> Result<TopicMessage<T>, String> {
+    match item {
+        Item::Message(message) => Ok(message),
+        Item::Gap(gap) => Err(format!("round aborted: {gap}")),
+        Item::StateRequest(_) => Err("round aborted: unexpected state request".to_owned()),
     }
-    Ok(consumed)
 }
 
 fn index_of(members: &[Address], source: Option<Address>) -> Result<usize, &'static str> {

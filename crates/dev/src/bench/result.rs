@@ -4,7 +4,7 @@
 
 use super::baseline::NamedMetric;
 use super::load::{Measurements, histogram};
-use super::{baseline, clock, hosts, member};
+use super::{baseline, clock, hosts};
 use crate::args::McastArgs;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -20,6 +20,13 @@ pub(super) struct RoundMeasurements {
     pub(super) dropped: u64,
     /// The maximum error of a latency in microseconds, if the workers have separate clocks.
     pub(super) clock_error_us: Option<f64>,
+}
+
+impl RoundMeasurements {
+    /// Returns the messages received per second and member.
+    pub(super) fn rate(&self) -> f64 {
+        RoundMetrics::new(self).rate
+    }
 }
 
 /// The metrics of one round.
@@ -177,7 +184,7 @@ impl BenchResult {
             "time_s": a.count.is_none().then_some(Duration::as_secs_f64(&a.time)),
             "loss": a.workers.loss, "slow_s": a.slow.as_secs_f64(),
             "link": super::network::json(a.workers.link), "hosts": hosts::json(&a.workers),
-            "topic": a.topic.then_some(member::TOPIC),
+            "topic": a.topic,
             "config": a.workers.stack.config, "define": a.workers.stack.define,
         });
         Self { parameters, size: a.size, rounds: Vec::new() }

@@ -2,7 +2,9 @@
 
 use super::load::{HEADER_LEN, Header, Round, Update, write_message};
 use super::schedule::Schedule;
+use crate::args::TopicKind;
 use bytes::{Bytes, BytesMut};
+use rgroups::codec::Raw;
 use rgroups::topic::Topic;
 use rgroups::{Channel, Message};
 use std::time::Duration;
@@ -12,19 +14,18 @@ use tokio::task::JoinHandle;
 /// Size in bytes of the buffers from which payloads are split, to avoid an allocation per message.
 const SLAB: usize = 256 * 1024;
 
-/// The API through which a member multicasts.
+/// The handles through which a member multicasts. [`Round::topic`] selects one.
 #[derive(Clone)]
-pub(super) enum Sender {
-    /// Bytes, with `Channel::send`.
-    Channel(Channel),
-    /// Typed messages, with `Topic::publish`.
-    Topic(Topic<Update>),
+pub(super) struct Sender {
+    pub(super) ch: Channel,
+    pub(super) bytes: Topic<Bytes, Raw>,
+    pub(super) updates: Topic<Update>,
 }
 
 impl Sender {
     /// Starts to send the messages of a round that begins after `delay`.
     pub(super) fn spawn(&self, round: Round, delay: Duration) -> JoinHandle<Result<(), String>> {
-        let sending = self.clone().send_all(Schedule::new(round, delay), round.size);
+        let sending = self.clone().send_all(Schedule::new(round, delay), round);
         match round.rate {
             None => tokio::spawn(sending),
             // tokio's timers have a resolution of 1 ms, which would dominate the latency. The
@@ -33,17 +34,23 @@ impl Sender {
         }
     }
 
-    async fn send_all(self, schedule: Schedule, size: usize) -> Result<(), String> {
+    async fn send_all(self, schedule: Schedule, round: Round) -> Result<(), String> {
         let mut slab = BytesMut::new();
+        let mut update = Update::default();
+        let filler = " ".repeat(round.size - HEADER_LEN);
         for header in schedule {
-            let message = split_message(&mut slab, size, header);
-            let sent = match &self {
-                Sender::Channel(ch) => {
-                    ch.send(Message::multicast(message)).await.map_err(|e| e.to_string())
+            let sent = match round.topic {
+                None => {
+                    let message = split_message(&mut slab, round.size, header);
+                    self.ch.send(Message::multicast(message)).await.map_err(|e| e.to_string())
                 }
-                Sender::Topic(topic) => {
-                    let update = Update { header, body: message.slice(HEADER_LEN..) };
-                    topic.publish(&update).await.map_err(|e| e.to_string())
+                Some(TopicKind::Bytes) => {
+                    let message = split_message(&mut slab, round.size, header);
+                    self.bytes.publish(&message).await.map_err(|e| e.to_string())
+                }
+                Some(TopicKind::Struct) => {
+                    update.write(header, &filler);
+                    self.updates.publish(&update).await.map_err(|e| e.to_string())
                 }
             };
             sent.map_err(|e| format!("cannot send multicast {}: {e}", header.seqno))?;

@@ -70,6 +70,7 @@ pub(super) fn targets(a: &TableArgs) -> Vec<Workload> {
         ("round trip 64 B", LATENCY_TARGET, LATENCY, format!("rtt --nodes 2 {calls} --floor{java}")),
         ("round trip 64 B, pumped", "-", LATENCY, format!("rtt --nodes 2 --pumped {calls} --floor")),
         ("synchronous multicast to 4", LATENCY_TARGET, LATENCY, format!("rsvp {calls} --floor{java}")),
+        ("synchronous publish to 4", "p50 <= 0.5 x JGroups", LATENCY, format!("rsvp --topic {calls} --floor{java}")),
         ("synchronous multicast to 4, pumped", "-", LATENCY, format!("rsvp --pumped {calls} --floor")),
         ("RPC to 3 members", LATENCY_TARGET, WRITES,
             format!("rpc --oob --clients 1 --callers 1 --reads 0 --copies 3 --size 64 {timed}{java}")),

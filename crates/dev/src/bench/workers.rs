@@ -63,7 +63,6 @@ impl WorkerPool {
         let (sender, reports) = mpsc::channel(1024);
         let label = match peer {
             WorkerRole::Member
-            | WorkerRole::Publisher
             | WorkerRole::Caller
             | WorkerRole::Pumped
             | WorkerRole::Invoker

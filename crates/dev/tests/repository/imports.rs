@@ -8,7 +8,7 @@ const CORE: &[&str] = &["types", "stack", "protocols", "services", "plan", "node
 
 /// The modules of `rgroups`, likewise.
 const LIBRARY: &[&str] = &[
-    "block_on",
+    "coop",
     "panic",
     "log",
     "watch",

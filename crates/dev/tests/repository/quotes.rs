@@ -1,4 +1,4 @@
-//! The guide's quotations of the shop example match its source.
+//! Quotations of the examples match their source.
 
 use crate::{assert_none, files, root};
 
@@ -23,4 +23,14 @@ fn the_guide_quotes_the_shop_example_verbatim() {
     let outdated = quotes.into_iter().filter(|quote| !is_found(quote));
     let describe = |quote| format!("{PAGE} quotes code that is not in {EXAMPLE}:{quote}");
     assert_none(&outdated.map(describe).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_first_readme_example_is_the_quickstart() {
+    let read = |path| std::fs::read_to_string(root().join(path)).expect("the file exists");
+    let readme = read("README.md");
+    let (_, rest) = readme.split_once("```rust,no_run").expect("the README has an example");
+    let (quote, _) = rest.split_once("```").expect("the block ends");
+    let source = read("crates/rgroups/examples/quickstart.rs");
+    assert!(source.contains(quote), "the README differs from the quickstart:{quote}");
 }

@@ -57,11 +57,32 @@ fn mcast_supports_total_and_uniform_order() {
     }
 }
 
-/// The body exceeds the codec's scratch buffer of 4 kB.
+#[test]
+fn topics_are_compared_with_raw_messages() {
+    let ended = bench(&["topics", "--nodes=2", "--time=100ms", "--rounds=1", "--warm-up=0"]);
+    assert_eq!(ended.code, Some(0), "{}", ended.stderr);
+    let results = ended.objects();
+    let workloads: Value = results.iter().map(|r| json!([r["transport"], r["size"]])).collect();
+    assert_eq!(workloads, json!([["udp", 64], ["udp", 1000], ["tcp", 64], ["tcp", 1000]]));
+    for result in results {
+        let rate = |kind: &str| result["msgs_per_s"][kind].as_f64().expect("a rate");
+        for kind in ["bytes", "struct"] {
+            let ratio = result["ratio_to_raw"][kind].as_f64().expect("a ratio");
+            assert!((ratio - rate(kind) / rate("raw")).abs() < 1e-6, "{result}");
+        }
+    }
+}
+
+#[test]
+fn synchronous_publish_is_compared_with_synchronous_multicast() {
+    let result = result_of("rsvp --topic --nodes=3 --count=50", &[]);
+    assert!(result["ratio_to_raw"]["latency_p50_us"].as_f64().is_some_and(|r| r > 0.0), "{result}");
+}
+
 #[test]
 fn mcast_publishes_to_a_typed_topic() {
     let result = result_of("mcast --topic --transport=tcp --nodes=3 --size=5k --count=200", &[]);
-    assert_eq!(result["topic"], "bench", "{result}");
+    assert_eq!(result["topic"], "struct", "{result}");
     assert_eq!(result["rounds"][0]["delivered"], json!(3 * 3 * 200), "{result}");
 }
 

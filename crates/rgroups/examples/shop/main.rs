@@ -17,7 +17,7 @@ use axum::http::StatusCode;
 use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use rgroups::rpc::Method;
-use rgroups::topic::{Subscription, Topic};
+use rgroups::topic::{Item, Subscription, Topic};
 use rgroups::{Channel, ChannelBuilder, Config, Map, Partitions};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
@@ -48,12 +48,12 @@ struct Shop {
 impl Shop {
     /// Joins the cluster, and starts the background tasks. The leader calls `report` with its term.
     async fn start(
-        builder: ChannelBuilder,
+        mut builder: ChannelBuilder,
         report: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Self> {
+        let invalidations = builder.subscribe("invalidate");
         let shop = Self::join(builder).await?;
-        tokio::spawn(shop.clone().evict_invalidated(shop.invalidations.subscribe()));
-        tokio::spawn(shop.clone().evict_on_view_change());
+        tokio::spawn(shop.clone().evict_invalidated(invalidations));
         shop.channel.election("report").while_leader(move |term| {
             let report = report.clone();
             async move {
@@ -89,20 +89,14 @@ impl Shop {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// A gap follows a partition, and the crash of a writer that may not have published yet.
     async fn evict_invalidated(self, mut invalidations: Subscription<String>) {
-        while let Some(message) = invalidations.next().await {
-            match message {
-                Ok(message) => drop(self.cache().remove(&message.value)),
-                Err(_) => self.cache().clear(),
+        while let Some(item) = invalidations.next().await {
+            match item {
+                Item::Message(message) => drop(self.cache().remove(&message.value)),
+                Item::Gap(_) => self.cache().clear(),
+                Item::StateRequest(_) => {}
             }
-        }
-    }
-
-    /// Invalidations are missed during a partition, and if a writer crashes before it publishes.
-    async fn evict_on_view_change(self) {
-        let mut views = self.channel.views();
-        while views.next().await.is_some() {
-            self.cache().clear();
         }
     }
 
@@ -118,7 +112,7 @@ impl Shop {
             let _ = self.prices.get(&product).await;
         }
         self.cache().remove(&product);
-        self.invalidations.publish(&product).await?;
+        self.invalidations.publish_and_wait(&product).await?.require_survivors()?;
         Ok(written.map(drop)?)
     }
 

@@ -25,7 +25,7 @@ enum Observation {
 #[derive(Clone, Copy, PartialEq)]
 enum Bug {
     None,
-    KeepsCacheAcrossViews,
+    IgnoresGaps,
     AcceptsSplitBrain,
 }
 
@@ -39,9 +39,17 @@ async fn start(
         Bug::AcceptsSplitBrain => {
             Shop::start(builder.partitions(Partitions::AllowSplitBrain), report).await
         }
-        Bug::KeepsCacheAcrossViews => {
+        Bug::IgnoresGaps => {
             let shop = Shop::join(builder.partitions(Partitions::Quorum(2))).await?;
-            tokio::spawn(shop.clone().evict_invalidated(shop.invalidations.subscribe()));
+            let mut invalidations = shop.invalidations.subscribe();
+            let reader = shop.clone();
+            tokio::spawn(async move {
+                while let Some(item) = invalidations.next().await {
+                    if let Some(message) = item.into_message() {
+                        reader.cache().remove(&message.value);
+                    }
+                }
+            });
             Ok(shop)
         }
     }
@@ -137,6 +145,6 @@ fn a_seed_determines_the_history() {
 
 #[test]
 fn planted_bugs_are_found() {
-    assert_eq!(violations(&simulate(1, Bug::KeepsCacheAcrossViews)), ["stale price"]);
+    assert_eq!(violations(&simulate(1, Bug::IgnoresGaps)), ["stale price"]);
     assert_eq!(violations(&simulate(1, Bug::AcceptsSplitBrain)), ["lost visit", "two leaders"]);
 }

@@ -7,14 +7,14 @@ use crate::channel::events::Events;
 use crate::channel::receiver;
 use crate::channel::receiver::Receiver;
 use crate::config::Config;
+use crate::coop;
 use crate::diag::Diagnostics;
-use crate::driver::command_queue::{CommandQueue, Request};
-use crate::driver::event_queue::{EventQueue, reserved_per_sender};
+use crate::driver::command_queue::{CommandQueue, Request, RouteWindows};
+use crate::driver::delivery::{InboxLimits, Routes};
 use crate::driver::runtime::{Clock, SimulatedHost, Spawner};
 use crate::driver::shared::{ChannelStatus, LatestStateDigest, Shared};
 use crate::driver::size_limits::SizeLimits;
 use crate::driver::state::{State, StateReader, TransferMode};
-use crate::driver::subscriptions::Subscriptions;
 use crate::driver::{Budget, Member, Providers, thread};
 use crate::log::log;
 use crate::net::Protection;
@@ -23,7 +23,6 @@ use crate::types::error::ConnectError;
 use crate::watch::Watch;
 use rgroups_core::node::{Node, NodeEnv};
 use rgroups_core::plan::StackPlan;
-use rgroups_core::protocols::flow::{MfcConfig, UfcConfig};
 use rgroups_core::types::capabilities;
 use rgroups_core::{Command, Uuid};
 use std::any::Any;
@@ -76,11 +75,14 @@ impl Driver {
 /// The settings of a service that must be running before the member joins.
 pub(crate) trait Extension: Any + Debug + Send + Sync {
     fn start(&self, owner: &Arc<Owner>) -> Result<(), ConnectError>;
+
+    /// Called when the join has succeeded.
+    fn joined(&self, _channel: &Channel) {}
 }
 
 /// What a node does in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Role {
+enum NodeKind {
     Member,
     Observer,
 }
@@ -93,12 +95,13 @@ struct Prepared {
     joined: oneshot::Receiver<Result<(), ConnectError>>,
     driver: Driver,
     simulation: Option<(Arc<dyn SimulatedHost>, Arc<dyn SimulatedPort>)>,
+    extensions: Vec<Arc<dyn Extension>>,
 }
 
 impl Prepared {
     /// Starts the driver. Returns the channel, and the receiver of the outcome of its join.
     fn start(self) -> Result<(Channel, oneshot::Receiver<Result<(), ConnectError>>), ConnectError> {
-        let Self { member, owner, joined, driver, simulation } = self;
+        let Self { member, owner, joined, driver, simulation, .. } = self;
         match simulation {
             Some((host, port)) => host.drive(member, port),
             None => driver
@@ -109,7 +112,8 @@ impl Prepared {
     }
 
     /// Starts the member, and waits for its first view and for the verdict of the voters.
-    async fn join(self) -> Result<Channel, ConnectError> {
+    async fn join(mut self) -> Result<Channel, ConnectError> {
+        let extensions = std::mem::take(&mut self.extensions);
         let (channel, joined) = self.start()?;
         joined.await.map_err(|_| ConnectError::Closed)??;
         if let Some(store) = channel.shared().services.get::<StoreService>()
@@ -119,6 +123,7 @@ impl Prepared {
             let _ = channel.close().await;
             return Err(error);
         }
+        extensions.iter().for_each(|extension| extension.joined(&channel));
         Ok(channel)
     }
 }
@@ -131,9 +136,10 @@ pub struct ChannelBuilder {
     name: Option<String>,
     runtime: Option<Handle>,
     host: Option<Arc<dyn SimulatedHost>>,
-    /// The settings of services, at most one of each type.
+    /// The settings of services, and the subscriptions.
     extensions: Vec<Arc<dyn Extension>>,
     metadata: std::collections::BTreeMap<String, String>,
+    pub(crate) is_administrative: bool,
     driver: Driver,
     discard_own: bool,
     inbound_limit: u64,
@@ -149,6 +155,7 @@ impl ChannelBuilder {
             host: None,
             extensions: Vec::new(),
             metadata: std::collections::BTreeMap::new(),
+            is_administrative: false,
             driver: Driver::default(),
             discard_own: false,
             inbound_limit: INBOUND_LIMIT,
@@ -172,6 +179,30 @@ impl ChannelBuilder {
     /// Otherwise connecting fails with [`ConnectError::Metadata`].
     pub fn metadata(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.metadata.insert(key.into(), value.into());
+        self
+    }
+
+    /// Sets the member's role, such as `"worker"`, replacing an earlier one. Default: none.
+    ///
+    /// [`View::with_role`](crate::View::with_role), [`Views::with_role`](crate::Views::with_role) and
+    /// [`Targets::Role`](crate::rpc::Targets::Role) select members by role. The role is the
+    /// [metadata](Self::metadata) entry `role`, and has its limits.
+    pub fn role(self, name: impl Into<String>) -> Self {
+        self.metadata(crate::types::view::ROLE_KEY, name)
+    }
+
+    /// Makes this an administrative member: a tool that acts on the group without being part of the
+    /// application. Default: an application member.
+    ///
+    /// Application members omit it from their views, and report no view when it joins or leaves. Their
+    /// synchronous sends, RPCs and state transfers involve it only if they name its address, and a flush
+    /// does not list it. It still receives multicasts, is subject to flow control, and can send, call,
+    /// vote and hold locks.
+    ///
+    /// Administrative members, [observers](crate::Observer) and JGroups members see all members. The
+    /// setting is ignored for a `jgroups::ReplicatedMap`, whose replicas are updated by RPCs.
+    pub fn administrative(mut self) -> Self {
+        self.is_administrative = true;
         self
     }
 
@@ -226,6 +257,10 @@ impl ChannelBuilder {
         self
     }
 
+    pub(crate) fn add_extension(&mut self, extension: impl Extension) {
+        self.extensions.push(Arc::new(extension));
+    }
+
     /// Changes the settings of a service.
     pub(crate) fn extend<E: Extension + Clone + Default>(
         mut self,
@@ -260,6 +295,7 @@ impl ChannelBuilder {
     /// # Cancel safety
     /// Dropping the future cancels the join.
     pub async fn join(self, cluster: &str) -> Result<Channel, ConnectError> {
+        coop::consume_budget().await;
         let prepared = self.prepare(cluster)?;
         drop(Events::new(Arc::clone(&prepared.owner)));
         prepared.join().await
@@ -271,6 +307,7 @@ impl ChannelBuilder {
     /// The application must read or drop the events. If it only keeps them, as in
     /// `let (channel, _events)`, the other members eventually block and this one logs `RG0437`.
     pub async fn connect(self, cluster: &str) -> Result<(Channel, Events), ConnectError> {
+        coop::consume_budget().await;
         let prepared = self.prepare(cluster)?;
         let events = Events::new(Arc::clone(&prepared.owner));
         Ok((prepared.join().await?, events))
@@ -325,6 +362,7 @@ impl ChannelBuilder {
         timeout: Duration,
         prepare: impl FnOnce(&Channel) -> std::io::Result<()>,
     ) -> Result<(Channel, Events, StateReader), ConnectError> {
+        coop::consume_budget().await;
         let prepared = self.prepare(cluster)?;
         let channel = Channel::new(Arc::clone(&prepared.owner));
         prepare(&channel).map_err(|e| ConnectError::system("start the channel's service", &e))?;
@@ -363,7 +401,9 @@ impl ChannelBuilder {
     /// Returns a [`ConnectError`] if the configuration or cluster name is invalid, or a socket or
     /// other OS resource is unavailable.
     pub fn connect_pumped(self, cluster: &str) -> Result<(Pump, Events), ConnectError> {
-        let Prepared { member, owner, .. } = self.prepare(cluster)?;
+        let Prepared { member, owner, extensions, .. } = self.prepare(cluster)?;
+        let channel = Channel::new(Arc::clone(&owner));
+        extensions.iter().for_each(|extension| extension.joined(&channel));
         let events = Events::new(Arc::clone(&owner));
         Ok((Pump::new(member, owner), events))
     }
@@ -372,16 +412,16 @@ impl ChannelBuilder {
     pub(crate) fn start_observer(mut self, cluster: &str) -> Result<Channel, ConnectError> {
         self.extensions.clear();
         self.metadata.clear();
-        let (channel, _) = self.prepare_as(Role::Observer, cluster)?.start()?;
+        let (channel, _) = self.prepare_as(NodeKind::Observer, cluster)?.start()?;
         Ok(channel)
     }
 
     fn prepare(self, cluster: &str) -> Result<Prepared, ConnectError> {
-        self.prepare_as(Role::Member, cluster)
+        self.prepare_as(NodeKind::Member, cluster)
     }
 
     /// Binds the sockets and creates the member and its services.
-    fn prepare_as(mut self, role: Role, cluster: &str) -> Result<Prepared, ConnectError> {
+    fn prepare_as(mut self, kind: NodeKind, cluster: &str) -> Result<Prepared, ConnectError> {
         if cluster.is_empty() || cluster.len() > CLUSTER_NAME_LIMIT {
             return Err(ConnectError::ClusterName(cluster.len()));
         }
@@ -392,7 +432,7 @@ impl ChannelBuilder {
             plan.protocols.retain(|protocol| protocol.listener().is_none());
         }
         self.config.check()?;
-        if role == Role::Observer {
+        if kind == NodeKind::Observer {
             *self.config.plan_mut() = self.config.plan().for_observer();
         }
         let (clock, tasks, random, net_plan) = match &simulation {
@@ -412,9 +452,15 @@ impl ChannelBuilder {
             }
         };
         let [msb, lsb, seed] = random;
-        let local = match role {
-            Role::Member => capabilities::tagged(msb, lsb, self.config.plan().capabilities()),
-            Role::Observer => capabilities::observer(lsb),
+        let local = match kind {
+            NodeKind::Member => {
+                let mut bits = self.config.plan().capabilities();
+                if self.is_administrative {
+                    bits |= capabilities::ADMINISTRATIVE;
+                }
+                capabilities::tagged(msb, lsb, bits)
+            }
+            NodeKind::Observer => capabilities::observer(lsb),
         };
         let mut plan = self.config.plan().clone();
         for (key, value) in self.metadata {
@@ -446,10 +492,14 @@ impl ChannelBuilder {
             name,
             cluster: cluster.to_owned(),
             clock,
-            commands: CommandQueue::new(local, waker.clone()),
-            events: EventQueue::new(self.inbound_limit, reserved_per_sender(self.config.plan())),
+            commands: CommandQueue::new(
+                local,
+                waker.clone(),
+                RouteWindows::new(self.config.plan()),
+            ),
+            routes: Routes::default(),
             size_limits: SizeLimits::new(node.stack(), self.config.plan(), cluster),
-            consumed_report_threshold: consumed_report_threshold(self.config.plan()),
+            inbox_limits: InboxLimits::new(self.config.plan(), self.inbound_limit),
             view: Watch::default(),
             ended: Watch::new(ChannelStatus::Running),
             undelivered: std::sync::OnceLock::new(),
@@ -462,15 +512,14 @@ impl ChannelBuilder {
             transfer_mode,
             acceptor: Mutex::default(),
             services: crate::driver::Services::default(),
-            subscriptions: Subscriptions::new(
-                self.inbound_limit,
-                self.config.plan().find("FORK").is_some(),
-            ),
+            has_fork: self.config.plan().find("FORK").is_some(),
+            has_jgroups_member: false.into(),
             tasks,
             work: Arc::default(),
         });
+        Routes::add(&shared, &shared.routes.events);
         let is_exposed = simulation.is_none() && !net.local_addr().ip().is_loopback();
-        if is_exposed && role == Role::Member && !self.config.has_security() {
+        if is_exposed && kind == NodeKind::Member && !self.config.has_security() {
             log!(warn, shared, code = "RG0500";
                 "{physical} has no authentication or encryption: any process that can reach it can join \
                  the group, read its messages and change its views; use a cluster key or TLS"
@@ -497,20 +546,15 @@ impl ChannelBuilder {
         }
         let owner = Arc::new(Owner { shared });
         self.extensions.iter().try_for_each(|extension| extension.start(&owner))?;
-        Ok(Prepared { member, owner, joined, driver: self.driver, simulation })
+        Ok(Prepared {
+            member,
+            owner,
+            joined,
+            driver: self.driver,
+            simulation,
+            extensions: self.extensions,
+        })
     }
-}
-
-/// Returns how many consumed bytes a reader may accumulate before reporting them to the driver. The
-/// amount is a small fraction of the flow control credit, so that withholding it does not stall a
-/// sender.
-fn consumed_report_threshold(plan: &StackPlan) -> u64 {
-    const MAX_BYTES: u64 = 64_000;
-    const DIVISOR: u64 = 16;
-    let multicast = plan.config::<MfcConfig>().map(|c| c.max_credits.0);
-    let min_credit =
-        multicast.into_iter().chain(plan.config::<UfcConfig>().map(|c| c.max_credits.0)).min();
-    min_credit.map_or(MAX_BYTES, |credit| MAX_BYTES.min(credit / DIVISOR))
 }
 
 /// Returns the random bits of the member's UUID, and the seed of its stack.

@@ -1,6 +1,7 @@
 //! Removes another member from the group.
 
 use super::Channel;
+use crate::coop;
 use crate::{Address, EvictError, Evicted, Eviction};
 use rgroups_core::protocols::gms::{Evict, EvictOutcome, MAX_REASON};
 use std::time::Duration;
@@ -28,6 +29,7 @@ impl Channel {
     /// Dropping the future stops the retransmissions. The member may still be evicted.
     pub async fn evict(&self, member: Address, reason: &str) -> Result<Eviction, EvictError> {
         if reason.len() > MAX_REASON {
+            coop::consume_budget().await;
             return Err(EvictError::ReasonTooLong(reason.len()));
         }
         let request = Evict { member: member.0, reason: reason.to_owned() };

@@ -20,8 +20,9 @@ pub use builder::{ChannelBuilder, Driver};
 pub use pump::Pump;
 pub use send::TrySend;
 pub use sync::{AckOptions, SyncEnd, SyncLevel, SyncOutcome};
-pub use views::Views;
+pub use views::{RoleViews, Views};
 
+use crate::coop;
 use crate::driver::command_queue::Request;
 use crate::driver::runtime::first;
 use crate::driver::shared::Shared;
@@ -37,7 +38,7 @@ use tokio::sync::oneshot;
 ///
 /// Clones refer to the same member. The methods can be called from any thread and on any executor.
 ///
-/// When the last handle and the [`Events`](crate::Events) are dropped, the member leaves in the
+/// When the last handle, subscription and the [`Events`](crate::Events) are dropped, the member leaves in the
 /// background. Use [`Channel::close`] to wait for the leave.
 #[derive(Clone)]
 pub struct Channel {
@@ -115,8 +116,10 @@ impl Channel {
         let known =
             names.wait_for(|n| view.members().iter().all(|m| n.contains_key(&m.0)).then_some(()));
         let replaced = current.wait_for(|current| {
-            (current.closed || current.view.as_ref().map(View::id) != Some(view.id())).then_some(())
+            (current.closed || current.visible.as_ref().map(View::id) != Some(view.id()))
+                .then_some(())
         });
+        coop::consume_budget().await;
         first(known, replaced).await;
     }
 
@@ -126,10 +129,11 @@ impl Channel {
         self.shared().describe(view)
     }
 
-    /// Returns the installed view.
+    /// Returns the current view. It omits [administrative](ChannelBuilder::administrative) members,
+    /// unless this member is one.
     #[must_use]
     pub fn view(&self) -> View {
-        self.shared().installed_view()
+        self.shared().visible_view()
     }
 
     /// Subscribes to the installed view, for tasks that do not read
@@ -181,7 +185,11 @@ impl Channel {
     ) -> Result<R::Output, SendRefusal> {
         let shared = self.shared();
         let deadline = timeout.map(|t| shared.clock.now() + t);
-        shared.commands.call(op, request.command(op, timeout), deadline, None).await.output::<R>()
+        shared
+            .commands
+            .call(op, request.command(op, timeout), deadline, None, None)
+            .await
+            .output::<R>()
     }
 
     /// Returns the cumulative counters.
@@ -203,6 +211,7 @@ impl Channel {
     pub async fn inspect(&self) -> Option<Inspection> {
         let (reply, response) = oneshot::channel();
         if !self.shared().commands.push(Request::Inspect(reply)) {
+            coop::consume_budget().await;
             return None;
         }
         response.await.ok()

@@ -1,27 +1,33 @@
 //! Sending under flow control.
 
-use super::Channel;
-use crate::driver::command_queue::Attempt;
+use super::{Channel, SyncOutcome};
+use crate::driver::command_queue::{Attempt, Charge, Effort, Path, Verdict};
 use crate::types::error::{SendError, TrySendError, refusal};
-use crate::{Address, Message};
+use crate::{Address, Message, coop};
+use bytes::Bytes;
 use rgroups_core::node::{QueueId, send_cost};
 use rgroups_core::stack::size::framed_payload_len;
 use rgroups_core::types::send;
-use rgroups_core::wire::Flags;
-use rgroups_core::{Command, OpResult};
+use rgroups_core::wire::route::{RAW, Route};
+use rgroups_core::wire::{self, Flags};
+use rgroups_core::{Command, OpResult, Time};
 
 /// The result of [`Channel::try_send`].
 pub type TrySend = Result<(), TrySendError>;
 
 /// Returns the send queue of a message and its cost in bytes. `QueueId::Free` is the queue of
 /// messages that bypass flow control.
-pub(super) fn queue_of(message: &Message) -> (QueueId, u64) {
-    let queue = match message.dest() {
-        _ if message.sent_flags().contains(Flags::NO_FC) => QueueId::Free,
+pub(super) fn charge_of(message: &wire::Message) -> Charge {
+    let queue = match dest_of(message) {
+        _ if message.has(Flags::NO_FC) => QueueId::Free,
         None => QueueId::Multicast,
         Some(to) => QueueId::Unicast(to.0),
     };
-    (queue, send_cost(message.len()))
+    (queue, send_cost(message.length()))
+}
+
+pub(super) fn dest_of(message: &wire::Message) -> Option<Address> {
+    message.dest.as_ref().and_then(wire::Address::uuid).map(Address)
 }
 
 impl Channel {
@@ -41,6 +47,9 @@ impl Channel {
     /// - [`Flags::RSVP`]: the send waits for acknowledgements for up to `RSVP.timeout`, as in
     ///   JGroups.
     ///
+    /// A receive loop may send one reply per message, no larger than the message, without risking a
+    /// deadlock. Loops that send more can fail with [`SendError::Deadlock`].
+    ///
     /// Sending a received message forwards it with this member as the sender and without the RSVP
     /// flag.
     ///
@@ -52,67 +61,97 @@ impl Channel {
     /// The send is atomic. If the future is dropped, the message is either not sent or, if it had
     /// just been admitted, sent in full. It is never sent partially or twice.
     pub async fn send(&self, mut message: Message) -> Result<(), SendError> {
+        let mut result = Ok(());
+        if !message.plain_payload_mut().is_some_and(|payload| self.send_plain(&RAW, payload)) {
+            let message = coop::charge_error(self.prepare(message)).await?;
+            result = self.send_wire(message, &RAW, None).await;
+        }
+        // Yielding first could reorder the concurrent sends of one task.
+        coop::consume_budget().await;
+        result
+    }
+
+    /// Multicasts and takes `payload` if flow control admits it at once.
+    #[inline]
+    pub(crate) fn send_plain(&self, route: &Route, payload: &mut Bytes) -> bool {
         let shared = self.shared();
-        if let Some(payload) = message.plain_payload_mut()
-            && payload.len() <= shared.size_limits.of(QueueId::Multicast)
-            && shared.commands.attempt_plain(payload)
-        {
-            return Ok(());
-        }
-        let (message, charge) = self.prepare(message)?;
-        self.send_wire(message, charge).await
+        payload.len() <= shared.size_limits.of(QueueId::Multicast)
+            && shared.commands.attempt_plain(route, payload)
     }
 
-    /// Validates a message, and returns the arguments of [`Channel::send_wire`] for it.
-    pub(crate) fn prepare(
-        &self,
-        message: Message,
-    ) -> Result<(rgroups_core::wire::Message, (QueueId, u64)), SendError> {
-        let (queue, cost) = queue_of(&message);
-        if let Some(non_member) = self.non_member(queue, &message) {
-            return Err(SendError::NotMember(non_member));
+    /// Validates and converts a message of the application.
+    pub(crate) fn prepare(&self, message: Message) -> Result<wire::Message, SendError> {
+        if !message.headers().is_empty() {
+            let receiver = message.dest().or_else(|| self.shared().jgroups_member());
+            if let Some(member) = receiver.filter(|member| !member.is_rgroups()) {
+                let name = self.shared().label(member);
+                let why = format!("it has headers, which the JGroups member {name} cannot read");
+                return Err(SendError::Encode { why });
+            }
         }
-        Ok((message.into_sent()?, (queue, cost)))
+        message.into_sent()
     }
 
-    /// Sends a wire message, which is charged `cost` bytes in `queue`.
+    /// Sends a message on `route`, waiting for flow control until `deadline` at most.
     pub(crate) async fn send_wire(
         &self,
-        mut message: rgroups_core::wire::Message,
-        (queue, cost): (QueueId, u64),
+        mut message: wire::Message,
+        route: &Route,
+        deadline: Option<Time>,
     ) -> Result<(), SendError> {
         let commands = &self.shared().commands;
-        // The fast path returns `Ok` without waiting for the stack's reply. Skip it if the reply
-        // matters: the message needs acknowledgements or may be too large.
-        if !message.has(Flags::RSVP)
-            && framed_payload_len(&message) <= self.shared().size_limits.of(queue)
-        {
-            match commands.attempt((queue, cost), message, false) {
-                Attempt::Admitted => return Ok(()),
-                Attempt::Closed => return Err(SendError::Closed),
-                // Not admitted yet. Submit the message below as an operation that waits in its send
-                // queue, so that later sends cannot overtake it.
-                Attempt::Congested(m) | Attempt::NoCredit(m, _) => message = m,
+        let charge @ (queue, cost) = self.check_destination(&message)?;
+        // Without an operation, the stack cannot report acknowledgements, or refuse a large message.
+        let is_one_way = !message.has(Flags::RSVP)
+            && framed_payload_len(&message) <= self.shared().size_limits.of(queue);
+        let mut effort = Effort::Send;
+        let mut skips_gate = queue == QueueId::Free;
+        loop {
+            if is_one_way {
+                match commands.attempt(charge, message, route, effort) {
+                    Attempt::Admitted => return Ok(()),
+                    Attempt::Closed => return Err(SendError::Closed),
+                    Attempt::Blocked(unsent, _) => message = unsent,
+                }
             }
-        }
-        let op = commands.next_op();
-        let send = send::SendRequest { op: Some(op), ..message.into() };
-        match commands.call(op, Command::Send(send), None, Some((queue, cost))).await {
-            OpResult::Refused(r) => Err(refusal(r)),
-            OpResult::Synced(o) => {
-                let by: Vec<Address> =
-                    [o.missing, o.failed, o.left].into_iter().flatten().map(Address).collect();
-                if by.is_empty() { Ok(()) } else { Err(SendError::Unacknowledged { by }) }
+            // The operation waits in its send queue, so that later sends cannot overtake it.
+            let op = commands.next_op();
+            let dest = dest_of(&message).map(|to| to.0);
+            let path = Path {
+                route: route.clone(),
+                dest,
+                others: Vec::new(),
+                cost,
+                is_one_way,
+                skips_gate,
+            };
+            let send = send::SendRequest { op: Some(op), deadline, ..message.clone().into() };
+            match commands.call(op, Command::Send(send), deadline, Some(charge), Some(path)).await {
+                OpResult::Sent => return Ok(()),
+                OpResult::Refused(why) => return Err(refusal(why)),
+                OpResult::Synced(outcome) => {
+                    return SyncOutcome::from(outcome).require_all().map(drop);
+                }
+                OpResult::Service(verdict) => match verdict.take() {
+                    Some(Verdict::UseReserve) => effort = Effort::Reserve,
+                    Some(Verdict::Deadlock(cycle)) => return Err(SendError::Deadlock { cycle }),
+                    Some(Verdict::SkipGate) | None => skips_gate = true,
+                },
             }
-            _ => Ok(()),
         }
     }
 
-    /// Returns the destination of a `NO_FC` message if it is not in the view. Such a message is
-    /// admitted without a reply from the stack, so a refusal would otherwise go unnoticed.
-    fn non_member(&self, queue: QueueId, message: &Message) -> Option<Address> {
-        let to = message.dest().filter(|_| queue == QueueId::Free)?;
-        (self.is_open() && !self.view().contains(to)).then_some(to)
+    /// Returns the charge of a message. One without flow control is admitted without a reply from the
+    /// stack, so its destination is checked here.
+    fn check_destination(&self, message: &wire::Message) -> Result<Charge, SendError> {
+        let charge = charge_of(message);
+        if let (QueueId::Free, Some(to)) = (charge.0, dest_of(message))
+            && self.is_open()
+            && !self.shared().installed_view().contains(to)
+        {
+            return Err(SendError::NotMember(to));
+        }
+        Ok(charge)
     }
 
     /// Sends a message if that is possible without waiting.
@@ -126,30 +165,34 @@ impl Channel {
     /// Returns [`TrySendError::NoCredits`], with the message and the limiting member, if the send
     /// would have to wait. Returns [`TrySendError::Other`] if the message is refused.
     pub fn try_send(&self, message: Message) -> TrySend {
-        let (queue, cost) = queue_of(&message);
-        if let Some(non_member) = self.non_member(queue, &message) {
-            return Err(SendError::NotMember(non_member).into());
-        }
-        let original = message.clone();
-        let message = message.into_sent()?;
-        let (size, limit) =
-            (framed_payload_len(&message) as u64, self.shared().size_limits.of(queue) as u64);
+        self.try_send_wire(self.prepare(message.clone())?, &RAW, |blocked_on| {
+            TrySendError::NoCredits { blocked_on, message: Box::new(message) }
+        })
+    }
+
+    /// Sends a message on `route`, or returns the error `blocked` if it would have to wait.
+    pub(crate) fn try_send_wire<E: From<SendError>>(
+        &self,
+        message: wire::Message,
+        route: &Route,
+        blocked: impl FnOnce(Option<Address>) -> E,
+    ) -> Result<(), E> {
+        let shared = self.shared();
+        let charge = self.check_destination(&message)?;
+        let size = framed_payload_len(&message) as u64;
+        let limit = shared.size_limits.of(charge.0) as u64;
         if size > limit {
             return Err(SendError::TooLarge { size, limit }.into());
         }
-        match self.shared().commands.attempt((queue, cost), message, true) {
+        match shared.commands.attempt(charge, message, route, Effort::Try) {
             Attempt::Admitted => Ok(()),
             Attempt::Closed => Err(SendError::Closed.into()),
-            Attempt::NoCredit(_, blocked_on) => {
-                if let Some(to) = original.dest().filter(|to| !self.view().contains(*to)) {
-                    return Err(SendError::NotMember(to).into());
+            Attempt::Blocked(message, by) => match dest_of(&message) {
+                Some(to) if !shared.installed_view().contains(to) => {
+                    Err(SendError::NotMember(to).into())
                 }
-                Err(TrySendError::NoCredits { blocked_on, message: Box::new(original) })
-            }
-            Attempt::Congested(_) => Err(TrySendError::NoCredits {
-                blocked_on: Some(self.address()),
-                message: Box::new(original),
-            }),
+                _ => Err(blocked(by)),
+            },
         }
     }
 }

@@ -1,11 +1,13 @@
 //! Graceful shutdown: drains the application's work, releases its locks and leaves the group.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rgroups_core::Time;
 
 use super::Channel;
 use super::store::StoreService;
+use crate::coop;
 use crate::driver::command_queue::Request;
 use crate::driver::shared::{ChannelStatus, Shared};
 use crate::types::error::CloseError;
@@ -15,6 +17,9 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The most that [`Channel::shutdown`] reserves of its timeout for leaving the group.
 const LEAVE_RESERVE: Duration = Duration::from_secs(2);
+
+/// How long a shutdown waits for the one-way calls that were sent before their callers learned of it.
+const IN_FLIGHT_GRACE: Duration = Duration::from_millis(100);
 
 /// Starts the leave when it is dropped, so that a cancelled shutdown still ends the member.
 struct Leave<'a>(&'a Shared);
@@ -69,7 +74,14 @@ impl Channel {
         let shared = self.shared();
         let began = shared.clock.now();
         let leave = Leave(shared);
+        let takes_one_way_calls = shared.routes.one_way_calls.load(Ordering::Relaxed) > 0;
         shared.work.start_draining();
+        if takes_one_way_calls || shared.work.running() > 0 {
+            shared.commands.push(Request::AnnounceDrain);
+        }
+        if takes_one_way_calls {
+            shared.clock.sleep_until(began + IN_FLIGHT_GRACE.min(drain / 2)).await;
+        }
         let is_drained = shared.clock.timeout_at(began + drain, shared.work.idle()).await.is_some();
         let running = shared.work.running();
         drop(leave);
@@ -80,6 +92,7 @@ impl Channel {
             shared.commands.push(Request::Abort);
         }
         let status = ended().await;
+        coop::consume_budget().await;
         match shared.undelivered.get() {
             Some(error) => Err(error.clone()),
             None if !is_drained && running > 0 => Err(CloseError::Abandoned { running }),

@@ -1,6 +1,7 @@
 //! The channel's methods for fetching another member's state.
 
 use super::Channel;
+use crate::coop;
 use crate::{Address, State, StateError, StateReader};
 use std::time::Duration;
 
@@ -37,7 +38,10 @@ impl Channel {
         from: Option<Address>,
         timeout: Duration,
     ) -> Result<Option<State>, StateError> {
-        StateReader::request(self.shared(), from, timeout)?.read_to_end().await
+        coop::charge_error(StateReader::request(self.shared(), from, timeout))
+            .await?
+            .read_to_end()
+            .await
     }
 
     /// Like [`Channel::fetch_state`], but returns the state as a stream of chunks.

@@ -1,16 +1,20 @@
 //! Synchronous sends and flushes, which wait for acknowledgements (RSVP).
 
 use super::Channel;
-use super::send::queue_of;
+use super::send::{charge_of, dest_of};
 use crate::Flags;
+use crate::coop;
+use crate::driver::command_queue::Path;
 use crate::types::error::{SendError, refusal};
 use crate::{Address, Message};
 use bytes::Bytes;
+use rgroups_core::node::QueueId;
 use rgroups_core::stack::app;
 use rgroups_core::stack::app::SyncEnd as CoreEnd;
 use rgroups_core::types::message::receipt_request_header;
 use rgroups_core::types::send;
-use rgroups_core::wire::{Header, ProtId};
+use rgroups_core::wire::route::{RAW, Route};
+use rgroups_core::wire::{self, ProtId};
 use rgroups_core::{Command, OpResult, SendRefusal};
 use std::time::Duration;
 
@@ -46,7 +50,8 @@ impl Default for AckOptions {
 #[non_exhaustive]
 pub struct SyncOutcome {
     /// Members that acknowledged the message. An acknowledgement also confirms the earlier messages
-    /// that this member sent to them in the same stream (multicast or unicast).
+    /// that this member sent to them in the same stream (multicast or unicast). At
+    /// [`SyncLevel::OnDeliver`], these are the messages of the same topic, or the raw ones.
     pub acknowledged: Vec<Address>,
     /// The members in `acknowledged` that sent no RSVP acknowledgement, but count as acknowledged
     /// because a lower protocol confirmed that they received the message. These are JGroups members
@@ -62,9 +67,10 @@ pub struct SyncOutcome {
     /// unread. A flush also lists members that lack messages of a sender that was removed during
     /// it. Only at [`SyncLevel::OnDeliver`] and for a flush.
     pub failed: Vec<Address>,
-    /// Members that discard all messages because they are send-only: they have dropped their
-    /// [`Events`](crate::Events) or ignore messages. This is not a failure. Only at
-    /// [`SyncLevel::OnDeliver`] and for a flush.
+    /// Members that had no reader for the message: no subscription to its topic, or no
+    /// [`Events`](crate::Events) that returns raw messages. For a flush, members that have discarded
+    /// multicasts since the previous flush, and read none. This is neither an acknowledgement nor a
+    /// failure. Only at [`SyncLevel::OnDeliver`] and for a flush.
     pub not_subscribed: Vec<Address>,
     /// The reason why the wait ended.
     pub end: SyncEnd,
@@ -89,6 +95,27 @@ impl SyncOutcome {
     #[must_use]
     pub fn survivors_acknowledged(&self) -> bool {
         self.is_complete() && self.failed.is_empty()
+    }
+
+    /// Returns the outcome if it [is a success](Self::is_success).
+    ///
+    /// # Errors
+    /// Returns [`SendError::Unacknowledged`] with the members that are missing, failed or left, or
+    /// [`SendError::SlowMember`] if the message was not sent.
+    pub fn require_all(self) -> Result<Self, SendError> {
+        if self.left.is_empty() {
+            return self.require_survivors();
+        }
+        Err(SendError::Unacknowledged { by: [self.missing, self.failed, self.left].concat() })
+    }
+
+    /// Like [`require_all`](Self::require_all), but ignores members that left.
+    pub fn require_survivors(self) -> Result<Self, SendError> {
+        match self.end {
+            SyncEnd::Complete if self.failed.is_empty() => Ok(self),
+            SyncEnd::NotSent => Err(SendError::SlowMember { by: self.missing }),
+            _ => Err(SendError::Unacknowledged { by: [self.missing, self.failed].concat() }),
+        }
     }
 }
 
@@ -127,7 +154,8 @@ impl Channel {
         message: Message,
         sync: AckOptions,
     ) -> Result<SyncOutcome, SendError> {
-        self.send_synchronously(message, None, sync).await
+        let message = coop::charge_error(self.prepare(message)).await?;
+        self.send_synchronously(message, &RAW, sync).await
     }
 
     /// Waits until `to`, or every member if it is `None`, has the messages that this member has sent
@@ -163,7 +191,8 @@ impl Channel {
             };
             let timeout = deadline.map(|at| at.since(clock.now()));
             let sync = AckOptions { timeout, ..AckOptions::default() };
-            self.send_synchronously(message, Some(receipt_request_header()), sync)
+            let message = message.into_framed().with_header(ProtId::GMS, receipt_request_header());
+            self.send_synchronously(message, &RAW, sync)
         };
         let mut outcome = request().await?;
         let unconsumed: Vec<Address> =
@@ -190,34 +219,30 @@ impl Channel {
         Ok(outcome)
     }
 
-    /// Sends `message`, with a GMS header if one is given, and waits for its acknowledgements.
-    async fn send_synchronously(
+    /// Sends `message` on `route`, and waits for its acknowledgements.
+    pub(crate) async fn send_synchronously(
         &self,
-        message: Message,
-        gms_header: Option<Header>,
+        message: wire::Message,
+        route: &Route,
         sync: AckOptions,
     ) -> Result<SyncOutcome, SendError> {
         let _timer = self.shared().timings.start(crate::driver::timings::Timed::SyncSend);
         let commands = &self.shared().commands;
-        let (queue, cost) = queue_of(&message);
+        let (queue, cost) = charge_of(&message);
         let deadline = sync.timeout.map(|t| self.shared().clock.now() + t);
-        let mut message = message.into_sent()?;
-        if let Some(header) = gms_header {
-            message.headers.put(ProtId::GMS, header);
-        }
+        let subset: Option<Vec<_>> = sync.to.map(|to| to.into_iter().map(|a| a.0).collect());
+        let dest = dest_of(&message).map(|to| to.0);
+        let receivers = if dest.is_some() { Some(dest.as_slice()) } else { subset.as_deref() };
+        let path = Path::awaited(route.clone(), receivers, cost, queue == QueueId::Free);
         let op = commands.next_op();
         let send = send::SendRequest {
             op: Some(op),
             message,
             try_only: false,
             deadline,
-            sync: Some(send::AckOptions {
-                level: sync.level,
-                timeout: sync.timeout,
-                to: sync.to.map(|to| to.into_iter().map(|a| a.0).collect()),
-            }),
+            sync: Some(send::AckOptions { level: sync.level, timeout: sync.timeout, to: subset }),
         };
-        match commands.call(op, Command::Send(send), None, Some((queue, cost))).await {
+        match commands.call(op, Command::Send(send), deadline, Some((queue, cost)), path).await {
             OpResult::Synced(o) => Ok(o.into()),
             OpResult::Refused(SendRefusal::NotSent { by }) => Ok(SyncOutcome {
                 acknowledged: Vec::new(),
@@ -237,7 +262,9 @@ impl Channel {
     /// Waits until every member has consumed all multicasts that any member had sent when the flush
     /// began. A `timeout` of `None` waits indefinitely.
     ///
-    /// At this member, the messages only need to be queued in [`Events`](crate::Events). A flush
+    /// This includes topics, fork channels and RPCs to all members.
+    ///
+    /// At this member, raw messages only need to be queued in [`Events`](crate::Events). A flush
     /// does not block senders, and does not cover later multicasts or any unicasts. For a sender
     /// that left before the flush, it covers the multicasts that each member has received.
     ///
@@ -245,8 +272,8 @@ impl Channel {
     /// multicasts are covered as far as some other member had received them, and they are listed in
     /// `by_stability` once STABLE shows that they have all messages, or else in `missing`.
     ///
-    /// Do not call this from the task that reads events: two members that flush without reading
-    /// wait for each other.
+    /// Do not call this from a task that reads events or a subscription, or from the handler of a call
+    /// to all members: it would wait for itself, or for other members that do the same.
     ///
     /// # Errors
     /// Returns [`SendError::NoRsvp`] if the stack has no RSVP, and [`SendError::Closed`] if the
@@ -257,7 +284,7 @@ impl Channel {
     pub async fn flush(&self, timeout: Option<Duration>) -> Result<SyncOutcome, SendError> {
         let shared = self.shared();
         let (op, deadline) = (shared.commands.next_op(), timeout.map(|t| shared.clock.now() + t));
-        match shared.commands.call(op, Command::Flush { op, timeout }, deadline, None).await {
+        match shared.commands.call(op, Command::Flush { op, timeout }, deadline, None, None).await {
             OpResult::Synced(o) => Ok(o.into()),
             OpResult::Refused(r) => Err(refusal(r)),
             _ => Err(SendError::NoRsvp),

@@ -1,11 +1,11 @@
 //! A subscription to the installed view.
 
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use crate::driver::shared::Shared;
 use crate::watch::{Listener, stream};
-use crate::{View, ViewId};
+use crate::{Address, View, ViewId};
 
 /// A [`Stream`](futures_core::Stream) of views, created by
 /// [`Channel::views`](crate::Channel::views).
@@ -26,9 +26,15 @@ impl Views {
 
     /// Returns the current view and marks it as seen.
     pub fn latest(&mut self) -> View {
-        let view = self.shared.installed_view();
+        let view = self.shared.visible_view();
         self.seen = Some(view.id());
         view
+    }
+
+    /// Restricts the stream to the members that have this [role](crate::ChannelBuilder::role).
+    pub fn with_role(mut self, role: impl Into<String>) -> RoleViews {
+        self.seen = None;
+        RoleViews { views: self, role: role.into(), seen: None }
     }
 
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<View>> {
@@ -36,7 +42,7 @@ impl Views {
             if state.closed {
                 return Some(None);
             }
-            let view = state.view.as_ref().filter(|view| Some(view.id()) != self.seen)?;
+            let view = state.visible.as_ref().filter(|view| Some(view.id()) != self.seen)?;
             self.seen = Some(view.id());
             Some(Some(view.clone()))
         })
@@ -44,3 +50,37 @@ impl Views {
 }
 
 stream!([] Views => View);
+
+/// A [`Stream`](futures_core::Stream) of the members of one role, created by [`Views::with_role`].
+///
+/// It yields the current members in view order, even if there are none, and then each change of that
+/// list. Otherwise it behaves like [`Views`].
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct RoleViews {
+    views: Views,
+    role: String,
+    seen: Option<Vec<Address>>,
+}
+
+impl RoleViews {
+    /// Returns the current members of the role and marks them as seen.
+    pub fn latest(&mut self) -> Vec<Address> {
+        let members = self.views.latest().with_role(&self.role);
+        self.seen = Some(members.clone());
+        members
+    }
+
+    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Vec<Address>>> {
+        while let Some(view) = ready!(self.views.poll_item(cx)) {
+            let members = view.with_role(&self.role);
+            if self.seen.as_ref() != Some(&members) {
+                self.seen = Some(members.clone());
+                return Poll::Ready(Some(members));
+            }
+        }
+        Poll::Ready(None)
+    }
+}
+
+stream!([] RoleViews => Vec<Address>);

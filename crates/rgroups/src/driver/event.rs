@@ -7,6 +7,8 @@ use crate::{Address, Message, StateResponder, View, ViewId};
 /// A message is always delivered in a view that contains its sender. That need not be the view in
 /// which it was sent: members install a view at different times, so it can be an earlier or a later
 /// one. With view synchrony, all members deliver a reliable multicast in the same view.
+///
+/// An [administrative](crate::ChannelBuilder::administrative) sender is omitted from that view.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Event {

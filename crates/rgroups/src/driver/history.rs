@@ -40,6 +40,13 @@ impl History {
         is_new
     }
 
+    /// Returns the members that `next` removes although they have not asked to leave.
+    pub(super) fn lost_in(&self, next: &View) -> Vec<Address> {
+        let mut lost = self.view.as_ref().map(|view| view.diff(next).left).unwrap_or_default();
+        lost.retain(|member| !matches!(self.announced.get(member), Some((Removal::Left, _))));
+        lost
+    }
+
     pub(super) fn install(&mut self, now: Time, unix_ms: u64, local: Address, view: &View) {
         self.announced.retain(|_, (_, at)| now.since(*at) < REASON_LIFETIME);
         let (mut joined, left) = match self.view.replace(view.clone()).map(|old| old.diff(view)) {

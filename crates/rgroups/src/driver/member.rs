@@ -2,28 +2,28 @@
 //! [node](rgroups_core::node::Node) and the application.
 //!
 //! Requests of the application arrive through the [command queue](super::command_queue), and events
-//! return through the [event queue](super::event_queue).
+//! return through the [delivery path](super::delivery).
 
+use super::backpressure::Backpressure;
 use super::blocked_warnings::BlockedWarnings;
 use super::budget::Budget;
 use super::command_queue::Request;
-use super::pending::Pending;
+use super::pending::{Open, Pending};
 use super::providers::Providers;
 use super::report;
 use super::reporter::{Reporter, omit_redundant_history};
 use super::socket_errors::SocketErrors;
-use super::stalled_reader::StalledReader;
-use super::subscriptions::Subscriptions;
 use super::timer_deferral::TimerDeferral;
 use super::transfers::StateTransfers;
 use super::warnings::Warnings;
 use crate::ConnectError;
-use crate::driver::event_queue::Item;
+use crate::driver::delivery::{Item, Router, Routes};
 use crate::driver::shared::{Blocked, ChannelStatus, Shared};
 use crate::driver::state::StateResponder;
 use crate::log::log;
 use crate::net::Net;
 use crate::net::faults::Faults;
+use crate::types::gap::Gap;
 use crate::types::stats::Stats;
 use crate::{Address, Event, Evicted, MemberReport, View};
 use rgroups_core::node::{Node, QueueId, RawEvent, RawOp};
@@ -33,11 +33,13 @@ use rgroups_core::protocols::gms::Departing;
 use rgroups_core::protocols::observer::{MAX_REPORT, ReportRequested, SendReport};
 use rgroups_core::stack::app::Backlog;
 use rgroups_core::types::send;
+use rgroups_core::wire::route::Route;
 use rgroups_core::{
-    AppEvent, Command, Consumed, MessageBatch, Notice, OpId, OpResult, Operation, ServiceRequest,
+    AppEvent, Command, MessageBatch, Notice, OpId, OpResult, Operation, Query, ServiceRequest,
     Time, Uuid,
 };
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -111,7 +113,6 @@ pub(crate) struct Member {
     node: Node,
     net: Net,
     shared: Arc<Shared>,
-    discard_own: bool,
     providers: Providers,
     budget: Budget,
     /// Reports the outcome of the join to the connecting caller.
@@ -122,11 +123,8 @@ pub(crate) struct Member {
     received: Vec<RawEvent>,
     /// Sends of this turn that are submitted to the stack as one batch.
     sends: Vec<send::SendRequest>,
-    /// Events of this turn, added to the application's event queue at its end.
-    items: Vec<Item>,
-    /// Messages that the driver discarded without passing them to the application. They are
-    /// reported to the stack as consumed, so that their credit is returned.
-    released: Vec<Consumed>,
+    router: Router,
+    backpressure: Backpressure,
     /// The send queues whose window may have changed, and is therefore published to the channel's
     /// handles after this turn. `max` caches the maximum credit of each queue.
     dirty_queues: Vec<QueueId>,
@@ -154,7 +152,7 @@ pub(crate) struct Member {
     transfers: StateTransfers,
     /// When the periodic checks are due next.
     next_check: Time,
-    stalled_reader: StalledReader,
+
     last_turn: TurnSummary,
     /// The requests and the window updates of this turn.
     requests: Vec<Request>,
@@ -175,8 +173,9 @@ impl Member {
             warnings: Warnings::new(node.stack().group().wire),
             node,
             net,
+            router: Router::new(Arc::clone(&shared), discard_own),
+            backpressure: Backpressure::new(Arc::clone(&shared)),
             shared,
-            discard_own,
             providers,
             budget,
             join: Some(join),
@@ -184,8 +183,7 @@ impl Member {
             pending: Pending::default(),
             received: Vec::new(),
             sends: Vec::new(),
-            items: Vec::new(),
-            released: Vec::new(),
+
             dirty_queues: Vec::new(),
             max: BTreeMap::new(),
             grants_published: None,
@@ -201,7 +199,7 @@ impl Member {
             work_remaining: false,
             transfers: StateTransfers::default(),
             next_check: Time::ZERO,
-            stalled_reader: StalledReader::default(),
+
             last_turn: TurnSummary::default(),
             requests: Vec::new(),
             updates: Vec::new(),
@@ -286,8 +284,9 @@ impl Member {
         }
         let sockets =
             self.net.deadline().map(|at| self.now() + at.saturating_duration_since(Instant::now()));
+        let waits = self.backpressure.deadline(&self.pending);
         Some(
-            [self.node.poll_deadline(), self.net.challenge_deadline(), sockets, phase_ends]
+            [self.node.poll_deadline(), self.net.challenge_deadline(), sockets, phase_ends, waits]
                 .into_iter()
                 .flatten()
                 .min(),
@@ -302,9 +301,43 @@ impl Member {
         // Reading the wall clock first can only err towards the past, which tokens tolerate.
         let wall_clock = shared.clock.wall_clock();
         self.node.stack_mut().set_wall_clock(shared.clock.now(), wall_clock);
-        self.stalled_reader
-            .check(shared, now, shared.events.progress(), || "its events".to_owned());
-        Subscriptions::check_readers(shared, now);
+        Routes::check(shared, now);
+        shared.commands.with_gate(|gate| gate.windows.repeat_probes());
+        self.backpressure.repeat_status(now, &mut self.node);
+    }
+
+    /// Handles the route control messages of this turn.
+    #[inline(never)]
+    fn receive_controls(&mut self, now: Time) {
+        for (from, control) in self.router.controls.drain(..) {
+            if self.node.stack().group().is_member(from) {
+                self.backpressure.receive(now, from, control);
+            }
+        }
+    }
+
+    /// Tells the stack, once, that named routes are in use.
+    fn note_routes(&mut self, now: Time) {
+        if !self.node.stack().group().uses_routes {
+            self.node.submit(now, Command::UsesRoutes);
+        }
+    }
+
+    /// Reports a send that has waited since `since`, for its route or else for credit.
+    #[cold]
+    fn blocked(&mut self, now: Time, by: Vec<Uuid>, route: Option<&Route>, since: Time) {
+        let by: Vec<Address> = by.into_iter().map(Address).collect();
+        if let Some(suppressed) = self.blocked_warnings.record(now, &by) {
+            report::blocked(&self.shared, &self.node, &by, route, now.since(since), suppressed);
+        }
+        let since = Instant::now() - now.since(since);
+        *self.shared.blocked.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(Blocked { by, since });
+        self.is_blocked = true;
+    }
+
+    fn has_waiting_sends(&self) -> bool {
+        self.pending.has_sends() || self.shared.commands.has_parked()
     }
 
     /// Runs one turn, which does a bounded amount of work.
@@ -346,9 +379,18 @@ impl Member {
         }
         self.requests = requests;
         self.submit_sends(now);
-        if !self.released.is_empty() {
-            self.node.stack_mut().submit_consumed(now, &self.released);
-            self.released.clear();
+        if !self.router.released.is_empty() {
+            self.node.stack_mut().submit_consumed(now, &self.router.released);
+            self.router.released.clear();
+        }
+        if self.router.has_named_routes() {
+            self.note_routes(now);
+            self.backpressure.send_reports(now, &mut self.node);
+        }
+        if self.backpressure.is_due(now, &self.pending) {
+            for send in self.backpressure.check(now, &mut self.node, &mut self.pending) {
+                self.blocked(now, send.by, Some(&send.route), send.since);
+            }
         }
         self.node.advance(now, self.timer_deferral.should_defer(now, input_left));
         self.node.end_turn(now);
@@ -357,6 +399,9 @@ impl Member {
 
         while let Some(ev) = self.node.poll_app() {
             self.handle_event(now, ev);
+        }
+        if !self.router.controls.is_empty() {
+            self.receive_controls(now);
         }
         if self.names_missing {
             self.publish_names();
@@ -370,14 +415,14 @@ impl Member {
             self.socket_errors.record(error, now, self.net.local_addr(), &self.shared);
         }
         woken_tasks += self.pending.reply(&self.shared.commands.replies);
-        if !self.items.is_empty() {
-            self.released.extend(self.shared.events.push(self.items.drain(..)));
+        if !self.router.events.is_empty() {
+            self.shared.routes.events.push(self.router.events.drain(..));
         }
         // Complete state fetches after queueing the events, so that the caller's event stream
         // already skips the multicasts that the state includes.
         self.transfers.reply();
         self.update_stats(now);
-        self.work_remaining = left > 0 || !self.released.is_empty();
+        self.work_remaining = left > 0 || !self.router.released.is_empty();
         let volume = self.volume() - volume;
         self.last_turn = TurnSummary { at: now, had_input, took_requests, woken_tasks, volume };
         self.advance_phase(now);
@@ -419,14 +464,29 @@ impl Member {
                 self.submit_sends(now);
                 return self.node.submit_batch(now, batch);
             }
-            Request::Operation { op, mut command, deadline, charge, reply } => {
-                self.pending.open(op, charge.map(|(queue, _)| queue), reply);
+            Request::Operation { op, mut command, deadline, charge, waiter, reply } => {
+                let queue = charge.map(|(queue, _)| queue);
+                self.pending.open(op, Open { reply, queue, waiter, since: now, verdict: None });
+                self.backpressure.note_change(now);
                 if let Command::Operation(Operation { timeout, .. })
-                | Command::Flush { timeout, .. } = &mut command
+                | Command::Flush { timeout, .. }
+                | Command::Send(send::SendRequest {
+                    sync: Some(send::AckOptions { timeout, .. }),
+                    ..
+                }) = &mut command
                 {
                     *timeout = deadline.map(|at| at.since(now));
                 }
                 command
+            }
+            Request::AnnounceDrain => return self.backpressure.announce_drain(now, &mut self.node),
+            Request::GateChanged => return self.backpressure.note_change(now),
+            Request::Probe(dest, probe) => {
+                self.note_routes(now);
+                return self.sends.push(self.backpressure.probe(now, dest, probe));
+            }
+            Request::Consumed(consumed) if self.backpressure.withholds(&self.node, &consumed) => {
+                return;
             }
             Request::Command(Command::Disconnect) => {
                 let Phase::Running = self.phase else { return };
@@ -489,8 +549,8 @@ impl Member {
     #[inline]
     fn handle_event(&mut self, now: Time, ev: AppEvent) {
         match ev {
-            AppEvent::Deliver(batch) => self.deliver(batch),
-            AppEvent::Resolved { op, result } => self.resolve(op, result),
+            AppEvent::Deliver(batch) => self.router.deliver(batch, &mut self.stats),
+            AppEvent::Resolved { op, result } => self.resolve(now, op, result),
             AppEvent::Notice(notice) => self.handle_notice(now, notice),
             other => self.handle_rare_event(now, other),
         }
@@ -544,28 +604,28 @@ impl Member {
             AppEvent::MayHaveNoRsvp { member } => {
                 report::may_have_no_rsvp(&self.shared, Address(member));
             }
-            AppEvent::Blocked { by, since, .. } => {
-                let by: Vec<Address> = by.into_iter().map(Address).collect();
-                if let Some(suppressed) = self.blocked_warnings.record(now, &by) {
-                    report::blocked(&self.shared, &self.node, &by, now.since(since), suppressed);
-                }
-                let since = Instant::now() - now.since(since);
-                *self.shared.blocked.lock().unwrap_or_else(PoisonError::into_inner) =
-                    Some(Blocked { by, since });
-                self.is_blocked = true;
+            AppEvent::Blocked { by, since, .. } => self.blocked(now, by, None, since),
+            AppEvent::Dropped { from } => {
+                self.shared.routes.report_gap(&Gap::Dropped { from: Address(from) })
             }
             AppEvent::Rejoining { reason } => {
                 self.reporter.is_rejoining = true;
+                self.shared.routes.report_gap(&Gap::Separated);
                 log!(warn, self.shared; "excluded from the group, rejoining: {reason}");
                 self.emit(Event::Rejoining { reason: reason.to_string() });
             }
             AppEvent::FlushIncomplete { of } => {
                 let of: Vec<Address> = of.into_iter().map(Address).collect();
                 report::flush_incomplete(&self.shared, &of);
+                self.report_lost(&of);
                 self.emit(Event::FlushIncomplete { of });
             }
             AppEvent::NotSynchronous { view } => {
                 report::not_synchronous(&self.shared, view);
+                // Ordered messages can be lost in such a view change.
+                if self.node.stack().ask(|reply| Query::Sequencer(reply)).is_some() {
+                    self.shared.routes.report_gap(&Gap::Separated);
+                }
                 self.emit(Event::NotSynchronous { view: view.into() });
             }
             AppEvent::MissingFromState { from, count } => {
@@ -576,7 +636,9 @@ impl Member {
                 report::suspected(&self.shared, &s);
                 self.reporter.suspected(now, &s);
                 let (member, by) = (Address(s.member), Address(s.by));
-                self.emit(Event::Suspected { member, by, reason: s.why.to_string() });
+                if rgroups_core::types::capabilities::is_visible_to(s.member, self.shared.local.0) {
+                    self.emit(Event::Suspected { member, by, reason: s.why.to_string() });
+                }
             }
             AppEvent::Network(notice) => report::network(&self.shared, notice),
             AppEvent::UnstableEvicted { of } => report::unstable_evicted(&self.shared, Address(of)),
@@ -584,7 +646,7 @@ impl Member {
                 let responder = StateResponder::new(Arc::clone(&self.shared), request, by);
                 let services = self.shared.services.all();
                 let unclaimed = services.iter().try_fold(responder, |r, s| s.provide_state(r));
-                self.items.extend(unclaimed.map(|r| Item::Event(Event::StateRequested(r))));
+                self.router.events.extend(unclaimed.map(|r| Item::Event(Event::StateRequested(r))));
             }
             ev @ (AppEvent::StateBegins { .. }
             | AppEvent::StatePart { .. }
@@ -600,7 +662,7 @@ impl Member {
                         .iter()
                         .for_each(|s| s.install_state(&self.shared, state));
                 }
-                self.items.extend(item);
+                self.router.events.extend(item);
             }
         }
     }
@@ -653,6 +715,11 @@ impl Member {
     #[cold]
     fn install(&mut self, now: Time, v: &rgroups_core::View) {
         let view = View::from_core(v);
+        let is_rejoin = self.reporter.is_rejoining;
+        self.report_lost(&self.reporter.history.lost_in(&view));
+        if view.is_merge() {
+            self.shared.routes.report_gap(&Gap::Separated);
+        }
         self.reporter.install(&self.shared, now, &view);
         self.publish_names();
         self.stats.views += 1;
@@ -660,11 +727,22 @@ impl Member {
         log!(info, self.shared; "view {}", self.shared.describe(&view));
         self.budget.check(&self.shared, &self.node);
         self.shared.commands.install(v);
+        self.backpressure.install(now, v);
         self.max.clear();
         self.dirty_queues.push(QueueId::Multicast);
 
-        self.shared.view.modify(|w| w.view = Some(view.clone()));
-        self.emit(Event::View(view));
+        let visible = self.shared.view.modify(|w| w.install(&view, self.shared.local, is_rejoin));
+        let has_jgroups_member = view.members().iter().any(|member| !member.is_rgroups());
+        self.shared.has_jgroups_member.store(has_jgroups_member, Ordering::Relaxed);
+        if let Some(view) = visible {
+            self.emit(Event::View(view));
+        }
+    }
+
+    fn report_lost(&self, members: &[Address]) {
+        for &member in members {
+            self.shared.routes.report_gap(&Gap::MemberLost { member });
+        }
     }
 
     /// Logs rate-limited warnings about foreign traffic.
@@ -679,27 +757,15 @@ impl Member {
     }
 
     fn emit(&mut self, event: Event) {
-        self.items.push(Item::Event(event));
+        self.router.events.push(Item::Event(event));
     }
 
-    fn deliver(&mut self, mut batch: MessageBatch) {
-        if let MessageBatch::List(list) = &mut batch
-            && list.messages.iter().any(|m| rgroups_core::types::message::fork_of(m).is_some())
-        {
-            Subscriptions::route(&self.shared, list, &mut self.released);
-            if batch.is_empty() {
-                return;
-            }
+    fn resolve(&mut self, now: Time, op: OpId, result: OpResult) {
+        // Nobody awaits a probe.
+        if !self.pending.contains(op) {
+            return;
         }
-        if self.discard_own && batch.is_multicast() && batch.sender() == self.shared.local.0 {
-            return self.released.extend(batch.consumed());
-        }
-        self.stats.msgs_received += batch.len() as u64;
-        self.stats.payload_received += batch.payload_bytes();
-        self.items.push(Item::Messages(batch));
-    }
-
-    fn resolve(&mut self, op: OpId, result: OpResult) {
+        self.backpressure.note_change(now);
         self.stats.msgs_sent += u64::from(matches!(result, OpResult::Sent | OpResult::Synced(_)));
         self.pending.resolve(op, result);
     }
@@ -738,7 +804,7 @@ impl Member {
         if !self.dirty_queues.is_empty() || self.pending.has_completed() {
             self.publish_windows();
         }
-        if !self.pending.has_sends() && std::mem::take(&mut self.is_blocked) {
+        if !self.has_waiting_sends() && std::mem::take(&mut self.is_blocked) {
             *self.shared.blocked.lock().unwrap_or_else(PoisonError::into_inner) = None;
         }
     }
@@ -781,7 +847,7 @@ impl Member {
     }
 
     fn update_stats(&mut self, now: Time) {
-        match (!self.pending.has_sends(), self.waiting_since) {
+        match (!self.has_waiting_sends(), self.waiting_since) {
             (false, None) => self.waiting_since = Some(now),
             (unblocked, Some(since)) => {
                 self.stats.blocked_on_credits += now.since(since);
@@ -843,14 +909,15 @@ impl Member {
         self.providers = Providers::default();
         self.shared.commands.shut();
         self.pending = Pending::default();
+        self.shared.work.start_draining();
+        self.shared.routes.close();
         self.shared.services.close();
         self.transfers.close();
         self.shared.stop_listening();
         self.join = None;
-        self.shared.events.end();
+
         self.shared.view.modify(|w| w.closed = true);
-        self.shared.subscriptions.close();
-        self.shared.work.start_draining();
+
         log!(debug, self.shared; "member ended: {how:?}");
         // Flush the log first, because the process may exit as soon as the application learns that
         // the member has ended.
@@ -863,7 +930,7 @@ impl Member {
 fn may_multicast(request: &Request) -> bool {
     match request {
         Request::Messages(_, (queue, _)) => !matches!(queue, QueueId::Unicast(_)),
-        Request::Consumed(_) => false,
+        Request::Consumed(_) | Request::GateChanged => false,
         // An RPC response is a unicast.
         Request::Command(Command::Operation(o)) => {
             o.service != rgroups_core::services::rpc::SERVICE

@@ -4,11 +4,12 @@
 //! turns is left to a driver: [`thread`] blocks on a thread of its own, which can [lend](lender)
 //! the member to a tokio runtime, and [`Pump`](crate::Pump) lets the caller wait.
 
+mod backpressure;
 mod blocked_warnings;
 mod budget;
 pub(crate) mod command_queue;
+pub(crate) mod delivery;
 mod event;
-pub(crate) mod event_queue;
 mod history;
 mod lender;
 mod member;
@@ -21,11 +22,10 @@ mod service;
 pub(crate) mod shared;
 pub(crate) mod size_limits;
 mod socket_errors;
-mod stalled_reader;
 pub(crate) mod state;
-pub(crate) mod subscriptions;
 #[cfg(unix)]
 pub(crate) mod task;
+pub(crate) mod task_id;
 pub(crate) mod thread;
 mod timer_deferral;
 pub(crate) mod timings;

@@ -3,18 +3,28 @@
 //! A [send window](rgroups_core::node::SendWindows) stays closed while sends of its queue are
 //! pending, so completed sends are counted per queue.
 
-use super::command_queue::{Replies, Reply};
+use super::command_queue::{Replies, Reply, Verdict, Waiter};
 use rgroups_core::node::QueueId;
 use rgroups_core::types::small_map::SmallMap;
-use rgroups_core::{OpId, OpResult};
+use rgroups_core::{OpId, OpResult, SendRefusal, Time};
 use tokio::sync::oneshot;
+
+/// An operation that the stack has not completed.
+#[derive(Debug)]
+pub(super) struct Open {
+    pub(super) reply: oneshot::Sender<OpResult>,
+    /// The flow control queue of a send.
+    pub(super) queue: Option<QueueId>,
+    pub(super) waiter: Waiter,
+    pub(super) since: Time,
+    /// Replaces the result once the driver has withdrawn the send.
+    pub(super) verdict: Option<Verdict>,
+}
 
 /// The pending operations of one member, of all kinds.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
-    /// The reply channel of each pending operation. A send also records the flow control queue that
-    /// it uses.
-    open: SmallMap<OpId, (oneshot::Sender<OpResult>, Option<QueueId>)>,
+    open: SmallMap<OpId, Open>,
     /// The number of sends in `open`.
     sends: usize,
     /// Results that have not been passed to their callers yet.
@@ -24,19 +34,36 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    pub(super) fn open(
-        &mut self,
-        op: OpId,
-        queue: Option<QueueId>,
-        reply: oneshot::Sender<OpResult>,
-    ) {
-        self.sends += usize::from(queue.is_some());
-        self.open.insert(op, (reply, queue));
+    pub(super) fn open(&mut self, op: OpId, open: Open) {
+        self.sends += usize::from(open.queue.is_some());
+        self.open.insert(op, open);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    pub(super) fn contains(&self, op: OpId) -> bool {
+        self.open.contains_key(&op)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&OpId, &Open)> {
+        self.open.iter()
+    }
+
+    /// Sets [`Open::verdict`]. Returns false if the operation has ended.
+    pub(super) fn set_verdict(&mut self, op: OpId, verdict: Verdict) -> bool {
+        let Some(open) = self.open.get_mut(&op) else { return false };
+        open.verdict = Some(verdict);
+        true
     }
 
     /// Stores a result for [`Pending::reply`].
-    pub(super) fn resolve(&mut self, op: OpId, result: OpResult) {
-        let Some((reply, queue)) = self.open.remove(&op) else { return };
+    pub(super) fn resolve(&mut self, op: OpId, mut result: OpResult) {
+        let Some(Open { reply, queue, verdict, .. }) = self.open.remove(&op) else { return };
+        if let (Some(verdict), OpResult::Refused(SendRefusal::Withdrawn)) = (verdict, &result) {
+            result = verdict.into();
+        }
         if let Some(queue) = queue {
             self.sends -= 1;
             let earlier = self.take_completed(queue);

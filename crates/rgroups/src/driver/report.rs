@@ -11,10 +11,12 @@ use rgroups_core::Rejection;
 use rgroups_core::node::Node;
 use rgroups_core::stack::query::CreditAccount;
 use rgroups_core::types::{capabilities, foreign_traffic};
+use rgroups_core::wire::route::{Route, RouteKind};
 use rgroups_core::{
     DropReason, Pool, Query, Time, {self as core},
 };
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Collects the counters and state of all protocols.
@@ -28,7 +30,10 @@ pub(crate) fn inspect(node: &Node, shared: &Shared, now: Time) -> Inspection {
         from: h.from,
     };
     let mut counters = Vec::new();
-    node.inspect(&mut |layer, name, value| {
+    node.inspect(&mut |layer, name, mut value| {
+        if (layer, name) == ("RPC", "requests") {
+            value += shared.routes.one_way_calls.load(Ordering::Relaxed);
+        }
         counters.push((layer.to_owned(), name.to_owned(), value));
     });
     let mut add = |layer: &str, name: &str, value| {
@@ -144,6 +149,7 @@ pub(crate) fn blocked(
     shared: &Shared,
     node: &Node,
     by: &[Address],
+    route: Option<&Route>,
     since: Duration,
     (suppressed, within): (u64, Duration),
 ) {
@@ -152,12 +158,26 @@ pub(crate) fn blocked(
         0 => String::new(),
         n => format!(" ({n} similar in the last {} s)", within.as_secs()),
     };
+    if let Some(route) = route {
+        log!(warn, shared, code = "RG0410";
+            "send blocked for {seconds:.1} s waiting for {} to read {route}. Other routes are not \
+             blocked. Speed up the reader, drop it, or raise max_credits{suffix}",
+            shared.labels(by)
+        );
+        return;
+    }
     if by.contains(&shared.local) {
-        let why = match shared.events.gauges().2 {
-            0 => "it has no unread events, but is holding messages until a view change, merge or \
+        let largest = shared.routes.backlogged().into_iter().max_by_key(|inbox| inbox.unconsumed());
+        let why = match largest.map(|inbox| (inbox.unconsumed(), inbox)) {
+            None => {
+                "it has no unread events, but is holding messages until a view change, merge or \
                   state transfer completes"
-                .to_owned(),
-            unread => format!(
+                    .to_owned()
+            }
+            Some((unread, inbox)) if !inbox.route.is(RouteKind::Raw) => {
+                format!("it is not reading {} ({unread} bytes unread)", inbox.describe())
+            }
+            Some((unread, _)) => format!(
                 "its Events stream is not being polled ({unread} bytes unread). Poll it, or drop \
                  it if the events are not needed"
             ),

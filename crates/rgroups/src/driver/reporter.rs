@@ -19,7 +19,7 @@ const FULL_HISTORY_MEMBERS: usize = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Reporter {
-    history: History,
+    pub(super) history: History,
     suspicions: u64,
     /// Whether the member was excluded and has not installed a view since.
     pub(super) is_rejoining: bool,

@@ -104,7 +104,8 @@ impl Clock {
                     tokio::time::sleep(at.since(self.now()).min(MAX_SLEEP))
                 }
             };
-            sleep.await;
+            // A deadline must also fire in a task that has exhausted its budget.
+            tokio::task::coop::unconstrained(sleep).await;
         }
     }
 

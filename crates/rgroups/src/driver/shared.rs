@@ -2,10 +2,9 @@
 
 use super::Services;
 use super::runtime::{Clock, Spawner};
-use super::subscriptions::Subscriptions;
 use super::work::Work;
 use crate::driver::command_queue::CommandQueue;
-use crate::driver::event_queue::EventQueue;
+use crate::driver::delivery::{InboxLimits, Routes};
 use crate::driver::size_limits::SizeLimits;
 use crate::driver::state::{Acceptor, StateDigest, TransferMode};
 use crate::types::error::CloseError;
@@ -17,7 +16,7 @@ use rgroups_core::node::QueueId;
 use rgroups_core::types::state_contents::Contents;
 use std::collections::HashMap;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
@@ -35,10 +34,42 @@ pub(crate) enum ChannelStatus {
 /// The value published to view watchers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ViewState {
-    /// `None` before the first view.
+    /// The installed view, with all members. `None` before the first view.
     pub(crate) view: Option<View>,
+    /// The last view that was reported to the application.
+    pub(crate) visible: Option<View>,
+    /// The members that were not in the largest subgroup of the last merge.
+    pub(crate) merged_minority: Vec<Address>,
     /// Whether the channel has ended.
     pub(crate) closed: bool,
+}
+
+impl ViewState {
+    /// Records `view`. Returns the view to report to the application of `local`, or `None` if the
+    /// change concerns only members that are hidden from it.
+    pub(crate) fn install(&mut self, view: &View, local: Address, is_rejoin: bool) -> Option<View> {
+        let previous = self.view.replace(view.clone());
+        if let Some(largest) = view.subgroups().iter().max_by_key(|group| group.members().len()) {
+            self.merged_minority = view.members().to_vec();
+            self.merged_minority.retain(|member| !largest.contains(*member));
+        }
+        let hides_members = !local.is_administrative()
+            && previous.iter().chain([view]).any(View::has_administrative_members);
+        if !hides_members {
+            self.visible = Some(view.clone());
+            return self.visible.clone();
+        }
+        let next = view.without_administrative_members()?;
+        let has_same_members = self
+            .visible
+            .as_ref()
+            .is_some_and(|last| last.diff(&next) == crate::ViewDiff::default());
+        if has_same_members && !next.is_merge() && !is_rejoin {
+            return None;
+        }
+        self.visible = Some(next);
+        self.visible.clone()
+    }
 }
 
 /// The state shared by all handles and the driver.
@@ -49,11 +80,9 @@ pub(crate) struct Shared {
     pub(crate) cluster: String,
     pub(crate) clock: Clock,
     pub(crate) commands: CommandQueue,
-    pub(crate) events: EventQueue,
+    pub(crate) routes: Routes,
     pub(crate) size_limits: SizeLimits,
-    /// The event reader reports consumed messages to the stack, which returns their credit, once
-    /// they total this many bytes or no events are left.
-    pub(crate) consumed_report_threshold: u64,
+    pub(crate) inbox_limits: InboxLimits,
     /// A description of where discovery searches for members, for the log.
     pub(crate) discovery_targets: String,
     pub(crate) view: Watch<ViewState>,
@@ -73,7 +102,10 @@ pub(crate) struct Shared {
     pub(crate) transfer_mode: TransferMode,
     pub(crate) acceptor: Mutex<ListenerState>,
     pub(crate) services: Services,
-    pub(crate) subscriptions: Subscriptions,
+    /// Whether the stack has FORK.
+    pub(crate) has_fork: bool,
+    /// Whether the view contains a JGroups member.
+    pub(crate) has_jgroups_member: AtomicBool,
     pub(crate) tasks: Spawner,
     pub(crate) work: Arc<Work>,
 }
@@ -128,17 +160,17 @@ impl Shared {
     /// Returns the counters as of the driver's last event-loop iteration.
     pub(crate) fn stats(&self) -> Stats {
         let mut s = *self.stats.lock().unwrap_or_else(PoisonError::into_inner);
-        s.dropped_over_inbound_limit = self.events.gauges().3;
+        s.dropped_over_inbound_limit = self.routes.dropped_over_limit.load(Ordering::Relaxed);
         s
     }
 
     pub(crate) fn gauges(&self) -> Gauges {
-        let (events_queued, events_queued_bytes, unconsumed_bytes, _) = self.events.gauges();
+        let inboxes = self.routes.backlogged();
         let blocked = self.blocked.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Gauges {
-            events_queued,
-            events_queued_bytes,
-            unconsumed_bytes,
+            events_queued: inboxes.iter().map(|inbox| inbox.queued().0).sum(),
+            events_queued_bytes: inboxes.iter().map(|inbox| inbox.queued().1).sum(),
+            unconsumed_bytes: inboxes.iter().map(|inbox| inbox.unconsumed()).sum(),
             outbound_bytes: self.commands.bytes(),
             multicast_window: self.commands.window(QueueId::Multicast).0,
             blocked_for: blocked.as_ref().map(|b| b.since.elapsed()),
@@ -174,9 +206,24 @@ impl Shared {
         }
     }
 
+    /// Returns the last view that was reported to the application.
+    pub(crate) fn visible_view(&self) -> View {
+        self.view.borrow().visible.clone().expect("a connected channel has a view")
+    }
+
+    /// Returns the installed view, including administrative members.
     pub(crate) fn installed_view(&self) -> View {
         // A channel is handed out only after its first view, and the view is never cleared.
         self.view.borrow().view.clone().expect("a connected channel has a view")
+    }
+
+    /// Returns a JGroups member of the view, if there is one.
+    #[inline]
+    pub(crate) fn jgroups_member(&self) -> Option<Address> {
+        if !self.has_jgroups_member.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.installed_view().members().iter().copied().find(|member| !member.is_rgroups())
     }
 
     pub(crate) fn name_of(&self, member: Address) -> Option<Arc<str>> {

@@ -1,6 +1,6 @@
 //! Tracks the state transfers in which this member is the requester or the provider.
 
-use crate::driver::event_queue::Item;
+use crate::driver::delivery::Item;
 use crate::driver::shared::Shared;
 use crate::driver::state::{ChunkQueue, Fetched, SendProgress, TransferMode, fetch_from_socket};
 use bytes::Bytes;

@@ -24,14 +24,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use rgroups_core::types::metadata::RESERVED_PREFIX;
+use rgroups_core::wire::route::{MAX_NAME, Route};
 use rgroups_core::wire::{Header, ProtId, header::ForkHeader};
 
-use crate::driver::subscriptions::Subscriber;
+use crate::driver::delivery::{Delivery, Reader, Routes};
+use crate::topic::Gap;
 use crate::watch::stream;
-use crate::{Channel, ConfigError, Diagnose, Message, SendError};
-
-/// Maximum length of the name of a fork stack or fork channel, in bytes.
-const MAX_NAME: usize = 255;
+use crate::{Channel, ConfigError, Message, Receipt, SendError, coop};
 
 /// A handle to a fork channel (JGroups `ForkChannel`). Created by [`Channel::fork`].
 #[derive(Clone, Debug)]
@@ -39,6 +38,7 @@ pub struct ForkChannel {
     main: Channel,
     stack: Arc<str>,
     name: Arc<str>,
+    route: Route,
 }
 
 impl Channel {
@@ -52,14 +52,19 @@ impl Channel {
     /// Fails if this member's stack has no FORK, if a name exceeds 255 bytes, or if `stack` starts
     /// with the reserved prefix `rgroups.`.
     pub fn fork(&self, stack: &str, name: &str) -> Result<ForkChannel, ConfigError> {
-        let why = if !self.shared().subscriptions.has_fork {
+        let why = if !self.shared().has_fork {
             "the stack has no FORK; add it with Config::on_top(\"FORK\")".to_owned()
         } else if stack.len().max(name.len()) > MAX_NAME {
             format!("a name is longer than {MAX_NAME} bytes")
         } else if stack.starts_with(RESERVED_PREFIX) {
             format!("fork stacks that start with {RESERVED_PREFIX:?} are reserved")
         } else {
-            return Ok(ForkChannel { main: self.clone(), stack: stack.into(), name: name.into() });
+            return Ok(ForkChannel {
+                main: self.clone(),
+                stack: stack.into(),
+                name: name.into(),
+                route: Route::fork(stack, name),
+            });
         };
         Err(ConfigError::Stack(vec![format!(
             "cannot create fork channel {name:?} of stack {stack:?}: {why}"
@@ -78,61 +83,65 @@ impl ForkChannel {
     ///
     /// If the future is dropped, the message is either not sent or sent in full.
     pub async fn send(&self, message: Message) -> Result<(), SendError> {
-        let (message, charge) = self.main.prepare(message)?;
+        let message = coop::charge_error(self.main.prepare(message)).await?;
         let (stack, channel) = (Some(self.stack.to_string()), Some(self.name.to_string()));
         let header = Header::Fork(Box::new(ForkHeader { stack, channel }));
-        self.main.send_wire(message.with_header(ProtId::FORK, header), charge).await
+        let result =
+            self.main.send_wire(message.with_header(ProtId::FORK, header), &self.route, None).await;
+        coop::consume_budget().await;
+        result
     }
 
     /// Subscribes to the messages that are delivered from now on, including this member's own
     /// multicasts.
     #[must_use]
     pub fn subscribe(&self) -> ForkMessages {
-        let (stack, name) = (Arc::clone(&self.stack), Arc::clone(&self.name));
-        ForkMessages(Subscriber::new(self.main.shared(), stack, name))
+        let inbox = Routes::subscribe(self.main.shared(), self.route.clone());
+        ForkMessages { reader: Reader::new(inbox), _main: self.main.clone() }
     }
 }
 
 /// A [`Stream`](futures_core::Stream) of the messages of a fork channel. Created by
 /// [`ForkChannel::subscribe`].
 ///
-/// A message returns its flow control credit when it is yielded, so a stream that is not read
-/// eventually blocks the senders of all channels. The stream ends when the main channel is closed
-/// and all messages have been read. It does not keep the member in the group.
+/// Its messages are consumed, and it ends, as described for a
+/// [`Subscription`](crate::topic::Subscription). The stream continues after a [`Gap`].
 #[derive(Debug)]
-pub struct ForkMessages(Subscriber);
-
-/// Messages without flow control were dropped, because the subscription had more than
-/// [`inbound_limit`](crate::ChannelBuilder::inbound_limit) bytes unread. The stream continues.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "dropped {count} messages on fork channel {channel:?}: the subscription is read too slowly"
-)]
-#[non_exhaustive]
-pub struct Dropped {
-    /// The name of the fork channel.
-    pub channel: String,
-    /// The number of messages.
-    pub count: u64,
-}
-
-impl Diagnose for Dropped {
-    fn code(&self) -> &'static str {
-        "RG0434"
-    }
-
-    fn hint(&self) -> Option<String> {
-        crate::codes::find(self.code()).map(|code| code.remedy.to_owned())
-    }
+pub struct ForkMessages {
+    reader: Reader,
+    _main: Channel,
 }
 
 impl ForkMessages {
-    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Message, Dropped>>> {
-        self.0.poll(cx).map(|next| match next? {
-            Ok(published) => Some(Ok(published.message.clone())),
-            Err(count) => Some(Err(Dropped { channel: self.0.channel.to_string(), count })),
+    /// Consumes the last message, without waiting for the next poll.
+    pub fn ack(&mut self) {
+        self.reader.ack();
+    }
+
+    /// Reports that the application failed to process the last message.
+    pub fn fail(&mut self) {
+        self.reader.fail();
+    }
+
+    /// Keeps the last message unconsumed until the receipt is used.
+    pub fn defer(&mut self) -> Receipt {
+        self.reader.defer()
+    }
+
+    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Message, Gap>>> {
+        self.reader.poll_next(cx, |reader| {
+            loop {
+                match reader.take()? {
+                    Delivery::Message(message) => return Some(Ok(message)),
+                    Delivery::Other(item) => {
+                        if let Some(gap) = item.into_gap() {
+                            return Some(Err(gap));
+                        }
+                    }
+                }
+            }
         })
     }
 }
 
-stream!([] ForkMessages => Result<Message, Dropped>);
+stream!([] ForkMessages => Result<Message, Gap>);

@@ -16,6 +16,7 @@ use super::network::Network;
 use crate::driver::Member;
 use crate::driver::runtime::{Clock, SimulatedHost, Task, first};
 use crate::net::SimulatedPort;
+use crate::panic::observe;
 use crate::watch::{Listener, Watch};
 use crate::{Channel, ChannelBuilder, Config};
 
@@ -69,14 +70,15 @@ impl Host {
         Channel::builder(config).name(&*self.name).simulated(Arc::new(self.clone()))
     }
 
-    /// Spawns a task on this host. Its output is `None` if the host crashes first.
+    /// Spawns a task on this host. Its output is `None` if the host crashes first. A panic in the task
+    /// [fails the test](super::TestNet::allow_panics).
     pub fn spawn<F>(&self, task: F) -> JoinHandle<Option<F::Output>>
     where
         F: Future<Output: Send> + Send + 'static,
     {
         let state = Arc::clone(&self.state);
         let crashes = state.borrow().crashes;
-        self.runtime.spawn(async move {
+        let mut hosted = Box::pin(async move {
             let (mut task, mut listener) = (pin!(task), Listener::default());
             poll_fn(|cx| {
                 let crashed = listener.poll(&state, cx, |s| (s.crashes != crashes).then_some(()));
@@ -87,7 +89,12 @@ impl Host {
                 }
             })
             .await
-        })
+        });
+        let network = Arc::clone(&self.network);
+        let name = Arc::clone(&self.name);
+        self.runtime.spawn(poll_fn(move |cx| {
+            observe(|| hosted.as_mut().poll(cx), |message| network.report_panic(&name, message))
+        }))
     }
 
     /// Stops all members and tasks of this host at once, like a power failure. Handles to its

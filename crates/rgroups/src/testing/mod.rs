@@ -41,15 +41,26 @@
 mod host;
 mod network;
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::host::Host;
-use self::network::Network;
+use self::network::{Network, Panics};
+use crate::watch::Listener;
 
 /// A simulated network. Clones refer to the same network. See the [module documentation](self).
 #[derive(Clone, Debug)]
 pub struct TestNet(Arc<Network>);
+
+impl Drop for TestNet {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            self.propagate_panic();
+        }
+    }
+}
 
 impl TestNet {
     /// Creates a lossless network with a latency below 1 ms. `seed` determines all its randomness and
@@ -72,13 +83,39 @@ impl TestNet {
     /// Runs `test` with a new network on a runtime of its own, and returns its output.
     ///
     /// # Panics
-    /// Panics if it is called inside a tokio runtime.
+    /// Panics if it is called inside a tokio runtime, and as soon as
+    /// [a task on a host panics](TestNet::allow_panics).
     pub fn run<T>(seed: u64, test: impl AsyncFnOnce(TestNet) -> T) -> T {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build();
-        runtime
-            .expect("a runtime without I/O needs no OS resources")
-            .block_on(async { test(Self::new(seed)).await })
+        runtime.expect("a runtime without I/O needs no OS resources").block_on(async {
+            let net = Self::new(seed);
+            let mut test = pin!(test(net.clone()));
+            let mut listener = Listener::default();
+            poll_fn(|cx| {
+                // This only arranges a wakeup for the next change.
+                let _ = listener.poll(&net.0.panics, cx, |_| None::<()>);
+                net.propagate_panic();
+                test.as_mut().poll(cx)
+            })
+            .await
+        })
+    }
+
+    /// Lets tasks on hosts panic without failing the test. Call it before the first such panic.
+    ///
+    /// By default, a panic in an RPC handler, a `while_leader` job or a task of [`Host::spawn`] makes
+    /// [`TestNet::run`] panic. A network from [`TestNet::new`] panics when it is dropped.
+    pub fn allow_panics(&self) {
+        self.propagate_panic();
+        *self.0.panics.borrow() = Panics::Allowed;
+    }
+
+    fn propagate_panic(&self) {
+        let panics = self.0.panics.borrow().clone();
+        if let Panics::Failed { host, message } = panics {
+            panic!("a task on host {host} panicked: {message} (see TestNet::allow_panics)");
+        }
     }
 
     /// Adds a host. Its name is the default name of its members.

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::net::SimulatedPort;
+use crate::watch::Watch;
 
 /// The address of the first port. Each further port has the next IP address.
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
@@ -24,7 +25,16 @@ const RECEIVE_BUFFER: usize = 8_000_000;
 #[derive(Debug)]
 pub(super) struct Network {
     pub(super) origin: Instant,
+    pub(super) panics: Watch<Panics>,
     state: Mutex<State>,
+}
+
+/// Whether a panic on a host has failed the test.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Panics {
+    Forbidden,
+    Allowed,
+    Failed { host: Arc<str>, message: String },
 }
 
 #[derive(Debug)]
@@ -66,7 +76,15 @@ impl Network {
             opened_ports: 0,
             sequence: 0,
         };
-        Self { origin, state: Mutex::new(state) }
+        Self { origin, panics: Watch::new(Panics::Forbidden), state: Mutex::new(state) }
+    }
+
+    pub(super) fn report_panic(&self, host: &Arc<str>, message: String) {
+        self.panics.modify(|panics| {
+            if *panics == Panics::Forbidden {
+                *panics = Panics::Failed { host: Arc::clone(host), message };
+            }
+        });
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {

@@ -31,6 +31,13 @@ impl Address {
     pub fn is_rgroups(self) -> bool {
         rgroups_core::types::capabilities::is_rgroups(self.0)
     }
+
+    /// Returns `true` for an [administrative](crate::ChannelBuilder::administrative) member. This is
+    /// encoded in the address.
+    #[must_use]
+    pub fn is_administrative(self) -> bool {
+        rgroups_core::types::capabilities::is_administrative(self.0)
+    }
 }
 
 impl From<Uuid> for Address {

@@ -477,6 +477,32 @@ pub const ALL: &[Code] = &[
         "set the named attribute to the same value on all members",
     ),
     code(
+        "RG0446",
+        None,
+        "a send from a receive loop failed, because receive loops wait for each other's credit and \
+         have used up the reply reserve",
+        "send at most one reply per message from the loop, no larger than the message, or send on \
+         another topic",
+    ),
+    code(
+        "RG0447",
+        None,
+        "a subscription may have missed messages",
+        "clear or fetch again whatever the application derives from them",
+    ),
+    code(
+        "RG0448",
+        None,
+        "discarded a one-way call, because the method has no handler or the member is shutting down",
+        "call only the members that serve the method, for example by role, or wait for responses",
+    ),
+    code(
+        "RG0449",
+        None,
+        "failed to fetch the state of a topic",
+        "respond to Item::StateRequest at the other subscribers, or raise the timeout",
+    ),
+    code(
         "RG0500",
         None,
         "the member is reachable from other hosts without authentication or encryption",
@@ -694,6 +720,12 @@ pub const ALL: &[Code] = &[
         "send the RPC to another member; this is safe because it was not executed",
     ),
     code(
+        "RG0815",
+        None,
+        "an RPC was not sent because no application member matches its targets",
+        "check the name of the role, or wait until such a member has joined",
+    ),
+    code(
         "RG0901",
         None,
         "a distributed counter operation failed because the COUNTER protocol is not configured",
@@ -741,6 +773,12 @@ pub const ALL: &[Code] = &[
         "stop using the protected resource as soon as `LockGuard::lost` returns; also pass \
          `LockGuard::token` (a number that increases with each acquisition) to the resource, \
          and make it reject numbers below the highest that it has seen",
+    ),
+    code(
+        "RG0916",
+        None,
+        "the job of an election's leader panicked, so this member released the leadership",
+        "fix the cause of the panic; the member campaigns again after a delay",
     ),
     code(
         "RG0920",

@@ -304,7 +304,7 @@ pub enum SendError {
         limit: u64,
     },
     /// The send waited `slow_member_timeout` for credit, and flow control is configured with
-    /// `slow_member="fail"`. No part of the message was sent.
+    /// `slow_member="fail"`; or it waited until its own timeout. No part of the message was sent.
     #[error(
         "message was not sent: timed out in flow control waiting for {} to process earlier \
          messages",
@@ -313,6 +313,14 @@ pub enum SendError {
     SlowMember {
         /// The members whose credit is exhausted. May include this member.
         by: Vec<Address>,
+    },
+    /// The sending task reads a stream whose unread messages hold the credit that the send needs,
+    /// directly or through other members, and the reply reserve is used up. This takes receive loops
+    /// that send more than they read. No part of the message was sent.
+    #[error("message was not sent because of a deadlock: {cycle}")]
+    Deadlock {
+        /// The readers that wait for each other, with their routes and members.
+        cycle: String,
     },
 }
 
@@ -328,6 +336,7 @@ impl Diagnose for SendError {
             SendError::Dropped | SendError::NoService(_) => "RG0436",
             SendError::TooManyRequests { .. } => "RG0801",
             SendError::SlowMember { .. } => "RG0417",
+            SendError::Deadlock { .. } => "RG0446",
         }
     }
 
@@ -340,7 +349,10 @@ impl Diagnose for SendError {
             SendError::Unacknowledged { .. } => {
                 Some("use send_and_wait to set a timeout and get a result per member".into())
             }
-            SendError::Dropped | SendError::NoService(_) | SendError::TooManyRequests { .. } => {
+            SendError::Dropped
+            | SendError::NoService(_)
+            | SendError::TooManyRequests { .. }
+            | SendError::Deadlock { .. } => {
                 crate::codes::find(self.code()).map(|c| c.remedy.to_owned())
             }
             SendError::NoRsvp => Some("add RSVP to the stack; the presets include it".into()),

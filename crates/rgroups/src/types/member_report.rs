@@ -206,8 +206,7 @@ impl MemberReport {
     /// Encodes the report as CBOR. Drops the oldest history until it has at most `limit` bytes.
     pub(crate) fn encode(mut self, limit: usize) -> Option<Vec<u8>> {
         loop {
-            let mut bytes = Vec::new();
-            ciborium::into_writer(&self, &mut bytes).ok()?;
+            let bytes = cbor2::to_vec(&self).ok()?;
             if bytes.len() <= limit {
                 return Some(bytes);
             }
@@ -220,7 +219,9 @@ impl MemberReport {
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         const MAX_DEPTH: usize = 16;
-        ciborium::de::from_reader_with_recursion_limit(bytes, MAX_DEPTH).ok()
+        let mut deserializer =
+            cbor2::de::Deserializer::from_slice_with_recursion_limit(bytes, MAX_DEPTH);
+        Self::deserialize(&mut deserializer).ok()
     }
 }
 

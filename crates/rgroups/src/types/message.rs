@@ -1,8 +1,10 @@
 //! Application messages and their payloads.
 
-use crate::{Address, SendError};
+use crate::{Address, Headers, SendError};
 use bytes::{Bytes, BytesMut};
+use rgroups_core::types::route::frame_of;
 use rgroups_core::wire;
+use rgroups_core::wire::route::{RAW, RouteFrame};
 use rgroups_core::wire::{Body, Object, Value};
 
 pub use rgroups_core::wire::Flags;
@@ -16,6 +18,7 @@ pub struct Message {
     src: Option<Address>,
     flags: Flags,
     payload: Payload,
+    headers: Headers,
 }
 
 /// The content of a [`Message`].
@@ -70,7 +73,13 @@ impl Message {
     /// Creates a message to every member of the view, including the sender.
     #[must_use]
     pub fn multicast(payload: impl Into<Payload>) -> Self {
-        Self { dest: None, src: None, flags: Flags::empty(), payload: payload.into() }
+        Self {
+            dest: None,
+            src: None,
+            flags: Flags::empty(),
+            payload: payload.into(),
+            headers: Headers::new(),
+        }
     }
 
     /// Creates a message to one member.
@@ -84,6 +93,21 @@ impl Message {
     pub fn with_flags(mut self, flags: Flags) -> Self {
         self.flags |= flags;
         self
+    }
+
+    /// Sets the message's headers. Default: none.
+    ///
+    /// Only byte payloads to rgroups members can have headers; sending any other message with
+    /// headers fails with [`SendError::Encode`].
+    #[must_use]
+    pub fn with_headers(self, headers: Headers) -> Self {
+        Self { headers, ..self }
+    }
+
+    /// Returns the headers.
+    #[must_use]
+    pub fn headers(&self) -> &Headers {
+        &self.headers
     }
 
     /// Returns the sender of a received message, or `None` for a message created locally.
@@ -158,19 +182,18 @@ impl Message {
         self.len() == 0
     }
 
-    /// Returns the payload if this is a multicast of non-empty bytes without flags.
+    /// Returns the payload if this is a multicast of non-empty bytes that needs nothing else.
     #[inline]
     pub(crate) fn plain_payload_mut(&mut self) -> Option<&mut Bytes> {
+        let is_plain = self.dest.is_none() && self.flags.is_empty() && self.headers.is_empty();
         match &mut self.payload {
-            Payload::Bytes(b) if self.dest.is_none() && self.flags.is_empty() && !b.is_empty() => {
-                Some(b)
-            }
+            Payload::Bytes(b) if is_plain && !b.is_empty() && !RouteFrame::has_magic(b) => Some(b),
             _ => None,
         }
     }
 
     /// Returns the flags to put on the wire.
-    pub(crate) fn sent_flags(&self) -> Flags {
+    fn sent_flags(&self) -> Flags {
         let mut flags = self.flags;
         if self.src.is_some() {
             // A forwarded message does not inherit the original sender's request for
@@ -187,10 +210,30 @@ impl Message {
 
     /// Converts the message for sending. A received message is forwarded with this member as its
     /// sender.
-    pub(crate) fn into_sent(self) -> Result<wire::Message, SendError> {
-        let m = Self { src: None, flags: self.sent_flags(), ..self }.into_wire();
+    pub(crate) fn into_sent(mut self) -> Result<wire::Message, SendError> {
+        if !self.headers.is_empty() {
+            let (Payload::Bytes(_) | Payload::Empty, Some(body)) = (&self.payload, self.bytes())
+            else {
+                return Err(SendError::Encode {
+                    why: "only byte payloads can have headers".into(),
+                });
+            };
+            let headers = self.headers.encode();
+            let frame = RouteFrame { route: RAW.key(), echo: true, headers: &headers, body };
+            self.payload = Payload::Bytes(frame.to_bytes());
+            return Ok(self.into_framed());
+        }
+        let mut m = self.into_framed();
         m.body.check().map_err(|why| SendError::Encode { why: why.to_string() })?;
+        if m.body.as_bytes().is_some_and(|payload| RouteFrame::has_magic(payload)) {
+            m.headers.put_extension(wire::Extension::Unframed);
+        }
         Ok(m)
+    }
+
+    /// Like [`Message::into_sent`], for a payload that is a route frame.
+    pub(crate) fn into_framed(self) -> wire::Message {
+        Self { src: None, flags: self.sent_flags(), ..self }.into_wire()
     }
 
     fn into_wire(self) -> wire::Message {
@@ -208,14 +251,34 @@ impl Message {
     }
 
     /// Creates a received message with a byte payload and no flags.
+    #[inline]
     pub(crate) fn received(src: Address, dest: Option<Address>, payload: Bytes) -> Self {
         let payload = Payload::Bytes(payload);
-        Self { dest, src: Some(src), flags: Flags::empty(), payload }
+        Self { dest, src: Some(src), flags: Flags::empty(), payload, headers: Headers::new() }
+    }
+
+    /// Converts a delivered message. The frame of a raw message with headers is removed.
+    pub(crate) fn delivered(src: Address, mut m: wire::Message) -> Self {
+        let mut headers = Headers::new();
+        if let (Some(frame), Some(payload)) = (frame_of(src.0, &m), m.body.as_bytes())
+            && frame.route == RAW.key()
+            && let Some(decoded) = Headers::decode(frame.headers)
+        {
+            headers = decoded;
+            m.body = Body::bytes(payload.slice_ref(frame.body));
+        }
+        Self { headers, ..Self::from_wire(src, m) }
     }
 
     pub(crate) fn from_wire(src: Address, m: wire::Message) -> Self {
         let dest = m.dest.as_ref().and_then(wire::Address::uuid).map(Address);
-        Self { dest, src: Some(src), flags: m.flags, payload: Payload::from_body(src, m.body) }
+        Self {
+            dest,
+            src: Some(src),
+            flags: m.flags,
+            payload: Payload::from_body(src, m.body),
+            headers: Headers::new(),
+        }
     }
 }
 

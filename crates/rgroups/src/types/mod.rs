@@ -5,10 +5,14 @@ pub mod codes;
 pub(crate) mod config_report;
 pub(crate) mod error;
 pub(crate) mod eviction;
+pub(crate) mod gap;
+pub(crate) mod headers;
 pub(crate) mod member_report;
 pub(crate) mod message;
 pub(crate) mod names;
 mod serialization;
 pub(crate) mod state_error;
 pub(crate) mod stats;
+#[cfg(feature = "opentelemetry")]
+mod trace_context;
 pub(crate) mod view;

@@ -75,7 +75,7 @@ impl Stats {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Gauges {
-    /// Messages in the event queue that the application has not read yet.
+    /// Messages and RPC requests that the application has not read yet, summed over all readers.
     pub events_queued: u64,
     /// Size of those messages, in bytes.
     pub events_queued_bytes: u64,

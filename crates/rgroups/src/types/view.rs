@@ -7,18 +7,22 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+/// The metadata key of a member's role.
+pub(crate) const ROLE_KEY: &str = "role";
+
 /// The identifier of a view (JGroups `ViewId`).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, serde::Serialize, serde::Deserialize)]
 pub struct ViewId {
-    /// The coordinator that created the view.
+    /// The coordinator that created the view. It may be an administrative member.
     pub creator: Address,
-    /// The view number, which increases with each view.
+    /// The view number, which increases with each view. An application may see gaps.
     pub id: u64,
 }
 
 /// The members of the group, in the same order at every member (JGroups `View` and `MergeView`).
 ///
-/// The first member is the coordinator. Cloning is cheap.
+/// An application's views omit [administrative](crate::ChannelBuilder::administrative) members.
+/// Cloning is cheap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
     id: ViewId,
@@ -56,7 +60,8 @@ impl View {
         &self.members
     }
 
-    /// Returns the coordinator.
+    /// Returns the first member. It is the coordinator, unless an omitted administrative member
+    /// precedes it.
     #[must_use]
     pub fn coordinator(&self) -> Address {
         self.members[0]
@@ -82,6 +87,44 @@ impl View {
     /// Returns all metadata of `member` as key-value pairs, ordered by key. See [`View::metadata`].
     pub fn metadata_of(&self, member: Address) -> impl Iterator<Item = (&str, &str)> {
         self.metadata.get(&member).into_iter().flatten().map(|(k, v)| (k.as_str(), v.as_str()))
+    }
+
+    /// Returns the members that have this [role](crate::ChannelBuilder::role), in view order.
+    /// Administrative members have no role.
+    #[must_use]
+    pub fn with_role(&self, role: &str) -> Vec<Address> {
+        self.application_members().filter(|m| self.metadata(*m, ROLE_KEY) == Some(role)).collect()
+    }
+
+    /// Returns the members that are not administrative.
+    pub(crate) fn application_members(&self) -> impl Iterator<Item = Address> {
+        self.members.iter().copied().filter(|m| !m.is_administrative())
+    }
+
+    pub(crate) fn has_administrative_members(&self) -> bool {
+        self.members.iter().any(|m| m.is_administrative())
+    }
+
+    /// Returns this view without its administrative members, or `None` if it has no others.
+    pub(crate) fn without_administrative_members(&self) -> Option<View> {
+        let members: Arc<[Address]> = self.application_members().collect();
+        if members.is_empty() {
+            return None;
+        }
+        let mut subgroups: Vec<View> =
+            self.merged_from.iter().filter_map(View::without_administrative_members).collect();
+        if subgroups.len() == 1 && self.merged_from.len() > 1 {
+            // The application's members were all in one partition.
+            subgroups.clear();
+        }
+        let mut metadata = BTreeMap::clone(&self.metadata);
+        metadata.retain(|member, _| !member.is_administrative());
+        Some(View {
+            id: self.id,
+            members,
+            merged_from: subgroups.into(),
+            metadata: metadata.into(),
+        })
     }
 
     pub(super) fn all_metadata(&self) -> &BTreeMap<Address, BTreeMap<String, String>> {

@@ -7,6 +7,7 @@ use crate::simulated::{
 use futures_util::StreamExt;
 use rgroups::codec::{Codec, CodecError};
 use rgroups::rpc::{CallError, CallOptions, Method, RpcError};
+use rgroups::topic::{Gap, Item};
 use rgroups::{
     Channel, ChannelBuilder, Config, ConnectError, CoordinationErrorKind, Diagnose, Event, Message,
     Partitions, View, jgroups,
@@ -71,7 +72,8 @@ async fn whole_service_runs_on_one_channel(kind: Kind) {
     }
     for (subscriptions, expected) in [(created, [1, 2, 3]), (expired, [-1, -2, -3])] {
         for subscription in subscriptions {
-            let ids: Vec<_> = subscription.map(|m| m.expect("decodes").value).collect().await;
+            let ids: Vec<_> =
+                subscription.map(|m| m.into_message().expect("a message").value).collect().await;
             assert_eq!(ids, expected);
         }
     }
@@ -223,8 +225,8 @@ fn codec_is_replaceable_for_rpcs_topics_and_maps() {
         let topic = b.topic::<Vec<u8>>("t");
         let (mut cbor, mut json) = (topic.subscribe(), topic.with_codec::<Json>().subscribe());
         a.topic("t").with_codec::<Json>().publish(&[1, 2]).await.unwrap();
-        assert_eq!(json.next().await.unwrap().unwrap().value, [1, 2]);
-        assert!(cbor.next().await.unwrap().is_err());
+        assert_eq!(json.next().await.unwrap().into_message().unwrap().value, [1, 2]);
+        assert!(matches!(cbor.next().await, Some(Item::Gap(Gap::Decode { .. }))));
 
         let cbor = a.map::<String, u32>("m").await.unwrap();
         let json = cbor.clone().with_codec::<Json>();
@@ -341,7 +343,7 @@ async fn cancelled_operations_lose_no_message_and_leak_no_lock() {
                     raw += 1;
                 },
                 message = subscription.next() => {
-                    assert_eq!(message.unwrap().unwrap().value, typed);
+                    assert_eq!(message.unwrap().into_message().unwrap().value, typed);
                     typed += 1;
                 }
                 () = yield_now() => {}

@@ -102,3 +102,34 @@ fn campaign_ends_when_it_resigns_or_its_job_returns() {
         assert!(timeout(secs(30), seen.next()).await.is_err());
     });
 }
+
+#[test]
+fn failed_job_is_reported_and_restarted_with_backoff() {
+    simulate(async |net| {
+        net.allow_panics();
+        let (_, [a, b]) = start(&net, voter).await;
+        let mut runs = 0;
+        let job = move |_| {
+            runs += 1;
+            async move {
+                assert!(runs > 8, "outage");
+                sleep(secs(31)).await;
+                assert!(runs > 9, "outage");
+            }
+        };
+        let mut campaign = a.election("e").while_leader(job).unwrap();
+        let mut earliest = net.elapsed();
+        for backoff in [500, 1000, 2000, 4000, 8000, 16_000, 30_000, 30_000, 500] {
+            let failure = campaign.failed().await.unwrap();
+            assert_eq!(failure.message, "outage");
+            assert_eq!(failure.backoff.as_millis(), backoff);
+            assert!(net.elapsed() >= earliest);
+            earliest = net.elapsed() + failure.backoff;
+            assert!(b.election("e").campaign().await.unwrap().token() > failure.term);
+            assert!(net.elapsed() < earliest, "another member can lead during the backoff");
+        }
+        sleep(secs(5)).await;
+        assert_eq!(b.election("e").leader().await.unwrap().unwrap().member, a.address());
+        assert_eq!(campaign.failed().await, None);
+    });
+}

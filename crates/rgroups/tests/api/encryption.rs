@@ -6,6 +6,7 @@ use crate::warnings;
 use bytes::Bytes;
 use rgroups::security::{AuthPeer, Authenticator, auth_protocol};
 use rgroups::testing::TestNet;
+use rgroups::topic::Item;
 use rgroups::{Channel, Config, Message, block_on};
 use rgroups_core::plan::StackPlan;
 use std::time::Duration;
@@ -200,7 +201,7 @@ fn encrypted_groups_survive_loss_merges_and_crashes() {
                 for _ in 0..3 {
                     let next =
                         tokio::time::timeout(Duration::from_secs(30), subscription.next()).await;
-                    assert!(matches!(next, Ok(Some(Ok(_)))), "seed {seed}");
+                    assert!(matches!(next, Ok(Some(Item::Message(_)))), "seed {seed}");
                 }
             }
         });

@@ -122,8 +122,7 @@ fn custom_protocol_is_part_of_the_signature() {
 /// The message numbers to which [`Stamp`] adds a header.
 const COUNTER: u32 = 1;
 const JAVA_FORK: u32 = 2;
-const TOPIC: u32 = 3;
-const RSVP: u32 = 4;
+const RSVP: u32 = 3;
 
 /// Adds the header of another protocol to a message, as a JGroups member with that protocol would.
 #[derive(Debug)]
@@ -143,7 +142,6 @@ impl Protocol for Stamp {
         let (id, header) = match head.map(u32::from_be_bytes) {
             Some(COUNTER) => (ProtId::COUNTER, Header::Counter),
             Some(JAVA_FORK) => (ProtId::FORK, fork("cache")),
-            Some(TOPIC) => (ProtId::FORK, fork("rgroups.topic")),
             Some(RSVP) => {
                 (ProtId::RSVP, Header::Rsvp(RsvpHeader { kind: RsvpKind::Request, id: 1 }))
             }
@@ -173,10 +171,9 @@ fn messages_of_absent_protocols_are_dropped_and_return_their_credit() {
             }
             members.iter_mut().for_each(|m| assert_eq!(number(&message(m)).1, 0));
         }
-        // The driver decides where a topic message goes, so only the drop count is checked.
-        for n in [TOPIC, RSVP] {
-            block_on(members[1].ch.send(Message::multicast(numbered(n, 10)))).unwrap();
-        }
+        // Neither of these messages is counted as dropped.
+        block_on(members[1].ch.topic::<u8>("t").publish(&1)).unwrap();
+        block_on(members[1].ch.send(Message::multicast(numbered(RSVP, 10)))).unwrap();
         while number(&message(&mut members[0])).1 != RSVP {}
         let counters = block_on(members[0].ch.inspect()).unwrap().counters;
         assert!(

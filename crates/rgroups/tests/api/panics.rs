@@ -3,6 +3,7 @@
 use crate::common::{Kind, TIMEOUT, config};
 use crate::simulated::{join, secs, simulate, start, voter};
 use rgroups::rpc::{CallError, CallOptions, Filter, Method, RpcError};
+use rgroups::testing::TestNet;
 use rgroups::{Channel, ChannelBuilder, Partitions};
 use std::future::{Ready, pending, ready};
 use tokio::time::sleep;
@@ -93,6 +94,7 @@ fn panic_in_an_update_closure_leaves_the_entry_unchanged() {
 #[test]
 fn panic_in_a_job_releases_its_lock_or_leadership() {
     simulate(async |net| {
+        net.allow_panics();
         let (_, [a, b]) = start(&net, voter).await;
         let lock = a.lock("l");
         let job = async move { lock.run(|_| async { panic!("a faulty job") }).await };
@@ -112,4 +114,37 @@ fn panic_in_a_job_releases_its_lock_or_leadership() {
         assert_eq!(a.counter("c").increment().await, Ok(1));
         assert_eq!(a.shutdown(secs(10)).await, Ok(()));
     });
+}
+
+#[test]
+#[should_panic(expected = "a task on host A panicked: a faulty job")]
+fn panic_in_a_leader_job_fails_a_simulation() {
+    simulate(async |net| {
+        let (_, [a, _b]) = start(&net, voter).await;
+        a.election("e").while_leader(|_| async { panic!("a faulty job") }).unwrap();
+        pending().await
+    });
+}
+
+#[test]
+fn panic_in_a_handler_fails_a_simulation() {
+    let modes: [fn(_) -> _; 3] =
+        [|builder| builder, ChannelBuilder::serve_in_order, ChannelBuilder::serve_on_driver_thread];
+    for mode in modes {
+        let test = async |net: TestNet| {
+            let builder = net.host("A").builder().serve(PING, |_, ()| async { panic!("faulty") });
+            let a = join(mode(builder)).await;
+            a.call(a.address(), PING, &()).await.unwrap_err();
+        };
+        let panic = std::panic::catch_unwind(|| simulate(test)).unwrap_err();
+        assert!(panic.downcast::<String>().unwrap().contains("host A panicked: faulty"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "a task on host A panicked: a faulty task")]
+async fn panic_in_a_task_fails_the_test_when_the_network_is_dropped() {
+    let net = TestNet::new(1);
+    let task = net.host("A").spawn(async { panic!("a faulty task") });
+    assert!(task.await.is_err());
 }

@@ -8,6 +8,7 @@
 use crate::simulated::{is_available, join, ms, secs, setting, size, until};
 use rgroups::rpc::{CallError, CallOptions, Method, RpcError, Targets};
 use rgroups::testing::{Host, TestNet};
+use rgroups::topic::{Gap, Item};
 use rgroups::{Address, Channel, Config, CoordinationErrorKind, LockGuard, Partitions};
 use rgroups_core::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -180,7 +181,7 @@ impl App {
 
     async fn publish_and_call(self, channel: Channel) {
         let n = self.next_number();
-        let published = channel.topic("t").publish(&n).await;
+        let published = channel.topic::<i64>("t").publish(&n).await;
         self.record(published.is_ok() || !channel.is_open(), format!("published: {published:?}"));
         let options = CallOptions { timeout: secs(2), ..CallOptions::default() };
         for (_, result) in
@@ -197,12 +198,22 @@ impl App {
     }
 
     async fn subscribe(self, channel: Channel) {
-        let (mut subscription, mut last) =
-            (channel.topic::<i64>("t").subscribe(), BTreeMap::<Address, i64>::new());
-        while let Some(message) = subscription.next().await {
-            let is_in_order =
-                message.as_ref().is_ok_and(|m| last.insert(m.source, m.value) < Some(m.value));
-            self.record(is_in_order, format!("received {:?}", message.map(|m| m.value)));
+        let mut subscription = channel.topic::<i64>("t").subscribe();
+        let mut last = BTreeMap::<Address, i64>::new();
+        while let Some(item) = subscription.next().await {
+            match item {
+                Item::Message(message) => {
+                    let previous = last.insert(message.source, message.value);
+                    self.record(
+                        previous < Some(message.value),
+                        format!("received {}", message.value),
+                    );
+                }
+                Item::Gap(Gap::Separated | Gap::MemberLost { .. }) => {
+                    self.record(true, "gap".into())
+                }
+                other => self.record(false, format!("unexpected {other:?}")),
+            }
         }
     }
 

@@ -5,7 +5,7 @@ use crate::warnings;
 use futures_util::{SinkExt, StreamExt, stream};
 use rgroups::rpc::Method;
 use rgroups::testing::TestNet;
-use rgroups::topic::{Subscription, Topic, TopicError};
+use rgroups::topic::{Gap, Item, Subscription, Topic, TopicError};
 use rgroups::{Channel, Config, Event, Message};
 use rgroups_core::plan::StackPlan;
 use serde::de::DeserializeOwned;
@@ -18,7 +18,7 @@ type Padded = (usize, String);
 const BEYOND_CREDIT: usize = 300;
 
 async fn next<T: DeserializeOwned>(subscription: &mut Subscription<T>) -> T {
-    subscription.next().await.expect("open").expect("decodes").value
+    subscription.next().await.expect("open").into_message().expect("a message").value
 }
 
 async fn is_silent<T: DeserializeOwned>(subscription: &mut Subscription<T>) -> bool {
@@ -60,7 +60,7 @@ fn topics_are_separate_from_each_other_and_from_raw_messages() {
         a.send(Message::multicast("raw")).await.unwrap();
 
         for subscription in &mut words {
-            let message = subscription.next().await.unwrap().unwrap();
+            let message = subscription.next().await.unwrap().into_message().unwrap();
             assert_eq!((message.source, &*message.value), (a.address(), "seven"));
             assert!(is_silent(subscription).await);
         }
@@ -94,15 +94,15 @@ fn publisher_chooses_whether_it_receives_its_own_messages() {
 }
 
 #[test]
-fn message_of_another_type_is_an_error_and_the_subscription_continues() {
+fn message_of_another_type_is_a_gap_and_the_subscription_continues() {
     simulate(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
         let mut numbers = b.topic::<u64>("t").subscribe();
         a.topic("t").publish(&-1).await.unwrap();
         a.topic("t").publish(&100).await.unwrap();
-        let error = numbers.next().await.unwrap().unwrap_err();
-        assert!(matches!(error, TopicError::Decode { from, .. } if from == a.address()));
-        assert!(error.to_string().contains("message of A on topic \"t\""), "{error}");
+        let Some(Item::Gap(gap)) = numbers.next().await else { panic!("not a gap") };
+        assert!(matches!(gap, Gap::Decode { from, .. } if from == a.address()));
+        assert!(gap.to_string().contains(" A"), "the sender is not named: {gap}");
         assert_eq!(next(&mut numbers).await, 100);
 
         let error = a.topic(&"t".repeat(256)).publish(&1).await.unwrap_err();
@@ -114,7 +114,8 @@ fn message_of_another_type_is_an_error_and_the_subscription_continues() {
 fn topic_is_a_sink_and_subscription_is_a_stream() {
     simulate(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
-        let received = b.topic::<Padded>("t").subscribe().map(|m| m.unwrap().value.0);
+        let received =
+            b.topic::<Padded>("t").subscribe().map(|m| m.into_message().unwrap().value.0);
         let mut topic = a.topic::<Padded>("t");
         let mut items = stream::iter(0..BEYOND_CREDIT).map(|n| Ok((n, "x".repeat(50_000))));
         let sending = begin(topic.send_all(&mut items)).await;
@@ -232,7 +233,13 @@ fn total_order_applies_across_publishers() {
         }
         let mut logs = Vec::new();
         for subscription in subscriptions {
-            logs.push(subscription.map(|m| m.unwrap().value).take(90).collect::<Vec<_>>().await);
+            logs.push(
+                subscription
+                    .map(|m| m.into_message().unwrap().value)
+                    .take(90)
+                    .collect::<Vec<_>>()
+                    .await,
+            );
         }
         assert!(logs.iter().all(|log| *log == logs[0]), "{logs:?}");
     });

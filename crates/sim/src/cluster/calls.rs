@@ -19,7 +19,7 @@ pub enum RpcHandlerMode {
     /// Behaves as the request specifies.
     #[default]
     Responds,
-    /// Executes the request but never responds.
+    /// Executes the request but behaves like [`RpcBehaviour::Hang`].
     Hangs,
 }
 
@@ -35,7 +35,7 @@ pub enum RpcBehaviour {
     Fail,
     /// Reports that the method does not exist.
     Unknown,
-    /// Never responds.
+    /// Runs until it is cancelled at the caller's deadline.
     Hang,
     /// Issues a nested RPC to all members, with the depth reduced by one, and then returns a value.
     Nest(u8),
@@ -144,6 +144,8 @@ pub(super) struct IncomingRpc {
 
 /// Timeout of a nested RPC if the outer RPC has no deadline.
 const NESTED_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a hanging handler runs if its request has no deadline.
+const ONE_WAY_HANG: Duration = Duration::from_secs(2);
 
 impl Cluster {
     /// Issues an RPC from `name` to the running nodes in `to`, or to all members. Returns `None` if
@@ -191,7 +193,15 @@ impl Cluster {
         let invocation =
             Invocation::Bytes { method: method.into(), args: behaviour.write(op, call.size) };
         let flags = Flags::empty();
-        let command = Call { to, invocation, wait, flags, filter: None };
+        let command = Call {
+            to,
+            invocation,
+            wait,
+            flags,
+            filter: None,
+            headers: Default::default(),
+            only_unicasts: false,
+        };
         if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
             process.commands.push_back(command.command(op, Some(within)));
             process.calls.insert(op);
@@ -234,9 +244,8 @@ impl Cluster {
         let Some((op, behaviour)) = RpcBehaviour::read(args) else { return };
         self.record(Some(incarnation), EventKind::RpcExecuted(op, request.from));
         let Some(member) = self.member_of(incarnation) else { return };
-        if member.handling == RpcHandlerMode::Hangs {
-            return;
-        }
+        let behaviour =
+            if member.handling == RpcHandlerMode::Hangs { RpcBehaviour::Hang } else { behaviour };
         let incoming =
             IncomingRpc { request: request.request, caller_op: op, caller: request.from };
         match behaviour {
@@ -247,7 +256,13 @@ impl Cluster {
             RpcBehaviour::Unknown => {
                 self.respond_to_rpc(incarnation, incoming, ResponseKind::NoSuchMethod)
             }
-            RpcBehaviour::Hang => {}
+            RpcBehaviour::Hang => {
+                // The request holds credit until its handler is cancelled. The margin covers clock drift, so that
+                // the stack discards the response as late.
+                let remaining = request.until.map_or(ONE_WAY_HANG, |until| until.since(local));
+                let at = self.now + remaining + remaining / 100 + Duration::from_millis(1);
+                self.event_queue.schedule(at, SimEvent::Respond(incarnation, incoming));
+            }
             RpcBehaviour::After(how_long) => {
                 self.event_queue
                     .schedule(self.now + how_long, SimEvent::Respond(incarnation, incoming));

@@ -56,8 +56,15 @@ impl Cluster {
             Some(incarnation),
             EventKind::Map(MapHistoryEvent::ChangeStarted(change_id, change.clone())),
         );
-        let call =
-            Call { to: None, invocation, wait: Wait::All, flags: Flags::empty(), filter: None };
+        let call = Call {
+            to: None,
+            invocation,
+            wait: Wait::All,
+            flags: Flags::empty(),
+            filter: None,
+            headers: Default::default(),
+            only_unicasts: false,
+        };
         self.submit(incarnation, call.command(op, Some(within)));
         Some(change_id)
     }

@@ -207,6 +207,7 @@ impl Cluster {
                 self.deliver(incarnation, batch.into_list());
                 return None;
             }
+            AppEvent::Dropped { .. } => return None,
             AppEvent::NotUniform => EventKind::NotUniform,
             AppEvent::Undelivered { by } => EventKind::Undelivered(by),
             AppEvent::View(v) => EventKind::View(v),

@@ -166,6 +166,10 @@ pub enum Extension {
     },
     /// On a multicast: an earlier multicast of its author, which the receiver may have missed.
     Follows(LastOrdered),
+    /// On a raw message whose payload starts like a [route frame](crate::route): it is not one.
+    Unframed,
+    /// On a view: these members were removed at their own request.
+    LeftVoluntarily(Vec<Uuid>),
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]
     Unreadable(Box<[u8]>),

@@ -74,6 +74,8 @@ impl Extension {
             Self::CoversOrdered { .. } => annotation("CoversOrdered", ProtId::RSVP),
             Self::Flush { .. } => control("Flush", ProtId::RSVP),
             Self::Follows(..) => annotation("Follows", ProtId::RSVP),
+            Self::Unframed => annotation("Unframed", ProtId::FORK),
+            Self::LeftVoluntarily(..) => annotation("LeftVoluntarily", ProtId::GMS),
             Self::Unreadable(..) => control("Unreadable", ProtId::ENVELOPE),
         }
     }

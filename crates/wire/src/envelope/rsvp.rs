@@ -14,7 +14,7 @@ pub enum SyncLevel {
     /// The member has received the message and all earlier multicasts and unicasts that the sender
     /// addressed to it. This also applies to out-of-band messages.
     OnContiguous,
-    /// The application has consumed the message and all earlier messages of its sender.
+    /// The application has consumed the message and its sender's earlier ones on the same route.
     #[default]
     OnDeliver,
 }
@@ -69,6 +69,8 @@ pub enum FlushStep {
     AwaitTarget(StreamSeqnos),
     /// Reports that those multicasts are consumed.
     TargetReached(ConsumptionStatus),
+    /// Like `AwaitTarget`, but the multicasts only have to be queued for the application.
+    AwaitDelivery(StreamSeqnos),
 }
 
 /// A sequence number in the multicast stream of each listed sender, taken in one view.

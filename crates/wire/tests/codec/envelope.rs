@@ -71,9 +71,12 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (Extension::CoversOrdered { view: 7, seqno: 9 }, "20 07 12"),
         (flush(FlushStep::RequestSeqnos), "21 05 00"),
         (flush(FlushStep::LastSeqnos(seqnos.clone())), "21 05 01 07 01 M 12 01 M 06 08"),
-        (flush(FlushStep::AwaitTarget(seqnos)), "21 05 02 07 01 M 12 01 M 06 08"),
+        (flush(FlushStep::AwaitTarget(seqnos.clone())), "21 05 02 07 01 M 12 01 M 06 08"),
         (flush(FlushStep::TargetReached(status)), "21 05 03 02 01 00"),
+        (flush(FlushStep::AwaitDelivery(seqnos)), "21 05 04 07 01 M 12 01 M 06 08"),
         (Extension::Follows(last), "22 06 08"),
+        (Extension::Unframed, "23"),
+        (Extension::LeftVoluntarily(vec![MEMBER]), "24 01 M"),
     ]
 }
 

@@ -9,6 +9,7 @@ mod net;
 mod captures;
 mod frames;
 mod layouts;
+mod route;
 mod runs;
 mod sizes;
 mod stable_payload;

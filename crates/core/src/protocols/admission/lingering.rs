@@ -120,6 +120,6 @@ impl Admission {
             .reduce(|nearest, lower| Outstanding { count: nearest.count + lower.count, ..nearest });
         let Some(first) = self.waiting.values().flatten().next() else { return below };
         let by = self.capacity_for(&first.msg, cx).limited_by;
-        Some(Outstanding { count: self.count + below.map_or(0, |r| r.count), by })
+        Some(Outstanding { count: self.totals.messages + below.map_or(0, |r| r.count), by })
     }
 }

@@ -35,15 +35,16 @@ use allowance::BypassBuckets;
 use core::time::Duration;
 use lingering::{LINGER, Lingering};
 use queues::{
-    Destination, QueueKey, QueuedMessage, Queues, acks_cover_earlier, blocked_by_earlier, capacity,
-    is_queued, key_of, start_head_wait, subset, would_overtake,
+    Destination, QueueKey, QueuedMessage, Queues, Totals, acks_cover_earlier, blocked_by_earlier,
+    capacity, is_queued, key_of, start_head_wait, subset, would_overtake,
 };
 
 crate::attributes! {
     /// The admission layer, which queues sends under backpressure.
     pub struct AdmissionConfig for "ADMISSION" {
         /// Maximum number of messages queued above the protocols, for all destinations together.
-        /// Further sends are refused with "would block". Default 100,000.
+        /// Further sends are refused with "would block". Replies that were accepted into the reserve
+        /// do not count. Default 100,000.
         max_waiting: u64 = 100_000,
     }
 }
@@ -62,8 +63,12 @@ pub struct Admission {
     backlog: app::Backlog,
     /// The limit on reliable messages that bypass flow control.
     allowance: BypassBuckets,
-    /// The number of messages in `waiting`.
-    count: u64,
+    /// The totals of `waiting`.
+    totals: Totals,
+    /// See [`Command::ReaderWaits`].
+    reader_waits: bool,
+    /// The number of `operations` that fetch a state.
+    state_transfers: usize,
     /// The application's operations that have not completed.
     operations: SmallMap<OpId, PendingLocation>,
     /// The number of operations whose deadline expired.
@@ -90,6 +95,8 @@ enum PendingLocation {
     Timed,
     /// In this layer or below.
     Below,
+    /// In the state transfer layer, which holds messages meanwhile.
+    StateTransfer,
     /// In a service above this layer.
     Above,
 }
@@ -137,7 +144,9 @@ impl Admission {
             serial: 1,
             backlog: app::Backlog::default(),
             allowance: BypassBuckets::default(),
-            count: 0,
+            totals: Totals::default(),
+            reader_waits: true,
+            state_transfers: 0,
             operations: SmallMap::default(),
             expired: 0,
             reported_pending: false,
@@ -149,6 +158,9 @@ impl Admission {
     }
 
     fn send(&mut self, mut send: send::SendRequest, cx: &mut Cx<'_>) {
+        if send.message.hints.contains(Hints::CONTROL) {
+            return cx.send_down(send.message);
+        }
         let flagged = send.message.has(Flags::RSVP) && !send.message.has(Flags::RSVP_NB);
         if flagged
             && send.sync.is_none()
@@ -208,7 +220,9 @@ impl Admission {
         let behind = self.waiting.contains_key(&key);
         let capacity = self.capacity_for(&msg, cx);
         let enters = !behind && capacity.queue_open;
-        if !enters && (try_only || self.count >= self.config.max_waiting) {
+        // A message without a token cannot be refused, because its send has completed.
+        let is_over_limit = msg.token.is_some() && self.totals.awaited >= self.config.max_waiting;
+        if !enters && (try_only || is_over_limit) {
             return cx.discard(&mut msg, SendRefusal::WouldBlock { by: capacity.limited_by });
         }
         if try_only {
@@ -219,8 +233,8 @@ impl Admission {
             return self.pass_down(msg, false, cx);
         }
         let waiting = QueuedMessage { msg, bytes, head_since: cx.now, reported: false };
+        self.totals.add(&waiting);
         self.waiting.entry(key).or_default().push_back(waiting);
-        self.count += 1;
         self.rearm(cx);
     }
 
@@ -298,7 +312,8 @@ impl Admission {
     /// credit for unconsumed messages (overdraft) while it waits.
     #[cold]
     fn fetch_state(&mut self, request: app::FetchState, cx: &mut Cx<'_>) {
-        self.operations.insert(request.op, PendingLocation::Below);
+        self.operations.insert(request.op, PendingLocation::StateTransfer);
+        self.state_transfers += 1;
         let end = match (&self.state, cx.ask_below(|reply| Query::StateLimit(reply))) {
             (State::Lingering(_) | State::Closed, _) => StateEnd::Closed,
             (State::Joining | State::Open, None) => StateEnd::NotInStack,
@@ -313,14 +328,20 @@ impl Admission {
     /// here, because a flush only waits for earlier messages and has no message of its own to
     /// withdraw.
     #[cold]
-    fn flush(&mut self, op: OpId, timeout: Option<Duration>, cx: &mut Cx<'_>) {
+    fn flush(
+        &mut self,
+        op: OpId,
+        timeout: Option<Duration>,
+        awaits_consumption: bool,
+        cx: &mut Cx<'_>,
+    ) {
         self.operations.insert(op, PendingLocation::Below);
         let why = match cx.ask_below(|reply| Query::SyncDefaults(reply)) {
             _ if self.state != State::Open => SendRefusal::Closed,
             None => SendRefusal::NoRsvp,
             Some(_) => {
                 let until = timeout.map(|t| cx.now + t);
-                return cx.raise(Dir::Down, AckEvent::Flush { op, until });
+                return cx.raise(Dir::Down, AckEvent::Flush { op, until, awaits_consumption });
             }
         };
         let token = cx.app_token(op);
@@ -397,7 +418,7 @@ impl Admission {
                     paths.push(path);
                 }
                 let Some(w) = queue.pop_front() else { break };
-                self.count -= 1;
+                self.totals.remove(&w);
                 bytes = bytes.saturating_add(w.bytes);
                 messages += 1;
                 open = bytes < capacity.free_bytes && messages < capacity.free_messages;
@@ -424,7 +445,9 @@ impl Admission {
             Some(PendingLocation::Above) => {
                 return cx.raise(Dir::Up, FlowEvent::Withdraw { op, cause });
             }
-            Some(PendingLocation::Timed | PendingLocation::Below) => {}
+            Some(
+                PendingLocation::Timed | PendingLocation::Below | PendingLocation::StateTransfer,
+            ) => {}
         }
         self.expired += u64::from(cause == Withdrawal::Expired);
         let found = self.waiting.iter().find_map(|(key, queue)| {
@@ -442,7 +465,7 @@ impl Admission {
             self.waiting.remove(&key);
         }
         if let Some(mut w) = taken {
-            self.count -= 1;
+            self.totals.remove(&w);
             let why = cause.refusal(|| self.capacity_for(&w.msg, cx).limited_by);
             cx.discard(&mut w.msg, why);
         }
@@ -479,17 +502,17 @@ impl Admission {
         cx: &mut Cx<'_>,
     ) {
         self.waiting.retain(|key, queue| {
-            let before = queue.len();
             let first_goes = queue.front().is_some_and(|w| which(*key, w).is_some());
             queue.retain_mut(|w| match which(*key, w) {
                 Some(why) => {
+                    self.totals.remove(w);
                     cx.discard(&mut w.msg, why);
                     cx.arm(RETRY, cx.now);
                     false
                 }
                 None => true,
             });
-            self.count -= (before - queue.len()) as u64;
+
             if first_goes {
                 start_head_wait(queue, cx.now);
             }
@@ -580,7 +603,10 @@ impl Protocol for Admission {
             }
             Command::Cancel(op) => self.withdraw(op, Withdrawal::Cancelled, cx),
             Command::FetchState(request) => self.fetch_state(request, cx),
-            Command::Flush { op, timeout } => self.flush(op, timeout, cx),
+            Command::Flush { op, timeout } => self.flush(op, timeout, true, cx),
+            Command::AwaitDelivery(op) => self.flush(op, None, false, cx),
+            Command::ReaderWaits(waits) => self.reader_waits = waits,
+            Command::UsesRoutes => cx.change(GroupChange::UsesRoutes),
             Command::Operation(operation) => self.operation(operation, cx),
             Command::AnswerState(answer) => {
                 if let Some(op) = answer.op {
@@ -656,8 +682,10 @@ impl Protocol for Admission {
 
     fn on_sent(&mut self, key: u64, result: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
         self.allowance.operation_ended(OpId(key), result.is_ok());
-        if self.operations.remove(&OpId(key)) == Some(PendingLocation::Timed) {
-            cx.disarm(TimerKey(key));
+        match self.operations.remove(&OpId(key)) {
+            Some(PendingLocation::Timed) => cx.disarm(TimerKey(key)),
+            Some(PendingLocation::StateTransfer) => self.state_transfers -= 1,
+            Some(PendingLocation::Below | PendingLocation::Above) | None => {}
         }
     }
 
@@ -669,7 +697,9 @@ impl Protocol for Admission {
         if !self.waiting.is_empty() && heads().any(|w| acks_cover_earlier(&w.msg)) {
             self.retry(cx);
         }
-        let pending = !self.operations.is_empty() || matches!(self.state, State::Lingering(_));
+        let blocks_reader =
+            !self.operations.is_empty() && (self.reader_waits || self.state_transfers > 0);
+        let pending = blocks_reader || matches!(self.state, State::Lingering(_));
         if pending != self.reported_pending {
             self.reported_pending = pending;
             cx.change(GroupChange::CallsPending(pending));
@@ -690,7 +720,8 @@ impl Protocol for Admission {
             Query::Queued(filter, reply) => {
                 is_queued(&self.waiting, filter).then(|| reply.send(()))?
             }
-            Query::QueueFull(reply) if self.count >= self.config.max_waiting => {
+            Query::AcceptedBytes(reply) => reply.send(self.totals.accepted_bytes),
+            Query::QueueFull(reply) if self.totals.awaited >= self.config.max_waiting => {
                 reply.send(self.config.max_waiting)
             }
             Query::Submissions(reply) => reply.send((self.serial, self.backlog)),
@@ -699,7 +730,7 @@ impl Protocol for Admission {
     }
 
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
-        out("waiting_messages", self.count);
+        out("waiting_messages", self.totals.messages);
         out("pending_calls", self.operations.len() as u64);
         out("calls_expired", self.expired);
     }

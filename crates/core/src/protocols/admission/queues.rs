@@ -5,6 +5,7 @@
 //! each addressee. A synchronous message whose acknowledgement also confirms earlier messages must
 //! not overtake them.
 
+use crate::protocols::reliable::MIN_MESSAGE_COST;
 use crate::protocols::stable::stability_blockers;
 use crate::stack::query::SendCapacity;
 use crate::stack::queued::{Filter, Path, Paths};
@@ -41,6 +42,34 @@ pub(super) struct QueuedMessage {
 impl QueuedMessage {
     pub(super) fn op(&self) -> Option<OpId> {
         self.msg.token.as_ref().and_then(SendToken::op)
+    }
+}
+
+/// Totals over all queues.
+#[derive(Debug, Default)]
+pub(super) struct Totals {
+    pub(super) messages: u64,
+    /// The messages whose senders wait for their admission.
+    pub(super) awaited: u64,
+    /// The cost of the other messages.
+    pub(super) accepted_bytes: u64,
+}
+
+impl Totals {
+    pub(super) fn add(&mut self, queued: &QueuedMessage) {
+        self.messages += 1;
+        match queued.msg.token {
+            Some(_) => self.awaited += 1,
+            None => self.accepted_bytes += queued.bytes.max(MIN_MESSAGE_COST),
+        }
+    }
+
+    pub(super) fn remove(&mut self, queued: &QueuedMessage) {
+        self.messages -= 1;
+        match queued.msg.token {
+            Some(_) => self.awaited -= 1,
+            None => self.accepted_bytes -= queued.bytes.max(MIN_MESSAGE_COST),
+        }
     }
 }
 

@@ -498,6 +498,9 @@ impl FlowControl {
             let request_cap = self.request_cap(m, cx);
             let limits = self.settings.limits;
             let Some(a) = self.accounts.get_mut(&m) else { continue };
+            if cx.group().uses_routes {
+                a.outgoing.request_eagerly();
+            }
             let Some(bytes) = a.outgoing.request(need, due.is_some(), request_cap, &limits) else {
                 if request_cap.is_some() && cx.armed(RECHECK_REQUEST_CAP).is_none() {
                     cx.arm(RECHECK_REQUEST_CAP, cx.now + REQUEST_CAP_INTERVAL);

@@ -4,8 +4,8 @@
 //! ungranted bytes add up to the maximum credit plus the overdraft. This module sends nothing: its
 //! methods return the amount to request or grant, and the layer sends the message (decision 008).
 //!
-//! The *overdraft* is credit granted ahead of consumption while a local operation is waiting, so
-//! that applications that send from their receive loops do not deadlock.
+//! The *overdraft* is credit granted ahead of consumption while a reader awaits an operation, so
+//! that receive loops that await each other's responses do not deadlock.
 
 use crate::Time;
 use core::time::Duration;
@@ -114,6 +114,11 @@ impl Outgoing {
         assert!(self.balance >= cost, "message cost {cost} exceeds the balance {}", self.balance);
         self.balance -= cost;
         self.charged += cost;
+    }
+
+    /// Requests credit from an rgroups peer as soon as a message blocks.
+    pub(super) fn request_eagerly(&mut self) {
+        self.requests_eagerly |= !self.grants_unconditionally;
     }
 
     /// Returns whether a credit request is pending.

@@ -2,7 +2,7 @@
 //! and handles credit requests.
 //!
 //! Consumption is reported through each message's [receipt]. An account that was reset ignores
-//! older receipts. While a local operation waits, the application may consume nothing, so requests
+//! older receipts. While a reader awaits an operation, it consumes nothing, so requests
 //! are granted as [overdraft]. A request that proves that credit was lost is granted in full, which
 //! resynchronises the account.
 //!

@@ -19,6 +19,8 @@ use crate::protocols::reliable::{connection_id, copy_seqno_headers, sequence_num
 use crate::protocols::sequencer::copy_void_mark;
 use crate::stack::query::StreamPosition;
 use crate::types::capabilities;
+use crate::types::message::is_rpc_request;
+use crate::types::route::named_route;
 use crate::wire::header::FragHeader;
 use crate::wire::{Body, Flags, Reader};
 use crate::{Consumed, DropReason, Message, Pool, Uuid, wire};
@@ -134,9 +136,35 @@ struct Sender {
 #[derive(Debug)]
 struct CreditSlot {
     serial: u32,
-    complete: bool,
+    /// The announced size of the message, in bytes.
+    size: u64,
+    state: SlotState,
     /// The credit withheld for fragments that arrived behind an unconsumed message.
     withheld: Vec<Consumed>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SlotState {
+    Incomplete,
+    /// The message waits for the reader of raw messages.
+    Raw,
+    /// The message waits for the readers of a named route, or for an RPC handler.
+    Routed,
+}
+
+/// The size in bytes above which a message may not fit the credit that a blocked route leaves.
+const OVERSIZE: u64 = 400_000;
+
+impl CreditSlot {
+    /// Returns whether this message withholds the credit of a later one. An oversize message could
+    /// never complete without its credit, so smaller messages of a named route let it pass.
+    fn holds_up(&self, later: &CreditSlot) -> bool {
+        match self.state {
+            SlotState::Incomplete => false,
+            SlotState::Raw => true,
+            SlotState::Routed => self.size > OVERSIZE || later.size <= OVERSIZE,
+        }
+    }
 }
 
 /// A message in reassembly.
@@ -205,7 +233,7 @@ impl Assembler {
                 return Outcome::Refused(DropReason::OverLimit);
             }
             self.next_serial = self.next_serial.wrapping_add(1);
-            sender.begin(f, class, self.next_serial, m.receipt.pool);
+            sender.begin(f, class, self.next_serial, m.receipt.pool, part.len());
         }
         let Some(assembly) = sender.incomplete.get_mut(&f.id) else {
             unreachable!("the entry was inserted above")
@@ -276,7 +304,10 @@ impl Assembler {
                 {
                     self.ordered.push(OrderedSpan { sequencer, first, last });
                 }
-                if sender.completed(class, serial) {
+                let is_routed =
+                    is_rpc_request(&assembled) || named_route(src, &assembled).is_some();
+                let state = if is_routed { SlotState::Routed } else { SlotState::Raw };
+                if sender.completed(class, serial, state) {
                     assembled.receipt.reassembled = Some(serial);
                 }
                 Outcome::Complete(Box::new(assembled))
@@ -448,7 +479,14 @@ impl Sender {
         self.unreliable.push_back(id);
     }
 
-    fn begin(&mut self, f: FragHeader, class: StreamKind, serial: u32, pool: Pool) {
+    fn begin(
+        &mut self,
+        f: FragHeader,
+        class: StreamKind,
+        serial: u32,
+        pool: Pool,
+        fragment_len: usize,
+    ) {
         self.incomplete.insert(
             f.id,
             Assembly {
@@ -467,7 +505,9 @@ impl Sender {
             },
         );
         if pool != Pool::Exempt {
-            let slot = CreditSlot { serial, complete: false, withheld: Vec::new() };
+            let size = f.total as u64 * fragment_len as u64;
+            let slot =
+                CreditSlot { serial, size, state: SlotState::Incomplete, withheld: Vec::new() };
             self.slots.entry(class).or_default().push_back(slot);
         }
     }
@@ -487,7 +527,7 @@ impl Sender {
         }
         let queue = self.slots.entry(class).or_default();
         let own = queue.iter().position(|t| t.serial == serial);
-        let held_up = |at: &usize| queue.iter().take(*at).any(|t| t.complete);
+        let held_up = |at: &usize| queue.iter().take(*at).any(|t| t.holds_up(&queue[*at]));
         match own.filter(held_up) {
             Some(at) => add(&mut queue[at].withheld, credit),
             None => add(credit_to_return, credit),
@@ -495,10 +535,10 @@ impl Sender {
     }
 
     /// Marks a message as complete, and returns whether its consumption must be reported.
-    fn completed(&mut self, class: StreamKind, serial: u32) -> bool {
+    fn completed(&mut self, class: StreamKind, serial: u32, state: SlotState) -> bool {
         let slot =
             self.slots.get_mut(&class).and_then(|q| q.iter_mut().find(|t| t.serial == serial));
-        slot.map(|t| t.complete = true).is_some()
+        slot.map(|t| t.state = state).is_some()
     }
 
     /// Removes a consumed or dropped message. Returns its credit, and that of the messages that no
@@ -516,9 +556,15 @@ impl Sender {
         }
         for slot in queue.iter_mut() {
             slot.withheld.drain(..).for_each(|c| add(credit_to_return, c));
-            if slot.complete {
+            if slot.state != SlotState::Incomplete {
                 break;
             }
+        }
+        if let Some(mut newest) = queue.pop_back() {
+            if !queue.iter().any(|earlier| earlier.holds_up(&newest)) {
+                newest.withheld.drain(..).for_each(|c| add(credit_to_return, c));
+            }
+            queue.push_back(newest);
         }
     }
 }

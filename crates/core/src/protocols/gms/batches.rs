@@ -5,10 +5,11 @@
 //!
 //! [pending]: crate::protocols::gms::pending
 
+use super::Departing;
 use super::Gms;
 use crate::types::capabilities;
 use crate::types::message::is_receipt_request;
-use crate::wire::{Address, Header, ProtId};
+use crate::wire::{Address, Extension, Header, ProtId};
 use crate::{Batch, Cx, DropReason, Message};
 
 /// Returns whether `m` comes from a member of another site. Such a sender is never in a local view.
@@ -75,6 +76,13 @@ impl Gms {
                 }
             }
             cx.deliver_up(earlier);
+            if let Some(Extension::LeftVoluntarily(members)) = m.headers.extension_of(ProtId::GMS) {
+                for &member in members {
+                    if member != cx.local() && self.is_member(member) {
+                        Departing { member, by: member, eviction_reason: None }.notify(cx);
+                    }
+                }
+            }
             self.receive(src, &h, &m, cx);
             if self.view.as_deref().map(|v| v.id) != before {
                 return self.after_view(batch, rest, cx);

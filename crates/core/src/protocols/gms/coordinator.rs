@@ -196,6 +196,7 @@ impl Gms {
         for m in &next.leavers {
             self.send_leave_response(*m, cx);
         }
+        let volunteers: Vec<Uuid> = self.requests.volunteers.iter().copied().collect();
         let is_pending = self.needs_tail_repair(&view, cx);
         if !is_pending {
             cx.raise(Dir::Down, MembershipEvent::PendingView(Arc::clone(&view)));
@@ -209,7 +210,12 @@ impl Gms {
         }
         if view.members.len() > 1 {
             let use_delta = self.config.use_delta_views && self.full_view_sent;
-            let announcement = payload::view_multicast(&view, use_delta.then_some(base));
+            let mut announcement = payload::view_multicast(&view, use_delta.then_some(base));
+            if !volunteers.is_empty() && capabilities::is_rgroups(local) {
+                announcement
+                    .headers
+                    .put_extension(crate::wire::Extension::LeftVoluntarily(volunteers));
+            }
             cx.send_down(mark_unreliable(announcement, self.announces_unreliably(&view)));
             self.full_view_sent = true;
         }
@@ -336,6 +342,9 @@ impl Gms {
 
     fn queue_leave(&mut self, leaver: Uuid, by: Uuid, cx: &mut Cx<'_>) {
         if self.requests.leave(leaver, cx.now) {
+            if by == leaver {
+                self.requests.volunteers.insert(leaver);
+            }
             Departing { member: leaver, by, eviction_reason: None }.notify(cx);
             self.stop_waiting_for(leaver, cx);
         }

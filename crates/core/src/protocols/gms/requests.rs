@@ -20,6 +20,8 @@ pub(super) struct Requests {
     /// The joiners, each with the time of its latest request and the extension of its address.
     joiners: Vec<(Uuid, Time, Option<Extension>)>,
     leavers: BTreeSet<Uuid>,
+    /// The `leavers` that have asked for it themselves.
+    pub(super) volunteers: BTreeSet<Uuid>,
     suspects: BTreeSet<Uuid>,
     /// When the first request was queued.
     since: Option<Time>,
@@ -144,6 +146,7 @@ impl Requests {
     /// Removes the leavers and suspects that are not in the newly installed `view`.
     pub(super) fn installed(&mut self, view: &View) {
         self.leavers.retain(|m| view.contains(*m));
+        self.volunteers.retain(|m| view.contains(*m));
         self.suspects.retain(|m| view.contains(*m));
         if self.len() == 0 {
             self.since = None;

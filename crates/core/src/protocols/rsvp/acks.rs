@@ -10,6 +10,7 @@
 use super::consumption::{ConsumptionTracker, Source};
 use super::coverage::Coverage;
 use super::jgroups::{ShortId, uses_envelope};
+use super::lane::Lane;
 use super::{ARRIVAL_NOTICE, Rsvp};
 use crate::types::batch::ProtIdSet;
 use crate::types::small_map::SmallMap;
@@ -34,9 +35,9 @@ pub(super) struct PendingAcks {
     pub(super) dropped: Vec<(Uuid, Message)>,
     /// Out-of-band messages that wait for earlier messages.
     behind_gap: Vec<AckBehindGap>,
-    /// Sources whose next acknowledgement no longer waits for the application. It is sent at the
+    /// Lanes whose next acknowledgement no longer waits for the application. It is sent at the
     /// end of the turn, or later if an earlier message has not arrived yet.
-    consumed_sources: SmallMap<Source, ()>,
+    consumed_lanes: SmallMap<Lane, ()>,
     /// Members to which this member has reported that its application failed to handle a message.
     /// That response and all later ones to such a member are sent without `OOB`, so that a later
     /// success cannot overtake the failure.
@@ -58,7 +59,7 @@ impl PendingAcks {
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         out("acks_sent", self.sent);
         out("callbacks_failed", self.failures);
-        out("acks_delayed", (self.behind_gap.len() + self.consumed_sources.len()) as u64);
+        out("acks_delayed", (self.behind_gap.len() + self.consumed_lanes.len()) as u64);
     }
 
     /// Returns whether the message `id` of `source` has arrived and is yet to be acknowledged.
@@ -69,7 +70,7 @@ impl PendingAcks {
 
     /// Returns whether no acknowledgement waits for a missing message.
     fn is_in_order(&self) -> bool {
-        self.behind_gap.is_empty() && self.consumed_sources.is_empty()
+        self.behind_gap.is_empty() && self.consumed_lanes.is_empty()
     }
 }
 
@@ -80,7 +81,7 @@ impl Rsvp {
         let oob = batch.oob;
         let source = (src, batch.multicast);
         if !batch.header_ids().intersects(ProtIdSet::of(ProtId::RSVP)) {
-            return self.acks.tracker.track_batch(source, batch.messages_mut(), &self.streams);
+            return self.track_messages(source, batch.messages_mut());
         }
         batch.retain(|m| {
             if !self.handle_control(src, m, cx) {
@@ -128,8 +129,8 @@ impl Rsvp {
     }
 
     /// Returns the request that `m` carries, if any.
-    fn request_of(&self, source: Source, m: &Message, cx: &Cx<'_>) -> Option<AckRequest> {
-        let (src, multicast) = source;
+    fn request_of(&self, lane: Lane, m: &Message, cx: &Cx<'_>) -> Option<AckRequest> {
+        let (src, multicast) = lane.source;
         if !uses_envelope(src, cx) {
             let &Header::Rsvp(RsvpHeader { kind: RsvpKind::Request, id }) =
                 m.headers.get(ProtId::RSVP)?
@@ -139,8 +140,8 @@ impl Rsvp {
             return Some(AckRequest { id: id as u64, level: self.default_level() });
         }
         let mut request = m.headers.ack_request()?;
-        if multicast && src == cx.local() {
-            // The sender of a multicast does not wait for its own application to consume it.
+        if multicast && src == cx.local() && !lane.is_named() {
+            // The sender of a raw multicast does not wait for its own application to consume it.
             request.level = SyncLevel::OnReceive;
         }
         Some(request)
@@ -148,8 +149,14 @@ impl Rsvp {
 
     /// Tracks an application message. If it is synchronous, sends or schedules its acknowledgement.
     fn handle_message(&mut self, source: Source, oob: bool, m: &mut Message, cx: &mut Cx<'_>) {
-        self.acks.tracker.track_message(source, m, &self.streams);
-        let Some(AckRequest { id, level }) = self.request_of(source, m, cx) else { return };
+        let lane = match self.lane_of(source, m) {
+            Some(lane) => lane,
+            // A JGroups member can request the acknowledgement of an RPC request.
+            None if m.headers.get(ProtId::RSVP).is_some() => Lane::raw(source),
+            None => return,
+        };
+        self.acks.tracker.track_message(lane, m, &self.streams);
+        let Some(AckRequest { id, level }) = self.request_of(lane, m, cx) else { return };
         let src = source.0;
         let coverage = self.streams.coverage_of(m);
         for extension in m.headers.extensions() {
@@ -174,7 +181,7 @@ impl Rsvp {
             }
             SyncLevel::OnDeliver => {
                 m.receipt.rsvp = true;
-                self.acks.tracker.schedule_ack(source, id, m.receipt.segment_id, coverage, cx.now);
+                self.acks.tracker.schedule_ack(lane, id, m.receipt.segment_id, coverage, cx.now);
                 if cx.armed(ARRIVAL_NOTICE).is_none() {
                     cx.arm(ARRIVAL_NOTICE, cx.now + self.config.resend_interval / 2);
                 }
@@ -195,32 +202,32 @@ impl Rsvp {
 
     /// Records consumption by the application.
     pub(super) fn consumed(&mut self, consumed: &Consumed, cx: &mut Cx<'_>) {
-        let Some(source @ (_, multicast)) = self.acks.tracker.consumed(consumed) else { return };
-        if multicast {
-            self.flushes.note(consumed.disposition, cx.group().members());
+        let Some(lane) = self.acks.tracker.consumed(consumed) else { return };
+        if lane.is_multicast() {
+            self.flushes.note(lane, consumed.disposition, cx.group().members());
         }
-        if self.acks.tracker.may_be_due(source) {
-            self.acks.consumed_sources.insert(source, ());
+        if self.acks.tracker.may_be_due(lane) {
+            self.acks.consumed_lanes.insert(lane, ());
         }
     }
 
-    fn acknowledge_consumed(&mut self, source: Source, cx: &mut Cx<'_>) {
-        if !self.acks.tracker.may_be_due(source) {
+    fn acknowledge_consumed(&mut self, lane: Lane, cx: &mut Cx<'_>) {
+        if !self.acks.tracker.may_be_due(lane) {
             return;
         }
-        let due = self.acks.tracker.due(source, |c| self.streams.has_delivered(source, c, cx));
+        let due = self.acks.tracker.due(lane, |c| self.streams.has_delivered(lane.source, c, cx));
         for pending in &due {
             let result = match pending.disposition {
                 Disposition::Handled => AckResult::Acknowledged,
                 Disposition::NotSubscribed => AckResult::NotSubscribed,
                 Disposition::Failed => AckResult::Failed,
             };
-            self.respond_cumulative(source, pending.id, result, cx);
+            self.respond_cumulative(lane.source, pending.id, result, cx);
         }
-        if self.acks.tracker.may_be_due(source) {
-            self.acks.consumed_sources.insert(source, ());
+        if self.acks.tracker.may_be_due(lane) {
+            self.acks.consumed_lanes.insert(lane, ());
         } else {
-            self.acks.consumed_sources.remove(&source);
+            self.acks.consumed_lanes.remove(&lane);
         }
     }
 
@@ -237,9 +244,9 @@ impl Rsvp {
                 self.acks.behind_gap.push(a);
             }
         }
-        let mut sources = core::mem::take(&mut self.acks.consumed_sources);
-        while let Some((source, ())) = sources.pop_first() {
-            self.acknowledge_consumed(source, cx);
+        let mut lanes = core::mem::take(&mut self.acks.consumed_lanes);
+        while let Some((lane, ())) = lanes.pop_first() {
+            self.acknowledge_consumed(lane, cx);
         }
     }
 
@@ -298,6 +305,6 @@ impl Rsvp {
         acks.failure_reported_to.retain(|m| view.contains(*m));
         acks.acked_in_window.retain(|(m, _)| view.contains(*m));
         acks.behind_gap.retain(|a| view.contains(a.source.0));
-        acks.consumed_sources.retain(|(m, _)| view.contains(*m));
+        acks.consumed_lanes.retain(|lane| view.contains(lane.source.0));
     }
 }

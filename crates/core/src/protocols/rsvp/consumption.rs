@@ -1,4 +1,4 @@
-//! Tracks, per sender, the messages that were passed to the application and are not consumed yet.
+//! Tracks, per [`Lane`], the messages that were passed to the application and are not consumed yet.
 //!
 //! A synchronous message at the level "delivered" is acknowledged once it and all earlier messages
 //! are consumed, in whichever order the application consumes them.
@@ -9,9 +9,10 @@
 //! with a lower seqno are counted in that segment.
 
 use super::coverage::{Coverage, StreamState};
+use super::lane::Lane;
 use crate::wire::Flags;
 use crate::{Consumed, Disposition, Message, Time, Uuid};
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use smallvec::SmallVec;
 
@@ -23,6 +24,11 @@ type AckList = SmallVec<[PendingAck; 1]>;
 /// Maximum number of segments per source. At the limit the last segment stays open, which can only
 /// delay acknowledgements.
 const MAX_SEGMENTS: usize = 4096;
+
+/// The number of lanes below which idle ones are not removed.
+const SPARE_LANES: usize = 64;
+/// The number of idle lanes that are kept because of a failure.
+const MAX_FAILED_LANES: usize = 4096;
 
 /// A pending acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +45,14 @@ pub(super) struct PendingAck {
 /// The segments of all sources.
 #[derive(Debug, Default)]
 pub(super) struct ConsumptionTracker {
-    by_source: BTreeMap<Source, VecDeque<Segment>>,
+    lanes: BTreeMap<Lane, VecDeque<Segment>>,
+    /// The lane of each segment that has unconsumed messages of a named route.
+    named_segments: BTreeMap<u32, Lane>,
+    /// The number of lanes after idle ones were last removed.
+    lanes_kept: usize,
+    /// The sources of removed lanes that had an unreported failure. Their next acknowledgement on a
+    /// named route reports it.
+    unattributed_failures: BTreeSet<Source>,
     /// The id of the newest segment.
     last_segment_id: u32,
 }
@@ -102,13 +115,15 @@ impl ConsumptionTracker {
     /// Counts `messages`, which are being passed to the application.
     pub(super) fn track_batch(
         &mut self,
-        source: Source,
+        lane: Lane,
         messages: &mut [Message],
         streams: &StreamState,
     ) {
+        if lane.is_named() {
+            self.remove_idle_lanes();
+        }
         let last = &mut self.last_segment_id;
-        let segments =
-            self.by_source.entry(source).or_insert_with(|| VecDeque::from([Self::open(last)]));
+        let segments = self.lanes.entry(lane).or_insert_with(|| VecDeque::from([Self::open(last)]));
         if let ([only], []) = segments.as_mut_slices() {
             only.unconsumed += messages.len() as u64;
             messages.iter_mut().for_each(|m| m.receipt.segment_id = only.segment_id);
@@ -117,20 +132,52 @@ impl ConsumptionTracker {
             let in_order = messages.first().is_some_and(|m| !m.has(Flags::OOB));
             let skipped = if in_order { messages.len() - 1 } else { 0 };
             messages[skipped..].iter().for_each(|m| only.latest.extend(streams.position_of(m)));
+        } else {
+            messages.iter_mut().for_each(|m| Self::track_in_segment(segments, m, streams));
+        }
+        if lane.is_named() {
+            self.named_segments.extend(messages.iter().map(|m| (m.receipt.segment_id, lane)));
+        }
+    }
+
+    /// Removes the lanes in which nothing is pending, once the number of lanes has doubled.
+    #[inline(never)]
+    fn remove_idle_lanes(&mut self) {
+        if self.lanes.len() < SPARE_LANES + 2 * self.lanes_kept {
             return;
         }
-        messages.iter_mut().for_each(|m| Self::track_in_segment(segments, m, streams));
+        let mut failed_lanes = 0;
+        self.lanes.retain(|lane, segments| {
+            let is_busy = |s: &Segment| s.unconsumed > 0 || !s.pending.is_empty();
+            if !lane.is_named() || segments.iter().any(is_busy) {
+                return true;
+            }
+            if segments.iter().all(|s| s.disposition != Disposition::Failed) {
+                return false;
+            }
+            failed_lanes += 1;
+            if failed_lanes > MAX_FAILED_LANES {
+                self.unattributed_failures.insert(lane.source);
+            }
+            failed_lanes <= MAX_FAILED_LANES
+        });
+        self.lanes_kept = self.lanes.len();
     }
 
     /// Like [`ConsumptionTracker::track_batch`], for a run of `n` messages. Returns the id of their
     /// segment, or `None` without counting them if they might not all belong to one.
-    pub(super) fn track_run(&mut self, source: Source, n: usize) -> Option<u32> {
+    pub(super) fn track_run(&mut self, lane: Lane, n: usize) -> Option<u32> {
+        if lane.is_named() {
+            self.remove_idle_lanes();
+        }
         let last = &mut self.last_segment_id;
-        let segments =
-            self.by_source.entry(source).or_insert_with(|| VecDeque::from([Self::open(last)]));
+        let segments = self.lanes.entry(lane).or_insert_with(|| VecDeque::from([Self::open(last)]));
         match segments.as_mut_slices() {
             ([only], []) => {
                 only.unconsumed += n as u64;
+                if lane.is_named() {
+                    self.named_segments.insert(only.segment_id, lane);
+                }
                 Some(only.segment_id)
             }
             _ => None,
@@ -138,8 +185,8 @@ impl ConsumptionTracker {
     }
 
     /// Counts `m`, which is being passed to the application.
-    pub(super) fn track_message(&mut self, source: Source, m: &mut Message, streams: &StreamState) {
-        self.track_batch(source, core::slice::from_mut(m), streams);
+    pub(super) fn track_message(&mut self, lane: Lane, m: &mut Message, streams: &StreamState) {
+        self.track_batch(lane, core::slice::from_mut(m), streams);
     }
 
     fn track_in_segment(segments: &mut VecDeque<Segment>, m: &mut Message, streams: &StreamState) {
@@ -156,13 +203,13 @@ impl ConsumptionTracker {
     /// all messages in `coverage`, are consumed.
     pub(super) fn schedule_ack(
         &mut self,
-        source: Source,
+        lane: Lane,
         id: u64,
         segment_id: u32,
         coverage: Coverage,
         now: Time,
     ) {
-        let Some(segments) = self.by_source.get_mut(&source) else { return };
+        let Some(segments) = self.lanes.get_mut(&lane) else { return };
         let Some(at) = segments.iter().rposition(|s| s.segment_id == segment_id) else { return };
         let pending =
             PendingAck { id, disposition: Disposition::Handled, since: now, notified: false };
@@ -178,10 +225,9 @@ impl ConsumptionTracker {
 
     /// Returns whether the acknowledgement `id` waits for the application.
     pub(super) fn has_pending_ack(&self, source: Source, id: u64) -> bool {
-        self.by_source
-            .get(&source)
-            .into_iter()
-            .flatten()
+        self.lanes
+            .range(Lane::all_of(source))
+            .flat_map(|(_, segments)| segments)
             .flat_map(|s| &s.pending)
             .any(|o| o.id == id)
     }
@@ -199,9 +245,9 @@ impl ConsumptionTracker {
     /// Returns the multicast acknowledgements that have been pending since `until` or earlier and
     /// whose senders were not notified, and marks them as notified.
     pub(super) fn take_unnotified(&mut self, until: Time) -> Vec<(Uuid, u64)> {
-        let multicasts = self.by_source.iter_mut().filter(|((_, multicast), _)| *multicast);
-        let pending = multicasts.flat_map(|((of, _), segments)| {
-            segments.iter_mut().flat_map(|s| &mut s.pending).map(|o| (*of, o))
+        let multicasts = self.lanes.iter_mut().filter(|(lane, _)| lane.is_multicast());
+        let pending = multicasts.flat_map(|(lane, segments)| {
+            segments.iter_mut().flat_map(|s| &mut s.pending).map(|o| (lane.source.0, o))
         });
         let late = pending.filter(|(_, o)| o.since <= until && !o.notified);
         late.map(|(of, o)| {
@@ -213,35 +259,43 @@ impl ConsumptionTracker {
 
     /// Returns whether a multicast has a pending acknowledgement and its sender was not notified.
     pub(super) fn has_unnotified(&self) -> bool {
-        let multicasts = self.by_source.iter().filter(|((_, multicast), _)| *multicast);
+        let multicasts = self.lanes.iter().filter(|(lane, _)| lane.is_multicast());
         multicasts.flat_map(|(_, s)| s).any(|s| s.pending.iter().any(|o| !o.notified))
     }
 
-    /// Records consumption by the application, and returns the source of the messages.
-    pub(super) fn consumed(&mut self, consumed: &Consumed) -> Option<Source> {
-        let sources = [(consumed.from, true), (consumed.from, false)];
-        for source in sources {
-            let Some(segments) = self.by_source.get_mut(&source) else { continue };
-            let Some(segment) = segments.iter_mut().find(|s| s.segment_id == consumed.segment_id)
-            else {
+    /// Records consumption by the application, and returns the lane of the messages.
+    pub(super) fn consumed(&mut self, consumed: &Consumed) -> Option<Lane> {
+        let Consumed { from, segment_id, .. } = *consumed;
+        let named = self.named_segments.get(&segment_id).copied();
+        for lane in [named.unwrap_or(Lane::raw((from, true))), Lane::raw((from, false))] {
+            let Some(segments) = self.lanes.get_mut(&lane) else { continue };
+            let Some(segment) = segments.iter_mut().find(|s| s.segment_id == segment_id) else {
                 continue;
             };
             segment.unconsumed = segment.unconsumed.saturating_sub(u64::from(consumed.messages));
-            segment.disposition = segment.disposition.max(consumed.disposition);
+            // A subscription may begin at any time, and does not answer for earlier messages.
+            let precedes_subscription = lane.is_named()
+                && consumed.disposition == Disposition::NotSubscribed
+                && !consumed.rsvp;
+            if !precedes_subscription {
+                segment.disposition = segment.disposition.max(consumed.disposition);
+            }
+            if lane.is_named() && segment.unconsumed == 0 {
+                self.named_segments.remove(&segment_id);
+            }
             remove_finished(segments);
-            return Some(source);
+            return Some(lane);
         }
         None
     }
 
     /// Ends the current segment of every sender with unconsumed multicasts, and returns the id of
     /// the segment up to which each has to be consumed.
-    pub(super) fn end_multicast_segments(&mut self) -> Vec<(Source, u32)> {
+    pub(super) fn end_multicast_segments(&mut self) -> Vec<(Lane, u32)> {
         let mut segment_ids = Vec::new();
-        for (source, segments) in self.by_source.iter_mut().filter(|((_, multicast), _)| *multicast)
-        {
+        for (lane, segments) in self.lanes.iter_mut().filter(|(lane, _)| lane.is_multicast()) {
             let Some(last) = segments.iter().rfind(|s| s.unconsumed > 0) else { continue };
-            segment_ids.push((*source, last.segment_id));
+            segment_ids.push((*lane, last.segment_id));
             if last.open {
                 Self::close_last(segments, &mut self.last_segment_id);
             }
@@ -250,34 +304,33 @@ impl ConsumptionTracker {
     }
 
     /// Returns whether all segments up to `segment_id` are consumed.
-    pub(super) fn is_consumed(&self, source: Source, segment_id: u32) -> bool {
-        let Some(segments) = self.by_source.get(&source) else { return true };
+    pub(super) fn is_consumed(&self, lane: Lane, segment_id: u32) -> bool {
+        let Some(segments) = self.lanes.get(&lane) else { return true };
         let open =
             segments.iter().take_while(|s| segment_id.wrapping_sub(s.segment_id) as i32 >= 0);
         open.map(|s| s.unconsumed).sum::<u64>() == 0
     }
 
-    /// Returns whether the first segment of `source` is consumed and has a pending acknowledgement,
+    /// Returns whether the first segment of `lane` is consumed and has a pending acknowledgement,
     /// which is then due unless an earlier message is missing.
-    pub(super) fn may_be_due(&self, source: Source) -> bool {
-        let first = self.by_source.get(&source).and_then(VecDeque::front);
+    pub(super) fn may_be_due(&self, lane: Lane) -> bool {
+        let first = self.lanes.get(&lane).and_then(VecDeque::front);
         first.is_some_and(|s| s.unconsumed == 0 && !s.pending.is_empty())
     }
 
     /// Removes and returns the acknowledgements that are due. `is_delivered` returns whether all
     /// covered messages have been passed to the application.
-    pub(super) fn due(
-        &mut self,
-        source: Source,
-        is_delivered: impl Fn(&Coverage) -> bool,
-    ) -> AckList {
+    pub(super) fn due(&mut self, lane: Lane, is_delivered: impl Fn(&Coverage) -> bool) -> AckList {
         let mut due = AckList::new();
-        let Some(segments) = self.by_source.get_mut(&source) else { return due };
+        let Some(segments) = self.lanes.get_mut(&lane) else { return due };
         while let Some(first) = segments.front_mut() {
             if first.unconsumed > 0 || first.pending.is_empty() || !is_delivered(&first.coverage) {
                 break;
             }
-            let disposition = core::mem::take(&mut first.disposition);
+            let mut disposition = core::mem::take(&mut first.disposition);
+            if lane.is_named() && self.unattributed_failures.remove(&lane.source) {
+                disposition = Disposition::Failed;
+            }
             for pending in &first.pending {
                 due.push(PendingAck { disposition, ..*pending });
             }
@@ -304,11 +357,13 @@ impl ConsumptionTracker {
     /// a flush, but are no longer acknowledged.
     pub(super) fn retain(&mut self, stays: impl Fn(Uuid) -> bool) {
         let last_segment_id = &mut self.last_segment_id;
-        self.by_source.retain(|(m, multicast), segments| {
-            if stays(*m) {
+        self.named_segments.retain(|_, lane| stays(lane.source.0) || lane.is_multicast());
+        self.unattributed_failures.retain(|(member, _)| stays(*member));
+        self.lanes.retain(|lane, segments| {
+            if stays(lane.source.0) {
                 return true;
             }
-            segments.retain(|s| *multicast && s.unconsumed > 0);
+            segments.retain(|s| lane.is_multicast() && s.unconsumed > 0);
             for s in segments.iter_mut() {
                 s.pending.clear();
                 (s.open, s.disposition) = (false, Disposition::Handled);
@@ -337,11 +392,17 @@ mod tests {
         let m = wire::Message::multicast(Body::Empty).with_header(ProtId::NAKACK2, header);
         let mut m = Message::from(m);
         let streams = StreamState::default();
-        tracker.track_message(ALL, &mut m, &streams);
+        tracker.track_message(Lane::raw(ALL), &mut m, &streams);
         if synchronous {
             m.receipt.rsvp = true;
             let coverage = streams.coverage_of(&m);
-            tracker.schedule_ack(ALL, number as u64, m.receipt.segment_id, coverage, Time::ZERO);
+            tracker.schedule_ack(
+                Lane::raw(ALL),
+                number as u64,
+                m.receipt.segment_id,
+                coverage,
+                Time::ZERO,
+            );
         }
         Consumed::one(ALL.0, m.receipt)
     }
@@ -356,11 +417,15 @@ mod tests {
         let (one, two) = (deliver(&mut tracker, 1, false), deliver(&mut tracker, 2, true));
         let three = deliver(&mut tracker, 3, false);
         tracker.consumed(&two);
-        assert!(tracker.due(ALL, |_| true).is_empty());
+        assert!(tracker.due(Lane::raw(ALL), |_| true).is_empty());
         tracker.consumed(&one);
-        assert_eq!(ids(tracker.due(ALL, |_| true)), [2], "later messages are irrelevant");
+        assert_eq!(
+            ids(tracker.due(Lane::raw(ALL), |_| true)),
+            [2],
+            "later messages are irrelevant"
+        );
         tracker.consumed(&three);
-        assert!(tracker.due(ALL, |_| true).is_empty());
+        assert!(tracker.due(Lane::raw(ALL), |_| true).is_empty());
     }
 
     #[test]
@@ -368,12 +433,12 @@ mod tests {
         let mut tracker = ConsumptionTracker::default();
         let eight = deliver(&mut tracker, 8, true);
         tracker.consumed(&eight);
-        assert!(tracker.due(ALL, |_| false).is_empty(), "an earlier message is missing");
+        assert!(tracker.due(Lane::raw(ALL), |_| false).is_empty(), "an earlier message is missing");
         let (seven, nine) = (deliver(&mut tracker, 7, false), deliver(&mut tracker, 9, false));
-        assert!(tracker.due(ALL, |_| true).is_empty());
+        assert!(tracker.due(Lane::raw(ALL), |_| true).is_empty());
         assert_ne!(seven.segment_id, nine.segment_id);
         tracker.consumed(&seven);
-        assert_eq!(ids(tracker.due(ALL, |_| true)), [8]);
+        assert_eq!(ids(tracker.due(Lane::raw(ALL), |_| true)), [8]);
     }
 
     #[test]
@@ -385,7 +450,7 @@ mod tests {
         tracker.consumed(&second);
         tracker.consumed(&first);
         let due: Vec<_> =
-            tracker.due(ALL, |_| true).iter().map(|o| (o.id, o.disposition)).collect();
+            tracker.due(Lane::raw(ALL), |_| true).iter().map(|o| (o.id, o.disposition)).collect();
         assert_eq!(due, [(2, Disposition::Failed)]);
     }
 }

@@ -16,8 +16,9 @@
 //! the target as stable.
 
 use super::addressees::{Addressees, Status};
-use super::consumption::Source;
 use super::coverage::is_delivered;
+use super::lane::Lane;
+use super::readership::Readership;
 use super::reports::OperationKind;
 use super::{Rsvp, stays};
 use crate::stack::app::{Backlog, SyncEnd};
@@ -53,8 +54,7 @@ pub(super) struct Flushes {
     last: u64,
     /// Failures of this member's application since each member joined the view.
     local_failures: BTreeMap<Uuid, u64>,
-    /// Whether this member's application discards multicasts because it has chosen not to receive.
-    not_subscribed: bool,
+    readership: Readership,
     /// For each member, its failure count as of the last flush outcome. The member is listed as
     /// failed again only if it reports a different, non-zero count.
     failures_reported: BTreeMap<Uuid, u64>,
@@ -62,14 +62,16 @@ pub(super) struct Flushes {
 
 impl Flushes {
     /// Records the disposition of consumed multicasts.
-    pub(super) fn note(&mut self, disposition: Disposition, members: &[Uuid]) {
-        match disposition {
-            Disposition::Handled => {}
-            Disposition::NotSubscribed => self.not_subscribed = true,
-            Disposition::Failed => {
-                members.iter().for_each(|m| *self.local_failures.entry(*m).or_default() += 1);
-            }
+    pub(super) fn note(&mut self, lane: Lane, disposition: Disposition, members: &[Uuid]) {
+        self.readership.record(lane, disposition);
+        if disposition == Disposition::Failed {
+            self.note_failure(members);
         }
+    }
+
+    /// Fails the next flush of each of `members`.
+    pub(super) fn note_failure(&mut self, members: &[Uuid]) {
+        members.iter().for_each(|m| *self.local_failures.entry(*m).or_default() += 1);
     }
 
     /// Makes the next flush report the failures of `member` again.
@@ -90,6 +92,7 @@ struct Flush {
     token: SendToken,
     /// The deadline.
     until: Option<Time>,
+    awaits_consumption: bool,
     /// The members that have not replied in the first phase.
     unreplied: Vec<Uuid>,
     /// The seqno to reach, for each sender.
@@ -152,10 +155,10 @@ struct Target {
 #[derive(Debug)]
 enum TargetWait {
     /// The messages up to these positions have been passed to the application.
-    Receiving(Vec<(Uuid, i64)>),
+    Receiving { positions: Vec<(Uuid, i64)>, awaits_consumption: bool },
     /// The application has consumed each sender's messages up to the segment with this id (see
     /// [`consumption`](super::consumption)).
-    Consuming(Vec<(Source, u32)>),
+    Consuming(Vec<(Lane, u32)>),
 }
 
 /// Inserts the entry of a caller's flush, evicting that caller's oldest if it has too many.
@@ -195,13 +198,21 @@ fn submissions(cx: &Cx<'_>) -> (u64, Backlog) {
 impl Rsvp {
     /// Starts a flush for the application.
     #[cold]
-    pub(super) fn flush(&mut self, op: OpId, until: Option<Time>, cx: &mut Cx<'_>) {
+    pub(super) fn flush(
+        &mut self,
+        op: OpId,
+        until: Option<Time>,
+        awaits_consumption: bool,
+        cx: &mut Cx<'_>,
+    ) {
         self.flushes.last += 1;
         let number = self.flushes.last;
         let local = cx.local();
-        let awaited: Vec<Uuid> = cx.group().members().to_vec();
+        let mut awaited: Vec<Uuid> = cx.group().members().to_vec();
         let unreplied =
             awaited.iter().copied().filter(|m| *m == local || capabilities::flushes(*m)).collect();
+        // Administrative members take part in the first phase, as senders or as the sequencer.
+        awaited.retain(|m| capabilities::is_visible_to(*m, local));
         self.flushes
             .seqno_requests
             .insert((local, number), ReplyCondition::AwaitingSeqnos(submissions(cx).0));
@@ -209,6 +220,7 @@ impl Rsvp {
             op,
             token: cx.app_token(op),
             until,
+            awaits_consumption,
             unreplied,
             target: BTreeMap::new(),
             ordered: Vec::new(),
@@ -275,7 +287,11 @@ impl Rsvp {
         {
             flush.repeat_at = now + REPEAT_AFTER;
             if flush.unreplied.is_empty() {
-                let step = FlushStep::AwaitTarget(flush.positions());
+                let step = if flush.awaits_consumption {
+                    FlushStep::AwaitTarget(flush.positions())
+                } else {
+                    FlushStep::AwaitDelivery(flush.positions())
+                };
                 requests.extend(flush.addressees.silent().map(|m| (m, number, step.clone())));
             } else {
                 let others = flush.unreplied.iter().filter(|m| **m != cx.local());
@@ -332,7 +348,8 @@ impl Rsvp {
                 ReplyCondition::Received,
             ),
             FlushStep::LastSeqnos(sent) => self.handle_sent(number, from, sent, cx),
-            FlushStep::AwaitTarget(target) => self.await_target(from, number, target, cx),
+            FlushStep::AwaitTarget(target) => self.await_target(from, number, target, true, cx),
+            FlushStep::AwaitDelivery(target) => self.await_target(from, number, target, false, cx),
             FlushStep::TargetReached(status) => self.reached(number, from, *status, cx),
         }
     }
@@ -358,14 +375,22 @@ impl Rsvp {
 
     /// Starts waiting for `target` on behalf of `caller`, and requests the missing messages. A
     /// target of a later view is ignored; the caller repeats it.
-    fn await_target(&mut self, caller: Uuid, number: u64, target: &StreamSeqnos, cx: &mut Cx<'_>) {
+    fn await_target(
+        &mut self,
+        caller: Uuid,
+        number: u64,
+        target: &StreamSeqnos,
+        awaits_consumption: bool,
+        cx: &mut Cx<'_>,
+    ) {
         let key = (caller, number);
         if target.view <= self.streams.view() && !self.flushes.targets.contains_key(&key) {
             let pairs = target.streams.iter().filter(|(m, _)| cx.is_member(*m));
             let sent: Digest = pairs
                 .map(|(m, n)| (*m, crate::wire::SeqnoPair { delivered: *n, received: *n }))
                 .collect();
-            let wait = TargetWait::Receiving(target.streams.clone());
+            let wait =
+                TargetWait::Receiving { positions: target.streams.clone(), awaits_consumption };
             let target = Target { wait, incomplete: false, ordered: target.ordered.clone() };
             insert_bounded(&mut self.flushes.targets, key, target);
             cx.raise(Dir::Down, StabilityEvent::HighestSent(sent));
@@ -382,7 +407,7 @@ impl Rsvp {
         let tracker = &mut self.acks.tracker;
         let is_done = |(caller, _): &(Uuid, u64), Target { wait, incomplete, .. }: &mut Target| loop {
             match wait {
-                TargetWait::Receiving(positions) => {
+                TargetWait::Receiving { positions, awaits_consumption } => {
                     positions.retain(|(m, n)| match cx.is_member(*m) {
                         true => !is_delivered((*m, true), *n, cx),
                         false => {
@@ -390,33 +415,37 @@ impl Rsvp {
                             false
                         }
                     });
-                    // For its own flush, this member does not wait for consumption: it is enough
-                    // that the messages are in the event queue. The task that awaits the flush may
-                    // be the one that reads the events, and would deadlock.
-                    if !positions.is_empty() || *caller == local {
+                    if !positions.is_empty() || !*awaits_consumption {
                         return positions.is_empty();
                     }
                     // Wait for the unconsumed multicasts of all senders, not only of those in the
                     // target. The target lists totally ordered messages under the sequencer, but
                     // their consumption is counted under their authors.
-                    *wait = TargetWait::Consuming(tracker.end_multicast_segments());
+                    let mut segments = tracker.end_multicast_segments();
+                    if *caller == local {
+                        // The task that awaits the flush may be the one that reads the raw messages.
+                        segments.retain(|(lane, _)| lane.is_named());
+                    }
+                    *wait = TargetWait::Consuming(segments);
                 }
                 TargetWait::Consuming(segment_ids) => {
                     segment_ids
-                        .retain(|(source, segment_id)| !tracker.is_consumed(*source, *segment_id));
+                        .retain(|(lane, segment_id)| !tracker.is_consumed(*lane, *segment_id));
                     return segment_ids.is_empty();
                 }
             }
         };
         let done = remove_if(&mut self.flushes.targets, is_done);
-        for ((caller, number), Target { incomplete, ordered, .. }) in done {
+        for ((caller, number), Target { wait, incomplete, ordered }) in done {
+            let not_subscribed = matches!(wait, TargetWait::Consuming(_))
+                && self.flushes.readership.is_unsubscribed(caller, number, caller == local);
             for (author, last) in ordered {
                 self.check_for_loss(author, last, cx);
             }
             let status = ConsumptionStatus {
                 incomplete,
                 failures: self.flushes.local_failures.get(&caller).copied().unwrap_or(0),
-                not_subscribed: self.flushes.not_subscribed && caller != local,
+                not_subscribed,
             };
             self.send_step(caller, number, FlushStep::TargetReached(status), cx);
         }
@@ -431,7 +460,9 @@ impl Rsvp {
             ConsumptionStatus { not_subscribed: true, .. } => Status::NotSubscribed,
             _ => Status::Acknowledged,
         };
-        flush.failures.push((by, reply.failures));
+        if flush.awaits_consumption {
+            flush.failures.push((by, reply.failures));
+        }
         if flush.addressees.is_settled() {
             self.end_flush(number, SyncEnd::Complete, cx);
         }
@@ -457,6 +488,7 @@ impl Rsvp {
     pub(super) fn install_flush_view(&mut self, view: &View, cx: &mut Cx<'_>) {
         self.flushes.targets.retain(|(caller, _), _| view.contains(*caller));
         self.flushes.seqno_requests.retain(|(caller, _), _| view.contains(*caller));
+        self.flushes.readership.install(view);
         self.flushes.local_failures.retain(|m, _| view.contains(*m));
         self.flushes.failures_reported.retain(|m, _| view.contains(*m));
         for number in self.flushes.started.keys().copied().collect::<Vec<_>>() {

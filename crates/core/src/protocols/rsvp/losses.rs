@@ -7,7 +7,7 @@
 use super::Rsvp;
 use super::consumption::Source;
 use crate::wire::envelope::{AckResult, LastOrdered};
-use crate::{Cx, Disposition, Query, Uuid, View};
+use crate::{AppEvent, Cx, Query, Uuid, View};
 use alloc::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
@@ -30,16 +30,17 @@ impl Losses {
 
 impl Rsvp {
     /// Records that this member has missed the message `seqno` of `author`, unless that is known.
-    pub(super) fn record_loss(&mut self, author: Uuid, seqno: i64, cx: &Cx<'_>) {
+    pub(super) fn record_loss(&mut self, author: Uuid, seqno: i64, cx: &mut Cx<'_>) {
         if self.losses.missed.get(&author).is_none_or(|known| *known < seqno) {
             self.losses.missed.insert(author, seqno);
             self.losses.unreported.insert(author);
-            self.flushes.note(Disposition::Failed, cx.group().members());
+            self.flushes.note_failure(cx.group().members());
+            cx.notify_app(AppEvent::Dropped { from: author });
         }
     }
 
     /// Records a loss if this member lacks `last`, for which it has stopped waiting.
-    pub(super) fn check_for_loss(&mut self, author: Uuid, last: LastOrdered, cx: &Cx<'_>) {
+    pub(super) fn check_for_loss(&mut self, author: Uuid, last: LastOrdered, cx: &mut Cx<'_>) {
         if cx.ask_below(|reply| Query::LacksOrdered(author, last, reply)) == Some(true) {
             self.record_loss(author, last.seqno, cx);
         }

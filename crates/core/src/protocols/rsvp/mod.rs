@@ -15,8 +15,10 @@ mod consumption;
 mod coverage;
 mod flush;
 mod jgroups;
+mod lane;
 mod losses;
 mod probes;
+mod readership;
 mod reports;
 mod send;
 #[cfg(test)]
@@ -74,6 +76,9 @@ const ARRIVAL_NOTICE: TimerKey = TimerKey(u64::MAX - 2);
 #[derive(Debug, Default)]
 pub struct Rsvp {
     config: RsvpConfig,
+    /// Whether fragmentation is above this layer. Fragments do not show their route, so all messages
+    /// then count as raw.
+    sees_fragments: bool,
     /// The id of the latest synchronous send. The first id is 1.
     last_id: u64,
     syncs: SmallMap<u64, PendingSync>,
@@ -138,6 +143,10 @@ impl Protocol for Rsvp {
         }
     }
 
+    fn start(&mut self, cx: &mut Cx<'_>) {
+        self.sees_fragments = cx.ask_above(|reply| Query::FragmentSize(reply)).is_some();
+    }
+
     fn stop(&mut self, cx: &mut Cx<'_>) {
         self.close(cx);
         self.close_flushes(cx);
@@ -175,14 +184,8 @@ impl Protocol for Rsvp {
         self.receive(batch, cx);
     }
 
-    fn run_up(&mut self, run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        match self.acks.tracker.track_run((run.src, run.is_multicast()), run.len()) {
-            Some(segment_id) => {
-                run.account.segment_id = segment_id;
-                RunFlow::Pass
-            }
-            None => RunFlow::Split,
-        }
+    fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.track_run(run, cx)
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
@@ -197,8 +200,8 @@ impl Protocol for Rsvp {
             (Dir::Up, Event::Stability(StabilityEvent::StableEverywhere(stable))) => {
                 self.flush_stable(stable, cx)
             }
-            (Dir::Down, Event::Ack(AckEvent::Flush { op, until })) => {
-                self.flush(*op, *until, cx);
+            (Dir::Down, Event::Ack(AckEvent::Flush { op, until, awaits_consumption })) => {
+                self.flush(*op, *until, *awaits_consumption, cx);
                 return Flow::Stop;
             }
             (Dir::Down, Event::Ack(AckEvent::OutcomeDiscarded(op))) => {

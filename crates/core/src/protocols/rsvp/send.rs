@@ -213,6 +213,7 @@ fn addressees_of(msg: &Message, subset: Option<&[Uuid]>, cx: &Cx<'_>) -> Address
         members.extend(subset);
     } else {
         members.extend(cx.group().members());
+        members.retain(|m| capabilities::is_visible_to(*m, cx.local()));
         if msg.hints.contains(Hints::DONT_LOOPBACK) {
             members.retain(|m| *m != cx.local());
         }

@@ -133,8 +133,8 @@ impl Fetching {
 
     /// Returns whether an untried member could replace `provider`.
     pub(super) fn has_untried_provider(&self, provider: Uuid, cx: &Cx<'_>) -> bool {
-        let other = |m: &Uuid| *m != provider && *m != cx.local() && !self.has_requested_from(*m);
-        self.operation.from.is_none() && cx.group().members().iter().any(other)
+        let other = |m: Uuid| m != provider && !self.has_requested_from(m);
+        self.operation.from.is_none() && providers(cx).any(other)
     }
 
     /// Returns whether the provider's digest `theirs` lacks a message that was already delivered to
@@ -214,12 +214,9 @@ impl StateTransfer {
         let next = match fetching.operation.from {
             Some(p) if p == local => return self.end_without_state(cx),
             Some(p) => Some(p).filter(|p| !fetching.has_requested_from(*p)),
-            None => {
-                let members = cx.group().members();
-                members.iter().copied().find(|m| *m != local && !fetching.has_requested_from(*m))
-            }
+            None => providers(cx).find(|m| !fetching.has_requested_from(*m)),
         };
-        let alone = fetching.tried.is_empty() && cx.group().members().len() < 2;
+        let alone = fetching.tried.is_empty() && providers(cx).next().is_none();
         match next {
             Some(p) if cx.is_member(p) => self.request_from(p, cx),
             None if alone => self.end_without_state(cx),
@@ -575,4 +572,11 @@ fn failure_reason(m: &Message) -> Arc<str> {
     let reason = exception.and_then(|e| e.message.or(e.class));
     let reason = reason.unwrap_or_else(|| String::from("state request refused without a reason"));
     reason.chars().take(MAX_REASON_CHARS).collect::<String>().into()
+}
+
+/// Returns the members to ask for the state if the application names none, in view order.
+fn providers(cx: &Cx<'_>) -> impl Iterator<Item = Uuid> {
+    let local = cx.local();
+    let members = cx.group().members().iter().copied();
+    members.filter(move |m| *m != local && capabilities::is_visible_to(*m, local))
 }

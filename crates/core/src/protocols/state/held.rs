@@ -2,7 +2,9 @@
 //! the multicasts that the fetched state already contains.
 
 use super::applied::AppliedOrderedSeqnos;
+use crate::types::route::route_kind;
 use crate::types::state_contents::{Contents, Inclusion};
+use crate::wire::route::RouteKind;
 use crate::wire::{Hints, SeqnoPair};
 use crate::{Batch, Consumed, Digest, Disposition, Message, Pool, Receipt, Uuid, View};
 use alloc::collections::{BTreeMap, VecDeque};
@@ -209,7 +211,9 @@ impl FetchedStateFilter {
         batch.retain(|m| {
             let (hint, disposition) = match self.receive(src, oob, m) {
                 // A state covers raw messages and RPCs, but no topic or fork channel.
-                _ if crate::types::message::fork_of(m).is_some() => return true,
+                _ if route_kind(src, m).is_some_and(|kind| kind != RouteKind::Method) => {
+                    return true;
+                }
                 Inclusion::Later => return true,
                 Inclusion::Included => (Hints::IN_STATE, Disposition::Handled),
                 Inclusion::Missing => {

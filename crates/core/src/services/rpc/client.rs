@@ -96,6 +96,10 @@ impl Target {
 }
 
 impl RpcClient {
+    pub(crate) fn is_idle(&self) -> bool {
+        self.pending.is_empty()
+    }
+
     /// Returns whether another RPC can be started.
     pub(crate) fn has_capacity(&self) -> bool {
         self.pending.len() < MAX_CALLS
@@ -124,14 +128,15 @@ impl RpcClient {
             Pending { token, op, wait, filter, payload_format, targets, view, unadmitted: 0 };
         self.pending.insert(id, pending);
         self.by_op.insert(op, id);
-        let body = forms::write_request(&call.invocation, payload_format, timeout);
+        let body = forms::write_request(&call.invocation, &call.headers, payload_format, timeout);
         let requests = self.requests(id, &call, (payload_format, body), &open, target_count, cx);
         self.end_if_done(id, cx);
         requests
     }
 
     /// Builds the requests: one multicast if the targets are all members or all other members, and
-    /// otherwise one unicast per target.
+    /// otherwise one unicast per target. Administrative members do not count, because they ignore
+    /// multicast requests.
     ///
     /// A smaller subset is never addressed by a multicast with an exclusion list. A multicast also
     /// reaches members that join or merge while it is in flight. The list cannot name them, so they
@@ -150,13 +155,14 @@ impl RpcClient {
         let common = payload_format != PayloadFormat::Rgroups
             || members.iter().all(|m| capabilities::is_rgroups(*m));
         let local = cx.local();
-        let all =
-            members.iter().all(|m| *m == local || open.contains(m)) && target_count == open.len();
+        let skipped = || application_members(members).filter(|m| !open.contains(m));
+        let all = skipped().all(|m| m == local)
+            && target_count == open.len()
+            && !open.iter().any(|m| capabilities::is_administrative(*m));
         #[cfg(feature = "mutants")]
         let all = all || cx.mutant(Mutant::SubsetIsMulticast) && 2 * open.len() > members.len();
-        if common && open.len() > 1 && all {
-            let excluded: Vec<Address> =
-                members.iter().filter(|m| !open.contains(m)).map(|m| (*m).into()).collect();
+        if common && open.len() > 1 && all && !call.only_unicasts {
+            let excluded: Vec<Address> = skipped().map(Address::from).collect();
             let mut request = wire::Message::multicast(body);
             if !open.contains(&cx.local()) {
                 request.hints |= Hints::DONT_LOOPBACK;
@@ -433,11 +439,15 @@ pub(crate) fn correlator(
     Header::Correlator(CorrelatorHeader { kind, request, correlator, excluded })
 }
 
+fn application_members(members: &[Uuid]) -> impl Iterator<Item = Uuid> {
+    members.iter().copied().filter(|m| !capabilities::is_administrative(*m))
+}
+
 /// Returns the request format that all reachable targets understand, and the deduplicated targets.
 fn targets(call: &Call, cx: &Cx<'_>) -> (PayloadFormat, Vec<Target>) {
     let mut members = Members::new();
     match &call.to {
-        None => members.extend_from_slice(cx.group().members()),
+        None => members.extend(application_members(cx.group().members())),
         Some(to) => to.iter().for_each(|m| {
             if !members.contains(m) {
                 members.push(*m);

@@ -7,19 +7,26 @@ use super::client::RpcClient;
 use super::server::RpcServer;
 use super::{Call, MAX_CALLS, Respond, SERVICE};
 use crate::stack::size::too_large;
+use crate::types::route::route_kind;
 use crate::wire::header::CorrelatorKind;
+use crate::wire::route::RouteKind;
 use crate::wire::{Header, ProtId};
 use crate::{
-    Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Interests, MembershipEvent, OpId,
-    Operation, Protocol, Query, SendRefusal, Spec, TimerKey, Withdrawal,
+    AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Interests,
+    MembershipEvent, MessageBatch, MessageList, OpId, Operation, Protocol, Query, SendRefusal,
+    Spec, TimerKey, Withdrawal,
 };
 use core::time::Duration;
 
 /// The timeout of an RPC whose operation has none.
 const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// The top layer of every group's stack. Each of its timers is the deadline of the operation with
-/// that id.
+/// Timer for advancing the credit of running requests while this member waits for RPCs of its own.
+/// Every other key is the deadline of the operation with that id.
+const ADVANCE: TimerKey = TimerKey(u64::MAX);
+const ADVANCE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The top layer of every group's stack.
 #[derive(Debug, Default)]
 pub struct Correlator {
     client: RpcClient,
@@ -38,6 +45,13 @@ impl Correlator {
                 Some(refusal) => cx.discard(&mut request, refusal),
                 None => cx.send_down(request),
             }
+        }
+        self.watch_nested_calls(cx);
+    }
+
+    fn watch_nested_calls(&self, cx: &mut Cx<'_>) {
+        if !self.server.is_idle() && !self.client.is_idle() && cx.armed(ADVANCE).is_none() {
+            cx.arm(ADVANCE, cx.now + ADVANCE_INTERVAL);
         }
     }
 
@@ -100,6 +114,16 @@ impl Protocol for Correlator {
             let header = match m.headers.get(ProtId::REQUEST_CORRELATOR) {
                 // Other correlator ids belong to the application.
                 Some(Header::Correlator(h)) if h.correlator == ProtId::REQUEST_CORRELATOR.0 => h,
+                _ if route_kind(from, m) == Some(RouteKind::Method) => {
+                    // Emitted at once, so that a later request of this batch does not overtake it.
+                    let list = MessageList {
+                        from,
+                        multicast: m.is_multicast(),
+                        messages: [core::mem::take(m)].into(),
+                    };
+                    cx.notify_app(AppEvent::Deliver(MessageBatch::List(list)));
+                    return false;
+                }
                 _ => return true,
             };
             match header.kind {
@@ -107,6 +131,7 @@ impl Protocol for Correlator {
                     if let Some(local_response) = self.server.request(from, header, m, cx) {
                         self.client.answered(from, local_response.id, local_response.answer, cx);
                     }
+                    return false;
                 }
                 CorrelatorKind::Response | CorrelatorKind::Failure => {
                     self.client.on_response_message(from, header, &m.body, cx);
@@ -119,6 +144,7 @@ impl Protocol for Correlator {
             false
         });
         consumed.iter().for_each(|sum| cx.mark_consumed(*sum));
+        self.watch_nested_calls(cx);
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
@@ -137,7 +163,13 @@ impl Protocol for Correlator {
     }
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
-        self.end(OpId(key.0), Withdrawal::Expired, cx);
+        if key != ADVANCE {
+            return self.end(OpId(key.0), Withdrawal::Expired, cx);
+        }
+        if cx.group().calls_pending {
+            self.server.advance_credit(cx);
+        }
+        self.watch_nested_calls(cx);
     }
 
     fn on_sent(&mut self, key: u64, how: Result<(), SendRefusal>, cx: &mut Cx<'_>) {

@@ -7,8 +7,9 @@
 //!
 //! | bytes | request in the rgroups format |
 //! |-------|-------|
-//! | 1 | 1 byte arguments, 2 value arguments |
+//! | 1 | 1 byte arguments, 2 value arguments; plus 128 with headers |
 //! | clong | the caller's remaining timeout, in milliseconds |
+//! | 4 + n | with headers: their length and their encoding |
 //! | … | 1: str method, then the argument bytes; 2: a MethodCall |
 //!
 //! | bytes | response in the rgroups format |
@@ -43,6 +44,7 @@ pub(crate) enum PayloadFormat {
 
 const BYTES: u8 = 1;
 const VALUES: u8 = 2;
+const HAS_HEADERS: u8 = 128;
 const ERROR: u8 = 0;
 const NO_SUCH_METHOD: u8 = 1;
 const OVERLOADED: u8 = 2;
@@ -55,13 +57,18 @@ const TYPED_ERROR: u8 = 7;
 /// Encodes the payload of a request. The caller must have checked that `payload_format` can express `invocation`.
 pub(crate) fn write_request(
     invocation: &Invocation,
+    headers: &[u8],
     payload_format: PayloadFormat,
     remaining: Duration,
 ) -> Body {
     let head = |kind: u8, capacity: usize| {
-        let mut out = Vec::with_capacity(16 + capacity);
-        out.u8(kind);
+        let mut out = Vec::with_capacity(16 + headers.len() + capacity);
+        out.u8(if headers.is_empty() { kind } else { kind | HAS_HEADERS });
         out.clong(i64::try_from(remaining.as_millis()).unwrap_or(i64::MAX));
+        if !headers.is_empty() {
+            out.u32(headers.len() as u32);
+            out.put(headers);
+        }
         out
     };
     match (invocation, payload_format) {
@@ -86,12 +93,23 @@ pub(crate) fn write_request(
     }
 }
 
-/// Decodes a request into its invocation and the caller's remaining timeout, if it carries one. A
-/// malformed request yields `None`. The format for the response is returned in either case.
-pub(crate) fn read_request(
-    from_rgroups: bool,
-    body: &Body,
-) -> (PayloadFormat, Option<(Invocation, Option<Duration>)>) {
+/// A decoded request.
+pub(crate) struct Request {
+    pub(crate) invocation: Invocation,
+    /// The caller's remaining timeout.
+    pub(crate) remaining: Option<Duration>,
+    pub(crate) headers: Bytes,
+}
+
+impl From<Invocation> for Request {
+    fn from(invocation: Invocation) -> Self {
+        Self { invocation, remaining: None, headers: Bytes::new() }
+    }
+}
+
+/// Decodes a request, or returns `None` if it is malformed. The format for the response is returned
+/// in either case.
+pub(crate) fn read_request(from_rgroups: bool, body: &Body) -> (PayloadFormat, Option<Request>) {
     match body {
         Body::Bytes(Some(bytes)) | Body::Nio { bytes: Some(bytes), .. } if from_rgroups => {
             (PayloadFormat::Rgroups, read_rgroups_request(bytes))
@@ -100,16 +118,16 @@ pub(crate) fn read_request(
             let args = bytes.clone().unwrap_or_default();
             (
                 PayloadFormat::DispatcherBytes,
-                Some((Invocation::Bytes { method: String::new(), args }, None)),
+                Some(Invocation::Bytes { method: String::new(), args }.into()),
             )
         }
         Body::Empty => {
             let invocation = Invocation::Bytes { method: String::new(), args: Bytes::new() };
-            (PayloadFormat::DispatcherBytes, Some((invocation, None)))
+            (PayloadFormat::DispatcherBytes, Some(invocation.into()))
         }
         Body::Object(Some(object)) => {
             let call = MethodCall::from_object(object).and_then(Result::ok);
-            (PayloadFormat::Object, call.map(|call| (Invocation::Values(call), None)))
+            (PayloadFormat::Object, call.map(|call| Invocation::Values(call).into()))
         }
         Body::Object(None)
         | Body::Long(_)
@@ -120,11 +138,16 @@ pub(crate) fn read_request(
     }
 }
 
-fn read_rgroups_request(bytes: &Bytes) -> Option<(Invocation, Option<Duration>)> {
+fn read_rgroups_request(bytes: &Bytes) -> Option<Request> {
     let mut r = Reader::new(bytes.clone());
     let kind = r.u8("request").ok()?;
     let remaining = u64::try_from(r.clong("deadline").ok()?).ok()?;
-    let invocation = match kind {
+    let mut headers = Bytes::new();
+    if kind & HAS_HEADERS != 0 {
+        let length = r.u32("headers").ok()? as usize;
+        headers = Bytes::copy_from_slice(r.take(length, "headers").ok()?);
+    }
+    let invocation = match kind & !HAS_HEADERS {
         BYTES => {
             let method = r.str("method").ok()??;
             Invocation::Bytes { method, args: r.rest() }
@@ -136,7 +159,7 @@ fn read_rgroups_request(bytes: &Bytes) -> Option<(Invocation, Option<Duration>)>
         }
         _ => return None,
     };
-    Some((invocation, Some(Duration::from_millis(remaining))))
+    Some(Request { invocation, remaining: Some(Duration::from_millis(remaining)), headers })
 }
 
 /// Encodes a response into its header kind and payload.

@@ -6,7 +6,7 @@
 //!
 //! This module never runs a handler or waits for one. It emits each request as a [`Requested`]
 //! notice, and the application submits a [`Respond`] when it is ready, in any order. A handler
-//! therefore never blocks incoming messages, and RPCs made from handlers can nest to any depth.
+//! therefore never blocks incoming messages, although its request holds credit until the response.
 //!
 //! The [`Correlator`] layer owns both sides. It sits above admission, so requests share the
 //! admission queues with all other messages.
@@ -34,20 +34,24 @@ pub const SERVICE: ServiceId = ServiceId("RPC");
 /// Maximum number of pending RPCs of one member. Further RPCs are refused with
 /// [`SendRefusal::TooManyCalls`](crate::SendRefusal).
 pub const MAX_CALLS: usize = 16_384;
-/// Maximum number of requests that one member handles concurrently. Further requests fail with
-/// [`Failure::Overloaded`].
+/// Maximum number of unanswered requests at one member that flow control does not bound. Further
+/// ones fail with [`Failure::Overloaded`].
 pub const MAX_RUNNING: usize = 4_096;
-/// Maximum total size of the requests that one member handles concurrently, in bytes. Further
-/// requests fail with [`Failure::Overloaded`]. A single request is accepted regardless of its size.
+/// Like [`MAX_RUNNING`], in bytes. A single request is accepted regardless of its size.
 pub const MAX_RUNNING_BYTES: u64 = 64_000_000;
 
 /// An RPC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// The targets, or `None` for all members of the view.
+    /// The targets, or `None` for all members of the view that are not administrative.
     pub to: Option<Vec<Uuid>>,
+    /// Whether to send unicasts even if the targets are all members. A multicast also reaches
+    /// members that join meanwhile.
+    pub only_unicasts: bool,
     /// The method and its arguments.
     pub invocation: Invocation,
+    /// The application's encoded headers, which only rgroups targets receive.
+    pub headers: Bytes,
     /// The responses to wait for.
     pub wait: Wait,
     /// The message flags of the request and its responses.
@@ -240,7 +244,7 @@ pub enum CallAnswer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requested {
     /// The local id of the request. The application must respond to every request, even one that is
-    /// not awaited. Until then, it counts towards [`MAX_RUNNING`].
+    /// not awaited. Until then, it holds its sender's credit.
     pub request: u64,
     /// The caller.
     pub from: Uuid,
@@ -253,4 +257,10 @@ pub struct Requested {
     /// Whether the request arrived out of band, and so is unordered relative to the caller's other
     /// requests.
     pub oob: bool,
+    /// Whether the request is a multicast.
+    pub multicast: bool,
+    /// The size of the request, in bytes.
+    pub length: usize,
+    /// The application's encoded headers.
+    pub headers: Bytes,
 }

@@ -1,10 +1,10 @@
 //! The target's side of RPC, which tracks the requests that the application is handling.
 //!
 //! Each well-formed request is emitted to the application once and gets one response, even if it
-//! arrives twice. Requests beyond the concurrency limits get an `Overloaded` response, which bounds
-//! memory use.
+//! arrives twice. A request is consumed when the application responds, so flow control bounds the
+//! unanswered ones. Those without flow control have limits, beyond which they are `Overloaded`.
 //!
-//! A request counts against those limits until the application responds. Requests that a fetched
+//! Requests that a fetched
 //! state supersedes (`Hints::IN_STATE`, `Hints::MISSING_FROM_STATE`) are not executed. The control
 //! requests of services built on RPC are exempt, because no state contains them.
 
@@ -12,8 +12,7 @@ use super::client::correlator;
 use super::forms::PayloadFormat;
 use super::seen::RequestDeduplicator;
 use super::{
-    CallAnswer, Failure, Invocation, MAX_RUNNING, MAX_RUNNING_BYTES, Reply, Requested, Respond,
-    SERVICE, forms,
+    CallAnswer, Failure, MAX_RUNNING, MAX_RUNNING_BYTES, Reply, Requested, Respond, SERVICE, forms,
 };
 use crate::stack::size;
 use crate::types::capabilities;
@@ -21,10 +20,14 @@ use crate::types::small_map::SmallMap;
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
 use crate::wire::{Body, Flags, Hints, ProtId};
 use crate::{
-    AnyValue, AppEvent, Command, Cx, Message, Notice, ServiceRequest, Time, Uuid, View, wire,
+    AnyValue, AppEvent, Command, Consumed, Cx, Disposition, Message, Notice, Pool, Receipt,
+    ServiceRequest, Time, Uuid, View, wire,
 };
 use alloc::format;
 use alloc::string::String;
+
+/// The least that a request counts towards the advanced credit, which limits their number too.
+const MIN_ADVANCE: u64 = MAX_RUNNING_BYTES / MAX_RUNNING as u64;
 
 /// The running requests of all callers.
 #[derive(Debug, Default)]
@@ -32,7 +35,11 @@ pub(crate) struct RpcServer {
     /// The last local id assigned to a request.
     last: u64,
     running: SmallMap<u64, Running>,
-    running_bytes: u64,
+    /// The number and the size of the requests in `running` that hold no credit.
+    exempt: usize,
+    exempt_bytes: u64,
+    /// The credit that was returned for requests in `running`; see [`RpcServer::advance_credit`].
+    advanced_bytes: u64,
     /// The request ids seen from each caller, for deduplication.
     seen: RequestDeduplicator,
     counters: Counters,
@@ -55,6 +62,9 @@ struct Running {
     /// The caller's deadline, if the request carries one.
     until: Option<Time>,
     bytes: u64,
+    receipt: Receipt,
+    /// Whether its credit was returned ahead of the response.
+    is_advanced: bool,
 }
 
 /// The destination and format of a response.
@@ -76,7 +86,7 @@ pub(crate) struct LocalResponse {
 
 impl RpcServer {
     /// Handles a request from `from`. An immediate response is sent, or returned if the caller is
-    /// this member.
+    /// this member. Either way, this type reports the consumption of `m`.
     pub(crate) fn request(
         &mut self,
         from: Uuid,
@@ -87,52 +97,67 @@ impl RpcServer {
         let local = cx.local();
         let excluded = header.excluded.iter().flatten().any(|a| a.uuid() == Some(local));
         if excluded {
+            consume(from, m.receipt, Disposition::Handled, cx);
+            return None;
+        }
+        // Only a JGroups caller expects an administrative member to respond to a multicast.
+        if capabilities::is_administrative(local)
+            && m.is_multicast()
+            && capabilities::is_rgroups(from)
+        {
             return None;
         }
         if header.request != 0 && !self.seen.insert_if_new(from, header.request) {
             self.counters.duplicates += 1;
+            consume(from, m.receipt, Disposition::Handled, cx);
             return None;
         }
         let (payload_format, read) = forms::read_request(capabilities::is_rgroups(from), &m.body);
         let caller = Caller { member: from, id: header.request, payload_format, flags: m.flags };
-        let Some((invocation, remaining)) = read else {
+        let Some(forms::Request { invocation, remaining, headers }) = read else {
             self.counters.unreadable += 1;
-            return caller.answer(CallAnswer::Failed(Failure::Unreadable), cx);
+            return caller.finish(m.receipt, CallAnswer::Failed(Failure::Unreadable), cx);
         };
         let replaced = Hints::IN_STATE | Hints::MISSING_FROM_STATE;
         if m.hints.intersects(replaced) {
             let included = m.hints.contains(Hints::IN_STATE);
             let failure =
                 if included { Failure::CoveredByState } else { Failure::MissingFromState };
-            return caller.answer(CallAnswer::Failed(failure), cx);
+            return caller.finish(m.receipt, CallAnswer::Failed(failure), cx);
         }
         let bytes = m.length() as u64;
-        let fits = self.running.is_empty() || self.running_bytes + bytes <= MAX_RUNNING_BYTES;
-        if self.running.len() >= MAX_RUNNING || !fits {
-            self.counters.overloaded += 1;
-            return caller.answer(CallAnswer::Failed(Failure::Overloaded), cx);
+        if m.receipt.pool == Pool::Exempt {
+            let fits = self.exempt == 0 || self.exempt_bytes + bytes <= MAX_RUNNING_BYTES;
+            if self.exempt >= MAX_RUNNING || !fits {
+                self.counters.overloaded += 1;
+                return caller.finish(m.receipt, CallAnswer::Failed(Failure::Overloaded), cx);
+            }
+            self.exempt += 1;
+            self.exempt_bytes += bytes;
         }
         self.counters.requests += 1;
         self.last += 1;
-        let until = remaining.map(|remaining| cx.now + remaining);
-        self.running_bytes += bytes;
-        self.running.insert(self.last, Running { to: caller, until, bytes });
-        self.emit_request(invocation, caller, until, cx);
-        None
-    }
-
-    fn emit_request(
-        &self,
-        invocation: Invocation,
-        caller: Caller,
-        until: Option<Time>,
-        cx: &mut Cx<'_>,
-    ) {
-        let (request, from, awaited) = (self.last, caller.member, caller.id != 0);
-        let oob = caller.flags.contains(Flags::OOB);
-        let notice =
-            Notice::new(SERVICE, Requested { request, from, invocation, until, awaited, oob });
+        let awaited = caller.id != 0;
+        // A one-way call has no deadline once it is sent.
+        let until = if awaited { remaining.map(|remaining| cx.now + remaining) } else { None };
+        self.running.insert(
+            self.last,
+            Running { to: caller, until, bytes, receipt: m.receipt, is_advanced: false },
+        );
+        let requested = Requested {
+            request: self.last,
+            from,
+            invocation,
+            until,
+            awaited,
+            oob: m.has(Flags::OOB),
+            multicast: m.is_multicast(),
+            length: bytes as usize,
+            headers,
+        };
+        let notice = Notice::new(SERVICE, requested);
         cx.notify_app(AppEvent::Notice(Notice { fallback: Some(no_such_method), ..notice }));
+        None
     }
 
     /// Handles the application's response. It is discarded if the caller's deadline has passed.
@@ -143,12 +168,42 @@ impl RpcServer {
         cx: &mut Cx<'_>,
     ) -> Option<LocalResponse> {
         let running = self.running.remove(&request)?;
-        self.running_bytes -= running.bytes;
-        if running.until.is_some_and(|at| at < cx.now) {
+        if running.is_advanced {
+            self.advanced_bytes -= running.bytes.max(MIN_ADVANCE);
+        } else if running.receipt.pool == Pool::Exempt {
+            self.exempt -= 1;
+            self.exempt_bytes -= running.bytes;
+        }
+        if running.until.is_some_and(|at| at <= cx.now) {
+            consume(running.to.member, running.receipt, disposition_of(&answer), cx);
             self.counters.answered_late += 1;
             return None;
         }
-        running.to.answer(answer, cx)
+        running.to.finish(running.receipt, answer, cx)
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.running.is_empty()
+    }
+
+    /// Returns the credit of requests whose callers wait, up to [`MAX_RUNNING_BYTES`]. Their handlers may
+    /// wait for nested RPCs, which come back to this member and need that credit.
+    #[cold]
+    pub(crate) fn advance_credit(&mut self, cx: &mut Cx<'_>) {
+        for running in self.running.values_mut() {
+            if self.advanced_bytes >= MAX_RUNNING_BYTES {
+                return;
+            }
+            let receipt @ Receipt { pool, rsvp, segment_id, .. } = running.receipt;
+            if pool == Pool::Exempt || running.to.id == 0 {
+                continue;
+            }
+            self.advanced_bytes += running.bytes.max(MIN_ADVANCE);
+            running.is_advanced = true;
+            running.receipt = Receipt { rsvp, segment_id, ..Receipt::default() };
+            let credit = Receipt { rsvp: false, segment_id: 0, ..receipt };
+            cx.mark_consumed(Consumed::one(running.to.member, credit));
+        }
     }
 
     #[cold]
@@ -167,7 +222,32 @@ impl RpcServer {
     }
 }
 
+fn consume(from: Uuid, receipt: Receipt, disposition: Disposition, cx: &mut Cx<'_>) {
+    cx.mark_consumed(Consumed { disposition, ..Consumed::one(from, receipt) });
+}
+
+fn disposition_of(answer: &CallAnswer) -> Disposition {
+    match answer {
+        CallAnswer::Done(_) | CallAnswer::Failed(Failure::Typed(_) | Failure::CoveredByState) => {
+            Disposition::Handled
+        }
+        CallAnswer::NoSuchMethod => Disposition::NotSubscribed,
+        CallAnswer::Failed(_) => Disposition::Failed,
+    }
+}
+
 impl Caller {
+    /// Consumes the request and responds to it.
+    fn finish(
+        self,
+        receipt: Receipt,
+        answer: CallAnswer,
+        cx: &mut Cx<'_>,
+    ) -> Option<LocalResponse> {
+        consume(self.member, receipt, disposition_of(&answer), cx);
+        self.answer(answer, cx)
+    }
+
     #[cold]
     fn fail(self, message: String, cx: &mut Cx<'_>) -> Option<LocalResponse> {
         self.answer(CallAnswer::Failed(Failure::Error { class: None, message }), cx)

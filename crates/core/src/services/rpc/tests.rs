@@ -42,19 +42,34 @@ struct CallSpec {
     invocation: Invocation,
     wait: Wait,
     timeout: Duration,
+    flags: Flags,
 }
 
 impl Default for CallSpec {
     fn default() -> Self {
-        Self { to: None, invocation: bytes(b"x"), wait: Wait::All, timeout: 10 * SECOND }
+        Self {
+            to: None,
+            invocation: bytes(b"x"),
+            wait: Wait::All,
+            timeout: 10 * SECOND,
+            flags: Flags::empty(),
+        }
     }
 }
 
 /// Starts an RPC at member `i`.
 fn call(c: &mut Cluster, i: usize, spec: CallSpec) -> OpId {
     let op = c.next_op();
-    let CallSpec { to, invocation, wait, timeout } = spec;
-    let call = Call { to, invocation, wait, flags: Flags::empty(), filter: None };
+    let CallSpec { to, invocation, wait, timeout, flags } = spec;
+    let call = Call {
+        to,
+        invocation,
+        wait,
+        flags,
+        filter: None,
+        headers: Default::default(),
+        only_unicasts: false,
+    };
     c.command(i, call.command(op, Some(timeout)));
     c.step();
     op
@@ -385,18 +400,25 @@ fn close_fails_all_pending_rpcs() {
 }
 
 #[test]
-fn request_beyond_the_limit_fails_as_overloaded() {
+fn request_without_flow_control_beyond_the_limit_fails_as_overloaded() {
     let mut c = cluster(2);
-    let to = || Some(vec![rgroups_uuid(2)]);
+    let exempt = |wait| CallSpec {
+        to: Some(vec![rgroups_uuid(2)]),
+        wait,
+        flags: Flags::NO_FC,
+        ..CallSpec::default()
+    };
     for _ in 0..MAX_RUNNING {
-        call(&mut c, 0, CallSpec { to: to(), wait: Wait::None, ..CallSpec::default() });
+        call(&mut c, 0, exempt(Wait::None));
     }
     assert_eq!(c.requested[1].len(), MAX_RUNNING, "accepted at the limit");
-    let op = call_one(&mut c, 0, 1);
+    let op = call(&mut c, 0, exempt(Wait::All));
     assert_eq!(ended(&c, 0, op), Some([Status::Failed(Failure::Overloaded)].into()));
     answer(&mut c, 1, done(b"v"));
-    let op = call_one(&mut c, 0, 1);
+    let op = call(&mut c, 0, exempt(Wait::All));
     assert_eq!(ended(&c, 0, op), None, "capacity is available again");
+    let op = call_one(&mut c, 0, 1);
+    assert_eq!(ended(&c, 0, op), None, "a request that holds credit has no such limit");
 }
 
 #[test]
@@ -461,7 +483,15 @@ fn native_request_is_not_multicast_in_a_mixed_view() {
         let mut c = cluster_of(vec![rgroups_uuid(1), rgroups_uuid(2), third]);
         let op = c.next_op();
         let (invocation, wait, timeout) = (bytes(b"x"), Wait::All, SECOND);
-        let call = Call { to: None, invocation, wait, flags: Flags::empty(), filter: None };
+        let call = Call {
+            to: None,
+            invocation,
+            wait,
+            flags: Flags::empty(),
+            filter: None,
+            headers: Default::default(),
+            only_unicasts: false,
+        };
         c.command(0, call.command(op, Some(timeout)));
         let sent = c.members[0].sent();
         assert!(!sent.is_empty());
@@ -482,7 +512,15 @@ fn only_rpc_to_all_or_all_others_is_multicast() {
         let mut c = cluster(3);
         let op = c.next_op();
         let (invocation, wait, timeout) = (bytes(b"x"), Wait::All, SECOND);
-        let call = Call { to: to.clone(), invocation, wait, flags: Flags::empty(), filter: None };
+        let call = Call {
+            to: to.clone(),
+            invocation,
+            wait,
+            flags: Flags::empty(),
+            filter: None,
+            headers: Default::default(),
+            only_unicasts: false,
+        };
         c.command(0, call.command(op, Some(timeout)));
         let sent = c.members[0].sent();
         assert!(!sent.is_empty());

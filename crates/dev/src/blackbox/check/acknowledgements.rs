@@ -48,7 +48,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
     }
 }
 
-fn outcomes(caller: &MemberLog) -> impl Iterator<Item = (&LoggedCall, &Outcome)> {
+pub(super) fn outcomes(caller: &MemberLog) -> impl Iterator<Item = (&LoggedCall, &Outcome)> {
     caller.calls.values().filter_map(|call| match &call.result {
         Some(CallResult::Outcome(outcome)) => Some((call, outcome)),
         _ => None,

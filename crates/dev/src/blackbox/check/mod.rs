@@ -8,6 +8,7 @@ mod agreement;
 mod coordination;
 mod delivery;
 mod report;
+mod routes;
 mod separation;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ pub(crate) fn check(history: &History) -> Report {
     delivery::check(history, &mut report);
     acknowledgements::check(history, &mut report);
     agreement::check(history, &mut report);
+    routes::check(history, &mut report);
     coordination::check(history, &mut report);
     report
 }
@@ -36,7 +38,11 @@ pub(crate) fn has_losses(history: &History) -> bool {
     for (sender, receiver) in history.pairs() {
         delivery::check_losses(history, sender, receiver, &mut report);
     }
-    report.violated().contains(&Rule::NoLoss)
+    routes::check_losses(history, &mut report);
+    report
+        .violated()
+        .iter()
+        .any(|rule| matches!(rule, Rule::NoLoss | Rule::TopicLoss | Rule::OneWay))
 }
 
 /// Returns whether a message passes through the sequencer.

@@ -37,6 +37,20 @@ pub(crate) enum Rule {
     ViewSynchrony,
     /// Surviving members deliver the same multicasts of a removed member.
     TailAgreement,
+    /// One sender's topic messages are consumed in order, and no message or request twice.
+    RouteOrder,
+    /// A member that acknowledges a publish or responds to an RPC has consumed what that covers.
+    RouteAcknowledged,
+    /// A member that acknowledges a flush has consumed earlier topic messages and one-way calls.
+    RouteFlush,
+    /// A subscription reports a gap in the place of every message that it misses.
+    TopicLoss,
+    /// A member that has seen only joins and clean leaves reports no gap.
+    GapCause,
+    /// An accepted one-way call runs at the members that stay in a view with its caller.
+    OneWay,
+    /// No publish fails on an open channel. In particular, no reply ends in a deadlock.
+    Publish,
     /// A lock never has two holders at one instant.
     MutualExclusion,
     /// Each grant of a lock has a higher token than all earlier ones, also after a state loss.

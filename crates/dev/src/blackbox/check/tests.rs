@@ -3,7 +3,8 @@
 use super::{Rule, check};
 use crate::blackbox::history::{History, MemberLog};
 use crate::blackbox::record::{
-    Call, CallId, CallResult, Level, MemberId, Notice, Outcome, Record, Send, Time, View, ViewId,
+    Call, CallId, CallResult, Level, MemberId, Notice, Outcome, Record, RouteCall, RouteRecord,
+    Send, Time, View, ViewId,
 };
 use crate::blackbox::scenario::{Ordering, Scenario, Stack};
 use rgroups::Flags;
@@ -86,6 +87,26 @@ impl HistoryBuilder {
         let (id, size) = ((send.size > 0).then_some(id), send.size);
         let record = Record::Deliver { from, id, size, multicast: send.to.is_none(), intact: true };
         at.iter().for_each(|member| self.log(*member, record.clone()));
+    }
+
+    /// Starts a publish or an RPC at A.
+    fn begin_on_route(&mut self, kind: RouteCall) -> CallId {
+        let log = self.member(A);
+        let id = log.routes.sent.len() as CallId;
+        let view = log.views.last().unwrap().view.id;
+        self.log(A, Record::Route(RouteRecord::Call { id, view, kind }));
+        id
+    }
+
+    fn send_on_route(&mut self, kind: RouteCall) -> CallId {
+        let id = self.begin_on_route(kind);
+        self.log(A, Record::Route(RouteRecord::Accepted { id, acknowledged: Vec::new() }));
+        id
+    }
+
+    /// Lets B consume a topic message or request of A.
+    fn consume(&mut self, id: CallId) {
+        self.log(B, Record::Route(RouteRecord::Consumed { from: A, id }));
     }
 
     fn survive(&mut self, members: &[MemberId]) {
@@ -397,4 +418,113 @@ fn tail_agreement_holds_unless_an_event_exempts_it() {
         s.view(&[A, B], 2, &[A, B]);
         s.expect_violation_if(violates, Rule::TailAgreement);
     }
+}
+
+#[test]
+fn topic_messages_are_consumed_in_order_and_once() {
+    for (order, violates) in [([0, 1], false), ([1, 0], true), ([0, 0], true)] {
+        let mut s = HistoryBuilder::fifo();
+        s.send_on_route(RouteCall::Publish);
+        s.send_on_route(RouteCall::Publish);
+        order.into_iter().for_each(|id| s.consume(id));
+        s.expect_violation_if(violates, Rule::RouteOrder);
+    }
+}
+
+#[test]
+fn a_publish_or_request_is_acknowledged_only_after_consumption() {
+    for (kind, consumes, panics) in [
+        (RouteCall::Publish, true, false),
+        (RouteCall::Publish, false, false),
+        (RouteCall::Publish, true, true),
+        (RouteCall::Request, true, false),
+        (RouteCall::Request, false, false),
+    ] {
+        let mut s = HistoryBuilder::fifo();
+        let id = s.begin_on_route(kind);
+        if consumes {
+            s.consume(id);
+        }
+        if panics {
+            s.log(B, Record::Route(RouteRecord::Panicking { from: A, id }));
+        }
+        s.log(A, Record::Route(RouteRecord::Accepted { id, acknowledged: vec![B] }));
+        s.expect_violation_if(!consumes || panics, Rule::RouteAcknowledged);
+    }
+}
+
+#[test]
+fn an_acknowledged_publish_covers_earlier_ones() {
+    let mut s = HistoryBuilder::fifo();
+    s.send_on_route(RouteCall::Publish);
+    let id = s.begin_on_route(RouteCall::Publish);
+    s.consume(id);
+    s.log(A, Record::Route(RouteRecord::Accepted { id, acknowledged: vec![B] }));
+    s.expect(&[Rule::RouteAcknowledged, Rule::TopicLoss]);
+}
+
+#[test]
+fn a_flush_covers_topics_and_one_way_calls() {
+    for kind in [RouteCall::Publish, RouteCall::OneWay] {
+        for consumers in [ALL, &[A, B]] {
+            let mut s = HistoryBuilder::fifo();
+            let id = s.send_on_route(kind);
+            let flush = s.call(C, Call::Flush);
+            for member in consumers {
+                s.log(*member, Record::Route(RouteRecord::Consumed { from: A, id }));
+            }
+            s.succeed(C, flush);
+            s.expect_violation_if(consumers != ALL, Rule::RouteFlush);
+        }
+    }
+}
+
+#[test]
+fn a_lost_topic_message_needs_a_gap_in_its_place() {
+    for gap_position in 0..4 {
+        let mut s = HistoryBuilder::fifo();
+        for position in 0..4 {
+            let id = s.send_on_route(RouteCall::Publish);
+            if position == gap_position {
+                s.log(B, Record::Route(RouteRecord::Gap(String::new())));
+            }
+            if position != 1 {
+                s.consume(id);
+            }
+        }
+        s.expect_violation_if(matches!(gap_position, 0 | 3), Rule::TopicLoss);
+    }
+}
+
+#[test]
+fn a_survivor_gets_the_last_topic_message_and_one_way_call() {
+    for (kind, rule) in [(RouteCall::Publish, Rule::TopicLoss), (RouteCall::OneWay, Rule::OneWay)] {
+        let mut s = HistoryBuilder::fifo();
+        let id = s.send_on_route(kind);
+        s.log(A, Record::Route(RouteRecord::Consumed { from: A, id }));
+        s.survive(&[A, B]);
+        s.expect(&[rule]);
+        s.consume(id);
+        s.expect(&[]);
+    }
+}
+
+#[test]
+fn a_clean_leave_causes_no_gap() {
+    for ok in [false, true] {
+        let mut s = HistoryBuilder::fifo();
+        s.log(C, Record::Closing);
+        s.log(C, Record::Closed { ok });
+        s.log(B, Record::Route(RouteRecord::Gap(String::new())));
+        s.view(&[A, B], 2, &[A, B]);
+        s.expect_violation_if(ok, Rule::GapCause);
+    }
+}
+
+#[test]
+fn a_publish_must_not_fail() {
+    let mut s = HistoryBuilder::fifo();
+    s.expect(&[]);
+    s.log(A, Record::Route(RouteRecord::Error("deadlock".into())));
+    s.expect(&[Rule::Publish]);
 }

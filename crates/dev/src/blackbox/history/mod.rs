@@ -4,6 +4,7 @@
 //! `run.json` names the scenario and the members.
 
 mod coordination;
+mod routes;
 
 use crate::blackbox::record::{
     Call, CallId, CallResult, MemberId, Notice, Record, Send, Time, View, ViewId,
@@ -12,6 +13,8 @@ use crate::blackbox::scenario::Scenario;
 use anyhow::{Context, Result};
 use coordination::CoordinationLog;
 pub(crate) use coordination::Operation;
+use routes::RouteLog;
+pub(crate) use routes::RouteMessage;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -42,6 +45,8 @@ pub(crate) struct MemberLog {
     #[serde(skip)]
     pub(crate) coordination: CoordinationLog,
     #[serde(skip)]
+    pub(crate) routes: RouteLog,
+    #[serde(skip)]
     pub(crate) id: MemberId,
     #[serde(skip)]
     pub(crate) calls: BTreeMap<CallId, LoggedCall>,
@@ -57,7 +62,7 @@ pub(crate) struct MemberLog {
     pub(crate) closed: Option<Time>,
     /// When `close` was called.
     #[serde(skip)]
-    closing: Option<Time>,
+    pub(crate) closing: Option<Time>,
     /// The index in `deliveries` of the first delivery of each message.
     #[serde(skip)]
     first_delivery: HashMap<MessageId, usize>,
@@ -214,6 +219,7 @@ impl MemberLog {
             Record::Installed(number) => self.installed.push((time, number)),
             Record::Notice(notice) => self.notices.push(notice),
             Record::Coordination(record) => self.coordination.append(time, record),
+            Record::Route(record) => self.routes.append(time, record),
             Record::Idle => self.idle = true,
             Record::Closing => self.closing = Some(time),
             Record::Closed { ok } => self.closed = self.closing.filter(|_| ok),

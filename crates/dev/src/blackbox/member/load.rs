@@ -80,6 +80,8 @@ impl Load {
 
     /// Sends a synchronous multicast and flushes, to confirm that the group works after the faults.
     pub(super) async fn confirm(&self) {
+        // This flush collects the failures of temporary subscriptions, which are reported once.
+        self.flush(CONFIRM_TIMEOUT).await;
         let send = Send { size: 100, level: Some(Level::Deliver), ..Send::default() };
         self.send(None, send, CONFIRM_TIMEOUT).await;
         self.flush(CONFIRM_TIMEOUT).await;

@@ -8,6 +8,7 @@ mod keys;
 mod load;
 mod log;
 mod payload;
+mod routes;
 
 use crate::blackbox::record;
 use crate::blackbox::record::{MemberId, Notice, Record};
@@ -18,6 +19,7 @@ use load::Load;
 use log::Log;
 use rgroups::protocol::StackPlan;
 use rgroups::{Address, Channel, Config, Event, Events, Partitions, View, ViewId};
+use routes::RouteLoad;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -61,7 +63,7 @@ pub(crate) struct Setup {
 /// A line on the standard input of a member process. The process exits when the input ends.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Command {
-    /// Sets the time that the reader spends on each message.
+    /// Sets the time that the event reader and the permanent subscription spend on each message.
     ReadDelay(Duration),
     /// Replaces the set of addresses that cannot be reached.
     Block(Vec<SocketAddr>),
@@ -93,6 +95,8 @@ async fn run(setup: Setup) -> Result<()> {
     let builder = builder.lease(LEASE).recovery_timeout(RECOVERY_TIMEOUT);
     let builder =
         if setup.scenario.keyed { builder.cluster_key(keys::rotating()?) } else { builder };
+    let mut builder = routes::serve(builder, Log::open(&setup.log)?);
+    let subscription = builder.subscribe::<routes::Payload>(routes::TOPIC);
     let (channel, events) = builder.connect("blackbox").await?;
     log.write(&Record::Connected(member_id(channel.address())));
 
@@ -104,6 +108,10 @@ async fn run(setup: Setup) -> Result<()> {
     for caller in 0..CALLERS {
         callers.spawn_local(Rc::clone(&load).run(setup.load_seed.wrapping_add(caller)));
     }
+    let routes = Rc::new(RouteLoad::new(channel.clone(), Rc::clone(&log)));
+    spawn_local(Rc::clone(&routes).read(subscription, Rc::clone(&read_delay)));
+    spawn_local(Rc::clone(&routes).resubscribe(setup.load_seed));
+    callers.spawn_local(Rc::clone(&routes).run(setup.load_seed.wrapping_add(CALLERS)));
     spawn_local(coordination::watch_quorum(channel.quorum_statuses()?, Rc::clone(&log)));
     let mut coordination =
         CoordinationLoad::spawn(channel.clone(), Rc::clone(&log), setup.load_seed);
@@ -115,6 +123,7 @@ async fn run(setup: Setup) -> Result<()> {
             Command::Block(peers) => channel.admin().block(peers),
             Command::StopLoad => {
                 load.stop();
+                routes.stop();
                 coordination.shutdown().await;
                 while callers.join_next().await.transpose()?.is_some() {}
                 log.write(&Record::Idle);
@@ -124,6 +133,7 @@ async fn run(setup: Setup) -> Result<()> {
                 log.write(&Record::Idle);
             }
             Command::Close => {
+                routes.stop();
                 callers.shutdown().await;
                 coordination.shutdown().await;
                 log.write(&Record::Closing);

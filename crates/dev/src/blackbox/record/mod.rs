@@ -1,10 +1,12 @@
 //! The lines of a member's log. Each line is a JSON array of a [`Time`] and a [`Record`].
 
 mod coordination;
+mod routes;
 
 pub(crate) use coordination::{
     CoordinationRecord, Entry, Generation, OperationId, Request, Response, Value,
 };
+pub(crate) use routes::{RouteCall, RouteRecord};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +46,8 @@ pub(crate) enum Record {
     Notice(Notice),
     /// An operation on a lock, counter or map, or a change of the quorum status.
     Coordination(CoordinationRecord),
+    /// An operation on the topic or the RPC method.
+    Route(RouteRecord),
     /// The load has stopped and no call is in progress.
     Idle,
     /// Written before `close`.

@@ -3,18 +3,25 @@
 //! The same lock protects the [`SendWindows`]. Checking that a message fits its window and queueing
 //! it are therefore one atomic step.
 
+mod gate;
 mod replies;
 mod request;
+mod route_windows;
 
+pub(crate) use self::gate::{Gate, Path};
 pub(crate) use self::replies::{Replies, Reply};
-pub(crate) use self::request::{Charge, Request};
+pub(crate) use self::request::{Charge, Request, Verdict, Waiter};
+pub(crate) use self::route_windows::{Dest, RouteWindows};
 
+use self::gate::Parked;
 use super::lender::Lender;
+use super::task_id::TaskId;
 use crate::Address;
 use bytes::Bytes;
 use rgroups_core::Consumed;
 use rgroups_core::node::{QueueId, SendWindows, WindowUpdate, send_cost};
 use rgroups_core::types::message_batch::plain_payload;
+use rgroups_core::wire::route::Route;
 use rgroups_core::{
     Command, MessageBatch, MessageRun, OpId, OpResult, SendRefusal, Time, Uuid, wire,
 };
@@ -46,6 +53,8 @@ struct State {
     bytes: u64,
     phase: Phase,
     windows: SendWindows,
+    gate: Gate,
+
     /// While the member is lent to a runtime: its lender, and the waker of its task.
     borrower: Option<(Arc<Lender>, Waker)>,
     /// The consumed bytes that are queued without the driver having been woken.
@@ -58,6 +67,8 @@ pub(crate) struct CommandQueue {
     local: Uuid,
     state: Mutex<State>,
     next_op: AtomicU64,
+    /// Whether operations wait at the gate.
+    has_parked: AtomicBool,
     /// Whether the driver is waiting and must be woken for a new request.
     asleep: AtomicBool,
     waker: Waker,
@@ -69,12 +80,8 @@ pub(crate) struct CommandQueue {
 pub(crate) enum Attempt {
     /// The message was queued.
     Admitted,
-    /// The message has to wait for credit, from this member if it is known.
-    NoCredit(wire::Message, Option<Address>),
-    /// The message must be submitted as an operation that waits for the stack's result. Either the
-    /// queue exceeds [`LIMIT`], or the message bypasses flow control but the stack is currently
-    /// holding back all sends to its destination.
-    Congested(wire::Message),
+    /// The message must be submitted as an operation. It waits for this member, if that is known.
+    Blocked(wire::Message, Option<Address>),
     Closed,
 }
 
@@ -91,21 +98,37 @@ struct CancelOnDrop<'a>(&'a CommandQueue, Option<OpId>);
 
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
-        if let Some(op) = self.1 {
-            self.0.push(Request::Command(Command::Cancel(op)));
+        let Self(queue, Some(op)) = *self else { return };
+        if queue.has_parked() && queue.with_gate(|gate| gate.remove(op)).is_some() {
+            queue.push(Request::GateChanged);
+        } else {
+            queue.push(Request::Command(Command::Cancel(op)));
         }
     }
 }
 
+/// How hard [`CommandQueue::attempt`] tries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Effort {
+    /// The caller waits if the attempt fails. A reader in a cycle uses the reply reserve.
+    Send,
+    /// The caller cannot wait, so a message that is larger than the window can ever be is admitted
+    /// too (see [`SendWindows::admit`]).
+    Try,
+    /// The driver has granted the reply reserve.
+    Reserve,
+}
+
 impl CommandQueue {
     /// `waker` interrupts the driver's wait.
-    pub(crate) fn new(local: Uuid, waker: Waker) -> Self {
+    pub(crate) fn new(local: Uuid, waker: Waker, route_windows: RouteWindows) -> Self {
         let windows = SendWindows::default();
         let state = State {
             requests: VecDeque::new(),
             bytes: 0,
             phase: Phase::Open,
             windows,
+            gate: Gate { windows: route_windows, ..Gate::default() },
             borrower: None,
             unannounced_bytes: 0,
         };
@@ -113,6 +136,7 @@ impl CommandQueue {
             local,
             state: Mutex::new(state),
             next_op: AtomicU64::new(1),
+            has_parked: AtomicBool::new(false),
             asleep: AtomicBool::new(false),
             waker,
             replies: Replies::default(),
@@ -151,20 +175,26 @@ impl CommandQueue {
 
     /// Reports consumed messages. A lent member has a turn every few milliseconds anyway, so it is
     /// woken only if a sender waits for the report or `threshold` bytes have accumulated.
-    pub(crate) fn push_consumed(&self, consumed: &[Consumed], threshold: u64, caller: Caller) {
+    pub(crate) fn push_consumed(
+        &self,
+        consumed: impl IntoIterator<Item = Consumed>,
+        threshold: u64,
+        caller: Caller,
+    ) {
         let mut state = self.lock();
         if state.phase == Phase::Closed {
             return;
         }
-        let is_awaited = consumed.iter().any(|c| c.rsvp || c.reassembled.is_some());
-        state.unannounced_bytes += consumed.iter().map(|c| c.bytes).sum::<u64>();
+        let mut is_awaited = false;
         for one in consumed {
+            is_awaited |= one.rsvp || one.reassembled.is_some();
+            state.unannounced_bytes += one.bytes;
             let is_merged = match state.requests.back_mut() {
-                Some(Request::Consumed(last)) => last.absorb(one),
+                Some(Request::Consumed(last)) => last.absorb(&one),
                 _ => false,
             };
             if !is_merged {
-                state.requests.push_back(Request::Consumed(*one));
+                state.requests.push_back(Request::Consumed(one));
             }
         }
         if is_awaited || state.borrower.is_none() || state.unannounced_bytes >= threshold {
@@ -172,25 +202,39 @@ impl CommandQueue {
         }
     }
 
-    /// Queues a message if it fits its send window. With `oversize`, which only the synchronous `try_send` uses, a message that is larger than
-    /// the window can ever be is admitted too (see [`SendWindows::admit`]). `QueueId::Free` is the
-    /// queue of messages without flow control.
+    /// Queues a message if it fits its send window and its route. `QueueId::Free` is the queue of
+    /// messages without flow control.
     pub(crate) fn attempt(
         &self,
         (queue, cost): Charge,
         mut message: wire::Message,
-        oversize: bool,
+        route: &Route,
+        effort: Effort,
     ) -> Attempt {
         let mut state = self.lock();
         if state.phase != Phase::Open {
             return Attempt::Closed;
         }
-        let dest = || message.dest.as_ref().and_then(wire::Address::uuid);
-        if state.bytes > LIMIT || queue == QueueId::Free && state.windows.is_held(dest()) {
-            return Attempt::Congested(message);
+        let dest = message.dest.as_ref().and_then(wire::Address::uuid);
+        let is_free = queue == QueueId::Free;
+        let fits = if state.bytes > LIMIT || is_free && state.windows.is_held(dest) {
+            Err(Some(self.local))
+        } else if !is_free && !state.gate.is_open(route, dest, cost) {
+            Err(state.gate.blockers(route, dest, cost).first().copied())
+        } else {
+            state.windows.admit(queue, cost, effort == Effort::Try)
+        };
+        if let Err(by) = fits {
+            if !state.gate.take_from_reserve(dest, cost, effort) {
+                if state.queue_probes() {
+                    self.notify(state, Caller::OnlyQueues);
+                }
+                return Attempt::Blocked(message, by.map(Address));
+            }
+            state.windows.exceed(queue, cost);
         }
-        if let Err(by) = state.windows.admit(queue, cost, oversize) {
-            return Attempt::NoCredit(message, by.map(Address));
+        if !is_free {
+            state.gate.spend(route, dest, cost);
         }
         state.bytes += cost;
         match plain_payload(&mut message) {
@@ -202,20 +246,28 @@ impl CommandQueue {
                 state.requests.push_back(Request::Messages(batch, (queue, cost)));
             }
         }
-        self.notify(state, if oversize { Caller::OnlyQueues } else { Caller::MayRunTurn });
+        state.queue_probes();
+        self.notify(
+            state,
+            if effort == Effort::Try { Caller::OnlyQueues } else { Caller::MayRunTurn },
+        );
         Attempt::Admitted
     }
 
     /// Like [`CommandQueue::attempt`] for a plain multicast. Takes `payload` if it is admitted.
-    pub(crate) fn attempt_plain(&self, payload: &mut Bytes) -> bool {
+    pub(crate) fn attempt_plain(&self, route: &Route, payload: &mut Bytes) -> bool {
         let cost = send_cost(payload.len());
         let mut state = self.lock();
-        let open = state.phase == Phase::Open && state.bytes <= LIMIT;
+        let open = state.phase == Phase::Open
+            && state.bytes <= LIMIT
+            && state.gate.is_open(route, None, cost);
         if !open || state.windows.admit(QueueId::Multicast, cost, false).is_err() {
             return false;
         }
         state.bytes += cost;
         state.push_plain(self.local, None, std::mem::take(payload), (QueueId::Multicast, cost));
+        state.gate.spend(route, None, cost);
+        state.queue_probes();
         self.notify(state, Caller::MayRunTurn);
         true
     }
@@ -233,6 +285,7 @@ impl CommandQueue {
         command: Command,
         deadline: Option<Time>,
         charge: Option<Charge>,
+        path: Option<Path>,
     ) -> OpResult {
         let (reply, result) = oneshot::channel();
         // A task is about to yield its thread to the member's task. Running the turn for a send here
@@ -240,7 +293,23 @@ impl CommandQueue {
         let may_wake_itself =
             matches!(command, Command::Send(_)) && tokio::task::try_id().is_some();
         let caller = if may_wake_itself { Caller::OnlyQueues } else { Caller::MayRunTurn };
-        self.submit(Request::Operation { op, command, deadline, charge, reply }, caller);
+        let task = TaskId::current();
+        let waiter = Waiter {
+            task,
+            dest: path.as_ref().map(|path| path.dest),
+            is_one_way: path.as_ref().is_some_and(|path| path.is_one_way),
+        };
+        let request = Request::Operation { op, command, deadline, charge, waiter, reply };
+        match path {
+            Some(path) => self.pass_gate(
+                op,
+                Parked { request, path, task, deadline, since: None, is_reported: false },
+                caller,
+            ),
+            None => {
+                self.submit(request, caller);
+            }
+        }
         let mut cancel = CancelOnDrop(self, Some(op));
         let result = result.await;
         cancel.1 = None;
@@ -254,13 +323,53 @@ impl CommandQueue {
         if state.phase != Phase::Open {
             return false;
         }
-        if let Request::Operation { charge: Some((queue, cost)), .. } = request {
-            state.windows.enqueue_waiting(queue, cost);
-            state.bytes += cost;
-        }
-        state.requests.push_back(request);
+        state.push_operation(request);
         self.notify(state, caller);
         true
+    }
+
+    /// Like [`CommandQueue::submit`], but parks the operation while its route is blocked.
+    fn pass_gate(&self, op: OpId, operation: Parked, caller: Caller) {
+        let mut state = self.lock();
+        if state.phase != Phase::Open {
+            return;
+        }
+        let Parked { path, task, .. } = &operation;
+        let gate = &mut state.gate;
+        if path.skips_gate
+            || path.dests().any(|dest| gate.is_open(&path.route, dest, path.cost))
+            || gate.reserve.serves(*task)
+        {
+            path.dests().for_each(|dest| gate.spend(&path.route, dest, path.cost));
+            state.push_operation(operation.request);
+        } else {
+            gate.park(op, operation);
+            self.has_parked.store(true, Ordering::Relaxed);
+            state.requests.push_back(Request::GateChanged);
+        }
+        state.queue_probes();
+        self.notify(state, caller);
+    }
+
+    /// Returns the members that have announced that they are shutting down.
+    pub(crate) fn draining_members(&self) -> Vec<Uuid> {
+        self.lock().gate.draining.clone()
+    }
+
+    pub(crate) fn has_parked(&self) -> bool {
+        self.has_parked.load(Ordering::Relaxed)
+    }
+
+    /// Changes the gate, and queues the operations that may pass afterwards. Does not wake the driver.
+    pub(super) fn with_gate<R>(&self, change: impl FnOnce(&mut Gate) -> R) -> R {
+        let mut state = self.lock();
+        let result = change(&mut state.gate);
+        for request in state.gate.release() {
+            state.push_operation(request);
+        }
+        state.queue_probes();
+        self.has_parked.store(!state.gate.parked.is_empty(), Ordering::Relaxed);
+        result
     }
 
     /// Queues a request, even while the channel is closing. Returns false if the driver has ended.
@@ -285,6 +394,7 @@ impl CommandQueue {
         let mut state = self.lock();
         if state.phase == Phase::Open {
             state.phase = Phase::Closing;
+            state.gate.parked.clear();
             state.requests.push_back(Request::Command(Command::Disconnect));
             self.notify(state, Caller::OnlyQueues);
         }
@@ -352,6 +462,7 @@ impl CommandQueue {
     /// Drops the send windows of departed members.
     pub(super) fn install(&self, view: &rgroups_core::View) {
         self.lock().windows.install(view);
+        self.with_gate(|gate| gate.windows.install(view));
     }
 
     /// Drops the queued requests, which completes their operations as closed.
@@ -359,13 +470,33 @@ impl CommandQueue {
         let mut state = self.lock();
         state.phase = Phase::Closed;
         state.bytes = 0;
+        let gate = std::mem::take(&mut state.gate);
         let requests = std::mem::take(&mut state.requests);
         drop(state);
-        drop(requests);
+        drop((requests, gate));
     }
 }
 
 impl State {
+    fn push_operation(&mut self, request: Request) {
+        if let Request::Operation { charge: Some((queue, cost)), .. } = request {
+            self.windows.enqueue_waiting(queue, cost);
+            self.bytes += cost;
+        }
+        self.requests.push_back(request);
+    }
+
+    /// Queues the probes that are due. Returns whether there were any.
+    #[inline]
+    fn queue_probes(&mut self) -> bool {
+        let probes = &mut self.gate.windows.probes;
+        if probes.is_empty() {
+            return false;
+        }
+        self.requests.extend(probes.drain(..).map(|(dest, probe)| Request::Probe(dest, probe)));
+        true
+    }
+
     /// Appends a plain message to the run at the end of the queue, or starts a run.
     fn push_plain(
         &mut self,
@@ -396,23 +527,30 @@ mod tests {
 
     fn flush(queue: &CommandQueue) -> impl Future<Output = OpResult> {
         let op = queue.next_op();
-        queue.call(op, Command::Flush { op, timeout: None }, None, None)
+        queue.call(op, Command::Flush { op, timeout: None }, None, None, None)
     }
 
     #[test]
     fn shutting_the_queue_completes_waiting_operations() {
-        let queue = CommandQueue::new(Uuid::new(1, 1), Waker::noop().clone());
+        let queue =
+            CommandQueue::new(Uuid::new(1, 1), Waker::noop().clone(), RouteWindows::default());
         let (mut call, cx) = (pin!(flush(&queue)), &mut Context::from_waker(Waker::noop()));
         assert!(call.as_mut().poll(cx).is_pending());
         queue.shut();
         assert_eq!(call.poll(cx), Poll::Ready(OpResult::Refused(SendRefusal::Closed)));
-        let attempt = queue.attempt((QueueId::Free, 1), wire::Message::default(), false);
+        let attempt = queue.attempt(
+            (QueueId::Free, 1),
+            wire::Message::default(),
+            &wire::route::RAW,
+            Effort::Send,
+        );
         assert!(matches!(attempt, Attempt::Closed));
     }
 
     #[test]
     fn dropping_a_waiting_operation_cancels_it() {
-        let queue = CommandQueue::new(Uuid::new(1, 1), Waker::noop().clone());
+        let queue =
+            CommandQueue::new(Uuid::new(1, 1), Waker::noop().clone(), RouteWindows::default());
         assert!(pin!(flush(&queue)).poll(&mut Context::from_waker(Waker::noop())).is_pending());
         let mut requests = Vec::new();
         queue.take(u64::MAX, usize::MAX, &mut requests);

@@ -1,11 +1,14 @@
 //! The entries of the command queue.
 
+use super::Dest;
 use crate::Inspection;
 use crate::driver::state::{ChunkQueue, SendProgress};
+use crate::driver::task_id::TaskId;
 use bytes::Bytes;
 use rgroups_core::node::QueueId;
 use rgroups_core::stack::app;
-use rgroups_core::{Command, Consumed, MessageBatch, OpId, OpResult, Time};
+use rgroups_core::wire::route::RouteOffset;
+use rgroups_core::{AnyValue, Command, Consumed, MessageBatch, OpId, OpResult, Time};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -13,6 +16,33 @@ use tokio::sync::oneshot;
 /// The flow control queue that a send uses (multicast, one unicast destination, or none), and the
 /// bytes that the send is charged in that queue.
 pub(crate) type Charge = (QueueId, u64);
+
+/// Who waits for an operation, and for what.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Waiter {
+    pub(crate) task: TaskId,
+    /// The destination, if the operation needs credit.
+    pub(crate) dest: Option<Dest>,
+    /// See [`Path::is_one_way`](super::Path::is_one_way).
+    pub(crate) is_one_way: bool,
+}
+
+/// The result of a send that the driver has withdrawn, because its task is in a cycle.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// Queue the message without credit.
+    UseReserve,
+    /// Wait for credit only, because the reserve is not available.
+    SkipGate,
+    /// Fail with this description of the cycle.
+    Deadlock(String),
+}
+
+impl From<Verdict> for OpResult {
+    fn from(verdict: Verdict) -> Self {
+        OpResult::Service(AnyValue::new(verdict))
+    }
+}
 
 /// Work for the driver.
 ///
@@ -30,8 +60,15 @@ pub(crate) enum Request {
         deadline: Option<Time>,
         /// Present for a send.
         charge: Option<Charge>,
+        waiter: Waiter,
         reply: oneshot::Sender<OpResult>,
     },
+    /// An operation has started or stopped waiting at the gate.
+    GateChanged,
+    /// Tells the other members that this one is shutting down.
+    AnnounceDrain,
+    /// Sends the probe of a route window.
+    Probe(Dest, RouteOffset),
     /// Reports messages that the application has consumed.
     Consumed(Consumed),
     /// A command without a result.

@@ -4,6 +4,7 @@
 
 use super::socket::SocketWriter;
 use super::{TransferMode, socket};
+use crate::coop;
 use crate::driver::command_queue::Request;
 use crate::driver::shared::Shared;
 use crate::types::error::SendError;
@@ -138,7 +139,7 @@ impl RequestHandle {
     async fn respond_and_wait(&self, answer: StateAnswer) -> Option<OpResult> {
         let op = self.shared.commands.next_op();
         let command = Command::AnswerState(AnswerState { op: Some(op), ..self.answer(answer) });
-        let result = self.shared.commands.call(op, command, None, None).await;
+        let result = self.shared.commands.call(op, command, None, None, None).await;
         (result != OpResult::Refused(rgroups_core::SendRefusal::Closed)).then_some(result)
     }
 }
@@ -264,6 +265,7 @@ impl StateWriter {
     /// of the state, so drop the writer too.
     pub async fn write(&mut self, bytes: impl Into<Bytes>) -> Result<(), StateError> {
         let bytes = bytes.into();
+        coop::consume_budget().await;
         let min_chunk = match &self.sink {
             Sink::Whole => usize::MAX,
             Sink::Parts { size, .. } => *size,

@@ -2,8 +2,9 @@
 //! application.
 
 use super::State;
+use crate::coop;
 use crate::driver::command_queue::{Caller, Request};
-use crate::driver::event_queue::Item;
+use crate::driver::delivery::Item;
 use crate::driver::shared::Shared;
 use crate::{Address, StateError};
 use bytes::{Bytes, BytesMut};
@@ -79,7 +80,7 @@ impl Drop for ChunkQueue {
             && let Some(shared) = self.shared.upgrade()
         {
             shared.latest_state_digest.last().inspect(|digest| digest.discard());
-            shared.events.push(vec![Item::Event(crate::Event::StateDiscarded)]);
+            shared.routes.events.push([Item::Event(crate::Event::StateDiscarded)]);
         }
     }
 }
@@ -240,7 +241,7 @@ impl StateReader {
     /// # Cancel safety
     /// This method is cancel safe. A part is removed from the queue only when it is returned.
     pub async fn next(&mut self) -> Result<Option<StatePart>, StateError> {
-        std::future::poll_fn(|cx| self.poll_part(cx)).await
+        std::future::poll_fn(|cx| coop::poll_budgeted(cx, |cx| self.poll_part(cx))).await
     }
 
     /// Returns the current provider.

@@ -5,10 +5,8 @@ use std::task::{Context, Poll};
 
 use rgroups_core::services::store::{DEFAULT_TIMEOUT, LockKind};
 
-use super::{CoordinationError, CoordinationErrorKind, Lock, LockGuard};
+use super::{Campaign, CoordinationError, Lock, LockGuard};
 use crate::channel::store::LocalElection;
-use crate::driver::runtime::first;
-use crate::log::log;
 use crate::watch::{Listener, Watch, stream};
 use crate::{Address, Channel};
 
@@ -47,41 +45,6 @@ pub struct Leader {
     pub term: u64,
 }
 
-/// A background task started by [`Election::while_leader`]. Dropping the handle does not stop it.
-#[derive(Debug)]
-pub struct Campaign(Arc<Watch<CampaignState>>);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CampaignState {
-    Running,
-    Resigning,
-    Ended,
-}
-
-/// Marks the campaign as ended, also if its job panics.
-struct EndOnDrop(Arc<Watch<CampaignState>>);
-
-impl Drop for EndOnDrop {
-    fn drop(&mut self) {
-        self.0.modify(|state| *state = CampaignState::Ended);
-    }
-}
-
-impl Campaign {
-    /// Withdraws the candidacy, and waits until a running job has been cancelled.
-    ///
-    /// # Cancel safety
-    /// Once the future has been polled, dropping it only cancels the wait.
-    pub async fn resign(self) {
-        self.0.modify(|state| {
-            if *state == CampaignState::Running {
-                *state = CampaignState::Resigning;
-            }
-        });
-        self.0.wait_for(|state| (*state == CampaignState::Ended).then_some(())).await;
-    }
-}
-
 impl Channel {
     /// Returns a handle to the election called `name`. Nothing is sent until the first operation,
     /// which requires a [partition policy](crate::ChannelBuilder::partitions).
@@ -105,40 +68,22 @@ impl Election {
     /// Campaigns in a background task, and runs `job` with the term whenever this member leads.
     ///
     /// If the leadership is lost, the job is cancelled and the member campaigns again. The campaign
-    /// ends when the job returns or panics, on [`Campaign::resign`], and when the channel shuts down.
+    /// ends when the job returns, on [`Campaign::resign`], and when the channel shuts down.
     /// Until then it keeps the member in the group.
+    ///
+    /// If the job panics, the member releases the leadership, logs the warning RG0916, reports it to
+    /// [`Campaign::failed`], and campaigns again after 0.5 s. The delay doubles with each failure up to
+    /// 30 s, and is reset by a job that runs for 30 s.
     ///
     /// # Errors
     /// Fails if the channel has no partition policy or is closed.
     pub fn while_leader<F: Future<Output = ()> + Send + 'static>(
         &self,
-        mut job: impl FnMut(u64) -> F + Send + 'static,
+        job: impl FnMut(u64) -> F + Send + 'static,
     ) -> Result<Campaign, CoordinationError> {
         let lock = self.0.clone();
         lock.channel.store().map_err(|kind| lock.error("campaign for", kind))?;
-        let state = Arc::new(Watch::new(CampaignState::Running));
-        let ends = EndOnDrop(Arc::clone(&state));
-        self.0.channel.shared().tasks.spawn(Box::pin(async move {
-            let shared = lock.channel.shared();
-            let resigned = ends.0.wait_for(|s| (*s != CampaignState::Running).then_some(()));
-            let lead = async {
-                loop {
-                    let guard = match lock.lock().await {
-                        Ok(guard) => guard,
-                        Err(error) if *error.kind() == CoordinationErrorKind::Closed => return,
-                        Err(error) => return log!(warn, shared; "{error}"),
-                    };
-                    let _running = shared.work.begin();
-                    log!(info, shared; "acquired {lock} in term {}", guard.token());
-                    match guard.while_held(job(guard.token())).await {
-                        Ok(()) => return,
-                        Err(loss) => log!(warn, shared, code = "RG0915"; "lost {lock}: {loss}"),
-                    }
-                }
-            };
-            first(first(shared.work.draining(), resigned), lead).await;
-        }));
-        Ok(Campaign(state))
+        Ok(Campaign::start(lock, job))
     }
 
     /// Asks the voters for the current leader. The result may be stale when it arrives, so only a
@@ -152,7 +97,8 @@ impl Election {
     /// This method is cancel safe. It has no side effects.
     pub async fn leader(&self) -> Result<Option<Leader>, CoordinationError> {
         let holder = self.0.status(DEFAULT_TIMEOUT).await?.holders.first().copied();
-        let holder = holder.filter(|holder| self.0.channel.view().contains(holder.member));
+        let holder = holder
+            .filter(|holder| self.0.channel.shared().installed_view().contains(holder.member));
         Ok(holder.map(|holder| Leader { member: holder.member, term: holder.token }))
     }
 

@@ -14,6 +14,7 @@ use rgroups_core::{OpId, ServiceRequest, Time};
 
 use super::{CoordinationError, CoordinationErrorKind};
 use crate::channel::store::StoreService;
+use crate::coop;
 use crate::driver::command_queue::Request;
 use crate::driver::runtime::first;
 use crate::watch::Watch;
@@ -229,7 +230,8 @@ impl Lock {
     }
 
     async fn acquire(&self, timeout: Option<Duration>) -> Result<LockGuard, CoordinationError> {
-        let store = self.channel.store().map_err(|kind| self.error("acquire", kind))?;
+        let store = coop::charge_error(self.channel.store()).await;
+        let store = store.map_err(|kind| self.error("acquire", kind))?;
         let op = self.channel.shared().commands.next_op();
         // The guard exists before the request, so that dropping this future releases a grant.
         let loss = store.add_guard(op);
@@ -339,7 +341,7 @@ impl LockGuard {
         let mut job = pin!(job);
         let checked = poll_fn(|cx| match self.is_lost() {
             Some(loss) => Poll::Ready(Err(loss)),
-            None => job.as_mut().poll(cx).map(Ok),
+            None => coop::yield_within(self.valid_for(), || job.as_mut().poll(cx)).map(Ok),
         });
         first(checked, async { Err(self.lost().await) }).await
     }
@@ -355,6 +357,7 @@ impl LockGuard {
     pub async fn unlock(self) -> Result<(), CoordinationError> {
         let lock = &self.lock;
         if let Some(loss) = self.is_lost() {
+            coop::consume_budget().await;
             return Err(lock.error("release", CoordinationErrorKind::Lost(loss)));
         }
         let op = lock.channel.shared().commands.next_op();

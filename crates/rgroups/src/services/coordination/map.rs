@@ -17,6 +17,7 @@ use super::{CoordinationError, CoordinationErrorKind as Kind, MapChanges};
 use crate::Channel;
 use crate::channel::store::{LocalMap, SYNC_TIMEOUT, StoreService};
 use crate::codec::{self, Cbor, Codec};
+use crate::coop;
 use crate::driver::runtime::first;
 use crate::watch::Watch;
 
@@ -96,6 +97,7 @@ impl Channel {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn map<K, V>(&self, name: &str) -> Result<Map<K, V>, CoordinationError> {
+        coop::consume_budget().await;
         let store = self.store().map_err(|kind| kind.during(format!("open map {name:?}")))?;
         let (local, clock) = (store.map(self.shared(), name), self.shared().clock);
         let (channel, timeout) = (self.clone(), DEFAULT_TIMEOUT);
@@ -208,7 +210,7 @@ impl<K: Serialize, V: Serialize + DeserializeOwned, C: Codec> Map<K, V, C> {
     /// Like [`Map::get`], and also returns the version for [`Map::replace_if`] or [`Map::remove_if`].
     pub async fn get_versioned(&self, key: &K) -> Result<Option<Versioned<V>>, CoordinationError> {
         let error = self.inner.error("read");
-        let key = encode::<C, K>(key).map_err(&error)?;
+        let key = coop::charge_error(encode::<C, K>(key)).await.map_err(&error)?;
         let (_, record) = self.inner.execute(MapAction::Get(key)).await.map_err(&error)?;
         let versioned =
             |r: Record| Ok(Versioned { value: decode::<C, V>(&r.value)?, version: r.version });
@@ -279,7 +281,8 @@ impl<K: Serialize, V: Serialize + DeserializeOwned, C: Codec> Map<K, V, C> {
     ) -> Result<(), CoordinationError> {
         let error = self.inner.error("write to");
         let encoded = |(key, value)| Ok((encode::<C, K>(&key)?, encode_value::<C, V>(&value)?));
-        let entries = entries.into_iter().map(encoded).collect::<Result<_, _>>().map_err(&error)?;
+        let entries = entries.into_iter().map(encoded).collect::<Result<_, _>>();
+        let entries = coop::charge_error(entries).await.map_err(&error)?;
         self.inner.execute(MapAction::PutAll(entries)).await.map(drop).map_err(error)
     }
 
@@ -325,8 +328,8 @@ impl<K: Serialize, V: Serialize + DeserializeOwned, C: Codec> Map<K, V, C> {
         mut change: impl FnMut(Option<V>) -> Option<V>,
     ) -> Result<Option<V>, CoordinationError> {
         let (error, clock) = (self.inner.error("update"), self.inner.channel.shared().clock);
-        let (key, until) =
-            (encode::<C, K>(&key).map_err(&error)?, clock.now() + self.inner.timeout);
+        let key = coop::charge_error(encode::<C, K>(&key)).await.map_err(&error)?;
+        let until = clock.now() + self.inner.timeout;
         let (_, mut current) =
             self.inner.execute(MapAction::Get(key.clone())).await.map_err(&error)?;
         loop {
@@ -354,8 +357,9 @@ impl<K: Serialize, V: Serialize + DeserializeOwned, C: Codec> Map<K, V, C> {
         value: Option<V>,
     ) -> Result<(bool, Option<Record>), CoordinationError> {
         let error = self.inner.error("write to");
-        let key = encode::<C, K>(&key).map_err(&error)?;
-        let value = value.as_ref().map(encode_value::<C, V>).transpose().map_err(&error)?;
+        let key = coop::charge_error(encode::<C, K>(&key)).await.map_err(&error)?;
+        let value = value.as_ref().map(encode_value::<C, V>).transpose();
+        let value = coop::charge_error(value).await.map_err(&error)?;
         self.inner.execute(MapAction::Write { key, expected, value }).await.map_err(error)
     }
 

@@ -1,6 +1,7 @@
 //! Locks, semaphores, elections, counters and maps, which the STORE layer replicates on the group's
 //! [voters](crate::Partitions). These handles submit its operations.
 
+mod campaign;
 mod counter;
 mod election;
 mod error;
@@ -15,8 +16,9 @@ use std::time::Duration;
 use rgroups_core::services::store::{Execute, Failure, Outcome};
 use rgroups_core::types::capabilities;
 
+pub use self::campaign::{Campaign, JobFailure};
 pub use self::counter::Counter;
-pub use self::election::{Campaign, Election, Leader, Leaders};
+pub use self::election::{Election, Leader, Leaders};
 pub use self::error::{CoordinationError, CoordinationErrorKind};
 pub use self::lock::{Lock, LockGuard, LockHolder, LockLoss, LockStatus, Semaphore};
 pub use self::map::{Map, Versioned};

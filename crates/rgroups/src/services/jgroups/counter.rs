@@ -2,6 +2,7 @@
 //!
 //! The COUNTER protocol layer does the work; this module submits operations to it.
 
+use crate::coop;
 use crate::types::error::Diagnose;
 use crate::types::names::Named;
 use crate::{Address, Channel, SendError};
@@ -174,6 +175,7 @@ impl Counter {
 
     async fn execute(&self, action: CounterAction) -> Result<i64, CounterError> {
         if !super::has_policy(&self.channel) {
+            coop::consume_budget().await;
             return Err(CounterError::NoPolicy);
         }
         let call = CounterCall { name: self.name.clone(), initial: self.initial, action };

@@ -4,47 +4,24 @@
 //! [JGroups values](crate::ObjectValue) for Java members.
 
 use bytes::Bytes;
-use rgroups_core::SendRefusal;
+use rgroups_core::node::send_cost;
 use rgroups_core::services::rpc::{Call, Failure, Invocation, MemberResponse, Status};
-use rgroups_core::wire;
+use rgroups_core::wire::route::{MAX_NAME, Route, RouteKind};
+use rgroups_core::wire::{self, Encode};
+use rgroups_core::{SendRefusal, ServiceRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::responses::{CallOptions, Responses, RpcError, outcome};
-use super::service::{bytes_of, value_of};
-use super::{CallError, Method, ValueCall};
+use super::service::{bytes_of, numbered_route, value_of};
+use super::targets::{Plan, Targets};
+use super::{CallError, Method, ValueCall, Wait, one_way};
 use crate::codec::{self, Codec};
+use crate::coop;
+use crate::driver::command_queue::Path;
 use crate::driver::timings::Timed;
 use crate::types::error::refusal;
-use crate::{Address, Channel, ObjectValue};
-
-/// The targets of an RPC.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Targets {
-    /// Every member of the view, including this one.
-    #[default]
-    All,
-    /// The listed members.
-    These(Vec<Address>),
-}
-
-impl From<Address> for Targets {
-    fn from(member: Address) -> Self {
-        Targets::These(vec![member])
-    }
-}
-
-impl From<Vec<Address>> for Targets {
-    fn from(members: Vec<Address>) -> Self {
-        Targets::These(members)
-    }
-}
-
-impl From<&[Address]> for Targets {
-    fn from(members: &[Address]) -> Self {
-        Targets::These(members.to_vec())
-    }
-}
+use crate::{Address, Channel, Flags, ObjectValue};
 
 impl Channel {
     /// Calls `method` on one member, with a timeout of 10 s, and returns its result.
@@ -102,7 +79,8 @@ impl Channel {
         args: &A,
         options: CallOptions,
     ) -> Result<Responses<T, CallError<E>>, RpcError> {
-        let args = codec::encode::<C, A>(args).map_err(|why| RpcError::Encode { why })?;
+        let args = codec::encode::<C, A>(args).map_err(|why| RpcError::Encode { why });
+        let args = coop::charge_error(args).await?;
         let invocation = Invocation::Bytes { method: method.name().to_owned(), args };
         let responses = invoke(self, to.into(), invocation, options).await?;
         let read = |reply| codec::decode::<C, T>(&bytes_of(reply)?);
@@ -160,7 +138,7 @@ pub(crate) async fn invoke(
         Invocation::Bytes { method, .. } => rgroups_core::wire::check_name(method),
         Invocation::Values(call) => call.check(),
     };
-    writable.map_err(|why| RpcError::Encode { why: why.to_string() })?;
+    coop::charge_error(writable).await.map_err(|why| RpcError::Encode { why: why.to_string() })?;
     let _timer = channel.shared().timings.start(Timed::Rpc(match &invocation {
         Invocation::Bytes { method, .. } => method,
         Invocation::Values(call) => match &call.method {
@@ -168,21 +146,71 @@ pub(crate) async fn invoke(
             wire::Method::Numbered(_) => "numbered",
         },
     }));
-    let CallOptions { wait, timeout, flags, exclude, filter } = options;
+    let plan = coop::charge_error(Plan::new(channel, to, &options.exclude)).await?;
+    let jgroups_target = plan.members.iter().map(|m| Address(*m)).find(|m| !m.is_rgroups());
+    if let (Some(member), false) = (jgroups_target, options.headers.is_empty()) {
+        let name = channel.shared().label(member);
+        let why = format!("the call has headers, which the JGroups member {name} cannot read");
+        return coop::charge_error(Err(RpcError::Encode { why })).await;
+    }
+    let route = route_of(&invocation);
+    if let Invocation::Bytes { method, args } = &invocation
+        && options.wait == Wait::None
+        && method.len() <= MAX_NAME
+    {
+        let result = Box::pin(one_way::send(channel, &plan, &route, args, &options)).await;
+        coop::consume_budget().await;
+        return result;
+    }
+    let CallOptions { wait, timeout, flags, filter, headers, .. } = options;
+    let headers = headers.with_trace_context().encode();
+    let path = path_of(&plan, route, &invocation, headers.len(), flags);
+    let to = if plan.is_all { None } else { Some(plan.members.clone()) };
     let filter = filter.map(|f| f.0);
-    let to = match to {
-        Targets::These(members) => Some(members.into_iter().map(|m| m.0).collect()),
-        Targets::All if exclude.is_empty() => None,
-        Targets::All => {
-            let view = channel.view();
-            let called = view.members().iter().filter(|m| !exclude.contains(m));
-            Some(called.map(|m| m.0).collect())
-        }
-    };
-    let call = Call { to, invocation, wait, flags, filter };
-    match channel.perform(channel.shared().commands.next_op(), call, Some(timeout)).await {
+    let call = Call { to, only_unicasts: plan.is_role, invocation, headers, wait, flags, filter };
+    let shared = channel.shared();
+    let op = shared.commands.next_op();
+    let deadline = Some(shared.clock.now() + timeout);
+    let command = call.command(op, Some(timeout));
+    match shared.commands.call(op, command, deadline, None, path).await.output::<Call>() {
         Ok(outcome) => Ok(outcome.responses),
+        Err(SendRefusal::NotSent { .. }) => {
+            let unsent =
+                |member| MemberResponse { member, status: Status::TimedOut { sent: false } };
+            Ok(plan.members.into_iter().map(unsent).collect())
+        }
         Err(SendRefusal::TooManyCalls { limit }) => Err(RpcError::TooManyCalls { limit }),
         Err(why) => Err(refusal(why).into()),
     }
+}
+
+fn route_of(invocation: &Invocation) -> Route {
+    match invocation {
+        Invocation::Bytes { method, .. } => Route::new(RouteKind::Method, method),
+        Invocation::Values(call) => match &call.method {
+            wire::Method::Named { name, .. } => Route::new(RouteKind::Method, name),
+            wire::Method::Numbered(number) => numbered_route(*number),
+        },
+    }
+}
+
+/// Returns the route windows that a request is counted in.
+fn path_of(
+    plan: &Plan,
+    route: Route,
+    invocation: &Invocation,
+    headers_len: usize,
+    flags: Flags,
+) -> Option<Path> {
+    /// The most bytes of a request besides its method, arguments and headers.
+    const OVERHEAD: usize = 20;
+    let length = match invocation {
+        _ if flags.intersects(Flags::NO_FC | Flags::NO_RELIABILITY) => return None,
+        Invocation::Bytes { method, args } => method.len() + args.len(),
+        // Such calls are meant for mixed groups, and a probe must not reach a JGroups joiner.
+        Invocation::Values(_) if plan.is_multicast => return None,
+        Invocation::Values(call) => call.encoded_len(),
+    };
+    let to = if plan.is_multicast { None } else { Some(&plan.members[..]) };
+    Path::awaited(route, to, send_cost(OVERHEAD + length + headers_len), false)
 }

@@ -17,14 +17,48 @@ use crate::codec::Cbor;
 /// ```
 pub struct Method<A, T, E = String, C = Cbor> {
     name: &'static str,
+    pub(super) limits: Limits,
     arguments: PhantomData<fn(A) -> C>,
     result: PhantomData<fn() -> Result<T, E>>,
+}
+
+/// How a member runs the handlers of a method.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    pub(super) concurrency: usize,
+    pub(super) runs_to_completion: bool,
+}
+
+impl Limits {
+    pub(super) const DEFAULT: Self = Self { concurrency: 1024, runs_to_completion: false };
 }
 
 impl<A, T, E, C> Method<A, T, E, C> {
     /// Defines the method called `name`, which must be unique on a channel.
     pub const fn new(name: &'static str) -> Self {
-        Self { name, arguments: PhantomData, result: PhantomData }
+        Self { name, limits: Limits::DEFAULT, arguments: PhantomData, result: PhantomData }
+    }
+
+    /// Sets how many handlers of this method a member runs at once. Default: 1,024.
+    ///
+    /// Further requests wait in arrival order, and hold their callers' flow control credit. Only the
+    /// method that is passed to [`serve`](crate::ChannelBuilder::serve) needs the setting.
+    ///
+    /// # Panics
+    /// Panics if `handlers` is 0.
+    #[must_use]
+    pub const fn limit(mut self, handlers: usize) -> Self {
+        assert!(handlers > 0, "the limit of an RPC method must be at least 1");
+        self.limits.concurrency = handlers;
+        self
+    }
+
+    /// Lets a handler that has started finish after the caller's deadline. Default: it is cancelled
+    /// at its next `await`. Use this for handlers that are not cancel safe.
+    #[must_use]
+    pub const fn run_to_completion(mut self) -> Self {
+        self.limits.runs_to_completion = true;
+        self
     }
 
     /// Returns the method's name.

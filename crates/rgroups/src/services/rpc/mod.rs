@@ -28,30 +28,35 @@
 //! ```
 //!
 //! # Semantics
-//! - Handlers run concurrently on the tokio runtime in which the channel joined. A waiting handler
-//!   does not block other handlers, so RPCs can nest to any depth.
+//! - Handlers run concurrently on the tokio runtime in which the channel joined. Beyond a method's
+//!   [limit](Method::limit), requests wait at the target, and then flow control stops their callers.
+//!   Other methods are not affected.
 //! - Each incarnation of a member executes a request at most once. After [`RpcError::Left`], or
 //!   [`RpcError::Timeout`] with `sent`, the request may or may not have been executed.
 //! - The deadline ([`CallOptions::timeout`]) covers the whole RPC, including waiting for flow
 //!   control. It is sent with the request, and handlers can read the remaining time
-//!   ([`Caller::remaining`]).
+//!   ([`Caller::remaining`]). An expired request is not started, and a running handler is cancelled
+//!   unless its method [runs to completion](Method::run_to_completion). A one-way call
+//!   ([`Wait::None`]) has no deadline once flow control has accepted it.
 //! - Dropping the future cancels the RPC. A request that was already sent is still executed.
-//! - A [shutdown](crate::Channel::shutdown) lets running handlers finish, and refuses new requests
+//! - A [shutdown](crate::Channel::shutdown) finishes the requests that have arrived, and refuses new ones
 //!   with [`RpcError::ShuttingDown`].
 //! - Typed methods work only between rgroups members. For JGroups members, use a [`ValueCall`] with
 //!   [`Channel::call_values`](crate::Channel::call_values).
 
 mod client;
+mod dispatcher;
 mod filter;
 mod method;
+mod one_way;
 mod ordering;
 mod responses;
 mod server;
 mod service;
+mod targets;
 mod values;
 mod workers;
 
-pub use client::Targets;
 #[cfg(feature = "jgroups-objects")]
 pub(crate) use client::invoke;
 pub use filter::Filter;
@@ -59,4 +64,5 @@ pub use method::{CallError, Method};
 pub use responses::{CallOptions, Responses, RpcError};
 pub use rgroups_core::services::rpc::Wait;
 pub use service::Caller;
+pub use targets::Targets;
 pub use values::{JavaClass, MethodName, ValueCall};

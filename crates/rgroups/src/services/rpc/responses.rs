@@ -3,7 +3,7 @@
 use crate::codec::printable;
 use crate::types::error::Diagnose;
 use crate::types::names::Named;
-use crate::{Address, Flags, SendError};
+use crate::{Address, Flags, Headers, SendError};
 use rgroups_core::services::rpc::{Failure, MemberResponse, Reply, Status, Unreachable, Wait};
 use std::time::Duration;
 
@@ -17,11 +17,14 @@ pub struct CallOptions {
     /// The flags of the request and its responses. With [`Flags::OOB`], the request can overtake
     /// messages that are waiting for in-order delivery. Default: none.
     pub flags: Flags,
-    /// The members that [`Targets::All`](super::Targets::All) skips, such as this
-    /// member. Default: empty.
+    /// The members that [`Targets::All`](super::Targets::All) and
+    /// [`Targets::Role`](super::Targets::Role) skip, such as this member. Default: empty.
     pub exclude: Vec<Address>,
     /// Selects the responses that count towards `wait`. Default: `None`, which accepts all.
     pub filter: Option<super::Filter>,
+    /// The headers that handlers find in [`Caller::headers`](super::Caller::headers). A call with
+    /// headers to a JGroups member fails with [`RpcError::Encode`]. Default: none.
+    pub headers: Headers,
 }
 
 impl Default for CallOptions {
@@ -32,6 +35,7 @@ impl Default for CallOptions {
             flags: Flags::empty(),
             exclude: Vec::new(),
             filter: None,
+            headers: Headers::new(),
         }
     }
 }
@@ -49,6 +53,13 @@ pub enum RpcError {
     TooManyCalls {
         /// The maximum number of pending RPCs.
         limit: u64,
+    },
+    /// No member that may be called has the role, or an administrative caller has found no application
+    /// member. The request was not sent.
+    #[error("RPC was not sent: there is no member to call{}", .role.as_ref().map(|r| format!(" with role {r:?}")).unwrap_or_default())]
+    NoTargets {
+        /// The role, or `None` for [`Targets::All`](super::Targets::All).
+        role: Option<String>,
     },
     /// The arguments could not be encoded. The request was not sent.
     #[error("failed to encode the RPC arguments: {why}")]
@@ -153,6 +164,7 @@ impl Diagnose for RpcError {
             RpcError::Remote { .. } => "RG0807",
             RpcError::Overloaded(_) => "RG0808",
             RpcError::ShuttingDown(_) => "RG0814",
+            RpcError::NoTargets { .. } => "RG0815",
             RpcError::Unreadable(_) => "RG0809",
             RpcError::NotAwaited(_) => "RG0810",
             RpcError::CoveredByState(_) => "RG0811",
@@ -168,6 +180,7 @@ impl Diagnose for RpcError {
                 Some("the target reads too slowly: check for blocked sends".into())
             }
             RpcError::ShuttingDown(_) => Some("repeat the RPC at another member".into()),
+            RpcError::NoTargets { .. } => Some("wait until such a member has joined".into()),
             RpcError::OnlyValues(_) => Some("use call_values".into()),
             RpcError::MissingFromState(_) => Some("repeat the RPC for that member".into()),
             RpcError::TooManyCalls { .. }

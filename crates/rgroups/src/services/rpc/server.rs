@@ -7,14 +7,17 @@ use rgroups_core::services::rpc::{Failure, Reply};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::method::Limits;
 use super::service::{Handler, Registry, error, reply_of};
 use super::{Caller, Method, MethodName};
 use crate::codec::{self, Codec};
 use crate::{ChannelBuilder, ObjectValue};
 
 impl ChannelBuilder {
-    fn register(self, method: MethodName, handler: Handler) -> Self {
-        self.extend(|registry: &mut Registry| registry.handlers.push((method, Arc::new(handler))))
+    fn register(self, method: MethodName, handler: Handler, limits: Limits) -> Self {
+        self.extend(|registry: &mut Registry| {
+            registry.handlers.push((method, Arc::new(handler), limits))
+        })
     }
 
     /// Registers the handler of `method`. It is in place before any member can see this one.
@@ -50,7 +53,7 @@ impl ChannelBuilder {
                 }
             })
         }));
-        self.register(method.name().into(), handler)
+        self.register(method.name().into(), handler, method.limits)
     }
 
     /// Like [`ChannelBuilder::serve`], for a method with a byte argument
@@ -68,7 +71,7 @@ impl ChannelBuilder {
             let started = handler(caller, args);
             Box::pin(async move { started.await.map(Reply::Bytes).map_err(error) })
         }));
-        self.register(method.into(), handler)
+        self.register(method.into(), handler, Limits::DEFAULT)
     }
 
     /// Like [`ChannelBuilder::serve`], for a method with JGroups values as arguments, as sent by a
@@ -88,7 +91,7 @@ impl ChannelBuilder {
             let started = handler(caller, args);
             Box::pin(async move { started.await.map(reply_of).map_err(error) })
         }));
-        self.register(method.into(), handler)
+        self.register(method.into(), handler, Limits::DEFAULT)
     }
 
     /// Executes each caller's requests sequentially, in arrival order, as JGroups does. Default:

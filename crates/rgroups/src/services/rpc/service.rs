@@ -11,19 +11,22 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rgroups_core::services::rpc::{CallAnswer, Failure, Invocation, Reply, Requested, Respond};
+use rgroups_core::wire::route::{Route, RouteKind};
 use rgroups_core::wire::{Method, Value};
 use rgroups_core::{Notice, ServiceRequest, Time};
 
+use super::dispatcher::Dispatcher;
+use super::method::Limits;
 use super::ordering::CallerQueues;
 use super::values::MethodName;
 use super::workers::Workers;
 use crate::channel::{Extension, Owner};
 use crate::driver::Service;
-use crate::driver::command_queue::{self, Request};
-use crate::driver::runtime::{Clock, Task};
+use crate::driver::command_queue::Request;
+use crate::driver::delivery::{COPY_BELOW, Item};
+use crate::driver::runtime::Clock;
 use crate::driver::shared::Shared;
-use crate::driver::work::Job;
-use crate::{Address, Channel, ConfigError, ConnectError, ObjectValue};
+use crate::{Address, Channel, ConfigError, ConnectError, Headers, ObjectValue};
 
 /// The context of a request, passed to its handler.
 #[derive(Clone, Debug)]
@@ -33,14 +36,16 @@ pub struct Caller {
     pub from: Address,
     /// Whether the caller waits for a response.
     pub waits: bool,
-    until: Option<Time>,
-    clock: Clock,
-    channel: Channel,
+    /// The headers of the call.
+    pub headers: Headers,
+    pub(super) until: Option<Time>,
+    pub(super) clock: Clock,
+    pub(super) channel: Channel,
 }
 
 impl Caller {
     /// Returns the time at which the caller stops waiting, or `None` if it sent no deadline. JGroups
-    /// members never send one.
+    /// members and one-way calls never send one.
     pub fn deadline(&self) -> Option<Instant> {
         self.until.map(|at| self.clock.instant(at))
     }
@@ -74,7 +79,7 @@ impl fmt::Debug for Handler {
 /// The handlers that a builder has collected.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Registry {
-    pub(super) handlers: Vec<(MethodName, Arc<Handler>)>,
+    pub(super) handlers: Vec<(MethodName, Arc<Handler>, Limits)>,
     pub(super) in_order: bool,
     /// Whether handlers start on the driver's thread.
     pub(super) inline: bool,
@@ -82,11 +87,30 @@ pub(super) struct Registry {
 
 impl Extension for Registry {
     fn start(&self, owner: &Arc<Owner>) -> Result<(), ConnectError> {
-        let (mut named, mut numbered) = (BTreeMap::new(), BTreeMap::new());
-        for (method, handler) in &self.handlers {
+        let shared = &owner.shared;
+        let executor = Arc::new(Executor {
+            shared: Arc::clone(shared),
+            owner: Arc::downgrade(owner),
+            inline: self.inline,
+            queues: self.in_order.then(CallerQueues::default),
+            workers: Workers::default(),
+        });
+        let mut service = Handlers::default();
+        for (method, handler, limits) in &self.handlers {
+            let start = |route| {
+                Dispatcher::start(
+                    shared,
+                    route,
+                    Arc::clone(handler),
+                    *limits,
+                    Arc::clone(&executor),
+                )
+            };
             let replaced = match method {
-                MethodName::Named(name) => named.insert(name.clone(), Arc::clone(handler)),
-                MethodName::Numbered(n) => numbered.insert(*n, Arc::clone(handler)),
+                MethodName::Named(name) => {
+                    service.named.insert(name.clone(), start(Route::new(RouteKind::Method, name)))
+                }
+                MethodName::Numbered(n) => service.numbered.insert(*n, start(numbered_route(*n))),
             };
             if replaced.is_some() {
                 let problem = match method {
@@ -96,58 +120,33 @@ impl Extension for Registry {
                 return Err(ConfigError::Stack(vec![problem]).into());
             }
         }
-        let queues = self.in_order.then(CallerQueues::default);
-        let service = Handlers {
-            named,
-            numbered,
-            inline: self.inline,
-            queues,
-            workers: Workers::default(),
-            owner: Arc::downgrade(owner),
-        };
-        owner.shared.services.insert(Arc::new(service));
+        shared.services.insert(Arc::new(service));
         Ok(())
     }
 }
 
-/// The handlers of a running member.
+/// Returns the route of a method that JGroups identifies by number.
+pub(super) fn numbered_route(number: i16) -> Route {
+    Route::new(RouteKind::Method, &format!("rgroups.number {number}"))
+}
+
+/// Where and in which order the handlers of a member run.
 #[derive(Debug)]
-struct Handlers {
-    named: BTreeMap<String, Arc<Handler>>,
-    numbered: BTreeMap<i16, Arc<Handler>>,
-    inline: bool,
+pub(super) struct Executor {
+    pub(super) shared: Arc<Shared>,
+    pub(super) owner: Weak<Owner>,
+    /// Whether handlers start on the driver's thread.
+    pub(super) inline: bool,
     /// The per-caller queues, if requests are executed in order.
-    queues: Option<CallerQueues>,
-    workers: Workers,
-    owner: Weak<Owner>,
+    pub(super) queues: Option<CallerQueues>,
+    pub(super) workers: Workers,
 }
 
-/// Ensures that a request gets a response, even if its handler panics or is cancelled. The channel
-/// keeps the member in the group, and the job delays a shutdown, until the response is queued.
-struct Responder {
-    channel: Channel,
-    request: u64,
-    answer: Option<CallAnswer>,
-    _job: Job,
-}
-
-impl Drop for Responder {
-    fn drop(&mut self) {
-        let (shared, request) = (self.channel.shared(), self.request);
-        let Some(answer) = self.answer.take() else {
-            let cancelled = "the handler panicked or was cancelled before it responded";
-            return respond(shared, request, CallAnswer::Failed(error(cancelled.into())));
-        };
-        // The handler has returned, so it holds no lock that a turn could need.
-        let response = Request::Command(Respond { request, answer }.detached());
-        shared.commands.push_as(response, command_queue::Caller::MayRunTurn);
-    }
-}
-
-/// Passes a response to the driver. It is discarded if the driver has stopped.
-#[cold]
-fn respond(shared: &Shared, request: u64, answer: CallAnswer) {
-    shared.commands.push(Request::Command(Respond { request, answer }.detached()));
+/// The methods of a running member.
+#[derive(Debug, Default)]
+struct Handlers {
+    named: BTreeMap<String, Arc<Dispatcher>>,
+    numbered: BTreeMap<i16, Arc<Dispatcher>>,
 }
 
 pub(super) fn error(message: String) -> Failure {
@@ -155,61 +154,37 @@ pub(super) fn error(message: String) -> Failure {
 }
 
 impl Handlers {
-    fn find(&self, invocation: &Invocation) -> Option<Arc<Handler>> {
-        let handler = match invocation {
+    fn find(&self, invocation: &Invocation) -> Option<&Arc<Dispatcher>> {
+        match invocation {
             Invocation::Bytes { method, .. } => self.named.get(method),
             Invocation::Values(call) => match &call.method {
                 Method::Named { name, .. } => self.named.get(name),
                 Method::Numbered(number) => self.numbered.get(number),
             },
-        };
-        handler.cloned()
-    }
-
-    /// Starts the handler of a request. This runs on the driver, so it must not block.
-    fn accept(&self, shared: &Shared, handler: Arc<Handler>, requested: Requested) {
-        let Requested { request, from, invocation, until, awaited, oob } = requested;
-        let job = shared.work.begin();
-        let Some(owner) = self.owner.upgrade().filter(|_| !shared.work.is_draining()) else {
-            return respond(shared, request, CallAnswer::Failed(Failure::ShuttingDown));
-        };
-        let (channel, clock) = (Channel::new(owner), shared.clock);
-        let caller = Caller { from: Address(from), waits: awaited, until, clock, channel };
-        let responder =
-            Responder { channel: caller.channel.clone(), request, answer: None, _job: job };
-        let mut ticket = self.queues.as_ref().filter(|_| !oob).map(|queues| queues.next(from));
-        let task: Task = Box::pin(async move {
-            let mut responder = responder;
-            if let Some(ticket) = &mut ticket {
-                ticket.wait().await;
-            }
-            let outcome = match (&*handler, invocation) {
-                (Handler::Bytes(h), Invocation::Bytes { args, .. }) => h(caller, args).await,
-                (Handler::Values(h), Invocation::Values(call)) => {
-                    h(caller, call.args.into_iter().map(ObjectValue::from_value).collect()).await
-                }
-                (Handler::Bytes(_), Invocation::Values(_)) => {
-                    Err(error("this method takes typed arguments, not JGroups values".into()))
-                }
-                (Handler::Values(_), Invocation::Bytes { .. }) => {
-                    Err(error("this method takes JGroups values, not typed arguments".into()))
-                }
-            };
-            responder.answer = Some(outcome.map_or_else(CallAnswer::Failed, CallAnswer::Done));
-            drop(responder);
-        });
-        match self.inline {
-            true => shared.tasks.start_inline(task),
-            false => self.workers.run(task, &shared.tasks),
         }
     }
 }
 
 impl Service for Handlers {
     fn on_notice(&self, shared: &Arc<Shared>, notice: Notice) -> Option<Notice> {
-        let handler = notice.body.get().and_then(|r: &Requested| self.find(&r.invocation));
-        let Some(handler) = handler else { return Some(notice) };
-        self.accept(shared, handler, notice.body.take()?);
+        let dispatcher = notice.body.get().and_then(|r: &Requested| self.find(&r.invocation));
+        let Some(dispatcher) = dispatcher else { return Some(notice) };
+        let mut requested: Requested = notice.body.take()?;
+        // The job keeps a shutdown from ending between this check and the start of the handler.
+        let _job = shared.work.begin();
+        if shared.work.is_draining() {
+            let answer = CallAnswer::Failed(Failure::ShuttingDown);
+            shared
+                .commands
+                .push(Request::Command(Respond { request: requested.request, answer }.detached()));
+            return None;
+        }
+        if let Invocation::Bytes { args, .. } = &mut requested.invocation
+            && (args.len() as u64) < COPY_BELOW
+        {
+            *args = Bytes::copy_from_slice(args);
+        }
+        dispatcher.inbox.push([Item::Request(requested)]);
         None
     }
 }

@@ -13,6 +13,7 @@ use rgroups_core::wire::Value;
 use super::replica::MapReplica;
 use super::{Changes, MapError};
 use crate::channel::ChannelBuilder;
+use crate::coop;
 use crate::services::rpc::{CallOptions, Responses, Targets, invoke};
 use crate::types::error::CloseError;
 use crate::{Channel, ObjectValue};
@@ -100,8 +101,11 @@ impl MapBuilder {
     /// # Cancel safety
     /// Dropping the future cancels the join.
     pub async fn open(self, cluster: &str) -> Result<ReplicatedMap, MapError> {
-        let Self { channel, timeout, ordered } = self;
+        let Self { mut channel, timeout, ordered } = self;
+        // Changes are multicast RPCs, which an administrative member would ignore.
+        channel.is_administrative = false;
         if ordered && channel.config().plan().find("SEQUENCER").is_none() {
+            coop::consume_budget().await;
             return Err(MapError::NoTotalOrder);
         }
         let mut started = None;
@@ -172,7 +176,7 @@ impl ReplicatedMap {
         key: impl Into<ObjectValue>,
         value: impl Into<ObjectValue>,
     ) -> Result<Option<ObjectValue>, MapError> {
-        self.change(Change::Put { key: storable(key)?, value: storable(value)? })
+        self.change(Change::Put { key: argument(key).await?, value: argument(value).await? })
             .await
             .map(previous)
     }
@@ -184,9 +188,12 @@ impl ReplicatedMap {
         key: impl Into<ObjectValue>,
         value: impl Into<ObjectValue>,
     ) -> Result<Option<ObjectValue>, MapError> {
-        self.change(Change::PutIfAbsent { key: storable(key)?, value: storable(value)? })
-            .await
-            .map(previous)
+        self.change(Change::PutIfAbsent {
+            key: argument(key).await?,
+            value: argument(value).await?,
+        })
+        .await
+        .map(previous)
     }
 
     /// Sets all the given entries in one atomic change.
@@ -196,7 +203,7 @@ impl ReplicatedMap {
     ) -> Result<(), MapError> {
         let entries =
             entries.into_iter().map(|(key, value)| Ok((storable(key)?, storable(value)?)));
-        let entries = entries.collect::<Result<_, MapError>>()?;
+        let entries = coop::charge_error(entries.collect::<Result<_, MapError>>()).await?;
         self.change(Change::PutAll(entries)).await.map(drop)
     }
 
@@ -205,7 +212,7 @@ impl ReplicatedMap {
         &self,
         key: impl Into<ObjectValue>,
     ) -> Result<Option<ObjectValue>, MapError> {
-        self.change(Change::Remove { key: storable(key)? }).await.map(previous)
+        self.change(Change::Remove { key: argument(key).await? }).await.map(previous)
     }
 
     /// Removes `key` if its value equals `value`. Returns `true` if it was removed.
@@ -214,7 +221,8 @@ impl ReplicatedMap {
         key: impl Into<ObjectValue>,
         value: impl Into<ObjectValue>,
     ) -> Result<bool, MapError> {
-        let change = Change::RemoveIfEquals { key: storable(key)?, value: storable(value)? };
+        let change =
+            Change::RemoveIfEquals { key: argument(key).await?, value: argument(value).await? };
         Ok(self.change(change).await? == ObjectValue::Bool(true))
     }
 
@@ -225,7 +233,7 @@ impl ReplicatedMap {
         key: impl Into<ObjectValue>,
         value: impl Into<ObjectValue>,
     ) -> Result<Option<ObjectValue>, MapError> {
-        self.change(Change::Replace { key: storable(key)?, value: storable(value)? })
+        self.change(Change::Replace { key: argument(key).await?, value: argument(value).await? })
             .await
             .map(previous)
     }
@@ -237,7 +245,9 @@ impl ReplicatedMap {
         expected: impl Into<ObjectValue>,
         value: impl Into<ObjectValue>,
     ) -> Result<bool, MapError> {
-        let (key, expected, value) = (storable(key)?, storable(expected)?, storable(value)?);
+        let key = argument(key).await?;
+        let expected = argument(expected).await?;
+        let value = argument(value).await?;
         Ok(self.change(Change::ReplaceIfEquals { key, expected, value }).await?
             == ObjectValue::Bool(true))
     }
@@ -262,9 +272,11 @@ impl ReplicatedMap {
         };
         let channel = &self.channel;
         if !crate::services::jgroups::has_policy(channel) {
+            coop::consume_budget().await;
             return Err(MapError::NoPolicy);
         }
-        let call = Invocation::Values(change.to_call().map_err(unusable)?);
+        let call =
+            Invocation::Values(coop::charge_error(change.to_call().map_err(unusable)).await?);
         let options = CallOptions { timeout: self.timeout, ..CallOptions::default() };
         let mut responses = invoke(channel, Targets::All, call, options).await?;
         // These members have no replica any more, or have fetched one that contains the change.
@@ -296,6 +308,11 @@ fn storable(value: impl Into<ObjectValue>) -> Result<Value, MapError> {
         }),
         value => Ok(value.into_value()),
     }
+}
+
+/// Like [`storable`], but an error spends cooperative budget.
+async fn argument(value: impl Into<ObjectValue>) -> Result<Value, MapError> {
+    coop::charge_error(storable(value)).await
 }
 
 /// Decodes a previous value. JGroups returns null if there was none.

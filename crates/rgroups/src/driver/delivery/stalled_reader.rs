@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rgroups_core::Time;
 
-use super::shared::Shared;
+use crate::driver::shared::Shared;
 use crate::log::log;
 
 /// The time without progress after which the first warning is logged.
@@ -32,7 +32,7 @@ impl StalledReader {
         reader: impl FnOnce() -> String,
     ) {
         // The threshold is at most a quarter of a sender's credit.
-        let is_backlogged = unread > 4 * shared.consumed_report_threshold;
+        let is_backlogged = unread > 4 * shared.inbox_limits.report_threshold;
         if std::mem::replace(&mut self.read, read) != read || !is_backlogged {
             self.stall = None;
             return;

@@ -1,0 +1,462 @@
+//! The flow control that depends on the application's readers: route windows (decision 091), and
+//! the resolution of cycles among readers that send (decision 092).
+//!
+//! Members tell each other which of their readers are blocked in a send. A reader that finds itself
+//! in a cycle of the [wait-for graph](wait_graph) sends from the reply reserve, and so reads on.
+//! Its route is paused meanwhile, which bounds the requests that it has to answer.
+
+mod reports;
+mod wait_graph;
+mod waits;
+
+use self::reports::Reports;
+use self::wait_graph::{Pauses, WaitGraph};
+use self::waits::{LocalWaits, Wait, Waits, credit_blockers};
+use super::command_queue::{Gate, Verdict};
+use super::delivery::Inbox;
+use super::pending::Pending;
+use super::shared::Shared;
+use crate::Address;
+use crate::log::log;
+use rgroups_core::node::Node;
+use rgroups_core::types::capabilities::is_rgroups;
+use rgroups_core::types::send::SendRequest;
+use rgroups_core::wire::route::{Route, RouteControl, RouteKind, RouteOffset, WaitStatus};
+use rgroups_core::wire::{self, Body, Header, ProtId, header::ForkHeader};
+use rgroups_core::{Command, Consumed, OpId, OpResult, Pool, Query, SendRefusal, Time, Uuid, View};
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+/// The shortest interval between two checks, and the time after which an operation counts as blocked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// While nothing changes, the interval grows up to this.
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a cycle must last, with the reserve used up, before a send fails.
+const CONFIRM_AFTER: Duration = Duration::from_secs(3);
+/// The time after which a send that waits for its route is reported.
+const REPORT_AFTER: Duration = Duration::from_secs(1);
+
+/// How long a probe waits for credit. A window that is still full is probed again.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(900);
+
+/// A send that has waited for its route for [`REPORT_AFTER`].
+#[derive(Debug)]
+pub(super) struct BlockedRoute {
+    pub(super) route: Route,
+    pub(super) by: Vec<Uuid>,
+    pub(super) since: Time,
+}
+
+#[derive(Debug)]
+pub(super) struct Backpressure {
+    shared: Arc<Shared>,
+    reports: Reports,
+    graph: WaitGraph,
+    last_check: Time,
+    /// When the operations or the graph last changed.
+    last_change: Time,
+    /// The earliest time at which an operation at the gate expires or is to be reported.
+    next_gate_event: Option<Time>,
+    /// The size of the reply reserve in bytes, or 0 while it is not in use.
+    reserve_size: u64,
+    /// Since when each send has been in a cycle with the reserve used up.
+    deadlocked: BTreeMap<OpId, Time>,
+    /// The consumed messages of JGroups members, which cannot be paused, while the reserve is in use.
+    withheld: Vec<Consumed>,
+    /// The last [`Command::ReaderWaits`].
+    reader_waits: bool,
+}
+
+impl Backpressure {
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
+        Self {
+            shared,
+            reports: Reports::default(),
+            graph: WaitGraph::default(),
+            last_check: Time::ZERO,
+            last_change: Time::ZERO,
+            next_gate_event: None,
+            reserve_size: 0,
+            deadlocked: BTreeMap::new(),
+            withheld: Vec::new(),
+            reader_waits: true,
+        }
+    }
+
+    pub(super) fn note_change(&mut self, now: Time) {
+        self.last_change = now;
+    }
+
+    #[inline]
+    fn is_active(&self, pending: &Pending) -> bool {
+        !pending.is_empty()
+            || self.shared.commands.has_parked()
+            || self.reader_waits
+            || self.graph.0.contains_key(&self.shared.local.0)
+    }
+
+    /// Returns the time by which [`Backpressure::check`] must run.
+    #[inline]
+    pub(super) fn deadline(&self, pending: &Pending) -> Option<Time> {
+        if !self.is_active(pending) {
+            return None;
+        }
+        let quiet_for = self.last_check.since(self.last_change);
+        let next = self.last_check + (quiet_for / 2).clamp(CHECK_INTERVAL, MAX_CHECK_INTERVAL);
+        Some(self.next_gate_event.map_or(next, |at| at.min(next)))
+    }
+
+    /// Returns whether [`Backpressure::check`] must run in this turn.
+    #[inline]
+    pub(super) fn is_due(&self, now: Time, pending: &Pending) -> bool {
+        self.deadline(pending).is_some_and(|at| at <= now)
+    }
+
+    /// Builds the probe of a route window. As an operation that nobody awaits, it follows the messages
+    /// that wait for credit, and delays neither a flush nor a leave.
+    #[inline(never)]
+    pub(super) fn probe(&self, now: Time, dest: Option<Uuid>, probe: RouteOffset) -> SendRequest {
+        let is_fork = probe.route.is(RouteKind::Fork);
+        let mut message =
+            wire::Message::multicast(Body::bytes(RouteControl::Probe(probe).to_frame()));
+        message.dest = dest.map(Into::into);
+        if is_fork {
+            // A JGroups member that is just joining must not pass it to its main channel.
+            let fork = ForkHeader { stack: Some("rgroups.probe".into()), channel: None };
+            message.headers.put(ProtId::FORK, Header::Fork(Box::new(fork)));
+        }
+        let op = Some(self.shared.commands.next_op());
+        SendRequest { op, deadline: Some(now + PROBE_TIMEOUT), ..message.into() }
+    }
+
+    /// Handles a control message.
+    #[inline(never)]
+    pub(super) fn receive(&mut self, now: Time, from: Uuid, control: RouteControl) {
+        match control {
+            RouteControl::Probe(probe) => {
+                self.reports.probed(from, probe);
+                self.shared.routes.note_progress();
+            }
+            RouteControl::Consumed(report) => {
+                self.shared.commands.with_gate(|gate| gate.windows.consumed(from, &report));
+            }
+            RouteControl::Status(status) => {
+                self.graph.set(from, status);
+                self.graph_changed(now);
+            }
+        }
+    }
+
+    fn graph_changed(&mut self, now: Time) {
+        self.last_change = now;
+        let paused = self.graph.paused();
+        let draining = self.graph.0.iter().filter(|(_, status)| status.is_draining);
+        self.shared.commands.with_gate(|gate| {
+            gate.paused = paused;
+            gate.draining = draining.map(|(member, _)| *member).collect();
+        });
+    }
+
+    fn send(&mut self, now: Time, node: &mut Node, to: Uuid, control: RouteControl) {
+        if to == self.shared.local.0 {
+            self.receive(now, to, control);
+        } else if is_rgroups(to) && node.stack().group().is_member(to) {
+            let message = wire::Message::unicast(to, Body::bytes(control.to_frame()));
+            node.submit(now, Command::Send(message.into_control().into()));
+        }
+    }
+
+    fn announce(&mut self, now: Time, node: &mut Node, status: &WaitStatus) {
+        let local = self.shared.local.0;
+        let others: Vec<Uuid> =
+            node.stack().group().members().iter().copied().filter(|m| *m != local).collect();
+        for member in others.into_iter().chain([local]) {
+            self.send(now, node, member, RouteControl::Status(status.clone()));
+        }
+    }
+
+    /// Answers the probes whose messages have been consumed.
+    #[inline]
+    pub(super) fn send_reports(&mut self, now: Time, node: &mut Node) {
+        if self.reports.is_empty() || !self.shared.routes.take_progress() {
+            return;
+        }
+        let step = self.shared.inbox_limits.credit_per_sender / 32;
+        for (to, report) in self.reports.due(&self.shared.routes, step.max(1)) {
+            self.send(now, node, to, RouteControl::Consumed(report));
+        }
+    }
+
+    #[cold]
+    pub(super) fn install(&mut self, now: Time, view: &View) {
+        let local = self.shared.local.0;
+        self.reports
+            .install(view, self.shared.commands.with_gate(|gate| gate.windows.share_of_others()));
+        self.graph
+            .0
+            .retain(|member, _| view.contains(*member) && view.from_same_view(local, *member));
+        self.graph_changed(now);
+    }
+
+    /// Asks all members to send no further one-way calls.
+    #[cold]
+    pub(super) fn announce_drain(&mut self, now: Time, node: &mut Node) {
+        let status = self.graph.0.get(&self.shared.local.0).cloned().unwrap_or_default();
+        self.announce(now, node, &WaitStatus { is_draining: true, ..status });
+    }
+
+    /// Repeats this member's status, which a view change may have kept from a member.
+    #[cold]
+    pub(super) fn repeat_status(&mut self, now: Time, node: &mut Node) {
+        if let Some(status) = self.graph.0.get(&self.shared.local.0).cloned() {
+            self.announce(now, node, &status);
+        }
+    }
+
+    /// Keeps `consumed` from the stack, and returns true, if its credit must not be returned yet.
+    #[inline]
+    pub(super) fn withholds(&mut self, node: &Node, consumed: &Consumed) -> bool {
+        // Under total order the credit is the sequencer's, which the replies need too.
+        let withholds = self.reserve_size > 0
+            && !is_rgroups(consumed.from)
+            && node.stack().ask(|reply| Query::Sequencer(reply)).is_none();
+        if withholds {
+            self.withheld.push(*consumed);
+        }
+        withholds
+    }
+
+    /// Expires the operations at the gate, updates the graph, and resolves its cycles.
+    #[inline(never)]
+    pub(super) fn check(
+        &mut self,
+        now: Time,
+        node: &mut Node,
+        pending: &mut Pending,
+    ) -> Vec<BlockedRoute> {
+        self.last_check = now;
+        let shared = Arc::clone(&self.shared);
+        let mut waits = waits_in_stack(now, node, pending);
+        let blocked =
+            shared.commands.with_gate(|gate| self.check_gate(now, node, gate, &mut waits));
+        let inboxes = if waits.is_empty() { Vec::new() } else { shared.routes.backlogged() };
+        self.update_blocked_gauge(&waits);
+
+        let LocalWaits { mut status, readers } = LocalWaits::new(node, &inboxes, &waits);
+        let previous = self.graph.0.remove(&shared.local.0).unwrap_or_default();
+        status.paused.clone_from(&previous.paused);
+        status.is_draining = previous.is_draining;
+        self.graph.set(shared.local.0, status.clone());
+        self.allow_overdraft(now, node, &inboxes, &waits, &readers);
+        let queued = node.stack().ask(|reply| Query::AcceptedBytes(reply)).unwrap_or(0);
+        let used = queued + shared.commands.bytes();
+        let (in_cycle, verdicts) = self.resolve_cycles(now, node, &readers, used);
+
+        status.paused = shared.commands.with_gate(|gate| {
+            let reserve = &mut gate.reserve;
+            if !std::mem::take(&mut reserve.was_used) && queued == 0 && in_cycle.is_empty() {
+                reserve.readers.clear();
+                self.reserve_size = 0;
+            }
+            for inbox in in_cycle {
+                if !reserve.readers.iter().any(|other| Arc::ptr_eq(other, &inbox)) {
+                    reserve.readers.push(inbox);
+                }
+            }
+            reserve.free = self.reserve_size.saturating_sub(used);
+            reserve.readers.iter().map(|inbox| inbox.route.clone()).collect()
+        });
+        if status != previous {
+            self.announce(now, node, &status);
+        }
+        for (op, verdict) in verdicts {
+            self.last_change = now;
+            if let Some(parked) = shared.commands.with_gate(|gate| gate.remove(op)) {
+                parked.resolve(verdict.into());
+            } else if pending.set_verdict(op, verdict) {
+                node.submit(now, Command::Cancel(op));
+            }
+        }
+        if self.reserve_size == 0 && !self.withheld.is_empty() {
+            node.submit(now, Command::Consumed(std::mem::take(&mut self.withheld)));
+        }
+        blocked
+    }
+
+    /// Ends the expired operations at the gate, and adds the others to `waits`.
+    fn check_gate(
+        &mut self,
+        now: Time,
+        node: &Node,
+        gate: &mut Gate,
+        waits: &mut Waits,
+    ) -> Vec<BlockedRoute> {
+        let mut blocked = Vec::new();
+        let mut expired = Vec::new();
+        let mut events = Vec::new();
+        let blockers: Vec<_> =
+            gate.parked.keys().map(|(route, dest)| gate.blockers(route, *dest, 0)).collect();
+        for (((route, dest), queue), by) in gate.parked.iter_mut().zip(blockers) {
+            let pool = if dest.is_some() { Pool::Unicast } else { Pool::Multicast };
+            let timeout = node.stack().ask(|reply| Query::SendTimeout(pool, reply));
+            // The messages that fill the window, or its probe, may themselves wait for credit.
+            let lacking_credit = credit_blockers(node, *dest);
+            for (index, (op, parked)) in queue.iter_mut().enumerate() {
+                let since = *parked.since.get_or_insert(now);
+                let deadline = parked.deadline.into_iter().chain(timeout.map(|t| since + t)).min();
+                if deadline.is_some_and(|at| at <= now) {
+                    expired.push((*op, by.clone()));
+                    continue;
+                }
+                events.extend(deadline);
+                if index == 0 && !parked.is_reported {
+                    if now.since(since) < REPORT_AFTER {
+                        events.push(since + REPORT_AFTER);
+                    } else {
+                        parked.is_reported = true;
+                        blocked.push(BlockedRoute { route: route.clone(), by: by.clone(), since });
+                    }
+                }
+                if now.since(since) >= CHECK_INTERVAL {
+                    let of_task = waits.entry(parked.task).or_default();
+                    for (on, by) in [(Some(route.clone()), &by), (None, &lacking_credit)] {
+                        let wait = of_task.entry((on, *dest)).or_default();
+                        wait.by.clone_from(by);
+                        if parked.path.is_one_way {
+                            wait.one_way.push(*op);
+                        } else {
+                            wait.has_awaited = true;
+                        }
+                    }
+                }
+            }
+        }
+        for (op, by) in expired {
+            if let Some(parked) = gate.remove(op) {
+                parked.resolve(OpResult::Refused(SendRefusal::NotSent { by }));
+            }
+        }
+        self.next_gate_event = events.into_iter().min();
+        blocked
+    }
+
+    /// Removes from the gauge the members that no longer block a send.
+    fn update_blocked_gauge(&self, waits: &Waits) {
+        let mut blocked = self.shared.blocked.lock().unwrap_or_else(PoisonError::into_inner);
+        let blocks = |member: &Address| {
+            waits.values().flat_map(BTreeMap::values).any(|wait| wait.by.contains(&member.0))
+        };
+        if let Some(blocked) = &mut *blocked
+            && blocked.by.iter().any(blocks)
+        {
+            blocked.by.retain(blocks);
+        }
+    }
+
+    /// Tells the stack whether a reader waits for something that the reserve cannot give it.
+    fn allow_overdraft(
+        &mut self,
+        now: Time,
+        node: &mut Node,
+        inboxes: &[Arc<Inbox>],
+        waits: &Waits,
+        readers: &[(&Arc<Inbox>, &Wait)],
+    ) {
+        let has_idle_reader_in_cycle = readers.iter().enumerate().any(|(index, (inbox, _))| {
+            !inbox.is_handling()
+                && self.graph.cycle((self.shared.local.0, index), Pauses::Wait).is_some()
+        });
+        let reader_waits = has_idle_reader_in_cycle
+            || inboxes.iter().any(|inbox| {
+                let mut of_task = waits.get(&inbox.task()).into_iter().flat_map(BTreeMap::values);
+                // JGroups members are not in the graph.
+                of_task.any(|wait| wait.has_awaited || wait.by.iter().any(|m| !is_rgroups(*m)))
+            });
+        if std::mem::replace(&mut self.reader_waits, reader_waits) != reader_waits {
+            node.submit(now, Command::ReaderWaits(reader_waits));
+        }
+    }
+
+    /// Returns the readers that may use the reserve, of which `used` bytes are taken, and the
+    /// verdicts on their sends.
+    fn resolve_cycles(
+        &mut self,
+        now: Time,
+        node: &Node,
+        readers: &[(&Arc<Inbox>, &Wait)],
+        used: u64,
+    ) -> (Vec<Arc<Inbox>>, BTreeMap<OpId, Verdict>) {
+        let mut in_cycle = Vec::new();
+        let mut verdicts = BTreeMap::new();
+        let earlier = std::mem::take(&mut self.deadlocked);
+        let members = node.stack().group().members().len() as u64;
+        let credit = self.shared.inbox_limits.credit_per_sender.saturating_mul(members);
+        for (index, (inbox, wait)) in readers.iter().enumerate() {
+            let start = (self.shared.local.0, index);
+            if wait.one_way.is_empty() || self.graph.cycle(start, Pauses::Wait).is_none() {
+                continue;
+            }
+            let is_at_gate = self.graph.reader(start).waits_on.is_some();
+            if !inbox.is_handling() {
+                // The loop sends in response to a view or a timer, and has the overdraft for that.
+                if is_at_gate {
+                    verdicts.extend(wait.one_way.iter().map(|op| (*op, Verdict::SkipGate)));
+                }
+                continue;
+            }
+            in_cycle.push(Arc::clone(inbox));
+            let size = credit.saturating_add(inbox.unconsumed()).saturating_mul(2);
+            self.reserve_size = self.reserve_size.max(size);
+            if used < self.reserve_size {
+                verdicts.extend(wait.one_way.iter().map(|op| (*op, Verdict::UseReserve)));
+            } else if is_at_gate {
+                verdicts.extend(wait.one_way.iter().map(|op| (*op, Verdict::SkipGate)));
+            } else if let Some(cycle) = self.graph.cycle(start, Pauses::Ignored) {
+                for &op in &wait.one_way {
+                    let since = earlier.get(&op).copied().unwrap_or(now);
+                    self.deadlocked.insert(op, since);
+                    if now.since(since) >= CONFIRM_AFTER {
+                        verdicts.insert(op, Verdict::Deadlock(self.describe(&cycle)));
+                    }
+                }
+            }
+        }
+        if let Some(Verdict::Deadlock(cycle)) = verdicts.values().next() {
+            log!(warn, self.shared, code = "RG0446"; "a send fails because of a deadlock: {cycle}");
+        }
+        (in_cycle, verdicts)
+    }
+
+    fn describe(&self, cycle: &[wait_graph::Node]) -> String {
+        let name = |node: &wait_graph::Node| {
+            let member = self.shared.label(Address(node.0));
+            format!("the reader of {} at {member}", self.graph.reader(*node).route)
+        };
+        if let [only] = cycle {
+            return format!("{} waits for itself", name(only));
+        }
+        let others: Vec<String> = cycle[1..].iter().chain(&cycle[..1]).map(name).collect();
+        format!("{} waits for {}", name(&cycle[0]), others.join(", which waits for "))
+    }
+}
+
+/// Returns the operations that have been pending in the stack for [`CHECK_INTERVAL`].
+fn waits_in_stack(now: Time, node: &Node, pending: &Pending) -> Waits {
+    let mut waits = Waits::new();
+    let mut blockers = BTreeMap::new();
+    for (op, open) in pending.iter().filter(|(_, open)| now.since(open.since) >= CHECK_INTERVAL) {
+        let dest = open.waiter.dest;
+        let wait =
+            waits.entry(open.waiter.task).or_default().entry((None, dest.flatten())).or_default();
+        if let Some(dest) = dest {
+            wait.by.clone_from(blockers.entry(dest).or_insert_with(|| credit_blockers(node, dest)));
+        }
+        if open.waiter.is_one_way {
+            wait.one_way.push(*op);
+        } else {
+            wait.has_awaited = true;
+        }
+    }
+    waits
+}

@@ -1,0 +1,123 @@
+//! Finds this member's readers whose tasks wait for flow control.
+
+use crate::driver::command_queue::Dest;
+use crate::driver::delivery::{Inbox, Source};
+use crate::driver::task_id::TaskId;
+use rgroups_core::node::Node;
+use rgroups_core::stack::size::TOTAL_ORDER_OVERHEAD;
+use rgroups_core::wire::route::{BlockedReader, Route, WaitStatus};
+use rgroups_core::{OpId, Pool, Query, Uuid};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Blocked readers starve a sender if they hold one part in this many of its unconsumed messages.
+const SUBSTANTIAL: u64 = 8;
+
+/// The operations of one task that wait for the same thing.
+#[derive(Debug, Default)]
+pub(super) struct Wait {
+    /// The members that block them. Empty if flow control does not.
+    pub(super) by: Vec<Uuid>,
+    /// Those that end when their message is accepted.
+    pub(super) one_way: Vec<OpId>,
+    /// Whether some wait for a response.
+    pub(super) has_awaited: bool,
+}
+
+/// The waits of each task, by the route that blocks them (`None`: credit) and their destination.
+pub(super) type Waits = BTreeMap<TaskId, BTreeMap<(Option<Route>, Dest), Wait>>;
+
+/// Returns the members for whose credit the sends to `dest` wait.
+pub(super) fn credit_blockers(node: &Node, dest: Dest) -> Vec<Uuid> {
+    let stack = node.stack();
+    let mut members = BTreeSet::new();
+    let query = |oob| stack.ask(|reply| Query::SendCapacity { dest, oob, bytes: 0, reply });
+    for capacity in [false, true].into_iter().filter_map(query) {
+        members.extend(capacity.limited_by);
+    }
+    // Under total order, credit also waits for the sequencer, which waits for all members.
+    let sequencer = stack.ask(|reply| Query::Sequencer(reply)).flatten();
+    if sequencer.is_some() && (dest.is_none() || dest == sequencer && !members.is_empty()) {
+        members.extend(stack.group().members());
+    }
+    members.into_iter().collect()
+}
+
+/// Returns whether the sequencer has run out of credit at this member, and `blocked` bytes are a
+/// substantial part of it.
+fn starves_sequencer(node: &Node, blocked: u64) -> bool {
+    let stack = node.stack();
+    let sequencer = stack.ask(|reply| Query::Sequencer(reply)).flatten();
+    let accounts = stack.ask(|reply| Query::Credits(Pool::Multicast, reply)).unwrap_or_default();
+    let Some(account) = accounts.iter().find(|account| Some(account.peer) == sequencer) else {
+        // NAKACK4 has no accounts.
+        return true;
+    };
+    let fragment = stack.ask(|reply| Query::FragmentSize(reply)).unwrap_or(account.max / 2);
+    let spent = account.unconsumed + account.ungranted;
+    spent + fragment + TOTAL_ORDER_OVERHEAD >= account.max
+        && blocked * SUBSTANTIAL >= account.unconsumed
+}
+
+/// The readers that wait.
+#[derive(Debug, Default)]
+pub(super) struct LocalWaits<'a> {
+    /// The status without its pauses.
+    pub(super) status: WaitStatus,
+    /// The inbox and the wait of each of `status.readers`.
+    pub(super) readers: Vec<(&'a Arc<Inbox>, &'a Wait)>,
+}
+
+impl<'a> LocalWaits<'a> {
+    /// `inboxes` are all that have unconsumed messages.
+    pub(super) fn new(node: &Node, inboxes: &'a [Arc<Inbox>], waits: &'a Waits) -> Self {
+        let stack = node.stack();
+        let has_total_order = stack.ask(|reply| Query::Sequencer(reply)).is_some();
+        let mut local = Self::default();
+        // The backlog of each route at its slowest reader, and at its slowest blocked reader.
+        let mut backlogs = BTreeMap::<Source, BTreeMap<&Route, (u64, u64)>>::new();
+        for inbox in inboxes {
+            let backlog = inbox.backlog();
+            let mut senders: Vec<Uuid> = backlog.iter().map(|((member, _), _)| *member).collect();
+            if has_total_order && backlog.iter().any(|((_, multicast), _)| *multicast) {
+                senders = stack.group().members().to_vec();
+            }
+            let mut is_blocked = false;
+            for ((route, _), wait) in waits.get(&inbox.task()).into_iter().flatten() {
+                if wait.by.is_empty() || senders.is_empty() {
+                    continue;
+                }
+                is_blocked = true;
+                local.readers.push((inbox, wait));
+                local.status.readers.push(BlockedReader {
+                    route: inbox.route.clone(),
+                    senders: senders.clone(),
+                    waits_for: wait.by.clone(),
+                    waits_on: route.clone(),
+                });
+            }
+            for (source, weight) in backlog {
+                let routes = backlogs.entry(source).or_default();
+                let (all, blocked) = routes.entry(&inbox.route).or_default();
+                *all = weight.max(*all);
+                if is_blocked {
+                    *blocked = weight.max(*blocked);
+                }
+            }
+        }
+        let mut blocked_in_order = 0;
+        for ((member, multicast), routes) in backlogs {
+            let all: u64 = routes.values().map(|(all, _)| all).sum();
+            let blocked: u64 = routes.values().map(|(_, blocked)| blocked).sum();
+            if has_total_order && multicast {
+                blocked_in_order += blocked;
+            } else if blocked * SUBSTANTIAL >= all {
+                local.status.starved.push(member);
+            }
+        }
+        if blocked_in_order > 0 && starves_sequencer(node, blocked_in_order) {
+            local.status.starved = stack.group().members().to_vec();
+        }
+        local
+    }
+}

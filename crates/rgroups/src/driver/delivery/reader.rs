@@ -1,0 +1,323 @@
+//! The reading end of an inbox, which defines when a message is consumed: at the next poll.
+
+use super::item::{Item, position, weight};
+use super::receipt::{Claim, Receipt, Reporter, Share};
+use super::{Inbox, Source};
+use crate::driver::command_queue::Caller;
+use crate::driver::task_id::TaskId;
+use crate::{Address, Message};
+use bytes::Bytes;
+use rgroups_core::node::send_cost;
+use rgroups_core::types::message_run::Account;
+use rgroups_core::wire::Payloads;
+use rgroups_core::{Consumed, Disposition, MessageBatch, MessageRun, Uuid};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+
+/// What [`Reader::take`] returns.
+#[derive(Debug)]
+pub(crate) enum Delivery {
+    Message(Message),
+    /// Any item but messages.
+    Other(Item),
+}
+
+/// Reads an inbox. Dropping it unsubscribes.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    inbox: Arc<Inbox>,
+    /// Items taken from the inbox that have not been read yet.
+    ready: VecDeque<Item>,
+    /// The unread rest of the current batch.
+    cursor: Cursor,
+    source: Source,
+    share: Option<Share>,
+    /// See [`Reader::seqno`] and [`Reader::position`].
+    seqno: Option<(Uuid, i64)>,
+    position: Option<i64>,
+    /// The messages that were returned and are not consumed yet.
+    held: Vec<Claim>,
+    /// The consumed messages that have not been reported to the driver, and their weight.
+    unreported: Vec<Claim>,
+    unreported_weight: u64,
+    /// The result of the messages that are unread when the reader is dropped.
+    pub(crate) unread_disposition: Disposition,
+}
+
+#[derive(Debug)]
+enum Cursor {
+    Empty,
+    List(std::vec::IntoIter<rgroups_core::Message>),
+    Run { dest: Option<Address>, account: Account, payloads: <Payloads as IntoIterator>::IntoIter },
+}
+
+impl Reader {
+    pub(crate) fn new(inbox: Arc<Inbox>) -> Self {
+        Self {
+            inbox,
+            ready: VecDeque::new(),
+            cursor: Cursor::Empty,
+            source: (Uuid::new(0, 0), false),
+            share: None,
+            seqno: None,
+            position: None,
+            held: Vec::new(),
+            unreported: Vec::new(),
+            unreported_weight: 0,
+            unread_disposition: Disposition::Failed,
+        }
+    }
+
+    pub(crate) fn inbox(&self) -> &Arc<Inbox> {
+        &self.inbox
+    }
+
+    /// Returns the sender of the last message.
+    pub(crate) fn sender(&self) -> Address {
+        Address(self.source.0)
+    }
+
+    /// Returns the multicast stream of the last message, and its seqno there. Under total order,
+    /// the stream is the sequencer's.
+    pub(crate) fn seqno(&self) -> Option<(Uuid, i64)> {
+        self.seqno
+    }
+
+    /// Returns the [`position`] of the last message, if it is a multicast.
+    pub(crate) fn position(&self) -> Option<i64> {
+        self.position
+    }
+
+    /// Consumes the messages returned so far, and returns the next result of `take`, which reads
+    /// this reader's buffer.
+    #[inline]
+    pub(crate) fn poll_next<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        take: impl FnMut(&mut Self) -> Option<T>,
+    ) -> Poll<Option<T>> {
+        self.consume(Caller::MayRunTurn);
+        self.next(Some(cx.waker()), take)
+    }
+
+    /// Like [`Reader::poll_next`], without waiting.
+    pub(crate) fn try_next<T>(&mut self, take: impl FnMut(&mut Self) -> Option<T>) -> Option<T> {
+        self.consume(Caller::OnlyQueues);
+        match self.next(None, take) {
+            Poll::Ready(next) => next,
+            Poll::Pending => None,
+        }
+    }
+
+    #[inline]
+    fn next<T>(
+        &mut self,
+        waker: Option<&Waker>,
+        mut take: impl FnMut(&mut Self) -> Option<T>,
+    ) -> Poll<Option<T>> {
+        self.inbox.set_task(TaskId::current());
+        loop {
+            let next = take(self);
+            self.inbox.set_handling(next.is_some() && !self.held.is_empty());
+            if next.is_some() || !ready!(self.refill(waker)) {
+                return Poll::Ready(next);
+            }
+        }
+    }
+
+    /// Fetches items from the inbox. Returns false once the member has ended and none is left.
+    #[inline(never)]
+    pub(crate) fn refill(&mut self, waker: Option<&Waker>) -> Poll<bool> {
+        // Report before sleeping: senders may be waiting for this credit.
+        self.ack();
+        self.inbox.refill(waker, &mut self.ready).map(|()| !self.ready.is_empty())
+    }
+
+    /// Returns the next buffered message or item.
+    #[inline]
+    pub(crate) fn take(&mut self) -> Option<Delivery> {
+        loop {
+            if let Some((from, dest, mut payloads)) = self.take_from_run(1) {
+                return Some(Delivery::Message(Message::received(from, dest, payloads.next()?)));
+            }
+            if let Some(message) = self.take_from_list() {
+                return Some(Delivery::Message(message));
+            }
+            match self.ready.pop_front()? {
+                Item::Messages(batch, share) => self.start(batch, share),
+                item => {
+                    if let Item::Request(request) = &item {
+                        self.inbox.taken(1, send_cost(request.length));
+                        self.held.push(Claim {
+                            consumed: Consumed::one(request.from, Default::default()),
+                            multicast: request.multicast,
+                            weight: send_cost(request.length),
+                            reporter: Reporter::Response,
+                        });
+                    }
+                    return Some(Delivery::Other(item));
+                }
+            }
+        }
+    }
+
+    /// Takes up to `max` messages of the current run. Returns their sender, their destination and their
+    /// payloads, which the caller must exhaust.
+    #[inline]
+    pub(crate) fn take_from_run(
+        &mut self,
+        max: usize,
+    ) -> Option<(Address, Option<Address>, impl Iterator<Item = Bytes>)> {
+        let Cursor::Run { dest, account, payloads } = &mut self.cursor else { return None };
+        let taken = &payloads.as_slice()[..max.min(payloads.len())];
+        let first = taken.first()?;
+        let count = taken.len();
+        let (from, multicast) = self.source;
+        let consumed = Consumed {
+            messages: count as u32,
+            bytes: taken.iter().map(|payload| u64::from(account.receipt(payload).bytes)).sum(),
+            ..Consumed::one(from, account.receipt(first))
+        };
+        let weight = taken.iter().map(|payload| send_cost(payload.len())).sum();
+        self.inbox.taken(count as u64, weight);
+        let share = if count == payloads.len() { self.share.take() } else { self.share.clone() };
+        self.held.push(Claim { consumed, multicast, weight, reporter: share.into() });
+        if let (Some((_, seqno)), Some(position)) = (&mut self.seqno, &mut self.position) {
+            *seqno = seqno.wrapping_add(count as i64);
+            *position = position.wrapping_add(count as i64);
+        }
+        // The length of a range is trusted, so `Vec::extend` builds its items in place.
+        Some((Address(from), *dest, (0..count).map(|_| payloads.next().unwrap_or_default())))
+    }
+
+    #[inline(never)]
+    fn take_from_list(&mut self) -> Option<Message> {
+        let Cursor::List(messages) = &mut self.cursor else { return None };
+        let message = messages.next()?;
+        let (from, multicast) = self.source;
+        let weight = weight(&message);
+        self.inbox.taken(1, weight);
+        let share = if messages.len() == 0 { self.share.take() } else { self.share.clone() };
+        self.held.push(Claim {
+            consumed: Consumed::one(from, message.receipt),
+            multicast,
+            weight,
+            reporter: share.into(),
+        });
+        self.seqno = message.numbered(from);
+        self.position = position(from, &message);
+        Some(Message::delivered(Address(from), message.wire))
+    }
+
+    #[inline(never)]
+    fn start(&mut self, batch: MessageBatch, share: Option<Share>) {
+        self.source = (batch.sender(), batch.is_multicast());
+        self.share = share;
+        self.cursor = match batch {
+            MessageBatch::List(list) => Cursor::List(list.messages.into_iter()),
+            MessageBatch::Run(run) => {
+                self.seqno = None;
+                self.position = None;
+                if let (Some((_, first)), true) = (run.numbers, run.is_multicast()) {
+                    let position = run.sender_seqno_range().map_or(first, |(first, _)| first);
+                    self.seqno = Some((run.numbered_by(), first.wrapping_sub(1)));
+                    self.position = Some(position.wrapping_sub(1));
+                }
+                let dest = run.to().map(Address);
+                let MessageRun { account, payloads, .. } = run;
+                Cursor::Run { dest, account, payloads: payloads.into_iter() }
+            }
+        };
+    }
+
+    /// Consumes the last message, which the application will not see, with this result.
+    pub(crate) fn skip(&mut self, disposition: Disposition) {
+        if let Some(mut claim) = self.held.pop() {
+            claim.degrade(disposition);
+            self.inbox.release(&mut vec![claim], Caller::OnlyQueues);
+        }
+    }
+
+    /// Marks the messages that were taken last as failed. They stay held.
+    pub(crate) fn fail_last(&mut self) {
+        if let Some(claim) = self.held.last_mut() {
+            claim.degrade(Disposition::Failed);
+        }
+    }
+
+    /// Consumes the held messages as failed.
+    pub(crate) fn fail(&mut self) {
+        drop(self.defer());
+    }
+
+    /// Consumes the held messages, and reports at once.
+    pub(crate) fn ack(&mut self) {
+        self.consume(Caller::OnlyQueues);
+        self.report(Caller::OnlyQueues);
+    }
+
+    /// Consumes the held messages, and returns the buffered items to the inbox.
+    pub(crate) fn unread(&mut self) {
+        self.ack();
+        self.inbox.put_back(std::mem::take(&mut self.ready));
+    }
+
+    /// Moves the held messages to a receipt.
+    pub(crate) fn defer(&mut self) -> Receipt {
+        self.report(Caller::OnlyQueues);
+        Receipt { inbox: Arc::clone(&self.inbox), claims: self.held.split_off(0) }
+    }
+
+    #[inline]
+    fn consume(&mut self, caller: Caller) {
+        if self.held.is_empty() {
+            return;
+        }
+        let mut is_awaited = false;
+        for claim in self.held.drain(..) {
+            is_awaited |= claim.consumed.rsvp || claim.consumed.reassembled.is_some();
+            self.unreported_weight += claim.weight;
+            claim.add_to(&mut self.unreported);
+        }
+        let threshold = self.inbox.binding().map_or(0, |binding| binding.limits.report_threshold);
+        if is_awaited || self.unreported_weight >= threshold {
+            self.report(caller);
+        }
+    }
+
+    fn report(&mut self, caller: Caller) {
+        self.unreported_weight = 0;
+        self.inbox.release(&mut self.unreported, caller);
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        // Only raw messages still reach the inbox afterwards.
+        if let Some(binding) = self.inbox.binding()
+            && let Some(shared) = binding.shared.upgrade()
+        {
+            shared.routes.remove(&self.inbox.route, binding.id);
+        }
+        if std::thread::panicking() {
+            self.unread_disposition = Disposition::Failed;
+            self.inbox.abandon(Disposition::Failed);
+            self.fail();
+        } else {
+            self.inbox.abandon(Disposition::NotSubscribed);
+            self.ack();
+        }
+        loop {
+            while self.take().is_some() {
+                if let Some((_, _, payloads)) = self.take_from_run(usize::MAX) {
+                    payloads.for_each(drop);
+                }
+            }
+            self.held.iter_mut().for_each(|claim| claim.degrade(self.unread_disposition));
+            if self.refill(None) != Poll::Ready(true) {
+                return;
+            }
+        }
+    }
+}

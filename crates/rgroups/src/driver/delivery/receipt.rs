@@ -1,0 +1,141 @@
+//! Claims: the duty to report the consumption of messages that have left an inbox.
+
+use super::{Inbox, Source};
+use crate::driver::command_queue::Caller;
+use crate::driver::shared::Shared;
+use rgroups_core::{Consumed, Disposition, Pool};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+/// One reader's claim on messages of one source.
+#[derive(Debug)]
+pub(super) struct Claim {
+    pub(super) consumed: Consumed,
+    pub(super) multicast: bool,
+    /// The bytes that the messages count against their inbox.
+    pub(super) weight: u64,
+    pub(super) reporter: Reporter,
+}
+
+/// Who reports the consumption to the stack.
+#[derive(Debug)]
+pub(super) enum Reporter {
+    /// The only reader of the messages.
+    Reader,
+    /// The last of several readers.
+    Share(Share),
+    /// The response to an RPC request implies it.
+    Response,
+}
+
+impl From<Option<Share>> for Reporter {
+    fn from(share: Option<Share>) -> Self {
+        share.map_or(Self::Reader, Self::Share)
+    }
+}
+
+impl Claim {
+    pub(super) fn source(&self) -> Source {
+        (self.consumed.from, self.multicast)
+    }
+
+    /// Makes the result at least as bad as `disposition`.
+    pub(super) fn degrade(&mut self, disposition: Disposition) {
+        self.consumed.disposition = self.consumed.disposition.max(disposition);
+    }
+
+    /// Appends this claim to `claims`, or merges it into a recent one.
+    #[inline]
+    pub(super) fn add_to(self, claims: &mut Vec<Claim>) {
+        const RECENT: usize = 8;
+        if let Reporter::Reader = self.reporter {
+            for other in claims.iter_mut().rev().take(RECENT) {
+                if matches!(other.reporter, Reporter::Reader)
+                    && other.multicast == self.multicast
+                    && other.consumed.absorb(&self.consumed)
+                {
+                    other.weight += self.weight;
+                    return;
+                }
+            }
+        }
+        claims.push(self);
+    }
+}
+
+/// One of several references to the same messages. They are consumed when the last is dropped.
+#[derive(Clone, Debug)]
+pub(crate) struct Share {
+    acknowledgement: Arc<Report>,
+    /// `None` for a reader that applies no backpressure.
+    _credit: Option<Arc<Report>>,
+}
+
+/// Reports to the stack when it is dropped.
+#[derive(Debug)]
+struct Report {
+    consumed: Consumed,
+    has_failed: AtomicBool,
+    shared: Weak<Shared>,
+}
+
+impl Share {
+    pub(super) fn new(shared: &Weak<Shared>, consumed: Consumed) -> Self {
+        let report = |consumed| {
+            Arc::new(Report { consumed, has_failed: false.into(), shared: shared.clone() })
+        };
+        let acknowledgement =
+            Consumed { pool: Pool::Exempt, epoch: 0, bytes: 0, reassembled: None, ..consumed };
+        let credit = Consumed { rsvp: false, segment_id: 0, ..consumed };
+        Self { acknowledgement: report(acknowledgement), _credit: Some(report(credit)) }
+    }
+
+    pub(super) fn without_credit(&self) -> Self {
+        Self { acknowledgement: Arc::clone(&self.acknowledgement), _credit: None }
+    }
+
+    pub(super) fn fail(&self) {
+        self.acknowledgement.has_failed.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Report {
+    fn drop(&mut self) {
+        if *self.has_failed.get_mut() {
+            self.consumed.disposition = Disposition::Failed;
+        }
+        if let Some(shared) = self.shared.upgrade() {
+            let threshold = shared.inbox_limits.report_threshold;
+            shared.commands.push_consumed([self.consumed], threshold, Caller::OnlyQueues);
+        }
+    }
+}
+
+/// Messages that the application has taken from a stream and not finished with. Created by
+/// [`Subscription::defer`](crate::topic::Subscription::defer) and
+/// [`Events::defer`](crate::Events::defer).
+///
+/// They hold their flow control credit, and synchronous senders wait for them, until
+/// [`Receipt::ack`] is called. Dropping the receipt reports them as
+/// [`failed`](crate::SyncOutcome::failed), so a task that panics or is cancelled acknowledges
+/// nothing.
+#[derive(Debug)]
+#[must_use = "dropping a receipt reports its messages as failed"]
+pub struct Receipt {
+    pub(super) inbox: Arc<Inbox>,
+    pub(super) claims: Vec<Claim>,
+}
+
+impl Receipt {
+    /// Reports that the application has processed the messages.
+    pub fn ack(mut self) {
+        self.inbox.release(&mut self.claims, Caller::OnlyQueues);
+    }
+}
+
+impl Drop for Receipt {
+    fn drop(&mut self) {
+        self.claims.iter_mut().for_each(|claim| claim.degrade(Disposition::Failed));
+        self.inbox.release(&mut self.claims, Caller::OnlyQueues);
+    }
+}

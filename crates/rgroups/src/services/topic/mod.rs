@@ -1,0 +1,352 @@
+//! Named, typed publish/subscribe topics.
+//!
+//! ```
+//! use rgroups::topic::Item;
+//! use rgroups::{Channel, Config};
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let mut builder = Channel::builder(Config::in_process());
+//! let mut keys = builder.subscribe::<String>("invalidate");
+//! tokio::spawn(async move {
+//!     while let Some(item) = keys.next().await {
+//!         match item {
+//!             Item::Message(key) => println!("evict {}", key.value),
+//!             Item::Gap(gap) => println!("evict everything: {gap}"),
+//!             Item::StateRequest(_) => {}
+//!         }
+//!     }
+//! });
+//! let channel = builder.join("shop").await?;
+//! let topic = channel.topic::<String>("invalidate");
+//! let outcome = topic.publish_and_wait(&"apple".to_owned()).await?.require_all()?;
+//! assert_eq!(outcome.acknowledged, [channel.address()]);
+//! # Ok(()) }
+//! ```
+//!
+//! # Semantics
+//! - A topic message is a reliable multicast. Every subscription of every surviving member receives
+//!   it once, and a publisher's messages arrive in order. Messages from before a subscription, or
+//!   from another partition, are not replayed; a [`Gap`] marks where messages may be missing.
+//! - Only subscribers apply backpressure. A topic may use three quarters of a publisher's flow
+//!   control credit, so one subscription that is not read blocks only its own topic. The
+//!   subscriber's member then logs `RG0437`.
+//! - JGroups members would mistake topic messages for their application's, so publishing fails while
+//!   the view contains one. A JGroups member that joins while a message is queued can receive it.
+
+mod frame_buffer;
+mod state;
+mod subscription;
+
+pub use crate::types::gap::{Gap, Overflow};
+pub use state::StateRequest;
+pub use subscription::{Item, Subscription, TopicMessage};
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use futures_sink::Sink;
+use rgroups_core::wire::route::{MAX_NAME, Route, RouteFrame, RouteKind};
+use rgroups_core::wire::{self, Body};
+
+use crate::codec::{Cbor, Encoder};
+use crate::driver::delivery::Routes;
+use crate::types::names::Named;
+use crate::{AckOptions, Address, Channel, Diagnose, Headers, SendError, SyncOutcome, coop};
+
+type Publishing = Pin<Box<dyn Future<Output = Result<(), TopicError>> + Send>>;
+
+/// A handle to a topic whose messages are of type `T`. Created by [`Channel::topic`].
+///
+/// It is also a [`Sink`], whose flush completes when flow control has accepted the messages.
+pub struct Topic<T, C = Cbor> {
+    channel: Channel,
+    name: Arc<str>,
+    route: Route,
+    echo: bool,
+    headers: Headers,
+    /// The message that the sink is sending. The mutex only makes the handle `Sync`.
+    sending: Mutex<Option<Publishing>>,
+    types: PhantomData<fn(T) -> (T, C)>,
+}
+
+/// An error from publishing to a topic or fetching its state.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TopicError {
+    /// The channel refused the message.
+    #[error(transparent)]
+    Send(#[from] SendError),
+    /// The view contains a JGroups member. Nothing was sent.
+    #[error(
+        "failed to publish to topic {topic:?}: {} is a JGroups member, which does not support topics",
+        Named(*member)
+    )]
+    JGroupsMember {
+        /// The topic.
+        topic: String,
+        /// The JGroups member.
+        member: Address,
+    },
+    /// The value cannot be encoded, or the topic's name exceeds 255 bytes. Nothing was sent.
+    #[error("failed to publish to topic {topic:?}: {why}")]
+    Encode {
+        /// The topic.
+        topic: String,
+        /// The cause.
+        why: String,
+    },
+    /// [`Topic::try_publish`] would have to wait. Nothing was sent.
+    #[error(
+        "failed to publish to topic {topic:?}: flow control is waiting for {}",
+        .blocked_on.map_or("a receiver".to_owned(), |member| Named(member).to_string())
+    )]
+    Full {
+        /// The topic.
+        topic: String,
+        /// A member that has not consumed earlier messages, if one is known.
+        blocked_on: Option<Address>,
+    },
+    /// [`Subscription::fetch_state`] failed.
+    #[error("failed to fetch the state of topic {topic:?}: {why}")]
+    State {
+        /// The topic.
+        topic: String,
+        /// The cause.
+        why: String,
+    },
+}
+
+impl Diagnose for TopicError {
+    fn code(&self) -> &'static str {
+        match self {
+            Self::Send(error) => error.code(),
+            Self::JGroupsMember { .. } => "RG0438",
+            Self::Encode { .. } => "RG0439",
+            Self::Full { .. } => "RG0410",
+            Self::State { .. } => "RG0449",
+        }
+    }
+
+    fn hint(&self) -> Option<String> {
+        match self {
+            Self::Send(error) => error.hint(),
+            _ => crate::codes::find(self.code()).map(|code| code.remedy.to_owned()),
+        }
+    }
+}
+
+impl Channel {
+    /// Returns a handle to the topic called `name`. Nothing is sent. See the
+    /// [module documentation](crate::topic).
+    pub fn topic<T>(&self, name: &str) -> Topic<T> {
+        Topic {
+            channel: self.clone(),
+            name: name.into(),
+            route: Route::new(RouteKind::Topic, name),
+            echo: true,
+            headers: Headers::new(),
+            sending: Mutex::new(None),
+            types: PhantomData,
+        }
+    }
+}
+
+impl<T, C> Topic<T, C> {
+    fn duplicate<D>(&self) -> Topic<T, D> {
+        Topic {
+            channel: self.channel.clone(),
+            name: Arc::clone(&self.name),
+            route: self.route.clone(),
+            echo: self.echo,
+            headers: self.headers.clone(),
+            sending: Mutex::new(None),
+            types: PhantomData,
+        }
+    }
+
+    /// Returns the topic's name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Sets whether this member's own subscriptions receive what this handle publishes. Default:
+    /// `true`.
+    #[must_use]
+    pub fn echo(self, echo: bool) -> Self {
+        Self { echo, ..self }
+    }
+
+    /// Returns a handle that encodes and decodes with another codec.
+    #[must_use]
+    pub fn with_codec<D>(self) -> Topic<T, D> {
+        self.duplicate()
+    }
+
+    /// Returns a handle whose messages carry `headers`. Default: none.
+    #[must_use]
+    pub fn with_headers(&self, headers: Headers) -> Self {
+        Self { headers, ..self.clone() }
+    }
+
+    /// Subscribes to the messages that are delivered from now on. To miss none after the join, use
+    /// [`ChannelBuilder::subscribe`](crate::ChannelBuilder::subscribe).
+    pub fn subscribe(&self) -> Subscription<T, C> {
+        let inbox = Routes::subscribe(self.channel.shared(), self.route.clone());
+        Subscription::new(inbox, self.channel.clone().into())
+    }
+
+    fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TopicError>> {
+        let sending = self.sending.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let result = sending.as_mut().map_or(Poll::Ready(Ok(())), |send| send.as_mut().poll(cx));
+        let result = ready!(result);
+        *sending = None;
+        Poll::Ready(result)
+    }
+}
+
+impl<T, C: Encoder<T>> Topic<T, C> {
+    /// Publishes a message, waiting until flow control accepts it, like [`Channel::send`].
+    ///
+    /// # Errors
+    /// Returns a [`TopicError`] if the message was not sent.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the message is either not sent or sent in full.
+    pub fn publish<'a>(
+        &'a self,
+        value: &T,
+    ) -> impl Future<Output = Result<(), TopicError>> + Send + use<'a, T, C> {
+        send(&self.channel, &self.route, self.frame(value))
+    }
+
+    /// Publishes a message if that is possible without waiting, like [`Channel::try_send`].
+    ///
+    /// # Errors
+    /// Returns [`TopicError::Full`] if flow control would make it wait, and otherwise the errors of
+    /// [`Topic::publish`].
+    pub fn try_publish(&self, value: &T) -> Result<(), TopicError> {
+        let full = |blocked_on| TopicError::Full { topic: self.name.to_string(), blocked_on };
+        self.channel.try_send_wire(message(self.frame(value)?), &self.route, full)
+    }
+
+    /// Publishes a message, and waits up to 10 s until every subscription has consumed it and this
+    /// member's earlier messages on the topic.
+    ///
+    /// This includes this member's own subscriptions, so another task must read them, or the handle
+    /// must have no [echo](Topic::echo). A member without a subscription is listed in
+    /// [`SyncOutcome::not_subscribed`].
+    ///
+    /// # Errors
+    /// Returns the errors of [`Topic::publish`]. Missing acknowledgements are not an error; use
+    /// [`SyncOutcome::require_all`] to make them one.
+    ///
+    /// # Cancel safety
+    /// Dropping the future withdraws the message if flow control has not accepted it. After that, it
+    /// only cancels the wait.
+    pub fn publish_and_wait<'a>(
+        &'a self,
+        value: &T,
+    ) -> impl Future<Output = Result<SyncOutcome, TopicError>> + Send + use<'a, T, C> {
+        self.publish_and_wait_with(value, AckOptions::default())
+    }
+
+    /// Like [`Topic::publish_and_wait`], with the given level, timeout and receivers. The levels below
+    /// [`SyncLevel::OnDeliver`](crate::SyncLevel) confirm arrival at a member, with or without a
+    /// subscription.
+    pub fn publish_and_wait_with<'a>(
+        &'a self,
+        value: &T,
+        options: AckOptions,
+    ) -> impl Future<Output = Result<SyncOutcome, TopicError>> + Send + use<'a, T, C> {
+        let Self { channel, route, .. } = self;
+        let frame = self.frame(value);
+        async move {
+            let frame = coop::charge_error(frame).await?;
+            Ok(channel.send_synchronously(message(frame), route, options).await?)
+        }
+    }
+
+    fn frame(&self, value: &T) -> Result<Bytes, TopicError> {
+        let topic = || self.name.to_string();
+        if let Some(member) = self.channel.shared().jgroups_member() {
+            return Err(TopicError::JGroupsMember { topic: topic(), member });
+        }
+        if self.name.len() > MAX_NAME {
+            let why = format!("the name is longer than {MAX_NAME} bytes");
+            return Err(TopicError::Encode { topic: topic(), why });
+        }
+        let headers = self.headers.with_trace_context().encode();
+        let start =
+            RouteFrame { route: self.route.key(), echo: self.echo, headers: &headers, body: &[] };
+        let frame = frame_buffer::build(|frame| {
+            start.write(frame);
+            C::encode_value(value, frame)
+        });
+        frame.map_err(|why| TopicError::Encode { topic: topic(), why: why.to_string() })
+    }
+}
+
+fn message(frame: Bytes) -> wire::Message {
+    wire::Message::multicast(Body::bytes(frame))
+}
+
+async fn send(
+    channel: &Channel,
+    route: &Route,
+    frame: Result<Bytes, TopicError>,
+) -> Result<(), TopicError> {
+    let mut frame = match frame {
+        Ok(frame) => frame,
+        Err(why) => return coop::charge_error(Err(why)).await,
+    };
+    if !channel.send_plain(route, &mut frame) {
+        // Boxed, so that the future is small in the common case.
+        let sent = Box::pin(channel.send_wire(message(frame), route, None)).await;
+        coop::charge_error(sent).await?;
+    }
+    coop::consume_budget().await;
+    Ok(())
+}
+
+impl<T, C: Encoder<T>> Sink<T> for Topic<T, C> {
+    type Error = TopicError;
+
+    fn poll_ready(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), TopicError>> {
+        self.get_mut().poll_sent(cx)
+    }
+
+    fn start_send(self: Pin<&mut Self>, value: T) -> Result<(), TopicError> {
+        let this = self.get_mut();
+        let frame = this.frame(&value);
+        let channel = this.channel.clone();
+        let route = this.route.clone();
+        this.sending =
+            Mutex::new(Some(Box::pin(async move { send(&channel, &route, frame).await })));
+        Ok(())
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), TopicError>> {
+        self.get_mut().poll_sent(cx)
+    }
+
+    fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), TopicError>> {
+        self.get_mut().poll_sent(cx)
+    }
+}
+
+impl<T, C> Clone for Topic<T, C> {
+    fn clone(&self) -> Self {
+        self.duplicate()
+    }
+}
+
+impl<T, C> fmt::Debug for Topic<T, C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Topic").field("name", &self.name).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,329 @@
+//! Transfers the state that a subscriber has built from a topic (decision 091).
+//!
+//! The requester is already subscribed. It waits until every member has been delivered all earlier
+//! multicasts, so a provider's inbox holds every message that the requester has missed. Its request
+//! then queues behind those messages. The response lists, for each publisher, the last message that
+//! the state contains, and the requester skips up to there.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use rgroups_core::services::rpc::{CallAnswer, Failure, Invocation, Reply, Requested};
+use rgroups_core::{Command, Notice, OpResult, Time, Uuid};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Subscription, TopicError};
+use crate::codec::{self, Cbor, Codec};
+use crate::driver::Service;
+use crate::driver::delivery::{Inbox, Item, Reader, SnapshotRequest, SnapshotRole};
+use crate::driver::shared::Shared;
+use crate::rpc::{CallOptions, RpcError};
+use crate::types::error::refusal;
+use crate::{Address, Channel, Flags};
+
+/// The RPC method of a request. Its argument is the key of the topic's route.
+const METHOD: &str = "rgroups.topic-state";
+/// The interval at which the members are asked again while one may be about to have a state.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// The number of publishers whose positions are kept. The least recently read ones are forgotten.
+const MAX_PUBLISHERS: usize = 8192;
+/// The size of a publisher's UUID and position in a response, in bytes.
+const POSITION_LEN: usize = 24;
+
+/// For each publisher, the [position](Reader::position) of the last message that a state contains.
+type Positions = BTreeMap<Uuid, i64>;
+
+/// The messages that the application's state contains.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// The position of each publisher, and the value of `reads` when it was reached.
+    applied: BTreeMap<Uuid, (i64, u64)>,
+    reads: u64,
+    /// The positions of a fetched state that the stream has not passed yet.
+    fetched: Positions,
+}
+
+impl Progress {
+    /// Records the last message of `reader`. Returns false if a fetched state contains it.
+    pub(super) fn advance(&mut self, reader: &Reader) -> bool {
+        let Some(position) = reader.position() else { return true };
+        let publisher = reader.sender().0;
+        if let Some(contained) = self.fetched.get(&publisher) {
+            if position <= *contained {
+                return false;
+            }
+            self.fetched.remove(&publisher);
+        }
+        self.reads += 1;
+        self.applied.insert(publisher, (position, self.reads));
+        if self.applied.len() > MAX_PUBLISHERS
+            && let Some((&oldest, _)) = self.applied.iter().min_by_key(|(_, (_, read))| *read)
+        {
+            self.applied.remove(&oldest);
+        }
+        true
+    }
+
+    fn restart_from(&mut self, positions: Positions) {
+        self.applied = positions.iter().map(|(member, at)| (*member, (*at, 0))).collect();
+        self.fetched = positions;
+    }
+
+    /// Starts the response to `request` with the current positions.
+    pub(super) fn request(&self, request: SnapshotRequest) -> StateRequest {
+        let mut response = (self.applied.len() as u32).to_be_bytes().to_vec();
+        for (publisher, (position, _)) in &self.applied {
+            response.extend(publisher.msb.to_be_bytes());
+            response.extend(publisher.lsb.to_be_bytes());
+            response.extend(position.to_be_bytes());
+        }
+        StateRequest(Box::new((request, response)))
+    }
+}
+
+/// Removes the positions from the start of a response, which leaves the state.
+fn split_positions(response: &mut Bytes) -> Option<Positions> {
+    let count = response.try_get_u32().ok()? as usize;
+    if count > response.len() / POSITION_LEN {
+        return None;
+    }
+    let next = |_| (Uuid::new(response.get_u64(), response.get_u64()), response.get_i64());
+    Some((0..count).map(next).collect())
+}
+
+/// Another member's request for this subscriber's state.
+///
+/// The state must reflect all earlier items of the subscription and no later one, so finish any
+/// [deferred](Subscription::defer) work first. Dropping the request refuses it, and the requester
+/// asks the next member.
+#[derive(Debug)]
+pub struct StateRequest(Box<(SnapshotRequest, Vec<u8>)>);
+
+impl StateRequest {
+    /// Returns the member that requests the state.
+    pub fn requester(&self) -> Address {
+        self.0.0.by
+    }
+
+    /// Sends the state, encoded as [`Cbor`]. If that fails, the requester gets the error.
+    pub fn respond<S: Serialize + ?Sized>(self, state: &S) {
+        let (request, mut response) = *self.0;
+        request.respond(match Cbor::encode_into(state, &mut response) {
+            Ok(()) => CallAnswer::Done(Reply::Bytes(response.into())),
+            Err(why) => {
+                let message = format!("failed to encode the state: {why}");
+                CallAnswer::Failed(Failure::Error { class: None, message })
+            }
+        });
+    }
+}
+
+/// Passes requests to the subscriptions that provide a state.
+#[derive(Debug)]
+struct StateService;
+
+impl Service for StateService {
+    fn on_notice(&self, shared: &Arc<Shared>, notice: Notice) -> Option<Notice> {
+        let Some(Requested {
+            request, from, invocation: Invocation::Bytes { method, args }, ..
+        }) = notice.body.get()
+        else {
+            return Some(notice);
+        };
+        if method != METHOD {
+            return Some(notice);
+        }
+        let request = SnapshotRequest::new(shared, *request, Address(*from));
+        let inboxes = shared.routes.inboxes_of(args);
+        match inboxes.iter().max_by_key(|inbox| inbox.snapshot_role()) {
+            Some(inbox) => inbox.push([Item::SnapshotRequest(request)]),
+            None => request.respond(CallAnswer::NoSuchMethod),
+        }
+        None
+    }
+}
+
+/// Sets the role of an inbox when a fetch ends or is cancelled.
+struct RoleAfterFetch(Arc<Inbox>, SnapshotRole);
+
+impl Drop for RoleAfterFetch {
+    fn drop(&mut self) {
+        self.0.set_snapshot_role(self.1);
+    }
+}
+
+impl<T, C> Subscription<T, C> {
+    /// Fetches the state that another member has built from this topic. Afterwards, the stream
+    /// yields exactly the messages that the state lacks.
+    ///
+    /// The members are asked in view order; the next one also after a quarter of `timeout` without a
+    /// response. Returns `None` if none has a state, as for the first
+    /// subscriber; keep the current state then. Either way, this subscription now provides its state
+    /// to others, through [`Item::StateRequest`](super::Item::StateRequest). Call this again after a
+    /// [`Gap`](super::Gap). If all members do so after a merge, they adopt the state of the largest
+    /// subgroup.
+    ///
+    /// Meanwhile, the subscription buffers up to
+    /// [`inbound_limit`](crate::ChannelBuilder::inbound_limit) bytes before publishers wait for it.
+    ///
+    /// # Errors
+    /// Returns [`TopicError::State`] if the member has not joined yet, if `timeout` expires, if all
+    /// providers refuse or leave, or if the state is not an `S`.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. Unless it succeeds, the stream continues where it was.
+    pub async fn fetch_state<S: DeserializeOwned>(
+        &mut self,
+        timeout: Duration,
+    ) -> Result<Option<S>, TopicError> {
+        let inbox = Arc::clone(self.reader.inbox());
+        let error = |why| TopicError::State { topic: inbox.route.name(), why };
+        let Some(channel) = self.channel.get() else {
+            return Err(error("the member has not joined yet".to_owned()));
+        };
+        let shared = channel.shared();
+        shared.services.insert(Arc::new(StateService));
+        let mut role = RoleAfterFetch(Arc::clone(&inbox), inbox.snapshot_role());
+        self.reader.unread();
+        let has_state = role.1 == SnapshotRole::Provider;
+        inbox.set_snapshot_role(SnapshotRole::Requester { has_state });
+        let deadline = shared.clock.now() + timeout;
+        let mut state = None;
+        let response = fetch(channel, &inbox, has_state, deadline).await.map_err(error)?;
+        if let Some(mut response) = response {
+            let positions = split_positions(&mut response);
+            let positions = positions.ok_or_else(|| error("the response is malformed".into()))?;
+            let decoded = codec::decode::<Cbor, S>(&response);
+            state = Some(decoded.map_err(|why| error(format!("failed to decode it: {why}")))?);
+            self.progress.restart_from(positions);
+        }
+        role.1 = SnapshotRole::Provider;
+        Ok(state)
+    }
+}
+
+/// Returns the response of the first member that has a state.
+async fn fetch(
+    channel: &Channel,
+    inbox: &Inbox,
+    has_state: bool,
+    deadline: Time,
+) -> Result<Option<Bytes>, String> {
+    let clock = channel.shared().clock;
+    let key = Bytes::copy_from_slice(inbox.route.key());
+    let patience = deadline.since(clock.now()) / 4;
+    let ask = async |member: Address| {
+        let timeout = deadline.since(clock.now());
+        let flags = Flags::OOB | Flags::NO_FC;
+        let options = CallOptions { timeout, flags, ..CallOptions::default() };
+        let only =
+            channel.call_bytes(member, METHOD, key.clone(), options).await?.into_iter().next();
+        only.map_or(Err(RpcError::NotMember(member)), |(_, response)| response)
+    };
+    // A member that left with the request may have had the only state.
+    let mut lost_provider = None;
+    loop {
+        let mut failures = Vec::from_iter(lost_provider.clone());
+        let members = by_seniority(channel);
+        let seniors =
+            members.split(|member| *member == channel.address()).next().unwrap_or_default();
+        let uncertain = await_delivery(channel, deadline).await?;
+        let mut should_retry = !uncertain.is_empty();
+        // This member is asked too, since it may have another subscription.
+        let mut unasked = members.iter().filter(|member| !uncertain.contains(&member.0));
+        let mut requests = Vec::new();
+        loop {
+            requests.extend(unasked.next().map(|member| Box::pin(ask(*member))));
+            if requests.is_empty() {
+                break;
+            }
+            let ask_next_at = clock.now() + patience.max(RETRY_INTERVAL);
+            match clock.timeout_at(ask_next_at, first_ready(&mut requests)).await {
+                Some(Ok(response)) => return Ok(Some(response)),
+                None | Some(Err(RpcError::NoSuchMethod { .. })) => {}
+                // That member is fetching too, without or with an earlier state. One that has a state goes
+                // first, and otherwise the senior.
+                Some(Err(RpcError::Overloaded(member))) => {
+                    should_retry |= seniors.contains(&member) && !has_state
+                }
+                Some(Err(RpcError::MissingFromState(member))) => {
+                    should_retry |= seniors.contains(&member) || !has_state
+                }
+                Some(Err(why @ (RpcError::Left(_) | RpcError::NotMember(_)))) => {
+                    should_retry = true;
+                    if !has_state {
+                        lost_provider = Some(why.to_string());
+                    }
+                }
+                Some(Err(why @ RpcError::Timeout { .. })) => return Err(why.to_string()),
+                Some(Err(why)) => failures.push(why.to_string()),
+            }
+        }
+        if !should_retry && !failures.is_empty() {
+            return Err(failures.join("; "));
+        }
+        if !should_retry && (has_state || inbox.found_state(seniors)) {
+            return Ok(None);
+        }
+        if clock.now() + RETRY_INTERVAL >= deadline {
+            return Err("timed out while another member was fetching it too".to_owned());
+        }
+        clock.sleep_until(clock.now() + RETRY_INTERVAL).await;
+    }
+}
+
+/// Removes the future that completes first, and returns its output.
+async fn first_ready<F: Future>(futures: &mut Vec<Pin<Box<F>>>) -> F::Output {
+    poll_fn(|cx| {
+        for index in 0..futures.len() {
+            if let Poll::Ready(output) = futures[index].as_mut().poll(cx) {
+                futures.remove(index);
+                return Poll::Ready(output);
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}
+
+/// Returns the rgroups members in view order, but with the minority of the last merge at the end.
+fn by_seniority(channel: &Channel) -> Vec<Address> {
+    let mut members = channel.view().members().to_vec();
+    members.retain(|member| member.is_rgroups());
+    let views = channel.shared().view.borrow();
+    members.sort_by_key(|member| views.merged_minority.contains(member));
+    members
+}
+
+/// Waits until all members have been delivered all earlier multicasts. Returns those that may not.
+async fn await_delivery(channel: &Channel, deadline: Time) -> Result<Vec<Uuid>, String> {
+    let Shared { commands, clock, .. } = &**channel.shared();
+    let op = commands.next_op();
+    let barrier = commands.call(op, Command::AwaitDelivery(op), None, None, None);
+    match clock.timeout_at(deadline, barrier).await {
+        Some(OpResult::Synced(outcome)) => Ok([outcome.left, outcome.failed].concat()),
+        Some(OpResult::Refused(why)) => Err(refusal(why).to_string()),
+        _ => Err("timed out waiting for all members to receive the earlier messages".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn response_starts_with_the_positions() {
+        let words = [1u64, 2, 9].map(u64::to_be_bytes).concat();
+        let whole = Bytes::from([&[0, 0, 0, 1], &words[..], b"state"].concat());
+        let mut rest = whole.clone();
+        assert_eq!(split_positions(&mut rest), Some([(Uuid::new(1, 2), 9)].into()));
+        assert_eq!(rest, "state");
+        assert!((0..28).all(|length| split_positions(&mut whole.slice(..length)).is_none()));
+    }
+}

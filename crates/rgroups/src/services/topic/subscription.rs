@@ -1,0 +1,266 @@
+//! The stream of a topic's messages.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::{Arc, OnceLock, Weak};
+use std::task::{Context, Poll};
+
+use bytes::{Buf, Bytes};
+use rgroups_core::Disposition;
+use rgroups_core::wire::route::{MAX_NAME, Route, RouteFrame, RouteKind};
+
+use super::state::{Progress, StateRequest};
+use super::{Gap, Overflow};
+use crate::channel::{Extension, Owner};
+use crate::codec::{Cbor, Decoder, printable};
+use crate::driver::delivery::{self, Delivery, Inbox, Reader, Routes};
+use crate::watch::stream;
+use crate::{
+    Address, Channel, ChannelBuilder, ConfigError, ConnectError, Headers, Payload, Receipt,
+};
+
+/// An item of a [`Subscription`].
+#[derive(Debug)]
+pub enum Item<T> {
+    /// A message.
+    Message(TopicMessage<T>),
+    /// The subscription may have missed messages here.
+    Gap(Gap),
+    /// Another member asks for the state that the earlier items have produced. This occurs only
+    /// after [`Subscription::fetch_state`].
+    StateRequest(StateRequest),
+}
+
+impl<T> Item<T> {
+    /// Returns the message, if this is one.
+    pub fn into_message(self) -> Option<TopicMessage<T>> {
+        match self {
+            Self::Message(message) => Some(message),
+            Self::Gap(_) | Self::StateRequest(_) => None,
+        }
+    }
+}
+
+/// A message received from a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TopicMessage<T> {
+    /// The publisher.
+    pub source: Address,
+    /// The decoded payload.
+    pub value: T,
+    /// The headers that the publisher attached.
+    pub headers: Headers,
+}
+
+/// A [`Stream`](futures_core::Stream) of a topic's messages and gaps. Created by
+/// [`ChannelBuilder::subscribe`] or [`Topic::subscribe`](super::Topic::subscribe).
+///
+/// A message is consumed when the stream is polled again, or dropped. Until then it holds its flow
+/// control credit, and synchronous publishers wait for it. If a panic drops the stream, the message
+/// is reported as [`failed`](crate::SyncOutcome::failed); so are all unread ones whenever it is
+/// dropped. Use [`Subscription::defer`] if the work can be cancelled, or continues after the next
+/// poll, as in another task or with `for_each_concurrent`.
+///
+/// The stream keeps the member in the group. It ends when the channel is closed and all messages
+/// have been read.
+pub struct Subscription<T, C = Cbor> {
+    pub(super) reader: Reader,
+    pub(super) progress: Progress,
+    /// Set once the member has joined.
+    pub(super) channel: Arc<OnceLock<Channel>>,
+    types: PhantomData<fn() -> (T, C)>,
+}
+
+impl<T, C> Subscription<T, C> {
+    pub(super) fn new(inbox: Arc<Inbox>, channel: OnceLock<Channel>) -> Self {
+        Self {
+            reader: Reader::new(inbox),
+            progress: Progress::default(),
+            channel: Arc::new(channel),
+            types: PhantomData,
+        }
+    }
+
+    /// Returns a subscription that decodes with another codec.
+    #[must_use]
+    pub fn with_codec<D>(self) -> Subscription<T, D> {
+        let Self { reader, progress, channel, .. } = self;
+        Subscription { reader, progress, channel, types: PhantomData }
+    }
+
+    /// Sets what happens if the subscription is read too slowly. Call this before reading.
+    /// Default: [`Overflow::Backpressure`].
+    #[must_use]
+    pub fn with_overflow(self, overflow: Overflow) -> Self {
+        self.reader.inbox().set_overflow(overflow);
+        self
+    }
+
+    /// Consumes the messages that the last call returned, without waiting for the next poll.
+    pub fn ack(&mut self) {
+        self.reader.ack();
+    }
+
+    /// Reports that the application failed to process the messages that the last call returned.
+    /// They are not delivered again.
+    pub fn fail(&mut self) {
+        self.reader.fail();
+    }
+
+    /// Keeps the messages that the last call returned unconsumed until the receipt is used.
+    pub fn defer(&mut self) -> Receipt {
+        self.reader.defer()
+    }
+}
+
+impl<T, C: Decoder<T>> Subscription<T, C> {
+    /// Returns the next item if one is ready, without waiting.
+    pub fn try_next(&mut self) -> Option<Item<T>> {
+        self.reader.try_next(|reader| take::<T, C>(reader, &mut self.progress))
+    }
+
+    /// Appends up to `max` items to `items`, waiting only if none is ready. A `max` of 0 is treated
+    /// as 1. Returns their number, which is 0 once the stream has ended.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. Items are removed from the stream only when it returns.
+    pub async fn next_batch(&mut self, items: &mut Vec<Item<T>>, max: usize) -> usize {
+        let before = items.len();
+        let end = before.saturating_add(max.max(1));
+        let mut next = self.next().await;
+        while let Some(item) = next {
+            // A message has passed the filter of a fetched state, and so does the rest of its run.
+            let continues_run = matches!(item, Item::Message(_));
+            items.push(item);
+            if continues_run {
+                self.take_from_run(items, end - items.len());
+            }
+            if items.len() == end {
+                break;
+            }
+            next = take::<T, C>(&mut self.reader, &mut self.progress);
+        }
+        items.len() - before
+    }
+
+    fn take_from_run(&mut self, items: &mut Vec<Item<T>>, max: usize) {
+        let Some((source, _, payloads)) = self.reader.take_from_run(max) else { return };
+        let before = items.len();
+        items.extend(payloads.map(|payload| decode::<T, C>(source, payload)));
+        if items[before..].iter().any(|item| matches!(item, Item::Gap(_))) {
+            self.reader.fail_last();
+        }
+        self.progress.advance(&self.reader);
+    }
+
+    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Item<T>>> {
+        self.reader.poll_next(cx, |reader| take::<T, C>(reader, &mut self.progress))
+    }
+}
+
+/// Returns the next buffered item.
+fn take<T, C: Decoder<T>>(reader: &mut Reader, progress: &mut Progress) -> Option<Item<T>> {
+    loop {
+        match reader.take()? {
+            Delivery::Message(_) if !progress.advance(reader) => reader.skip(Disposition::Handled),
+            Delivery::Message(message) => {
+                let payload = match message.into_payload() {
+                    Payload::Bytes(payload) => payload,
+                    _ => Bytes::new(),
+                };
+                let item = decode::<T, C>(reader.sender(), payload);
+                if let Item::Gap(_) = item {
+                    reader.skip(Disposition::Failed);
+                }
+                return Some(item);
+            }
+            Delivery::Other(delivery::Item::SnapshotRequest(request)) => {
+                return Some(Item::StateRequest(progress.request(request)));
+            }
+            Delivery::Other(item) => {
+                if let Some(gap) = item.into_gap() {
+                    return Some(Item::Gap(gap));
+                }
+            }
+        }
+    }
+}
+
+#[inline(always)]
+fn decode<T, C: Decoder<T>>(source: Address, mut payload: Bytes) -> Item<T> {
+    let gap = |why: &str| Item::Gap(Gap::Decode { from: source, why: printable(why) });
+    let Some(frame) = RouteFrame::read(&payload) else { return gap("its frame is malformed") };
+    let mut headers = Headers::new();
+    if !frame.headers.is_empty() {
+        let Some(decoded) = Headers::decode(frame.headers) else {
+            return gap("its headers are malformed");
+        };
+        headers = decoded;
+    }
+    payload.advance(payload.len() - frame.body.len());
+    match C::decode_value(payload) {
+        Ok(value) => Item::Message(TopicMessage { source, value, headers }),
+        Err(why) => gap(&why.to_string()),
+    }
+}
+
+stream!([T, C: Decoder<T>] Subscription<T, C> => Item<T>);
+
+impl<T, C> fmt::Debug for Subscription<T, C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let topic = self.reader.inbox().route.name();
+        f.debug_struct("Subscription").field("topic", &topic).finish_non_exhaustive()
+    }
+}
+
+impl ChannelBuilder {
+    /// Subscribes to the topic called `name` before the join, so that the subscription receives
+    /// every message that is published in a view with this member.
+    ///
+    /// The subscription belongs to the first join of this builder or a clone of it; a second join
+    /// fails while it exists. If the join fails or never happens, the stream ends.
+    pub fn subscribe<T>(&mut self, name: &str) -> Subscription<T> {
+        let inbox = Inbox::new(Route::new(RouteKind::Topic, name));
+        let subscription = Subscription::new(Arc::clone(&inbox), OnceLock::new());
+        let early = EarlySubscription { inbox, channel: Arc::downgrade(&subscription.channel) };
+        self.add_extension(early);
+        subscription
+    }
+}
+
+/// A subscription that waits for its member to start.
+#[derive(Debug)]
+struct EarlySubscription {
+    inbox: Arc<Inbox>,
+    channel: Weak<OnceLock<Channel>>,
+}
+
+impl Extension for EarlySubscription {
+    fn start(&self, owner: &Arc<Owner>) -> Result<(), ConnectError> {
+        let route = &self.inbox.route;
+        let why = if route.name().len() > MAX_NAME {
+            format!("its name is longer than {MAX_NAME} bytes")
+        } else if self.channel.strong_count() == 0 || Routes::add(&owner.shared, &self.inbox) {
+            return Ok(());
+        } else {
+            "the subscription belongs to an earlier join; subscribe after cloning the builder"
+                .into()
+        };
+        Err(ConfigError::Stack(vec![format!("cannot subscribe to {route}: {why}")]).into())
+    }
+
+    fn joined(&self, channel: &Channel) {
+        if let Some(slot) = self.channel.upgrade() {
+            slot.get_or_init(|| channel.clone());
+        }
+    }
+}
+
+impl Drop for EarlySubscription {
+    fn drop(&mut self) {
+        if !self.inbox.is_bound() {
+            self.inbox.end();
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! The notice that a subscription may have missed messages.
+
+use super::names::Named;
+use crate::{Address, Diagnose};
+
+/// The reason why a subscription may have missed messages at this position in its stream.
+///
+/// The stream continues. State that is derived from its messages, such as a cache, must be cleared
+/// or [fetched again](crate::topic::Subscription::fetch_state).
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Gap {
+    /// This member was excluded, or has merged with members from which it was separated.
+    #[error("messages may be missing: this member was separated from others")]
+    Separated,
+    /// A member was removed without a graceful leave, or the others could not agree on its last
+    /// messages. It may still be publishing.
+    #[error("messages may be missing: contact with {} was lost", Named(*member))]
+    MemberLost {
+        /// The removed member.
+        member: Address,
+    },
+    /// The subscription was read too slowly for [`Overflow::DropOldest`], or exceeded
+    /// [`inbound_limit`](crate::ChannelBuilder::inbound_limit) with messages that have no flow
+    /// control.
+    #[error("dropped {count} messages: the subscription is read too slowly")]
+    Overflow {
+        /// The number of dropped messages.
+        count: u64,
+    },
+    /// A protocol layer dropped a message, or a failed sequencer lost it. It may have been for this
+    /// subscription.
+    #[error("a message of {} may be missing: a protocol layer dropped it", Named(*from))]
+    Dropped {
+        /// Its sender.
+        from: Address,
+    },
+    /// A message does not have the subscription's type.
+    #[error("failed to decode a message of {}: {why}", Named(*from))]
+    Decode {
+        /// The publisher.
+        from: Address,
+        /// The decoding error.
+        why: String,
+    },
+}
+
+impl Diagnose for Gap {
+    fn code(&self) -> &'static str {
+        match self {
+            Self::Decode { .. } => "RG0439",
+            _ => "RG0447",
+        }
+    }
+
+    fn hint(&self) -> Option<String> {
+        crate::codes::find(self.code()).map(|code| code.remedy.to_owned())
+    }
+}
+
+/// What happens when a subscription is read more slowly than its messages arrive.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Overflow {
+    /// The publishers wait, and no message is lost.
+    #[default]
+    Backpressure,
+    /// At most this many unread messages are kept (at least one), and publishers never wait for
+    /// them. Older ones are replaced by [`Gap::Overflow`], and count as failed for synchronous
+    /// publishers and flushes.
+    DropOldest(usize),
+}

@@ -1,0 +1,172 @@
+//! A subscription reports a gap, in order, whenever it may have missed messages.
+
+use super::route::payload;
+use super::{CAPACITY, SIZE, pair, value, without_flow_control};
+use crate::simulated::{join, ms, secs, simulate, size, start, until};
+use rgroups::Config;
+use rgroups::protocol::{Batch, Cx, Interests, Protocol, ProtocolConfig, Spec, Traffic};
+use rgroups::topic::{Gap, Overflow};
+use tokio::time::{sleep, timeout};
+
+#[test]
+fn messages_missed_in_a_pause_or_a_partition_are_preceded_by_a_gap() {
+    for is_paused in [true, false] {
+        simulate(async |net| {
+            let (hosts, [a, _b, c]) = start(&net, |builder| builder).await;
+            let mut subscription = c.topic::<u32>("t").subscribe();
+            tokio::spawn(async move {
+                for n in 0..u32::MAX {
+                    a.topic::<u32>("t").publish(&n).await.unwrap();
+                    sleep(ms(250)).await;
+                }
+            });
+            sleep(secs(2)).await;
+            if is_paused {
+                hosts[2].pause(secs(25));
+            }
+            // A paused host would otherwise find all multicasts in its socket buffer.
+            net.partition(&hosts[..2], [&hosts[2]]);
+            sleep(secs(25)).await;
+            net.heal();
+
+            let mut expected = 0;
+            let mut gaps = Vec::new();
+            loop {
+                match value(subscription.next().await) {
+                    Ok(n) if n == expected => {
+                        expected += 1;
+                        gaps.clear();
+                    }
+                    Ok(_) => break,
+                    Err(gap) => gaps.push(gap),
+                }
+            }
+            assert!(gaps.contains(&Gap::Separated), "before message {expected}: {gaps:?}");
+        });
+    }
+}
+
+#[test]
+fn crash_is_a_gap_but_a_join_or_a_graceful_leave_is_not() {
+    simulate(async |net| {
+        let builder = |name| net.host(name).builder_with(Config::udp().on_top("FORK").unwrap());
+        let coordinator = join(builder("A")).await;
+        let b = join(builder("B")).await;
+        let mut subscription = b.topic::<u8>("t").subscribe();
+        let mut forked = b.fork("s", "c").unwrap().subscribe();
+        let c = join(builder("C")).await;
+        join(builder("D")).await.close().await.unwrap();
+        coordinator.close().await.unwrap();
+        until(|| size(&b) == 2).await;
+        c.topic::<u8>("t").publish(&1).await.unwrap();
+        sleep(secs(1)).await;
+        c.kill();
+        let lost = Gap::MemberLost { member: c.address() };
+        assert_eq!(forked.next().await, Some(Err(lost.clone())));
+        assert_eq!(value(subscription.next().await), Ok(1));
+        assert_eq!(value(subscription.next().await), Err(lost));
+    });
+}
+
+#[test]
+fn decode_error_fails_a_synchronous_publish_and_a_flush() {
+    simulate(async |net| {
+        let [a, b] = pair(&net, |builder| builder).await;
+        let mut subscription = b.topic::<u8>("t").subscribe();
+        tokio::spawn(async move { while subscription.next().await.is_some() {} });
+        let topic = a.topic::<i32>("t");
+        assert_eq!(topic.publish_and_wait(&-1).await.unwrap().failed, [b.address()]);
+        topic.publish(&-2).await.unwrap();
+        assert_eq!(a.flush(None).await.unwrap().failed, [b.address()]);
+    });
+}
+
+#[test]
+fn drop_oldest_keeps_the_newest_messages_and_never_blocks() {
+    const COUNT: usize = 3 * CAPACITY;
+    // Kept messages hold no credit, so the limit may exceed it.
+    for limit in [5, 2 * CAPACITY] {
+        simulate(async |net| {
+            let [a, b] = pair(&net, |builder| builder).await;
+            let mut subscription =
+                b.topic::<String>("t").subscribe().with_overflow(Overflow::DropOldest(limit));
+            let topic = a.topic::<String>("t");
+            for number in 0..COUNT {
+                timeout(secs(1), topic.publish(&payload(number, SIZE))).await.unwrap().unwrap();
+            }
+            sleep(secs(1)).await;
+            let Err(Gap::Overflow { count }) = value(subscription.next().await) else {
+                panic!("the first item is not an overflow");
+            };
+            let kept = count as usize..COUNT;
+            assert_eq!(kept.len(), limit);
+            for number in kept {
+                assert_eq!(value(subscription.next().await), Ok(payload(number, SIZE)));
+            }
+            assert!(subscription.try_next().is_none());
+            assert_eq!(a.flush(None).await.unwrap().failed, [b.address()]);
+        });
+    }
+}
+
+#[test]
+fn messages_beyond_the_inbound_limit_are_counted_in_a_gap() {
+    const COUNT: u64 = 400;
+    simulate(async |net| {
+        let builder = |name| net.host(name).builder_with(without_flow_control());
+        let b = join(builder("B").inbound_limit(200_000)).await;
+        let a = join(builder("A")).await;
+        let mut subscription = b.topic::<String>("t").subscribe();
+        let text = "x".repeat(50_000);
+        for _ in 0..COUNT {
+            a.topic::<String>("t").publish(&text).await.unwrap();
+        }
+        sleep(secs(10)).await;
+        let mut received = 0;
+        let mut dropped = 0;
+        while let Ok(item) = timeout(secs(1), subscription.next()).await {
+            match value(item) {
+                Ok(_) => received += 1,
+                Err(Gap::Overflow { count }) => dropped += count,
+                Err(gap) => panic!("{gap}"),
+            }
+        }
+        assert!(dropped > 0);
+        assert_eq!(received + dropped, COUNT);
+    });
+}
+
+/// Drops received multicasts of [`SIZE`] bytes or more.
+#[derive(Debug)]
+struct SizeFilter;
+
+impl Protocol for SizeFilter {
+    fn spec(&self) -> Spec {
+        let interests = Interests { up: Traffic::Multicast, ..Interests::default() };
+        Spec { interests, ..Spec::new("SIZE_FILTER") }
+    }
+
+    fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
+        cx.retain(batch, |message, _| message.length() < SIZE);
+    }
+}
+
+#[test]
+fn message_that_a_layer_drops_is_a_gap_and_returns_its_credit() {
+    simulate(async |net| {
+        let mut plan = super::config().plan().clone();
+        plan.protocols.push(ProtocolConfig::custom("SIZE_FILTER", || SizeFilter));
+        let builder = |name| net.host(name).builder_with(Config::from_plan(plan.clone()));
+        let b = join(builder("B")).await;
+        let a = join(builder("A")).await;
+        let mut subscription = b.topic::<String>("t").subscribe();
+        let topic = a.topic::<String>("t");
+        for number in 0..10 {
+            topic.publish(&payload(number, 10 * SIZE)).await.unwrap();
+            topic.publish(&payload(number, 10)).await.unwrap();
+            assert_eq!(value(subscription.next().await), Err(Gap::Dropped { from: a.address() }));
+            assert_eq!(value(subscription.next().await), Ok(payload(number, 10)));
+            subscription.ack();
+        }
+    });
+}

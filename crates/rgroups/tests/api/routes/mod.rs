@@ -1,0 +1,76 @@
+//! The guarantees that raw messages, topics, fork channels and RPC share.
+//!
+//! `flow_control`, `sync_sends` and `flush` run each requirement on every kind of route that it
+//! applies to. Their `Requirements:` lines are listed in `docs/reference/requirements.md`.
+
+mod flow_control;
+mod flush;
+mod frames;
+mod gaps;
+mod handlers;
+mod isolation;
+mod member;
+mod outcome;
+mod replies;
+mod route;
+mod spans;
+mod subscriptions;
+mod sync_sends;
+mod topic_state;
+
+use crate::simulated::{join, simulate, size, until};
+use rgroups::testing::TestNet;
+use rgroups::topic::{Gap, Item};
+use rgroups::{Channel, ChannelBuilder, Config};
+use route::Route;
+
+/// `max_credits` of MFC and UFC, in bytes.
+const CREDITS: usize = 100_000;
+/// The usual size of a message, in bytes.
+const SIZE: usize = 2_000;
+/// The number of messages of [`SIZE`] bytes that [`CREDITS`] pays for.
+const CAPACITY: usize = CREDITS / SIZE;
+
+/// Returns the UDP stack with a credit of [`CREDITS`].
+fn config() -> Config {
+    set_flow_control(Config::udp(), "max_credits", &CREDITS.to_string())
+}
+
+/// Sets an attribute of both MFC and UFC.
+fn set_flow_control(config: Config, attribute: &str, value: &str) -> Config {
+    let config = config.set("MFC", attribute, value).expect("valid");
+    config.set("UFC", attribute, value).expect("valid")
+}
+
+fn without_flow_control() -> Config {
+    Config::from_plan(Config::udp().plan().clone().without("MFC").without("UFC"))
+}
+
+/// Runs `test` for each route, on a new network.
+fn for_each(routes: &[Route], test: impl AsyncFn(TestNet, Route)) {
+    for &route in routes {
+        println!("route: {route:?}");
+        simulate(async |net| test(net, route).await);
+    }
+}
+
+/// Starts the members A and B with [`config`]. `customize` applies to B.
+async fn pair(
+    net: &TestNet,
+    customize: impl FnOnce(ChannelBuilder) -> ChannelBuilder,
+) -> [Channel; 2] {
+    let a = join(net.host("A").builder_with(config())).await;
+    let b = join(customize(net.host("B").builder_with(config()))).await;
+    until(|| size(&a) == 2).await;
+    [a, b]
+}
+
+/// Returns the value or the gap that a subscription has yielded.
+#[track_caller]
+fn value<T>(item: Option<Item<T>>) -> Result<T, Gap> {
+    match item.expect("an item") {
+        Item::Message(message) => Ok(message.value),
+        Item::Gap(gap) => Err(gap),
+        Item::StateRequest(_) => panic!("unexpected state request"),
+    }
+}

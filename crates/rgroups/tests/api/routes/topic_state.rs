@@ -1,0 +1,212 @@
+//! A subscription that starts from another member's state.
+
+use super::{config, pair};
+use crate::simulated::{join, ms, secs, simulate, size, start, until};
+use rgroups::topic::{Item, Subscription};
+use rgroups::{Channel, Config};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+/// The index of a publisher, its sequence number, and padding.
+type Update = (usize, u32, String);
+/// The next sequence number of each publisher.
+type State = [u32; 2];
+
+const UPDATES: u32 = 200;
+
+/// Applies updates and provides the state until the topic is idle. Panics if an update is missing
+/// or repeated.
+fn spawn_replica(mut subscription: Subscription<Update>, mut state: State) -> JoinHandle<State> {
+    tokio::spawn(async move {
+        while let Ok(item) = timeout(secs(30), subscription.next()).await {
+            match item.expect("open") {
+                Item::Message(message) => {
+                    let (publisher, number, _) = message.value;
+                    assert_eq!(number, state[publisher], "publisher {publisher}");
+                    state[publisher] += 1;
+                    sleep(ms(25)).await;
+                }
+                Item::StateRequest(request) => request.respond(&state),
+                Item::Gap(gap) => panic!("{gap}"),
+            }
+        }
+        state
+    })
+}
+
+async fn publish_updates(channel: Channel, publisher: usize) {
+    let topic = channel.topic::<Update>("t");
+    for number in 0..UPDATES {
+        topic.publish(&(publisher, number, "x".repeat(2_000))).await.expect("published");
+    }
+}
+
+#[test]
+fn joiners_under_load_get_exactly_the_messages_that_the_state_lacks() {
+    let plain = Config::from_plan(config().plan().clone().without("STATE_TRANSFER"));
+    let ordered = config().with_total_order().unwrap();
+    for (config, loss) in [(plain, 0.0), (config(), 0.02), (ordered, 0.0)] {
+        simulate(async |net| {
+            let builder = |name| net.host(name).builder_with(config.clone());
+            // The first member of the view has no state.
+            let a = join(builder("A")).await;
+            let b = join(builder("B")).await;
+            let mut first = b.topic::<Update>("t").subscribe();
+            assert_eq!(first.fetch_state::<State>(secs(20)).await, Ok(None));
+            let mut replicas = vec![spawn_replica(first, [0, 0])];
+            tokio::spawn(publish_updates(a.clone(), 0));
+            tokio::spawn(publish_updates(b.clone(), 1));
+            sleep(secs(1)).await;
+
+            let mut early = builder("C");
+            let before_join = early.subscribe::<Update>("t");
+            let _c = join(early).await;
+            let d = join(builder("D")).await;
+            net.set_loss(loss);
+            for mut subscription in [before_join, d.topic::<Update>("t").subscribe()] {
+                let state = subscription.fetch_state::<State>(secs(20)).await.unwrap().unwrap();
+                assert!(state != [0, 0] && state != [UPDATES; 2], "not under load: {state:?}");
+                replicas.push(spawn_replica(subscription, state));
+            }
+            for replica in replicas {
+                assert_eq!(replica.await.unwrap(), [UPDATES; 2]);
+            }
+        });
+    }
+}
+
+#[test]
+fn only_a_subscription_that_has_fetched_the_state_is_asked_for_it() {
+    simulate(async |net| {
+        let [a, b] = pair(&net, |builder| builder).await;
+        let mut at_a = a.topic::<u8>("t").subscribe();
+        let mut at_b = b.topic::<u8>("t").subscribe();
+        assert_eq!(at_b.fetch_state::<u8>(secs(5)).await, Ok(None));
+        assert!(at_a.try_next().is_none());
+
+        // The state can be fetched repeatedly.
+        for state in [7_u8, 8] {
+            let provide = async {
+                let Some(Item::StateRequest(request)) = at_b.next().await else {
+                    panic!("not a state request");
+                };
+                assert_eq!(request.requester(), a.address());
+                request.respond(&state);
+            };
+            let (fetched, ()) = tokio::join!(at_a.fetch_state::<u8>(secs(5)), provide);
+            assert_eq!(fetched, Ok(Some(state)));
+        }
+        // A provider that does not respond is not mistaken for the absence of a state.
+        assert!(at_a.fetch_state::<u8>(secs(5)).await.is_err());
+    });
+}
+
+#[test]
+fn next_member_provides_the_state_if_the_first_refuses() {
+    simulate(async |net| {
+        let [a, b] = pair(&net, |builder| builder).await;
+        let c = join(net.host("C").builder_with(config())).await;
+        until(|| size(&b) == 3).await;
+        let [mut at_a, mut at_b, mut at_c] =
+            [&a, &b, &c].map(|channel| channel.topic::<Update>("t").subscribe());
+        assert_eq!(at_b.fetch_state::<State>(secs(5)).await, Ok(None));
+        spawn_replica(at_b, [3, 4]);
+        assert_eq!(at_a.fetch_state::<State>(secs(5)).await, Ok(Some([3, 4])));
+        let refuse = async { assert!(matches!(at_a.next().await, Some(Item::StateRequest(_)))) };
+        let (fetched, ()) = tokio::join!(at_c.fetch_state::<State>(secs(5)), refuse);
+        assert_eq!(fetched, Ok(Some([3, 4])));
+    });
+}
+
+/// Sums the messages, and fetches the sum at the start and after each gap. Returns it when idle.
+async fn replicate_sum(channel: Channel, mut sum: u32) -> u32 {
+    let mut subscription = channel.topic::<u32>("t").subscribe();
+    loop {
+        if let Some(fetched) = subscription.fetch_state(secs(30)).await.expect("fetched") {
+            sum = fetched;
+        }
+        loop {
+            let Ok(item) = timeout(secs(60), subscription.next()).await else { return sum };
+            match item.expect("open") {
+                Item::Message(message) => sum += message.value,
+                Item::StateRequest(request) => request.respond(&sum),
+                Item::Gap(_) => break,
+            }
+        }
+    }
+}
+
+#[test]
+fn largest_subgroup_keeps_its_state_in_a_merge() {
+    for isolated in 0..3 {
+        simulate(async |net| {
+            let (mut hosts, mut channels): (_, [Channel; 3]) = start(&net, |builder| builder).await;
+            hosts.rotate_left(isolated);
+            channels.rotate_left(isolated);
+            let replicas = channels.clone().map(|channel| tokio::spawn(replicate_sum(channel, 0)));
+            sleep(secs(1)).await;
+            net.partition(&hosts[..1], &hosts[1..]);
+            sleep(secs(20)).await;
+            channels[1].topic::<u32>("t").publish(&7).await.unwrap();
+            sleep(secs(1)).await;
+            net.heal();
+            for replica in replicas {
+                assert_eq!(replica.await.unwrap(), 7);
+            }
+        });
+    }
+}
+
+#[test]
+fn subscribers_that_start_together_agree_on_the_first_state() {
+    for delay in 0..12 {
+        simulate(async |net| {
+            let (_, [a, b, _c, _d, _e]) = start(&net, |builder| builder).await;
+            let younger = tokio::spawn(replicate_sum(b, 1));
+            sleep(ms(delay)).await;
+            assert_eq!(replicate_sum(a, 2).await, younger.await.unwrap());
+        });
+    }
+}
+
+/// Provides the state 5 to each requester, after `delay`.
+async fn provide_after(channel: &Channel, delay: std::time::Duration) {
+    let mut subscription = channel.topic::<u32>("t").subscribe();
+    subscription.fetch_state::<u32>(secs(60)).await.expect("fetched");
+    tokio::spawn(async move {
+        while let Some(Item::StateRequest(request)) = subscription.next().await {
+            sleep(delay).await;
+            request.respond(&5);
+        }
+    });
+}
+
+async fn fetch(channel: &Channel) -> Result<Option<u32>, rgroups::topic::TopicError> {
+    channel.topic::<u32>("t").subscribe().fetch_state(secs(20)).await
+}
+
+#[test]
+fn last_provider_responds_before_it_leaves_and_its_crash_is_an_error() {
+    for crashes in [false, true] {
+        simulate(async |net| {
+            let [a, b] = pair(&net, |builder| builder).await;
+            provide_after(&a, secs(3)).await;
+            let stop = async {
+                sleep(secs(1)).await;
+                if crashes { a.kill() } else { a.close().await.unwrap() }
+            };
+            let (fetched, ()) = tokio::join!(fetch(&b), stop);
+            assert_eq!(fetched.ok(), if crashes { None } else { Some(Some(5)) });
+        });
+    }
+}
+
+#[test]
+fn slow_provider_is_bypassed_and_a_local_one_is_asked() {
+    simulate(async |net| {
+        let [a, b] = pair(&net, |builder| builder).await;
+        provide_after(&a, secs(30)).await;
+        provide_after(&b, ms(1)).await;
+        assert_eq!(fetch(&b).await, Ok(Some(5)));
+    });
+}

@@ -1,0 +1,74 @@
+//! The memory that unread messages keep alive is proportional to their credit.
+//!
+//! The allocator counts the bytes of all threads, so this binary has only one test.
+
+mod common;
+
+use bytes::Bytes;
+use common::{Kind, TIMEOUT, cluster, config};
+use rgroups::codec::Raw;
+use rgroups::{AckOptions, Channel, Message, block_on};
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+static LIVE_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+struct CountingAllocator;
+
+// SAFETY: all calls are forwarded to the system allocator, and counting does not allocate.
+unsafe impl GlobalAlloc for CountingAllocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        LIVE_BYTES.fetch_add(layout.size(), Relaxed);
+        // SAFETY: the caller's contract is the same as that of the system allocator.
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
+        LIVE_BYTES.fetch_sub(layout.size(), Relaxed);
+        // SAFETY: as above; the memory came from the system allocator.
+        unsafe { System.dealloc(at, layout) }
+    }
+}
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
+
+/// Publishes 32 MB that no member subscribes to, and calls `send_small` after every 40 kB.
+async fn interleave(sender: &Channel, send_small: impl AsyncFn()) {
+    let busy = sender.topic::<Bytes>("busy").with_codec::<Raw>();
+    let large = Bytes::from(vec![7; 20_000]);
+    for _ in 0..800 {
+        send_small().await;
+        busy.publish(&large).await.expect("published");
+        busy.publish(&large).await.expect("published");
+    }
+    let options = AckOptions { timeout: Some(TIMEOUT), ..Default::default() };
+    assert!(busy.publish_and_wait_with(&large, options).await.expect("published").is_complete());
+}
+
+#[test]
+fn small_unread_messages_do_not_keep_receive_buffers_alive() {
+    for kind in [Kind::Tcp, Kind::Udp] {
+        let config = config(kind)
+            .set("MFC", "max_credits", "600k")
+            .and_then(|config| config.set("STABLE", "max_bytes", "200k"))
+            .unwrap();
+        let members = cluster(&config, 2);
+        let sender = &members[0].ch;
+        let _unread = members[1].ch.topic::<u8>("quiet").subscribe();
+        // Let buffers and windows reach their working size.
+        block_on(interleave(sender, async || {}));
+        let before = LIVE_BYTES.load(Relaxed);
+        block_on(interleave(sender, async || {
+            sender.topic::<u8>("quiet").publish(&1).await.unwrap();
+            sender.send(Message::multicast("x")).await.unwrap();
+        }));
+        let growth = LIVE_BYTES.load(Relaxed).saturating_sub(before);
+        assert!(members[1].ch.gauges().events_queued >= 1_600);
+        assert!(growth < 4_000_000, "{kind:?}: {growth} bytes");
+        for member in members {
+            drop(member.events);
+            block_on(member.ch.close()).unwrap();
+        }
+    }
+}
