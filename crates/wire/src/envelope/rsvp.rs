@@ -98,8 +98,8 @@ pub struct LastOrdered {
 /// The outcome of a member's consumption of multicasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsumptionStatus {
-    /// The number of times that the member's application has failed to handle multicasts since the
-    /// caller of the flush joined that member's view.
+    /// The number of times that the member's application has failed to handle multicasts, or 0 if
+    /// it has not failed since the caller of the flush joined that member's view.
     pub failures: u64,
     /// Whether the member discards multicasts because it has chosen not to receive.
     pub not_subscribed: bool,

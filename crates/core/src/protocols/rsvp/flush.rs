@@ -52,7 +52,10 @@ pub(super) struct Flushes {
     targets: BTreeMap<(Uuid, u64), Target>,
     /// The number of the last flush that this member started.
     last: u64,
-    /// Failures of this member's application since each member joined the view.
+    /// The number of failures of this member's application. It is never reset, because a caller
+    /// that this member excludes may keep it in its own view, and remember the last count.
+    failure_count: u64,
+    /// For each member, `failure_count` as of the last failure since it joined the view.
     local_failures: BTreeMap<Uuid, u64>,
     readership: Readership,
     /// For each member, its failure count as of the last flush outcome. The member is listed as
@@ -71,7 +74,10 @@ impl Flushes {
 
     /// Fails the next flush of each of `members`.
     pub(super) fn note_failure(&mut self, members: &[Uuid]) {
-        members.iter().for_each(|m| *self.local_failures.entry(*m).or_default() += 1);
+        self.failure_count += 1;
+        for member in members {
+            self.local_failures.insert(*member, self.failure_count);
+        }
     }
 
     /// Makes the next flush report the failures of `member` again.

@@ -4,7 +4,7 @@ use super::member::{group, group_on};
 use super::outcome::Status;
 use super::route::{ALL, NAMED, Route};
 use super::{config, for_each};
-use crate::simulated::{begin, join, ms, size, until};
+use crate::simulated::{begin, join, ms, secs, size, until};
 use rgroups::{Message, SyncEnd};
 
 /// Requirements: S1-1
@@ -49,6 +49,25 @@ fn flush_reports_a_failed_message_once() {
         a.send(0..5).await;
         assert_eq!(a.flush().await.of(b.address()), Status::Failed);
         a.flush().await.assert_acknowledged_by(2);
+    });
+}
+
+/// The paused caller never installs a view without the member that fails.
+#[test]
+fn flush_reports_a_new_failure_after_the_caller_was_excluded() {
+    for_each(ALL, async |net, route| {
+        let hosts = net.hosts(["A", "B"]);
+        let [a, b] = group_on(&hosts, config(), route).await;
+        a.behaviour().fails_at = Some(0);
+        b.send(0..1).await;
+        assert_eq!(b.flush().await.of(a.address()), Status::Failed);
+
+        hosts[1].pause(secs(60));
+        until(|| size(&a.channel) == 1).await;
+        until(|| size(&a.channel) == 2 && a.channel.view().id() == b.channel.view().id()).await;
+        a.behaviour().fails_at = Some(1);
+        b.send(1..2).await;
+        assert_eq!(b.flush().await.of(a.address()), Status::Failed);
     });
 }
 
