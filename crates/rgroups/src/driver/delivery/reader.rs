@@ -10,7 +10,7 @@ use bytes::Bytes;
 use rgroups_core::node::send_cost;
 use rgroups_core::types::message_run::Account;
 use rgroups_core::wire::Payloads;
-use rgroups_core::{Consumed, Disposition, MessageBatch, MessageRun, Uuid};
+use rgroups_core::{Consumed, Disposition, MessageBatch, MessageRun, Pool, Uuid};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
@@ -174,12 +174,12 @@ impl Reader {
         let first = taken.first()?;
         let count = taken.len();
         let (from, multicast) = self.source;
+        let weight = taken.iter().map(|payload| send_cost(payload.len())).sum();
         let consumed = Consumed {
             messages: count as u32,
-            bytes: taken.iter().map(|payload| u64::from(account.receipt(payload).bytes)).sum(),
+            bytes: credit_of(account, taken, weight),
             ..Consumed::one(from, account.receipt(first))
         };
-        let weight = taken.iter().map(|payload| send_cost(payload.len())).sum();
         self.inbox.taken(count as u64, weight);
         let share = if count == payloads.len() { self.share.take() } else { self.share.clone() };
         self.held.push(Claim { consumed, multicast, weight, reporter: share.into() });
@@ -290,6 +290,16 @@ impl Reader {
         self.unreported_weight = 0;
         self.inbox.release(&mut self.unreported, caller);
     }
+}
+
+/// Returns the credit that `account` charged for `payloads`. Among rgroups members that is usually
+/// their `weight`, which saves a pass over them.
+#[inline]
+fn credit_of(account: &Account, payloads: &[Bytes], weight: u64) -> u64 {
+    if account.pool != Pool::Exempt && account.wrapping == 0 && account.min_cost == send_cost(0) {
+        return weight;
+    }
+    payloads.iter().map(|payload| u64::from(account.receipt(payload).bytes)).sum()
 }
 
 impl Drop for Reader {
