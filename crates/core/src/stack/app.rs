@@ -42,7 +42,7 @@ pub enum Command {
     /// applications. It reports no failures of consumption.
     AwaitDelivery(OpId),
     /// Reports whether a task that reads messages waits for an operation. Only then do operations
-    /// cause an [overdraft](crate::protocols::flow::credits). True until it is first reported.
+    /// cause an overdraft. True until it is first reported.
     ReaderWaits(bool),
     /// Reports that named [routes](crate::wire::route::Route) are in use; see
     /// [`Group::uses_routes`](crate::Group::uses_routes).
