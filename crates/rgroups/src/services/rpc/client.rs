@@ -68,7 +68,8 @@ impl Channel {
     ///
     /// # Errors
     /// Returns an [`RpcError`] if the request was not sent. Errors of individual targets are in the
-    /// [`Responses`].
+    /// [`Responses`]. A unicast one-way call fails with [`RpcError::ShuttingDown`] if all of its
+    /// targets are known to be shutting down.
     ///
     /// # Cancel safety
     /// See [`Channel::call`].

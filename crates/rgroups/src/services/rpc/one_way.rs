@@ -45,6 +45,11 @@ pub(super) async fn send(
         };
         return Ok(plan.members.iter().map(|member| response((member, status(member)))).collect());
     }
+    if let Some(first) = plan.members.first()
+        && plan.members.iter().all(|member| draining.contains(member))
+    {
+        return Err(RpcError::ShuttingDown(Address(*first)));
+    }
     let send_to = async |member: Address| {
         if draining.contains(&member.0) {
             return Ok(Status::Failed(Failure::ShuttingDown));

@@ -165,16 +165,25 @@ fn one_way_call_to_a_draining_member_either_runs_or_is_refused() {
                 b.close().await
             });
             let mut accepted = 0;
+            let mut refused = 0;
             while !closing.is_finished() {
                 let to = if is_multicast { vec![a.address(), target] } else { vec![target] };
-                let responses = a.call_many(to, SLEEP, &1, one_way(secs(1))).await.unwrap();
-                if responses.of(target) == Some(&Err(RpcError::NotAwaited(target).into())) {
-                    accepted += 1;
+                match a.call_many(to, SLEEP, &1, one_way(secs(1))).await {
+                    Ok(responses) => {
+                        if responses.of(target) == Some(&Err(RpcError::NotAwaited(target).into())) {
+                            accepted += 1;
+                        }
+                    }
+                    Err(error) => {
+                        assert_eq!(error, RpcError::ShuttingDown(target));
+                        refused += 1;
+                    }
                 }
                 sleep(ms(1)).await;
             }
             assert_eq!(closing.await.unwrap(), Ok(()));
             assert!(accepted > 20);
+            assert_eq!(refused > 0, !is_multicast, "a call fails only if no target accepts it");
             assert_eq!(progress.finished.load(Relaxed), accepted);
         });
     }
