@@ -361,6 +361,23 @@ pub(super) fn may_use_next_key(
         && next.is_some_and(|next| next.decrypt(header, sender, &mut message.clone()).is_some())
 }
 
+/// Returns whether a message must be encrypted as a whole, because a Java member receives it.
+///
+/// JGroups decrypts a message that is not in a batch with its current key, even if the header names
+/// an earlier one. About one in 256 then has valid padding. Wrong bytes would be delivered as a
+/// payload, but do not decode as a message, so a wrapped one is dropped and retransmitted.
+pub(super) fn needs_wrapping(message: &wire::Message, local: Uuid, members: &[Uuid]) -> bool {
+    // The transport recognizes a relayed multicast by its headers.
+    let is_relayed = message.src.as_ref().is_some_and(|src| src.uuid() != Some(local));
+    if is_relayed || !cipher::has_payload(message) {
+        return false;
+    }
+    match message.dest.as_ref().and_then(wire::Address::uuid) {
+        Some(dest) => !is_rgroups(dest),
+        None => members.iter().any(|member| !is_rgroups(*member)),
+    }
+}
+
 /// Returns whether JGroups sends this kind of message without encryption and without a header.
 fn is_plain_text(kind: GmsKind) -> bool {
     matches!(
@@ -442,6 +459,13 @@ impl Protocol for AsymEncrypt {
                 let recipients = dest.map_or_else(|| members.clone(), |dest| vec![dest]);
                 self.send_with_keys(message, Some(&key.clone()), &members, &recipients, cx)
             }
+            None if needs_wrapping(message, local, self.members()) => {
+                if key.encrypt_whole(ID, local, message).is_some() {
+                    return Flow::Pass;
+                }
+                cx.discard(message, SendRefusal::Closed);
+                Flow::Stop
+            }
             _ => key.encrypt_down(ID, message, cx),
         }
     }
@@ -469,7 +493,9 @@ impl Protocol for AsymEncrypt {
 
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
-            Query::WrappingOverhead(reply) => reply.send(cipher::OVERHEAD),
+            Query::WrappingOverhead(reply) => {
+                reply.send(cipher::OVERHEAD + cipher::WRAPPER_OVERHEAD)
+            }
             _ => None,
         }
     }

@@ -22,6 +22,9 @@ use zeroize::Zeroizing;
 const BLOCK_LEN: usize = 16;
 /// The most that encryption adds to a message with a byte payload: the header and the padding.
 pub(super) const OVERHEAD: usize = 49 + BLOCK_LEN;
+/// The bytes that [`GroupKey::encrypt_whole`] adds to [`OVERHEAD`]: the type, flags, addresses and
+/// lengths of a second message.
+pub(super) const WRAPPER_OVERHEAD: usize = 45;
 
 /// The value of `sym_algorithm`. JGroups cannot use other modes, such as GCM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,18 +140,38 @@ impl GroupKey {
         local: Uuid,
         message: &mut wire::Message,
     ) -> Option<()> {
-        let needs_deserialization = has_payload(message)
-            && !matches!(message.body, Body::Bytes(_) | Body::Nio { direct: false, .. });
-        if needs_deserialization {
-            message.src.get_or_insert(local.into());
-            let (dest, hints) = (message.dest.clone(), message.hints);
-            *message = wire::Message {
-                dest,
-                hints,
-                body: Body::bytes(message.to_bytes()),
-                ..Default::default()
-            };
+        let is_bytes = matches!(message.body, Body::Bytes(_) | Body::Nio { direct: false, .. });
+        if has_payload(message) && !is_bytes {
+            return self.encrypt_whole(id, local, message);
         }
+        self.encrypt_payload(id, message, false)
+    }
+
+    /// Like [`GroupKey::encrypt`], but always encodes the message as the payload of a new one.
+    pub(super) fn encrypt_whole(
+        &self,
+        id: ProtId,
+        local: Uuid,
+        message: &mut wire::Message,
+    ) -> Option<()> {
+        message.src.get_or_insert(local.into());
+        *message = wire::Message {
+            dest: message.dest.clone(),
+            // Transports act on these flags.
+            flags: message.flags & (wire::Flags::OOB | wire::Flags::DONT_BUNDLE),
+            hints: message.hints,
+            body: Body::bytes(message.to_bytes()),
+            ..Default::default()
+        };
+        self.encrypt_payload(id, message, true)
+    }
+
+    fn encrypt_payload(
+        &self,
+        id: ProtId,
+        message: &mut wire::Message,
+        needs_deserialization: bool,
+    ) -> Option<()> {
         let mut iv = None;
         if let Some(payload) = payload_mut(message) {
             let mut buffer = Vec::with_capacity(payload.len() + BLOCK_LEN);

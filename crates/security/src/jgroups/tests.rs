@@ -1,7 +1,7 @@
 //! Tests of payload encryption and of the key list. Whole groups are tested through the public API.
 
-use super::asym_encrypt::may_use_next_key;
-use super::cipher::{CipherMode, GroupKey, OVERHEAD};
+use super::asym_encrypt::{may_use_next_key, needs_wrapping};
+use super::cipher::{CipherMode, GroupKey, OVERHEAD, WRAPPER_OVERHEAD};
 use super::key_list::{self, KeyEntry};
 use bytes::Bytes;
 use rgroups_core::wire::{Body, Encode as _, Flags, Header, Message, ProtId};
@@ -83,6 +83,28 @@ fn message_that_names_the_previous_key_but_uses_the_next_is_detected() {
     assert!((0..5_000).any(|n| receive(&keys[1], n).1), "padding does not detect a wrong key");
     assert!((0..5_000).all(|n| receive(&keys[1], n).0));
     assert!((0..5_000).filter(|n| receive(&keys[0], *n).0).count() < 50);
+}
+
+#[test]
+fn message_for_a_java_member_does_not_decrypt_with_a_wrong_key() {
+    let [key, next] = [1, 2].map(|n| GroupKey::new(&[n; 16], CipherMode::Cbc).unwrap());
+    let sender = Uuid::new(1, 1);
+    let java = Uuid::new(2, 2);
+    for n in 0..5_000 {
+        let original = Message {
+            src: Some(sender.into()),
+            dest: Some(java.into()),
+            ..Message::multicast(Body::bytes(vec![7; 1 + n % 32])).with_flags(Flags::OOB)
+        };
+        assert!(needs_wrapping(&original, sender, &[java]));
+        let mut message = original.clone();
+        key.encrypt_whole(ID, sender, &mut message).unwrap();
+        message.src = Some(sender.into());
+        assert!(message.has(Flags::OOB));
+        assert!(message.encoded_len() <= original.encoded_len() + OVERHEAD + WRAPPER_OVERHEAD);
+        assert_eq!(decrypt(&next, sender, message.clone()), None);
+        assert_eq!(decrypt(&key, sender, message), Some(original));
+    }
 }
 
 #[test]
