@@ -56,7 +56,7 @@ pub(crate) const CALLS: &[Behaviour] = &[
             "rpc_failures_are_reported_per_member",
             "malformed_request_gets_a_response",
             "duplicate_rpc_request_is_executed_once",
-            "request_beyond_the_limit_fails_as_overloaded",
+            "request_without_flow_control_beyond_the_limit_fails_as_overloaded",
             "response_to_jgroups_uses_the_request_format",
             "nested_rpcs_complete_with_one_thread_per_member",
         ]),
