@@ -5,8 +5,9 @@
 mod common;
 
 use bytes::Bytes;
-use common::{Kind, TIMEOUT, cluster, config};
+use common::{Kind, TIMEOUT, cluster, cluster_with, config};
 use rgroups::codec::Raw;
+use rgroups::rpc::CallOptions;
 use rgroups::{AckOptions, Channel, Message, block_on};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -48,6 +49,37 @@ async fn interleave(sender: &Channel, send_small: impl AsyncFn()) {
 
 #[test]
 fn small_unread_messages_do_not_keep_receive_buffers_alive() {
+    between_topic_messages();
+    between_rpc_responses(Kind::Tcp);
+    between_rpc_responses(Kind::Udp);
+}
+
+/// The caller uses no named route, and does not read its raw messages.
+fn between_rpc_responses(kind: Kind) {
+    let large = Bytes::from(vec![7; 40_000]);
+    let members = cluster_with(&config(kind), 2, |_, builder| {
+        let large = large.clone();
+        builder.serve_bytes("large", move |_, _| std::future::ready(Ok(large.clone())))
+    });
+    let (server, caller) = (&members[0].ch, &members[1].ch);
+    let run = async |sends_small: bool| {
+        for _ in 0..800 {
+            if sends_small {
+                server.send(Message::unicast(caller.address(), "x")).await.unwrap();
+            }
+            let options = CallOptions { timeout: TIMEOUT, ..Default::default() };
+            caller.call_bytes(server.address(), "large", "", options).await.unwrap();
+        }
+    };
+    block_on(run(false));
+    let before = LIVE_BYTES.load(Relaxed);
+    block_on(run(true));
+    let growth = LIVE_BYTES.load(Relaxed).saturating_sub(before);
+    assert!(caller.gauges().events_queued >= 800);
+    assert!(growth < 4_000_000, "{kind:?}: {growth} bytes");
+}
+
+fn between_topic_messages() {
     for kind in [Kind::Tcp, Kind::Udp] {
         let config = config(kind)
             .set("MFC", "max_credits", "600k")

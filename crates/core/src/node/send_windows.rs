@@ -10,6 +10,8 @@
 //! messages of its queue wait behind it, which preserves the order of submission.
 
 use super::Node;
+use crate::plan::StackPlan;
+use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::protocols::reliable::MIN_MESSAGE_COST;
 use crate::protocols::sequencer::MAX_WAITING_BYTES;
 use crate::stack::query::SendCapacity;
@@ -56,6 +58,14 @@ struct Window {
     limited_by: Option<Uuid>,
 }
 
+impl Window {
+    fn may_never_fit(&self, cost: u64, min_credits: Option<u64>) -> bool {
+        let exceeds_maximum = self.available > 0 && cost > self.max;
+        let expects_no_grant = min_credits.is_some_and(|min| self.available > min);
+        exceeds_maximum || expects_no_grant
+    }
+}
+
 /// The state of one queue at the end of a turn; see [`Node::window_update`].
 #[derive(Debug)]
 pub struct WindowUpdate {
@@ -77,12 +87,25 @@ pub struct WindowUpdate {
 pub struct SendWindows {
     multicast: Window,
     unicast: BTreeMap<Uuid, Window>,
+    /// The `min_credits` of MFC and UFC. Receivers grant no credit while a sender has more.
+    multicast_min_credits: Option<u64>,
+    unicast_min_credits: Option<u64>,
 }
 
 impl SendWindows {
-    /// Takes `cost` bytes from the window of `queue`. If `oversize` is set, a message that exceeds
-    /// the window's maximum size, and so could never fit, is admitted as long as the window is not
-    /// empty. It uses up the rest of the window.
+    /// Creates the windows of a member that runs `plan`.
+    #[must_use]
+    pub fn new(plan: &StackPlan) -> Self {
+        Self {
+            multicast_min_credits: plan.config::<MfcConfig>().map(MfcConfig::effective_min_credits),
+            unicast_min_credits: plan.config::<UfcConfig>().map(UfcConfig::effective_min_credits),
+            ..Self::default()
+        }
+    }
+
+    /// Takes `cost` bytes from the window of `queue`. If `oversize` is set, a message that might
+    /// never fit is admitted too, and uses up the rest of the window: one that exceeds the maximum
+    /// size of a window that is not empty, or any one while the window is too large for a grant.
     ///
     /// # Errors
     ///
@@ -92,8 +115,12 @@ impl SendWindows {
         if queue == QueueId::Free {
             return Ok(());
         }
+        let min_credits = match queue {
+            QueueId::Multicast => self.multicast_min_credits,
+            QueueId::Unicast(_) | QueueId::Free => self.unicast_min_credits,
+        };
         let Some(w) = self.get_mut(queue) else { return Err(None) };
-        let fits = cost <= w.available || oversize && w.available > 0 && cost > w.max;
+        let fits = cost <= w.available || oversize && w.may_never_fit(cost, min_credits);
         if w.waiting > 0 || !fits {
             return Err(w.limited_by);
         }

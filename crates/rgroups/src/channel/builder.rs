@@ -21,7 +21,7 @@ use crate::net::Protection;
 use crate::net::{Net, NetPlan, SimulatedPort};
 use crate::types::error::ConnectError;
 use crate::watch::Watch;
-use rgroups_core::node::{Node, NodeEnv};
+use rgroups_core::node::{Node, NodeEnv, SendWindows};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::types::capabilities;
 use rgroups_core::{Command, Uuid};
@@ -495,6 +495,7 @@ impl ChannelBuilder {
             commands: CommandQueue::new(
                 local,
                 waker.clone(),
+                SendWindows::new(self.config.plan()),
                 RouteWindows::new(self.config.plan()),
             ),
             routes: Routes::default(),

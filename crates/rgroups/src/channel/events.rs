@@ -25,20 +25,20 @@ pub(crate) enum Delivery {
 /// and works on any executor.
 ///
 /// **Reading returns credit to senders.** A message counts as consumed when the stream is polled
-/// again after returning it, or when `Events` is dropped. Its credit is withheld until then. A
+/// again after returning it, or by [`Events::ack`]. Its credit is withheld until then. A
 /// stalled reader therefore applies backpressure to senders: no message is lost and no queue grows
 /// without bound.
 ///
 /// **Dropping `Events` makes the member send-only.** Later messages are discarded, their credit is
 /// returned, and synchronous sends list the member in
 /// [`not_subscribed`](crate::SyncOutcome::not_subscribed). If the reader had begun to read messages,
-/// those that it leaves unread are reported as [`failed`](crate::SyncOutcome::failed). If it is
-/// dropped by a panic, so are the current message and all later ones. To keep the other events, use
+/// the current one and those that it leaves unread are reported as
+/// [`failed`](crate::SyncOutcome::failed), so call `ack` first if the current one was handled. If it is
+/// dropped by a panic, all later messages fail too. To keep the other events, use
 /// [`Events::ignore_messages`].
 ///
-/// `Events` cannot detect that a handler was interrupted. If its task is aborted, or panics without
-/// dropping it, the current message counts as consumed. Use [`Events::defer`] in that case, or a
-/// [`Receiver`](crate::Receiver).
+/// If `Events` outlives a handler that was interrupted, the next poll consumes that handler's message.
+/// Use [`Events::defer`] in that case, or a [`Receiver`](crate::Receiver).
 #[derive(Debug)]
 pub struct Events {
     reader: Reader,
@@ -258,7 +258,12 @@ mod tests {
             name: "A".into(),
             cluster: "test".into(),
             clock: Clock::system(),
-            commands: CommandQueue::new(FROM, std::task::Waker::noop().clone(), Default::default()),
+            commands: CommandQueue::new(
+                FROM,
+                std::task::Waker::noop().clone(),
+                Default::default(),
+                Default::default(),
+            ),
             routes: Routes::default(),
             size_limits: crate::driver::size_limits::SizeLimits::default(),
             inbox_limits: InboxLimits { exempt: 1000, credit_per_sender: 0, report_threshold },

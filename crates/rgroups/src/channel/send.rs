@@ -156,8 +156,9 @@ impl Channel {
 
     /// Sends a message if that is possible without waiting.
     ///
-    /// A message that is larger than the maximum credit is accepted when no other message is
-    /// waiting. The first unicast to a member may be refused although credit is available; send
+    /// A large message for which the credit might never suffice is accepted when no other message is
+    /// waiting: one beyond the maximum credit, or beyond a balance that is too high for receivers to
+    /// replenish. The first unicast to a member may be refused although credit is available; send
     /// that one with [`Channel::send`]. This method never waits for acknowledgements, even with
     /// [`Flags::RSVP`].
     ///

@@ -1,7 +1,7 @@
 //! The operations that wait for a result from the stack.
 //!
-//! A [send window](rgroups_core::node::SendWindows) stays closed while sends of its queue are
-//! pending, so completed sends are counted per queue.
+//! A [send window](rgroups_core::node::SendWindows) stays closed while one-way sends of its queue
+//! are pending, so their completions are counted per queue.
 
 use super::command_queue::{Replies, Reply, Verdict, Waiter};
 use rgroups_core::node::QueueId;
@@ -29,7 +29,8 @@ pub(super) struct Pending {
     sends: usize,
     /// Results that have not been passed to their callers yet.
     results: Vec<Reply>,
-    /// Completed sends per queue since the last [`Pending::take_completed`].
+    /// The queues with a send that has completed since the last [`Pending::take_completed`], and the
+    /// number of one-way sends among those.
     completed: SmallMap<QueueId, u32>,
 }
 
@@ -60,14 +61,16 @@ impl Pending {
 
     /// Stores a result for [`Pending::reply`].
     pub(super) fn resolve(&mut self, op: OpId, mut result: OpResult) {
-        let Some(Open { reply, queue, verdict, .. }) = self.open.remove(&op) else { return };
+        let Some(Open { reply, queue, verdict, waiter, .. }) = self.open.remove(&op) else {
+            return;
+        };
         if let (Some(verdict), OpResult::Refused(SendRefusal::Withdrawn)) = (verdict, &result) {
             result = verdict.into();
         }
         if let Some(queue) = queue {
             self.sends -= 1;
             let earlier = self.take_completed(queue);
-            self.completed.insert(queue, earlier + 1);
+            self.completed.insert(queue, earlier + u32::from(waiter.is_one_way));
         }
         self.results.push((reply, result));
     }
@@ -80,12 +83,12 @@ impl Pending {
         !self.completed.is_empty()
     }
 
-    /// Returns the queues for which [`Pending::take_completed`] is not 0.
+    /// Returns the queues with a completed send.
     pub(super) fn completed_queues(&self) -> impl Iterator<Item = QueueId> {
         self.completed.keys().copied()
     }
 
-    /// Returns how many sends of `queue` have completed since the last call.
+    /// Returns how many one-way sends of `queue` have completed since the last call.
     pub(super) fn take_completed(&mut self, queue: QueueId) -> u32 {
         self.completed.remove(&queue).unwrap_or(0)
     }

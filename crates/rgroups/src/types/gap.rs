@@ -35,6 +35,13 @@ pub enum Gap {
         /// Its sender.
         from: Address,
     },
+    /// The [fetched state](crate::topic::Subscription::fetch_state) may lack messages that this
+    /// subscription has received. They are discarded, because the state contains later ones.
+    #[error("the fetched state may lack messages of {}: its provider missed them", Named(*from))]
+    MissingFromState {
+        /// The publisher.
+        from: Address,
+    },
     /// A message does not have the subscription's type.
     #[error("failed to decode a message of {}: {why}", Named(*from))]
     Decode {

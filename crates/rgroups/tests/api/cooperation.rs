@@ -3,6 +3,8 @@
 use crate::simulated::{LEASE, ms, secs, simulate, start, voter};
 use futures_util::FutureExt;
 use futures_util::future::select;
+use rgroups::rpc::{CallOptions, Method, Targets, Wait};
+use rgroups::{Config, Message};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -44,6 +46,41 @@ fn operations_that_are_ready_at_once_yield() {
         assert!(yields(async || a.inspect().await).await);
         assert!(yields(async || a.monitor().health().await).await);
         assert!(yields(async || a.shutdown(secs(1)).await).await);
+    });
+}
+
+#[test]
+fn sends_and_reads_that_are_ready_at_once_yield() {
+    const NOTE: Method<(), ()> = Method::new("note");
+    simulate(async |net| {
+        let config = Config::udp().on_top("FORK").unwrap();
+        let mut builder = net.host("A").builder_with(config).serve(NOTE, |_, ()| async { Ok(()) });
+        let mut subscription = builder.subscribe::<()>("t");
+        let mut before_join = net.host("B").builder_with(Config::udp());
+        let mut early = before_join.subscribe::<()>("t");
+        let (a, mut events) = builder.connect("test").await.unwrap();
+        let fork = a.fork("stack", "f").unwrap();
+        let mut forked = fork.subscribe();
+        let topic = a.topic::<()>("t");
+        let one_way = || CallOptions { wait: Wait::None, ..Default::default() };
+
+        assert!(yields(async || early.fetch_state::<()>(secs(1)).await).await);
+        // Each round leaves at least one budget of messages to read.
+        for _ in 0..3 {
+            assert!(yields(async || a.send(Message::multicast("x")).await).await);
+            assert!(yields(async || topic.publish(&()).await).await);
+            assert!(yields(async || fork.send(Message::multicast("x")).await).await);
+            assert!(yields(async || a.call_many(Targets::All, NOTE, &(), one_way()).await).await);
+        }
+        sleep(secs(1)).await;
+        let unread = a.gauges().events_queued;
+        assert!(yields(async || events.next().await).await);
+        assert!(yields(async || events.next_batch(&mut Vec::new(), 1).await).await);
+        assert!(yields(async || subscription.next().await).await);
+        assert!(yields(async || subscription.next_batch(&mut Vec::new(), 1).await).await);
+        assert!(yields(async || forked.next().await).await);
+        assert!(events.try_next().is_some(), "the budget ended the loops; {unread} were unread");
+        assert!(subscription.try_next().is_some());
     });
 }
 

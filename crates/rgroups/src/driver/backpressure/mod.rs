@@ -422,7 +422,8 @@ impl Backpressure {
                 }
             }
         }
-        if let Some(Verdict::Deadlock(cycle)) = verdicts.values().next() {
+        let deadlock = verdicts.values().find(|verdict| matches!(verdict, Verdict::Deadlock(_)));
+        if let Some(Verdict::Deadlock(cycle)) = deadlock {
             log!(warn, self.shared, code = "RG0446"; "a send fails because of a deadlock: {cycle}");
         }
         (in_cycle, verdicts)

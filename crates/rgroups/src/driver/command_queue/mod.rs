@@ -112,7 +112,7 @@ impl Drop for CancelOnDrop<'_> {
 pub(crate) enum Effort {
     /// The caller waits if the attempt fails. A reader in a cycle uses the reply reserve.
     Send,
-    /// The caller cannot wait, so a message that is larger than the window can ever be is admitted
+    /// The caller cannot wait, so a message that might never fit the window is admitted
     /// too (see [`SendWindows::admit`]).
     Try,
     /// The driver has granted the reply reserve.
@@ -121,8 +121,12 @@ pub(crate) enum Effort {
 
 impl CommandQueue {
     /// `waker` interrupts the driver's wait.
-    pub(crate) fn new(local: Uuid, waker: Waker, route_windows: RouteWindows) -> Self {
-        let windows = SendWindows::default();
+    pub(crate) fn new(
+        local: Uuid,
+        waker: Waker,
+        windows: SendWindows,
+        route_windows: RouteWindows,
+    ) -> Self {
         let state = State {
             requests: VecDeque::new(),
             bytes: 0,
@@ -479,8 +483,14 @@ impl CommandQueue {
 
 impl State {
     fn push_operation(&mut self, request: Request) {
-        if let Request::Operation { charge: Some((queue, cost)), .. } = request {
-            self.windows.enqueue_waiting(queue, cost);
+        if let Request::Operation { charge: Some((queue, cost)), ref waiter, .. } = request {
+            if waiter.is_one_way {
+                self.windows.enqueue_waiting(queue, cost);
+            } else {
+                // Its result also waits for the receivers, which must not keep the window closed. The
+                // stack keeps later messages behind it, and reports no capacity while it is blocked.
+                self.windows.exceed(queue, cost);
+            }
             self.bytes += cost;
         }
         self.requests.push_back(request);
@@ -532,8 +542,12 @@ mod tests {
 
     #[test]
     fn shutting_the_queue_completes_waiting_operations() {
-        let queue =
-            CommandQueue::new(Uuid::new(1, 1), Waker::noop().clone(), RouteWindows::default());
+        let queue = CommandQueue::new(
+            Uuid::new(1, 1),
+            Waker::noop().clone(),
+            SendWindows::default(),
+            RouteWindows::default(),
+        );
         let (mut call, cx) = (pin!(flush(&queue)), &mut Context::from_waker(Waker::noop()));
         assert!(call.as_mut().poll(cx).is_pending());
         queue.shut();
@@ -549,8 +563,12 @@ mod tests {
 
     #[test]
     fn dropping_a_waiting_operation_cancels_it() {
-        let queue =
-            CommandQueue::new(Uuid::new(1, 1), Waker::noop().clone(), RouteWindows::default());
+        let queue = CommandQueue::new(
+            Uuid::new(1, 1),
+            Waker::noop().clone(),
+            SendWindows::default(),
+            RouteWindows::default(),
+        );
         assert!(pin!(flush(&queue)).poll(&mut Context::from_waker(Waker::noop())).is_pending());
         let mut requests = Vec::new();
         queue.take(u64::MAX, usize::MAX, &mut requests);

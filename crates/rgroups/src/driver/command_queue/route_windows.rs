@@ -120,7 +120,7 @@ impl RouteWindows {
     pub(super) fn spend(&mut self, route: &Route, dest: Dest, cost: u64) {
         let Some(size) = self.size(dest) else { return };
         let Some(window) = self.windows.get_mut(route).and_then(|all| all.get_mut(&dest)) else {
-            return self.open(route, dest, cost);
+            return self.open(route, dest, cost, size);
         };
         window.sent += cost;
         if window.sent - window.probed >= size / PROBES_PER_WINDOW {
@@ -129,10 +129,11 @@ impl RouteWindows {
     }
 
     #[cold]
-    fn open(&mut self, route: &Route, dest: Dest, mut sent: u64) {
+    fn open(&mut self, route: &Route, dest: Dest, cost: u64, size: u64) {
+        let mut sent = cost;
         // Under total order, earlier senders may hold the route's whole share. A new window therefore starts
         // almost full, until the receivers have reported.
-        if let (None, Some(size), true) = (dest, self.multicast_size, self.has_total_order) {
+        if dest.is_none() && self.has_total_order {
             sent += size - size / 16;
         }
         if self.windows.len() >= MAX_ROUTES {
@@ -141,7 +142,10 @@ impl RouteWindows {
         self.last_number += 1;
         let number = self.last_number;
         let reported = BTreeMap::new();
-        let window = Window { number, sent, probed: 0, reported, consumed: 0, was_full: false };
+        let mut window = Window { number, sent, probed: 0, reported, consumed: 0, was_full: false };
+        if cost >= size / PROBES_PER_WINDOW {
+            self.probes.push(window.probe(route, dest));
+        }
         self.windows.entry(route.clone()).or_default().insert(dest, window);
     }
 

@@ -11,7 +11,6 @@ use crate::Address;
 use crate::driver::command_queue::Caller;
 use crate::driver::shared::Shared;
 use crate::driver::task_id::TaskId;
-use crate::log::log;
 use crate::types::gap::{Gap, Overflow};
 use rgroups_core::node::send_cost;
 use rgroups_core::plan::StackPlan;
@@ -290,12 +289,8 @@ impl Inbox {
             state.append_overflow(from);
         }
         discard(&single, share, disposition, discarded);
-        if let Some(shared) = shared.upgrade()
-            && shared.routes.dropped_over_limit.fetch_add(1, Relaxed) == 0
-        {
-            log!(warn, _, limit = limits.exempt, code = "RG0434";
-                "inbound_limit reached: dropping messages sent without flow control"
-            );
+        if let Some(shared) = shared.upgrade() {
+            shared.routes.count_dropped(limits.exempt);
         }
     }
 

@@ -23,7 +23,7 @@ pub(crate) enum Delivery {
     Other(Item),
 }
 
-/// Reads an inbox. Dropping it unsubscribes.
+/// Reads an inbox. Dropping it unsubscribes, and fails the messages that it holds.
 #[derive(Debug)]
 pub(crate) struct Reader {
     inbox: Arc<Inbox>,
@@ -214,6 +214,7 @@ impl Reader {
     fn start(&mut self, batch: MessageBatch, share: Option<Share>) {
         self.source = (batch.sender(), batch.is_multicast());
         self.share = share;
+        self.report_other_segments(segment_of(&batch));
         self.cursor = match batch {
             MessageBatch::List(list) => Cursor::List(list.messages.into_iter()),
             MessageBatch::Run(run) => {
@@ -229,6 +230,14 @@ impl Reader {
                 Cursor::Run { dest, account, payloads: payloads.into_iter() }
             }
         };
+    }
+
+    /// Reports the consumed messages before the application starts on another segment. A flush waits
+    /// for whole segments, and must not be delayed by a message that it does not cover.
+    fn report_other_segments(&mut self, segment_id: u32) {
+        if self.unreported.iter().any(|claim| claim.consumed.segment_id != segment_id) {
+            self.report(Caller::OnlyQueues);
+        }
     }
 
     /// Consumes the last message, which the application will not see, with this result.
@@ -292,6 +301,14 @@ impl Reader {
     }
 }
 
+/// Returns the [segment](Account::segment_id) of the first message of `batch`.
+fn segment_of(batch: &MessageBatch) -> u32 {
+    match batch {
+        MessageBatch::Run(run) => run.account.segment_id,
+        MessageBatch::List(list) => list.messages.first().map_or(0, |m| m.receipt.segment_id),
+    }
+}
+
 /// Returns the credit that `account` charged for `payloads`. Among rgroups members that is usually
 /// their `weight`, which saves a pass over them.
 #[inline]
@@ -313,11 +330,11 @@ impl Drop for Reader {
         if std::thread::panicking() {
             self.unread_disposition = Disposition::Failed;
             self.inbox.abandon(Disposition::Failed);
-            self.fail();
         } else {
             self.inbox.abandon(Disposition::NotSubscribed);
-            self.ack();
         }
+        // The task may have been cancelled, or have returned an error, while it handled a message.
+        self.fail();
         loop {
             while self.take().is_some() {
                 if let Some((_, _, payloads)) = self.take_from_run(usize::MAX) {

@@ -85,7 +85,9 @@ impl Router {
         let bytes = batch.payload_bytes();
         stats.msgs_received += batch.len() as u64;
         stats.payload_received += bytes;
-        if self.has_named_routes && bytes < COPY_BELOW {
+        // Other traffic, such as RPC responses, may fill the rest of the buffer.
+        let may_wait = !is_own && self.shared.routes.events.unconsumed() > 0;
+        if bytes < COPY_BELOW && (self.has_named_routes || may_wait) {
             copy_out(&mut batch, bytes);
         }
         self.events.push(Item::Messages(batch, None));

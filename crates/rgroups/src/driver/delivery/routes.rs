@@ -3,6 +3,7 @@
 use super::inbox::Binding;
 use super::{Inbox, Item};
 use crate::driver::shared::Shared;
+use crate::log::log;
 use crate::types::gap::Gap;
 use rgroups_core::Time;
 use rgroups_core::wire::route::{RAW, Route, RouteKind};
@@ -114,6 +115,16 @@ impl Routes {
 
     pub(crate) fn take_progress(&self) -> bool {
         self.has_progress.swap(false, Ordering::Acquire)
+    }
+
+    /// Counts a message that was dropped at the inbound limit of `limit` bytes, and logs the first.
+    #[cold]
+    pub(crate) fn count_dropped(&self, limit: u64) {
+        if self.dropped_over_limit.fetch_add(1, Ordering::Relaxed) == 0 {
+            log!(warn, _, limit = limit, code = "RG0434";
+                "inbound_limit reached: dropping messages sent without flow control"
+            );
+        }
     }
 
     /// Appends a gap to every subscription.

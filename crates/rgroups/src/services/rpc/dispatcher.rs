@@ -134,6 +134,13 @@ impl Dispatcher {
                 break;
             };
             let receipt = state.reader.defer();
+            if self.exceeds_inbound_limit(&delivery) {
+                let shared = &self.executor.shared;
+                shared.routes.count_dropped(shared.inbox_limits.exempt);
+                // Acknowledgements never cover unreliable messages, so this is not a failure.
+                receipt.ack();
+                continue;
+            }
             let Some(incoming) = Incoming::new(delivery, self.executor.shared.local) else {
                 continue;
             };
@@ -143,6 +150,15 @@ impl Dispatcher {
             state = self.lock();
         }
         state.is_dispatching = false;
+    }
+
+    /// Returns whether `delivery` is an unreliable call for which there is no room. Calls that run in
+    /// order wait outside the inbox, where its own limit does not see them.
+    fn exceeds_inbound_limit(&self, delivery: &Delivery) -> bool {
+        let Delivery::Message(message) = delivery else { return false };
+        self.permits.is_some()
+            && message.flags().contains(Flags::NO_RELIABILITY)
+            && self.inbox.unconsumed() > self.executor.shared.inbox_limits.exempt
     }
 
     fn spawn(self: &Arc<Self>, incoming: Incoming, receipt: Receipt, inline: bool) {

@@ -2,8 +2,8 @@
 //!
 //! The requester is already subscribed. It waits until every member has been delivered all earlier
 //! multicasts, so a provider's inbox holds every message that the requester has missed. Its request
-//! then queues behind those messages. The response lists, for each publisher, the last message that
-//! the state contains, and the requester skips up to there.
+//! then queues behind those messages. The response lists, for each publisher, the range of messages
+//! that the state contains, and the requester skips up to its end.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -18,7 +18,7 @@ use rgroups_core::{Command, Notice, OpResult, Time, Uuid};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Subscription, TopicError};
+use super::{Gap, Subscription, TopicError};
 use crate::codec::{self, Cbor, Codec};
 use crate::driver::Service;
 use crate::driver::delivery::{Inbox, Item, Reader, SnapshotRequest, SnapshotRole};
@@ -31,70 +31,127 @@ use crate::{Address, Channel, Flags};
 const METHOD: &str = "rgroups.topic-state";
 /// The interval at which the members are asked again while one may be about to have a state.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// The number of publishers whose positions are kept. The least recently read ones are forgotten.
+/// The number of publishers whose extents are kept. The least recently read ones are forgotten.
 const MAX_PUBLISHERS: usize = 8192;
-/// The size of a publisher's UUID and position in a response, in bytes.
-const POSITION_LEN: usize = 24;
+/// The size of a publisher's UUID and extent in a response, in bytes.
+const EXTENT_LEN: usize = 32;
 
-/// For each publisher, the [position](Reader::position) of the last message that a state contains.
-type Positions = BTreeMap<Uuid, i64>;
+/// The messages of one publisher that a state contains, by their [position](Reader::position).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Extent {
+    /// The state contains every message from here to `last`, and may lack earlier ones. After a gap,
+    /// this exceeds `last`.
+    first: i64,
+    last: i64,
+}
+
+type Extents = BTreeMap<Uuid, Extent>;
+
+/// How a message relates to the fetched state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Inclusion {
+    /// It follows the state.
+    Later,
+    Included,
+    /// The state may lack it, and has a later message of its publisher.
+    Missing {
+        /// Whether an earlier gap has reported this.
+        is_reported: bool,
+    },
+}
 
 /// The messages that the application's state contains.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// The position of each publisher, and the value of `reads` when it was reached.
-    applied: BTreeMap<Uuid, (i64, u64)>,
+    /// The extent of each publisher, and the value of `reads` when it last grew.
+    applied: BTreeMap<Uuid, (Extent, u64)>,
     reads: u64,
-    /// The positions of a fetched state that the stream has not passed yet.
-    fetched: Positions,
+    /// The extents of a fetched state that the stream has not passed yet.
+    fetched: Extents,
+    /// The position of each publisher below which missing messages have been reported. It outlives a
+    /// fetch, so that an application that fetches after each gap makes progress.
+    reported: BTreeMap<Uuid, i64>,
 }
 
 impl Progress {
-    /// Records the last message of `reader`. Returns false if a fetched state contains it.
-    pub(super) fn advance(&mut self, reader: &Reader) -> bool {
-        let Some(position) = reader.position() else { return true };
+    /// Records the last message of `reader`, unless it precedes the fetched state.
+    pub(super) fn advance(&mut self, reader: &Reader) -> Inclusion {
+        let Some(position) = reader.position() else { return Inclusion::Later };
         let publisher = reader.sender().0;
-        if let Some(contained) = self.fetched.get(&publisher) {
-            if position <= *contained {
-                return false;
+        if let Some(&Extent { first, last }) = self.fetched.get(&publisher) {
+            if position < first && position <= last {
+                let is_reported = self.reported.insert(publisher, first) == Some(first);
+                return Inclusion::Missing { is_reported };
+            }
+            if position <= last {
+                return Inclusion::Included;
             }
             self.fetched.remove(&publisher);
         }
         self.reads += 1;
-        self.applied.insert(publisher, (position, self.reads));
+        let only = Extent { first: position, last: position };
+        let (extent, read) = self.applied.entry(publisher).or_insert((only, 0));
+        if extent.first > extent.last {
+            extent.first = position;
+        }
+        extent.last = position;
+        *read = self.reads;
         if self.applied.len() > MAX_PUBLISHERS
             && let Some((&oldest, _)) = self.applied.iter().min_by_key(|(_, (_, read))| *read)
         {
             self.applied.remove(&oldest);
         }
-        true
+        Inclusion::Later
     }
 
-    fn restart_from(&mut self, positions: Positions) {
-        self.applied = positions.iter().map(|(member, at)| (*member, (*at, 0))).collect();
-        self.fetched = positions;
+    /// Records that the state lacks the messages that `gap` stands for.
+    #[cold]
+    pub(super) fn note_gap(&mut self, gap: &Gap) {
+        let affected = match gap {
+            Gap::Separated | Gap::Overflow { .. } => None,
+            Gap::MemberLost { member: from }
+            | Gap::Dropped { from }
+            | Gap::MissingFromState { from }
+            | Gap::Decode { from, .. } => Some(from.0),
+        };
+        for (publisher, (extent, _)) in &mut self.applied {
+            if affected.is_none_or(|affected| affected == *publisher) {
+                extent.first = extent.last.saturating_add(1);
+            }
+        }
     }
 
-    /// Starts the response to `request` with the current positions.
+    fn restart_from(&mut self, extents: Extents) {
+        self.applied = extents.iter().map(|(member, extent)| (*member, (*extent, 0))).collect();
+        self.reported.retain(|publisher, _| extents.contains_key(publisher));
+        self.fetched = extents;
+    }
+
+    /// Starts the response to `request` with the current extents.
     pub(super) fn request(&self, request: SnapshotRequest) -> StateRequest {
         let mut response = (self.applied.len() as u32).to_be_bytes().to_vec();
-        for (publisher, (position, _)) in &self.applied {
+        for (publisher, (extent, _)) in &self.applied {
             response.extend(publisher.msb.to_be_bytes());
             response.extend(publisher.lsb.to_be_bytes());
-            response.extend(position.to_be_bytes());
+            response.extend(extent.first.to_be_bytes());
+            response.extend(extent.last.to_be_bytes());
         }
         StateRequest(Box::new((request, response)))
     }
 }
 
-/// Removes the positions from the start of a response, which leaves the state.
-fn split_positions(response: &mut Bytes) -> Option<Positions> {
+/// Removes the extents from the start of a response, which leaves the state.
+fn split_extents(response: &mut Bytes) -> Option<Extents> {
     let count = response.try_get_u32().ok()? as usize;
-    if count > response.len() / POSITION_LEN {
+    if count > response.len() / EXTENT_LEN {
         return None;
     }
-    let next = |_| (Uuid::new(response.get_u64(), response.get_u64()), response.get_i64());
-    Some((0..count).map(next).collect())
+    let mut extents = Extents::new();
+    for _ in 0..count {
+        let publisher = Uuid::new(response.get_u64(), response.get_u64());
+        extents.insert(publisher, Extent { first: response.get_i64(), last: response.get_i64() });
+    }
+    Some(extents)
 }
 
 /// Another member's request for this subscriber's state.
@@ -160,7 +217,8 @@ impl Drop for RoleAfterFetch {
 
 impl<T, C> Subscription<T, C> {
     /// Fetches the state that another member has built from this topic. Afterwards, the stream
-    /// yields exactly the messages that the state lacks.
+    /// yields exactly the messages that the state lacks. If the provider has missed messages and has
+    /// later ones of their publisher, the stream yields [`Gap::MissingFromState`] in their place.
     ///
     /// The members are asked in view order; the next one also after a quarter of `timeout` without a
     /// response. Returns `None` if none has a state, as for the first
@@ -169,6 +227,7 @@ impl<T, C> Subscription<T, C> {
     /// [`Gap`](super::Gap). If all members do so after a merge, they adopt the state of the largest
     /// subgroup.
     ///
+    /// A provider first handles the messages that it has queued, so `timeout` must cover that backlog.
     /// Meanwhile, the subscription buffers up to
     /// [`inbound_limit`](crate::ChannelBuilder::inbound_limit) bytes before publishers wait for it.
     ///
@@ -185,6 +244,7 @@ impl<T, C> Subscription<T, C> {
         let inbox = Arc::clone(self.reader.inbox());
         let error = |why| TopicError::State { topic: inbox.route.name(), why };
         let Some(channel) = self.channel.get() else {
+            crate::coop::consume_budget().await;
             return Err(error("the member has not joined yet".to_owned()));
         };
         let shared = channel.shared();
@@ -197,11 +257,11 @@ impl<T, C> Subscription<T, C> {
         let mut state = None;
         let response = fetch(channel, &inbox, has_state, deadline).await.map_err(error)?;
         if let Some(mut response) = response {
-            let positions = split_positions(&mut response);
-            let positions = positions.ok_or_else(|| error("the response is malformed".into()))?;
+            let extents = split_extents(&mut response);
+            let extents = extents.ok_or_else(|| error("the response is malformed".into()))?;
             let decoded = codec::decode::<Cbor, S>(&response);
             state = Some(decoded.map_err(|why| error(format!("failed to decode it: {why}")))?);
-            self.progress.restart_from(positions);
+            self.progress.restart_from(extents);
         }
         role.1 = SnapshotRole::Provider;
         Ok(state)
@@ -318,12 +378,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn response_starts_with_the_positions() {
-        let words = [1u64, 2, 9].map(u64::to_be_bytes).concat();
+    fn response_starts_with_the_extents() {
+        let words = [1u64, 2, 4, 9].map(u64::to_be_bytes).concat();
         let whole = Bytes::from([&[0, 0, 0, 1], &words[..], b"state"].concat());
         let mut rest = whole.clone();
-        assert_eq!(split_positions(&mut rest), Some([(Uuid::new(1, 2), 9)].into()));
+        let extent = Extent { first: 4, last: 9 };
+        assert_eq!(split_extents(&mut rest), Some([(Uuid::new(1, 2), extent)].into()));
         assert_eq!(rest, "state");
-        assert!((0..28).all(|length| split_positions(&mut whole.slice(..length)).is_none()));
+        assert!((0..36).all(|length| split_extents(&mut whole.slice(..length)).is_none()));
     }
 }

@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes};
 use rgroups_core::Disposition;
 use rgroups_core::wire::route::{MAX_NAME, Route, RouteFrame, RouteKind};
 
-use super::state::{Progress, StateRequest};
+use super::state::{Inclusion, Progress, StateRequest};
 use super::{Gap, Overflow};
 use crate::channel::{Extension, Owner};
 use crate::codec::{Cbor, Decoder, printable};
@@ -56,11 +56,12 @@ pub struct TopicMessage<T> {
 /// A [`Stream`](futures_core::Stream) of a topic's messages and gaps. Created by
 /// [`ChannelBuilder::subscribe`] or [`Topic::subscribe`](super::Topic::subscribe).
 ///
-/// A message is consumed when the stream is polled again, or dropped. Until then it holds its flow
-/// control credit, and synchronous publishers wait for it. If a panic drops the stream, the message
-/// is reported as [`failed`](crate::SyncOutcome::failed); so are all unread ones whenever it is
-/// dropped. Use [`Subscription::defer`] if the work can be cancelled, or continues after the next
-/// poll, as in another task or with `for_each_concurrent`.
+/// A message is consumed when the stream is polled again, or by [`Subscription::ack`]. Until then it
+/// holds its flow control credit, and synchronous publishers wait for it. Dropping the stream
+/// reports it and all unread messages as [`failed`](crate::SyncOutcome::failed), so a task that
+/// panics, is aborted or returns early acknowledges nothing. Call `ack` before leaving a loop after a
+/// message that was handled. Use [`Subscription::defer`] if the work continues after the next poll,
+/// as in another task or with `for_each_concurrent`.
 ///
 /// The stream keeps the member in the group. It ends when the channel is closed and all messages
 /// have been read.
@@ -148,10 +149,13 @@ impl<T, C: Decoder<T>> Subscription<T, C> {
         let Some((source, _, payloads)) = self.reader.take_from_run(max) else { return };
         let before = items.len();
         items.extend(payloads.map(|payload| decode::<T, C>(source, payload)));
-        if items[before..].iter().any(|item| matches!(item, Item::Gap(_))) {
-            self.reader.fail_last();
-        }
         self.progress.advance(&self.reader);
+        if let Some(Item::Gap(gap)) =
+            items[before..].iter().find(|item| matches!(item, Item::Gap(_)))
+        {
+            self.reader.fail_last();
+            self.progress.note_gap(gap);
+        }
     }
 
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Item<T>>> {
@@ -163,15 +167,29 @@ impl<T, C: Decoder<T>> Subscription<T, C> {
 fn take<T, C: Decoder<T>>(reader: &mut Reader, progress: &mut Progress) -> Option<Item<T>> {
     loop {
         match reader.take()? {
-            Delivery::Message(_) if !progress.advance(reader) => reader.skip(Disposition::Handled),
             Delivery::Message(message) => {
+                match progress.advance(reader) {
+                    Inclusion::Later => {}
+                    Inclusion::Included => {
+                        reader.skip(Disposition::Handled);
+                        continue;
+                    }
+                    Inclusion::Missing { is_reported } => {
+                        reader.skip(Disposition::Failed);
+                        if is_reported {
+                            continue;
+                        }
+                        return Some(Item::Gap(Gap::MissingFromState { from: reader.sender() }));
+                    }
+                }
                 let payload = match message.into_payload() {
                     Payload::Bytes(payload) => payload,
                     _ => Bytes::new(),
                 };
                 let item = decode::<T, C>(reader.sender(), payload);
-                if let Item::Gap(_) = item {
+                if let Item::Gap(gap) = &item {
                     reader.skip(Disposition::Failed);
+                    progress.note_gap(gap);
                 }
                 return Some(item);
             }
@@ -180,6 +198,7 @@ fn take<T, C: Decoder<T>>(reader: &mut Reader, progress: &mut Progress) -> Optio
             }
             Delivery::Other(item) => {
                 if let Some(gap) = item.into_gap() {
+                    progress.note_gap(&gap);
                     return Some(Item::Gap(gap));
                 }
             }

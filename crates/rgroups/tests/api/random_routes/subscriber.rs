@@ -22,7 +22,7 @@ pub(super) enum Behaviour {
     Failing,
     /// Panics at some message, and subscribes again later.
     Panicking,
-    /// Drops the subscription after some message, and subscribes again later.
+    /// Drops the subscription during or after some message, and subscribes again later.
     Dropping,
 }
 
@@ -176,7 +176,10 @@ impl Subscriber {
                 }
                 Behaviour::Dropping if misbehaves => {
                     app.count("subscription dropped");
-                    worker.record_consumed(payload.0);
+                    if app.below(2) == 0 {
+                        worker.record_consumed(payload.0);
+                        self.subscription.ack();
+                    }
                     worker.record_end();
                     return;
                 }

@@ -2,10 +2,11 @@
 
 use super::member::{group, group_on};
 use super::outcome::Status;
-use super::route::{ALL, NAMED, Route};
+use super::route::{ALL, NAMED, Route, STREAMS};
 use super::{config, for_each};
 use crate::simulated::{begin, join, ms, secs, size, until};
 use rgroups::{Message, SyncEnd};
+use tokio::time::sleep;
 
 /// Requirements: S1-1
 #[test]
@@ -115,4 +116,40 @@ fn member_is_not_subscribed_if_it_discarded_everything_since_the_previous_flush(
         a.channel.send(Message::multicast("unread")).await.unwrap();
         assert_eq!(a.flush().await.of(b.address()), Status::NotSubscribed);
     });
+}
+
+/// Requirements: S1-1, S4-5
+#[test]
+fn flush_reports_a_reader_that_stops_in_the_middle_of_a_message() {
+    for_each(STREAMS, async |net, route| {
+        let [a, b] = group(&net, route).await;
+        b.behaviour().returns_at = Some(2);
+        a.send(0..3).await;
+        assert_eq!(a.flush().await.of(b.address()), Status::Failed);
+        assert_eq!(b.consumed(), [0, 1]);
+    });
+}
+
+/// The reader takes the last covered messages and a later one from its inbox together.
+#[test]
+fn flush_does_not_wait_for_later_messages() {
+    for has_second_sender in [false, true] {
+        for_each(ALL, async |net, route| {
+            let [a, b, c] = group(&net, route).await;
+            let later_sender = if has_second_sender { &c } else { &a };
+            later_sender.send(0..1).await;
+            b.expect_consumed(0..1).await;
+            b.stall();
+            for number in 1..3 {
+                a.send_sized(number, 10).await;
+                sleep(secs(1)).await;
+            }
+            let flushing = begin(a.flush()).await;
+            later_sender.send_sized(3, 10).await;
+            sleep(secs(1)).await;
+            b.allow(2);
+            flushing.await.assert_acknowledged_by(3);
+            assert_eq!(b.consumed(), [0, 1, 2]);
+        });
+    }
 }

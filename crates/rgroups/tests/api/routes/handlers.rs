@@ -4,7 +4,7 @@ use super::pair;
 use crate::simulated::{begin, ms, secs, simulate, start, until};
 use futures_util::future::join_all;
 use rgroups::rpc::{CallOptions, Method, RpcError, Wait};
-use rgroups::{ChannelBuilder, SendError};
+use rgroups::{ChannelBuilder, Flags, SendError};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -206,5 +206,25 @@ fn nested_calls_may_together_exceed_the_credit() {
         };
         let [_a, b] = pair(&net, serve).await;
         assert_eq!(b.call(b.address(), STEPS[0], &"x".repeat(55_000)).await, Ok(()));
+    });
+}
+
+#[test]
+fn unreliable_calls_that_wait_for_their_turn_stay_within_the_inbound_limit() {
+    const LIMIT: usize = 10_000;
+    simulate(async |net| {
+        let progress = Arc::new(Progress::default());
+        let serve = |builder: ChannelBuilder| {
+            progress.serve(builder.serve_in_order().inbound_limit(LIMIT), SLEEP)
+        };
+        let [a, b] = pair(&net, serve).await;
+        let options = CallOptions { flags: Flags::NO_RELIABILITY, ..one_way(secs(1)) };
+        for _ in 0..500 {
+            a.call_many(b.address(), SLEEP, &100, options.clone()).await.unwrap();
+            sleep(ms(10)).await;
+        }
+        let unconsumed = b.gauges().unconsumed_bytes;
+        assert!(unconsumed > 0 && unconsumed <= LIMIT as u64, "{unconsumed} bytes");
+        assert!(b.stats().dropped_over_inbound_limit > 400);
     });
 }

@@ -2,8 +2,8 @@
 
 use super::member::{Member, group};
 use super::outcome::Status;
-use super::route::{NAMED, Route, TOPIC, payload};
-use super::{CAPACITY, SIZE, config, for_each, pair, value};
+use super::route::{NAMED, Route, SYNCHRONOUS, TOPIC, payload};
+use super::{CAPACITY, CREDITS, SIZE, config, for_each, pair, value};
 use crate::simulated::{begin, join, ms, secs, simulate, size, until};
 use crate::warnings;
 use rgroups::rpc::Method;
@@ -175,4 +175,32 @@ fn joiners_do_not_enlarge_the_share_of_a_blocked_ordered_topic() {
         let outcome = a.topic::<String>("other").publish_and_wait(&"x".repeat(5_000)).await;
         assert!(outcome.unwrap().is_success());
     });
+}
+
+#[test]
+fn send_that_waits_for_acknowledgements_leaves_the_window_open() {
+    for_each(SYNCHRONOUS, async |net, route| {
+        let [a, b] = group(&net, route).await;
+        b.stall();
+        let _waiting = begin(a.send_and_wait(0)).await;
+        assert_eq!(a.channel.topic::<u8>("other").try_publish(&1), Ok(()));
+        assert!(a.channel.try_send(Message::multicast(payload(1, SIZE))).is_ok());
+    });
+}
+
+/// Receivers return credit only once the sender has little left, which a refused message never causes.
+#[test]
+fn large_messages_are_not_refused_in_an_idle_group() {
+    for percent in [30, 45, 55, 70] {
+        simulate(async |net| {
+            let [a, b] = pair(&net, |builder| builder).await;
+            let text = payload(0, CREDITS * percent / 100);
+            a.send(Message::unicast(b.address(), "first")).await.unwrap();
+            for _ in 0..10 {
+                assert_eq!(a.topic::<String>("t").try_publish(&text), Ok(()), "{percent} %");
+                assert!(a.try_send(Message::unicast(b.address(), text.clone())).is_ok());
+                sleep(secs(1)).await;
+            }
+        });
+    }
 }

@@ -113,6 +113,11 @@ impl Delivery {
 /// The body of a receive loop or an RPC handler. An error fails the message.
 pub(super) trait Handler: Clone + Send + Sync + 'static {
     fn handle(self, delivery: Delivery) -> impl Future<Output = Result<(), String>> + Send;
+
+    /// Returns whether a receive loop ends instead of handling this message.
+    fn returns_at(&self, _number: usize) -> bool {
+        false
+    }
 }
 
 /// Joins, and passes the messages of each route to `handler`, one at a time per route.
@@ -152,6 +157,9 @@ fn spawn_event_reader(channel: Channel, mut events: Events, handler: impl Handle
         while let Some(event) = events.next().await {
             let Event::Message(message) = event else { continue };
             let delivery = Delivery::from_message(&channel, Route::Raw, &message);
+            if handler.returns_at(delivery.number) {
+                return;
+            }
             if handler.clone().handle(delivery).await.is_err() {
                 events.fail();
             }
@@ -166,6 +174,9 @@ fn spawn_topic_reader(channel: Channel, name: &'static str, handler: impl Handle
             let Some(message) = item.into_message() else { continue };
             let delivery =
                 Delivery::new(&channel, Route::Topic(name), message.source, &message.value);
+            if handler.returns_at(delivery.number) {
+                return;
+            }
             if handler.clone().handle(delivery).await.is_err() {
                 subscription.fail();
             }
@@ -179,6 +190,9 @@ fn spawn_fork_reader(channel: Channel, name: &'static str, handler: impl Handler
         while let Some(item) = messages.next().await {
             let Ok(message) = item else { continue };
             let delivery = Delivery::from_message(&channel, Route::Fork(name), &message);
+            if handler.returns_at(delivery.number) {
+                return;
+            }
             if handler.clone().handle(delivery).await.is_err() {
                 messages.fail();
             }

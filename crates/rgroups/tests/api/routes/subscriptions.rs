@@ -7,19 +7,18 @@ use std::time::Instant;
 use tokio::time::{sleep, timeout};
 
 #[test]
-fn message_is_consumed_by_the_next_poll_an_ack_or_a_drop() {
+fn message_is_consumed_by_the_next_poll_or_an_ack() {
     simulate(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         let topic = a.topic::<u8>("t");
-        for action in ["poll", "ack", "drop"] {
+        for action in ["poll", "ack"] {
             let mut subscription = b.topic::<u8>("t").subscribe();
             let publishing = begin(topic.publish_and_wait(&1)).await;
             assert_eq!(value(subscription.try_next()), Ok(1));
             let publishing = begin(publishing).await;
             match action {
                 "poll" => assert!(subscription.try_next().is_none()),
-                "ack" => subscription.ack(),
-                _ => drop(subscription),
+                _ => subscription.ack(),
             }
             assert_eq!(publishing.await.unwrap().acknowledged, [b.address()], "{action}");
         }
@@ -230,6 +229,7 @@ fn dropping_50_000_subscriptions_takes_about_as_long_as_creating_them() {
         a.topic::<u8>("t").publish(&1).await.unwrap();
         for subscription in &mut subscriptions {
             assert_eq!(value(subscription.next().await), Ok(1));
+            subscription.ack();
         }
         let began = Instant::now();
         drop(subscriptions);

@@ -1,8 +1,8 @@
 //! A subscription that starts from another member's state.
 
-use super::{config, pair};
+use super::{config, pair, value};
 use crate::simulated::{join, ms, secs, simulate, size, start, until};
-use rgroups::topic::{Item, Subscription};
+use rgroups::topic::{Gap, Item, Overflow, Subscription};
 use rgroups::{Channel, Config};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -209,4 +209,55 @@ fn slow_provider_is_bypassed_and_a_local_one_is_asked() {
         provide_after(&b, ms(1)).await;
         assert_eq!(fetch(&b).await, Ok(Some(5)));
     });
+}
+
+/// The provider lacks messages that the requester has received, and has later ones.
+#[test]
+fn messages_that_can_no_longer_follow_the_state_are_a_gap_and_fail() {
+    for provider_overflows in [false, true] {
+        simulate(async |net| {
+            let [a, b] = pair(&net, |builder| builder).await;
+            let topic = a.topic::<u8>("t");
+            let mut requester = b.topic::<u8>("t").subscribe();
+            if !provider_overflows {
+                for number in 0..10 {
+                    topic.publish(&number).await.unwrap();
+                }
+                sleep(secs(1)).await;
+            }
+            let mut provider = topic.subscribe().with_overflow(Overflow::DropOldest(2));
+            assert_eq!(provider.fetch_state::<Vec<u8>>(secs(5)).await, Ok(None));
+            let mut state = Vec::new();
+            if provider_overflows {
+                topic.publish(&0).await.unwrap();
+                state.push(value(provider.next().await).unwrap());
+                for number in 1..10 {
+                    topic.publish(&number).await.unwrap();
+                }
+            }
+            topic.publish(&10).await.unwrap();
+            sleep(secs(1)).await;
+            tokio::spawn(async move {
+                while let Some(item) = provider.next().await {
+                    match item {
+                        Item::Message(message) => state.push(message.value),
+                        Item::StateRequest(request) => request.respond(&state),
+                        Item::Gap(_) => {}
+                    }
+                }
+            });
+
+            let state = requester.fetch_state::<Vec<u8>>(secs(5)).await.unwrap().unwrap();
+            assert!(state.contains(&10) && !state.contains(&5), "{state:?}");
+            topic.publish(&11).await.unwrap();
+            let gap = Gap::MissingFromState { from: a.address() };
+            assert_eq!(value(requester.next().await), Err(gap));
+            // A loop that fetches again after each gap makes progress.
+            requester.fetch_state::<Vec<u8>>(secs(5)).await.unwrap().unwrap();
+            topic.publish(&12).await.unwrap();
+            assert_eq!(value(requester.next().await), Ok(12));
+            requester.ack();
+            assert!(a.flush(Some(secs(5))).await.unwrap().failed.contains(&b.address()));
+        });
+    }
 }
