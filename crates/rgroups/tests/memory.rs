@@ -65,10 +65,10 @@ fn between_rpc_responses(kind: Kind) {
     let run = async |sends_small: bool| {
         for _ in 0..800 {
             if sends_small {
-                server.send(Message::unicast(caller.address(), "x")).await.unwrap();
+                server.send(Message::unicast(caller.address(), "x")).await.expect("sent");
             }
             let options = CallOptions { timeout: TIMEOUT, ..Default::default() };
-            caller.call_bytes(server.address(), "large", "", options).await.unwrap();
+            caller.call_bytes(server.address(), "large", "", options).await.expect("answered");
         }
     };
     block_on(run(false));
@@ -84,7 +84,7 @@ fn between_topic_messages() {
         let config = config(kind)
             .set("MFC", "max_credits", "600k")
             .and_then(|config| config.set("STABLE", "max_bytes", "200k"))
-            .unwrap();
+            .expect("valid");
         let members = cluster(&config, 2);
         let sender = &members[0].ch;
         let _unread = members[1].ch.topic::<u8>("quiet").subscribe();
@@ -92,15 +92,15 @@ fn between_topic_messages() {
         block_on(interleave(sender, async || {}));
         let before = LIVE_BYTES.load(Relaxed);
         block_on(interleave(sender, async || {
-            sender.topic::<u8>("quiet").publish(&1).await.unwrap();
-            sender.send(Message::multicast("x")).await.unwrap();
+            sender.topic::<u8>("quiet").publish(&1).await.expect("published");
+            sender.send(Message::multicast("x")).await.expect("sent");
         }));
         let growth = LIVE_BYTES.load(Relaxed).saturating_sub(before);
         assert!(members[1].ch.gauges().events_queued >= 1_600);
         assert!(growth < 4_000_000, "{kind:?}: {growth} bytes");
         for member in members {
             drop(member.events);
-            block_on(member.ch.close()).unwrap();
+            block_on(member.ch.close()).expect("closed");
         }
     }
 }
