@@ -168,7 +168,7 @@ pub enum Extension {
     Follows(LastOrdered),
     /// On a raw message whose payload starts like a [route frame](crate::route): it is not one.
     Unframed,
-    /// On a view: these members were removed at their own request.
+    /// On a view: this view or an earlier one removed these members at their own request.
     LeftVoluntarily(Vec<Uuid>),
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]

@@ -5,7 +5,6 @@
 //!
 //! [pending]: crate::protocols::gms::pending
 
-use super::Departing;
 use super::Gms;
 use crate::types::capabilities;
 use crate::types::message::is_receipt_request;
@@ -77,11 +76,7 @@ impl Gms {
             }
             cx.deliver_up(earlier);
             if let Some(Extension::LeftVoluntarily(members)) = m.headers.extension_of(ProtId::GMS) {
-                for &member in members {
-                    if member != cx.local() && self.is_member(member) {
-                        Departing { member, by: member, eviction_reason: None }.notify(cx);
-                    }
-                }
+                self.receive_voluntary_leavers(members, cx);
             }
             self.receive(src, &h, &m, cx);
             if self.view.as_deref().map(|v| v.id) != before {

@@ -196,7 +196,9 @@ impl Gms {
         for m in &next.leavers {
             self.send_leave_response(*m, cx);
         }
-        let volunteers: Vec<Uuid> = self.requests.volunteers.iter().copied().collect();
+        if !self.requests.volunteers.is_empty() {
+            self.voluntary_leavers = self.requests.volunteers.iter().copied().collect();
+        }
         let is_pending = self.needs_tail_repair(&view, cx);
         if !is_pending {
             cx.raise(Dir::Down, MembershipEvent::PendingView(Arc::clone(&view)));
@@ -211,11 +213,7 @@ impl Gms {
         if view.members.len() > 1 {
             let use_delta = self.config.use_delta_views && self.full_view_sent;
             let mut announcement = payload::view_multicast(&view, use_delta.then_some(base));
-            if !volunteers.is_empty() && capabilities::is_rgroups(local) {
-                announcement
-                    .headers
-                    .put_extension(crate::wire::Extension::LeftVoluntarily(volunteers));
-            }
+            self.list_voluntary_leavers(&mut announcement, local);
             cx.send_down(mark_unreliable(announcement, self.announces_unreliably(&view)));
             self.full_view_sent = true;
         }

@@ -41,6 +41,7 @@ impl Gms {
         let merge = self.last_merge.as_ref();
         let digest = merge.filter(|m| m.view.id == view.id).map(|m| &m.digest);
         let mut last = payload::view_unicast(to, view, digest);
+        self.list_voluntary_leavers(&mut last, cx.local());
         let missed = merge.filter(|m| {
             let number = m.view.id.id;
             number < view.id.id && theirs.is_none_or(|n| n < number) && m.view.contains(to)

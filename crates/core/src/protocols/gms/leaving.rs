@@ -9,7 +9,7 @@
 //! can respond (decision 057). After [`AppEvent::Disconnected`](crate::AppEvent::Disconnected) the
 //! driver stops the stack.
 
-use super::{Gms, LEAVE, Role, payload};
+use super::{Departing, Gms, LEAVE, Role, payload};
 use crate::types::capabilities;
 use crate::wire::{self, Extension};
 use crate::{AppEvent, Cx, DropReason, Message, Time, Uuid};
@@ -161,6 +161,27 @@ impl Gms {
         for m in self.requests.leavers().collect::<Vec<_>>() {
             self.send_leave_response(m, cx);
         }
+    }
+
+    /// Lists the latest voluntary leavers in `view`, a message with a view. Every copy needs the
+    /// list: a member that gets the view without it reports those leavers as failed.
+    pub(super) fn list_voluntary_leavers(&self, view: &mut Message, local: Uuid) {
+        if !self.voluntary_leavers.is_empty() && capabilities::is_rgroups(local) {
+            view.headers.put_extension(Extension::LeftVoluntarily(self.voluntary_leavers.clone()));
+        }
+    }
+
+    /// Handles the list of voluntary leavers that accompanies a view.
+    pub(super) fn receive_voluntary_leavers(&mut self, listed: &[Uuid], cx: &mut Cx<'_>) {
+        let mut leavers = listed.to_vec();
+        leavers.retain(|&member| member != cx.local() && self.is_member(member));
+        if leavers.is_empty() {
+            return;
+        }
+        for &member in &leavers {
+            Departing { member, by: member, eviction_reason: None }.notify(cx);
+        }
+        self.voluntary_leavers = leavers;
     }
 
     /// Confirms the leave of `leaver`.

@@ -184,6 +184,8 @@ pub struct Gms {
     /// Joins, leaves and suspicions queued for the next view.
     requests: Requests,
     leave_responses: LeaveResponses,
+    /// The members that left at their own request in the last view change that had any.
+    voluntary_leavers: Vec<Uuid>,
     /// The evictions that this member has requested.
     evictions: Vec<Eviction>,
     /// The last accepted merged view, kept for members that missed it.
@@ -284,6 +286,7 @@ impl Gms {
             excluded: BTreeSet::new(),
             excluded_by_merge: BTreeSet::new(),
             late_joins: BTreeMap::new(),
+            voluntary_leavers: Vec::new(),
             joiner_digests: BTreeMap::new(),
             admissions: Admissions::default(),
             view_start_digest: None,

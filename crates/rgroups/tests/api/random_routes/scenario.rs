@@ -205,6 +205,9 @@ impl Run {
             Step::Leave => {
                 self.departures += 1;
                 app.set_status(Status::Leaving);
+                // A few lost packets are not a fault: they must not make the leave look like one.
+                self.net.set_loss(0.2);
+                duration = duration.clamp(ms(300), ms(500));
                 self.spawn(&app, "shutdown", leave(app.clone()));
             }
             Step::Loss => self.net.set_loss(0.15),

@@ -69,6 +69,20 @@ fn crash_is_a_gap_but_a_join_or_a_graceful_leave_is_not() {
 }
 
 #[test]
+fn graceful_leave_is_no_gap_for_a_member_that_misses_its_announcement() {
+    simulate(async |net| {
+        let (hosts, [_a, b, c]) = start(&net, |builder| builder).await;
+        let mut subscription = b.topic::<u8>("t").subscribe();
+        net.block(&hosts[0], &hosts[1]);
+        c.close().await.unwrap();
+        sleep(ms(100)).await;
+        net.heal();
+        until(|| size(&b) == 2).await;
+        assert_eq!(subscription.try_next().map(|item| value(Some(item))), None);
+    });
+}
+
+#[test]
 fn decode_error_fails_a_synchronous_publish_and_a_flush() {
     simulate(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
