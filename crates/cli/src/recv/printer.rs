@@ -108,6 +108,7 @@ impl Printer {
             Gap::MemberLost { member } => caused_by("member_lost", *member),
             Gap::Overflow { count } => json!({"reason": "overflow", "count": count}),
             Gap::Dropped { from } => caused_by("dropped", *from),
+            Gap::MissingFromState { from } => caused_by("missing_from_state", *from),
             Gap::Decode { from, .. } => caused_by("decode", *from),
             _ => json!({"reason": "other"}),
         };

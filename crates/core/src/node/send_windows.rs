@@ -6,7 +6,7 @@
 //! the sender could not be notified, so a window admits only messages that the stack has no reason
 //! to refuse.
 //!
-//! A message that does not fit is submitted as an operation and waits for its result. Later
+//! A one-way message that does not fit is submitted as an operation and waits for its result. Later
 //! messages of its queue wait behind it, which preserves the order of submission.
 
 use super::Node;
@@ -47,7 +47,7 @@ struct Window {
     available: u64,
     /// Bytes that were accepted but not yet submitted to the stack.
     queued: u64,
-    /// Sends that wait for their result. While there are any, nothing is admitted.
+    /// One-way sends that wait for their result. While there are any, nothing is admitted.
     waiting: u32,
     /// The upper bound of `available`.
     max: u64,
@@ -129,7 +129,7 @@ impl SendWindows {
         Ok(())
     }
 
-    /// Records a message that is accepted although it does not fit the window.
+    /// Records a message that is accepted whether or not it fits, and leaves the window open.
     pub fn exceed(&mut self, queue: QueueId, cost: u64) {
         if let QueueId::Unicast(to) = queue {
             self.unicast.entry(to).or_default();
@@ -140,7 +140,7 @@ impl SendWindows {
         }
     }
 
-    /// Records a send that waits for its result, and closes its queue until it has completed.
+    /// Records a one-way send that waits for its result, and closes its queue until it has completed.
     pub fn enqueue_waiting(&mut self, queue: QueueId, cost: u64) {
         if let QueueId::Unicast(to) = queue {
             self.unicast.entry(to).or_default();

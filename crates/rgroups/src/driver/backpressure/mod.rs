@@ -96,21 +96,31 @@ impl Backpressure {
             || self.graph.0.contains_key(&self.shared.local.0)
     }
 
-    /// Returns the time by which [`Backpressure::check`] must run.
+    /// Returns the time from which a turn runs the periodic check.
+    #[inline]
+    fn next_check(&self) -> Time {
+        let quiet_for = self.last_check.since(self.last_change);
+        self.last_check + (quiet_for / 2).clamp(CHECK_INTERVAL, MAX_CHECK_INTERVAL)
+    }
+
+    /// Returns the time at which the driver must wake for [`Backpressure::check`].
+    ///
+    /// While operations start and end, their own turns run the check. An earlier deadline would wake
+    /// the thread of a lent member again and again, which delays those operations.
     #[inline]
     pub(super) fn deadline(&self, pending: &Pending) -> Option<Time> {
         if !self.is_active(pending) {
             return None;
         }
-        let quiet_for = self.last_check.since(self.last_change);
-        let next = self.last_check + (quiet_for / 2).clamp(CHECK_INTERVAL, MAX_CHECK_INTERVAL);
+        let next = self.next_check().max(self.last_change + CHECK_INTERVAL);
         Some(self.next_gate_event.map_or(next, |at| at.min(next)))
     }
 
     /// Returns whether [`Backpressure::check`] must run in this turn.
     #[inline]
     pub(super) fn is_due(&self, now: Time, pending: &Pending) -> bool {
-        self.deadline(pending).is_some_and(|at| at <= now)
+        let is_gate_due = self.next_gate_event.is_some_and(|at| at <= now);
+        self.is_active(pending) && (is_gate_due || self.next_check() <= now)
     }
 
     /// Builds the probe of a route window. As an operation that nobody awaits, it follows the messages

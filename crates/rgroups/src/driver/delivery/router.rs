@@ -8,6 +8,7 @@ use crate::log::log;
 use crate::types::gap::Gap;
 use crate::types::stats::Stats;
 use bytes::{Bytes, BytesMut};
+use rgroups_core::node::send_cost;
 use rgroups_core::types::capabilities::is_rgroups;
 use rgroups_core::types::route::{frame_of, named_route};
 use rgroups_core::wire::route::{Route, RouteControl, RouteFrame, RouteKind, same_route_len};
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-/// A batch with fewer payload bytes is copied out of its receive buffer. A larger one fills at
+/// A batch that costs less credit is copied out of its receive buffer. A larger one pays for at
 /// least an eighth of the buffer that it keeps alive.
 pub(crate) const COPY_BELOW: u64 = 32 * 1024;
 
@@ -87,7 +88,7 @@ impl Router {
         stats.payload_received += bytes;
         // Other traffic, such as RPC responses, may fill the rest of the buffer.
         let may_wait = !is_own && self.shared.routes.events.unconsumed() > 0;
-        if bytes < COPY_BELOW && (self.has_named_routes || may_wait) {
+        if is_small(&batch, bytes) && (self.has_named_routes || may_wait) {
             copy_out(&mut batch, bytes);
         }
         self.events.push(Item::Messages(batch, None));
@@ -168,7 +169,7 @@ impl Router {
         let bytes = batch.payload_bytes();
         stats.msgs_received += batch.len() as u64;
         stats.payload_received += bytes;
-        if bytes < COPY_BELOW {
+        if is_small(&batch, bytes) {
             copy_out(&mut batch, bytes);
         }
         if let (1, Some(only)) = (readers.len(), readers.values().next()) {
@@ -221,6 +222,11 @@ impl Router {
 
 fn is_echoed(from: Uuid, message: &Message) -> bool {
     frame_of(from, message).is_none_or(|frame| frame.echo)
+}
+
+/// Returns whether a batch with `bytes` bytes of payload may cost less than [`COPY_BELOW`].
+fn is_small(batch: &MessageBatch, bytes: u64) -> bool {
+    bytes.max(batch.len() as u64 * send_cost(0)) < COPY_BELOW
 }
 
 /// Moves the payloads, which have `bytes` bytes in total, to a buffer of their own.
