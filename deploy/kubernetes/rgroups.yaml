@@ -1,4 +1,5 @@
-# Three voters of the cluster `shop`. Create the Secret first (docs/guide/operations.md#kubernetes).
+# Three voters of the cluster `shop`, each with a volume. Further pods are standbys.
+# Create the Secret first (docs/guide/operations.md#kubernetes).
 apiVersion: v1
 kind: Service
 metadata:
@@ -40,14 +41,14 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 40
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
-      # The state is in memory, so it is lost if two voters fail together.
+      # The store is unavailable while two of three voters are down.
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -60,7 +61,17 @@ spec:
       containers:
         - name: node
           image: rgroups:0.1.0
-          args: [node, shop, --name, $(POD_NAME), --json]
+          args:
+            - node
+            - shop
+            - --name=$(POD_NAME)
+            - --voters=3
+            - --data-dir=/var/lib/rgroups/store
+            # Other pods cannot found a second store.
+            - --founder=rgroups-0,rgroups-1,rgroups-2
+            # Raise the memory limit and the size of the volume with the quota.
+            - --quota=100000000
+            - --json
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -69,7 +80,6 @@ spec:
             - name: RGROUPS_BIND_ADDR
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - {name: RGROUPS_DISCOVERY, value: "dns://rgroups.$(POD_NAMESPACE).svc.cluster.local"}
-            - {name: RGROUPS_QUORUM, value: "2"}
             - {name: RGROUPS_KEY_FILE, value: /run/secrets/rgroups/cluster.key}
             - {name: RGROUPS_HTTP, value: "0.0.0.0:7880"}
             - {name: RGROUPS_LOG_FORMAT, value: json}
@@ -98,11 +108,19 @@ spec:
           volumeMounts:
             # Without subPath, so that a rotated key reaches the running pod.
             - {name: key, mountPath: /run/secrets/rgroups, readOnly: true}
+            - {name: data, mountPath: /var/lib/rgroups}
       volumes:
         - name: key
           secret:
             secretName: rgroups-key
             defaultMode: 288 # 0440
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 2Gi}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

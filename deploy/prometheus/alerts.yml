@@ -22,13 +22,31 @@ groups:
           description: That member reads too slowly or not at all. Fix it, or remove it with `rgroups evict`.
 
       - alert: RgroupsQuorumLost
-        expr: rgroups_quorum_available == 0
+        expr: rgroups_store_available == 0
         for: 30s
         labels:
           severity: critical
         annotations:
           summary: Locks, counters, elections and maps of cluster {{ $labels.group }} are unavailable at {{ $labels.instance }}
-          description: Reconnect or start the missing voters. Do not restart the running ones, which hold the state.
+          description: Reconnect or start the voters that `rgroups store status` reports as missing. Do not restart running voters that have no data directory.
+
+      - alert: RgroupsVotersMissing
+        expr: rgroups_store_reachable_voters < rgroups_store_target_voters and rgroups_store_is_leader == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The store of cluster {{ $labels.group }} has fewer reachable voters than configured
+          description: It tolerates fewer failures. Restart the missing voters, or start another replica.
+
+      - alert: RgroupsStoreAlmostFull
+        expr: rgroups_store_bytes > 0.8 * rgroups_store_quota_bytes and rgroups_store_is_leader == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The store of cluster {{ $labels.group }} uses more than 80 % of its quota
+          description: Writes that exceed the quota fail. Remove entries, or raise the quota of every replica.
 
       - alert: RgroupsMemberStopped
         expr: rgroups_live == 0

@@ -27,7 +27,6 @@ pub(crate) async fn run(a: &CounterArgs, json: bool) -> Result<u8, Failure> {
         .await;
     }
     host_cluster::run(&a.shared, async |ch| {
-        host_cluster::note_if_volatile(ch, "counter");
         let counter = ch.counter(&a.counter).initially(a.initial).timeout(a.within);
         execute(&a.counter, &Counter::Native(counter), operation, json).await
     })
@@ -41,13 +40,13 @@ async fn join_jgroups(a: &CounterArgs) -> Result<(Channel, Counter), Failure> {
     if !config.protocols().contains(&"COUNTER") {
         config = config.on_top("COUNTER").map_err(|e| Failure::config_error(&e))?;
     }
-    let joining = host_cluster::jgroups_builder(&a.shared, config)?.join(cluster);
+    let joining = join::builder_with(options, config)?.administrative().join(cluster);
     let ch = join::within_timeout(cluster, options, joining).await?;
     let counter = jgroups::Counter::new(&ch, &a.counter).initially(a.initial).timeout(a.within);
     Ok((ch, Counter::JGroups(counter)))
 }
 
-/// A counter that the group's voters store, or one that Java members can share.
+/// A counter in the store, or one that Java members can share.
 enum Counter {
     Native(rgroups::Counter),
     #[cfg(feature = "jgroups-objects")]

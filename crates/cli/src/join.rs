@@ -220,7 +220,7 @@ pub(crate) fn connect_failure(cluster: &str, e: &ConnectError) -> Failure {
         // This error's message already says that the join failed.
         ConnectError::Join { .. }
         | ConnectError::StackMismatch { .. }
-        | ConnectError::VoterRefused { .. } => e.to_string(),
+        | ConnectError::Store { .. } => e.to_string(),
         _ => format!("could not join {cluster:?}: {e}"),
     };
     let mut f = Failure::join(message).coded(e.code());

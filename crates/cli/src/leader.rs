@@ -14,7 +14,7 @@ const NO_LEADER: u8 = 5;
 pub(crate) async fn run(a: &LeaderArgs, json: bool) -> Result<u8, Failure> {
     observe::run(&a.cluster, &a.observe, json, async |observer, timeout| {
         let groups = observer.leaders(&a.election, timeout).await?;
-        // Several groups have a leader only if the partition policy allows split brain.
+        // Several groups report a leader if they reach the same voters, or have different stores.
         let led = groups.iter().filter(|(_, leader)| leader.is_some());
         let lines: Vec<Line> = led.map(|group| line(&a.election, group)).collect();
         Ok(match lines.is_empty() {

@@ -37,7 +37,6 @@ mod node;
 mod observe;
 pub mod output;
 mod probe;
-mod quorum;
 mod recv;
 mod request;
 mod send;
@@ -45,6 +44,7 @@ mod serve;
 pub mod signals;
 mod state;
 mod status;
+mod store;
 mod totals;
 mod up;
 mod values;
@@ -104,7 +104,7 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
         Command::Request(a) => block_on(request::run(a, json)),
         Command::Serve(a) => block_on(serve::run(a, json)),
         Command::Node(a) => block_on(node::run(a, json)),
-        Command::Quorum(a) => block_on(quorum::run(a, json)),
+        Command::Store(a) => block_on(store::run(a, json)),
         Command::Map(a) => block_on(map::run(a, json)),
         Command::Counter(a) => block_on(counter::run(a, json)),
         Command::Lock(a) => block_on(lock::run(a, json)),
@@ -163,7 +163,7 @@ fn default_log(command: &Command) -> &'static str {
         | Command::Serve(_)
         | Command::Node(_)
         | Command::Evict(_)
-        | Command::Quorum(_)
+        | Command::Store(_)
         | Command::Map(_)
         | Command::Counter(_)
         | Command::Lock(_)

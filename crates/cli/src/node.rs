@@ -1,25 +1,14 @@
-//! `node`: runs a long-lived voter.
+//! `node`: runs a long-lived replica of the store.
 
-use crate::args::{NodeArgs, Quorum};
+use crate::args::NodeArgs;
 use crate::failure::Failure;
-use crate::{host_cluster, join, output, quorum, web};
-use rgroups::Availability;
-use rgroups::{Channel, Partitions};
+use crate::{host_cluster, join, output, store, web};
+use rgroups::{Channel, ChannelBuilder};
 use serde_json::json;
 use std::sync::{Arc, OnceLock};
 
 /// Runs the command.
 pub(crate) async fn run(a: &NodeArgs, json: bool) -> Result<u8, Failure> {
-    let policy = match a.quorum {
-        Some(Quorum::Voters(quorum)) => Partitions::Quorum(quorum),
-        Some(Quorum::None) => Partitions::AllowSplitBrain,
-        None => {
-            let message = "a node needs a partition policy: pass `--quorum N` to require N voters \
-                           for every update, or `--quorum none` to accept split brain";
-            let hint = "N is a majority of the nodes: 1 of 1, 2 of 3, 3 of 5";
-            return Err(Failure::usage(message).coded("RG0920").hint(hint));
-        }
-    };
     let config = join::config(a.join.transport, &a.join.hosts, &a.join.stack)?;
     let builder = join::builder_with(&a.join, config.clone())?.administrative();
     let monitor = Arc::<OnceLock<_>>::default();
@@ -33,7 +22,7 @@ pub(crate) async fn run(a: &NodeArgs, json: bool) -> Result<u8, Failure> {
             false => output::line(&format!("** cluster page: http://{address}/")),
         }
     }
-    let joining = a.lease.apply(builder).partitions(policy).join(&a.cluster);
+    let joining = replica(a, builder).join(&a.cluster);
     let joining = async { Ok((join::within_timeout(&a.cluster, &a.join, joining).await?, ())) };
     host_cluster::session(joining, async |ch, ()| {
         if a.http.http.is_some() {
@@ -44,24 +33,53 @@ pub(crate) async fn run(a: &NodeArgs, json: bool) -> Result<u8, Failure> {
     .await
 }
 
-/// Prints every view and every state of the voters, and the ready line. That line is withheld
-/// during a recovery, in which stopping another voter would destroy the last copy of the state.
+/// Applies the options of the store.
+fn replica(a: &NodeArgs, builder: ChannelBuilder) -> ChannelBuilder {
+    let mut builder = a.lease.apply(builder).voters(a.voters);
+    if let Some(dir) = &a.data_dir {
+        builder = builder.data_dir(dir);
+    }
+    if let Some(count) = a.founders {
+        builder = builder.founders(count);
+    }
+    if !a.founder.is_empty() {
+        builder = builder.named_founders(&a.founder);
+    }
+    if let Some(zone) = &a.zone {
+        builder = builder.zone(zone);
+    }
+    if let Some(bytes) = a.quota {
+        builder = builder.store_quota(bytes);
+    }
+    if let Some(delay) = a.recover_after {
+        builder = builder.recover_after(delay);
+    }
+    builder
+}
+
+/// Prints the ready line, then every view and every status of the store.
 async fn report(ch: &Channel, json: bool) -> Result<u8, Failure> {
-    let (mut views, mut statuses) = (ch.views(), ch.quorum_statuses()?);
-    let mut is_ready = false;
+    let (mut views, mut statuses) = (ch.views(), ch.store_statuses()?);
+    // The join has waited for the copy of the state, unless the store is unavailable.
+    print_ready(ch, json);
+    let mut printed = serde_json::Value::Null;
     loop {
-        let is_settled = |status: rgroups::QuorumStatus| {
-            matches!(status.availability, Availability::Available | Availability::NoQuorum)
-        };
-        if !is_ready && ch.quorum_status().is_some_and(is_settled) {
-            is_ready = true;
-            print_ready(ch, json);
-        }
         tokio::select! {
             biased;
             Some(view) = views.next() => output::print_view(ch, &view, json).await,
             Some(status) = statuses.next() => if ch.is_open() {
-                quorum::print(ch, &status, "** ", json).await;
+                output::await_names(ch, &ch.view()).await;
+                let fields = store::status_json(ch, &status);
+                if fields == printed {
+                    continue;
+                }
+                printed = fields.clone();
+                if json {
+                    output::object("store", fields);
+                } else {
+                    let (role, text) = (store::role(ch, &status), status.to_string());
+                    output::line(&format!("** {role}: {}", output::printable(&text)));
+                }
             },
             else => break,
         }
@@ -77,6 +95,6 @@ fn print_ready(ch: &Channel, json: bool) {
         output::object("ready", json!({"name": ch.name(), "cluster": ch.cluster()}));
     } else {
         let name = output::escaped(ch.name());
-        output::line(&format!("** ready: {name} is a voter in cluster {:?}", ch.cluster()));
+        output::line(&format!("** ready: {name} is a replica in cluster {:?}", ch.cluster()));
     }
 }

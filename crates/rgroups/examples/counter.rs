@@ -2,7 +2,7 @@
 //!
 //! `cargo run -p rgroups --example counter`
 
-use rgroups::{Channel, Config, CoordinationError, Partitions};
+use rgroups::{Channel, Config, CoordinationError};
 use std::collections::BTreeSet;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -21,7 +21,7 @@ async fn draw(channel: Channel) -> Result<Vec<i64>, CoordinationError> {
 #[tokio::main]
 pub(crate) async fn main() -> Result<(), Failure> {
     // An update succeeds once two of the three members have stored it.
-    let builder = Channel::builder(Config::in_process()).partitions(Partitions::Quorum(2));
+    let builder = Channel::builder(Config::in_process()).voters(3);
     let mut members = Vec::new();
     for name in ["A", "B", "C"] {
         members.push(builder.clone().name(name).join("tickets").await?);

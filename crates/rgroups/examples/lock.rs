@@ -2,7 +2,7 @@
 //!
 //! `cargo run -p rgroups --example lock`
 
-use rgroups::{Channel, Config, Partitions};
+use rgroups::{Channel, Config};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
@@ -46,10 +46,8 @@ async fn work(channel: Channel, store: Arc<Store>) -> Result<(), Failure> {
 
 #[tokio::main]
 pub(crate) async fn main() -> Result<(), Failure> {
-    // A new group waits for one lease before it grants its first lock.
-    let builder = Channel::builder(Config::in_process())
-        .partitions(Partitions::Quorum(2))
-        .lease(Duration::from_secs(2));
+    // A new store waits for one lease before it grants its first lock.
+    let builder = Channel::builder(Config::in_process()).voters(3).lease(Duration::from_secs(2));
     let mut members = Vec::new();
     for name in ["A", "B", "C"] {
         members.push(builder.clone().name(name).join("depot").await?);

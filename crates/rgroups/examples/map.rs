@@ -1,17 +1,18 @@
-//! A replicated map with two members. The joining member fetches the existing entries, each race
-//! for a key has one winner, and both members see every change.
+//! A replicated map with two members. The joining member keeps a local copy of the entries, each
+//! race for a key has one winner, and the copy receives every change.
 //!
 //! `cargo run -p rgroups --example map`
 
-use rgroups::{Channel, Config, Map, MapEvent, Partitions};
+use rgroups::{Channel, Config, Map, MapEvent};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 type Seats = Map<u32, String>;
 
 async fn join(name: &str) -> Result<(Channel, Seats), Failure> {
     let builder = Channel::builder(Config::in_process()).name(name);
-    let channel = builder.partitions(Partitions::AllowSplitBrain).join("flight").await?;
-    let seats = channel.map("seats").await?;
+    // A single voter suits development. The second member is a standby.
+    let channel = builder.voters(1).join("flight").await?;
+    let seats = channel.map("seats");
     Ok((channel, seats))
 }
 
@@ -30,9 +31,10 @@ pub(crate) async fn main() -> Result<(), Failure> {
     let (channel_a, a) = join("A").await?;
     a.put(1, "the first".into()).await?;
     let (channel_b, b) = join("B").await?;
-    assert_eq!(b.get_local(&1)?.as_deref(), Some("the first"));
+    let copy = b.replica().await?;
+    assert_eq!(copy.get(&1)?.as_deref(), Some("the first"));
 
-    let mut changes = b.changes();
+    let mut changes = copy.changes();
     let passengers: Vec<_> = ["Ada", "Ben", "Cleo", "Dan"]
         .into_iter()
         .enumerate()
@@ -53,7 +55,7 @@ pub(crate) async fn main() -> Result<(), Failure> {
             println!("seat {key}: {value}");
         }
     }
-    assert_eq!(a.entries()?, b.entries()?);
+    assert_eq!(a.replica().await?.entries()?, copy.entries()?);
     channel_b.close().await?;
     channel_a.close().await?;
     Ok(())

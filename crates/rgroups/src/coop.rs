@@ -66,6 +66,7 @@ pub(crate) async fn charge_error<T, E>(result: Result<T, E>) -> Result<T, E> {
 
 /// Calls `poll`, whose budget ends after `limit`. The budget alone allows 128 operations, which can
 /// outlast a lease.
+#[cfg_attr(not(feature = "store"), expect(dead_code))]
 pub(crate) fn yield_within<T>(limit: Duration, poll: impl FnOnce() -> T) -> T {
     struct Restore(Option<Instant>);
 

@@ -8,20 +8,17 @@
 //!
 //! ```
 //! use rgroups::topic::Item;
-//! use rgroups::{Channel, Config, Partitions};
+//! use rgroups::{Channel, Config};
 //! use std::time::Duration;
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let channel = Channel::builder(Config::in_process())
-//!         .partitions(Partitions::Quorum(1))
-//!         .join("shop")
-//!         .await?;
+//!     let channel = Channel::builder(Config::in_process()).voters(1).join("shop").await?;
 //!
 //!     let changed = channel.topic::<String>("changed");
 //!     let mut changes = changed.subscribe();
 //!
-//!     let prices = channel.map::<String, u64>("prices").await?;
+//!     let prices = channel.map::<String, u64>("prices");
 //!     prices.put("tea".into(), 3).await?;
 //!     changed.publish(&"tea".into()).await?;
 //!
@@ -33,7 +30,7 @@
 //! ```
 //!
 //! For three processes on a network, use [`Config::udp`] or [`ChannelBuilder::seeds`], and
-//! `Partitions::Quorum(2)`. The guide starts at
+//! `voters(3)`. The guide starts at
 //! [building a service](https://github.com/rgroups/rgroups/blob/main/docs/guide/building-a-service.md).
 //!
 //! # Overview
@@ -53,8 +50,8 @@
 //!
 //! # Key concepts
 //!
-//! - Coordination needs a [partition policy](Partitions): a quorum of voters, or split brain
-//!   accepted. The voters keep the state in memory only, and report when it may have been lost.
+//! - Coordination needs [voters](ChannelBuilder::voters), which replicate its state with Raft, in
+//!   memory or in [data directories](ChannelBuilder::data_dir). Messages need none.
 //! - Every surviving member receives a sender's messages once and in order. Messages are not
 //!   replayed after a partition; a subscription reports a [`Gap`](topic::Gap) instead.
 //! - [`Channel::send`] and [`Topic::publish`](topic::Topic::publish) resolve when flow control has
@@ -106,12 +103,13 @@ pub use net::bind::{
 };
 pub use rgroups_core::Endpoint;
 pub use rgroups_core::plan::Tier;
-pub use rgroups_core::services::store::{Availability, Partitions};
 pub use rgroups_core::types::metadata::MetadataError;
+#[cfg(feature = "store")]
 pub use services::coordination::{
     Campaign, CoordinationError, CoordinationErrorKind, Counter, Election, JobFailure, Leader,
-    Leaders, Lock, LockGuard, LockHolder, LockLoss, LockStatus, Map, MapChanges, MapEvent,
-    QuorumStatus, QuorumStatuses, Semaphore, Versioned,
+    Leaders, Listing, Lock, LockGuard, LockHolder, LockLoss, LockStatus, Map, MapChanges, MapEvent,
+    MapReplica, Semaphore, StoreCopy, StoreId, StoreRole, StoreStatus, StoreStatuses, Versioned,
+    Voter,
 };
 #[cfg(feature = "jgroups-objects")]
 pub use services::jgroups;
@@ -127,7 +125,7 @@ pub use types::error::{
 pub use types::eviction::{EvictError, Evicted, Eviction};
 pub use types::headers::Headers;
 pub use types::member_report::{
-    Directions, MemberReport, NotReady, PeerReport, QuorumReport, Removal, ViewChange,
+    Availability, Directions, MemberReport, NotReady, PeerReport, Removal, StoreReport, ViewChange,
 };
 pub use types::message::{Flags, Message, ObjectValue, Payload};
 pub use types::state_error::{StateAttempt, StateError};
@@ -185,8 +183,8 @@ const _: () = {
     assert_send_sync::<Message>();
     assert_send_sync::<View>();
     assert_send_sync::<topic::Topic<u8>>();
-    assert_send_sync::<Map<u8, u8>>();
-    assert_send_sync::<LockGuard>();
+    #[cfg(feature = "store")]
+    assert_send_sync::<(Map<u8, u8>, LockGuard)>();
     const fn assert_send<T: Send>() {}
     assert_send::<Events>();
     assert_send::<Pump>();

@@ -18,6 +18,7 @@ pub(crate) fn contain<T>(f: impl FnOnce() -> T) -> Option<T> {
 }
 
 /// Runs `future`, and returns the panic's message if it panics.
+#[cfg_attr(not(feature = "store"), expect(dead_code))]
 pub(crate) async fn contain_async<F: Future>(future: F) -> Result<F::Output, String> {
     let mut future = pin!(future);
     poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {

@@ -8,7 +8,7 @@ use crate::network::Host;
 use bytes::Bytes;
 use rgroups_core::node::{DatagramDest, Node, NodeEnv, RawEvent, RawOp};
 use rgroups_core::plan::StackPlan;
-use rgroups_core::services::store::StoreConfig;
+use rgroups_core::protocols::datagram::DatagramConfig;
 use rgroups_core::types::capabilities;
 use rgroups_core::types::send::SendRequest;
 use rgroups_core::wire::{Body, Message};
@@ -34,13 +34,8 @@ impl Group {
     /// Forms a group of three. The bits of `variant` select the stack.
     fn new(variant: u8) -> Self {
         let plan = if variant & 1 == 0 { StackPlan::udp() } else { StackPlan::udp_new() };
-        let plan = plan.without("FD_SOCK2").insert_above("FRAG2", StoreConfig::default());
-        let mut group = Self {
-            plan: plan.with("STORE", "quorum", "2"),
-            nodes: Vec::new(),
-            now: Time::ZERO,
-            sent: Vec::new(),
-        };
+        let plan = plan.without("FD_SOCK2").with_datagrams(DatagramConfig { replica: true });
+        let mut group = Self { plan, nodes: Vec::new(), now: Time::ZERO, sent: Vec::new() };
         (0..3).for_each(|_| group.join());
         assert!(group.nodes.iter().all(|node| node.stack().group().members().len() == 3));
         group

@@ -132,7 +132,6 @@ fn write_event(w: &mut String, event: &EventKind, h: &History) -> std::fmt::Resu
         EventKind::StateApplied(known) => {
             write!(w, "installs a state with {} messages", known.len())
         }
-        EventKind::Store(event) => write!(w, "store: {event:?}"),
         EventKind::Map(entry) => write!(w, "map: {entry:?}"),
         EventKind::NotUniform => write!(w, "uniform delivery is suspended until the next view"),
         EventKind::StateRequested(by) => {

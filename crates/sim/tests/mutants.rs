@@ -7,8 +7,6 @@
 //!
 //! Most tests are named after the bug. The less obvious mutants are:
 //!
-//! - `EmptyVotersCount`: restarted voters, which have no state, count towards the quorum that
-//!   continues it.
 //! - `SurvivorsNotAsked`: the member that decides which multicasts precede a view assumes that it
 //!   already has them all.
 //! - `ForwardedOnce`: messages that a departed sequencer left unordered are not sent to its
@@ -20,7 +18,6 @@
 #![cfg(feature = "mutants")]
 
 use rgroups_core::stack::mutants::Mutant;
-use rgroups_sim::oracle::Invariant;
 use rgroups_sim::swarm;
 use rgroups_sim::swarm::{Profile, RunSpec};
 
@@ -86,45 +83,6 @@ fn stale_suspicion_is_detected() {
 #[test]
 fn unverified_exclusion_is_detected() {
     assert!(is_detected(Mutant::SuspicionUnverified, Profile::Slow));
-}
-
-#[test]
-fn lock_granted_within_a_lease_is_detected() {
-    // The bug shows only if a holder is excluded while its lease is still valid. Few drawn leases
-    // outlast failure detection, so this test uses a fixed scenario.
-    let scenario = "profile partition
-        features store
-        store 2 lease 20s recovery 10s
-        0s start A
-        2s start B
-        3s start C
-        25s store C lock door for 30s within 5s
-        26s store B lock door for 1s within 40s
-        27s cut A B | C
-        55s heal";
-    let mut run: swarm::Configuration = scenario.parse().unwrap();
-    assert_eq!(swarm::run_configuration(&run, false).0.violations, []);
-    run.run_spec.mutant = Some(Mutant::LeaseNotAwaited.name().into());
-    let violations = swarm::run_configuration(&run, false).0.violations;
-    assert!(violations.iter().any(|v| v.invariant == Invariant::MutualExclusion), "{violations:?}");
-}
-
-#[test]
-fn commit_without_quorum_is_detected() {
-    let run_spec = RunSpec { store: true, ..RunSpec::new(Profile::Partition, 3) };
-    assert!(is_detected_with(Mutant::CommittedWithoutQuorum, run_spec));
-}
-
-#[test]
-fn quorum_of_empty_voters_is_detected() {
-    let run_spec = RunSpec { store: true, ..RunSpec::new(Profile::Mixed, 3) };
-    assert!(is_detected_with(Mutant::EmptyVotersCount, run_spec));
-}
-
-#[test]
-fn lock_outliving_lease_is_detected() {
-    let run_spec = RunSpec { store: true, ..RunSpec::new(Profile::Partition, 3) };
-    assert!(is_detected_with(Mutant::LockOutlivesLease, run_spec));
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod key;
 mod objects;
 mod observe;
 mod stack;
+mod store;
 mod up;
 
 pub(crate) use calls::{RequestArgs, ServeArgs, WaitMode};
@@ -13,11 +14,12 @@ pub(crate) use http::HttpArgs;
 pub(crate) use key::KeyAction;
 pub(crate) use objects::{
     CounterAction, CounterArgs, HostClusterArgs, LockAction, LockArgs, LockRunArgs, LockStatusArgs,
-    LockSupervisorArgs, MapArgs, MapVerb, NodeArgs, Quorum, QuorumArgs,
+    LockSupervisorArgs, MapArgs, MapVerb,
 };
 pub(crate) use observe::{LeaderArgs, ObserveArgs, StatusArgs, ViewArgs};
 pub(crate) use stack::{ConfigAction, ConfigArgs, StackFormat};
 pub use stack::{StackArgs, ip};
+pub(crate) use store::{NodeArgs, StoreAction, StoreArgs, StoreClusterArgs};
 pub(crate) use up::{UpAction, UpArgs, UpCtlArgs, UpMemberArgs};
 
 use clap::builder::ArgPredicate;
@@ -122,13 +124,13 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups serve demo uptime -- uptime --pretty
     Serve(ServeArgs),
-    /// Run a voter, which stores the locks, counters, elections and maps of a cluster.
+    /// Run a replica of the store, which holds the locks, counters, elections and maps of a cluster.
     ///
     /// Prints a ready line once it has joined and copied the state, then every view and every
-    /// change of the quorum status. SIGTERM or SIGINT makes it leave gracefully. The state is in
-    /// memory only. With --http, it serves /metrics, /healthz, /readyz and a read-only cluster page.
+    /// change of the store's status. SIGTERM or SIGINT makes it hand over and leave. With --http, it
+    /// serves /metrics, /healthz, /readyz and a read-only cluster page.
     ///
-    /// Example: rgroups node demo --quorum 2 --http 7880
+    /// Example: rgroups node demo --voters 3 --data-dir /var/lib/rgroups/demo --http 7880
     Node(NodeArgs),
     /// Show whether the members agree on the view, which member slows the group, and why members
     /// were removed. Does not join the cluster.
@@ -143,21 +145,19 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups evict demo B --reason "stuck consumer"
     Evict(EvictArgs),
-    /// Show the voters of a cluster, or change their quorum.
+    /// Show, resize, back up, restore or recover the store of a cluster.
     ///
-    /// Exit code 6: the voters cannot execute operations.
-    ///
-    /// Example: rgroups quorum demo
-    Quorum(QuorumArgs),
+    /// Example: rgroups store status demo
+    Store(StoreArgs),
     /// Read, change or watch a replicated map.
     ///
-    /// The voters (`rgroups node`) store the map. Exit code 5: the key does not exist.
+    /// The map is in the store (`rgroups node`). Exit code 5: the key does not exist.
     ///
     /// Example: rgroups map demo settings put colour blue
     Map(MapArgs),
     /// Read or change a distributed counter.
     ///
-    /// The voters (`rgroups node`) store the counter.
+    /// The counter is in the store (`rgroups node`).
     ///
     /// Example: rgroups counter demo tickets add 5
     Counter(CounterArgs),
@@ -167,7 +167,7 @@ pub(crate) enum Command {
     Lock(LockArgs),
     /// Print the leader of an election, without joining the cluster.
     ///
-    /// Exit code 5: the election has no leader, or the voters have no quorum.
+    /// Exit code 5: the election has no leader, or the store is unavailable.
     ///
     /// Example: rgroups leader demo scheduler --follow
     Leader(LeaderArgs),
@@ -256,7 +256,7 @@ pub(crate) struct JoinArgs {
     #[arg(short, long)]
     pub(crate) name: Option<String>,
     /// Stay out of the application's views, RPC targets and acknowledgements. Implied by lock,
-    /// counter, map, quorum, request, evict, node and state get.
+    /// counter, map, store, request, evict, node and state get.
     #[arg(long)]
     pub(crate) administrative: bool,
     /// Comma-separated addresses for discovery over TCP, such as node1:7800 or 192.0.2.7[7800]

@@ -1,33 +1,15 @@
-//! Arguments of the commands for locks, counters, elections and maps, and for their voters.
+//! Arguments of the commands for locks, counters, elections and maps.
 
 use super::{JoinArgs, duration};
 use clap::{Args, Subcommand, ValueEnum};
 use rgroups::ChannelBuilder;
-use rgroups_core::services::store::MAX_QUORUM;
 use std::time::Duration;
-
-/// The partition policy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Quorum {
-    /// This many voters must store an update.
-    Voters(u32),
-    /// Split brain is accepted.
-    None,
-}
-
-fn quorum(text: &str) -> Result<Quorum, String> {
-    match text.parse() {
-        Ok(voters @ 1..=MAX_QUORUM) => Ok(Quorum::Voters(voters)),
-        _ if text == "none" => Ok(Quorum::None),
-        _ => Err(format!("expected a number of voters from 1 to {MAX_QUORUM}, or `none`")),
-    }
-}
 
 #[derive(Debug, Args)]
 pub(crate) struct LeaseArgs {
-    /// Time for which a holder keeps a lock without reaching a quorum, and delay before the lock of
-    /// a failed holder is granted again. The shortest lease of the holder and the voters applies
-    /// (default: 5s).
+    /// Time for which a holder keeps a lock without reaching the store's leader, and delay before
+    /// the lock of a failed holder is granted again. The shorter lease of the holder and the leader
+    /// applies (default: 5s).
     #[arg(long, value_parser = duration, value_name = "TIME")]
     lease: Option<Duration>,
 }
@@ -41,32 +23,11 @@ impl LeaseArgs {
     }
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct NodeArgs {
-    /// Cluster name.
-    pub(crate) cluster: String,
-    /// Partition policy (required). N: every update needs N voters, of at most 2N - 1. `none`:
-    /// accept split brain, in which every partition continues on its own.
-    #[arg(long, env = "RGROUPS_QUORUM", value_parser = quorum, value_name = "N|none")]
-    pub(crate) quorum: Option<Quorum>,
-    #[command(flatten)]
-    pub(crate) lease: LeaseArgs,
-    #[command(flatten)]
-    pub(crate) http: super::HttpArgs,
-    #[command(flatten)]
-    pub(crate) join: JoinArgs,
-}
-
 /// Options for joining the cluster that hosts a lock, counter or map.
 #[derive(Debug, Args)]
 pub(crate) struct HostClusterArgs {
     /// Cluster name.
     pub(crate) cluster: String,
-    /// Behaviour in a cluster without voters (`rgroups node`). N: wait for them, up to --timeout.
-    /// `none`: continue and accept split brain. Default: fail. The policy of existing voters always
-    /// applies.
-    #[arg(long, env = "RGROUPS_QUORUM", value_parser = quorum, value_name = "N|none")]
-    pub(crate) quorum: Option<Quorum>,
     #[command(flatten)]
     pub(crate) lease: LeaseArgs,
     /// Wait until the view has at least N members before starting the operation.
@@ -74,15 +35,6 @@ pub(crate) struct HostClusterArgs {
     pub(crate) members: usize,
     #[command(flatten)]
     pub(crate) join: JoinArgs,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct QuorumArgs {
-    #[command(flatten)]
-    pub(crate) shared: HostClusterArgs,
-    /// New quorum. The cluster must have N to 2N - 1 voters.
-    #[arg(value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_QUORUM)))]
-    pub(crate) new_quorum: Option<u32>,
 }
 
 /// A map operation.
@@ -117,9 +69,12 @@ pub(crate) struct MapArgs {
     /// Time after which the entry that `put` writes expires (default: never).
     #[arg(long, value_parser = duration, value_name = "TIME", conflicts_with = "jgroups")]
     pub(crate) ttl: Option<Duration>,
+    /// Restrict `list` and `watch` to the keys that are strings and start with this text.
+    #[arg(long, value_name = "TEXT", conflicts_with = "jgroups")]
+    pub(crate) prefix: Option<String>,
     /// Use JGroups' ReplicatedHashMap, which every member must open. A cluster has only one, so
-    /// NAME is ignored. Needs --quorum none. Without SEQUENCER in the
-    /// stack, replicas may diverge if two members change the same key concurrently.
+    /// NAME is ignored. Without SEQUENCER in the stack, replicas may diverge if two members change
+    /// the same key concurrently.
     #[arg(long)]
     pub(crate) jgroups: bool,
     /// Timeout of the operation.
@@ -143,7 +98,7 @@ pub(crate) struct CounterArgs {
     /// Initial value, if the counter does not exist yet.
     #[arg(long, default_value_t = 0, value_name = "N", allow_negative_numbers = true)]
     pub(crate) initial: i64,
-    /// Use JGroups' COUNTER protocol, which the coordinator must run. Needs --quorum none.
+    /// Use JGroups' COUNTER protocol, which the coordinator must run.
     #[arg(long)]
     pub(crate) jgroups: bool,
     /// Timeout of the operation.
@@ -196,8 +151,8 @@ pub(crate) enum LockAction {
     ///
     /// Exit codes: that of the command (128 plus the signal number if a signal terminated it); 121
     /// the lock was not acquired; 122 the lock was lost while the command ran; 123 not connected,
-    /// or no voters; 126 the command cannot be run; 127 the command was not found; 2 invalid usage;
-    /// 3 invalid configuration.
+    /// or no replica; 126 the command cannot be run; 127 the command was not found; 2 invalid
+    /// usage; 3 invalid configuration.
     ///
     /// Example: rgroups lock run demo deploy --wait 30s -- sh -c './deploy.sh --fence
     /// $RGROUPS_LOCK_TOKEN'
@@ -240,7 +195,7 @@ pub(crate) struct LockStatusArgs {
     /// Lock name.
     #[arg(value_name = "NAME")]
     pub(crate) lock: String,
-    /// Maximum time to wait for the voters' response.
+    /// Maximum time to wait for the store's response.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) within: Duration,
 }

@@ -1,6 +1,6 @@
 //! The global options that select a protocol stack, and the arguments of `config`.
 
-use super::{Cli, Command, LockAction, StateAction};
+use super::{Cli, Command, LockAction, StateAction, StoreAction};
 use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Subcommand, ValueEnum};
 use rgroups::Endpoint;
@@ -99,7 +99,13 @@ impl Cli {
             Command::Serve(a) => a.join.stack = stack,
             Command::Map(a) => a.shared.join.stack = stack,
             Command::Node(a) => a.join.stack = stack,
-            Command::Quorum(a) => a.shared.join.stack = stack,
+            Command::Store(a) => match &mut a.action {
+                StoreAction::Status(shared)
+                | StoreAction::Voters { shared, .. }
+                | StoreAction::Backup { shared, .. }
+                | StoreAction::Restore { shared, .. }
+                | StoreAction::Recover(shared) => shared.join.stack = stack,
+            },
             Command::Status(a) => a.observe.stack = stack,
             Command::Evict(a) => a.join.stack = stack,
             Command::View(a) => a.observe.stack = stack,

@@ -85,7 +85,7 @@ pub(crate) enum UpAction {
     },
     /// Heal all partitions.
     Heal,
-    /// List the members with their states and views.
+    /// List the members with their states, roles in the store and views.
     Status,
     /// Stop the cluster.
     Stop,
@@ -103,6 +103,8 @@ pub(crate) struct UpMemberArgs {
     pub(crate) hosts: Vec<Endpoint>,
     #[arg(long, value_parser = duration)]
     pub(crate) every: Duration,
+    #[arg(long)]
+    pub(crate) voters: u32,
     /// Filled in from the global options.
     #[arg(skip)]
     pub(crate) stack: StackArgs,

@@ -7,7 +7,7 @@ use super::{describe, supervisor};
 use crate::args::LockRunArgs;
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
-use crate::{host_cluster, output, quorum};
+use crate::{host_cluster, output};
 use rgroups::{Availability, Channel, CoordinationError, CoordinationErrorKind as Kind, LockGuard};
 use rustix::process::Signal;
 use std::time::Duration;
@@ -125,12 +125,12 @@ async fn describe_holder(a: &LockRunArgs, ch: &Channel) -> Option<String> {
 
 /// Describes why the lock has not been granted.
 async fn describe_obstacle(a: &LockRunArgs, ch: &Channel) -> String {
-    match ch.quorum_status() {
+    match ch.store_status() {
         Some(status) if status.availability != Availability::Available => {
-            quorum::describe(ch, &status)
+            output::printable(&status.to_string())
         }
         _ => describe_holder(a, ch).await.unwrap_or_else(|| {
-            "no holder is known; a new group waits one lease before its first grant".to_owned()
+            "no holder is known; a new store waits one lease before its first grant".to_owned()
         }),
     }
 }
@@ -143,7 +143,7 @@ async fn run_locked(
     signals: &mut Signals,
     json: bool,
 ) -> Result<u8, Failure> {
-    // The voters may have a shorter lease than this member, so it is measured.
+    // The store's leader may have a shorter lease than this member, so it is measured.
     let lease = guard.valid_for();
     let mut child = Child::start(a, guard.token(), json)?;
     let (mut is_expiring, mut is_killed, mut kill_at) = (false, false, None);
@@ -181,7 +181,7 @@ async fn run_locked(
         let why = match guard.is_lost() {
             Some(loss) => loss.to_string(),
             None => {
-                "the lease was about to expire because this member did not reach a quorum".into()
+                "the lease was about to expire because this member did not reach the store".into()
             }
         };
         drop(guard);

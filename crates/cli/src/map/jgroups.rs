@@ -33,7 +33,7 @@ pub(super) async fn run(
 async fn open(a: &MapArgs) -> Result<(Channel, ReplicatedMap), Failure> {
     let (cluster, options) = (&a.shared.cluster, &a.shared.join);
     let config = join::config(options.transport, &options.hosts, &options.stack)?;
-    let builder = host_cluster::jgroups_builder(&a.shared, config)?;
+    let builder = join::builder_with(options, config)?.administrative();
     // The stack must match the group's, so it decides whether changes are totally ordered.
     let opening = ReplicatedMap::builder(builder).timeout(a.within).unordered().open(cluster);
     match tokio::time::timeout(options.timeout, opening).await {
@@ -62,7 +62,7 @@ async fn watch(ch: &Channel, map: &ReplicatedMap, out: Printer) -> Result<u8, Fa
                 out.set(&to_json(key), &to_json(value), before.as_ref().map(to_json));
             }
             MapEvent::Removed { key, before } => out.removed(&to_json(key), &to_json(before)),
-            MapEvent::Missed(events) => out.missed(*events),
+            MapEvent::Missed(events) => out.missed(Some(*events)),
             MapEvent::Merged { survivors, lost } => {
                 let entry = |l: &LostEntry| {
                     let (ours, theirs) =

@@ -1,6 +1,6 @@
 //! `map`: reads, changes or watches a replicated map.
 //!
-//! By default the map is stored by the group's voters, and holds CBOR values. With `--jgroups` it
+//! By default the map is in the cluster's store, and holds CBOR values. With `--jgroups` it
 //! is a `ReplicatedHashMap`, and holds Java values. Both are printed as JSON values.
 
 mod cbor;
@@ -31,6 +31,9 @@ enum Action<V> {
 pub(crate) async fn run(a: &MapArgs, json: bool) -> Result<u8, Failure> {
     if a.ttl.is_some() && a.verb != MapVerb::Put {
         return Err(Failure::usage("--ttl applies only to `map put`"));
+    }
+    if a.prefix.is_some() && !matches!(a.verb, MapVerb::List | MapVerb::Watch) {
+        return Err(Failure::usage("--prefix applies only to `map list` and `map watch`"));
     }
     let printer = Printer { json };
     match a.jgroups {
@@ -106,8 +109,10 @@ impl Printer {
         self.event("removed", json!({"key": key, "before": before}), &text);
     }
 
-    fn missed(self, events: u64) {
-        let text = format!("** output fell behind: skipped {events} map changes");
+    /// Reports skipped changes. `events` is their number, if it is known.
+    fn missed(self, events: Option<u64>) {
+        let count = events.map_or_else(|| "some".to_owned(), |events| events.to_string());
+        let text = format!("** output fell behind: skipped {count} map changes");
         self.event("missed", json!({"events": events}), &text);
     }
 

@@ -1,4 +1,4 @@
-//! `map` on a map that the group's voters store.
+//! `map` on a map in the store.
 
 use super::cbor::json as to_json;
 use super::{Action, Printer};
@@ -7,43 +7,60 @@ use crate::failure::Failure;
 use crate::host_cluster;
 use cbor2::Value as Cbor;
 use rgroups::{Channel, Map, MapEvent};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::json;
 
 pub(super) async fn run(a: &MapArgs, action: Action<Cbor>, out: Printer) -> Result<u8, Failure> {
     host_cluster::run(&a.shared, async |ch| {
-        host_cluster::note_if_volatile(ch, "map");
-        let mut map = ch.map::<Cbor, Cbor>(&a.map).await?.timeout(a.within);
+        let mut map = ch.map::<Cbor, Cbor>(&a.map).timeout(a.within);
         if let Some(ttl) = a.ttl {
             map = map.with_ttl(ttl);
         }
-        match action {
-            Action::Get(key) => Ok(out.value(map.get(&key).await?.as_ref().map(to_json))),
-            Action::Put(key, value) => Ok(map.put(key, value).await.map(|_| 0)?),
-            Action::Del(key) => Ok(out.value(map.remove(key).await?.as_ref().map(to_json))),
-            Action::List => list(&map, out).map(|()| 0),
-            Action::Watch => watch(ch, &map, out).await,
+        let restricted =
+            |prefix: &str| ch.map::<String, Cbor>(&a.map).timeout(a.within).with_prefix(prefix);
+        match (action, &a.prefix) {
+            (Action::Get(key), _) => Ok(out.value(map.get(&key).await?.as_ref().map(to_json))),
+            (Action::Put(key, value), _) => Ok(map.put(key, value).await.map(|_| 0)?),
+            (Action::Del(key), _) => Ok(out.value(map.remove(key).await?.as_ref().map(to_json))),
+            (Action::List, None) => list(&map, out).await.map(|_| 0),
+            (Action::List, Some(prefix)) => list(&restricted(prefix), out).await.map(|_| 0),
+            (Action::Watch, None) => watch(ch, &map, out).await,
+            (Action::Watch, Some(prefix)) => watch(ch, &restricted(prefix), out).await,
         }
     })
     .await
 }
 
-fn list(map: &Map<Cbor, Cbor>, out: Printer) -> Result<(), Failure> {
-    map.entries()?.iter().for_each(|(key, value)| out.entry(&to_json(key), &to_json(value)));
-    Ok(())
+/// Prints all entries, and returns their revision.
+async fn list<K>(map: &Map<K, Cbor>, out: Printer) -> Result<u64, Failure>
+where
+    K: Serialize + DeserializeOwned + Into<Cbor>,
+{
+    let listing = map.list().await?;
+    for (key, entry) in listing.entries {
+        out.entry(&to_json(&key.into()), &to_json(&entry.value));
+    }
+    Ok(listing.revision)
 }
 
 /// Prints all entries, then every change.
-async fn watch(ch: &Channel, map: &Map<Cbor, Cbor>, out: Printer) -> Result<u8, Failure> {
-    let mut changes = map.changes();
-    list(map, out)?;
+async fn watch<K>(ch: &Channel, map: &Map<K, Cbor>, out: Printer) -> Result<u8, Failure>
+where
+    K: Serialize + DeserializeOwned + Into<Cbor> + std::fmt::Debug,
+{
+    let revision = list(map, out).await?;
+    let mut changes = map.changes_after(revision)?;
     out.watching(ch);
     while let Some(event) = changes.next().await {
-        match &event {
-            MapEvent::Set { key, value, before } => {
-                out.set(&to_json(key), &to_json(value), before.as_ref().map(to_json));
+        match event {
+            MapEvent::Set { key, value, before, .. } => {
+                out.set(&to_json(&key.into()), &to_json(&value), before.as_ref().map(to_json));
             }
-            MapEvent::Removed { key, before } => out.removed(&to_json(key), &to_json(before)),
-            MapEvent::Missed(events) => out.missed(*events),
+            MapEvent::Removed { key, before, .. } => {
+                out.removed(&to_json(&key.into()), &to_json(&before));
+            }
+            MapEvent::Missed => out.missed(None),
             MapEvent::StateLost => {
                 let text = "** state was lost: acknowledged writes may be missing";
                 out.event("state_lost", json!({}), text);
@@ -52,7 +69,7 @@ async fn watch(ch: &Channel, map: &Map<Cbor, Cbor>, out: Printer) -> Result<u8, 
                 let text = format!("** a changed entry is not valid CBOR: {why}");
                 out.event("undecodable", json!({"why": why}), &text);
             }
-            other => out.other(other),
+            other => out.other(&other),
         }
     }
     Err(Failure::run("cannot watch the map: the channel closed"))

@@ -3,8 +3,8 @@
 
 use super::timeline::{self, Change, Removed};
 use crate::failure::Failure;
-use crate::{output, quorum};
-use rgroups::{Address, Directions, MemberReport, ObservedView, QuorumReport};
+use crate::{output, store};
+use rgroups::{Address, Directions, MemberReport, ObservedView, StoreReport};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -47,7 +47,7 @@ pub(super) struct Group {
     /// The view id, such as `A|3`.
     pub(super) view: String,
     size: usize,
-    /// A sentence on the voters; `None` if no member has a partition policy.
+    /// A sentence on the store; `None` if no member uses it.
     pub(super) coordination: Option<String>,
 }
 
@@ -61,6 +61,7 @@ pub(super) struct Member {
     /// The index of the view that it has reported, or else of one that contains it.
     pub(super) group: usize,
     pub(super) is_coordinator: bool,
+    pub(super) is_store_leader: bool,
     pub(super) state: State,
     pub(super) state_text: String,
     /// The indices of the members for which it waits.
@@ -85,7 +86,7 @@ pub(super) struct Details {
     pub(super) version: String,
     pub(super) uptime_s: u64,
     protocols: Vec<String>,
-    quorum: Option<QuorumReport>,
+    store: Option<StoreReport>,
     messages: Directions,
     bytes: Directions,
     retransmissions: u64,
@@ -205,18 +206,28 @@ impl Snapshot {
     }
 }
 
+/// Describes the store, as the best-informed member of the view reports it.
 fn coordination(observed: &ObservedView, names: &Names) -> Option<String> {
     let members = observed.view().members().iter();
-    let all: Vec<_> = members.filter_map(|m| Some((*m, observed.report_of(*m)?.quorum?))).collect();
-    let QuorumReport { availability, quorum, .. } = all.first()?.1;
-    let voters = list(all.iter().filter(|(_, q)| q.is_voter).map(|(m, _)| names.of(*m)));
-    let losses = all.iter().map(|(_, q)| q.state_losses).max().filter(|n| *n > 0);
-    Some(format!(
-        "{}{}, voters [{voters}]{}",
-        quorum::availability(availability),
-        quorum.map(|n| format!(", quorum {n}")).unwrap_or_default(),
-        losses.map(|n| format!(", state losses: {n} (RG0923)")).unwrap_or_default()
-    ))
+    let all: Vec<_> = members.filter_map(|m| Some((*m, observed.report_of(*m)?.store?))).collect();
+    let (reporter, best) = all.iter().max_by_key(|(_, s)| (s.is_leader, s.is_voter, s.term))?;
+    let mut parts = vec![store::availability(best.availability).to_owned()];
+    if best.is_leader {
+        parts.push(format!("leader {}", names.of(*reporter)));
+    }
+    if best.voters > 0 {
+        let voters = list(all.iter().filter(|(_, s)| s.is_voter).map(|(m, _)| names.of(*m)));
+        parts.push(format!("voters [{voters}]"));
+        parts.push(format!("{} of {} reachable", best.reachable_voters, best.voters));
+        parts.push(format!("target {}", best.target_voters));
+    }
+    if best.quota > 0 {
+        parts.push(format!("{:.1} of {:.1} MB", best.bytes as f64 / 1e6, best.quota as f64 / 1e6));
+    }
+    if let Some(losses @ 1..) = all.iter().map(|(_, s)| s.state_losses).max() {
+        parts.push(format!("state losses: {losses} (RG0923)"));
+    }
+    Some(parts.join(", "))
 }
 
 fn agreement(groups: &[Group], members: &[Member]) -> (Agreement, String) {
@@ -293,6 +304,7 @@ fn members(views: &[ObservedView], earlier: &[ObservedView], names: &Names) -> V
             address: views[group].socket_addr_of(id),
             group,
             is_coordinator: view.coordinator() == id,
+            is_store_leader: report.and_then(|r| r.store).is_some_and(|store| store.is_leader),
             state,
             state_text,
             blocked_by: report.map(blocking).unwrap_or_default(),
@@ -325,7 +337,7 @@ impl Details {
             version: report.version.clone(),
             uptime_s: report.uptime.as_secs(),
             protocols: report.protocols.clone(),
-            quorum: report.quorum,
+            store: report.store,
             messages: messages(report),
             bytes: report.bytes,
             retransmissions: report.retransmissions,

@@ -25,10 +25,7 @@ pub(super) fn render(snapshot: &Snapshot, history: usize) -> String {
     lines.extend(problems.map(|problem| format!("! {problem}")));
     for group in &snapshot.groups {
         lines.extend(
-            group
-                .coordination
-                .iter()
-                .map(|text| format!("Coordination in view {}: {text}", group.view)),
+            group.coordination.iter().map(|text| format!("Store in view {}: {text}", group.view)),
         );
     }
     lines.push(String::new());
@@ -56,8 +53,14 @@ fn row(snapshot: &Snapshot, member: &Member) -> [String; 11] {
     let rates = details.and_then(|details| details.rates.as_ref());
     let uptime = |s: u64| humantime::format_duration(Duration::from_secs(s - s % precision(s)));
     let blockers = list(member.blocked_by.iter().map(|i| snapshot.members[*i].name.clone()));
+    let titles = match (member.is_coordinator, member.is_store_leader) {
+        (true, true) => " (coordinator, store leader)",
+        (true, false) => " (coordinator)",
+        (false, true) => " (store leader)",
+        (false, false) => "",
+    };
     [
-        format!("{}{}", member.name, if member.is_coordinator { " (coordinator)" } else { "" }),
+        format!("{}{titles}", member.name),
         member.id.to_string(),
         snapshot.groups[member.group].view.clone(),
         member.state_text.clone(),

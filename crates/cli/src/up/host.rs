@@ -23,6 +23,8 @@ pub(crate) struct ClusterSpec {
     pub(crate) stack: StackArgs,
     /// The interval between each member's multicasts; zero disables sending.
     pub(crate) every: Duration,
+    /// The number of voters of the store.
+    pub(crate) voters: u32,
 }
 
 /// A handle to a running member.
@@ -61,6 +63,7 @@ impl MemberHandle {
             .args(["up-member", "--name", name, "--cluster", &spec.cluster])
             .args(["--transport", spec.transport.name()])
             .args(["--every", &format!("{}ms", spec.every.as_millis())])
+            .args(["--voters", &spec.voters.to_string()])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true);
@@ -114,6 +117,7 @@ impl MemberHandle {
             cluster: spec.cluster.clone(),
             config: join::config(spec.transport, &spec.hosts, &spec.stack)?,
             every: spec.every,
+            voters: spec.voters,
         };
         let (instructions, instruction_rx) = mpsc::channel(16);
         let (member_tx, mut member_rx) = mpsc::channel(256);

@@ -4,7 +4,7 @@ use super::{Instruction, Report, ResolvedView};
 use crate::args::UpMemberArgs;
 use crate::failure::Failure;
 use crate::signals::Signals;
-use crate::{join, output};
+use crate::{join, output, store};
 use rgroups::{Channel, Config, Event, Events, Message, View};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -27,6 +27,8 @@ pub(crate) struct MemberSettings {
     pub(crate) config: Config,
     /// The interval between multicasts; zero disables sending.
     pub(crate) every: Duration,
+    /// The number of voters of the store.
+    pub(crate) voters: u32,
 }
 
 /// Runs the hidden `up-member` command, which reads instructions from standard input and writes
@@ -38,6 +40,7 @@ pub(crate) async fn run(a: &UpMemberArgs) -> Result<u8, Failure> {
         cluster: a.cluster.clone(),
         config: join::config(a.transport, &a.hosts, &a.stack)?,
         every: a.every,
+        voters: a.voters,
     };
     let (instruction_tx, instructions) = mpsc::channel(16);
     let (reports, mut report_rx) = mpsc::channel(256);
@@ -79,7 +82,7 @@ pub(crate) async fn serve(
     reports: mpsc::Sender<Report>,
 ) {
     let began = Instant::now();
-    let builder = Channel::builder(m.config.clone()).name(m.name.as_str());
+    let builder = Channel::builder(m.config.clone()).name(m.name.as_str()).voters(m.voters);
     let (ch, events) = match builder.connect(&m.cluster).await {
         Ok(joined) => joined,
         Err(e) => {
@@ -113,6 +116,8 @@ async fn participate(
     let (mut sent, mut delivered, mut reported) = (0u64, 0u64, (0, 0));
     let (mut slow_reads, mut load) = (Pace::new(SLOW_READ_INTERVAL), Pace::new(LOAD.1));
     let payload = bytes::Bytes::from(vec![0; LOAD.0]);
+    let Ok(mut statuses) = ch.store_statuses() else { return };
+    let mut reported_role = "";
     loop {
         tokio::select! {
             () = load.tick(), if load.is_active() => {
@@ -141,6 +146,15 @@ async fn participate(
                 Some(_) => {}
                 None => return,
             },
+            Some(status) = statuses.next() => {
+                let role = store::role(ch, &status);
+                if role != reported_role {
+                    reported_role = role;
+                    if reports.send(Report::Role { role: role.to_owned() }).await.is_err() {
+                        return;
+                    }
+                }
+            }
             _ = send_timer.tick(), if !idle => {
                 // Under backpressure, skip the message instead of queueing it.
                 if ch.try_send(Message::multicast(format!("{} {sent}", m.name))).is_ok() {

@@ -1,5 +1,6 @@
 //! `up`: runs a local cluster for experiments and demonstrations. With UDP and TCP, each member is
-//! a separate process, so killing one is a real crash. In-process members are tasks.
+//! a separate process, so killing one is a real crash. In-process members are tasks. Every member
+//! is a replica of the store, in memory.
 //!
 //! `up-ctl` sends requests, such as to kill or pause a member, over the [`control`] socket. The
 //! [`parent`] process sends `Instruction`s to its members and receives `Report`s from them.
@@ -57,6 +58,11 @@ pub(crate) enum Report {
     },
     /// The member installed a view.
     View(ResolvedView),
+    /// The member's role in the store has changed.
+    Role {
+        /// The role, such as `leader` or `standby`.
+        role: String,
+    },
     /// The member's cumulative message counts.
     Traffic {
         /// Messages multicast.

@@ -1,7 +1,7 @@
 //! Commands share a cluster with default options, and members with incompatible stacks are refused.
 
-use crate::common::{Net, Proc, TIMEOUT, names, run};
-use crate::nodes::{LEASE, error, node};
+use crate::common::{Net, Proc, TIMEOUT, eventually, names, run};
+use crate::nodes::{error, node};
 use std::path::PathBuf;
 
 /// A variant of the UDP preset in a temporary file.
@@ -48,10 +48,12 @@ fn follow_views(net: &Net) -> Proc {
 #[test]
 fn counter_works_when_a_lock_holder_is_the_coordinator() {
     let net = Net::udp();
-    let hold = ["l", "--quorum=none", LEASE, "--", "sh", "-c", "echo {}; exec cat"];
+    let hold = ["l", "--members=2", "--", "sh", "-c", "echo {}; exec cat"];
     let mut holder = net.start_subcommand(&["lock", "run"], "L", &hold);
+    assert!(eventually(TIMEOUT, || holder.stderr().contains("RG0302")), "L founds the group");
+    let _node = node(&net, "N", "1", &[]);
     holder.find(TIMEOUT, |_| true);
-    let options = ["tickets", "add", "5", "--quorum=none", "--members=2"];
+    let options = ["tickets", "add", "5", "--members=3"];
     assert_eq!(net.start("counter", "C", &options).wait(TIMEOUT).object("counter")["value"], 5);
     holder.close_input();
     assert_eq!(holder.wait(TIMEOUT).code, Some(0));

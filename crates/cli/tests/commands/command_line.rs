@@ -113,11 +113,13 @@ fn json_output_is_one_object_a_line_with_a_schema() {
     let version = run(&["--json", "version"]);
     assert_eq!(version.code, Some(0));
     assert_eq!(version.objects()[0]["jgroups_wire"], "5.5.6");
-    let ended = Net::udp().start("quorum", "A", &["--quorum=none"]).wait(TIMEOUT);
+    let net = Net::udp();
+    let _node = crate::nodes::node(&net, "N", "1", &[]);
+    let ended = net.start_subcommand(&["store", "status"], "A", &[]).wait(TIMEOUT);
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     let objects = ended.objects();
     assert!(objects.iter().all(|o| o["schema"] == 1 && o["ts"].is_string()), "{objects:?}");
-    assert_eq!(ended.object("quorum")["voters"][0], "A");
+    assert_eq!(ended.object("store")["voters"][0]["name"], "N");
 }
 
 #[test]

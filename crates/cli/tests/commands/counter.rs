@@ -3,9 +3,7 @@
 //! Exit code 6 means that a compare-and-swap failed, and RG0902 that an operation timed out.
 
 use crate::common::{CommandOutput, Net, Proc, TIMEOUT};
-use crate::nodes::{error, node};
-
-const JGROUPS: [&str; 2] = ["--jgroups", "--quorum=none"];
+use crate::nodes::node;
 
 fn start(net: &Net, name: &str, extra_args: &[&str]) -> Proc {
     let mut args = vec!["--json", "counter", "demo", "tickets"];
@@ -54,19 +52,14 @@ fn counter_persists_across_processes_over_udp() {
 
 #[test]
 fn counter_persists_across_processes_over_tcp() {
-    counter_persists_across_processes(&Net::tcp(), &["--quorum=none"]);
+    let net = Net::tcp();
+    let _node = node(&net, "N", "1", &[]);
+    counter_persists_across_processes(&net, &[]);
 }
 
 #[test]
 fn jgroups_counter_persists_across_processes() {
-    counter_persists_across_processes(&Net::udp(), &JGROUPS);
-}
-
-#[test]
-fn jgroups_counter_needs_a_policy() {
-    let ended = start(&Net::udp(), "A", &["get", "--jgroups"]).wait(TIMEOUT);
-    assert_eq!(ended.code, Some(2), "{ended:?}");
-    assert!(error(&ended).contains("--quorum none"), "{ended:?}");
+    counter_persists_across_processes(&Net::udp(), &["--jgroups"]);
 }
 
 #[test]
@@ -74,7 +67,7 @@ fn jgroups_counter_names_a_coordinator_without_counter() {
     let net = Net::udp();
     let mut other = net.start("chat", "A", &[]);
     other.view(TIMEOUT, &["A"]);
-    let ended = counter(&net, &[&["add", "1", "--within=1s"][..], &JGROUPS].concat());
+    let ended = counter(&net, &["add", "1", "--within=1s", "--jgroups"]);
     assert_eq!(ended.code, Some(1), "{ended:?}");
     let error = &ended.objects()[0]["error"];
     assert_eq!(error["code"], "RG0902", "{error}");

@@ -19,7 +19,7 @@ const STACKS: [&str; 2] = [
      <VERIFY_SUSPECT2/><DISCARD/><DELAY/><DROP/><SHUFFLE up='false'/>\
      <DUPL incoming_copies='0' outgoing_copies='0'/><BARRIER/>\
      <SYM_ENCRYPT keystore_name='../security/testdata/aes.p12' store_password='store-secret' alias='myKey'/><pbcast.NAKACK2/><UNICAST3/><pbcast.STABLE/>\
-     <pbcast.GMS/><UFC/><MFC/><SEQUENCER/><FRAG2/><RSVP/><COUNTER/><STORE/><pbcast.STATE_TRANSFER/>",
+     <pbcast.GMS/><UFC/><MFC/><SEQUENCER/><FRAG2/><RSVP/><COUNTER/><pbcast.STATE_TRANSFER/>",
     "<TCP bind_addr='127.0.0.1' bind_port='@PORT'/>\
      <TCPPING initial_hosts='127.0.0.1[@PORT]' port_range='1'/><MERGE3/><FD_SOCK2/><FD_ALL3/>\
      <VERIFY_SUSPECT2/><ASYM_ENCRYPT/><NAKACK4/><UNICAST4/>\

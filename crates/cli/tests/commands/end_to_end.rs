@@ -207,7 +207,7 @@ fn commands_that_discard_messages_do_not_confirm_them() {
     let file = TempFile::new("served-state");
     std::fs::write(&file.0, "state").unwrap();
     let commands: [(&[&str], &[&str]); 3] = [
-        (&["node"], &["--quorum=1"]),
+        (&["node"], &["--voters=1"]),
         (&["serve"], &["echo", "--", "true"]),
         (&["state", "put"], &[file.path()]),
     ];

@@ -4,8 +4,9 @@
 
 use crate::common;
 
-use common::{Net, Proc, TIMEOUT};
-use rgroups::{Channel, Config, Partitions, block_on};
+use crate::nodes::node;
+use common::{Net, Proc, TIMEOUT, eventually};
+use rgroups::{Availability, Channel, Config, block_on};
 use serde_json::Value;
 
 fn voter(net: &Net, name: &str) -> Channel {
@@ -18,7 +19,7 @@ fn voter(net: &Net, name: &str) -> Channel {
         let parts: Vec<&str> = setting.trim_start_matches("-D").splitn(3, ['.', '=']).collect();
         config = config.set(parts[0], parts[1], parts[2]).expect("a valid setting");
     }
-    let builder = Channel::builder(config).name(name).partitions(Partitions::Quorum(2));
+    let builder = Channel::builder(config).name(name).voters(2);
     block_on(builder.join("demo")).expect("joins")
 }
 
@@ -51,9 +52,11 @@ fn leader_is_printed_and_followed_across_a_change() {
 #[test]
 fn no_leader_without_a_quorum() {
     let net = Net::udp();
-    let (a, b) = (voter(&net, "A"), voter(&net, "B"));
+    let (a, mut b) = (voter(&net, "A"), node(&net, "B", "2", &[]));
     let _leading = block_on(a.election("db").campaign()).unwrap();
-    block_on(b.close()).unwrap();
+    b.kill();
+    let is_unavailable = || a.store_status().unwrap().availability == Availability::NoQuorum;
+    assert!(eventually(TIMEOUT, is_unavailable));
     let ended = leader(&net, "db", &["--json"]).wait(TIMEOUT);
     assert_eq!(ended.code, Some(5), "{ended:?}");
     assert_eq!(ended.object("leader")["leader"], Value::Null);

@@ -4,7 +4,7 @@
 //! failed to join or too few members joined.
 
 use crate::common::{Net, Proc, TIMEOUT, names};
-use crate::nodes::{LEASE, error, node, three_nodes};
+use crate::nodes::{error, node, three_nodes};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -121,8 +121,8 @@ fn failed_acquire_names_the_holder_and_runs_nothing() {
 fn tokens_increase_across_groups() {
     let net = Net::udp();
     let tokens = [(); 3].map(|()| {
-        let mut holder =
-            run_script_under_lock(&net, "A", &["--quorum=none", LEASE], HOLD_LOCK_SCRIPT);
+        let _node = node(&net, "N", "1", &[]);
+        let mut holder = run_script_under_lock(&net, "A", &[], HOLD_LOCK_SCRIPT);
         let token = token(&mut holder);
         holder.write("0");
         assert_eq!(holder.wait(TIMEOUT).code, Some(0));
@@ -215,10 +215,10 @@ fn spawn_and_connect_failures_have_distinct_exit_codes() {
     assert_eq!(code(&["run", "l"], &[]).0, Some(2), "no command");
     assert_eq!(code(&["run", "l", "--try", "--wait", "1s"], &["true"]).0, Some(2));
     drop(voter);
-    let no_group = &["run", "l", "--quorum=none", "-DGMS.must_join_timeout=1s"];
+    let no_group = &["run", "l", "-DGMS.must_join_timeout=1s"];
     let (not_connected, printed) = code(no_group, &["true"]);
     assert_eq!(not_connected, Some(123), "{printed}");
-    let too_few = &["run", "l", "--quorum=none", "--members", "2", "--timeout", "2s"];
+    let too_few = &["run", "l", "--members", "2", "--timeout", "2s"];
     assert_eq!(code(too_few, &["true"]).0, Some(123));
 }
 

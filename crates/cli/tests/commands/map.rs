@@ -2,7 +2,7 @@
 
 use crate::common::{self, CommandOutput, Net, TIMEOUT};
 use crate::nodes::node;
-use rgroups::{Channel, Config, Partitions, block_on};
+use rgroups::{Channel, Config, block_on};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -47,12 +47,14 @@ fn members_share_a_map_over_udp() {
 
 #[test]
 fn members_share_a_map_over_tcp() {
-    members_share_a_map(&Net::tcp(), &["--quorum=none"]);
+    let net = Net::tcp();
+    let _node = node(&net, "N", "1", &[]);
+    members_share_a_map(&net, &[]);
 }
 
 #[test]
 fn members_share_a_jgroups_map() {
-    members_share_a_map(&Net::udp(), &["--jgroups", "--quorum=none"]);
+    members_share_a_map(&Net::udp(), &["--jgroups"]);
 }
 
 #[test]
@@ -67,6 +69,21 @@ fn entry_with_a_ttl_expires() {
 }
 
 #[test]
+fn prefix_restricts_list_and_watch() {
+    let net = Net::udp();
+    let _node = node(&net, "N", "1", &[]);
+    let put = |key| assert_eq!(run(&net, &["put", key, "v"]).code, Some(0));
+    ["eu/paris", "us/austin", "int:1"].into_iter().for_each(put);
+    let listed = of_type(&run(&net, &["list", "--prefix=eu/"]), "entry");
+    assert_eq!(listed.iter().map(|entry| &entry["key"]).collect::<Vec<_>>(), ["eu/paris"]);
+
+    let mut watching = net.start("map", "W", &["m", "watch", "--prefix=eu/"]);
+    watching.find(TIMEOUT, |v| v["type"] == "watching");
+    ["us/boston", "eu/rome"].into_iter().for_each(put);
+    assert_eq!(watching.find(TIMEOUT, |_| true).1["key"], "eu/rome");
+}
+
+#[test]
 fn values_are_shared_with_typed_maps() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct User {
@@ -78,9 +95,9 @@ fn values_are_shared_with_typed_maps() {
     let settings = net.settings().filter_map(|s| s.strip_prefix("-DUDP.")?.split_once('='));
     let config =
         settings.fold(Config::udp(), |c, (name, value)| c.set("UDP", name, value).unwrap());
-    let joining = Channel::builder(config).partitions(Partitions::Quorum(1)).join("demo");
+    let joining = Channel::builder(config).voters(1).join("demo");
     let ch = block_on(joining).unwrap();
-    let users = block_on(ch.map::<u64, User>("m")).unwrap();
+    let users = ch.map::<u64, User>("m");
     block_on(users.put(1, User { name: "Ann".into(), visits: 3 })).unwrap();
 
     let list: Vec<&str> = ["map", "demo", "m", "list"].into_iter().chain(net.options()).collect();
@@ -93,13 +110,16 @@ fn values_are_shared_with_typed_maps() {
 #[test]
 fn invalid_map_arguments_are_rejected() {
     let net = Net::udp();
-    for words in
-        [&["get"][..], &["put", "k"], &["get", "int:x"], &["list", "k"], &["list", "--ttl=1s"]]
-    {
+    for words in [
+        &["get"][..],
+        &["put", "k"],
+        &["get", "int:x"],
+        &["list", "k"],
+        &["list", "--ttl=1s"],
+        &["get", "k", "--prefix=k"],
+    ] {
         assert_eq!(run(&net, words).code, Some(2), "{words:?}");
     }
-    let null = net
-        .start("map", "A", &["m", "put", "k", "null:", "--jgroups", "--quorum=none"])
-        .wait(TIMEOUT);
+    let null = net.start("map", "A", &["m", "put", "k", "null:", "--jgroups"]).wait(TIMEOUT);
     assert_eq!(null.code, Some(1), "{null:?}");
 }

@@ -2,7 +2,7 @@
 
 use crate::common::http::{await_response, get, get_json, send};
 use crate::common::{CommandOutput, Net, Proc, TIMEOUT, run};
-use crate::nodes::LEASE;
+use crate::nodes::{LEASE, await_voters};
 use crate::up::Up;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
@@ -14,7 +14,7 @@ pub(crate) fn page_url(command: &mut Proc) -> String {
 }
 
 fn node(net: &Net, name: &str) -> (Proc, String) {
-    let args = ["--quorum=2", LEASE, "--http=0", "--log-format=json"];
+    let args = ["--voters=2", LEASE, "--http=0", "--log-format=json"];
     let mut node = net.start("node", name, &args);
     let url = page_url(&mut node);
     node.find(TIMEOUT, |v| v["type"] == "ready");
@@ -86,13 +86,14 @@ fn frozen_member_is_evicted_by_name() {
     let evict = |name| net.start("evict", "admin", &[name]).wait(TIMEOUT);
     assert_eq!(evict("C").code, Some(4), "there is no cluster yet");
     let patient = ["-DFD_ALL3.timeout=60s"];
-    let [_a, _b, c] = ["A", "B", "C"].map(|name| crate::nodes::node(&net, name, "2", &patient));
+    let [_a, _b, mut c] = ["A", "B", "C"].map(|name| crate::nodes::node(&net, name, "3", &patient));
+    await_voters(&mut c, &["A", "B", "C"]);
     c.signal("STOP");
     let ended = evict("C");
     assert_eq!(ended.code, Some(5), "{ended:?}");
     let text = status(&net, &[]).stdout.join("\n");
     assert!(text.contains("C removed: evicted by admin"), "{text}");
-    assert!(text.contains("available, quorum 2, voters [A, B]"), "{text}");
+    assert!(text.contains(": available, leader ") && text.contains("voters [A, B]"), "{text}");
 }
 
 #[test]

@@ -21,6 +21,8 @@ fn page_shows_faults_and_their_reasons() {
     };
     let members = || browser.texts("#members button.name");
     browser.await_text("h1", "All 4 members agree on view A|3");
+    browser.await_text("#headline p", "3 of 3 reachable");
+    browser.await_text("#members td", "◆");
 
     inject("D", "Kill");
     browser.await_text("#removed p", "suspected by C: its monitor connection broke");

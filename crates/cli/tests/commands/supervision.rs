@@ -119,7 +119,7 @@ fn command_that_exits_leaves_only_its_daemons_behind() {
 fn expiring_lease_terminates_and_then_kills_the_command() {
     let net = Net::udp();
     // The default lease leaves 1.5 s between the two signals.
-    let mut voter = net.start("node", "N", &["--quorum=1"]);
+    let mut voter = net.start("node", "N", &["--voters=1"]);
     voter.find(TIMEOUT, |v| v["type"] == "ready");
     let polite = ["other", "--", "sh", "-c", "trap 'exit 9' TERM; echo {}; read line"];
     let mut polite = net.start_subcommand(&["lock", "run"], "B", &polite);

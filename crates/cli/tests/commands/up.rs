@@ -115,6 +115,22 @@ fn killed_left_and_added_members_show_in_the_views() {
 }
 
 #[test]
+fn leader_of_the_store_is_shown_and_replaced() {
+    let mut up = Up::start(&Net::udp(), "leader", &[]);
+    let (_, first) = up.proc.find(TIMEOUT, |v| v["type"] == "store_leader");
+    let has_roles = |up: &Up, expected: [&str; 3]| {
+        let status = up.ctl_ok(&["status"]);
+        let mut roles = [0, 1, 2].map(|i| status["data"][i]["role"].as_str().unwrap_or("none"));
+        roles.sort_unstable();
+        roles == expected
+    };
+    assert!(common::eventually(TIMEOUT, || has_roles(&up, ["leader", "voter", "voter"])));
+    up.ctl_ok(&["kill", first["member"].as_str().unwrap()]);
+    up.proc.find(TIMEOUT, |v| v["type"] == "store_leader" && v["member"] != first["member"]);
+    assert!(has_roles(&up, ["-", "leader", "voter"]));
+}
+
+#[test]
 fn a_second_cluster_under_the_same_control_name_is_refused() {
     let mut up = Up::start(&Net::udp(), "second", &["--nodes", "1"]);
     up.view("A", &["A"]);

@@ -48,7 +48,9 @@ impl Proc {
     /// Starts the command with additional environment variables.
     pub(crate) fn start_with_env(args: &[&str], env: &[(&str, &str)]) -> Proc {
         let mut command = Command::new(super::PROGRAM);
-        command.env_remove("RGROUPS_QUORUM").env_remove("RGROUPS_KEY_FILE");
+        for name in ["VOTERS", "DATA_DIR", "FOUNDER", "ZONE", "KEY_FILE"] {
+            command.env_remove(format!("RGROUPS_{name}"));
+        }
         command.args(args).envs(env.iter().copied());
         Self::start_command(command)
     }

@@ -5,14 +5,14 @@ use crate::peer::{Peer, TIMEOUT};
 use crate::report::{Report, versions};
 use crate::test_group::TestGroup;
 use rgroups::jgroups::Counter;
-use rgroups::{Channel, Config, Partitions, block_on};
+use rgroups::{Channel, Config, block_on};
 
 const INCREMENTS: i64 = 10_000;
 
 fn rust_member(world: &TestGroup) -> Channel {
     let config =
         Config::from_xml(&world.plan("<COUNTER num_backups='1'/>")).expect("JGroups' file");
-    let builder = Channel::builder(config).name("R").partitions(Partitions::AllowSplitBrain);
+    let builder = Channel::builder(config).name("R");
     block_on(builder.join(&world.cluster)).expect("joins")
 }
 

@@ -5,7 +5,7 @@ use crate::peer::{Peer, TIMEOUT};
 use crate::report::{Report, versions};
 use crate::test_group::TestGroup;
 use rgroups::jgroups::ReplicatedMap;
-use rgroups::{Channel, Config, ObjectValue, Partitions, block_on};
+use rgroups::{Channel, Config, ObjectValue, block_on};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -63,7 +63,6 @@ impl MixedGroup {
                 _ => {
                     let config = Config::from_xml(&world.plan("")).expect("JGroups' file");
                     let channel = Channel::builder(config).name(format!("R{i}"));
-                    let channel = channel.partitions(Partitions::AllowSplitBrain);
                     let map = ReplicatedMap::builder(channel).timeout(TIMEOUT);
                     group.rust.push(block_on(map.open(&world.cluster)).expect("the member joins"));
                 }

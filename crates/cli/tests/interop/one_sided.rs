@@ -5,9 +5,7 @@ use crate::peer::{Peer, TIMEOUT};
 use crate::report::warnings;
 use crate::test_group::TestGroup;
 use rgroups::topic::TopicError;
-use rgroups::{
-    Channel, ChannelBuilder, Config, CoordinationErrorKind, Message, Partitions, block_on,
-};
+use rgroups::{Channel, ChannelBuilder, Config, CoordinationErrorKind, Message, block_on};
 use std::time::Duration;
 
 fn builder(world: &TestGroup, name: &str) -> ChannelBuilder {
@@ -80,10 +78,10 @@ async fn coordinate(a: &Channel, b: &Channel, round: i64, previous_token: u64) -
 
     // The value is fragmented.
     let value = |round: i64| round.to_string().repeat(100_000);
-    let map = async |channel: &Channel| channel.map::<u8, String>("stock").await.expect("a map");
-    let previous = map(a).await.put(0, value(round)).await.expect("a quorum");
+    let map = |channel: &Channel| channel.map::<u8, String>("stock");
+    let previous = map(a).put(0, value(round)).await.expect("a quorum");
     assert!(previous == (round > 1).then(|| value(round - 1)), "the previous value is wrong");
-    assert!(map(b).await.get(&0).await == Ok(Some(value(round))), "the new value is wrong");
+    assert!(map(b).get(&0).await == Ok(Some(value(round))), "the new value is wrong");
     token
 }
 
@@ -95,7 +93,7 @@ fn rust_voters_coordinate_without_disturbing_a_java_member() {
     {
         let world = TestGroup::new(transport);
         let voter = |name| {
-            let builder = builder(&world, name).partitions(Partitions::Quorum(2));
+            let builder = builder(&world, name).voters(3);
             block_on(builder.join(&world.cluster)).expect("joins")
         };
         let early_java = is_java_coordinator.then(|| java(&world));
@@ -103,15 +101,17 @@ fn rust_voters_coordinate_without_disturbing_a_java_member() {
         let java = early_java.unwrap_or_else(|| java(&world));
         let (s, t) = (voter("S"), voter("T"));
         java.expect_any(if is_java_coordinator { " J,R,S,T$" } else { " R,J,S,T$" }, TIMEOUT);
-        let status = t.quorum_status().expect("a partition policy");
-        assert_eq!(status.voters, [&r, &s, &t].map(Channel::address));
         let token = block_on(coordinate(&r, &t, 1, 0));
+        let status = t.store_status().expect("a replica");
+        let mut voters: Vec<&str> = status.voters.iter().map(|voter| voter.name.as_str()).collect();
+        voters.sort_unstable();
+        assert_eq!(voters, ["R", "S", "T"]);
 
-        // S becomes the leading voter, and the Java member is now the coordinator in any case.
+        // After R has left, the Java member is the coordinator in any case.
         block_on(r.close()).expect("leaves");
         java.expect_line(" J,S,T$");
         block_on(coordinate(&t, &s, 2, token));
-        assert_eq!(s.quorum_status().expect("a partition policy").generation, status.generation);
+        assert_eq!(s.store_status().expect("a replica").id, status.id);
         assert_undisturbed(java, &[s, t]);
     }
 }

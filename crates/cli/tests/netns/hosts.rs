@@ -1,6 +1,6 @@
 //! Hosts that have several interfaces, change their address or pause.
 
-use crate::common::{Proc, TIMEOUT};
+use crate::common::{TIMEOUT, names};
 use crate::group::{NAMES, SETTINGS, exchange_messages};
 use crate::members::{self, await_warning, form_group, three_members};
 use crate::topology::Topology;
@@ -22,32 +22,19 @@ fn member_warns_when_its_address_is_removed() {
     assert!(warning.contains("10.77.0.3"), "the warning omits the local address: {warning}");
 }
 
-/// Starts `lock run` with a command that holds the lock until its standard input closes. It
-/// accepts split brain, so that only the membership protocol prevents a second holder.
-fn hold_lock(world: &Topology, host: usize, lock_args: &[&str]) -> Proc {
-    let command = [&["lock", "run", "demo"], lock_args, &["--quorum", "none"]].concat();
-    members::start(world, host, &command, &["--", "sh", "-c", r#"echo '{"held": true}'; cat"#])
-}
-
-/// A second group would grant C the lock that B holds.
 fn joiner_does_not_found_a_group_while_the_coordinator_is_paused() {
     let world = Topology::new("udp");
-    let mut coordinator = hold_lock(&world, 1, &["other"]);
-    coordinator.find(TIMEOUT, |v| v["held"] == true);
-    let mut holder = hold_lock(&world, 2, &["contended"]);
-    holder.find(TIMEOUT, |v| v["held"] == true);
+    let chat = |host| members::start(&world, host, &["chat", "demo"], &[]);
+    let mut group = form_group(2, chat);
 
-    coordinator.signal("STOP");
-    let mut joiner = hold_lock(&world, 3, &["contended", "--try"]);
-    joiner.close_input();
+    group[0].signal("STOP");
+    let mut joiner = chat(3);
     sleep(Duration::from_secs(4));
-    coordinator.signal("CONT");
+    group[0].signal("CONT");
 
-    let ended = joiner.wait(TIMEOUT);
-    assert!(ended.objects().iter().all(|v| v["held"] != true), "two holders: {ended:?}");
-    // 121: the lock is held; 123: the join failed.
-    assert!(matches!(ended.code, Some(121 | 123)), "{ended:?}");
-    assert!(holder.is_running(), "B lost the lock: {}", holder.stderr());
+    let (_, first) = joiner.find(TIMEOUT, |v| v["type"] == "view" || v["error"].is_object());
+    assert!(first["error"].is_object() || names(&first).contains(&"B"), "a second group: {first}");
+    assert!(group[1].is_running(), "B has stopped: {}", group[1].stderr());
 }
 
 /// Both hosts have the same private address on a container bridge. The interface of the default

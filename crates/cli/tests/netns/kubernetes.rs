@@ -1,5 +1,5 @@
 //! The container of the Kubernetes manifests, with its command line, environment and probes, on
-//! three hosts. dnsmasq on host 5 serves the name of the headless Service.
+//! up to four hosts. dnsmasq on host 5 serves the name of the headless Service.
 
 use crate::common::http::await_response;
 use crate::common::{Proc, TIMEOUT, manifests, run};
@@ -7,7 +7,10 @@ use crate::topology::Topology;
 use serde_json::Value;
 use std::path::Path;
 
-crate::tests![manifests_form_a_cluster_and_survive_a_rolling_update];
+crate::tests![
+    stateful_set_survives_a_rolling_update_and_a_crash,
+    deployment_survives_a_surge_update
+];
 
 const NAMESPACE: &str = "prod";
 
@@ -41,8 +44,18 @@ fn start(
     let (mount, user) =
         (text(&container["volumeMounts"][0]["mountPath"]), &pod["securityContext"]["runAsUser"]);
     let mode = pod["volumes"][0]["secret"]["defaultMode"].as_u64().expect("a mode");
+    let mut prepare_volume = String::new();
+    if let Some(path) = container["volumeMounts"][1]["mountPath"].as_str() {
+        let volume = dir.join(format!("volume-{index}"));
+        prepare_volume = format!(
+            "install -d -m 2770 -g {user} {volume} {volume}/lost+found; \
+             mount -t tmpfs tmpfs /var/lib; mkdir {path}; mount --bind {volume} {path};",
+            volume = volume.display()
+        );
+    }
     let script = format!(
-        "set -e; mount --bind {dir}/resolv.conf /etc/resolv.conf; mount -t tmpfs tmpfs /run; \
+        "set -e; {prepare_volume} \
+         mount --bind {dir}/resolv.conf /etc/resolv.conf; mount -t tmpfs tmpfs /run; \
          install -D -m {mode:o} -g {user} {dir}/cluster.key {mount}/cluster.key; install \"$0\" /run/rgroups; \
          exec setpriv --reuid {user} --regid {user} --clear-groups /run/rgroups \"$@\"",
         dir = dir.display()
@@ -54,11 +67,19 @@ fn start(
     Proc::start_command(command)
 }
 
-fn manifests_form_a_cluster_and_survive_a_rolling_update() {
-    let (world, objects) = (Topology::new("tcp"), manifests::read("rgroups.yaml"));
+fn stateful_set_survives_a_rolling_update_and_a_crash() {
+    form_a_cluster_and_update("rgroups.yaml", "StatefulSet");
+}
+
+fn deployment_survives_a_surge_update() {
+    form_a_cluster_and_update("in-memory.yaml", "Deployment");
+}
+
+fn form_a_cluster_and_update(file: &str, workload: &str) {
+    let (world, objects) = (Topology::new("tcp"), manifests::read(file));
     let object = |kind: &str| objects.iter().find(|o| o["kind"] == kind).expect("the object");
-    let pod = &object("StatefulSet")["spec"]["template"]["spec"];
-    let dir = std::env::temp_dir().join(format!("rgroups-{}-kubernetes", std::process::id()));
+    let pod = &object(workload)["spec"]["template"]["spec"];
+    let dir = std::env::temp_dir().join(format!("rgroups-{}-{workload}", std::process::id()));
     std::fs::create_dir_all(&dir).expect("created");
     std::fs::write(dir.join("resolv.conf"), "nameserver 10.77.0.5\n").expect("written");
     assert_eq!(run(&["keygen", &dir.join("cluster.key").to_string_lossy()]).code, Some(0));
@@ -68,7 +89,7 @@ fn manifests_form_a_cluster_and_survive_a_rolling_update() {
         |host| format!("--host-record={service}.{NAMESPACE}.svc.cluster.local,10.77.0.{host}");
     let mut dnsmasq = world.command(5);
     dnsmasq.args(["dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts"]);
-    dnsmasq.arg("--local=/cluster.local/").args((1..=3).map(record));
+    dnsmasq.arg("--local=/cluster.local/").args((1..=4).map(record));
     let _dnsmasq = Proc::start_command(dnsmasq);
 
     let probe = |name: &str, host: usize, status| {
@@ -95,15 +116,30 @@ fn manifests_form_a_cluster_and_survive_a_rolling_update() {
     assert!(exec(&["status", "shop"]).contains("All 3 members agree"));
     assert_eq!(exec(&["counter", "shop", "orders", "add", "7"]), "7");
 
-    for index in (0..3).rev() {
-        let old = pods.remove(index);
+    let terminate = |old: Proc| {
         old.signal("TERM");
         let ended = old.wait(TIMEOUT);
         assert_eq!(ended.code, Some(143), "{ended:?}");
         let mut lines = ended.stdout.iter().map(String::as_str).chain(ended.stderr.lines());
         assert!(lines.all(|line| serde_json::from_str::<Value>(line).is_ok()), "{ended:?}");
-        pods.insert(index, start_pod(index));
-        probe("readinessProbe", index + 1, 200);
+    };
+    if workload == "StatefulSet" {
+        for index in (0..3).rev() {
+            terminate(pods.remove(index));
+            pods.insert(index, start_pod(index));
+            probe("readinessProbe", index + 1, 200);
+        }
+        // Dropping a process kills it.
+        pods.clear();
+        pods.extend((0..3).map(start_pod));
+        (1..=3).for_each(|host| probe("readinessProbe", host, 200));
+    } else {
+        // Each new pod has a new name, and takes the host that is free.
+        for (index, host) in [(3, 4), (4, 1), (5, 2)] {
+            pods.push(start(&world, &dir, pod, (index, host), &[]));
+            probe("readinessProbe", host, 200);
+            terminate(pods.remove(0));
+        }
     }
     assert_eq!(exec(&["counter", "shop", "orders", "add", "1"]), "8");
     std::fs::remove_dir_all(dir).expect("removed");

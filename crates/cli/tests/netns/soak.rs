@@ -1,5 +1,6 @@
-//! Five keyed nodes under 0.1 % packet loss and rolling restarts, while three library members use
-//! every service and check the results. `RGROUPS_NETNS_SOAK` sets the duration (default 1 min).
+//! Five keyed nodes, three of them voters, under 0.1 % packet loss and rolling restarts, while
+//! three library members use every service and check the results. `RGROUPS_NETNS_SOAK` sets
+//! the duration (default 1 min).
 //!
 //! Node E keeps running after its second restart, so that a leak would show. Its bounded log of
 //! updates takes about ten minutes to fill, so memory is sampled only after a third of the time.
@@ -12,7 +13,7 @@ use crate::topology::Topology;
 use rgroups::rpc::Method;
 use rgroups::security::Keyring;
 use rgroups::topic::Item;
-use rgroups::{Channel, Config, CoordinationError, Partitions};
+use rgroups::{Channel, Config};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -93,7 +94,7 @@ impl Checker {
     }
 }
 
-async fn use_all_services(checker: Checker, channel: Channel) -> Result<(), CoordinationError> {
+async fn use_all_services(checker: Checker, channel: Channel) {
     let (mut ticks, reader) =
         (channel.topic::<(u64, String)>("ticks").subscribe(), checker.clone());
     tokio::spawn(async move {
@@ -124,7 +125,7 @@ async fn use_all_services(checker: Checker, channel: Channel) -> Result<(), Coor
         checker.increases("counter", floor, channel.counter("n").increment().await? as u64);
         Ok(())
     });
-    let map = channel.map::<String, u64>("values").await?;
+    let map = channel.map::<String, u64>("values");
     checker.repeat(&channel, move |checker, channel, i| {
         let (map, key) = (map.clone(), format!("{} {}", channel.name(), i % 100));
         async move {
@@ -150,7 +151,6 @@ async fn use_all_services(checker: Checker, channel: Channel) -> Result<(), Coor
         checker.hold("election", 1).await;
         Ok(guard.unlock().await?)
     });
-    Ok(())
 }
 
 /// Returns the anonymous resident memory in kB, and the number of open descriptors.
@@ -189,7 +189,7 @@ fn services_survive_rolling_restarts_without_leaks() {
     let url = |host: usize, path: &str| format!("http://10.77.0.{host}:7880/{path}");
     let await_ready = |host| world.on_host(host, || await_response(&url(host, "readyz"), 200, ""));
     let start_node = |host| {
-        let options = ["--quorum=3", "--http=0.0.0.0:7880", "--key-file", key];
+        let options = ["--voters=3", "--http=0.0.0.0:7880", "--key-file", key];
         let mut node = members::start(&world, host, &["node", "soak"], &options);
         node.find(TIMEOUT, |v| v["type"] == "ready");
         node
@@ -207,10 +207,10 @@ fn services_survive_rolling_restarts_without_leaks() {
             .metadata("client", "")
             .bind_addr([10, 77, 0, host as u8].into())
             .cluster_key(Keyring::from_file(key).expect("a key"))
-            .partitions(Partitions::NonVoter)
+            .store_client()
             .serve(DOUBLE, async |_, n| Ok(2 * n));
         let channel = runtime.block_on(builder.join("soak")).expect("joins");
-        runtime.block_on(use_all_services(checker.clone(), channel.clone())).expect("starts");
+        runtime.block_on(use_all_services(checker.clone(), channel.clone()));
         (runtime, channel)
     };
     let clients: Vec<_> =
@@ -265,7 +265,7 @@ fn services_survive_rolling_restarts_without_leaks() {
     assert!(ledger.highest["counter"].abs_diff(ledger.counts["counter"]) <= CLIENTS as u64);
     drop(ledger);
     for (_, client) in &clients {
-        assert_eq!(client.quorum_status().map(|status| status.state_losses), Some(0));
+        assert_eq!(client.store_status().map(|status| status.state_losses), Some(0));
     }
     std::fs::remove_file(key).expect("removed");
     assert_flat("node E", &node_samples);

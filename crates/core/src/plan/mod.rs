@@ -24,6 +24,7 @@ pub use registry::Registry;
 pub use tier::Tier;
 
 use crate::protocols::admission::{Admission, AdmissionConfig};
+use crate::protocols::datagram::DatagramConfig;
 use crate::protocols::failure::{FdAll3Config, FdAllConfig};
 use crate::protocols::flow::MfcConfig;
 use crate::protocols::gms::GmsConfig;
@@ -107,6 +108,17 @@ impl StackPlan {
         let at = self.protocols.iter().rposition(is_lower).map_or(self.protocols.len(), |i| i + 1);
         self.protocols.insert(at, config.into());
         self
+    }
+
+    /// Inserts DATAGRAM directly below the reliable unicast layer, or replaces its configuration if
+    /// the plan has it already.
+    #[must_use]
+    pub fn with_datagrams(self, config: DatagramConfig) -> Self {
+        if self.config::<DatagramConfig>().is_some() {
+            return self.replace(config);
+        }
+        let unicast = self.first_of(&["UNICAST3", "UNICAST4"]);
+        self.insert_below(unicast, config)
     }
 
     /// Returns the name of the protocol that sends heartbeats, or FD_ALL3 if the plan has none.

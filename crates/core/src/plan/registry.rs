@@ -7,6 +7,7 @@ use super::{PlanProblem, ProtocolConfig, ProtocolFactory, StackPlan, checks};
 use crate::Protocol;
 use crate::protocols::barrier::{Barrier, BarrierConfig};
 use crate::protocols::compress::{Compress, CompressConfig};
+use crate::protocols::datagram::{Datagram, DatagramConfig};
 use crate::protocols::discovery::{
     Discovery, LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig,
 };
@@ -34,7 +35,6 @@ use crate::protocols::state::{StateConfig, StateSockConfig, StateTransfer, State
 use crate::protocols::transport::{InProcessConfig, TcpConfig, Transport, UdpConfig};
 #[cfg(feature = "jgroups-objects")]
 use crate::services::counter::{Counter, CounterConfig};
-use crate::services::store::{Store, StoreConfig};
 use crate::stack::net::Listener;
 use crate::stack::provider::DiscoveryProvider;
 use crate::types::attributes::Attributes;
@@ -94,6 +94,17 @@ macro_rules! built_in {
 impl ProtocolFactory for CounterConfig {
     fn build(&self) -> Box<dyn Protocol> {
         Box::new(Counter::new(self.clone()))
+    }
+}
+
+/// Not in the default registry, because the layer is useless without the store above the stack.
+impl ProtocolFactory for DatagramConfig {
+    fn build(&self) -> Box<dyn Protocol> {
+        Box::new(Datagram::default())
+    }
+
+    fn capabilities(&self) -> u32 {
+        capabilities::STORE | if self.replica { capabilities::STORE_REPLICA } else { 0 }
     }
 }
 
@@ -195,15 +206,6 @@ built_in! {
     StateTransferConfig => StateTransfer,
     StateConfig => StateTransfer,
     StateSockConfig => StateTransfer,
-    StoreConfig => Store {
-        fn capabilities(&self) -> u32 {
-            self.capability_bits()
-        }
-
-        fn check(&self, _plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-            problems.extend(self.problems().into_iter().map(|what| PlanProblem::BadSetting { what }));
-        }
-    },
     DiscardConfig => Discard,
     DelayConfig => Delay,
     DropConfig => Drop,

@@ -7,6 +7,7 @@
 pub mod admission;
 pub mod barrier;
 pub mod compress;
+pub mod datagram;
 pub mod discovery;
 pub mod failure;
 pub mod faults;

@@ -1,8 +1,7 @@
-//! Services built on the group: RPC, the replicated store, and JGroups' counters and maps.
+//! Services built on the group: RPC, and JGroups' counters and maps.
 
 #[cfg(feature = "jgroups-objects")]
 pub mod counter;
 #[cfg(feature = "jgroups-objects")]
 pub mod map;
 pub mod rpc;
-pub mod store;

@@ -163,17 +163,6 @@ impl Cx<'_> {
         Reply::collect(query, |q| self.above.iter().find_map(|p| p.answer(q, &self.inner.group)))
     }
 
-    /// Like [`Cx::ask_above`], for a query that borrows `argument`.
-    pub(crate) fn ask_above_with<A: ?Sized, T>(
-        &self,
-        argument: &A,
-        query: impl for<'a> FnOnce(&'a A, &'a Reply<T>) -> Query<'a>,
-    ) -> Option<T> {
-        Reply::collect_with(argument, query, |q| {
-            self.above.iter().find_map(|p| p.answer(q, &self.inner.group))
-        })
-    }
-
     /// Arms a timer of this layer, replacing any earlier deadline of `key`.
     pub fn arm(&mut self, key: TimerKey, at: Time) {
         self.inner.timers.arm(self.me, key, at);

@@ -365,12 +365,6 @@ impl Stack {
         }
     }
 
-    /// States the wall-clock time at `now`, in microseconds since 1970. It seeds fencing tokens.
-    /// Without this call, the wall clock equals the stack's time.
-    pub fn set_wall_clock(&mut self, now: Time, micros: u64) {
-        self.inner.group.wall_clock_origin = micros.saturating_sub(now.0 / 1_000);
-    }
-
     /// Returns the total time for which this process did not run although a timer was due, because
     /// the host was overloaded or the process was suspended. Delays below 250 ms are not counted.
     #[must_use]

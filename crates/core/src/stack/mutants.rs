@@ -57,14 +57,6 @@ pub enum Mutant {
     SubsetIsMulticast,
     /// The first fragments of a message that straddles a merge are not retransmitted.
     FragmentsNotRepeated,
-    /// STORE grants the locks of a removed member without waiting for its lease to expire.
-    LeaseNotAwaited,
-    /// The leader of STORE commits an entry before a quorum has it.
-    CommittedWithoutQuorum,
-    /// STORE counts restarted voters, which have no state, when it continues a generation.
-    EmptyVotersCount,
-    /// A member keeps its locks after its lease has expired.
-    LockOutlivesLease,
     /// The acknowledgement of a synchronous send covers only the earlier messages of the same class
     /// (ordered, regular or out of band).
     AckCoversOnePath,
@@ -75,7 +67,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Mutant; 27] = [
+    pub const ALL: [Mutant; 23] = [
         Mutant::CreditsGrantedTwice,
         Mutant::WindowPurgedTooEarly,
         Mutant::ViewSkipped,
@@ -97,10 +89,6 @@ impl Mutant {
         Mutant::ErrorCountsAsValue,
         Mutant::SubsetIsMulticast,
         Mutant::FragmentsNotRepeated,
-        Mutant::LeaseNotAwaited,
-        Mutant::CommittedWithoutQuorum,
-        Mutant::EmptyVotersCount,
-        Mutant::LockOutlivesLease,
         Mutant::AckCoversOnePath,
         Mutant::TailNotConfirmed,
     ];
@@ -130,10 +118,6 @@ impl Mutant {
             Mutant::ErrorCountsAsValue => "error-counts-as-value",
             Mutant::SubsetIsMulticast => "subset-is-multicast",
             Mutant::FragmentsNotRepeated => "fragments-not-repeated",
-            Mutant::LeaseNotAwaited => "lease-not-awaited",
-            Mutant::CommittedWithoutQuorum => "committed-without-quorum",
-            Mutant::EmptyVotersCount => "empty-voters-count",
-            Mutant::LockOutlivesLease => "lock-outlives-lease",
             Mutant::AckCoversOnePath => "ack-covers-one-path",
             Mutant::TailNotConfirmed => "tail-not-confirmed",
         }

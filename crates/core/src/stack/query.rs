@@ -43,17 +43,8 @@ impl<T> Reply<T> {
         query: impl FnOnce(&Self) -> Query<'_>,
         offer: impl FnOnce(&Query<'_>) -> Option<Replied>,
     ) -> Option<T> {
-        Self::collect_with(&(), |(), reply| query(reply), offer)
-    }
-
-    /// Like [`Reply::collect`], for a query that borrows `argument`.
-    pub(crate) fn collect_with<A: ?Sized>(
-        argument: &A,
-        query: impl for<'a> FnOnce(&'a A, &'a Self) -> Query<'a>,
-        offer: impl FnOnce(&Query<'_>) -> Option<Replied>,
-    ) -> Option<T> {
         let reply = Self(Cell::new(None));
-        offer(&query(argument, &reply))?;
+        offer(&query(&reply))?;
         reply.0.into_inner()
     }
 }
@@ -252,9 +243,6 @@ pub enum Query<'a> {
     /// The level and timeout that apply to a message flagged `RSVP` (RSVP). No reply means that the
     /// stack has no RSVP layer.
     SyncDefaults(&'a Reply<(SyncLevel, Duration)>),
-    /// The leader and term of the named election according to the local replica, or `None` if it has
-    /// no leader. There is no reply unless the replica is current (STORE).
-    ElectionLeader(&'a str, &'a Reply<Option<(Uuid, u64)>>),
 }
 
 /// The position of a received message in the reliable stream that carried it.

@@ -111,10 +111,10 @@ pub fn is_visible_to(m: Uuid, viewer: Uuid) -> bool {
     !is_administrative(m) || is_administrative(viewer)
 }
 
-/// The member runs STORE.
+/// The member uses the replicated store, and accepts its [datagrams](crate::protocols::datagram).
 pub const STORE: u32 = 128;
 
-/// Returns whether `m` runs STORE.
+/// Returns whether `m` uses the replicated store.
 #[must_use]
 pub fn has_store(m: Uuid) -> bool {
     capabilities(m) & STORE != 0
@@ -126,11 +126,14 @@ pub fn capabilities(m: Uuid) -> u32 {
     if is_rgroups(m) { (m.lsb & CAPABILITIES_MASK) as u32 } else { 0 }
 }
 
-/// The member votes in a replicated store, and requires a quorum for every decision.
-pub const QUORUM_VOTER: u32 = 256;
+/// The member can hold a copy of the replicated store, as a voter or as a standby.
+pub const STORE_REPLICA: u32 = 256;
 
-/// The member votes in a replicated store, and lets each partition decide on its own.
-pub const SPLIT_BRAIN_VOTER: u32 = 512;
+/// Returns whether `m` can hold a copy of the replicated store.
+#[must_use]
+pub fn is_store_replica(m: Uuid) -> bool {
+    capabilities(m) & STORE_REPLICA != 0
+}
 
 /// The process is an observer: it queries the group and never joins it.
 pub const OBSERVER: u32 = 1 << 23;

@@ -5,7 +5,7 @@
 
 use crate::types::extension::Extension;
 use crate::wire::IpAddress;
-use crate::{Time, Uuid, View};
+use crate::{Uuid, View};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -37,8 +37,6 @@ pub struct Group {
     /// Whether a blocked route may hold so much of the credit that the others never reach the grant
     /// threshold. If so, a sender requests credit as soon as it lacks it.
     pub uses_routes: bool,
-    /// The wall-clock time at [`Time::ZERO`], in microseconds since 1970. Written by the driver.
-    pub(crate) wall_clock_origin: u64,
     /// The wire format that this member uses.
     pub wire: crate::wire::Context,
     /// The properties of this member's UDP sockets.
@@ -66,11 +64,6 @@ pub struct SocketLimits {
 }
 
 impl Group {
-    /// Returns the wall-clock time at `now`, in microseconds since 1970.
-    pub fn wall_clock(&self, now: Time) -> u64 {
-        self.wall_clock_origin.saturating_add(now.0 / 1_000)
-    }
-
     /// Creates the state of a member that has no view yet.
     #[must_use]
     pub fn new(local: Uuid, name: Arc<str>, physical: SocketAddr) -> Self {
@@ -87,7 +80,6 @@ impl Group {
             addresses,
             calls_pending: false,
             uses_routes: false,
-            wall_clock_origin: 0,
             wire: crate::wire::Context::default(),
             socket: SocketLimits::default(),
             listeners: Vec::new(),

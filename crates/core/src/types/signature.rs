@@ -6,11 +6,8 @@
 //!
 //! Packet headers cannot distinguish all cluster names, so the extension also has an entry for a
 //! name that they do not represent exactly.
-//!
-//! STORE's [partition policy](crate::services::store::Partitions) is part of the signature, because
-//! voters that require a quorum cannot share a group with voters that accept split brain.
 
-use super::capabilities::{QUORUM_VOTER, SPLIT_BRAIN_VOTER, capabilities};
+use super::capabilities::capabilities;
 use super::extension::Extension;
 use crate::Uuid;
 use crate::wire::ProtId;
@@ -74,10 +71,10 @@ pub(crate) type Member<'a> = (Uuid, Option<&'a Extension>);
 /// only briefly, after a JGroups coordinator has admitted them and before they have left again.
 pub(crate) fn difference<'a>(
     (subject, member): (&str, Member<'_>),
-    (other, mut group): (&str, impl Iterator<Item = Member<'a>> + Clone),
+    (other, mut group): (&str, impl Iterator<Item = Member<'a>>),
 ) -> Option<String> {
     let has = |m: &Member<'_>, bit: u32| capabilities(m.0) & bit != 0;
-    let reference = group.clone().find(|m| has(m, SIGNED)).filter(|_| has(&member, SIGNED));
+    let reference = group.find(|m| has(m, SIGNED)).filter(|_| has(&member, SIGNED));
     if let Some(theirs) = reference.map(cluster).filter(|theirs| *theirs != cluster(member)) {
         let describe = |name: Option<&str>| match name {
             Some(name) => format!("cluster {}", name.escape_debug()),
@@ -96,18 +93,13 @@ pub(crate) fn difference<'a>(
         names.map(|name| name.escape_debug().collect()).collect::<Vec<String>>().join(", ")
     };
     match (only_in(&theirs, &ours).as_str(), only_in(&ours, &theirs).as_str()) {
-        ("", "") => {}
-        (missing, "") => return Some(format!("{other} runs {missing}, but {subject} does not")),
-        ("", extra) => return Some(format!("{subject} runs {extra}, but {other} does not")),
+        ("", "") => None,
+        (missing, "") => Some(format!("{other} runs {missing}, but {subject} does not")),
+        ("", extra) => Some(format!("{subject} runs {extra}, but {other} does not")),
         (missing, extra) => {
-            return Some(format!("{other} runs {missing}, but {subject} runs {extra} instead"));
+            Some(format!("{other} runs {missing}, but {subject} runs {extra} instead"))
         }
     }
-    if has(&member, SPLIT_BRAIN_VOTER) && group.clone().any(|m| has(&m, QUORUM_VOTER)) {
-        return Some(format!("{other} requires a quorum, but {subject} accepts split brain"));
-    }
-    (has(&member, QUORUM_VOTER) && group.any(|m| has(&m, SPLIT_BRAIN_VOTER)))
-        .then(|| format!("{other} accepts split brain, but {subject} requires a quorum"))
 }
 
 /// Returns the entry for the cluster name of a member, if it has one.

@@ -20,6 +20,7 @@ impl BenchAction {
             BenchAction::Idle(_)
             | BenchAction::Compare { .. }
             | BenchAction::Topics(_)
+            | BenchAction::Store(_)
             | BenchAction::Table(_)
             | BenchAction::Overload(_) => None,
         }
@@ -96,6 +97,13 @@ pub(crate) enum BenchAction {
     ///
     /// Example: cargo dev-bench rpc --nodes 4 --callers 100 --reads 80
     Rpc(RpcArgs),
+    /// Measure the store: three voters with data directories, one client and 256-byte values.
+    ///
+    /// A round measures the latency of puts with one caller, and then the rates of puts and of gets
+    /// with 64 callers. The data directories are created in TMPDIR, which should be on a disk.
+    ///
+    /// Example: cargo dev-bench store --transport tcp --etcd /usr/bin/etcd
+    Store(StoreArgs),
     /// Measure the time to join, and the time until all members have installed the new view.
     ///
     /// In each round, the youngest member is killed and a new one joins.
@@ -267,6 +275,32 @@ pub(crate) struct RpcArgs {
     /// Duration of the warm-up round; 0 disables it.
     #[arg(long, value_parser = duration, default_value = "1s", value_name = "TIME")]
     pub(crate) warm_up: Duration,
+}
+
+/// Options for the store benchmark.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct StoreArgs {
+    /// Transport preset.
+    #[arg(long, value_enum, default_value_t = Transport::Udp, env = "RGROUPS_TRANSPORT")]
+    pub(crate) transport: Transport,
+    /// Repeat each round on three members of this etcd program, as a baseline.
+    #[arg(long, value_name = "PATH")]
+    pub(crate) etcd: Option<PathBuf>,
+    /// Duration of each of the three workloads in a round.
+    #[arg(long, value_parser = duration, default_value = "3s", value_name = "TIME")]
+    pub(crate) time: Duration,
+    /// Number of measured rounds.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=100))]
+    pub(crate) rounds: u8,
+    /// Duration of each workload in the warm-up round; 0 disables it.
+    #[arg(long, value_parser = duration, default_value = "1s", value_name = "TIME")]
+    pub(crate) warm_up: Duration,
+    /// Fail if a workload ends this much too late.
+    #[arg(long, value_parser = duration, default_value = "20s", value_name = "TIME")]
+    pub(crate) timeout: Duration,
+    /// Filled in from the global options.
+    #[arg(skip)]
+    pub(crate) stack: StackArgs,
 }
 
 /// Options for the membership change benchmarks.
@@ -448,6 +482,8 @@ pub(crate) enum WorkerRole {
     Invoker,
     /// Like `invoker`, but with handlers that start in the event loop.
     InlineInvoker,
+    /// A voter or the client of the store.
+    Store,
     /// A member that reports its view changes.
     Watcher,
     /// Bare sockets that send and receive the multicast load.

@@ -7,7 +7,8 @@ mod sim;
 
 pub(crate) use bench::{
     BenchAction, BenchArgs, BenchMemberArgs, CallArgs, ChangeArgs, IdleArgs, Implementation, Level,
-    McastArgs, MulticastOrder, RpcArgs, TableArgs, TopicKind, TopicsArgs, WorkerArgs, WorkerRole,
+    McastArgs, MulticastOrder, RpcArgs, StoreArgs, TableArgs, TopicKind, TopicsArgs, WorkerArgs,
+    WorkerRole,
 };
 pub(crate) use host::Host;
 pub(crate) use link::Link;
@@ -64,8 +65,10 @@ impl Command {
         let mut command = Self::parse();
         match &mut command {
             Command::Bench { global, args } => {
-                if let BenchAction::Topics(topics) = &mut args.action {
-                    topics.stack = global.stack.normalized();
+                match &mut args.action {
+                    BenchAction::Topics(a) => a.stack = global.stack.normalized(),
+                    BenchAction::Store(a) => a.stack = global.stack.normalized(),
+                    _ => {}
                 }
                 if let Some(workers) = args.action.workers() {
                     workers.complete(global.stack.normalized());

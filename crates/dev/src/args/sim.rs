@@ -142,12 +142,6 @@ pub(crate) struct ScenarioOptions {
     /// (docs/guide/state-transfer.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) states: Option<bool>,
-    /// Add STORE to the stack, and use its locks, semaphores, elections, counters and maps.
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub(crate) store: Option<bool>,
-    /// Like `--store`, but the voters accept split brain instead of requiring a quorum.
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub(crate) split_brain: Option<bool>,
     /// Add SEQUENCER to the stack, and use a replicated map (docs/guide/java.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) maps: Option<bool>,

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 
 /// The compared medians: each name, and whether higher is better.
-const COMPARED: [(&str, bool); 13] = [
+const COMPARED: [(&str, bool); 15] = [
     ("msgs_per_s", true),
     ("cpu_us_per_delivery", false),
     ("latency_p50_us", false),
@@ -18,6 +18,8 @@ const COMPARED: [(&str, bool); 13] = [
     ("read_p99_us", false),
     ("write_p50_us", false),
     ("write_p99_us", false),
+    ("puts_per_s", true),
+    ("gets_per_s", true),
     ("first_ms", false),
     ("last_ms", false),
 ];

@@ -147,7 +147,7 @@ impl Index<usize> for Hosts {
 }
 
 /// Returns the first of `n` consecutive local ports that are currently free.
-fn free_ports(n: usize) -> Result<u16, Failure> {
+pub(super) fn free_ports(n: usize) -> Result<u16, Failure> {
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     for _ in 0..100 {
         let any = bind(0).and_then(|l| l.local_addr());

@@ -116,10 +116,23 @@ pub(super) enum Instruction {
     /// Start an RPC round.
     #[serde(rename = "mix")]
     RpcRound(RpcRound),
+    /// Start a workload of the store benchmark.
+    StoreRound(StoreRound),
     /// Report the time immediately (rgroups members only).
     ReadClock,
     /// Terminate with SIGKILL (rgroups members only).
     Crash,
+}
+
+/// The parameters of one workload of the store benchmark.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct StoreRound {
+    /// The number of concurrent callers.
+    pub(super) callers: u16,
+    /// Whether the callers read instead of writing.
+    pub(super) is_read: bool,
+    /// The duration of the workload, in milliseconds.
+    pub(super) for_ms: u64,
 }
 
 /// The parameters of one RPC round.

@@ -6,10 +6,11 @@
 //!
 //! The parent starts the worker processes ([`workers`]), starts each round on all of them at once,
 //! and aggregates their reports: throughput ([`mcast`], [`topics`], [`result`]), round-trip latency
-//! ([`calls`]), RPCs ([`rpc`]) and membership changes ([`changes`]). A worker is either a group
-//! member ([`member`], [`caller`], [`invoker`], [`watcher`]) or uses bare sockets. [`load`] defines
-//! the payloads and reports. [`hosts`] places the workers: on this machine, behind the emulated
-//! links of [`network`], or on other machines, whose time offsets [`clock`] estimates.
+//! ([`calls`]), RPCs ([`rpc`]), the store ([`store`]) and membership changes ([`changes`]). A worker
+//! is either a group member ([`member`], [`caller`], [`invoker`], [`store_member`], [`watcher`]) or
+//! uses bare sockets. [`load`] defines the payloads and reports. [`hosts`] places the workers: on
+//! this machine, behind the emulated links of [`network`], or on other machines, whose time offsets
+//! [`clock`] estimates.
 
 mod bare_sockets;
 mod bare_tcp;
@@ -22,6 +23,8 @@ mod clock;
 mod compare;
 mod comparison;
 mod echo;
+mod etcd;
+mod grpc;
 mod hosts;
 mod idle;
 mod invoker;
@@ -38,6 +41,8 @@ mod result;
 mod rpc;
 mod schedule;
 mod sender;
+mod store;
+mod store_member;
 mod table;
 mod topics;
 mod watcher;
@@ -75,6 +80,7 @@ async fn measure(action: &BenchAction, json: bool) -> Result<u8, Failure> {
         }
         BenchAction::Idle(a) => idle::run(a, json).await.map(|()| 0),
         BenchAction::Rpc(a) => rpc::run(a, json).await,
+        BenchAction::Store(a) => store::run(a, json).await.map(|()| 0),
         BenchAction::Join(a) => changes::run(a, Change::Join, json).await,
         BenchAction::Crash(a) => changes::run(a, Change::Crash, json).await,
         BenchAction::Compare { before, after, tolerance } => {
@@ -93,6 +99,7 @@ pub(crate) async fn process(a: &BenchMemberArgs) -> Result<u8, Failure> {
             echo::run(a).map_err(|e| format!("the echo round-trip benchmark failed: {e}"))
         }
         (WorkerRole::Invoker | WorkerRole::InlineInvoker, _) => invoker::run(a).await,
+        (WorkerRole::Store, _) => store_member::run(a).await,
         (WorkerRole::Watcher, _) => watcher::run(a).await,
         (WorkerRole::BareSockets, Transport::Udp) => bare_udp::run(a).await,
         (WorkerRole::BareSockets, Transport::Tcp | Transport::Inproc) => bare_tcp::run(a).await,

@@ -106,6 +106,7 @@ impl Process {
             WorkerRole::Echo => "echo",
             WorkerRole::Invoker => "invoker",
             WorkerRole::InlineInvoker => "inline-invoker",
+            WorkerRole::Store => "store",
             WorkerRole::Watcher => "watcher",
             WorkerRole::BareSockets => "bare-sockets",
             WorkerRole::Java => {

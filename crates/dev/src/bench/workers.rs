@@ -67,6 +67,7 @@ impl WorkerPool {
             | WorkerRole::Pumped
             | WorkerRole::Invoker
             | WorkerRole::InlineInvoker
+            | WorkerRole::Store
             | WorkerRole::Watcher => "member",
             WorkerRole::BareSockets | WorkerRole::Echo => "bare-socket worker",
             WorkerRole::Java => "Java member",
@@ -237,6 +238,11 @@ impl WorkerPool {
     }
 }
 
+/// Returns the name of the cluster that this run's workers join.
+pub(super) fn cluster_name() -> String {
+    format!("bench-{}", std::process::id())
+}
+
 /// Builds the workers' settings, with addresses and ports specific to this run.
 fn spec(a: &WorkerArgs, peer: WorkerRole, hosts: &Hosts) -> Result<WorkerSpec, Failure> {
     let tcp = a.transport == Transport::Tcp
@@ -260,7 +266,7 @@ fn spec(a: &WorkerArgs, peer: WorkerRole, hosts: &Hosts) -> Result<WorkerSpec, F
         peer,
         role: peer,
         nodes: usize::from(a.nodes),
-        cluster: format!("bench-{}", std::process::id()),
+        cluster: cluster_name(),
         transport: a.transport,
         hosts,
         order: a.order,

@@ -51,12 +51,13 @@ impl Cluster {
     /// Starts a new member on `host`. The members of the first host are named A0, A1 and so on.
     pub(crate) fn start(&mut self, host: usize, load_seed: u64) -> Result<()> {
         let generation = self.processes.iter().filter(|p| p.host == host).count();
-        let name = format!("{}{generation}", char::from(b'A' + host as u8));
-        let votes = self.history.scenario.is_voter(host);
+        let letter = char::from(b'A' + host as u8);
+        let name = format!("{letter}{generation}");
+        let is_voter = self.history.scenario.is_voter(host);
         let setup = Setup {
             name: name.clone(),
             scenario: self.history.scenario,
-            votes,
+            data_dir: is_voter.then(|| self.dir.join(format!("{letter}.store"))),
             load_seed,
             address: self.network.address(host),
             hosts: (0..HOSTS).map(|host| self.network.address(host)).collect(),
@@ -77,9 +78,7 @@ impl Cluster {
             log,
             unparsed: String::new(),
         });
-        let mut member = MemberLog::new(name);
-        member.votes = votes;
-        self.history.members.push(member);
+        self.history.members.push(MemberLog::new(name));
         Ok(())
     }
 
@@ -98,7 +97,6 @@ impl Cluster {
     pub(crate) fn send_command(&mut self, host: usize, command: &Command) -> Result<()> {
         if matches!(command, Command::Close) {
             self.process(host).exit_expected = true;
-            self.mark_ended(host);
         }
         // The process may have been killed. `failures` reports one that has exited by itself.
         if let Some(stdin) = &mut self.process(host).child.stdin {
@@ -116,7 +114,6 @@ impl Cluster {
     }
 
     pub(crate) fn kill(&mut self, host: usize) -> Result<()> {
-        self.mark_ended(host);
         let process = self.process(host);
         process.exit_expected |= process.child.try_wait()?.is_none();
         process.child.kill()?;
@@ -214,11 +211,6 @@ impl Cluster {
             process.unparsed.drain(..parsed);
         }
         Ok(())
-    }
-
-    fn mark_ended(&mut self, host: usize) {
-        let index = self.index(host);
-        self.history.members[index].ended.get_or_insert_with(record::now);
     }
 
     fn index(&self, host: usize) -> usize {

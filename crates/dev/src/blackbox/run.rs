@@ -6,7 +6,7 @@ use crate::blackbox::history::MemberLog;
 use crate::blackbox::member::Command;
 use crate::blackbox::network::{HOSTS, Network, NetworkKind};
 use crate::blackbox::record::CallResult;
-use crate::blackbox::scenario::{QUORUM, Scenario};
+use crate::blackbox::scenario::{MAJORITY, Scenario, VOTERS};
 use crate::blackbox::{check, record};
 use anyhow::{Result, ensure};
 use fastrand::Rng;
@@ -30,8 +30,8 @@ const LONG_FAULT_MS: Range<u64> = 3500..6000;
 #[derive(Clone, Debug)]
 enum Fault {
     Kill,
-    /// Kills a quorum of voters at once, which loses the state of locks, counters and maps.
-    KillQuorum,
+    /// Kills most or all of the voters at once. They restart from their data directories.
+    KillMajority,
     Leave,
     SlowReader,
     Pause(Range<u64>),
@@ -40,7 +40,7 @@ enum Fault {
 
 const FAULTS: [Fault; 8] = [
     Fault::Kill,
-    Fault::KillQuorum,
+    Fault::KillMajority,
     Fault::Leave,
     Fault::SlowReader,
     Fault::Pause(SHORT_FAULT_MS),
@@ -101,9 +101,8 @@ impl Run {
                 self.cluster.failures()?
             );
         }
-        // Until every voter has the state, a single kill could lose it.
-        let is_ready = |member: &MemberLog| !member.coordination.available.is_empty();
-        self.expect("the voters to synchronize", |cluster| cluster.live().all(is_ready))?;
+        let is_ready = |member: &MemberLog| member.coordination.has_been_ready();
+        self.expect("the store to be founded", |cluster| cluster.live().all(is_ready))?;
         self.sleep(500..1000);
         Ok(())
     }
@@ -126,10 +125,11 @@ impl Run {
                 self.sleep(0..1000);
                 self.start(host)?;
             }
-            Fault::KillQuorum => {
+            Fault::KillMajority => {
                 let scenario = self.cluster.history.scenario;
                 let hosts = (0..HOSTS).map(|offset| (host + offset) % HOSTS);
-                let voters: Vec<_> = hosts.filter(|h| scenario.is_voter(*h)).take(QUORUM).collect();
+                let count = self.rng.usize(MAJORITY..=VOTERS);
+                let voters: Vec<_> = hosts.filter(|h| scenario.is_voter(*h)).take(count).collect();
                 for &voter in &voters {
                     self.log_step(&format!("kill {}", self.cluster.member(voter).name))?;
                     self.cluster.kill(voter)?;

@@ -9,15 +9,14 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// The number of voters that must store an update. All hosts but one run a voter.
-pub(crate) const QUORUM: usize = 2;
-const _: () = assert!(HOSTS - 1 == 2 * QUORUM - 1);
+/// The number of voters of the store. All hosts but one run a voter.
+pub(crate) const VOTERS: usize = HOSTS - 1;
 
-/// How long a lock holder keeps its lock without reaching a quorum.
+/// The smallest majority of the voters.
+pub(crate) const MAJORITY: usize = VOTERS / 2 + 1;
+
+/// How long a lock holder keeps its lock without reaching the leader of the store.
 pub(crate) const LEASE: Duration = Duration::from_millis(1500);
-
-/// How long restarted voters wait for absent ones before they report a state loss.
-pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A preset protocol stack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]

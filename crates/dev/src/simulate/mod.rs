@@ -92,8 +92,6 @@ fn generator(scenario_options: &ScenarioOptions) -> Result<Generator, Failure> {
         (Feature::Rpcs, scenario_options.calls),
         (Feature::Counters, scenario_options.counters),
         (Feature::StateTransfer, scenario_options.states),
-        (Feature::Store, scenario_options.store),
-        (Feature::SplitBrain, scenario_options.split_brain),
         (Feature::Maps, scenario_options.maps),
         (Feature::Bursts, scenario_options.bursts),
         (Feature::HostNames, scenario_options.names),

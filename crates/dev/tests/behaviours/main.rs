@@ -10,6 +10,7 @@
 //! ```
 
 mod catalogue;
+mod leader_crashes;
 mod merging;
 mod network;
 mod reliability;

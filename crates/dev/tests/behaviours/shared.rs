@@ -8,12 +8,11 @@ pub(crate) const LOCKS: &[Behaviour] = &[
     row(
         "L02",
         "a lock has one holder at a time; a cancelled wait leaves no lock behind, even if the \
-         leading voter changes",
+         leader of the store changes",
         Full(&[
-            "timed_out_acquire_is_not_granted_later",
-            "cancelled_waiter_is_skipped",
-            "grant_from_another_view_is_ignored",
-            "lock_timeouts_leak_no_lock_across_coordinator_crashes",
+            "dropping_a_guard_or_acquire_releases_the_lock",
+            "store_is_linearizable_and_never_has_two_holders",
+            "lock_timeouts_leak_no_lock_across_leader_crashes",
         ]),
     ),
     row(
@@ -21,9 +20,8 @@ pub(crate) const LOCKS: &[Behaviour] = &[
         "the lock of a departed holder passes to the next waiter; a holder that returns learns \
          that it lost the lock",
         Full(&[
-            "lock_of_crashed_holder_passes_to_next_waiter",
-            "smaller_partition_loses_its_locks_in_a_merge",
-            "paused_holder_loses_lock_when_its_lease_expires",
+            "lock_of_killed_holder_can_be_reacquired",
+            "paused_holder_is_cancelled_before_it_continues",
             "minority_loses_its_locks_and_cannot_write",
             "expiring_lease_terminates_and_then_kills_the_command",
             "paused_holder_kills_the_command_when_it_resumes",
@@ -31,11 +29,11 @@ pub(crate) const LOCKS: &[Behaviour] = &[
     ),
     row(
         "L04",
-        "an acknowledged operation counts once, even if the coordinator fails; a merge keeps the \
-         value of one partition",
+        "an acknowledged operation counts once, even if the leader fails; a merge keeps one \
+         partition's value of a JGroups counter",
         Full(&[
-            "increments_apply_once_across_coordinator_crashes",
-            "repeated_request_is_executed_once",
+            "increments_apply_once_across_leader_crashes",
+            "repeated_request_is_applied_once",
             "merge_keeps_the_counter_with_the_higher_version",
             "replicas_agree_and_changes_succeed_after_sequencer_crash",
         ]),

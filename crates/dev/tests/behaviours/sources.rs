@@ -13,7 +13,7 @@ impl Sources {
     pub(crate) fn read() -> Self {
         let crates = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..");
         let mut found = Self(BTreeMap::new());
-        for name in ["core", "wire", "sim", "rgroups", "cli"] {
+        for name in ["core", "wire", "sim", "store", "rgroups", "cli", "dev"] {
             found.search(&crates.join(name), name);
         }
         found

@@ -58,6 +58,23 @@ fn mcast_supports_total_and_uniform_order() {
 }
 
 #[test]
+fn store_reports_latency_and_rates() {
+    for transport in ["udp", "tcp"] {
+        let result = result_of("store --time=200ms --transport", &[transport]);
+        for metric in ["write_p50_us", "write_p99_us", "puts_per_s", "gets_per_s"] {
+            assert!(result["median"][metric].as_f64().is_some_and(|n| n > 0.0), "{result}");
+        }
+    }
+}
+
+#[test]
+fn store_fails_if_etcd_does_not_start() {
+    let ended = bench(&["store", "--etcd", "false"]);
+    assert_eq!(ended.code, Some(1), "{}", ended.stderr);
+    assert!(ended.stderr.contains("cannot start etcd"), "{}", ended.stderr);
+}
+
+#[test]
 fn topics_are_compared_with_raw_messages() {
     let ended = bench(&["topics", "--nodes=2", "--time=100ms", "--rounds=1", "--warm-up=0"]);
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);

@@ -1,8 +1,10 @@
 //! A web shop whose instances share one channel: prices with a local cache that a topic invalidates,
 //! sessions in a replicated map, an RPC for statistics, and a job that only the leader runs.
 //!
-//! Start three instances with `SHOP_HTTP=127.0.0.1:8081 cargo run --example shop` (and 8082, 8083),
-//! then try `curl -X PUT 127.0.0.1:8081/prices/tea/3` and `curl 127.0.0.1:8082/prices/tea`.
+//! Start three or more instances with `SHOP_HTTP=127.0.0.1:8081 cargo run --example shop` (and
+//! 8082, 8083), then try `curl -X PUT 127.0.0.1:8081/prices/tea/3` and
+//! `curl 127.0.0.1:8082/prices/tea`. The data survives a restart of all instances if `SHOP_DATA_DIR`
+//! gives each its own directory. With `SHOP_VOTERS=1`, one instance is enough.
 
 #[cfg(test)]
 mod tests;
@@ -18,7 +20,7 @@ use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use rgroups::rpc::Method;
 use rgroups::topic::{Item, Subscription, Topic};
-use rgroups::{Channel, ChannelBuilder, Config, Map, Partitions};
+use rgroups::{Channel, ChannelBuilder, Config, Map};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
 
@@ -76,8 +78,8 @@ impl Shop {
             .join("shop")
             .await?;
         Ok(Self {
-            prices: channel.map("prices").await?,
-            sessions: channel.map("sessions").await?.with_ttl(Duration::from_secs(3_600)),
+            prices: channel.map("prices"),
+            sessions: channel.map("sessions").with_ttl(Duration::from_secs(3_600)),
             invalidations: channel.topic("invalidate").echo(false),
             cache: Arc::default(),
             served,
@@ -152,12 +154,15 @@ async fn main() -> Result<()> {
     let setting = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
     let listener = tokio::net::TcpListener::bind(setting("SHOP_HTTP", "127.0.0.1:8081")).await?;
     let http = listener.local_addr()?.to_string();
-    let builder = Channel::builder(Config::udp())
+    let mut builder = Channel::builder(Config::udp())
         .seeds(setting("SHOP_SEEDS", "127.0.0.1:7800").split(','))
         .bind_port(setting("SHOP_PORT", "7800").parse()?)
-        .partitions(Partitions::Quorum(setting("SHOP_QUORUM", "2").parse()?))
+        .voters(setting("SHOP_VOTERS", "3").parse()?)
         .metadata("http", &http)
         .name(&http);
+    if let Some(directory) = std::env::var_os("SHOP_DATA_DIR") {
+        builder = builder.data_dir(directory);
+    }
     let shop = Shop::start(builder, |term| println!("report in term {term}")).await?;
     let stop = stop_signal()?;
     println!("listening on {http}");

@@ -5,8 +5,8 @@ mod rolling_restart;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use rgroups::ChannelBuilder;
 use rgroups::testing::TestNet;
-use rgroups::{ChannelBuilder, Partitions};
 use tokio::time::sleep;
 
 use super::{Result, Shop};
@@ -26,7 +26,7 @@ enum Observation {
 enum Bug {
     None,
     IgnoresGaps,
-    AcceptsSplitBrain,
+    RecoversInPartition,
 }
 
 async fn start(
@@ -34,13 +34,14 @@ async fn start(
     bug: Bug,
     report: impl Fn(u64) + Clone + Send + 'static,
 ) -> Result<Shop> {
+    let builder = builder.voters(3).data_dir("shop");
     match bug {
-        Bug::None => Shop::start(builder.partitions(Partitions::Quorum(2)), report).await,
-        Bug::AcceptsSplitBrain => {
-            Shop::start(builder.partitions(Partitions::AllowSplitBrain), report).await
+        Bug::None => Shop::start(builder, report).await,
+        Bug::RecoversInPartition => {
+            Shop::start(builder.recover_after(Duration::from_secs(2)), report).await
         }
         Bug::IgnoresGaps => {
-            let shop = Shop::join(builder.partitions(Partitions::Quorum(2))).await?;
+            let shop = Shop::join(builder).await?;
             let mut invalidations = shop.invalidations.subscribe();
             let reader = shop.clone();
             tokio::spawn(async move {
@@ -146,5 +147,9 @@ fn a_seed_determines_the_history() {
 #[test]
 fn planted_bugs_are_found() {
     assert_eq!(violations(&simulate(1, Bug::IgnoresGaps)), ["stale price"]);
-    assert_eq!(violations(&simulate(1, Bug::AcceptsSplitBrain)), ["lost visit", "two leaders"]);
+    // The recovered minority replaces the store of the majority, which has the new price.
+    assert_eq!(
+        violations(&simulate(1, Bug::RecoversInPartition)),
+        ["lost visit", "stale price", "two leaders"]
+    );
 }

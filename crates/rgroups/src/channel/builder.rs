@@ -1,6 +1,5 @@
 //! Configures a channel and joins a cluster.
 
-use super::store::StoreService;
 use super::{Channel, Owner, Pump};
 use crate::Address;
 use crate::channel::events::Events;
@@ -27,6 +26,7 @@ use rgroups_core::types::capabilities;
 use rgroups_core::{Command, Uuid};
 use std::any::Any;
 use std::fmt::Debug;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -74,11 +74,29 @@ impl Driver {
 
 /// The settings of a service that must be running before the member joins.
 pub(crate) trait Extension: Any + Debug + Send + Sync {
-    fn start(&self, owner: &Arc<Owner>) -> Result<(), ConnectError>;
+    /// Checks the settings, and adds the layers that the service needs.
+    fn configure(&self, _config: &mut Config, _cluster: &str) -> Result<(), ConnectError> {
+        Ok(())
+    }
+
+    /// Starts the service. `seed` determines its random choices.
+    fn start(&self, owner: &Arc<Owner>, seed: u64) -> Result<(), ConnectError>;
+
+    /// Returns what the member waits for before it joins.
+    fn startup(&self, _shared: &Shared) -> Option<Wait> {
+        None
+    }
+
+    /// Returns what the join waits for after the first view.
+    fn readiness(&self, _shared: &Shared) -> Option<Wait> {
+        None
+    }
 
     /// Called when the join has succeeded.
     fn joined(&self, _channel: &Channel) {}
 }
+
+pub(crate) type Wait = Pin<Box<dyn Future<Output = Result<(), ConnectError>> + Send>>;
 
 /// What a node does in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,17 +129,20 @@ impl Prepared {
         Ok((Channel::new(owner), joined))
     }
 
-    /// Starts the member, and waits for its first view and for the verdict of the voters.
+    /// Starts the member, and waits for its first view and for its services.
     async fn join(mut self) -> Result<Channel, ConnectError> {
         let extensions = std::mem::take(&mut self.extensions);
+        for extension in &extensions {
+            if let Some(startup) = extension.startup(&self.owner.shared) {
+                startup.await?;
+            }
+        }
         let (channel, joined) = self.start()?;
         joined.await.map_err(|_| ConnectError::Closed)??;
-        if let Some(store) = channel.shared().services.get::<StoreService>()
-            && let Err(error) = store.joined(channel.shared()).await
-        {
-            // The refusal is the error to report, whether or not the leave is confirmed.
-            let _ = channel.close().await;
-            return Err(error);
+        for extension in &extensions {
+            if let Some(readiness) = extension.readiness(channel.shared()) {
+                readiness.await?;
+            }
         }
         extensions.iter().for_each(|extension| extension.joined(&channel));
         Ok(channel)
@@ -281,9 +302,9 @@ impl ChannelBuilder {
 
     /// Joins the cluster, or creates it if no other member is found (JGroups `JChannel.connect`).
     ///
-    /// Resolves once the first view is installed. With a [partition policy](Self::partitions), it also
-    /// waits until the voters are ready and a new voter has copied their state, unless the view has
-    /// no quorum.
+    /// Resolves once the first view is installed. A member that uses the [store](Self::voters) also
+    /// waits up to 60 s until it is [ready](crate::StoreStatus::is_ready), unless the store lacks
+    /// founders or a majority.
     ///
     /// The member discards raw messages, so it never blocks their senders. To receive them, use
     /// [`ChannelBuilder::connect`].
@@ -432,6 +453,9 @@ impl ChannelBuilder {
             plan.protocols.retain(|protocol| protocol.listener().is_none());
         }
         self.config.check()?;
+        for extension in &self.extensions {
+            extension.configure(&mut self.config, cluster)?;
+        }
         if kind == NodeKind::Observer {
             *self.config.plan_mut() = self.config.plan().for_observer();
         }
@@ -515,6 +539,7 @@ impl ChannelBuilder {
             services: crate::driver::Services::default(),
             has_fork: self.config.plan().find("FORK").is_some(),
             has_jgroups_member: false.into(),
+            lacks_quorum: false.into(),
             tasks,
             work: Arc::default(),
         });
@@ -542,11 +567,10 @@ impl ChannelBuilder {
         let member = Member::new(node, net, shared_with, self.discard_own, providers, budget, join);
         let cluster = bytes::Bytes::copy_from_slice(cluster.as_bytes());
         shared.commands.push(Request::Command(Command::Connect { cluster }));
-        if capabilities::has_store(local) {
-            shared.services.insert(Arc::new(StoreService::default()));
-        }
         let owner = Arc::new(Owner { shared });
-        self.extensions.iter().try_for_each(|extension| extension.start(&owner))?;
+        for extension in &self.extensions {
+            extension.start(&owner, seed.rotate_left(32))?;
+        }
         Ok(Prepared {
             member,
             owner,

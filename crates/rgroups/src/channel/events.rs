@@ -281,6 +281,7 @@ mod tests {
             services: crate::driver::Services::default(),
             has_fork: false,
             has_jgroups_member: false.into(),
+            lacks_quorum: false.into(),
             tasks: Spawner::Fallback,
             work: Arc::default(),
         };

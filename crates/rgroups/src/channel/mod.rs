@@ -10,12 +10,13 @@ mod send;
 mod settings;
 mod shutdown;
 mod state;
-pub(crate) mod store;
 mod sync;
 mod views;
 
 pub use admin::Admin;
 pub(crate) use builder::Extension;
+#[cfg(feature = "store")]
+pub(crate) use builder::Wait;
 pub use builder::{ChannelBuilder, Driver};
 pub use pump::Pump;
 pub use send::TrySend;
@@ -53,7 +54,7 @@ pub(crate) struct Owner {
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        self.shared.commands.close();
+        self.shared.leave(shutdown::HANDOVER_TIMEOUT);
     }
 }
 

@@ -76,6 +76,7 @@ impl Channel {
     pub(crate) fn send_plain(&self, route: &Route, payload: &mut Bytes) -> bool {
         let shared = self.shared();
         payload.len() <= shared.size_limits.of(QueueId::Multicast)
+            && shared.check_quorum().is_ok()
             && shared.commands.attempt_plain(route, payload)
     }
 
@@ -144,6 +145,7 @@ impl Channel {
     /// Returns the charge of a message. One without flow control is admitted without a reply from the
     /// stack, so its destination is checked here.
     fn check_destination(&self, message: &wire::Message) -> Result<Charge, SendError> {
+        self.shared().check_quorum()?;
         let charge = charge_of(message);
         if let (QueueId::Free, Some(to)) = (charge.0, dest_of(message))
             && self.is_open()

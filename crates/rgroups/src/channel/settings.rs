@@ -8,7 +8,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use rgroups_core::plan::{PlanProblem, ProtocolConfig, StackPlan};
-use rgroups_core::services::store::{Partitions, StoreConfig};
 use rgroups_core::types::attributes::AttrValue;
 
 use super::ChannelBuilder;
@@ -47,15 +46,6 @@ impl ChannelBuilder {
         self.set(transport, attribute, value)
     }
 
-    /// Sets an attribute of STORE, and adds that protocol if the stack lacks it.
-    fn set_store(mut self, attribute: &str, value: &str) -> Self {
-        let plan = self.config.plan_mut();
-        if plan.config::<StoreConfig>().is_none() {
-            *plan = std::mem::take(plan).insert_above_delivery(StoreConfig::default());
-        }
-        self.set("STORE", attribute, value)
-    }
-
     /// Authenticates and encrypts every socket of this member with a key that all members share.
     /// Default: none, so that any process can join and read.
     ///
@@ -65,28 +55,6 @@ impl ChannelBuilder {
     pub fn cluster_key(mut self, keyring: impl Into<Keyring>) -> Self {
         self.config = self.config.with_cluster_key(keyring);
         self
-    }
-
-    /// Sets the partition policy, which locks, counters, elections and maps require. Default: none,
-    /// so that they fail with [`NoPolicy`](crate::CoordinationErrorKind::NoPolicy).
-    ///
-    /// Messages, topics and RPCs need no policy. See <https://github.com/rgroups/rgroups/blob/main/docs/guide/coordination.md>.
-    pub fn partitions(self, policy: Partitions) -> Self {
-        self.set_store("quorum", &policy.show())
-    }
-
-    /// Sets how long this member keeps its locks and leaderships without reaching a quorum. It is
-    /// also the delay before they are granted again after this member has failed. Default: 5 s.
-    ///
-    /// The shortest lease among this member and the voters applies.
-    pub fn lease(self, lease: Duration) -> Self {
-        self.set_store("lease", &lease.show())
-    }
-
-    /// Sets how long a quorum that includes restarted voters waits for absent voters before it
-    /// continues and reports a state loss. Default: 60 s.
-    pub fn recovery_timeout(self, timeout: Duration) -> Self {
-        self.set_store("recovery_timeout", &timeout.show())
     }
 
     /// Discovers members by contacting these `host:port` addresses; one responding seed is enough.

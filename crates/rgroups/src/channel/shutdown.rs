@@ -6,7 +6,6 @@ use std::time::Duration;
 use rgroups_core::Time;
 
 use super::Channel;
-use super::store::StoreService;
 use crate::coop;
 use crate::driver::command_queue::Request;
 use crate::driver::shared::{ChannelStatus, Shared};
@@ -15,6 +14,9 @@ use crate::types::error::CloseError;
 /// How long [`Channel::close`] waits for running handlers and jobs.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a leaving member waits for the store to end its session and take over its seat.
+pub(super) const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The most that [`Channel::shutdown`] reserves of its timeout for leaving the group.
 const LEAVE_RESERVE: Duration = Duration::from_secs(2);
 
@@ -22,14 +24,13 @@ const LEAVE_RESERVE: Duration = Duration::from_secs(2);
 const IN_FLIGHT_GRACE: Duration = Duration::from_millis(100);
 
 /// Starts the leave when it is dropped, so that a cancelled shutdown still ends the member.
-struct Leave<'a>(&'a Shared);
+/// It has the time by which the member must have left.
+struct Leave<'a>(&'a Shared, Option<Time>);
 
 impl Drop for Leave<'_> {
     fn drop(&mut self) {
-        if let Some(store) = self.0.services.get::<StoreService>() {
-            store.revoke_guards(self.0);
-        }
-        self.0.commands.close();
+        let remaining = self.1.map_or(Duration::MAX, |until| until.since(self.0.clock.now()));
+        self.0.leave(HANDOVER_TIMEOUT.min(remaining - LEAVE_RESERVE.min(remaining / 2)));
     }
 }
 
@@ -42,7 +43,8 @@ impl Channel {
     ///    handlers and the jobs of [`Lock::run`](crate::Lock::run) may finish, and can still use the
     ///    channel. Half of `timeout`, at most 2 s, is reserved for the following steps.
     /// 2. **Release.** Remaining lock guards are marked as lost, and their locks are released. If the
-    ///    drain has timed out, the locks expire after their lease instead.
+    ///    drain has timed out, the locks expire after their lease instead. A voter of the store hands
+    ///    its seat over, for at most 10 s.
     /// 3. **Leave.** Pending operations end as closed. The member sends all accepted messages, waits
     ///    until their receivers have them, and waits for the coordinator to confirm the leave.
     ///
@@ -61,7 +63,8 @@ impl Channel {
         self.drain_and_leave(drain, Some(self.shared().clock.now() + timeout)).await
     }
 
-    /// Like [`Channel::shutdown`], with up to 10 s for the drain and up to 15 s for the leave.
+    /// Like [`Channel::shutdown`], with up to 10 s each for the drain and the release, and up to
+    /// 15 s for the leave.
     pub async fn close(self) -> Result<(), CloseError> {
         self.drain_and_leave(DRAIN_TIMEOUT, None).await
     }
@@ -73,7 +76,7 @@ impl Channel {
     ) -> Result<(), CloseError> {
         let shared = self.shared();
         let began = shared.clock.now();
-        let leave = Leave(shared);
+        let leave = Leave(shared, until);
         let takes_one_way_calls = shared.routes.one_way_calls.load(Ordering::Relaxed) > 0;
         shared.work.start_draining();
         if takes_one_way_calls || shared.work.running() > 0 {

@@ -226,6 +226,7 @@ impl Channel {
         route: &Route,
         sync: AckOptions,
     ) -> Result<SyncOutcome, SendError> {
+        coop::charge_error(self.shared().check_quorum()).await?;
         let _timer = self.shared().timings.start(crate::driver::timings::Timed::SyncSend);
         let commands = &self.shared().commands;
         let (queue, cost) = charge_of(&message);

@@ -293,14 +293,11 @@ impl Member {
         )
     }
 
-    /// Passes the wall clock to the stack, and warns about readers that have stopped reading.
+    /// Warns about readers that have stopped reading, and repeats what may have been lost.
     #[cold]
     fn check_periodically(&mut self, now: Time) {
         self.next_check = now + CHECK_INTERVAL;
         let shared = &self.shared;
-        // Reading the wall clock first can only err towards the past, which tokens tolerate.
-        let wall_clock = shared.clock.wall_clock();
-        self.node.stack_mut().set_wall_clock(shared.clock.now(), wall_clock);
         Routes::check(shared, now);
         shared.commands.with_gate(|gate| gate.windows.repeat_probes());
         self.backpressure.repeat_status(now, &mut self.node);

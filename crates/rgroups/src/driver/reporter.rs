@@ -90,7 +90,7 @@ impl Reporter {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime: now.since(Time::ZERO),
             not_ready: conditions.into_iter().filter_map(|(is, why)| is.then_some(why)).collect(),
-            quorum: None,
+            store: None,
             multicasts: both("NAKACK", "num_messages"),
             unicasts: both("UNICAST", "num_msgs"),
             bytes: Directions { sent: stats.bytes_sent, received: stats.bytes_received },

@@ -32,6 +32,9 @@ pub(crate) trait SimulatedHost: Debug + Send + Sync {
     fn open_port(&self) -> Arc<dyn SimulatedPort>;
     /// Runs a task that pauses and crashes with the host.
     fn spawn(&self, task: Task);
+    /// Returns the data directory at `path`.
+    #[cfg(all(feature = "store", feature = "testing"))]
+    fn disk(&self, path: &std::path::Path) -> rgroups_store::SimulatedDisk;
     fn drive(&self, member: Member, port: Arc<dyn SimulatedPort>);
 }
 

@@ -7,6 +7,7 @@ use rgroups_core::{AppEvent, Notice};
 use std::any::Any;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 /// The part of a service that runs in the member's event loop. It receives views, fetched states
 /// and notices in delivery order. No method may block. The service is dropped when the member ends.
@@ -29,6 +30,12 @@ pub(crate) trait Service: Any + Debug + Send + Sync {
 
     /// Adds the service's state to the member's report.
     fn report(&self, _shared: &Shared, _report: &mut MemberReport) {}
+
+    /// Prepares for the member's leave, for at most `timeout`. Returns true if the service closes the
+    /// command queue itself when it is done.
+    fn delays_leave(&self, _shared: &Shared, _timeout: Duration) -> bool {
+        false
+    }
 
     /// Ends the service's subscriptions, because the member has ended.
     fn close(&self) {}
@@ -66,6 +73,7 @@ impl Services {
     }
 
     /// Returns the service of type `S`.
+    #[cfg(feature = "store")]
     pub(crate) fn get<S: Service>(&self) -> Option<Arc<S>> {
         self.all().iter().find_map(downcast)
     }

@@ -106,6 +106,8 @@ pub(crate) struct Shared {
     pub(crate) has_fork: bool,
     /// Whether the view contains a JGroups member.
     pub(crate) has_jgroups_member: AtomicBool,
+    /// Whether sends are refused, because they require a quorum and the store has none.
+    pub(crate) lacks_quorum: AtomicBool,
     pub(crate) tasks: Spawner,
     pub(crate) work: Arc<Work>,
 }
@@ -157,6 +159,22 @@ pub(crate) struct Blocked {
 }
 
 impl Shared {
+    /// Makes the member leave, after its services have prepared for at most `timeout`.
+    pub(crate) fn leave(&self, timeout: std::time::Duration) {
+        if !self.services.all().iter().any(|service| service.delays_leave(self, timeout)) {
+            self.commands.close();
+        }
+    }
+
+    /// Fails if sends require a quorum, and the store has none.
+    #[inline]
+    pub(crate) fn check_quorum(&self) -> Result<(), crate::SendError> {
+        if self.lacks_quorum.load(Ordering::Relaxed) && self.commands.is_open() {
+            return Err(crate::SendError::NoQuorum);
+        }
+        Ok(())
+    }
+
     /// Returns the counters as of the driver's last event-loop iteration.
     pub(crate) fn stats(&self) -> Stats {
         let mut s = *self.stats.lock().unwrap_or_else(PoisonError::into_inner);

@@ -36,6 +36,7 @@ impl Work {
         self.changed.modify(|()| self.draining.store(true, SeqCst));
     }
 
+    #[cfg(feature = "store")]
     pub(crate) async fn draining(&self) {
         self.changed.wait_for(|()| self.is_draining().then_some(())).await;
     }

@@ -4,6 +4,7 @@
 //! [notices](rgroups_core::Notice), views or the channel's state, it also registers a
 //! `driver::Service`.
 
+#[cfg(feature = "store")]
 pub(crate) mod coordination;
 pub mod fork;
 #[cfg(feature = "jgroups-objects")]

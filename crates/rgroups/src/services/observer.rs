@@ -1,7 +1,9 @@
 //! Reads the views and election leaders of a cluster without joining it.
 
+#[cfg(feature = "store")]
+use crate::Leader;
 use crate::types::error::ObserveError;
-use crate::{Address, Channel, ChannelBuilder, ConnectError, Leader, MemberReport, View};
+use crate::{Address, Channel, ChannelBuilder, ConnectError, MemberReport, View};
 use rgroups_core::Uuid;
 use rgroups_core::protocols::observer::{Observation, Observe};
 use std::collections::BTreeMap;
@@ -36,7 +38,7 @@ impl ChannelBuilder {
     /// Creates an [`Observer`], which queries the cluster without joining it.
     ///
     /// It uses the stack up to discovery, and binds to an ephemeral port whatever `bind_port` is.
-    /// Metadata, handlers and the partition policy are ignored.
+    /// Metadata, handlers and the settings of the store are ignored.
     ///
     /// # Errors
     ///
@@ -99,6 +101,7 @@ impl Observer {
     /// # Cancel safety
     ///
     /// This method is cancel safe. It has no side effects.
+    #[cfg(feature = "store")]
     pub async fn leaders(
         &mut self,
         election: &str,

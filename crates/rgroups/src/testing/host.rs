@@ -40,6 +40,8 @@ pub struct Host {
 struct State {
     crashes: u64,
     paused_until: Option<Time>,
+    #[cfg(feature = "store")]
+    disk: super::disk::Disk,
 }
 
 impl Host {
@@ -99,10 +101,36 @@ impl Host {
 
     /// Stops all members and tasks of this host at once, like a power failure. Handles to its
     /// channels then report that they are closed. The host can start new members afterwards.
+    ///
+    /// Its [data directories](ChannelBuilder::data_dir) keep what was synced. Later writes are lost or
+    /// torn.
     pub fn crash(&self) {
         self.network.close_ports(self.id);
-        self.state
-            .modify(|state| *state = State { crashes: state.crashes + 1, paused_until: None });
+        self.state.modify(|state| {
+            state.crashes += 1;
+            state.paused_until = None;
+            #[cfg(feature = "store")]
+            state.disk.cut_power(|| self.random());
+        });
+    }
+
+    /// Replaces the host's disk by an empty one. Crash the host or close its members first.
+    #[cfg(feature = "store")]
+    pub fn erase_disk(&self) {
+        self.state.borrow().disk = Default::default();
+    }
+
+    /// Makes the writes to the host's disk fail, as if it were full, or succeed again.
+    #[cfg(feature = "store")]
+    pub fn fail_disk(&self, is_failing: bool) {
+        self.state.borrow().disk.configure(|faults| faults.is_failing = is_failing);
+    }
+
+    /// Makes the host's disk confirm syncs without making anything durable, or work again. No store
+    /// survives a [crash](Host::crash) of a majority with such disks.
+    #[cfg(feature = "store")]
+    pub fn ignore_syncs(&self, ignores_syncs: bool) {
+        self.state.borrow().disk.configure(|faults| faults.ignores_syncs = ignores_syncs);
     }
 
     /// Stops running the members and tasks of this host for `duration`, like a long garbage collection
@@ -137,6 +165,11 @@ impl SimulatedHost for Host {
 
     fn spawn(&self, task: Task) {
         Host::spawn(self, task);
+    }
+
+    #[cfg(feature = "store")]
+    fn disk(&self, path: &std::path::Path) -> rgroups_store::SimulatedDisk {
+        self.state.borrow().disk.directory(path)
     }
 
     fn drive(&self, mut member: Member, port: Arc<dyn SimulatedPort>) {

@@ -8,16 +8,16 @@
 //! ```
 //! use std::time::Duration;
 //!
-//! use rgroups::Partitions;
 //! use rgroups::testing::TestNet;
 //!
 //! TestNet::run(7, async |net| {
 //!     let hosts = net.hosts(["a", "b", "c"]);
 //!     let mut channels = Vec::new();
 //!     for host in &hosts {
-//!         let builder = host.builder().partitions(Partitions::Quorum(2));
+//!         let builder = host.builder().voters(3).data_dir("store");
 //!         channels.push(builder.join("shop").await.unwrap());
 //!     }
+//!     channels[2].counter("orders").set(0).await.unwrap();
 //!     let [a, b, c] = &hosts;
 //!     net.partition([a, b], [c]);
 //!     tokio::time::sleep(Duration::from_secs(30)).await;
@@ -38,6 +38,8 @@
 //! - `connect_with`, `connect_pumped`, STATE_SOCK and `jgroups::ReplicatedMap` use threads or
 //!   sockets, and are not supported.
 
+#[cfg(feature = "store")]
+mod disk;
 mod host;
 mod network;
 

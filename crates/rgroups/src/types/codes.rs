@@ -783,30 +783,31 @@ pub const ALL: &[Code] = &[
     code(
         "RG0920",
         None,
-        "a lock, counter, election or map was used without a partition policy",
-        "choose a quorum with ChannelBuilder::partitions(Partitions::Quorum(n)) or --quorum \
-         N, or accept split brain with Partitions::AllowSplitBrain or --quorum none",
+        "a lock, counter, election or map was used by a member that does not use the store",
+        "make the member a replica with ChannelBuilder::voters(n), or a client with \
+         ChannelBuilder::store_client",
     ),
     code(
         "RG0921",
         None,
-        "locks, counters, elections and maps are unavailable because the view of this member \
-         has no quorum of voters with the state",
-        "start the missing voters (`rgroups node CLUSTER --quorum N`) or repair the network",
+        "the store behind locks, counters, elections and maps is not founded, has no reachable \
+         majority of its voters, or has fewer voters than it should",
+        "start the missing replicas (`rgroups node CLUSTER --voters N`) or repair the network; if \
+         a majority is lost for good, run `rgroups store recover`",
     ),
     code(
         "RG0922",
         None,
-        "a voter or a change of the quorum was refused: a quorum of N needs N to 2N - 1 \
-         voters, all configured with that quorum",
-        "join as a non-voter, or change the quorum first with Channel::set_quorum or `rgroups \
-         quorum CLUSTER N`",
+        "a setting of the store is invalid, or its data directory is locked, corrupt, unwritable \
+         or from another cluster",
+        "correct the setting, and give each replica a directory of its own; move a corrupt one \
+         aside, so that the replica copies the store from the others",
     ),
     code(
         "RG0923",
         None,
-        "acknowledged updates of counters and maps may have been lost, because a quorum of \
-         voters lost its memory at once or a merge discarded a partition",
+        "acknowledged updates of counters and maps may have been lost, because another store has \
+         replaced the previous one",
         "set each counter to a value that is safe to continue from, and rebuild the maps if \
          necessary",
     ),
@@ -825,9 +826,30 @@ pub const ALL: &[Code] = &[
     code(
         "RG0926",
         None,
-        "an operation on a lock, counter or map exceeds 1 MB, or this member has too many \
-         pending operations or held locks",
-        "use smaller values, wait for pending operations, or raise STORE.max_requests",
+        "an operation on a lock, counter or map exceeds 1 MB or the store's quota, or this member \
+         has too many pending operations or held locks",
+        "use smaller values, wait for pending operations, remove entries, or raise store_quota",
+    ),
+    code(
+        "RG0927",
+        None,
+        "a backup, a restore, a recovery or a change of the number of voters was refused or failed",
+        "see `rgroups store status`; a restore replaces data only on request, and a recovery needs \
+         a store without a majority",
+    ),
+    code(
+        "RG0928",
+        None,
+        "this replica has met another store of the same cluster, has given up its copy, or has \
+         started a successor of its store",
+        "if the retired store had data that is needed, save it with `rgroups store backup \
+         --retired`; name the founders to prevent a second founding",
+    ),
+    code(
+        "RG0929",
+        None,
+        "the storage of this replica has failed, so it no longer votes and continues as a client",
+        "free or repair the disk and restart the member; a standby takes its seat meanwhile",
     ),
     code(
         "RG1001",

@@ -137,9 +137,9 @@ pub enum ConnectError {
         /// A human-readable reason.
         reason: String,
     },
-    /// The member is configured as a voter, but the group did not admit it as one. It has left again.
-    #[error("failed to join cluster {cluster:?} as a voter: {reason}")]
-    VoterRefused {
+    /// A setting of the store is invalid, or its data directory cannot be used.
+    #[error("failed to join cluster {cluster:?}: {reason}")]
+    Store {
         /// The cluster name.
         cluster: String,
         /// A human-readable reason.
@@ -177,7 +177,7 @@ impl Diagnose for ConnectError {
             ConnectError::State(e) => e.code(),
             ConnectError::NoAddress { .. } | ConnectError::Bind { .. } => "RG0201",
             ConnectError::System(_) => "RG0202",
-            ConnectError::VoterRefused { .. } => "RG0922",
+            ConnectError::Store { .. } => "RG0922",
             ConnectError::ClusterName(_) => "RG0103",
             ConnectError::Join { .. } | ConnectError::Closed => "RG0301",
             ConnectError::StackMismatch { .. } => "RG0311",
@@ -189,7 +189,7 @@ impl Diagnose for ConnectError {
         match self {
             ConnectError::Config(e) => e.hint(),
             ConnectError::State(e) => e.hint(),
-            ConnectError::VoterRefused { .. } => {
+            ConnectError::Store { .. } => {
                 crate::codes::find(self.code()).map(|c| c.remedy.to_owned())
             }
             ConnectError::NoAddress { attribute: "bind_addr", .. } => {
@@ -261,6 +261,9 @@ pub enum SendError {
     /// The channel is closed.
     #[error("failed to send: the connection to the cluster is closed")]
     Closed,
+    /// The channel [requires a quorum](crate::ChannelBuilder::require_quorum), and has none.
+    #[error("message was not sent: this member reaches no quorum of the store's voters")]
+    NoQuorum,
     /// The destination is not in the view.
     #[error("message was not sent: {} is not a current member of the cluster", Named(*.0))]
     NotMember(Address),
@@ -328,6 +331,7 @@ impl Diagnose for SendError {
     fn code(&self) -> &'static str {
         match self {
             SendError::Closed => "RG0411",
+            SendError::NoQuorum => "RG0921",
             SendError::NotMember(_) => "RG0412",
             SendError::TooLarge { .. } => "RG0413",
             SendError::Encode { .. } => "RG0421",
@@ -361,6 +365,7 @@ impl Diagnose for SendError {
                  MFC and UFC"
                     .into(),
             ),
+            SendError::NoQuorum => crate::codes::find(self.code()).map(|c| c.remedy.to_owned()),
             SendError::Closed | SendError::NotMember(_) => None,
         }
     }

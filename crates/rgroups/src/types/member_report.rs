@@ -1,6 +1,6 @@
 //! A member's description of itself, which health checks, metrics and observers share.
 
-use crate::{Address, Availability, ViewId};
+use crate::{Address, ViewId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,8 +23,8 @@ pub struct MemberReport {
     pub protocols: Vec<String>,
     /// The reasons why the member is not ready; empty if it is.
     pub not_ready: Vec<NotReady>,
-    /// The state of the voters; `None` without a partition policy.
-    pub quorum: Option<QuorumReport>,
+    /// The state of the store; `None` if the member does not use it.
+    pub store: Option<StoreReport>,
     /// Reliable multicasts, including those of the protocols. A fragment counts as a message.
     pub multicasts: Directions,
     /// Reliable unicasts, counted like `multicasts`.
@@ -61,20 +61,53 @@ pub struct Directions {
     pub received: u64,
 }
 
-/// The state of the voters. [`QuorumStatus`](crate::QuorumStatus) describes the fields.
+/// Whether a member can use the store behind locks, elections, counters and maps.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Availability {
+    /// The member is looking for the leader, or the voters are electing one.
+    #[default]
+    Synchronizing,
+    /// No store exists yet, and too few founders are present.
+    Founding,
+    /// The member reaches no majority of the voters.
+    NoQuorum,
+    /// Operations are executed, or wait for a failover that began less than six election timeouts ago.
+    Available,
+}
+
+/// The state of the store, as one member knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct QuorumReport {
-    /// Whether the voters execute operations.
+pub struct StoreReport {
+    /// Whether operations are executed.
     pub availability: Availability,
-    /// The quorum; `None` if split brain is accepted or the quorum is unknown.
-    pub quorum: Option<u32>,
-    /// The number of voters in the view.
+    /// The number of voters.
     pub voters: u32,
+    /// The number of voters that this member hears from.
+    pub reachable_voters: u32,
+    /// The number of voters that the store keeps.
+    pub target_voters: u32,
     /// Whether this member is a voter.
     pub is_voter: bool,
-    /// How often this member has learned that acknowledged updates may have been lost.
+    /// Whether this member is the store's leader.
+    pub is_leader: bool,
+    /// How often this member has moved to another store, which may lack acknowledged updates.
     pub state_losses: u64,
+    /// The size that counts against the quota, in bytes.
+    pub bytes: u64,
+    /// The quota, in bytes.
+    pub quota: u64,
+    /// The Raft term, which increases with every election.
+    pub term: u64,
+    /// The index of the last entry of the leader's log.
+    pub log_index: u64,
+    /// The operations of this member that have no result yet.
+    pub pending_requests: u64,
+    /// The locks that this member holds.
+    pub locks_held: u64,
+    /// The locks that this member has lost before it released them.
+    pub locks_lost: u64,
 }
 
 /// A member's relation to one member of its view.
@@ -177,9 +210,9 @@ pub enum NotReady {
     ShuttingDown,
     /// The group has excluded the member, which waits for a merge.
     Rejoining,
-    /// A state transfer is in progress, or the voters are comparing or recovering their replicas.
+    /// A state transfer is in progress, or the member is connecting to the store or copying it.
     AwaitingState,
-    /// The view has too few voters.
+    /// The store is not founded, or the member reaches no majority of its voters.
     NoQuorum,
     /// A reason that a later version has reported.
     #[serde(other)]

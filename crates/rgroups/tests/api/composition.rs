@@ -2,7 +2,8 @@
 
 use crate::common::{Kind, TIMEOUT, config};
 use crate::simulated::{
-    failure, is_available, join, ms, secs, simulate, size, start, until, voter,
+    failure, is_available, is_leader, join, ms, secs, simulate, size, start, start_leader_first,
+    until, voter,
 };
 use futures_util::StreamExt;
 use rgroups::codec::{Codec, CodecError};
@@ -10,7 +11,7 @@ use rgroups::rpc::{CallError, CallOptions, Method, RpcError};
 use rgroups::topic::{Gap, Item};
 use rgroups::{
     Channel, ChannelBuilder, Config, ConnectError, CoordinationErrorKind, Diagnose, Event, Message,
-    Partitions, View, jgroups,
+    View, jgroups,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -30,7 +31,7 @@ fn service(builder: ChannelBuilder) -> ChannelBuilder {
             Ok(millis)
         })
         .serve(USER, |caller, id| async move {
-            let users = caller.channel().map("users").await.map_err(|e| e.to_string())?;
+            let users = caller.channel().map("users");
             users.get(&id).await.map_err(|e| e.to_string())
         })
 }
@@ -50,13 +51,10 @@ async fn whole_service_runs_on_one_channel(kind: Kind) {
     for member in &members {
         let guard = member.lock("signup").lock().await.expect("acquired");
         let id = member.counter("ids").increment().await.expect("incremented");
-        let (users, sessions) = (
-            member.map("users").await.expect("opens"),
-            member.map("sessions").await.expect("opens"),
-        );
+        let (users, sessions) = (member.map("users"), member.map("sessions"));
         assert_eq!(users.put(id, member.name().to_owned()).await, Ok(None));
         assert_eq!(sessions.put(id, true).await, Ok(None));
-        assert_eq!(sessions.len(), Ok(id as usize));
+        assert_eq!(sessions.len().await, Ok(id as usize));
         member.topic("created").publish(&id).await.expect("published");
         member.topic("expired").publish(&-id).await.expect("published");
         let slept = member.call_all(SLEEP, &1).await.expect("sent");
@@ -92,15 +90,15 @@ async fn whole_service_runs_on_one_channel_over_tcp() {
 #[test]
 fn members_that_use_no_coordination_block_nothing() {
     simulate(async |net| {
-        // The coordinator has no policy and never reads its events.
+        // The coordinator does not use the store and never reads its events.
         let (plain, mut events) = net.host("plain").builder().connect("test").await.unwrap();
         let idle_host = net.host("idle");
-        let idle = join(idle_host.builder().partitions(Partitions::NonVoter)).await;
+        let idle = join(idle_host.builder().store_client()).await;
         let (a, b) = (
             join(voter(net.host("A").builder())).await,
             join(voter(net.host("B").builder())).await,
         );
-        let map = a.map::<u32, String>("m").await.unwrap();
+        let map = a.map::<u32, String>("m");
         idle_host.pause(secs(4));
         let began = net.elapsed();
         for key in 0..120 {
@@ -109,7 +107,7 @@ fn members_that_use_no_coordination_block_nothing() {
         assert!(net.elapsed() - began < secs(4), "the writes waited for the paused member");
         assert_eq!(b.counter("c").increment().await, Ok(1));
         assert!(b.lock("l").try_lock(secs(10)).await.is_ok());
-        assert_eq!(idle.map::<u32, String>("m").await.unwrap().len(), Ok(120));
+        assert_eq!(idle.map::<u32, String>("m").len().await, Ok(120));
         assert_eq!(plain.view().coordinator(), plain.address());
         assert!(std::iter::from_fn(|| events.try_next()).all(|e| matches!(e, Event::View(_))));
     });
@@ -120,9 +118,9 @@ fn only_the_jgroups_counter_depends_on_the_coordinator() {
     simulate(async |net| {
         let a = join(net.host("A").builder()).await;
         let builder = net.host("B").builder_with(Config::udp().on_top("COUNTER").unwrap());
-        let b = join(builder.partitions(Partitions::AllowSplitBrain)).await;
+        let b = join(builder.voters(1)).await;
         assert_eq!(b.counter("n").add_and_get(5).await, Ok(5));
-        assert!(b.lock("l").try_lock(secs(5)).await.is_ok());
+        assert!(b.lock("l").try_lock(secs(6)).await.is_ok());
 
         let counter = jgroups::Counter::new(&b, "n").timeout(secs(5));
         let error = counter.increment().await.unwrap_err().to_string();
@@ -134,7 +132,7 @@ fn only_the_jgroups_counter_depends_on_the_coordinator() {
 }
 
 #[test]
-fn coordination_without_a_policy_names_both_choices() {
+fn coordination_without_a_store_names_both_choices() {
     simulate(async |net| {
         let (_, [a]) = start(&net, |builder| builder).await;
         for error in [
@@ -145,14 +143,14 @@ fn coordination_without_a_policy_names_both_choices() {
             a.election("e").campaign().await.unwrap_err(),
             a.election("e").while_leader(|_| async {}).unwrap_err(),
             a.election("e").leaders().unwrap_err(),
-            a.map::<u8, u8>("m").await.unwrap_err(),
-            a.set_quorum(1).await.unwrap_err(),
+            a.map::<u8, u8>("m").get(&1).await.unwrap_err(),
+            a.set_voters(1).await.unwrap_err(),
         ] {
-            assert_eq!((error.kind(), error.code()), (&CoordinationErrorKind::NoPolicy, "RG0920"));
+            assert_eq!((error.kind(), error.code()), (&CoordinationErrorKind::NoStore, "RG0920"));
             let text = error.to_string();
-            assert!(text.contains("Quorum") && text.contains("AllowSplitBrain"), "{text}");
+            assert!(text.contains("voters") && text.contains("store_client"), "{text}");
         }
-        assert_eq!(a.quorum_status(), None);
+        assert_eq!(a.store_status(), None);
     });
 }
 
@@ -228,28 +226,31 @@ fn codec_is_replaceable_for_rpcs_topics_and_maps() {
         assert_eq!(json.next().await.unwrap().into_message().unwrap().value, [1, 2]);
         assert!(matches!(cbor.next().await, Some(Item::Gap(Gap::Decode { .. }))));
 
-        let cbor = a.map::<String, u32>("m").await.unwrap();
+        let cbor = a.map::<String, u32>("m");
         let json = cbor.clone().with_codec::<Json>();
         json.put("key".into(), 1).await.unwrap();
-        assert_eq!(json.entries(), Ok(vec![("key".into(), 1)]));
-        assert!(matches!(failure(cbor.entries()), CoordinationErrorKind::Decode(_)));
+        assert_eq!(json.replica().await.unwrap().entries(), Ok(vec![("key".into(), 1)]));
+        assert!(matches!(failure(cbor.list().await), CoordinationErrorKind::Decode(_)));
     });
 }
 
 #[test]
 fn errors_show_member_names() {
     simulate(async |net| {
-        let ([host_a, _, _], [a, b, c]) = start(&net, voter).await;
+        // With data directories, voters keep their seats when they leave.
+        let ([host_a, _, _], [a, b, c]) = start(&net, |b| voter(b).data_dir("store")).await;
+        assert!(is_leader(&a));
         let error = c.call(b.address(), SLEEP, &0).await.unwrap_err();
         assert_eq!(error.to_string(), "RPC failed: B has no method sleep");
         host_a.pause(secs(3));
+        let error = c.counter("n").timeout(ms(400)).increment().await.unwrap_err();
+        assert!(error.to_string().contains("counter \"n\": voter A timed out"), "{error}");
+        assert!(error.may_have_applied());
         let options = CallOptions { timeout: secs(1), ..CallOptions::default() };
         let error = c.call_with(a.address(), SLEEP, &0, options).await.unwrap_err();
         assert_eq!(error.to_string(), "RPC to A timed out");
-        let error = c.counter("n").timeout(secs(1)).increment().await.unwrap_err();
-        assert!(error.to_string().contains("counter \"n\": voter A timed out"), "{error}");
-        assert!(error.may_have_applied());
 
+        sleep(secs(3)).await;
         let gone = b.address();
         b.close().await.unwrap();
         a.close().await.unwrap();
@@ -257,7 +258,7 @@ fn errors_show_member_names() {
         let error = c.send(Message::unicast(gone, "")).await.unwrap_err();
         assert!(error.to_string().contains(" B is not a current member"), "{error}");
         let error = c.counter("n").increment().await.unwrap_err();
-        assert!(error.to_string().contains("1 of the 2 required voters (C)"), "{error}");
+        assert!(error.to_string().contains("A, B"), "{error}");
     });
 }
 
@@ -283,7 +284,7 @@ async fn typed_settings_select_address_port_seeds_and_metadata() {
 fn typed_settings_select_failure_timeout_and_lease() {
     simulate(async |net| {
         let customize = |builder| voter(builder).failure_timeout(secs(1)).lease(ms(500));
-        let ([_, _, host_c], [a, _b, c]) = start(&net, customize).await;
+        let ([_, _, host_c], [a, _b, c]) = start_leader_first(&net, customize).await;
         let guard = c.lock("l").lock().await.unwrap();
         assert!((ms(250)..=ms(500)).contains(&guard.valid_for()), "{:?}", guard.valid_for());
         host_c.crash();
@@ -296,21 +297,28 @@ fn typed_settings_select_failure_timeout_and_lease() {
 async fn invalid_typed_settings_fail_the_join() {
     let builder = || Channel::builder(config(Kind::InProcess));
     for (builder, attribute) in [
-        (builder().partitions(Partitions::Quorum(0)), "quorum"),
+        (builder().voters(0), "voters"),
         (voter(builder()).lease(ms(1)), "lease"),
-        (builder().seeds(["no port"]), "initial_hosts"),
+        (builder().voters(16), "voters"),
+        (builder().voters(3).founders(4), "founders"),
+        (builder().voters(3).named_founders(["A", "A"]), "twice"),
+        (builder().election_timeout(ms(1)), "election_timeout"),
+        (builder().store_client().data_dir("store"), "voters"),
+        (builder().zone("east"), "voters"),
     ] {
         let error = builder.join("test").await.unwrap_err();
-        assert!(matches!(error, ConnectError::Config(_)), "{error}");
+        assert!(matches!(error, ConnectError::Store { .. }), "{error}");
         assert!(error.to_string().contains(attribute), "{error}");
     }
+    let error = builder().seeds(["no port"]).join("test").await.unwrap_err();
+    assert!(matches!(error, ConnectError::Config(_)), "{error}");
+    assert!(error.to_string().contains("initial_hosts"), "{error}");
 }
 
 #[tokio::test]
 async fn cancelled_operations_lose_no_message_and_leak_no_lock() {
     const TIMES: u32 = 2_000;
-    let builder =
-        service(Channel::builder(config(Kind::InProcess))).partitions(Partitions::AllowSplitBrain);
+    let builder = service(Channel::builder(config(Kind::InProcess))).voters(1);
     let (a, mut events) = builder.clone().connect("test").await.unwrap();
     let b = join(builder).await;
     let (lock, mut subscription) = (b.lock("l"), a.topic::<u32>("t").subscribe());

@@ -29,8 +29,7 @@ async fn yields<T>(mut operation: impl AsyncFnMut() -> T) -> bool {
 fn operations_that_are_ready_at_once_yield() {
     simulate(async |net| {
         let (_, [a, b]) = start(&net, voter).await;
-        let map = a.map::<u8, u8>("m").await.unwrap();
-        assert!(yields(async || a.map::<u8, u8>("m").await).await);
+        let map = a.map::<u8, u8>("m");
         assert!(yields(async || a.views().next().await).await);
         assert!(yields(async || a.names_known(&a.view()).await).await);
         assert!(yields(async || a.evict(b.address(), &"x".repeat(100_000)).await).await);
@@ -39,6 +38,7 @@ fn operations_that_are_ready_at_once_yield() {
         a.shutdown(secs(10)).await.unwrap();
         assert!(yields(async || leaders.next().await).await);
         assert!(yields(async || map.put(1, 1).await).await);
+        assert!(yields(async || map.replica().await).await);
         assert!(yields(async || a.lock("l").lock().await).await);
         assert!(yields(async || a.counter("c").get().await).await);
         assert!(yields(async || a.fetch_state(None, secs(1)).await).await);

@@ -11,7 +11,7 @@ async fn next(leaders: &mut Leaders) -> Option<Address> {
 }
 
 fn leaders(channel: &Channel) -> Leaders {
-    channel.election("e").leaders().expect("the channel has a policy")
+    channel.election("e").leaders().expect("the channel uses the store")
 }
 
 #[test]

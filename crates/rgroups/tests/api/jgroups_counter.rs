@@ -2,19 +2,15 @@
 
 use crate::common;
 
-use common::{Kind, Member, cluster, cluster_with, config};
+use common::{Kind, Member, cluster, config};
 use rgroups::jgroups::{Counter, CounterError};
-use rgroups::{Config, Diagnose, Partitions, block_on};
+use rgroups::{Config, Diagnose, block_on};
 use std::thread;
 use std::time::Duration;
 
 /// Returns a test configuration with COUNTER.
 fn counter_config(kind: Kind) -> Config {
     config(kind).on_top("COUNTER").expect("valid position")
-}
-
-fn split_brain_cluster(config: &Config, n: usize) -> Vec<Member> {
-    cluster_with(config, n, |_, builder| builder.partitions(Partitions::AllowSplitBrain))
 }
 
 fn increment_concurrently(members: &[Member], times: i64) {
@@ -35,17 +31,17 @@ fn increment_concurrently(members: &[Member], times: i64) {
 
 #[test]
 fn concurrent_increments_add_up_over_udp() {
-    increment_concurrently(&split_brain_cluster(&counter_config(Kind::Udp), 3), 200);
+    increment_concurrently(&cluster(&counter_config(Kind::Udp), 3), 200);
 }
 
 #[test]
 fn concurrent_increments_add_up_over_tcp() {
-    increment_concurrently(&split_brain_cluster(&counter_config(Kind::Tcp), 3), 200);
+    increment_concurrently(&cluster(&counter_config(Kind::Tcp), 3), 200);
 }
 
 #[test]
 fn counter_value_survives_a_killed_coordinator() {
-    let members = split_brain_cluster(&counter_config(Kind::InProcess), 3);
+    let members = cluster(&counter_config(Kind::InProcess), 3);
     for m in &members {
         block_on(Counter::new(&m.ch, "sum").add_and_get(5)).expect("applied");
     }
@@ -56,7 +52,7 @@ fn counter_value_survives_a_killed_coordinator() {
 
 #[test]
 fn a_counter_can_be_set_swapped_and_deleted() {
-    let members = split_brain_cluster(&counter_config(Kind::InProcess), 2);
+    let members = cluster(&counter_config(Kind::InProcess), 2);
     let c = Counter::new(&members[1].ch, "c").initially(7);
     block_on(async {
         assert_eq!(c.get().await, Ok(7));
@@ -71,7 +67,7 @@ fn a_counter_can_be_set_swapped_and_deleted() {
 
 #[test]
 fn counter_fails_without_protocol_or_after_close() {
-    let members = split_brain_cluster(&config(Kind::InProcess), 1);
+    let members = cluster(&config(Kind::InProcess), 1);
     let e = block_on(Counter::new(&members[0].ch, "c").get()).expect_err("there is no COUNTER");
     assert_eq!((e.clone(), e.code()), (CounterError::NotInStack, "RG0901"));
     assert!(e.hint().is_some_and(|h| h.contains("on_top")));
@@ -82,23 +78,13 @@ fn counter_fails_without_protocol_or_after_close() {
 }
 
 #[test]
-fn jgroups_counter_requires_a_partition_policy() {
-    let members = cluster(&counter_config(Kind::InProcess), 1);
-    let error = block_on(Counter::new(&members[0].ch, "c").increment()).expect_err("no policy");
-    assert_eq!((&error, error.code()), (&CounterError::NoPolicy, "RG0920"));
-    let text = error.to_string();
-    assert!(text.contains("AllowSplitBrain"), "{text}");
-}
-
-#[test]
 fn member_beyond_the_configured_backups_continues_from_the_last_value() {
     crate::simulated::simulate(async |net| {
         let hosts = net.hosts(["a", "b", "c"]);
         let mut counters = Vec::new();
         for host in &hosts {
             let builder = host.builder_with(Config::udp().on_top("COUNTER").unwrap());
-            let channel =
-                crate::simulated::join(builder.partitions(Partitions::AllowSplitBrain)).await;
+            let channel = crate::simulated::join(builder).await;
             counters.push(Counter::new(&channel, "n"));
         }
         counters[2].set(1_000).await.unwrap();

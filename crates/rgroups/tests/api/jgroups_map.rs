@@ -8,7 +8,7 @@ use crate::common;
 use common::{Kind, TIMEOUT, config};
 use rgroups::jgroups::{Changes, LostEntry, MapError, MapEvent, ReplicatedMap};
 use rgroups::rpc::Method;
-use rgroups::{Channel, ChannelBuilder, Config, Diagnose, ObjectValue, Partitions, block_on};
+use rgroups::{Channel, ChannelBuilder, Config, Diagnose, ObjectValue, block_on};
 use std::net::SocketAddr;
 use std::sync::mpsc;
 use std::thread;
@@ -20,12 +20,12 @@ fn total_order_config(kind: Kind) -> Config {
 
 const DOUBLE: Method<u32, u32> = Method::new("double");
 
-fn split_brain(config: &Config) -> ChannelBuilder {
-    Channel::builder(config.clone()).partitions(Partitions::AllowSplitBrain)
+fn open(config: &Config, name: &str) -> ReplicatedMap {
+    open_with(Channel::builder(config.clone()).name(name))
 }
 
-fn open(config: &Config, name: &str) -> ReplicatedMap {
-    let channel = split_brain(config).name(name).serve(DOUBLE, |_, n| async move { Ok(2 * n) });
+fn open_with(builder: ChannelBuilder) -> ReplicatedMap {
+    let channel = builder.serve(DOUBLE, |_, n| async move { Ok(2 * n) });
     block_on(ReplicatedMap::builder(channel).timeout(TIMEOUT).open("map")).expect("joins")
 }
 
@@ -281,7 +281,7 @@ fn unsupported_keys_and_values_are_refused() {
 #[test]
 fn map_without_total_order_requires_opt_in() {
     let config = config(Kind::InProcess);
-    let builder = || ReplicatedMap::builder(split_brain(&config));
+    let builder = || ReplicatedMap::builder(Channel::builder(config.clone()));
     let refused = block_on(builder().open("map")).expect_err("no SEQUENCER");
     assert!(matches!(refused, MapError::NoTotalOrder));
     assert!(refused.hint().is_some_and(|h| h.contains("with_total_order")), "{refused}");
@@ -305,10 +305,9 @@ fn closed_map_refuses_updates() {
 #[test]
 fn jgroups_map_shares_its_channel_with_rpcs_and_typed_maps() {
     let config = total_order_config(Kind::Udp);
-    let maps = group(&config, 2);
-    let typed = |map: &ReplicatedMap, name: &str| {
-        block_on(map.channel().map::<u32, u32>(name)).expect("opens")
-    };
+    let open = |name| open_with(Channel::builder(config.clone()).name(name).voters(1));
+    let maps = [open("A"), open("B")];
+    let typed = |map: &ReplicatedMap, name: &str| map.channel().map::<u32, u32>(name);
     let events = watch(maps[1].changes());
     block_on(typed(&maps[0], "ages").put(7, 30)).expect("applied");
     block_on(typed(&maps[0], "sizes").put(7, 42)).expect("applied");
@@ -321,17 +320,9 @@ fn jgroups_map_shares_its_channel_with_rpcs_and_typed_maps() {
 
     block_on(maps[1].clear()).expect("applied");
     block_on(typed(&maps[1], "ages").clear()).expect("applied");
-    let joiner = open(&config, "C");
+    let joiner = open("C");
     assert!(joiner.is_empty());
-    assert_eq!(typed(&joiner, "ages").entries(), Ok(vec![]));
-    assert_eq!(typed(&joiner, "sizes").entries(), Ok(vec![(7, 42)]));
-}
-
-#[test]
-fn jgroups_map_refuses_changes_without_a_policy() {
-    let builder = ReplicatedMap::builder(Channel::builder(total_order_config(Kind::InProcess)));
-    let map = block_on(builder.open("map")).expect("joins");
-    let error = block_on(map.put("k", 1)).expect_err("the change is refused");
-    assert!(matches!(error, MapError::NoPolicy), "{error}");
-    assert!(map.is_empty());
+    let entries = |name| block_on(typed(&joiner, name).replica()).expect("loads").entries();
+    assert_eq!(entries("ages"), Ok(vec![]));
+    assert_eq!(entries("sizes"), Ok(vec![(7, 42)]));
 }

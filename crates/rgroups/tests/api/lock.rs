@@ -4,8 +4,7 @@ use crate::common;
 
 use common::{Kind, Member, TIMEOUT, cluster_with, config};
 use rgroups::{
-    CoordinationError, CoordinationErrorKind as ErrorKind, LockLoss, LockStatus, Partitions,
-    block_on,
+    CoordinationError, CoordinationErrorKind as ErrorKind, LockLoss, LockStatus, block_on,
 };
 use std::future::poll_fn;
 use std::pin::pin;
@@ -14,11 +13,10 @@ use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
-/// Starts `n` voters with a majority quorum.
+/// Starts `n` voters.
 fn voters(kind: Kind, n: usize) -> Vec<Member> {
-    let policy = Partitions::Quorum(n as u32 / 2 + 1);
     cluster_with(&config(kind), n, |_, builder| {
-        builder.partitions(policy).lease(Duration::from_secs(2))
+        builder.voters(n as u32).lease(Duration::from_secs(2))
     })
 }
 

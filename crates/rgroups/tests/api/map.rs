@@ -1,8 +1,10 @@
 //! Typed maps: operations, versions, expiry and change events.
 
-use crate::simulated::{failure, join, ms, secs, simulate, size, start, until, voter};
+use crate::simulated::{
+    change, failure, join, ms, secs, simulate, size, start, start_leader_first, until, voter,
+};
 use futures_util::future::join_all;
-use rgroups::{CoordinationErrorKind, MapEvent, Partitions};
+use rgroups::{CoordinationErrorKind, MapEvent};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use tokio::time::sleep;
@@ -11,11 +13,12 @@ use tokio::time::sleep;
 fn writes_return_previous_values_and_emit_changes_in_order() {
     simulate(async |net| {
         let (_, [a, b]) = start(&net, voter).await;
-        let observer = join(net.host("observer").builder().partitions(Partitions::NonVoter)).await;
-        let (a, b) = (a.map::<u8, u8>("m").await.unwrap(), b.map::<u8, u8>("m").await.unwrap());
-        let replica = observer.map::<u8, u8>("m").await.unwrap();
+        let observer = join(net.host("observer").builder().store_client()).await;
+        let (a, b) = (a.map::<u8, u8>("m"), b.map::<u8, u8>("m"));
+        let map = observer.map::<u8, u8>("m");
+        let replica = map.replica().await.unwrap();
         let mut changes = replica.changes();
-        observer.map("other").await.unwrap().put(1, 9).await.unwrap();
+        observer.map("other").put(1, 9).await.unwrap();
 
         assert_eq!(a.replace(1, 1).await, Ok(None));
         assert_eq!(a.update(1, |value| *value += 1).await, Ok(None));
@@ -24,19 +27,19 @@ fn writes_return_previous_values_and_emit_changes_in_order() {
         assert_eq!(b.replace(1, 4).await, Ok(Some(2)));
         assert_eq!(a.remove(1).await, Ok(Some(4)));
         assert_eq!(b.put_all([(2, 5)]).await, Ok(()));
-        assert_eq!(replica.get(&2).await, Ok(Some(5)));
+        assert_eq!(map.get(&2).await, Ok(Some(5)));
         assert_eq!(a.clear().await, Ok(()));
         for expected in [
-            MapEvent::Set { key: 1, value: 2, before: None },
-            MapEvent::Set { key: 1, value: 4, before: Some(2) },
-            MapEvent::Removed { key: 1, before: 4 },
-            MapEvent::Set { key: 2, value: 5, before: None },
-            MapEvent::Removed { key: 2, before: 5 },
+            (1, None, Some(2)),
+            (1, Some(2), Some(4)),
+            (1, Some(4), None),
+            (2, None, Some(5)),
+            (2, Some(5), None),
         ] {
-            assert_eq!(changes.next().await, Some(expected));
+            assert_eq!(change(changes.next().await), expected);
         }
-        assert_eq!(replica.is_empty(), Ok(true));
-        assert_eq!(observer.map("other").await.unwrap().get_local(&1), Ok(Some(9)));
+        assert!(replica.is_empty());
+        assert_eq!(observer.map("other").replica().await.unwrap().get(&1), Ok(Some(9)));
     });
 }
 
@@ -45,7 +48,7 @@ fn conditional_writes_compare_versions_not_values() {
     simulate(async |net| {
         let (_, [a, _b]) = start(&net, voter).await;
         // Equal hash maps have different encodings.
-        let map = a.map::<u8, HashMap<u32, u32>>("m").await.unwrap();
+        let map = a.map::<u8, HashMap<u32, u32>>("m");
         let value: HashMap<_, _> = (0..20).map(|n| (n, n)).collect();
         map.put(1, value.clone()).await.unwrap();
         for _ in 0..100 {
@@ -68,13 +71,13 @@ fn concurrent_updates_are_atomic() {
     simulate(async |net| {
         let (_, members) = start::<3>(&net, voter).await;
         join_all(members.iter().map(async |member| {
-            let map = member.map::<u8, u32>("m").await.unwrap();
+            let map = member.map::<u8, u32>("m");
             for _ in 0..30 {
                 map.upsert(1, |sum| *sum += 1).await.unwrap();
             }
         }))
         .await;
-        assert_eq!(members[0].map("m").await.unwrap().get(&1).await, Ok(Some(90)));
+        assert_eq!(members[0].map("m").get(&1).await, Ok(Some(90)));
     });
 }
 
@@ -82,16 +85,16 @@ fn concurrent_updates_are_atomic() {
 fn values_are_self_describing_and_a_type_mismatch_is_an_error() {
     simulate(async |net| {
         let (_, [a, b]) = start(&net, voter).await;
-        let (documents, numbers) =
-            (a.map::<u8, Value>("m").await.unwrap(), b.map::<u8, u64>("m").await.unwrap());
-        let mut changes = numbers.changes();
+        let (documents, numbers) = (a.map::<u8, Value>("m"), b.map::<u8, u64>("m"));
+        let replica = numbers.replica().await.unwrap();
+        let mut changes = replica.changes();
         let document = json!({ "tags": ["new", null, -1.5], "count": 1 });
         documents.put(1, document.clone()).await.unwrap();
         assert_eq!(documents.get(&1).await, Ok(Some(document)));
         assert!(matches!(changes.next().await, Some(MapEvent::Undecodable { .. })));
         for kind in [
             failure(numbers.get(&1).await),
-            failure(numbers.get_local(&1)),
+            failure(replica.get(&1)),
             failure(numbers.update(1, |n| *n += 1).await),
         ] {
             assert!(matches!(kind, CoordinationErrorKind::Decode(_)), "{kind}");
@@ -104,25 +107,26 @@ fn values_are_self_describing_and_a_type_mismatch_is_an_error() {
 #[test]
 fn entries_expire_unless_they_are_rewritten() {
     simulate(async |net| {
-        let ([host_a, _, _], [_a, b, _c]) = start(&net, voter).await;
-        let permanent = b.map::<u8, u8>("m").await.unwrap();
+        let ([host_a, _, _], [_a, b, _c]) = start_leader_first(&net, voter).await;
+        let permanent = b.map::<u8, u8>("m");
         let expiring = permanent.clone().with_ttl(secs(30));
         expiring.put_all([(1, 0), (2, 0), (3, 0)]).await.unwrap();
         let began = net.elapsed();
         sleep(secs(10)).await;
         expiring.put(2, 0).await.unwrap();
         permanent.put(3, 0).await.unwrap();
+        let replica = permanent.replica().await.unwrap();
         // The deadlines survive the leading voter.
         host_a.crash();
         sleep(secs(1)).await;
-        let mut changes = permanent.changes();
+        let mut changes = replica.changes();
         for (key, at) in [(1, secs(30)), (2, secs(40))] {
-            assert_eq!(changes.next().await, Some(MapEvent::Removed { key, before: 0 }));
+            assert_eq!(change(changes.next().await), (key, Some(0), None));
             assert!((net.elapsed() - began).abs_diff(at) < ms(100), "{:?}", net.elapsed() - began);
             assert_eq!(permanent.get(&key).await, Ok(None));
         }
         sleep(secs(60)).await;
-        assert_eq!(permanent.entries(), Ok(vec![(3, 0)]));
+        assert_eq!(replica.entries(), Ok(vec![(3, 0)]));
     });
 }
 
@@ -131,20 +135,21 @@ fn large_map_reaches_a_new_voter() {
     const ENTRIES: u8 = 40;
     let value = |key: u8| char::from(b'0' + key).to_string().repeat(500_000);
     simulate(async |net| {
-        let ([host_a, _], [a, b]) = start(&net, voter).await;
-        let map = a.map("m").await.unwrap();
+        let ([host_a, _], [a, b]) = start_leader_first(&net, voter).await;
+        let map = a.map("m");
         for key in 0..ENTRIES {
             map.put(key, value(key)).await.unwrap();
         }
         let c = join(voter(net.host("C").builder())).await;
         // The join has waited for the copy, so the group can lose another voter at once.
         host_a.crash();
-        let replica = c.map::<u8, String>("m").await.unwrap();
+        let map = c.map::<u8, String>("m");
+        let replica = map.replica().await.unwrap();
         assert!(
             replica.entries().unwrap().into_iter().eq((0..ENTRIES).map(|key| (key, value(key))))
         );
         until(|| size(&b) == 2).await;
-        assert!(replica.remove(7).await == Ok(Some(value(7))));
-        assert_eq!(c.quorum_status().unwrap().state_losses, 0);
+        assert!(map.remove(7).await == Ok(Some(value(7))));
+        assert_eq!(c.store_status().unwrap().state_losses, 0);
     });
 }

@@ -29,7 +29,7 @@ fn minority_is_live_but_not_ready() {
         sleep(secs(30)).await;
         assert_eq!((not_ready(&a).await, not_ready(&c).await), (vec![], vec![NotReady::NoQuorum]));
         assert!(c.monitor().health().await.is_live());
-        assert_eq!(value(&c, "quorum_available").await, 0.0);
+        assert_eq!(value(&c, "store_available").await, 0.0);
         assert_ne!(value(&a, "view_fingerprint").await, value(&c, "view_fingerprint").await);
     });
 }

@@ -1,7 +1,7 @@
 //! Observers, which query a cluster without joining it, on a simulated network.
 
 use rgroups::testing::{Host, TestNet};
-use rgroups::{Channel, Config, Diagnose, Observer, Partitions};
+use rgroups::{Channel, Config, Diagnose, Observer};
 use rgroups_core::plan::StackPlan;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -29,7 +29,7 @@ async fn leaders(observer: &mut Observer) -> Vec<Option<String>> {
 async fn voters(hosts: &[Host]) -> Vec<Channel> {
     let mut channels = Vec::new();
     for host in hosts {
-        let builder = host.builder().partitions(Partitions::Quorum(2));
+        let builder = host.builder().voters(3).founders(2);
         channels.push(builder.join(CLUSTER).await.expect("joins"));
     }
     channels

@@ -4,7 +4,7 @@ use crate::common::{Kind, TIMEOUT, config};
 use crate::simulated::{join, secs, simulate, start, voter};
 use rgroups::rpc::{CallError, CallOptions, Filter, Method, RpcError};
 use rgroups::testing::TestNet;
-use rgroups::{Channel, ChannelBuilder, Partitions};
+use rgroups::{Channel, ChannelBuilder};
 use std::future::{Ready, pending, ready};
 use tokio::time::sleep;
 
@@ -50,8 +50,7 @@ async fn panics_in_handlers_filters_and_destructors_affect_only_their_call() {
     let modes: [fn(_) -> _; 3] =
         [|builder| builder, ChannelBuilder::serve_in_order, ChannelBuilder::serve_on_driver_thread];
     for mode in modes {
-        let builder =
-            Channel::builder(config(Kind::InProcess)).partitions(Partitions::AllowSplitBrain);
+        let builder = Channel::builder(config(Kind::InProcess)).voters(1);
         let (a, b) = (join(builder.clone()).await, join(mode(faulty_service(builder))).await);
         let guard = b.lock("l").lock().await.unwrap();
         for method in PANICS {
@@ -82,7 +81,7 @@ async fn panics_in_handlers_filters_and_destructors_affect_only_their_call() {
 fn panic_in_an_update_closure_leaves_the_entry_unchanged() {
     simulate(async |net| {
         let (_, [a, _b]) = start(&net, voter).await;
-        let map = a.map::<u8, u8>("m").await.unwrap();
+        let map = a.map::<u8, u8>("m");
         map.put(1, 1).await.unwrap();
         let handle = map.clone();
         let update = async move { handle.update(1, |_| panic!("a faulty update")).await };

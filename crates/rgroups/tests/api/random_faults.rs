@@ -1,15 +1,14 @@
 //! All services on one channel, under random partitions, pauses, loss, crashes, evictions and
 //! restarts.
 //!
-//! Three of the five members are voters. A voter is restarted only while the other two have the
-//! state, so nothing may be lost. `RGROUPS_SEEDS` sets the number of seeds (default 20), and
-//! `RGROUPS_SEED` the first one (default 1).
+//! Three of the five members are voters with data directories, so nothing may be lost.
+//! `RGROUPS_SEEDS` sets the number of seeds (default 20), and `RGROUPS_SEED` the first one (default 1).
 
 use crate::simulated::{is_available, join, ms, secs, setting, size, until};
 use rgroups::rpc::{CallError, CallOptions, Method, RpcError, Targets};
 use rgroups::testing::{Host, TestNet};
 use rgroups::topic::{Gap, Item};
-use rgroups::{Address, Channel, Config, CoordinationErrorKind, LockGuard, Partitions};
+use rgroups::{Address, Channel, Config, CoordinationErrorKind, LockGuard};
 use rgroups_core::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -72,15 +71,14 @@ impl App {
     fn start(&self) {
         let app = self.clone();
         self.host.spawn(async move {
-            let policy =
-                if app.index < VOTERS { Partitions::Quorum(2) } else { Partitions::NonVoter };
             let config = Config::udp().set("MERGE3", "min_interval", "2s");
             let config = config.and_then(|c| c.set("MERGE3", "max_interval", "5s"));
-            let builder = app
-                .host
-                .builder_with(config.expect("valid"))
-                .partitions(policy)
-                .recovery_timeout(secs(3_600));
+            let builder = app.host.builder_with(config.expect("valid"));
+            let builder = if app.index < VOTERS {
+                builder.voters(VOTERS as u32).data_dir("store")
+            } else {
+                builder.store_client()
+            };
             let channel = join(builder.serve(NEGATE, |_, n| async move { Ok(-n) })).await;
             app.repeat(&channel, App::hold_lock);
             app.repeat(&channel, App::draw_ticket);
@@ -139,7 +137,7 @@ impl App {
                 }
             }
         };
-        channel.election("e").while_leader(job).expect("the channel has a policy");
+        channel.election("e").while_leader(job).expect("the channel uses the store");
     }
 
     async fn draw_ticket(self, channel: Channel) {
@@ -156,11 +154,7 @@ impl App {
     }
 
     async fn write_maps(self, channel: Channel) {
-        let (Ok(keys), Ok(sums)) =
-            (channel.map::<i64, ()>("keys").await, channel.map::<(), u32>("sums").await)
-        else {
-            return;
-        };
+        let (keys, sums) = (channel.map::<i64, ()>("keys"), channel.map::<(), u32>("sums"));
         let (key, known) = (self.next_number(), self.observed().written_keys.last().copied());
         if let Some(known) = known
             && let Ok(value) = keys.get(&known).await
@@ -217,14 +211,9 @@ impl App {
         }
     }
 
-    /// Restarts the member, unless that could lose the state.
+    /// Restarts the member, unless it is still starting.
     async fn restart(&self, fault: &str, other: &App) {
-        let channel = {
-            let mut observed = self.observed();
-            let is_safe =
-                self.index >= VOTERS || observed.ready[..VOTERS].iter().all(Option::is_some);
-            observed.ready[self.index].take_if(|_| is_safe)
-        };
+        let channel = self.observed().ready[self.index].take();
         let Some(channel) = channel else { return };
         let evictor = other.observed().ready[other.index].clone();
         if fault == "shutdown" {
@@ -269,10 +258,11 @@ async fn inject_fault(net: &TestNet, apps: &[App], rng: &mut Rng) {
 
 /// Checks, after all faults have ended, that every member has every acknowledged write.
 async fn check_final_state(app: &App, channel: &Channel) {
-    let keys = channel.map::<i64, ()>("keys").await.expect("opens");
-    let sum = channel.map::<(), u32>("sums").await.expect("opens").get(&()).await.expect("read");
+    let keys = channel.map::<i64, ()>("keys");
+    let sum = channel.map::<(), u32>("sums").get(&()).await.expect("read");
     let ticket = channel.counter("tickets").get().await.expect("read");
-    let stored: BTreeSet<i64> = keys.entries().expect("loaded").into_iter().map(|e| e.0).collect();
+    let stored: BTreeSet<i64> =
+        keys.list().await.expect("read").entries.into_iter().map(|e| e.0).collect();
     let observed = app.observed();
     assert!(stored.is_superset(&observed.written_keys), "{} lacks a write", channel.name());
     let (acknowledged, possible) = observed.increments;
@@ -282,7 +272,7 @@ async fn check_final_state(app: &App, channel: &Channel) {
         observed.increments
     );
     assert!(observed.tickets.last() <= Some(&ticket));
-    assert_eq!(channel.quorum_status().map(|status| status.state_losses), Some(0));
+    assert_eq!(channel.store_status().map(|status| status.state_losses), Some(0));
 }
 
 /// Runs the application with the given seeds, checks it, and returns its history.

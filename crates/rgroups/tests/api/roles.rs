@@ -3,8 +3,7 @@
 use crate::simulated::{join, ms, secs, simulate, size, start, until, voter};
 use rgroups::rpc::{CallOptions, Method, RpcError, Targets};
 use rgroups::{
-    AckOptions, Address, ChannelBuilder, Config, Event, Events, Flags, Message, Partitions,
-    SyncOutcome,
+    AckOptions, Address, ChannelBuilder, Config, Event, Events, Flags, Message, SyncOutcome,
 };
 use std::sync::{Arc, Mutex};
 use tokio::time::{sleep, timeout};
@@ -177,7 +176,7 @@ fn first_application_member_starts_without_a_state() {
 fn administrative_members_vote_and_lead() {
     simulate(async |net| {
         let (_hosts, [leader, _b, _c]) = start(&net, |b| voter(b).administrative()).await;
-        let a = join(net.host("D").builder().partitions(Partitions::NonVoter)).await;
+        let a = join(net.host("D").builder().store_client()).await;
         let _leading = leader.election("e").campaign().await.unwrap();
         assert_eq!(size(&a), 1);
         assert_eq!(a.election("e").leader().await.unwrap().unwrap().member, leader.address());

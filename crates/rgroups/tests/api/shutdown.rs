@@ -1,7 +1,7 @@
 //! Graceful shutdown: the drain of running work, the release of locks, and the end of streams.
 
 use crate::simulated::{
-    LEASE, begin, failure, join, ms, secs, simulate, size, start, until, voter,
+    LEASE, begin, failure, join, ms, secs, simulate, size, start, start_leader_first, until, voter,
 };
 use futures_util::StreamExt;
 use rgroups::rpc::{CallError, Method, RpcError};
@@ -48,10 +48,10 @@ fn close_finishes_running_handlers_and_jobs() {
 
 #[test]
 fn shutdown_releases_locks_and_leaderships_without_a_lease_wait() {
-    // Member 0 is the coordinator and the leading voter.
+    // Member 0 is the leading voter.
     for leaving in [0, 1] {
         simulate(async |net| {
-            let (_, members) = start::<3>(&net, voter).await;
+            let (_, members) = start_leader_first::<3>(&net, voter).await;
             let (holder, next) = (&members[leaving], &members[2]);
             let guard = holder.lock("l").lock().await.unwrap();
             holder.election("e").while_leader(|_| pending()).unwrap();
@@ -116,10 +116,11 @@ fn all_streams_end_on_close_or_crash() {
     for crash in [false, true] {
         simulate(async |net| {
             let ([_, host], [_a, b]) = start(&net, voter).await;
-            let (map, topic) = (b.map::<u8, u8>("m").await.unwrap(), b.topic::<u8>("t"));
-            let (changes, messages) = (map.changes(), topic.subscribe());
+            let (map, topic) = (b.map::<u8, u8>("m"), b.topic::<u8>("t"));
+            let replica = map.replica().await.unwrap();
+            let (changes, messages) = (replica.changes(), topic.subscribe());
             let (leaders, statuses) =
-                (b.election("e").leaders().unwrap(), b.quorum_statuses().unwrap());
+                (b.election("e").leaders().unwrap(), b.store_statuses().unwrap());
             let watching =
                 begin(async { tokio::join!(b.views().count(), leaders.count(), statuses.count()) })
                     .await;
@@ -132,7 +133,7 @@ fn all_streams_end_on_close_or_crash() {
             }
             assert_eq!(watching.await, (1, 1, 1));
             assert_eq!((changes.count().await, messages.count().await), (1, 1), "unread items");
-            assert_eq!((map.changes().count().await, topic.subscribe().count().await), (0, 0));
+            assert_eq!((replica.changes().count().await, topic.subscribe().count().await), (0, 0));
             assert_eq!(failure(map.put(1, 2).await), CoordinationErrorKind::Closed);
             assert!(topic.publish(&2).await.is_err());
         });

@@ -4,7 +4,7 @@
 
 use rgroups::testing::{Host, TestNet};
 use rgroups::{
-    Availability, Channel, ChannelBuilder, CoordinationError, CoordinationErrorKind, Partitions,
+    Availability, Channel, ChannelBuilder, CoordinationError, CoordinationErrorKind, MapEvent,
 };
 use std::fmt::Debug;
 use std::time::Duration;
@@ -51,12 +51,22 @@ pub(crate) fn size(channel: &Channel) -> usize {
 }
 
 pub(crate) fn is_available(channel: &Channel) -> bool {
-    channel.quorum_status().is_some_and(|status| status.availability == Availability::Available)
+    channel.store_status().is_some_and(|status| status.availability == Availability::Available)
 }
 
-/// Makes the member one of three voters.
+/// Returns whether the store is available with `n` voters, all of which this member reaches.
+pub(crate) fn has_voters(channel: &Channel, n: usize) -> bool {
+    channel.store_status().is_some_and(|status| {
+        status.availability == Availability::Available
+            && status.leader.is_some()
+            && status.voters.len() == n
+            && status.voters.iter().all(|voter| voter.is_reachable)
+    })
+}
+
+/// Makes the member a replica of a store that keeps three voters, and that two replicas can found.
 pub(crate) fn voter(builder: ChannelBuilder) -> ChannelBuilder {
-    builder.partitions(Partitions::Quorum(2))
+    builder.voters(3).founders(2)
 }
 
 pub(crate) async fn join(builder: ChannelBuilder) -> Channel {
@@ -73,11 +83,40 @@ pub(crate) async fn start<const N: usize>(
     for host in &hosts {
         channels.push(join(customize(host.builder())).await);
     }
-    until(|| {
-        channels.iter().all(|c| size(c) == N && (c.quorum_status().is_none() || is_available(c)))
-    })
-    .await;
+    let has_all_voters = |c: &Channel| {
+        c.store_status().is_none_or(|status| has_voters(c, N.min(status.target_voters as usize)))
+    };
+    until(|| channels.iter().all(|c| size(c) == N && has_all_voters(c))).await;
     (hosts, channels.try_into().expect("one channel per host"))
+}
+
+/// Like [`start`], but the first host and channel are those of the store's leader.
+pub(crate) async fn start_leader_first<const N: usize>(
+    net: &TestNet,
+    customize: impl Fn(ChannelBuilder) -> ChannelBuilder,
+) -> ([Host; N], [Channel; N]) {
+    let (mut hosts, mut channels) = start::<N>(net, customize).await;
+    let leader = channels.iter().position(is_leader).expect("the store has a leader");
+    hosts.swap(0, leader);
+    channels.swap(0, leader);
+    (hosts, channels)
+}
+
+/// Returns whether the member is the store's leader.
+pub(crate) fn is_leader(channel: &Channel) -> bool {
+    channel.store_status().is_some_and(|status| status.leader == Some(channel.address()))
+}
+
+/// Returns the key, the previous value and the new value of an event that must be a change.
+#[track_caller]
+pub(crate) fn change<K: Debug, V: Debug>(
+    event: Option<MapEvent<K, V>>,
+) -> (K, Option<V>, Option<V>) {
+    match event {
+        Some(MapEvent::Set { key, value, before, .. }) => (key, before, Some(value)),
+        Some(MapEvent::Removed { key, before, .. }) => (key, Some(before), None),
+        other => panic!("expected a change, got {other:?}"),
+    }
 }
 
 /// Returns the cause of an operation that must have failed.

@@ -1,7 +1,7 @@
 //! Stacks with the variants of the default protocols, with COMPRESS, and with other protocol ids.
 
 use crate::simulated::{join, secs, simulate, size, until};
-use rgroups::{AckOptions, Config, ConfigLoader, Event, Message, Partitions};
+use rgroups::{AckOptions, Config, ConfigLoader, Event, Message};
 
 /// Returns a stack that has `low` directly above the transport, and `top` above flow control.
 fn config(low: &str, top: &str) -> Config {
@@ -21,9 +21,8 @@ fn compressed_messages_beyond_the_credit_arrive_in_every_position() {
         ("", "<SEQUENCER/><COMPRESS/><FRAG3/>"),
     ] {
         simulate(async |net| {
-            let builder = |name| {
-                net.host(name).builder_with(config(low, top)).partitions(Partitions::Quorum(2))
-            };
+            let builder =
+                |name| net.host(name).builder_with(config(low, top)).voters(3).founders(2);
             let (_b, mut events) = builder("B").connect("test").await.unwrap();
             let a = join(builder("A")).await;
             until(|| size(&a) == 2).await;

@@ -9,7 +9,6 @@ use crate::connections::{Exit, Incarnation};
 use crate::event_queue::ClockDrift;
 use crate::history::EventKind;
 use crate::network::{Host, Link};
-use crate::store::StoreEvent;
 use bytes::Bytes;
 use rgroups_core::node::{Node, NodeEnv, Port, RawEvent, RawOp};
 use rgroups_core::plan::StackPlan;
@@ -103,7 +102,6 @@ impl Cluster {
         if self.members[host.0].process.is_some() {
             return;
         }
-        let plan = &self.with_store(plan, host);
         let member = &mut self.members[host.0];
         member.incarnations += 1;
         let incarnation_name = match member.incarnations {
@@ -152,9 +150,6 @@ impl Cluster {
         process.map = self.settings.map.then(|| SharedMap::new(Replicator::new(id)));
         self.members[host.0].process = Some(process);
         self.record(Some(incarnation), EventKind::Started);
-        if self.votes(incarnation) {
-            self.record_store(incarnation, StoreEvent::Votes);
-        }
         if self.settings.map {
             self.request_state(incarnation, None, STATE_TIMEOUT);
         }

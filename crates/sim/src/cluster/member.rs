@@ -5,7 +5,6 @@ use super::calls::{IncomingRpc, RpcHandlerMode};
 use super::maps::SharedMap;
 use super::providers::Providers;
 use super::state::{PartialState, StateChunk, StatePolicy, StateRequest};
-use super::store::StoreApp;
 use crate::connections::Incarnation;
 use crate::event_queue::ClockDrift;
 use crate::history::MessageId;
@@ -73,7 +72,6 @@ pub(super) struct Process {
     pub(super) partial_state: Option<PartialState>,
     /// Pending COUNTER operations.
     pub(super) object_ops: BTreeSet<OpId>,
-    pub(super) store: StoreApp,
     /// Pending state transfers.
     pub(super) fetches: BTreeSet<OpId>,
     /// Pending outgoing RPCs.
@@ -132,7 +130,6 @@ impl Process {
             map: None,
             partial_state: None,
             object_ops: BTreeSet::new(),
-            store: StoreApp::default(),
             fetches: BTreeSet::new(),
             calls: BTreeSet::new(),
             nested: BTreeMap::new(),

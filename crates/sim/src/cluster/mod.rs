@@ -29,7 +29,6 @@ mod providers;
 mod sampling;
 mod sealing;
 mod state;
-mod store;
 mod turn;
 
 use crate::addresses;
@@ -40,7 +39,6 @@ use crate::filter::Rule;
 use crate::history::{EventKind, History, HistoryEntry, MessageId, ResponseKind, SentMessage};
 use crate::network::{Host, Link, Network};
 use crate::payload::Kind;
-use crate::store::{StoreEvent, StoreSetup};
 use crate::traffic::Traffic;
 use crate::transcript::Transcript;
 use bytes::Bytes;
@@ -71,8 +69,6 @@ pub struct Settings {
     pub plan: StackPlan,
     /// Whether every application holds a replica of a shared map, and fetches its state on start.
     pub map: bool,
-    /// The deployment of STORE, which is added to `plan` according to the role of each host.
-    pub store: Option<StoreSetup>,
     /// Whether multicasts that have credit are admitted immediately and enter the stack as message
     /// runs, as in a channel. Otherwise the stack completes each send individually.
     pub bursts: bool,
@@ -116,7 +112,6 @@ impl Settings {
             seed,
             plan,
             map: false,
-            store: None,
             bursts: false,
             metadata: false,
             cluster_key: false,
@@ -195,10 +190,6 @@ enum SimEvent {
     Consume(Incarnation),
     /// The application responds to an RPC.
     Respond(Incarnation, calls::IncomingRpc),
-    /// The application releases the lock that this STORE operation acquired.
-    ReleaseLock(Incarnation, u64),
-    /// The application cancels this STORE operation.
-    CancelStoreOp(Incarnation, u64),
     /// A discovery provider returns its result.
     Lookup(Incarnation, RawEvent),
     /// Gauges are sampled.
@@ -255,7 +246,6 @@ pub struct Cluster {
     flushes: u64,
     /// Number of COUNTER operations started.
     object_ops: u64,
-    store: store::StoreUsers,
     /// The cluster keys, in the order of their use.
     keys: Vec<rgroups_security::ClusterKey>,
 }
@@ -271,8 +261,6 @@ impl Cluster {
         if settings.sampling.is_some() {
             event_queue.schedule(Time::ZERO, SimEvent::Sample);
         }
-        let mut history = History::default();
-        history.store.clone_from(&settings.store);
         Self {
             now: Time::ZERO,
             rng: Rng::new(settings.seed),
@@ -280,7 +268,7 @@ impl Cluster {
             members: Vec::new(),
             network: Network::new(settings.link),
             streams: Streams::new(settings.kernel),
-            history,
+            history: History::default(),
             transcript: Transcript::new(settings.keep_lines),
             payloads: Payloads::default(),
             pending_sends: BTreeSet::new(),
@@ -298,7 +286,6 @@ impl Cluster {
             fetches: 0,
             flushes: 0,
             object_ops: 0,
-            store: store::StoreUsers::default(),
             keys: Vec::new(),
             settings,
         }
@@ -575,8 +562,6 @@ impl Cluster {
                 self.respond_to_rpc(incarnation, rpc, ResponseKind::Value)
             }
             SimEvent::Lookup(incarnation, result) => self.finish_lookup(incarnation, result),
-            SimEvent::ReleaseLock(incarnation, op) => self.release_lock(incarnation, op),
-            SimEvent::CancelStoreOp(incarnation, op) => self.cancel_store_op(incarnation, op),
             SimEvent::Sample => self.sample_and_reschedule(),
         }
         true
@@ -656,7 +641,6 @@ impl EventKind {
             self,
             EventKind::Credits(..)
                 | EventKind::Windows(_)
-                | EventKind::Store(StoreEvent::Lease(_))
                 | EventKind::UnreadBytes(_)
                 | EventKind::Partitioned(_)
                 | EventKind::Consumed(_)

@@ -3,8 +3,8 @@
 use super::Cluster;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, ObjectOperation};
+use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::counter::CounterCall;
-use rgroups_core::services::store::CounterAction;
 use rgroups_core::{Duration, OpId, OpResult, ServiceRequest};
 
 /// The first operation id of counter operations. Each kind of operation has its own id range.

@@ -9,7 +9,6 @@ use super::calls::is_rpc;
 use super::duplicate_sends::Route;
 use super::member::{Consumption, Unread};
 use super::objects::is_object_op;
-use super::store::is_store_op;
 use super::{Cluster, SimEvent, admission};
 use crate::connections::{Exit, Incarnation};
 use crate::history::{EventKind, MessageId};
@@ -69,9 +68,7 @@ impl Cluster {
         for event in &inputs {
             self.with_streams(|s, cx| s.on_read(incarnation, event, cx));
         }
-        let wall_clock = self.wall_clock(incarnation);
         let completed = self.catch_panic(incarnation, |node| {
-            node.stack_mut().set_wall_clock(local, wall_clock);
             if !consumed.is_empty() {
                 node.submit(local, Command::Consumed(consumed));
             }
@@ -84,7 +81,6 @@ impl Cluster {
         });
         self.turn_count += 1;
         if completed {
-            self.observe_voter(incarnation);
             self.drain(incarnation, local);
         }
         self.schedule_next_turn(incarnation);
@@ -211,10 +207,6 @@ impl Cluster {
             AppEvent::NotUniform => EventKind::NotUniform,
             AppEvent::Undelivered { by } => EventKind::Undelivered(by),
             AppEvent::View(v) => EventKind::View(v),
-            AppEvent::Resolved { op, result } if is_store_op(op) => {
-                self.store_op_ended(incarnation, op, result);
-                return None;
-            }
             AppEvent::Resolved { op, result } if is_object_op(op) => {
                 self.object_op_ended(incarnation, op, result);
                 return None;
@@ -230,7 +222,6 @@ impl Cluster {
                 if let Some(request) = notice.body.get() {
                     self.requested(incarnation, local, request);
                 }
-                self.store_notice(incarnation, notice.body.take()?);
                 return None;
             }
             AppEvent::Resolved { op, result } => {

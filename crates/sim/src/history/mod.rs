@@ -11,12 +11,10 @@ pub use entries::HistoryEntries;
 use crate::cluster::RpcBehaviour;
 use crate::connections::Incarnation;
 use crate::network::Host;
-use crate::store::{StoreEvent, StoreSetup};
 use rgroups_core::protocols::admission::NO_FC_ALLOWANCE;
-use rgroups_core::services::counter::CounterFailure;
+use rgroups_core::services::counter::{CounterAction, CounterFailure};
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::{CallOutcome, Wait};
-use rgroups_core::services::store::CounterAction;
 use rgroups_core::stack::query::{CreditAccount, WindowGauge};
 use rgroups_core::types::extension::Extension;
 use rgroups_core::wire::Value;
@@ -47,8 +45,6 @@ pub struct History {
     /// Every [`Trace::Admitted`] and [`Trace::Counted`]. They are kept apart from the history
     /// entries because they are numerous and only the credit oracle reads them.
     pub flow_control_entries: Vec<HistoryEntry>,
-    /// The deployment of STORE, if the run has one.
-    pub store: Option<StoreSetup>,
     by_identity: BTreeMap<Uuid, Incarnation>,
 }
 
@@ -222,8 +218,6 @@ pub enum EventKind {
     RpcExecuted(OpId, Uuid),
     /// The application responded to this RPC from this caller.
     RpcResponded(OpId, Uuid, ResponseKind),
-    /// An event of STORE.
-    Store(StoreEvent),
     /// An event of the replicated map.
     Map(MapHistoryEvent),
     /// The application was notified that the remaining deliveries in this view are not guaranteed

@@ -98,7 +98,7 @@ mod tests {
     use super::super::fixtures::*;
     use super::*;
     use crate::history::Phase;
-    use rgroups_core::services::store::CounterAction;
+    use rgroups_core::services::counter::CounterAction;
     use rgroups_core::{Duration, OpId};
 
     fn begin(h: &mut History, by: Incarnation, n: u64, action: CounterAction) {

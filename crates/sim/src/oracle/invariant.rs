@@ -226,31 +226,6 @@ invariants! {
     /// Nested RPCs complete with values.
     NestedRpc = "nested-rpc",
 
-    // STORE
-    /// Under a quorum, a lock has no more holders than permits, and none outlives its lease.
-    MutualExclusion = "mutual-exclusion",
-    /// The fencing tokens of a lock increase under a quorum, across restarts too.
-    FencingOrder = "fencing-order",
-    /// After the faults, with a quorum of voters, every lock is granted and every read succeeds in
-    /// time.
-    StoreAvailability = "store-availability",
-    /// An operation of STORE ends in time.
-    StoreDeadline = "store-deadline",
-    /// Under a quorum, STORE's counters and map keys are linearizable within a generation.
-    Linearizability = "linearizability",
-    /// A generation ends only if too few voters have its state, and absent voters were awaited.
-    StoreSurvival = "store-survival",
-    /// A holder that stays connected to a quorum keeps its lock.
-    LockRetention = "lock-retention",
-    /// Watched maps and elections converge.
-    WatchConvergence = "watch-convergence",
-    /// No operation succeeds in a minority.
-    QuorumRequired = "quorum-required",
-    /// After a split brain, at most the permitted holders remain, and the higher token wins.
-    LockReconciliation = "lock-reconciliation",
-    /// A loss of acknowledged updates is reported.
-    ReportedLoss = "reported-loss",
-
     // Transport and discovery
     /// Each pair of members has one connection.
     SingleConnection = "single-connection",

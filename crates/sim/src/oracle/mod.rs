@@ -32,7 +32,6 @@ pub mod roles;
 pub mod sequencer;
 pub mod stability;
 pub mod states;
-pub mod store;
 pub mod sync;
 pub mod synchrony;
 pub mod tails;
@@ -156,7 +155,6 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
     }
     found.extend(counters::check(h));
     found.extend(maps::check(h));
-    found.extend(store::check(h, c.loss == 0.0 && c.dropped_by_path == 0));
     found.extend(wire::check(h, c));
     if c.flow_control {
         found.extend(credits::check(installed, c));

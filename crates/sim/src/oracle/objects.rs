@@ -1,11 +1,9 @@
-//! Checks shared by the oracles for STORE, counters and maps: timeouts, availability and
-//! linearizability.
+//! Checks shared by the oracles for counters and maps: timeouts and availability.
 
 use super::faults::Faults;
 use super::{Invariant, tally};
 use crate::connections::Incarnation;
 use crate::history::{History, Phase};
-use crate::linearizability::Verdict;
 use rgroups_core::{Duration, Time};
 
 /// Checks the timeouts of operations.
@@ -50,17 +48,5 @@ impl Availability {
     /// Returns whether the outcome of an operation that began at `begun` is a violation.
     pub(super) fn violates(&self, invariant: Invariant, begun: Time, succeeded: bool) -> bool {
         self.since.is_some_and(|at| begun >= at) && tally::violates(invariant, succeeded, None)
-    }
-}
-
-/// Counts the linearizability check of one object, and describes a violation.
-pub(super) fn not_linearizable(invariant: Invariant, verdict: Verdict) -> Option<String> {
-    tally::checked(invariant, 1);
-    match verdict {
-        Verdict::Linearizable => None,
-        Verdict::NotLinearizable { stuck } => Some(format!("is not linearizable: {stuck}")),
-        Verdict::Undecided { steps } => {
-            Some(format!("could not be linearized within {steps} steps"))
-        }
     }
 }

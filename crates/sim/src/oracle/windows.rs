@@ -9,7 +9,6 @@ use super::faults::Faults;
 use super::{Conditions, Exemption, Invariant, Violation, WindowCapacity, exclusions, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
-use rgroups_core::services::store::MAX_OPERATION_BYTES;
 use rgroups_core::stack::query::{WindowGauge, WindowKind};
 use rgroups_core::{Time, Trace, Uuid};
 
@@ -17,10 +16,6 @@ use rgroups_core::{Time, Trace, Uuid};
 const CONTROL_MESSAGES: u64 = 64;
 /// The allowance per window for membership messages, in bytes.
 const CONTROL_BYTES: u64 = 20_000;
-
-/// The bytes that STORE may have in flight to one member: the 1 MB windows of a client and of the
-/// leader, each exceeded by at most one operation.
-const STORE_BYTES: u64 = 2 * (1_000_000 + MAX_OPERATION_BYTES as u64);
 
 /// Checks the size of each window and the unread bytes of each sender in every sample.
 #[must_use]
@@ -82,14 +77,10 @@ fn window_overflow(
     };
     let fits_without_control = || {
         let (messages, bytes) = control_traffic(h, sampled, incarnation, g);
-        // The byte limit already includes an allowance for state transfer, and STORE has windows of
-        // its own. Further bytes of control messages are exempt only if acknowledgements may have
-        // been delayed, which lets them accumulate in the window.
-        let bytes = match g.kind {
-            _ if acknowledgements_may_lag(h, c, sampled) => bytes,
-            WindowKind::UnicastSend if h.store.is_some() => bytes.min(STORE_BYTES),
-            _ => 0,
-        };
+        // The byte limit already includes an allowance for state transfer. Further bytes of control
+        // messages are exempt only if acknowledgements may have been delayed, which lets them
+        // accumulate in the window.
+        let bytes = if acknowledgements_may_lag(h, c, sampled) { bytes } else { 0 };
         fits(g.messages.saturating_sub(messages), g.bytes.saturating_sub(bytes))
     };
     let holds = fits(g.messages, g.bytes);

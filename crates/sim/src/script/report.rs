@@ -60,7 +60,6 @@ fn is_significant(f: &HistoryEntry) -> bool {
         EventKind::Started
         | EventKind::RpcStarted(_)
         | EventKind::Map(_)
-        | EventKind::Store(_)
         | EventKind::NotUniform
         | EventKind::FlushStarted(..)
         | EventKind::FlushEnded(..)

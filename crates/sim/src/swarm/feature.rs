@@ -22,8 +22,6 @@ pub enum Feature {
     Counters,
     /// State transfer: members fetch the application state when they start and at random times.
     StateTransfer,
-    /// The STORE protocol, with locks, semaphores, elections, counters and maps.
-    Store,
     /// Concurrent updates of a replicated map. Implies `TotalOrder`.
     Maps,
     /// Bursts of small multicasts, mostly sent close in time to a fault or another event.
@@ -41,8 +39,6 @@ pub enum Feature {
     /// An MTU of 1,500 bytes and switch ports with a limited rate and queue. Some paths also drop
     /// packets above 1,300 bytes.
     Ethernet,
-    /// The voters of STORE accept split brain instead of requiring a quorum. Implies `Store`.
-    SplitBrain,
     /// Datagrams are sealed with a cluster key, which is rotated during the run.
     ClusterKey,
     /// FRAG3 or FRAG4, FD_ALL and FD_SOCK replace FRAG2, FD_ALL3 and FD_SOCK2. For two in three
@@ -54,14 +50,13 @@ pub enum Feature {
 
 impl Feature {
     /// All features.
-    pub const ALL: [Feature; 18] = [
+    pub const ALL: [Feature; 16] = [
         Feature::SyncSends,
         Feature::ViewSynchrony,
         Feature::TotalOrder,
         Feature::Rpcs,
         Feature::Counters,
         Feature::StateTransfer,
-        Feature::Store,
         Feature::Maps,
         Feature::Bursts,
         Feature::Flags,
@@ -69,7 +64,6 @@ impl Feature {
         Feature::CorrelatedFaults,
         Feature::HostNames,
         Feature::Ethernet,
-        Feature::SplitBrain,
         Feature::ClusterKey,
         Feature::Variants,
         Feature::DiscoveryStore,
@@ -85,7 +79,6 @@ impl Feature {
             Feature::Rpcs => "calls",
             Feature::Counters => "counters",
             Feature::StateTransfer => "states",
-            Feature::Store => "store",
             Feature::Maps => "maps",
             Feature::Bursts => "bursts",
             Feature::Flags => "flags",
@@ -93,7 +86,6 @@ impl Feature {
             Feature::CorrelatedFaults => "cascades",
             Feature::HostNames => "names",
             Feature::Ethernet => "ethernet",
-            Feature::SplitBrain => "split-brain",
             Feature::ClusterKey => "keyed",
             Feature::Variants => "variants",
             Feature::DiscoveryStore => "ping-store",
@@ -126,7 +118,6 @@ impl RunSpec {
             Feature::Rpcs => &mut self.calls,
             Feature::Counters => &mut self.counters,
             Feature::StateTransfer => &mut self.states,
-            Feature::Store => &mut self.store,
             Feature::Maps => &mut self.maps,
             Feature::Bursts => &mut self.bursts,
             Feature::Flags => &mut self.flags,
@@ -134,7 +125,6 @@ impl RunSpec {
             Feature::CorrelatedFaults => &mut self.cascades,
             Feature::HostNames => &mut self.names,
             Feature::Ethernet => &mut self.ethernet,
-            Feature::SplitBrain => &mut self.split_brain,
             Feature::ClusterKey => &mut self.keyed,
             Feature::Variants => &mut self.variants,
             Feature::DiscoveryStore => &mut self.ping_store,

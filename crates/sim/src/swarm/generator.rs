@@ -46,8 +46,7 @@ const DEFAULT_MEMBERS: usize = 5;
 const MEMBERS: [usize; 16] = [2, 2, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5, 6, 7, 8, 9];
 
 /// Pairs of a feature and another feature that it requires.
-const REQUIRES: [(Feature, Feature); 2] =
-    [(Feature::SplitBrain, Feature::Store), (Feature::Maps, Feature::TotalOrder)];
+const REQUIRES: [(Feature, Feature); 1] = [(Feature::Maps, Feature::TotalOrder)];
 
 /// Returns the fraction of seeds that have `feature`.
 fn feature_probability(feature: Feature) -> f64 {
@@ -56,7 +55,6 @@ fn feature_probability(feature: Feature) -> f64 {
         Feature::SyncSends | Feature::ViewSynchrony | Feature::TotalOrder => 0.4,
         Feature::Rpcs
         | Feature::StateTransfer
-        | Feature::Store
         | Feature::Bursts
         | Feature::CorrelatedFaults
         | Feature::HostNames
@@ -64,7 +62,6 @@ fn feature_probability(feature: Feature) -> f64 {
         | Feature::ClusterKey
         | Feature::Ethernet => 0.25,
         Feature::Counters | Feature::Maps | Feature::Variants => 0.15,
-        Feature::SplitBrain => 0.08,
     }
 }
 
@@ -107,7 +104,6 @@ impl Generator {
             ![
                 Feature::HostNames,
                 Feature::Ethernet,
-                Feature::SplitBrain,
                 Feature::ClusterKey,
                 Feature::Variants,
                 Feature::DiscoveryStore,
@@ -120,8 +116,6 @@ impl Generator {
         // Drawn last, so that the other choices of a seed do not depend on them.
         run_spec.names = rng.chance(feature_probability(Feature::HostNames));
         run_spec.ethernet = rng.chance(feature_probability(Feature::Ethernet));
-        run_spec.split_brain = rng.chance(feature_probability(Feature::SplitBrain))
-            && self.allows(Feature::SplitBrain, run_spec.stack);
         run_spec.keyed = rng.chance(feature_probability(Feature::ClusterKey));
         run_spec.variants = rng.chance(feature_probability(Feature::Variants));
         run_spec.ping_store = rng.chance(feature_probability(Feature::DiscoveryStore));

@@ -165,10 +165,6 @@ pub struct RunSpec {
     pub counters: bool,
     /// Members fetch state on start and on demand.
     pub states: bool,
-    /// The stack has STORE, and applications use its locks, counters and maps.
-    pub store: bool,
-    /// As `store`, but the voters accept split brain instead of requiring a quorum.
-    pub split_brain: bool,
     /// The stack has SEQUENCER, and applications share
     /// a map.
     pub maps: bool,
@@ -210,8 +206,6 @@ impl RunSpec {
             calls: false,
             counters: false,
             states: false,
-            store: false,
-            split_brain: false,
             maps: false,
             bursts: false,
             flags: false,

@@ -5,7 +5,7 @@
 //!
 //! An invalid stack configuration is reported as a violation with the id `PLAN`.
 
-use super::draw::{Action, COUNTERS, Configuration, KEYS, STORE_COUNTERS, STORE_KEYS, max_nesting};
+use super::draw::{Action, COUNTERS, Configuration, KEYS, max_nesting};
 use super::plan::{FAILURE_TIMEOUT, HEARTBEAT, MERGE_INTERVAL, STABLE_INTERVAL, VERIFICATION};
 use super::{Profile, RunSpec};
 use crate::cluster::{Cluster, Outgoing, OutgoingRpc, RpcBehaviour, Settings};
@@ -17,11 +17,10 @@ use crate::oracle;
 use crate::oracle::tally::Tally;
 use crate::oracle::time_bounds::TimeBounds;
 use crate::oracle::{Conditions, Invariant, Violation, determinism, tally};
-use crate::store::{Lock, StoreCall, StoreRequest, StoreSetup};
 use rgroups_core::plan::Tier;
+use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::Wait;
-use rgroups_core::services::store::CounterAction;
 use rgroups_core::wire::Value;
 use rgroups_core::{Duration, Uuid};
 use std::collections::BTreeSet;
@@ -88,9 +87,6 @@ fn run_and_compare(seed: u64, run_spec: &RunSpec, keep_lines: bool) -> (Outcome,
                 again,
             ));
             if run_spec.profile == Profile::Lan {
-                // The workload of STORE restarts members, which makes deliveries depend on timing.
-                let spec = RunSpec { store: false, split_brain: false, ..run_spec.clone() };
-                let c = Configuration::draw(seed, &spec);
                 outcome.violations.extend(check_packet_size_independence(&c));
             }
         });
@@ -257,7 +253,6 @@ impl Run {
         let settings = Settings {
             link: c.link,
             map: c.run_spec.maps,
-            store: c.store.clone(),
             bursts: c.run_spec.bursts,
             metadata: c.metadata,
             cluster_key: c.run_spec.keyed,
@@ -344,8 +339,6 @@ impl Run {
             Action::CounterOp(name, counter, action, within) => {
                 let _ = c.count(name, counter, *action, *within);
             }
-            Action::Store(name, call) => drop(c.store_call(name, *call)),
-            Action::Watch(name) => c.watch_store(name),
             Action::UpdateMap(name, change, within) => {
                 let _ = c.change(name, change, *within);
             }
@@ -386,15 +379,8 @@ impl Run {
     /// unicasts to every member. Also issues the final operations of each enabled feature, waits
     /// for the results and samples the nodes for the oracles.
     fn final_round(&mut self, c: &Configuration) {
-        if c.store.is_some() {
-            // The final operations must find every lock free.
-            self.cluster.run_until(Duration::from_secs(60), Cluster::store_is_idle);
-        }
         self.cluster.note(EventKind::Phase(Phase::FinalRound));
         let names = self.running();
-        if let Some(setup) = &c.store {
-            self.final_store_calls(&names, setup);
-        }
         if c.run_spec.calls {
             self.final_calls(&names);
         }
@@ -431,12 +417,10 @@ impl Run {
             seen = c.history().entries.len();
             open.is_empty() && !c.operations_are_pending()
         });
-        self.cluster.run_until(Duration::from_secs(120), Cluster::store_is_idle);
         self.cluster.run_for(Duration::from_secs(5));
         self.cluster.note(EventKind::Phase(Phase::AtRest));
         self.cluster.sample();
         self.cluster.sample_quiescent();
-        names.iter().for_each(|name| self.cluster.sample_store(name));
     }
 
     /// Makes every member issue a plain and a nested RPC to all members. No faults remain, so all
@@ -449,23 +433,6 @@ impl Run {
             let call = OutgoingRpc { to: None, wait, within, size: 0, behaviour };
             for from in names {
                 let _ = self.cluster.start_rpc(from, &call);
-            }
-        }
-    }
-
-    /// Makes every member watch STORE's objects, acquire every lock and read some of the counters and
-    /// keys. The timeout is the bound within which they must succeed if a quorum is running.
-    fn final_store_calls(&mut self, names: &[String], setup: &StoreSetup) {
-        // One lease each for a new generation and for a removed holder, and one for their margins.
-        let within = setup.recovery_timeout + setup.lease * 3 + Duration::from_secs(5);
-        let hold = Duration::from_millis(50);
-        for (i, name) in (0..).zip(names) {
-            self.cluster.watch_store(name);
-            let locks = Lock::ALL.map(|lock| StoreRequest::Acquire { lock, wait: true, hold });
-            let counters = (0..STORE_COUNTERS).map(|n| StoreRequest::Count(n, CounterAction::Get));
-            let reads = counters.chain((0..STORE_KEYS).map(StoreRequest::Get));
-            for request in locks.into_iter().chain(reads.skip(i % 2).step_by(2)) {
-                self.cluster.store_call(name, StoreCall { request, within, cancels: false });
             }
         }
     }

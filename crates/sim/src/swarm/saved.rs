@@ -6,8 +6,7 @@
 //!
 //! Most settings are named after the field that they set. `windows` selects NAKACK4 and UNICAST4,
 //! with their capacity in messages and bytes. `drift` lists each node's clock rate error in parts
-//! per million. `store` gives STORE's quorum and timeouts, then the role of each host and the lead
-//! of its wall clock.
+//! per million.
 
 use super::action::{Seconds, seconds};
 use super::plan::StackParams;
@@ -15,7 +14,6 @@ use super::{Configuration, Feature, Profile, RunSpec, Stack, node_name};
 use crate::network::Link;
 use crate::oracle::WindowCapacity;
 use crate::script::Words;
-use crate::store::StoreSetup;
 use std::fmt;
 use std::str::FromStr;
 
@@ -36,9 +34,6 @@ impl fmt::Display for Configuration {
         }
         if self.metadata {
             writeln!(f, "metadata")?;
-        }
-        if let Some(setup) = &self.store {
-            writeln!(f, "store {setup}")?;
         }
         if t.uniform {
             writeln!(f, "uniform")?;
@@ -100,7 +95,6 @@ impl FromStr for Configuration {
             schedule: Vec::new(),
             largest: 0,
             padding: 0,
-            store: None,
             metadata: false,
         };
         for (i, line) in text.lines().enumerate() {
@@ -138,7 +132,6 @@ impl Configuration {
                 }
             }
             "metadata" => self.metadata = true,
-            "store" => self.store = Some(StoreSetup::read(w)?),
             "uniform" => t.uniform = true,
             "transport" => t.transport = w.next(key)?.parse()?,
             "windows" => {

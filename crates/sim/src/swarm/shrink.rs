@@ -108,7 +108,6 @@ pub fn shrink(
     shrinker.try_remove(|a| matches!(a, Action::Send(..)));
     shrinker.try_remove(|a| matches!(a, Action::Rpc(..)));
     shrinker.try_remove(|a| matches!(a, Action::FetchState(..) | Action::SetStatePolicy(..)));
-    shrinker.try_remove(|a| matches!(a, Action::Store(..) | Action::Watch(_)));
     let minimal = shrinker.remove_ranges();
     let Shrinker { best, violations, runs, .. } = shrinker;
     let script = drawn.selected(&best).script();

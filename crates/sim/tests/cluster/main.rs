@@ -26,7 +26,6 @@ mod rpc;
 mod scenarios;
 mod state_streaming;
 mod state_transfer;
-mod store;
 mod tail_checks;
 mod tail_repair;
 mod view_change_cost;

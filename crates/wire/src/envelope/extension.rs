@@ -170,6 +170,8 @@ pub enum Extension {
     Unframed,
     /// On a view: this view or an earlier one removed these members at their own request.
     LeftVoluntarily(Vec<Uuid>),
+    /// The message's payload is a datagram of the replicated store.
+    Datagram,
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]
     Unreadable(Box<[u8]>),

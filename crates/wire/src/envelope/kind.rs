@@ -76,6 +76,7 @@ impl Extension {
             Self::Follows(..) => annotation("Follows", ProtId::RSVP),
             Self::Unframed => annotation("Unframed", ProtId::FORK),
             Self::LeftVoluntarily(..) => annotation("LeftVoluntarily", ProtId::GMS),
+            Self::Datagram => control("Datagram", ProtId::UNICAST3),
             Self::Unreadable(..) => control("Unreadable", ProtId::ENVELOPE),
         }
     }

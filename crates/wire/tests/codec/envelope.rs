@@ -77,6 +77,7 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (Extension::Follows(last), "22 06 08"),
         (Extension::Unframed, "23"),
         (Extension::LeftVoluntarily(vec![MEMBER]), "24 01 M"),
+        (Extension::Datagram, "25"),
     ]
 }
 

@@ -9,7 +9,7 @@ use super::{Instruction, Report, ResolvedView};
 use crate::args::{StackArgs, Transport, UpArgs};
 use crate::failure::Failure;
 use crate::signals::Signals;
-use crate::{join, output};
+use crate::{join, output, store};
 use rgroups::Config;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -22,8 +22,10 @@ use tokio::task::JoinSet;
 
 /// Interval between traffic summaries.
 const TRAFFIC_INTERVAL: Duration = Duration::from_secs(2);
-/// Maximum time for the members to leave when the cluster stops.
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of voters of the store, unless the cluster starts with fewer members.
+const VOTERS: u8 = 3;
+/// Maximum time for the members to hand over and leave when the cluster stops.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum time to finish pending control replies when the cluster stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum time that `partition` and `heal` wait for the new views.
@@ -42,6 +44,8 @@ struct MemberRecord {
     handle: MemberHandle,
     address: Option<SocketAddr>,
     view: Option<ResolvedView>,
+    /// Its last reported role in the store.
+    role: Option<String>,
     sent: u64,
     delivered: u64,
     state: State,
@@ -111,7 +115,8 @@ pub(crate) async fn run(a: &UpArgs, json: bool) -> Result<u8, Failure> {
     let stack =
         StackArgs { define: settings(transport, &timers, &a.stack.define), ..a.stack.clone() };
     let hosts = hosts.into_iter().map(Into::into).collect();
-    let spec = ClusterSpec { cluster: a.cluster.clone(), transport, hosts, stack, every: a.every };
+    let (cluster, voters) = (a.cluster.clone(), a.nodes.min(VOTERS).into());
+    let spec = ClusterSpec { cluster, transport, hosts, stack, every: a.every, voters };
     let mut p = Parent {
         spec,
         members: BTreeMap::new(),
@@ -290,6 +295,7 @@ impl Parent {
             handle,
             address: None,
             view: None,
+            role: None,
             sent: 0,
             delivered: 0,
             state: State::Joining,
@@ -321,6 +327,13 @@ impl Parent {
                 let text = format!("{name} excludes {suspect}, suspected by {by}: {reason}");
                 let o = json!({"member": name, "suspect": suspect, "by": by, "reason": reason});
                 self.print_event("suspected", o, &text);
+            }
+            Report::Role { role } => {
+                m.role = Some(role.clone());
+                if role == store::LEADER {
+                    let text = format!("{name} leads the store");
+                    self.print_event("store_leader", json!({"member": name}), &text);
+                }
             }
             Report::Traffic { sent, delivered } => (m.sent, m.delivered) = (sent, delivered),
             Report::Left { clean } => {
@@ -552,9 +565,10 @@ impl Parent {
             let view = m.view.as_ref().map_or("-", |v| v.text.as_str());
             let address = m.address.map_or_else(|| "-".into(), |a| a.to_string());
             let state = m.state.name();
-            text += &format!("{name}  {address:<16}  {state:<8}  {view}\n");
+            let role = m.role.as_deref().filter(|_| m.state.is_running()).unwrap_or("-");
+            text += &format!("{name}  {address:<16}  {state:<8}  {role:<7}  {view}\n");
             data.push(json!({"member": name, "address": address, "state": state, "view": view,
-                "sent": m.sent, "delivered": m.delivered}));
+                "role": role, "sent": m.sent, "delivered": m.delivered}));
         }
         Reply { ok: true, text: text.trim_end().to_owned(), data: data.into() }
     }

@@ -87,7 +87,7 @@ function drawHeadline() {
     html('p', { class: 'muted' }, 'rgroups cluster ', html('b', {}, cluster), ' ', badge(agreement, agreement.replace('_', ' '))),
     html('h1', {}, headline),
     last && html('p', { class: 'muted' }, `Last change ${duration((Date.parse(snapshot.ts) - Date.parse(last.ts)) / 1000)} ago: ${last.text}`),
-    snapshot.groups.map(g => g.coordination && html('p', { class: 'muted' }, `Coordination in view ${g.view}: ${g.coordination}`)),
+    snapshot.groups.map(g => g.coordination && html('p', { class: 'muted' }, `Store in view ${g.view}: ${g.coordination}`)),
     problems.filter(problem => problem !== headline).map(problem => html('p', { class: 'problem warn' }, problem)),
     html('div', { class: 'figures' },
       figure(count(total('messages_sent')), 'messages/s sent'),
@@ -122,6 +122,7 @@ function drawMembers() {
     [
       html('button', { class: 'name', 'data-member': member.id, title: printable(member.name) }, member.name),
       member.is_coordinator && html('span', { title: 'coordinator' }, ' ★'),
+      member.is_store_leader && html('span', { title: 'leader of the store' }, ' ◆'),
     ],
     badge(member.state, member.state_text), clip(snapshot.groups[member.group].view), member.address ?? '–',
     clip(version(member)), rate(member, 'messages_received'), rate(member, 'messages_sent'),
@@ -209,8 +210,10 @@ function drawDetail() {
   if (!member) return show('detail', title('This member is no longer in a view'));
   const d = member.details;
   const both = (pair, format) => `${format(pair.sent)} sent, ${format(pair.received)} received`;
-  const quorum = q => `${q.availability.replace('NoQuorum', 'no quorum').toLowerCase()}, ${plural(q.voters, 'voter')}, `
-    + `quorum ${q.quorum ?? 'none'}; this member is ${q.is_voter ? 'a' : 'not a'} voter`;
+  const role = s => (s.is_leader ? 'the leader' : s.is_voter ? 'a voter' : 'not a voter');
+  const store = s => `${s.availability.replace('NoQuorum', 'no quorum').toLowerCase()}, `
+    + `${s.reachable_voters} of ${plural(s.voters, 'voter')} reachable, target ${s.target_voters}, `
+    + `${bytes(s.bytes)} of ${bytes(s.quota)}; this member is ${role(s)}`;
   const facts = [
     ['State', badge(member.state, member.state_text)], ['Id', member.id], ['Address', member.address ?? 'unknown'],
     ['View', `${snapshot.groups[member.group].view}${member.is_coordinator ? ', coordinator' : ''}`], ['Version', version(member)],
@@ -219,7 +222,7 @@ function drawDetail() {
       ['Uptime', duration(d.uptime_s)], ['Messages', both(d.messages, count)], ['Bytes', both(d.bytes, bytes)],
       ['Retransmissions', count(d.retransmissions)], ['Unread', bytes(d.unread_bytes)],
       ['Time blocked', d.rates ? `${Math.round(100 * d.rates.blocked)} %` : '–'],
-      ...(d.quorum ? [['Coordination', quorum(d.quorum)]] : []), ['Protocols', d.protocols.join(' › ')],
+      ...(d.store ? [['Store', store(d.store)]] : []), ['Protocols', d.protocols.join(' › ')],
     ] : []),
   ];
   const peer = p => [

@@ -560,7 +560,7 @@ impl Protocol for Discovery {
     }
 
     fn on_operation(&mut self, operation: crate::Operation, cx: &mut Cx<'_>) {
-        Responder::send_report(operation, cx);
+        Responder::respond(operation, cx);
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {

@@ -13,7 +13,9 @@ mod round;
 mod tests;
 
 pub(crate) use responder::Responder;
-pub use responder::{MAX_REPORT, REPORTS, ReportRequested, SendReport};
+pub use responder::{
+    LeaderRequested, MAX_REPORT, REPORTS, ReportRequested, SendLeader, SendReport,
+};
 
 use self::messages::Response;
 use self::round::Round;
@@ -61,7 +63,7 @@ pub struct Observation {
     pub view: View,
     /// The known logical names of its members, its creator and the leader.
     pub names: BTreeMap<Uuid, Arc<str>>,
-    /// The leader and term of the requested election, if a voter of this view reported one.
+    /// The leader and term of the requested election, if a replica in this view reported one.
     pub leader: Option<(Uuid, u64)>,
     /// The known physical addresses of its members.
     pub addresses: BTreeMap<Uuid, SocketAddr>,

@@ -4,8 +4,9 @@
 //! and because no layer above it then sees a message of a non-member.
 
 use super::messages::{Request, Response};
-use crate::{AppEvent, Cx, DropReason, Message, Notice, Operation, Query, ServiceId};
+use crate::{AppEvent, Cx, DropReason, Message, Notice, Operation, ServiceId};
 use crate::{ServiceRequest, Time, Uuid};
+use alloc::string::String;
 use bytes::Bytes;
 use core::time::Duration;
 
@@ -39,6 +40,30 @@ impl ServiceRequest for SendReport {
     type Output = ();
 }
 
+/// The body of a [`Notice`]: an observer waits for the leader of an election. The observer repeats
+/// its request, so a member that does not know the leader ignores it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaderRequested {
+    /// The name of the election.
+    pub election: String,
+    observer: Uuid,
+    round: u32,
+}
+
+/// Responds to [`LeaderRequested`]. Submit it [detached](ServiceRequest::detached).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SendLeader {
+    /// The request.
+    pub request: LeaderRequested,
+    /// The leader and its term, or `None` if the election has no leader.
+    pub leader: Option<(Uuid, u64)>,
+}
+
+impl ServiceRequest for SendLeader {
+    const SERVICE: ServiceId = REPORTS;
+    type Output = ();
+}
+
 /// Responds to the requests of observers, at a limited rate.
 #[derive(Debug, Default)]
 pub(crate) struct Responder {
@@ -52,29 +77,36 @@ impl Responder {
         if !self.admit(cx.now) {
             return cx.drop_from_peer(DropReason::OverLimit, Some(observer));
         }
-        let response = match Request::read(m) {
-            None => return cx.drop_from_peer(DropReason::Malformed, Some(observer)),
-            Some(Request::View) => cx.group().view.as_deref().cloned().map(Response::View),
-            Some(Request::Leader { round, election }) => cx
-                .ask_above_with(election.as_str(), |name, reply| Query::ElectionLeader(name, reply))
-                .map(|leader| Response::Leader { round, leader }),
+        match Request::read(m) {
+            None => cx.drop_from_peer(DropReason::Malformed, Some(observer)),
+            Some(Request::View) => {
+                if let Some(view) = cx.group().view.as_deref().cloned() {
+                    cx.send_down(Response::View(view).to(observer));
+                }
+            }
+            Some(Request::Leader { round, election }) => {
+                let request = LeaderRequested { election, observer, round };
+                cx.notify_app(AppEvent::Notice(Notice::new(REPORTS, request)));
+            }
             Some(Request::Report { round }) => {
                 let request = ReportRequested { observer, round };
-                return cx.notify_app(AppEvent::Notice(Notice::new(REPORTS, request)));
+                cx.notify_app(AppEvent::Notice(Notice::new(REPORTS, request)));
             }
-        };
-        if let Some(response) = response {
-            cx.send_down(response.to(observer));
         }
     }
 
-    /// Handles [`SendReport`].
-    pub(crate) fn send_report(operation: Operation, cx: &mut Cx<'_>) {
-        let (None, Some(SendReport { request, report })) = (operation.op, operation.body.take())
-        else {
-            return cx.reject(operation.op, operation.service);
-        };
-        cx.send_down(Response::Report { round: request.round, report }.to(request.observer));
+    /// Handles [`SendReport`] and [`SendLeader`].
+    pub(crate) fn respond(operation: Operation, cx: &mut Cx<'_>) {
+        let Operation { op, service, body, .. } = operation;
+        if let (None, Some(SendReport { request, report })) = (op, body.get()) {
+            let response = Response::Report { round: request.round, report: report.clone() };
+            cx.send_down(response.to(request.observer));
+        } else if let (None, Some(SendLeader { request, leader })) = (op, body.get()) {
+            let response = Response::Leader { round: request.round, leader: *leader };
+            cx.send_down(response.to(request.observer));
+        } else {
+            cx.reject(op, service);
+        }
     }
 
     fn admit(&mut self, now: Time) -> bool {

@@ -6,7 +6,7 @@
 
 use super::messages::{Request, Response};
 use super::{Observation, Observe, TICK};
-use crate::types::capabilities::{QUORUM_VOTER, SPLIT_BRAIN_VOTER, capabilities, is_rgroups};
+use crate::types::capabilities::{is_rgroups, is_store_replica};
 use crate::{Cx, Dir, DiscoveryEvent, Found, Purpose, SendToken, Time, Uuid};
 use crate::{View, ViewId};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -40,7 +40,7 @@ pub(super) struct Round {
     /// The members that have responded to discovery.
     members: BTreeMap<Uuid, Progress>,
     views: BTreeMap<ViewId, View>,
-    /// The leader and term that each voter has reported.
+    /// The leader and term that each replica of the store has reported.
     leaders: BTreeMap<Uuid, Option<(Uuid, u64)>>,
     reports: BTreeMap<Uuid, Bytes>,
 }
@@ -54,10 +54,6 @@ enum Progress {
     Participant,
     /// The member has reported this view.
     Reported(ViewId),
-}
-
-fn is_voter(member: Uuid) -> bool {
-    capabilities(member) & (QUORUM_VOTER | SPLIT_BRAIN_VOTER) != 0
 }
 
 impl Round {
@@ -147,7 +143,7 @@ impl Round {
             cx.send_down(Request::Report { round: self.number }.to(member));
         }
         if let Some(election) = &self.request.election
-            && is_voter(member)
+            && is_store_replica(member)
             && !self.leaders.contains_key(&member)
         {
             let request = Request::Leader { round: self.number, election: election.clone() };
@@ -178,16 +174,16 @@ impl Round {
         self.listed().into_iter().filter(is_unnamed).take(MAX_WANTED).collect()
     }
 
-    /// Returns the report of the first voter of `view` that has responded. The first voter orders
-    /// all operations, so its replica is the most recent.
+    /// Returns the report of the first replica of `view` that has responded.
     fn leader_report(&self, view: &View) -> Option<Option<(Uuid, u64)>> {
         view.members.iter().find_map(|member| self.leaders.get(member).copied())
     }
 
-    /// Returns whether no view lacks a report of the requested election that its voters could give.
+    /// Returns whether no view lacks a report of the requested election that its replicas could give.
     fn has_leaders(&self) -> bool {
         let is_known = |view: &View| {
-            self.leader_report(view).is_some() || !view.members.iter().copied().any(is_voter)
+            self.leader_report(view).is_some()
+                || !view.members.iter().copied().any(is_store_replica)
         };
         self.request.election.is_none() || self.views.values().all(is_known)
     }

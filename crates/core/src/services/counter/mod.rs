@@ -16,7 +16,6 @@ mod tests;
 
 use self::client::Client;
 use self::server::Server;
-use crate::services::store::{CounterAction, is_store_payload};
 use crate::wire::{Body, CounterPayload, Decode, Encode, Header, Message, ProtId};
 use crate::{
     Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, FlowEvent, Interests,
@@ -41,6 +40,26 @@ crate::attributes! {
         /// Accepted but has no effect, because requests are always sent at the end of a turn.
         bypass_bundling: bool = false,
     }
+}
+
+/// An action on a counter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CounterAction {
+    /// Returns the value.
+    Get,
+    /// Sets the value.
+    Set(i64),
+    /// Adds to the value, wrapping at 64 bits, and returns the new value.
+    AddAndGet(i64),
+    /// Sets the value to `update` if it equals `expected`. Returns the previous value.
+    CompareAndSwap {
+        /// The value that the counter must have.
+        expected: i64,
+        /// The new value.
+        update: i64,
+    },
+    /// Deletes the counter.
+    Delete,
 }
 
 /// An operation on a counter.
@@ -212,8 +231,7 @@ impl Protocol for Counter {
         let from = batch.src;
         let mut taken = alloc::vec::Vec::new();
         batch.retain(|m| {
-            let is_store = || m.body.as_bytes().is_some_and(is_store_payload);
-            if m.headers.get(ProtId::COUNTER).is_none() || is_store() {
+            if m.headers.get(ProtId::COUNTER).is_none() {
                 return true;
             }
             taken.push(m.body.as_bytes().cloned().unwrap_or_default());

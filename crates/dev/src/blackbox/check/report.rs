@@ -53,7 +53,7 @@ pub(crate) enum Rule {
     Publish,
     /// A lock never has two holders at one instant.
     MutualExclusion,
-    /// Each grant of a lock has a higher token than all earlier ones, also after a state loss.
+    /// Each grant of a lock has a higher token than all earlier ones.
     FencingToken,
     /// Increments and reads of a counter are linearizable, so no increment is lost or repeated.
     Counter,
@@ -61,10 +61,8 @@ pub(crate) enum Rule {
     Map,
     /// Each value of a map key has its own version, and the versions increase.
     MapVersion,
-    /// State is lost only if a quorum of voters has lost its memory or timed out in recovery.
+    /// No member reports a state loss, and all report the same store id throughout.
     StateLoss,
-    /// A state loss starts a new generation of the state, after which the old one serves nobody.
-    Generation,
     /// Enough operations on locks, counters and maps succeed for their rules to be meaningful.
     Progress,
     /// No process fails, and the group merges and works again once the faults have ended.

@@ -38,10 +38,6 @@ pub(crate) struct MemberLog {
     pub(crate) name: String,
     /// Whether the process ran until the end and had time to receive everything.
     pub(crate) survived: bool,
-    /// Whether the member is one of the voters, which store locks, counters and maps.
-    pub(crate) votes: bool,
-    /// When the process was killed or ordered to leave.
-    pub(crate) ended: Option<Time>,
     #[serde(skip)]
     pub(crate) coordination: CoordinationLog,
     #[serde(skip)]

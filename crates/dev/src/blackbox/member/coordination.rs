@@ -1,18 +1,12 @@
 //! The load on locks, counters and maps: random operations, each of which is logged.
-//!
-//! The counter's name and the map's keys contain the generation that the member reports, so they
-//! start afresh exactly when it reports a new one. The locks are the same in all generations.
 
 use super::log::Log;
 use super::member_id;
 use crate::blackbox::record::{
-    self, CoordinationRecord, Entry, Generation, OperationId, Record, Request, Response, Time,
-    Value,
+    self, CoordinationRecord, Entry, OperationId, Record, Request, Response, Status, Time, Value,
 };
 use fastrand::Rng;
-use rgroups::{
-    Availability, Channel, CoordinationError, CoordinationErrorKind, LockGuard, Map, QuorumStatuses,
-};
+use rgroups::{Channel, CoordinationError, CoordinationErrorKind, LockGuard, Map, StoreStatuses};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -29,7 +23,7 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(40);
 const LOCKS: u8 = 2;
 const KEYS: u8 = 2;
 
-type TestMap = Map<(Generation, u8), Value>;
+type TestMap = Map<u8, Value>;
 
 pub(super) struct CoordinationLoad {
     channel: Channel,
@@ -50,13 +44,14 @@ impl Drop for LoggedGuard<'_> {
     }
 }
 
-/// Logs every quorum status.
-pub(super) async fn watch_quorum(mut statuses: QuorumStatuses, log: Rc<Log>) {
+/// Logs every status of the store.
+pub(super) async fn watch_store(mut statuses: StoreStatuses, log: Rc<Log>) {
     while let Some(status) = statuses.next().await {
-        if let Some(generation) = status.generation {
-            let available = status.availability == Availability::Available;
-            log.write(&Record::Coordination(CoordinationRecord::Status { generation, available }));
-        }
+        log.write(&Record::Coordination(CoordinationRecord::Status(Status {
+            id: status.id.map(|id| id.to_string()),
+            state_losses: status.state_losses,
+            is_ready: status.is_ready,
+        })));
     }
 }
 
@@ -74,9 +69,10 @@ impl CoordinationLoad {
 
     async fn use_locks(self: Rc<Self>, mut rng: Rng) {
         loop {
-            let (generation, lock) = (self.pause(&mut rng).await, rng.u8(..LOCKS));
+            pause(&mut rng).await;
+            let lock = rng.u8(..LOCKS);
             let timeout = if rng.f64() < 0.2 { Duration::ZERO } else { TIMEOUT };
-            let id = self.invoke(generation, Request::Lock { lock });
+            let id = self.invoke(Request::Lock { lock });
             match self.channel.lock(&lock.to_string()).try_lock(timeout).await {
                 Ok(guard) => {
                     self.complete(id, Ok(Response::Granted { token: guard.token() }));
@@ -109,47 +105,46 @@ impl CoordinationLoad {
     }
 
     async fn use_counter(self: Rc<Self>, mut rng: Rng) {
+        let counter = self.channel.counter("counter").timeout(TIMEOUT);
         loop {
-            let generation = self.pause(&mut rng).await;
-            let counter = self.channel.counter(&generation.to_string()).timeout(TIMEOUT);
+            pause(&mut rng).await;
             let (id, value) = if rng.f64() < 0.7 {
-                (self.invoke(generation, Request::Increment), counter.increment().await)
+                (self.invoke(Request::Increment), counter.increment().await)
             } else {
-                (self.invoke(generation, Request::ReadCounter), counter.get().await)
+                (self.invoke(Request::ReadCounter), counter.get().await)
             };
             self.complete(id, value.map(Response::Counter));
         }
     }
 
-    /// # Panics
-    /// If the map cannot be opened, which the test reports as a failure of this member.
     async fn use_map(self: Rc<Self>, mut rng: Rng) {
-        let map: TestMap = self.channel.map("map").await.expect("the map opens").timeout(TIMEOUT);
+        let map: TestMap = self.channel.map("map").timeout(TIMEOUT);
         loop {
-            let (generation, key) = (self.pause(&mut rng).await, rng.u8(..KEYS));
+            pause(&mut rng).await;
+            let key = rng.u8(..KEYS);
             if rng.f64() < 0.3 {
                 let value = self.unique_value();
-                let id = self.invoke(generation, Request::Put { key, value });
-                let previous = map.put((generation, key), value).await;
+                let id = self.invoke(Request::Put { key, value });
+                let previous = map.put(key, value).await;
                 self.complete(id, previous.map(|previous| Response::Written { previous }));
                 continue;
             }
-            let id = self.invoke(generation, Request::Get { key });
-            let entry = get(&map, (generation, key)).await;
+            let id = self.invoke(Request::Get { key });
+            let entry = get(&map, key).await;
             self.complete(id, entry.clone().map(Response::Read));
             if let Ok(entry) = entry
                 && rng.bool()
             {
-                self.replace(&map, (generation, key), entry).await;
+                self.replace(&map, key, entry).await;
             }
         }
     }
 
     /// Writes the key if it is unchanged since it was `read`. Otherwise reads it again, which shows
     /// whether the refusal was justified.
-    async fn replace(&self, map: &TestMap, key: (Generation, u8), read: Option<Entry>) {
+    async fn replace(&self, map: &TestMap, key: u8, read: Option<Entry>) {
         let (expected, value) = (read.map(|entry| entry.value), self.unique_value());
-        let id = self.invoke(key.0, Request::Replace { key: key.1, expected, value });
+        let id = self.invoke(Request::Replace { key, expected, value });
         let written = match read {
             Some(entry) => map.replace_if(key, entry.version, value).await,
             None => map.put_if_absent(key, value).await.map(|existing| existing.is_none()),
@@ -162,28 +157,14 @@ impl CoordinationLoad {
         self.complete(id, response);
     }
 
-    /// Sleeps for a random time and until a generation is known, and returns that generation.
-    async fn pause(&self, rng: &mut Rng) -> Generation {
-        loop {
-            sleep(Duration::from_millis(rng.u64(..120))).await;
-            if let Some(generation) = self.generation() {
-                return generation;
-            }
-        }
-    }
-
-    fn generation(&self) -> Option<Generation> {
-        self.channel.quorum_status()?.generation
-    }
-
     /// Returns the value that the next operation writes.
     fn unique_value(&self) -> Value {
         Value::from(member_id(self.channel.address())) << 32 | Value::from(self.next_id.get())
     }
 
-    fn invoke(&self, generation: Generation, request: Request) -> OperationId {
+    fn invoke(&self, request: Request) -> OperationId {
         let id = self.next_id.replace(self.next_id.get() + 1);
-        self.write(CoordinationRecord::Invoke { id, generation, request });
+        self.write(CoordinationRecord::Invoke { id, request });
         id
     }
 
@@ -193,7 +174,7 @@ impl CoordinationLoad {
             _ if error.may_have_applied() => Response::MaybeApplied,
             _ => Response::NotApplied,
         });
-        self.write(CoordinationRecord::Complete { id, generation: self.generation(), response });
+        self.write(CoordinationRecord::Complete { id, response });
     }
 
     fn write(&self, record: CoordinationRecord) {
@@ -201,7 +182,11 @@ impl CoordinationLoad {
     }
 }
 
-async fn get(map: &TestMap, key: (Generation, u8)) -> Result<Option<Entry>, CoordinationError> {
+async fn pause(rng: &mut Rng) {
+    sleep(Duration::from_millis(rng.u64(..120))).await;
+}
+
+async fn get(map: &TestMap, key: u8) -> Result<Option<Entry>, CoordinationError> {
     let entry = map.get_versioned(&key).await?;
     Ok(entry.map(|entry| Entry { value: entry.value, version: entry.version }))
 }

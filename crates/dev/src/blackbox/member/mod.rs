@@ -12,13 +12,13 @@ mod routes;
 
 use crate::blackbox::record;
 use crate::blackbox::record::{MemberId, Notice, Record};
-use crate::blackbox::scenario::{LEASE, Ordering, QUORUM, RECOVERY_TIMEOUT, Scenario, Stack};
+use crate::blackbox::scenario::{LEASE, Ordering, Scenario, Stack, VOTERS};
 use anyhow::Result;
 use coordination::CoordinationLoad;
 use load::Load;
 use log::Log;
 use rgroups::protocol::StackPlan;
-use rgroups::{Address, Channel, Config, Event, Events, Partitions, View, ViewId};
+use rgroups::{Address, Channel, Config, Event, Events, View, ViewId};
 use routes::RouteLoad;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
@@ -47,8 +47,9 @@ const TIMERS: [(&str, &str, &str); 6] = [
 pub(crate) struct Setup {
     pub(crate) name: String,
     pub(crate) scenario: Scenario,
-    /// Whether the member is one of the voters, which store locks, counters and maps.
-    pub(crate) votes: bool,
+    /// The data directory of a voter, which the successive members of a host share. A member
+    /// without one is a client of the store.
+    pub(crate) data_dir: Option<PathBuf>,
     pub(crate) load_seed: u64,
     pub(crate) address: SocketAddr,
     pub(crate) hosts: Vec<SocketAddr>,
@@ -90,9 +91,11 @@ pub(crate) fn main(setup: &str) -> Result<()> {
 
 async fn run(setup: Setup) -> Result<()> {
     let log = Rc::new(Log::open(&setup.log)?);
-    let policy = if setup.votes { Partitions::Quorum(QUORUM as u32) } else { Partitions::NonVoter };
-    let builder = Channel::builder(config(&setup)?).name(&setup.name).partitions(policy);
-    let builder = builder.lease(LEASE).recovery_timeout(RECOVERY_TIMEOUT);
+    let builder = Channel::builder(config(&setup)?).name(&setup.name).lease(LEASE);
+    let builder = match &setup.data_dir {
+        Some(dir) => builder.voters(VOTERS as u32).data_dir(dir),
+        None => builder.store_client(),
+    };
     let builder =
         if setup.scenario.keyed { builder.cluster_key(keys::rotating()?) } else { builder };
     let mut builder = routes::serve(builder, Log::open(&setup.log)?);
@@ -112,7 +115,7 @@ async fn run(setup: Setup) -> Result<()> {
     spawn_local(Rc::clone(&routes).read(subscription, Rc::clone(&read_delay)));
     spawn_local(Rc::clone(&routes).resubscribe(setup.load_seed));
     callers.spawn_local(Rc::clone(&routes).run(setup.load_seed.wrapping_add(CALLERS)));
-    spawn_local(coordination::watch_quorum(channel.quorum_statuses()?, Rc::clone(&log)));
+    spawn_local(coordination::watch_store(channel.store_statuses()?, Rc::clone(&log)));
     let mut coordination =
         CoordinationLoad::spawn(channel.clone(), Rc::clone(&log), setup.load_seed);
 

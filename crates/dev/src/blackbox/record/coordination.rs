@@ -1,6 +1,4 @@
 //! The log records of locks, counters and maps.
-//!
-//! Each generation has its own counter and map keys, while the locks are the same in all of them.
 
 use super::Time;
 use serde::{Deserialize, Serialize};
@@ -8,20 +6,25 @@ use serde::{Deserialize, Serialize};
 /// Numbers one member's operations on locks, counters and maps.
 pub(crate) type OperationId = u32;
 
-/// Mirrors `QuorumStatus::generation`.
-pub(crate) type Generation = u64;
-
 /// A value in the map. No two writes use the same one.
 pub(crate) type Value = u64;
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+/// Mirrors a part of `rgroups::StoreStatus`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Status {
+    pub(crate) id: Option<String>,
+    pub(crate) state_losses: u64,
+    pub(crate) is_ready: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum CoordinationRecord {
-    /// The quorum status has changed.
-    Status { generation: Generation, available: bool },
-    /// Written before an operation, with the generation that the member reports at that time.
-    Invoke { id: OperationId, generation: Generation, request: Request },
-    /// Written after an operation, with the generation that the member reports at that time.
-    Complete { id: OperationId, generation: Option<Generation>, response: Response },
+    /// The status of the store has changed.
+    Status(Status),
+    /// Written before an operation.
+    Invoke { id: OperationId, request: Request },
+    /// Written after an operation.
+    Complete { id: OperationId, response: Response },
     /// The guard that operation `id` returned has promised the lock for this period.
     Held { id: OperationId, from: Time, until: Time },
     /// Written before that guard is released.

@@ -4,7 +4,7 @@ mod coordination;
 mod routes;
 
 pub(crate) use coordination::{
-    CoordinationRecord, Entry, Generation, OperationId, Request, Response, Value,
+    CoordinationRecord, Entry, OperationId, Request, Response, Status, Value,
 };
 pub(crate) use routes::{RouteCall, RouteRecord};
 use rustix::time::{ClockId, clock_gettime};

@@ -7,12 +7,13 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use rgroups::{Channel, Config, Partitions, block_on};
+use rgroups::{Channel, Config, block_on};
 
 use crate::Result;
 
@@ -39,6 +40,8 @@ struct Cluster {
     observed: Arc<Mutex<Observed>>,
     output: UnixStream,
     first_port: u16,
+    /// Contains the data directory of each slot.
+    directory: PathBuf,
     /// The process and HTTP address in each slot.
     instances: BTreeMap<u16, (Child, String)>,
     /// The number of RPCs that each stopped instance has executed.
@@ -51,6 +54,7 @@ impl Drop for Cluster {
         for (child, _) in self.instances.values_mut() {
             let _ = child.kill().and_then(|()| child.wait());
         }
+        let _ = std::fs::remove_dir_all(&self.directory);
     }
 }
 
@@ -105,7 +109,8 @@ impl Cluster {
             }
         });
         let (instances, executed) = Default::default();
-        Ok(Self { observed, output, first_port, instances, executed, started: 0 })
+        let directory = std::env::temp_dir().join(format!("rgroups-shop-{}", std::process::id()));
+        Ok(Self { observed, output, first_port, directory, instances, executed, started: 0 })
     }
 
     fn seeds(&self) -> Vec<String> {
@@ -132,7 +137,7 @@ impl Cluster {
         })
     }
 
-    fn start(&mut self, slot: u16, quorum: u32) -> Result<()> {
+    fn start(&mut self, slot: u16) -> Result<()> {
         let skip = lock(&self.observed).lines.len();
         self.started += 1;
         let http = format!("127.0.0.1:{}", self.first_port + 200 + self.started);
@@ -141,7 +146,7 @@ impl Cluster {
             .env("SHOP_HTTP", &http)
             .env("SHOP_SEEDS", self.seeds().join(","))
             .env("SHOP_PORT", (self.first_port + slot).to_string())
-            .env("SHOP_QUORUM", quorum.to_string())
+            .env("SHOP_DATA_DIR", self.directory.join(slot.to_string()))
             .stdout(OwnedFd::from(self.output.try_clone()?))
             .spawn()?;
         self.instances.insert(slot, (child, http.clone()));
@@ -174,10 +179,10 @@ impl Cluster {
         self.wait_for("writes", |observed| (observed.writes.len() > writes + 50).then_some(()));
     }
 
-    fn restart_all(&mut self, quorum: u32) -> Result<()> {
+    fn restart_all(&mut self) -> Result<()> {
         for slot in self.instances.keys().copied().collect::<Vec<_>>() {
             self.stop(slot)?;
-            self.start(slot, quorum)?;
+            self.start(slot)?;
             self.settle();
         }
         Ok(())
@@ -190,9 +195,9 @@ fn rolling_restarts_and_resizing_lose_nothing() -> Result<()> {
         return crate::main();
     }
     let mut cluster = Cluster::new(20_000 + (std::process::id() % 40) as u16 * 300)?;
-    (0..3).try_for_each(|slot| cluster.start(slot, 2))?;
+    (0..3).try_for_each(|slot| cluster.start(slot))?;
     let operator = Channel::builder(Config::udp()).seeds(cluster.seeds());
-    let operator = operator.bind_port(cluster.first_port + 50).partitions(Partitions::NonVoter);
+    let operator = operator.bind_port(cluster.first_port + 50).store_client();
     let operator = block_on(operator.join("shop"))?;
     let stop = Arc::new(AtomicBool::new(false));
     let clients: Vec<_> = (0..4)
@@ -203,23 +208,23 @@ fn rolling_restarts_and_resizing_lose_nothing() -> Result<()> {
         .collect();
 
     cluster.settle();
-    block_on(operator.set_quorum(3))?;
-    (3..5).try_for_each(|slot| cluster.start(slot, 3))?;
-    cluster.restart_all(3)?;
+    block_on(operator.set_voters(5))?;
+    (3..5).try_for_each(|slot| cluster.start(slot))?;
+    cluster.restart_all()?;
+    block_on(operator.set_voters(3))?;
     (0..2).try_for_each(|slot| cluster.stop(slot))?;
-    block_on(operator.set_quorum(2))?;
-    cluster.restart_all(2)?;
+    cluster.restart_all()?;
     stop.store(true, Relaxed);
     clients.into_iter().for_each(|client| client.join().expect("the client succeeds"));
 
-    let prices = block_on(operator.map::<String, u64>("prices"))?;
+    let prices = block_on(operator.map::<String, u64>("prices").replica())?;
     let observed = lock(&cluster.observed);
     // The operator has no handlers, so only the instances' errors count.
     let is_relevant = |error: &&String| !error.contains(operator.name());
     assert_eq!(observed.errors.iter().find(is_relevant), None);
     for (product, is_acknowledged) in &observed.writes {
         // A request without a response was never accepted, so it must have had no effect.
-        assert_eq!(prices.get_local(product)?.is_some(), *is_acknowledged, "{product}");
+        assert_eq!(prices.get(product)?.is_some(), *is_acknowledged, "{product}");
     }
     for (instance, executed) in &cluster.executed {
         // A joining member also executes multicast requests whose callers do not know it yet and
@@ -236,7 +241,7 @@ fn rolling_restarts_and_resizing_lose_nothing() -> Result<()> {
     assert!(terms.is_sorted(), "a former leader reported after its successor");
     terms.dedup();
     assert!(terms.len() >= 5, "only {} leaders", terms.len());
-    assert_eq!(operator.quorum_status().map(|status| status.state_losses), Some(0));
+    assert_eq!(operator.store_status().map(|status| status.state_losses), Some(0));
     println!(
         "{} writes, {} leaders, {} restarts",
         observed.writes.len(),

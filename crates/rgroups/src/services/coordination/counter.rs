@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
-use rgroups_core::services::store::{CounterAction, DEFAULT_TIMEOUT, Execute, Outcome};
+use rgroups_store::{CounterAction, DEFAULT_TIMEOUT, Execute, Outcome};
 
 use super::{CoordinationError, CoordinationErrorKind};
 use crate::Channel;
 
 /// A 64-bit counter shared by all members. Created by [`Channel::counter`].
 ///
-/// Under a quorum all operations are linearizable, and an acknowledged update is applied exactly
-/// once and stored on a quorum of voters. To share a counter with Java members, use
+/// All operations are linearizable, and an acknowledged update is applied exactly
+/// once and stored on a majority of the voters. To share a counter with Java members, use
 /// `jgroups::Counter` (cargo feature `jgroups-objects`).
 ///
 /// ```
-/// use rgroups::{Channel, Config, Partitions};
+/// use rgroups::{Channel, Config};
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let builder = Channel::builder(Config::in_process()).partitions(Partitions::Quorum(1));
+/// let builder = Channel::builder(Config::in_process()).voters(1);
 /// let channel = builder.join("tickets").await?;
 /// let tickets = channel.counter("tickets");
 /// assert_eq!(tickets.increment().await?, 1);
@@ -28,10 +28,11 @@ use crate::Channel;
 /// ```
 ///
 /// # State loss
-/// If a quorum of voters loses its memory at once, a counter may lack acknowledged updates. Its
-/// operations then fail with [`StateLost`](CoordinationErrorKind::StateLost) until it is
-/// [`set`](Counter::set) or [deleted](Counter::delete). If no copy survives, or a merge after a
-/// split brain discards updates, each member that had used the counter gets that error once.
+/// After a [recovery](Channel::recover_store) or a [restore](Channel::restore_store), a counter may
+/// lack acknowledged updates. It can still be read, but additions and swaps fail with
+/// [`StateLost`](CoordinationErrorKind::StateLost) until it is [`set`](Counter::set) or
+/// [deleted](Counter::delete). If the new store lacks the counter, each member that had used it gets
+/// that error once.
 ///
 /// # Errors
 /// An operation waits for a quorum until its [timeout](Counter::timeout).
@@ -49,7 +50,7 @@ pub struct Counter {
 
 impl Channel {
     /// Returns a handle to the counter called `name`. Nothing is sent until the first operation,
-    /// which requires a [partition policy](crate::ChannelBuilder::partitions).
+    /// which requires the [store](crate::ChannelBuilder::voters).
     pub fn counter(&self, name: &str) -> Counter {
         Counter { channel: self.clone(), name: name.into(), initial: 0, timeout: DEFAULT_TIMEOUT }
     }

@@ -3,25 +3,25 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use rgroups_core::services::store::{DEFAULT_TIMEOUT, LockKind};
+use rgroups_store::{DEFAULT_TIMEOUT, LockKind, Update};
 
+use super::service::WatchGuard;
 use super::{Campaign, CoordinationError, Lock, LockGuard};
-use crate::channel::store::LocalElection;
 use crate::watch::{Listener, Watch, stream};
-use crate::{Address, Channel};
+use crate::{Address, Availability, Channel};
 
 /// A leader election. Created by [`Channel::election`].
 ///
 /// Candidates become the leader in the order in which they campaign. The guarantees are those of a
-/// [`Lock`]: under a quorum there are never two leaders, and a leader keeps its role through joins
+/// [`Lock`]: there are never two leaders, and a leader keeps its role through joins
 /// and unrelated crashes.
 ///
 /// ```
-/// use rgroups::{Channel, Config, Partitions};
+/// use rgroups::{Channel, Config};
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let builder = Channel::builder(Config::in_process()).partitions(Partitions::AllowSplitBrain);
+/// let builder = Channel::builder(Config::in_process()).voters(1);
 /// let channel = builder.join("workers").await?;
 /// channel.election("cron").while_leader(|term| async move {
 ///     loop {
@@ -47,7 +47,7 @@ pub struct Leader {
 
 impl Channel {
     /// Returns a handle to the election called `name`. Nothing is sent until the first operation,
-    /// which requires a [partition policy](crate::ChannelBuilder::partitions).
+    /// which requires the [store](crate::ChannelBuilder::voters).
     pub fn election(&self, name: &str) -> Election {
         Election(Lock::new(self, LockKind::Election, name, 1))
     }
@@ -76,7 +76,7 @@ impl Election {
     /// 30 s, and is reset by a job that runs for 30 s.
     ///
     /// # Errors
-    /// Fails if the channel has no partition policy or is closed.
+    /// Fails if the channel does not use the store or is closed.
     pub fn while_leader<F: Future<Output = ()> + Send + 'static>(
         &self,
         job: impl FnMut(u64) -> F + Send + 'static,
@@ -90,51 +90,78 @@ impl Election {
     /// [`LockGuard`] entitles this member to act as the leader.
     ///
     /// # Errors
-    /// Fails if the voters do not respond within 10 s, or if the channel has no partition policy or is
+    /// Fails if the voters do not respond within 10 s, or if the channel does not use the store or is
     /// closed.
     ///
     /// # Cancel safety
     /// This method is cancel safe. It has no side effects.
     pub async fn leader(&self) -> Result<Option<Leader>, CoordinationError> {
         let holder = self.0.status(DEFAULT_TIMEOUT).await?.holders.first().copied();
-        let holder = holder
-            .filter(|holder| self.0.channel.shared().installed_view().contains(holder.member));
         Ok(holder.map(|holder| Leader { member: holder.member, term: holder.token }))
     }
 
-    /// Subscribes to the leader according to the local replica, without campaigning.
+    /// Subscribes to the leader, without campaigning.
     ///
     /// # Errors
-    /// Fails if the channel has no partition policy or is closed.
+    /// Fails if the channel does not use the store or is closed.
     pub fn leaders(&self) -> Result<Leaders, CoordinationError> {
         let store = self.0.channel.store().map_err(|kind| self.0.error("watch", kind))?;
-        let election = store.election(self.0.channel.shared(), self.name());
-        Ok(Leaders { election, seen: None, listener: Listener::default() })
+        let reported = Arc::<Watch<Option<Option<Leader>>>>::default();
+        let latest = Arc::clone(&reported);
+        let id =
+            store.store.watch(rgroups_store::Watch::Election(self.name().into()), move |update| {
+                if let Update::Leader(leader) = update {
+                    let leader =
+                        leader.map(|(member, term)| Leader { member: Address(member), term });
+                    latest.modify(|latest| *latest = Some(leader));
+                }
+            });
+        let watch = Arc::new(WatchGuard(store, id));
+        Ok(Leaders { watch, reported, seen: None, listeners: Default::default() })
     }
 }
 
 /// A [`Stream`](futures_core::Stream) of an election's leaders. Created by [`Election::leaders`].
 ///
 /// It yields the current leader and then each change, and ends when the channel is closed. The item
-/// is `None` while there is no leader or this member's view has no quorum. A slow reader sees only
+/// is `None` while there is no leader or this member reaches no quorum. A slow reader sees only
 /// the newest leader.
 #[derive(Clone, Debug)]
 pub struct Leaders {
-    election: Arc<Watch<LocalElection>>,
+    watch: Arc<WatchGuard>,
+    /// `None` until the first report.
+    reported: Arc<Watch<Option<Option<Leader>>>>,
     seen: Option<Option<Leader>>,
-    listener: Listener,
+    listeners: [Listener; 2],
 }
 
 impl Leaders {
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Option<Leader>>> {
-        self.listener.poll(&self.election, cx, |election| {
-            if election.closed {
-                return Some(None);
+        let [store, election] = &mut self.listeners;
+        // These polls never complete. They read the values, and arrange a wakeup for the next change.
+        let (mut availability, mut reported) = (None, None);
+        let _ = store.poll(&self.watch.0.host.state, cx, |state| {
+            availability = (!state.is_closed()).then_some(state.status.availability);
+            None::<()>
+        });
+        let _ = election.poll(&self.reported, cx, |leader| {
+            reported = *leader;
+            None::<()>
+        });
+        let leader = match (availability, reported) {
+            (None, _) => return Poll::Ready(None),
+            (Some(Availability::NoQuorum | Availability::Founding), _) => {
+                // The leader is reported again on the next connection.
+                *self.reported.borrow() = None;
+                None
             }
-            let leader = if election.is_isolated { None } else { election.leader? };
-            let leader = leader.map(|(member, term)| Leader { member: Address(member), term });
-            (self.seen.replace(leader) != Some(leader)).then_some(Some(leader))
-        })
+            (Some(_), Some(leader)) => leader,
+            (Some(_), None) => return Poll::Pending,
+        };
+        match self.seen.replace(leader) == Some(leader) {
+            true => Poll::Pending,
+            false => Poll::Ready(Some(leader)),
+        }
     }
 }
 

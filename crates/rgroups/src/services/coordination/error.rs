@@ -1,9 +1,9 @@
 //! The error of locks, semaphores, elections, counters and maps.
 
-use rgroups_core::services::store::{Availability, Failure, MAX_OPERATION_BYTES, Rejection};
+use rgroups_store::{Failure, MAX_OPERATION_BYTES, MAX_REQUESTS, Rejection};
 
-use super::LockLoss;
-use crate::types::names::{Named, list};
+use super::{LockLoss, StoreStatus};
+use crate::types::names::Named;
 use crate::{Address, Diagnose};
 
 /// An error from a lock, semaphore, election, counter or map.
@@ -22,38 +22,27 @@ pub struct CoordinationError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CoordinationErrorKind {
-    /// The channel was built without [`partitions`](crate::ChannelBuilder::partitions).
-    #[error(
-        "no partition policy is set; choose Partitions::Quorum(n), or \
-         Partitions::AllowSplitBrain to let every partition continue"
-    )]
-    NoPolicy,
+    /// The channel was built without [`voters`](crate::ChannelBuilder::voters) or
+    /// [`store_client`](crate::ChannelBuilder::store_client).
+    #[error("this member does not use the store; call ChannelBuilder::voters or store_client")]
+    NoStore,
     /// The channel is closed. An operation in flight may have been applied.
     #[error("the channel is closed")]
     Closed,
-    /// The timeout expired while this member's view had too few voters.
-    #[error("{}", no_quorum(voters, *quorum))]
-    NoQuorum {
-        /// The voters in the view.
-        voters: Vec<Address>,
-        /// The quorum, or 0 if it is unknown.
-        quorum: u32,
-    },
-    /// The timeout expired while the voters were synchronizing or recovering, or before they had
-    /// answered a request for a lock.
-    #[error("timed out waiting for the voters ({})", list(voters))]
-    NotReady {
-        /// The voters in the view.
-        voters: Vec<Address>,
-    },
+    /// The timeout expired while this member reached no leader, or before a request for a lock was
+    /// answered. The status names the missing voters.
+    #[error("timed out; {0}")]
+    Unavailable(Box<StoreStatus>),
     /// The timeout expired after the operation was sent. It may still be applied.
-    #[error("voter {} timed out; the operation may have been applied", Named(*voter))]
+    #[error("voter {} timed out, and the operation may have been applied; {status}", Named(*voter))]
     Timeout {
         /// The voter to which the operation was sent.
         voter: Address,
+        /// The status at the timeout.
+        status: Box<StoreStatus>,
     },
-    /// This member was removed from the group, or state was lost, while the operation was in flight.
-    /// It was applied once or not at all.
+    /// This member's session ended, or the store was replaced, while the operation was in flight. It
+    /// was applied once or not at all.
     #[error("this member lost contact with the voters; the operation may have been applied")]
     Uncertain,
     /// Acknowledged updates of the counter may have been lost; see [`Counter`](super::Counter).
@@ -74,19 +63,26 @@ pub enum CoordinationErrorKind {
     /// Other members kept changing the entry until the timeout expired.
     #[error("timed out retrying after concurrent updates of the entry")]
     Conflict,
-    /// The new quorum N does not fit the current voters, of which there must be N to 2N − 1.
-    #[error(
-        "the group has {voters} voters, which allows a quorum of {} to {voters}",
-        voters / 2 + 1
-    )]
-    QuorumUnfit {
-        /// The number of voters.
-        voters: u32,
+    /// The write was [conditional](super::Map::fenced) on a grant that has ended.
+    #[error("the lock with the fencing token {token} is no longer held")]
+    Fenced {
+        /// The fencing token.
+        token: u64,
     },
-    /// The group accepts split brain, so it has no quorum to change.
-    #[error("the group accepts split brain and has no quorum")]
-    SplitBrain,
-    /// This member has too many pending operations or held locks (`STORE.max_requests`).
+    /// The write would make the store exceed its [quota](crate::ChannelBuilder::store_quota).
+    #[error("the store would exceed its quota of {quota} bytes")]
+    QuotaExceeded {
+        /// The quota in bytes.
+        quota: u64,
+    },
+    /// The stored value has fields that the map's type does not know, and the
+    /// [update](super::Map::update) cannot keep them.
+    #[error("the stored value has fields that its type does not know, and that would be lost")]
+    UnknownFields,
+    /// A backup, a restore, a recovery or a change of the voters failed for this reason.
+    #[error("{0}")]
+    Refused(String),
+    /// This member has too many pending operations or held locks.
     #[error("this member has reached its limit of {limit} pending operations or held locks")]
     TooManyRequests {
         /// The limit.
@@ -105,16 +101,6 @@ pub enum CoordinationErrorKind {
     /// returns, the write was still applied.
     #[error("the stored key or value has another type: {0}")]
     Decode(String),
-}
-
-fn no_quorum(voters: &[Address], quorum: u32) -> String {
-    match voters.len() {
-        0 => "no quorum: the view has no voter".to_owned(),
-        n => format!(
-            "no quorum: the view has {n} of the {quorum} required voters ({})",
-            list(voters)
-        ),
-    }
 }
 
 impl CoordinationErrorKind {
@@ -146,27 +132,21 @@ impl CoordinationError {
 impl From<Failure> for CoordinationErrorKind {
     fn from(failure: Failure) -> Self {
         match failure {
-            Failure::NoPolicy => Self::NoPolicy,
-            // A withdrawn operation has no caller left to see the error.
-            Failure::Closed | Failure::Withdrawn => Self::Closed,
+            Failure::Closed => Self::Closed,
             Failure::Rejected(Rejection::Held) | Failure::NotGranted => Self::Held,
             Failure::Rejected(Rejection::PermitMismatch(permits)) => {
                 Self::PermitMismatch { permits }
             }
             Failure::Rejected(Rejection::StateLost) => Self::StateLost,
-            Failure::Rejected(Rejection::QuorumUnfit(voters)) => Self::QuorumUnfit { voters },
-            Failure::Rejected(Rejection::SplitBrain) => Self::SplitBrain,
-            Failure::Unavailable(status) => {
-                let voters = status.voters.into_iter().map(Address).collect();
-                match status.availability {
-                    Availability::NoQuorum => Self::NoQuorum { voters, quorum: status.quorum },
-                    _ => Self::NotReady { voters },
-                }
+            Failure::Rejected(Rejection::Fenced(token)) => Self::Fenced { token },
+            Failure::Rejected(Rejection::QuotaExceeded(quota)) => Self::QuotaExceeded { quota },
+            Failure::Unavailable(status) => Self::Unavailable(Box::new((*status).into())),
+            Failure::TimedOut { leader, status } => {
+                Self::Timeout { voter: Address(leader), status: Box::new((*status).into()) }
             }
-            Failure::TimedOut { leader } => Self::Timeout { voter: Address(leader) },
             Failure::Uncertain => Self::Uncertain,
             Failure::NotHeld => Self::Lost(LockLoss::Revoked),
-            Failure::TooMany(limit) => Self::TooManyRequests { limit },
+            Failure::TooMany => Self::TooManyRequests { limit: MAX_REQUESTS as u32 },
             Failure::TooLarge(size) => Self::TooLarge { size },
         }
     }
@@ -176,18 +156,20 @@ impl Diagnose for CoordinationError {
     fn code(&self) -> &'static str {
         use CoordinationErrorKind as Kind;
         match self.kind {
-            Kind::NoPolicy => "RG0920",
+            Kind::NoStore => "RG0920",
             Kind::Closed => "RG0411",
-            Kind::NoQuorum { .. } | Kind::NotReady { .. } => "RG0921",
-            Kind::QuorumUnfit { .. } | Kind::SplitBrain => "RG0922",
+            Kind::Unavailable(_) => "RG0921",
+            Kind::Refused(_) => "RG0927",
             Kind::StateLost => "RG0923",
             Kind::Timeout { .. } | Kind::Uncertain => "RG0924",
             Kind::Conflict => "RG0925",
             Kind::Held => "RG0912",
             Kind::PermitMismatch { .. } => "RG0913",
-            Kind::TooManyRequests { .. } | Kind::TooLarge { .. } => "RG0926",
-            Kind::Lost(_) => "RG0915",
-            Kind::Encode(_) | Kind::Decode(_) => "RG1003",
+            Kind::TooManyRequests { .. } | Kind::TooLarge { .. } | Kind::QuotaExceeded { .. } => {
+                "RG0926"
+            }
+            Kind::Lost(_) | Kind::Fenced { .. } => "RG0915",
+            Kind::Encode(_) | Kind::Decode(_) | Kind::UnknownFields => "RG1003",
         }
     }
 

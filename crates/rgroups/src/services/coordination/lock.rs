@@ -7,31 +7,28 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use rgroups_core::services::store::{
-    self, Acquire, Execute, Failure, LockKind, LockName, Outcome, Release,
-};
-use rgroups_core::{OpId, ServiceRequest, Time};
+use rgroups_core::Time;
+use rgroups_store::{self as store, Acquire, Execute, Hold, LockKind, LockName, Outcome};
 
+use super::service::StoreService;
 use super::{CoordinationError, CoordinationErrorKind};
-use crate::channel::store::StoreService;
 use crate::coop;
-use crate::driver::command_queue::Request;
 use crate::driver::runtime::first;
 use crate::watch::Watch;
 use crate::{Address, Channel};
 
 /// A distributed lock. Created by [`Channel::lock`].
 ///
-/// Under a quorum it never has two holders. A holder keeps it as long as it stays in the view and
-/// reaches a quorum of voters within each [lease](crate::ChannelBuilder::lease). A new group grants
-/// its first lock after one lease. See <https://github.com/rgroups/rgroups/blob/main/docs/guide/coordination.md>.
+/// It never has two holders. A holder keeps it as long as it reaches the store within each
+/// [lease](crate::ChannelBuilder::lease). A new store grants its first lock after one lease. See <https://github.com/rgroups/rgroups/blob/main/docs/guide/coordination.md>.
 ///
 /// ```
-/// use rgroups::{Channel, Config, Partitions};
+/// use rgroups::{Channel, Config};
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let builder = Channel::builder(Config::in_process()).partitions(Partitions::AllowSplitBrain);
+/// let builder = Channel::builder(Config::in_process()).voters(1);
+/// # let builder = builder.lease(std::time::Duration::from_millis(500));
 /// let channel = builder.join("depot").await?;
 /// channel.lock("migrate").run(|token| async move { println!("fencing token {token}") }).await?;
 /// # Ok(()) }
@@ -54,8 +51,7 @@ pub struct Semaphore(Lock);
 pub struct LockGuard {
     lock: Lock,
     store: Arc<StoreService>,
-    /// The operation that acquires the lock.
-    op: OpId,
+    hold: Hold,
     token: u64,
     loss: Arc<Watch<Option<store::LockLoss>>>,
 }
@@ -91,8 +87,7 @@ pub enum LockLoss {
     /// The lease was not renewed in time: this member was partitioned, paused or suspended.
     #[error("the lease expired because this member did not reach a quorum in time")]
     Expired,
-    /// The voters revoked the grant: this member was removed from the view, state was lost, or a
-    /// merge found a holder with a higher token.
+    /// The voters revoked the grant: this member's session has ended, or the store was replaced.
     #[error("the voters revoked the grant")]
     Revoked,
     /// The channel is closed.
@@ -112,7 +107,7 @@ impl From<store::LockLoss> for LockLoss {
 
 impl Channel {
     /// Returns a handle to the lock called `name`. Nothing is sent until the first operation, which
-    /// requires a [partition policy](crate::ChannelBuilder::partitions).
+    /// requires the [store](crate::ChannelBuilder::voters).
     pub fn lock(&self, name: &str) -> Lock {
         Lock::new(self, LockKind::Lock, name, 1)
     }
@@ -150,11 +145,11 @@ impl Lock {
         &self.name.name
     }
 
-    /// Waits until the lock is acquired, also while the view has no quorum. Requests are granted in
+    /// Waits until the lock is acquired, also while the store is unavailable. Requests are granted in
     /// FIFO order. The lock is not reentrant: a second request of its holder waits like any other.
     ///
     /// # Errors
-    /// Fails if the channel has no partition policy or is closed, or if a limit is exceeded.
+    /// Fails if the channel does not use the store or is closed, or if a limit is exceeded.
     ///
     /// # Cancel safety
     /// This method is cancel safe. Dropping the future withdraws the request, and releases the lock
@@ -166,12 +161,11 @@ impl Lock {
     /// Like [`Lock::lock`], but waits for at most `timeout`.
     ///
     /// With [`Duration::ZERO`], the lock is acquired only if it is free. Finding that out takes a
-    /// round trip to the voters, or one lease in a new group, and times out after 10 s.
+    /// round trip to the voters, or one lease in a new store, and times out after 10 s.
     ///
     /// # Errors
     /// Fails with [`Held`](CoordinationErrorKind::Held) if the lock was not granted in time, and with
-    /// [`NoQuorum`](CoordinationErrorKind::NoQuorum) or [`NotReady`](CoordinationErrorKind::NotReady)
-    /// if the voters are unavailable. The errors of [`Lock::lock`] also apply.
+    /// [`Unavailable`](CoordinationErrorKind::Unavailable) if the store is. The errors of [`Lock::lock`] also apply.
     ///
     /// # Cancel safety
     /// This method is cancel safe, like [`Lock::lock`].
@@ -232,14 +226,13 @@ impl Lock {
     async fn acquire(&self, timeout: Option<Duration>) -> Result<LockGuard, CoordinationError> {
         let store = coop::charge_error(self.channel.store()).await;
         let store = store.map_err(|kind| self.error("acquire", kind))?;
-        let op = self.channel.shared().commands.next_op();
+        let hold = store.store.new_hold();
         // The guard exists before the request, so that dropping this future releases a grant.
-        let loss = store.add_guard(op);
-        let mut guard = LockGuard { lock: self.clone(), store, op, token: 0, loss };
+        let loss = store.add_guard(hold);
+        let mut guard = LockGuard { lock: self.clone(), store, hold, token: 0, loss };
         let wait = timeout != Some(Duration::ZERO);
         let request = Acquire { name: self.name.clone(), permits: self.permits, wait };
-        let result = self.channel.perform(op, request, timeout.filter(|_| wait)).await;
-        let result = result.map_err(Failure::from).flatten();
+        let result = guard.store.store.acquire(hold, request, timeout.filter(|_| wait)).await;
         guard.token = result.map_err(|failure| self.error("acquire", failure.into()))?;
         Ok(guard)
     }
@@ -281,9 +274,9 @@ impl LockGuard {
     /// Pass it to the protected resource, and make the resource reject any token below the highest
     /// that it has seen. This stops a paused holder that has not noticed its loss yet.
     ///
-    /// Under a quorum each grant has a higher token than all earlier ones. Tokens start from the wall
-    /// clock in microseconds, so this also holds across a restart of all voters, provided that their
-    /// clocks differ by less than the lease and are not set back.
+    /// Each grant has a higher token than all earlier ones. Tokens start from the wall clock in
+    /// microseconds, so this also holds across a new founding, a recovery and a restore, provided that
+    /// the replicas' clocks differ by less than the lease and are not set back.
     pub fn token(&self) -> u64 {
         self.token
     }
@@ -360,9 +353,7 @@ impl LockGuard {
             coop::consume_budget().await;
             return Err(lock.error("release", CoordinationErrorKind::Lost(loss)));
         }
-        let op = lock.channel.shared().commands.next_op();
-        let result = lock.channel.perform(op, Release { hold: self.op }, None).await;
-        result.map_err(Failure::from).flatten().map_err(|why| lock.error("release", why.into()))
+        self.store.store.unlock(self.hold).await.map_err(|why| lock.error("release", why.into()))
     }
 }
 
@@ -375,8 +366,6 @@ impl fmt::Debug for LockGuard {
 
 impl Drop for LockGuard {
     fn drop(&mut self) {
-        self.store.remove_guard(self.op);
-        let release = Release { hold: self.op }.detached();
-        self.lock.channel.shared().commands.push(Request::Command(release));
+        self.store.release(self.hold);
     }
 }

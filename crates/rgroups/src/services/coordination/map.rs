@@ -1,36 +1,40 @@
 //! Replicated, typed maps.
 
-use std::collections::BTreeMap;
+use std::any::TypeId;
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rgroups_core::services::store::{
-    DEFAULT_TIMEOUT, Execute, Expected, Failure, MapAction, Outcome, Record,
+use cbor2::Value;
+use rgroups_store::{
+    DEFAULT_TIMEOUT, Execute, Expected, Lifetime, MapAction, Outcome, Record, Update,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{CoordinationError, CoordinationErrorKind as Kind, MapChanges};
+use super::map_keys::{self, text_key};
+use super::map_replica::{Feed, LocalMap};
+use super::service::{KeyQueue, StoreService, WatchGuard};
+use super::{
+    CoordinationError, CoordinationErrorKind as Kind, MapChanges, MapReplica, unknown_fields,
+};
 use crate::Channel;
-use crate::channel::store::{LocalMap, SYNC_TIMEOUT, StoreService};
 use crate::codec::{self, Cbor, Codec};
 use crate::coop;
-use crate::driver::runtime::first;
 use crate::watch::Watch;
 
 /// A map shared by all members. Created by [`Channel::map`].
 ///
 /// ```
-/// use rgroups::{Channel, Config, Partitions};
+/// use rgroups::{Channel, Config};
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let builder = Channel::builder(Config::in_process()).partitions(Partitions::Quorum(1));
+/// let builder = Channel::builder(Config::in_process()).voters(1);
 /// let channel = builder.join("shop").await?;
-/// let stock = channel.map::<String, u32>("stock").await?;
+/// let stock = channel.map::<String, u32>("stock");
 /// stock.put("apple".into(), 3).await?;
 /// stock.update("apple".into(), |count| *count -= 1).await?;
 /// assert_eq!(stock.get(&"apple".into()).await?, Some(2));
@@ -38,10 +42,9 @@ use crate::watch::Watch;
 /// ```
 ///
 /// # Semantics
-/// - Under a quorum every `async` operation is linearizable, and an acknowledged write is stored on
-///   a quorum of voters. The other methods read the local replica, which may lag.
-/// - Voters store all maps, whether or not they have opened them. A non-voter replicates all maps
-///   once it opens one. Everything is in memory, and the application must bound its size.
+/// - Every operation is linearizable, and an acknowledged write is stored on a majority of the voters.
+/// - Voters hold all maps in memory, up to the [quota](crate::ChannelBuilder::store_quota). Other
+///   members hold only the [replicas](Map::replica) that they ask for.
 /// - Keys are compared by their encoding, so a key must not contain a `HashMap` or `HashSet`. Values
 ///   are never compared; conditional writes use the entry's version.
 /// - To share a map with Java members, use
@@ -49,8 +52,7 @@ use crate::watch::Watch;
 ///
 /// # Errors
 /// An operation waits for a quorum until its [timeout](Map::timeout).
-/// [`CoordinationError::may_have_applied`] tells whether it is safe to repeat. A local read fails
-/// until the replica has been loaded for the first time.
+/// [`CoordinationError::may_have_applied`] tells whether it is safe to repeat.
 ///
 /// # Cancel safety
 /// Dropping the future of a write only cancels the wait. The write may still be applied.
@@ -65,11 +67,23 @@ type Types<K, V, C> = PhantomData<fn() -> (K, V, C)>;
 #[derive(Clone)]
 struct Inner {
     channel: Channel,
-    store: Arc<StoreService>,
     name: Arc<str>,
-    local: Arc<Watch<LocalMap>>,
+    /// The prefix of the stored keys in operations on all entries.
+    prefix: Bytes,
     timeout: Duration,
-    ttl: Option<Duration>,
+    lifetime: Lifetime,
+    fence: Option<u64>,
+}
+
+/// The entries of a map at one revision. Returned by [`Map::list`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Listing<K, V> {
+    /// The *revision*: a number that increases with every change of the store. Pass it to
+    /// [`Map::changes_after`] to get exactly the later changes.
+    pub revision: u64,
+    /// The entries, in the order of their encoded keys. Strings are in lexicographic order.
+    pub entries: Vec<(K, Versioned<V>)>,
 }
 
 /// A value and the version of its entry.
@@ -78,38 +92,49 @@ struct Inner {
 pub struct Versioned<V> {
     /// The value.
     pub value: V,
-    /// A number that increases with every write of the key and is not reused after a removal.
+    /// The [revision](Listing::revision) of the last write of the key.
     pub version: u64,
 }
 
 impl Channel {
-    /// Opens the map called `name`, which requires a
-    /// [partition policy](crate::ChannelBuilder::partitions).
-    ///
-    /// The first call for a name waits until the local replica is loaded, unless the view has no
-    /// quorum. Later calls return immediately, because the local replica of an opened map is kept
-    /// until the channel closes.
-    ///
-    /// # Errors
-    /// Fails if the channel has no partition policy or is closed, or if the replica has not arrived
-    /// after 60 s.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    pub async fn map<K, V>(&self, name: &str) -> Result<Map<K, V>, CoordinationError> {
-        coop::consume_budget().await;
-        let store = self.store().map_err(|kind| kind.during(format!("open map {name:?}")))?;
-        let (local, clock) = (store.map(self.shared(), name), self.shared().clock);
-        let (channel, timeout) = (self.clone(), DEFAULT_TIMEOUT);
-        let inner = Inner { channel, store, name: name.into(), local, timeout, ttl: None };
-        let loaded = inner.local.wait_for(|map| map.entries.as_ref().map(|_| Ok(())));
-        let blocked = inner.store.status.wait_for(|status| match status.closed {
-            true => Some(Err(Kind::Closed)),
-            false => status.is_blocked().then_some(Ok(())),
-        });
-        let opened = clock.timeout_at(clock.now() + SYNC_TIMEOUT, first(loaded, blocked)).await;
-        opened.unwrap_or_else(|| Err(inner.unavailable())).map_err(inner.error("open"))?;
-        Ok(Map { inner, types: PhantomData })
+    /// Returns a handle to the map called `name`. Nothing is sent until the first operation, which
+    /// requires the [store](crate::ChannelBuilder::voters).
+    pub fn map<K, V>(&self, name: &str) -> Map<K, V> {
+        let inner = Inner {
+            channel: self.clone(),
+            name: name.into(),
+            prefix: Bytes::new(),
+            timeout: DEFAULT_TIMEOUT,
+            lifetime: Lifetime::Unlimited,
+            fence: None,
+        };
+        Map { inner, types: PhantomData }
+    }
+}
+
+/// A place in the queue of the updates of one key.
+struct QueuedUpdate {
+    service: Arc<StoreService>,
+    id: (Arc<str>, Bytes),
+    queue: Arc<KeyQueue>,
+}
+
+impl QueuedUpdate {
+    fn new(service: Arc<StoreService>, id: (Arc<str>, Bytes)) -> Self {
+        let mut queues = service.key_queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let queue = queues.get(&id).and_then(Weak::upgrade).unwrap_or_default();
+        queues.insert(id.clone(), Arc::downgrade(&queue));
+        drop(queues);
+        Self { service, id, queue }
+    }
+}
+
+impl Drop for QueuedUpdate {
+    fn drop(&mut self) {
+        let mut queues = self.service.key_queues.lock().unwrap_or_else(PoisonError::into_inner);
+        if Arc::into_inner(std::mem::take(&mut self.queue)).is_some() {
+            queues.remove(&self.id);
+        }
     }
 }
 
@@ -118,27 +143,83 @@ impl Inner {
         move |kind| kind.during(format!("{verb} map {:?}", self.name))
     }
 
-    fn unavailable(&self) -> Kind {
-        Failure::Unavailable(self.store.status.borrow().status.clone()).into()
+    async fn request(&self, action: MapAction) -> Result<Outcome, Kind> {
+        let Self { lifetime, fence, .. } = *self;
+        let request = Execute::Map { name: self.name.to_string(), action, lifetime, fence };
+        self.channel.execute(request, self.timeout).await
     }
 
     /// Returns whether the condition of `action` held, and the previous entry.
     async fn execute(&self, action: MapAction) -> Result<(bool, Option<Record>), Kind> {
-        let request = Execute::Map { name: self.name.to_string(), action, ttl: self.ttl };
-        match self.channel.execute(request, self.timeout).await? {
+        match self.request(action).await? {
             Outcome::Map { applied, previous } => Ok((applied, previous)),
             _ => Err(Kind::unexpected()),
         }
     }
 
-    fn read<T>(&self, read: impl FnOnce(&BTreeMap<Bytes, Record>) -> T) -> Result<T, Kind> {
-        let result = self.local.borrow().entries.as_ref().map(read);
-        result.ok_or_else(|| self.unavailable())
+    /// Starts a watch after a revision, or else with the content.
+    fn watch(
+        &self,
+        after: Option<u64>,
+        sink: impl FnMut(Update) + Send + 'static,
+    ) -> Result<Arc<WatchGuard>, Kind> {
+        let service = self.channel.store()?;
+        let (name, prefix) = (self.name.to_string(), self.prefix.clone());
+        let watch =
+            rgroups_store::Watch::Map { name, prefix, after, wants_content: after.is_none() };
+        let id = service.store.watch(watch, sink);
+        Ok(Arc::new(WatchGuard(service, id)))
+    }
+
+    /// Waits for the content of a watch, until the timeout.
+    async fn load<T>(
+        &self,
+        watch: &WatchGuard,
+        content: impl Future<Output = Result<T, Kind>>,
+    ) -> Result<T, Kind> {
+        let clock = self.channel.shared().clock;
+        let loaded = clock.timeout_at(clock.now() + self.timeout, content).await;
+        loaded.unwrap_or_else(|| Err(Kind::Unavailable(Box::new(watch.0.status()))))
+    }
+
+    async fn list(&self) -> Result<(Vec<(Bytes, Record)>, u64), Kind> {
+        let (sender, content) = tokio::sync::oneshot::channel();
+        let mut sender = Some(sender);
+        let watch = self.watch(None, move |update| {
+            if let (Update::Content(entries, revision), Some(sender)) = (update, sender.take()) {
+                let _ = sender.send((entries, revision));
+            }
+        });
+        let watch = coop::charge_error(watch).await?;
+        self.load(&watch, async { content.await.map_err(|_| Kind::Closed) }).await
     }
 }
 
 fn encode<C: Codec, T: Serialize>(value: &T) -> Result<Bytes, Kind> {
     codec::encode::<C, T>(value).map_err(Kind::Encode)
+}
+
+fn encode_key<C: Codec, K: Serialize>(key: &K) -> Result<Bytes, Kind> {
+    map_keys::encode_key::<C, K>(key).map_err(Kind::Encode)
+}
+
+/// Returns `new` with the fields of `stored` that `V` does not know, if the codec is CBOR.
+fn keep_unknown_fields<C: Codec, V: Serialize + DeserializeOwned>(
+    stored: &Bytes,
+    new: Bytes,
+) -> Result<Bytes, Kind> {
+    if TypeId::of::<C>() != TypeId::of::<Cbor>() {
+        return Ok(new);
+    }
+    let known = encode::<C, V>(&decode::<C, V>(stored)?)?;
+    if known == stored {
+        return Ok(new);
+    }
+    let mut merged = decode::<C, Value>(&new)?;
+    let (stored, known) = (decode::<C, Value>(stored)?, decode::<C, Value>(&known)?);
+    unknown_fields::carry_over(&stored, &known, &mut merged).ok_or(Kind::UnknownFields)?;
+    let merged = encode::<C, Value>(&merged)?;
+    decode::<C, V>(&merged).map(|_| merged).map_err(|_| Kind::UnknownFields)
 }
 
 /// Encodes a value, and refuses one that could not be read back, such as one nested too deeply.
@@ -166,11 +247,32 @@ impl<K, V, C> Map<K, V, C> {
 
     /// Makes the entries that this handle writes expire after `ttl`. Default: they do not expire.
     ///
-    /// Every write replaces the entry's previous expiry. A change of the leading voter can advance
+    /// Every write replaces the entry's previous expiry. A change of the store's leader can advance
     /// the expiry by the difference between the voters' wall clocks.
     #[must_use]
     pub fn with_ttl(mut self, ttl: Duration) -> Self {
-        self.inner.ttl = Some(ttl);
+        self.inner.lifetime = Lifetime::Ttl(ttl);
+        self
+    }
+
+    /// Makes the entries that this handle writes end with this member, in place of a
+    /// [TTL](Map::with_ttl).
+    ///
+    /// They are removed when its session ends: when it leaves, or has not reached the store for at
+    /// least one lease. A member that outlives its session sees a new
+    /// [`session`](super::StoreStatus::session), and must write them again.
+    #[must_use]
+    pub fn ephemeral(mut self) -> Self {
+        self.inner.lifetime = Lifetime::Session;
+        self
+    }
+
+    /// Makes the writes of this handle conditional on the lock, permit or leadership with this
+    /// [fencing token](super::LockGuard::token). Once that grant has ended, they fail with
+    /// [`Fenced`](Kind::Fenced).
+    #[must_use]
+    pub fn fenced(mut self, token: u64) -> Self {
+        self.inner.fence = Some(token);
         self
     }
 
@@ -180,29 +282,67 @@ impl<K, V, C> Map<K, V, C> {
         Map { inner: self.inner, types: PhantomData }
     }
 
-    /// Returns the number of entries in the local replica.
-    pub fn len(&self) -> Result<usize, CoordinationError> {
-        self.inner.read(BTreeMap::len).map_err(self.inner.error("read"))
+    /// Returns the number of entries.
+    pub async fn len(&self) -> Result<usize, CoordinationError> {
+        match self.inner.request(MapAction::Count(self.inner.prefix.clone())).await {
+            Ok(Outcome::Count(count)) => Ok(count as usize),
+            Ok(_) => Err(self.inner.error("read")(Kind::unexpected())),
+            Err(kind) => Err(self.inner.error("read")(kind)),
+        }
     }
 
-    /// Returns `true` if the local replica has no entries.
-    pub fn is_empty(&self) -> Result<bool, CoordinationError> {
-        self.len().map(|len| len == 0)
+    /// Returns `true` if the map has no entries.
+    pub async fn is_empty(&self) -> Result<bool, CoordinationError> {
+        self.len().await.map(|len| len == 0)
     }
 
-    /// Subscribes to future changes of the local replica.
-    pub fn changes(&self) -> MapChanges<K, V, C> {
-        MapChanges::new(self.inner.local.borrow().subscribe())
+    /// Loads a local copy of the entries, which then follows all changes. The whole load must fit this
+    /// handle's timeout.
+    pub async fn replica(&self) -> Result<MapReplica<K, V, C>, CoordinationError> {
+        let error = self.inner.error("load");
+        let local = Arc::<Watch<LocalMap>>::default();
+        let feed = Feed(Arc::clone(&local));
+        let watch = self.inner.watch(None, move |update| feed.apply(update));
+        coop::consume_budget().await;
+        let watch = watch.map_err(&error)?;
+        self.inner.load(&watch, local.wait_for(LocalMap::loaded)).await.map_err(error)?;
+        Ok(MapReplica { name: Arc::clone(&self.inner.name), local, watch, types: PhantomData })
+    }
+
+    /// Subscribes to the changes after `revision`, which comes from a [`Listing`] or an earlier event.
+    ///
+    /// The voters keep the last 16 MB of changes in memory. If they no longer have all that are needed,
+    /// the stream yields [`MapEvent::Missed`](super::MapEvent::Missed) and continues with new ones.
+    ///
+    /// # Errors
+    /// Fails if the channel does not use the store or is closed.
+    pub fn changes_after(&self, revision: u64) -> Result<MapChanges<K, V, C>, CoordinationError> {
+        let feed = Feed(Arc::default());
+        let queue = feed.0.borrow().subscribe();
+        let watch = self.inner.watch(Some(revision), move |update| feed.apply(update));
+        Ok(MapChanges::new(queue, watch.map_err(self.inner.error("watch"))?))
     }
 
     /// Removes all entries.
     pub async fn clear(&self) -> Result<(), CoordinationError> {
-        self.inner.execute(MapAction::Clear).await.map(drop).map_err(self.inner.error("clear"))
+        let action = MapAction::Clear(self.inner.prefix.clone());
+        self.inner.execute(action).await.map(drop).map_err(self.inner.error("clear"))
+    }
+}
+
+impl<V> Map<String, V> {
+    /// Restricts [`len`](Map::len), [`list`](Map::list), [`replica`](Map::replica),
+    /// [`changes_after`](Map::changes_after) and [`clear`](Map::clear) to the keys that start with
+    /// `prefix`. Operations on single keys are not affected.
+    #[must_use]
+    pub fn with_prefix(mut self, prefix: &str) -> Self {
+        self.inner.prefix = text_key(prefix);
+        self
     }
 }
 
 impl<K: Serialize, V: Serialize + DeserializeOwned, C: Codec> Map<K, V, C> {
-    /// Returns the value of `key`, as agreed by a quorum of voters.
+    /// Returns the value of `key`, as agreed by a majority of the voters.
     pub async fn get(&self, key: &K) -> Result<Option<V>, CoordinationError> {
         Ok(self.get_versioned(key).await?.map(|entry| entry.value))
     }
@@ -210,31 +350,27 @@ impl<K: Serialize, V: Serialize + DeserializeOwned, C: Codec> Map<K, V, C> {
     /// Like [`Map::get`], and also returns the version for [`Map::replace_if`] or [`Map::remove_if`].
     pub async fn get_versioned(&self, key: &K) -> Result<Option<Versioned<V>>, CoordinationError> {
         let error = self.inner.error("read");
-        let key = coop::charge_error(encode::<C, K>(key)).await.map_err(&error)?;
+        let key = coop::charge_error(encode_key::<C, K>(key)).await.map_err(&error)?;
         let (_, record) = self.inner.execute(MapAction::Get(key)).await.map_err(&error)?;
         let versioned =
             |r: Record| Ok(Versioned { value: decode::<C, V>(&r.value)?, version: r.version });
         record.map(versioned).transpose().map_err(error)
     }
 
-    /// Returns the value of `key` in the local replica. It sends no message and also works without a
-    /// quorum, but the value may be stale.
-    pub fn get_local(&self, key: &K) -> Result<Option<V>, CoordinationError> {
-        let record = encode::<C, K>(key).and_then(|key| self.inner.read(|m| m.get(&key).cloned()));
-        record.and_then(Self::value).map_err(self.inner.error("read"))
-    }
-
-    /// Returns all entries of the local replica, in an order that is the same on every member.
-    pub fn entries(&self) -> Result<Vec<(K, V)>, CoordinationError>
+    /// Returns all entries at one revision. The whole transfer must fit this handle's timeout.
+    pub async fn list(&self) -> Result<Listing<K, V>, CoordinationError>
     where
         K: DeserializeOwned,
     {
-        let typed =
-            |(key, r): (Bytes, Record)| Ok((decode::<C, K>(&key)?, decode::<C, V>(&r.value)?));
-        let entries = self.inner.read(BTreeMap::clone);
-        entries
-            .and_then(|all| all.into_iter().map(typed).collect())
-            .map_err(self.inner.error("read"))
+        let error = self.inner.error("list");
+        let (stored, revision) = self.inner.list().await.map_err(&error)?;
+        let mut entries = Vec::with_capacity(stored.len());
+        for (key, Record { value, version, .. }) in stored {
+            let key = map_keys::decode_key::<C, K>(&key).map_err(|why| error(Kind::Decode(why)))?;
+            entries
+                .push((key, Versioned { value: decode::<C, V>(&value).map_err(&error)?, version }));
+        }
+        Ok(Listing { revision, entries })
     }
 
     /// Sets the value of `key`. Returns the previous value.
@@ -280,7 +416,7 @@ impl<K: Serialize, V: Serialize + DeserializeOwned, C: Codec> Map<K, V, C> {
         entries: impl IntoIterator<Item = (K, V)>,
     ) -> Result<(), CoordinationError> {
         let error = self.inner.error("write to");
-        let encoded = |(key, value)| Ok((encode::<C, K>(&key)?, encode_value::<C, V>(&value)?));
+        let encoded = |(key, value)| Ok((encode_key::<C, K>(&key)?, encode_value::<C, V>(&value)?));
         let entries = entries.into_iter().map(encoded).collect::<Result<_, _>>();
         let entries = coop::charge_error(entries).await.map_err(&error)?;
         self.inner.execute(MapAction::PutAll(entries)).await.map(drop).map_err(error)
@@ -290,8 +426,13 @@ impl<K: Serialize, V: Serialize + DeserializeOwned, C: Codec> Map<K, V, C> {
     ///
     /// The result is written only if the entry's version is unchanged. Otherwise `change` runs again
     /// on the newer value, until the timeout ends the retries with
-    /// [`Conflict`](super::CoordinationErrorKind::Conflict). Retries are not fair: a member that updates
-    /// the key without pause can starve a more distant one. Use a counter or a lock for such a key.
+    /// [`Conflict`](super::CoordinationErrorKind::Conflict). The updates of one key at one
+    /// member run one after another. Between members, retries are not fair; use a counter or a lock for a
+    /// key that many update without pause.
+    ///
+    /// With the default codec, fields of the stored value that `V` does not know are kept, so an old
+    /// version of a program can update what a new one wrote. If an update makes it ambiguous where they
+    /// belong, it fails with [`UnknownFields`](Kind::UnknownFields).
     pub async fn update(
         &self,
         key: K,
@@ -328,16 +469,28 @@ impl<K: Serialize, V: Serialize + DeserializeOwned, C: Codec> Map<K, V, C> {
         mut change: impl FnMut(Option<V>) -> Option<V>,
     ) -> Result<Option<V>, CoordinationError> {
         let (error, clock) = (self.inner.error("update"), self.inner.channel.shared().clock);
-        let key = coop::charge_error(encode::<C, K>(&key)).await.map_err(&error)?;
+        let key = coop::charge_error(encode_key::<C, K>(&key)).await.map_err(&error)?;
         let until = clock.now() + self.inner.timeout;
+        let service = coop::charge_error(self.inner.channel.store()).await.map_err(&error)?;
+        let place = QueuedUpdate::new(service, (Arc::clone(&self.inner.name), key.clone()));
+        let _turn = clock.timeout_at(until, place.queue.lock()).await.ok_or_else(|| {
+            error(match place.service.status() {
+                status if status.leader.is_some() => Kind::Conflict,
+                status => Kind::Unavailable(Box::new(status)),
+            })
+        })?;
         let (_, mut current) =
             self.inner.execute(MapAction::Get(key.clone())).await.map_err(&error)?;
         loop {
             let expected =
                 current.as_ref().map_or(Expected::Absent, |r| Expected::Version(r.version));
+            let stored = current.as_ref().map(|record| record.value.clone());
             let Some(new) = change(Self::value(current).map_err(&error)?) else { return Ok(None) };
-            let value = Some(encode_value::<C, V>(&new).map_err(&error)?);
-            let write = MapAction::Write { key: key.clone(), expected, value };
+            let mut value = encode_value::<C, V>(&new).map_err(&error)?;
+            if let Some(stored) = stored {
+                value = keep_unknown_fields::<C, V>(&stored, value).map_err(&error)?;
+            }
+            let write = MapAction::Write { key: key.clone(), expected, value: Some(value) };
             current = match self.inner.execute(write).await.map_err(&error)? {
                 (true, _) => return Ok(Some(new)),
                 (false, _) if clock.now() >= until => return Err(error(Kind::Conflict)),
@@ -357,7 +510,7 @@ impl<K: Serialize, V: Serialize + DeserializeOwned, C: Codec> Map<K, V, C> {
         value: Option<V>,
     ) -> Result<(bool, Option<Record>), CoordinationError> {
         let error = self.inner.error("write to");
-        let key = coop::charge_error(encode::<C, K>(&key)).await.map_err(&error)?;
+        let key = coop::charge_error(encode_key::<C, K>(&key)).await.map_err(&error)?;
         let value = value.as_ref().map(encode_value::<C, V>).transpose();
         let value = coop::charge_error(value).await.map_err(&error)?;
         self.inner.execute(MapAction::Write { key, expected, value }).await.map_err(error)

@@ -1,18 +1,24 @@
-//! Change notifications of a map's local replica.
+//! Change notifications of a map.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use rgroups_store::Change;
 use serde::de::DeserializeOwned;
 
-use crate::channel::store::{Change, ChangeQueue};
+use super::map_keys::decode_key;
+use super::service::WatchGuard;
 use crate::codec::{Cbor, Codec, decode};
 use crate::watch::{Listener, Watch, stream};
 
-/// An event of the local replica of a [`Map`](super::Map).
+/// The size of the unread changes beyond which they are dropped, in bytes.
+const CAPACITY: usize = 16_000_000;
+
+/// An event of a [`Map`](super::Map).
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum MapEvent<K, V> {
@@ -24,6 +30,8 @@ pub enum MapEvent<K, V> {
         value: V,
         /// The previous value, if there was one.
         before: Option<V>,
+        /// The revision of the operation, which all its events share.
+        revision: u64,
     },
     /// A key was removed or has expired.
     Removed {
@@ -31,13 +39,15 @@ pub enum MapEvent<K, V> {
         key: K,
         /// The removed value.
         before: V,
+        /// The revision of the operation, which all its events share.
+        revision: u64,
     },
-    /// Acknowledged writes may have been lost: a quorum of voters lost its memory, or a merge after a
-    /// split brain discarded this partition's writes. The differences arrive as ordinary events,
-    /// before or after this one.
+    /// Another store has replaced the previous one, so acknowledged writes may have been lost. This
+    /// event is never dropped. The differences follow as ordinary events, or as `Missed`.
     StateLost,
-    /// The reader lagged, and this many events were dropped. The replica contains every change.
-    Missed(u64),
+    /// Events were dropped, because the reader lagged or the voters no longer had them. Read the
+    /// entries again.
+    Missed,
     /// A changed entry does not have this map's types.
     Undecodable {
         /// The decoding error.
@@ -45,57 +55,88 @@ pub enum MapEvent<K, V> {
     },
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Item {
+    Change(Change),
+    StateLost,
+    Missed,
+}
+
+/// The unread items of one subscriber.
+#[derive(Debug, Default)]
+pub(super) struct ChangeQueue {
+    items: VecDeque<Item>,
+    bytes: usize,
+    pub(super) is_closed: bool,
+}
+
+impl Item {
+    fn size(&self) -> usize {
+        let Self::Change(Change { key, before, after, .. }) = self else { return 0 };
+        size_of::<Self>() + before.iter().chain(after).chain([key]).map(Bytes::len).sum::<usize>()
+    }
+}
+
+impl ChangeQueue {
+    /// Appends all of `items`, after dropping the earlier changes if there are too many.
+    pub(super) fn extend(&mut self, items: &[Item]) {
+        if self.bytes > CAPACITY {
+            let was_lost = self.items.contains(&Item::StateLost);
+            self.items = was_lost.then_some(Item::StateLost).into_iter().collect();
+            self.items.push_back(Item::Missed);
+            self.bytes = 0;
+        }
+        self.bytes += items.iter().map(Item::size).sum::<usize>();
+        self.items.extend(items.iter().cloned());
+    }
+}
+
 /// A [`Stream`](futures_core::Stream) of a map's events. Created by
-/// [`Map::changes`](super::Map::changes).
+/// [`Map::changes_after`](super::Map::changes_after) and
+/// [`MapReplica::changes`](super::MapReplica::changes).
 ///
-/// It applies no backpressure: up to 4,096 events are buffered, and [`MapEvent::Missed`] replaces
-/// older ones. A replica that catches up from a snapshot reports only the net change of each key.
-/// The stream ends when the channel is closed and all events have been read.
+/// It applies no backpressure: about 16 MB of events are buffered, and [`MapEvent::Missed`] replaces
+/// them if more arrive. The stream ends when the channel is closed and all events have been read.
 pub struct MapChanges<K, V, C = Cbor> {
     queue: Arc<Watch<ChangeQueue>>,
+    _watch: Arc<WatchGuard>,
     listener: Listener,
     types: PhantomData<fn() -> (K, V)>,
     codec: PhantomData<fn() -> C>,
 }
 
 impl<K, V, C> MapChanges<K, V, C> {
-    pub(super) fn new(queue: Arc<Watch<ChangeQueue>>) -> Self {
-        Self { queue, listener: Listener::default(), types: PhantomData, codec: PhantomData }
+    pub(super) fn new(queue: Arc<Watch<ChangeQueue>>, watch: Arc<WatchGuard>) -> Self {
+        let listener = Listener::default();
+        Self { queue, _watch: watch, listener, types: PhantomData, codec: PhantomData }
     }
 }
 
 impl<K: DeserializeOwned, V: DeserializeOwned, C: Codec> MapChanges<K, V, C> {
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<MapEvent<K, V>>> {
         let next = ready!(self.listener.poll(&self.queue, cx, |queue| {
-            match std::mem::take(&mut queue.missed) {
-                0 => match queue.changes.pop_front() {
-                    Some(change) => Some(Some(Ok(change))),
-                    None => queue.closed.then_some(None),
-                },
-                missed => Some(Some(Err(missed))),
-            }
+            let next = queue.items.pop_front();
+            queue.bytes -= next.as_ref().map_or(0, Item::size);
+            (next.is_some() || queue.is_closed).then_some(next)
         }));
-        Poll::Ready(next.map(|next| match next {
-            Ok(Change::Key { key, before, after }) => {
-                Self::typed(&key, before, after).unwrap_or_else(|why| MapEvent::Undecodable { why })
+        Poll::Ready(next.map(|item| match item {
+            Item::Change(change) => {
+                Self::typed(change).unwrap_or_else(|why| MapEvent::Undecodable { why })
             }
-            Ok(Change::StateLost) => MapEvent::StateLost,
-            Err(missed) => MapEvent::Missed(missed),
+            Item::StateLost => MapEvent::StateLost,
+            Item::Missed => MapEvent::Missed,
         }))
     }
 
-    fn typed(
-        key: &Bytes,
-        before: Option<Bytes>,
-        after: Option<Bytes>,
-    ) -> Result<MapEvent<K, V>, String> {
-        let key = decode::<C, K>(key)?;
+    fn typed(Change { revision, key, before, after }: Change) -> Result<MapEvent<K, V>, String> {
+        let key = decode_key::<C, K>(&key)?;
         let value = |bytes: Bytes| decode::<C, V>(&bytes);
         Ok(match after {
             Some(after) => {
-                MapEvent::Set { key, value: value(after)?, before: before.map(value).transpose()? }
+                let before = before.map(value).transpose()?;
+                MapEvent::Set { key, value: value(after)?, before, revision }
             }
-            None => MapEvent::Removed { key, before: value(before.unwrap_or_default())? },
+            None => MapEvent::Removed { key, before: value(before.unwrap_or_default())?, revision },
         })
     }
 }

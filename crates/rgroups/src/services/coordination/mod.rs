@@ -1,5 +1,5 @@
-//! Locks, semaphores, elections, counters and maps, which the STORE layer replicates on the group's
-//! [voters](crate::Partitions). These handles submit its operations.
+//! Locks, semaphores, elections, counters and maps. These handles submit operations to the store of
+//! the crate `rgroups-store`, which the group's [voters](crate::ChannelBuilder::voters) replicate.
 
 mod campaign;
 mod counter;
@@ -8,31 +8,38 @@ mod error;
 mod lock;
 mod map;
 mod map_changes;
+mod map_keys;
+mod map_replica;
+mod service;
+mod settings;
 mod status;
+mod unknown_fields;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use rgroups_core::services::store::{Execute, Failure, Outcome};
 use rgroups_core::types::capabilities;
+use rgroups_store::{Execute, Outcome};
+pub use rgroups_store::{Role as StoreRole, StoreId};
 
 pub use self::campaign::{Campaign, JobFailure};
 pub use self::counter::Counter;
 pub use self::election::{Election, Leader, Leaders};
 pub use self::error::{CoordinationError, CoordinationErrorKind};
 pub use self::lock::{Lock, LockGuard, LockHolder, LockLoss, LockStatus, Semaphore};
-pub use self::map::{Map, Versioned};
+pub use self::map::{Listing, Map, Versioned};
 pub use self::map_changes::{MapChanges, MapEvent};
-pub use self::status::{QuorumStatus, QuorumStatuses};
-use crate::Channel;
-use crate::channel::store::StoreService;
+pub use self::map_replica::MapReplica;
+use self::service::StoreService;
+pub use self::status::{StoreCopy, StoreStatus, StoreStatuses, Voter};
+use crate::{Channel, coop};
 
 impl Channel {
     fn store(&self) -> Result<Arc<StoreService>, CoordinationErrorKind> {
         let shared = self.shared();
         shared.services.get().ok_or(match capabilities::has_store(shared.local.0) {
             true => CoordinationErrorKind::Closed,
-            false => CoordinationErrorKind::NoPolicy,
+            false => CoordinationErrorKind::NoStore,
         })
     }
 
@@ -41,8 +48,8 @@ impl Channel {
         request: Execute,
         timeout: Duration,
     ) -> Result<Outcome, CoordinationErrorKind> {
+        let service = coop::charge_error(self.store()).await?;
         let _timer = self.shared().timings.start(crate::driver::timings::Timed::Coordination);
-        let result = self.perform(self.shared().commands.next_op(), request, Some(timeout)).await;
-        Ok(result.map_err(Failure::from)??)
+        Ok(service.store.execute(request, timeout).await?)
     }
 }

@@ -1,102 +1,319 @@
-//! The state of the voters, and changes of their quorum.
+//! The state of the store, and the operator's commands.
 
+use std::fmt;
+use std::io::{Read, Write};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use rgroups_core::services::store::{Availability, DEFAULT_TIMEOUT, Execute};
+use rgroups_store::{self as store, AdminError, CopyReport, DEFAULT_TIMEOUT, Execute, MAX_VOTERS};
 
-use super::CoordinationError;
-use crate::channel::store::{StoreService, StoreStatus};
+use super::service::StoreService;
+use super::{CoordinationError, CoordinationErrorKind as Kind, StoreId, StoreRole};
+use crate::codec::printable;
+use crate::types::names::Named;
 use crate::watch::{Listener, stream};
-use crate::{Address, Channel};
+use crate::{Address, Availability, Channel, coop};
 
-/// Whether locks, counters, elections and maps work in this member's view.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The state of the store behind locks, elections, counters and maps, as one member knows it.
+///
+/// It is displayed as one line that names the missing voters and the remedy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct QuorumStatus {
-    /// Whether the voters execute operations.
+pub struct StoreStatus {
+    /// Whether operations are executed.
     pub availability: Availability,
-    /// The group's quorum. `None` if it accepts split brain, or if no voter has been seen yet.
-    pub quorum: Option<u32>,
-    /// The members of the view that are configured as voters.
-    pub voters: Vec<Address>,
-    /// The start of the store's [generation](rgroups_core::services::store::Status::generation), in
-    /// microseconds since 1970. It changes with a state loss or a restart of the whole group.
-    /// `None` until one is known.
-    pub generation: Option<u64>,
-    /// How often this member has learned that acknowledged updates may have been lost.
+    /// The identity of the store. `None` until one is known.
+    pub id: Option<StoreId>,
+    /// The voter that orders all operations, if this member reaches one.
+    pub leader: Option<Address>,
+    /// The voters, ordered by name.
+    pub voters: Vec<Voter>,
+    /// The number of voters that the store keeps. Before the founding, the number of founders that it
+    /// needs.
+    pub target_voters: u32,
+    /// Before the founding: the names of the founders that are present.
+    pub founders: Vec<String>,
+    /// The part of this member.
+    pub role: StoreRole,
+    /// Identifies this member's latest session. When it changes, the member has lost its locks and its
+    /// [ephemeral](super::Map::ephemeral) entries.
+    pub session: Option<u64>,
+    /// How often this member has moved to another store, which may lack acknowledged updates.
     pub state_losses: u64,
+    /// Whether the store is available and this member, if it is needed as a voter, has copied it.
+    pub is_ready: bool,
 }
 
-impl From<&StoreStatus> for QuorumStatus {
-    fn from(store: &StoreStatus) -> Self {
-        let status = &store.status;
+/// A voter of the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Voter {
+    /// Its latest known name.
+    pub name: String,
+    /// Its latest known address.
+    pub member: Option<Address>,
+    /// Its [zone](crate::ChannelBuilder::zone).
+    pub zone: Option<String>,
+    /// Whether it has a data directory.
+    pub is_durable: bool,
+    /// Whether this member currently hears from it.
+    pub is_reachable: bool,
+}
+
+/// The copy that a backup has read, or that a restore or a recovery has created.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoreCopy {
+    /// The store.
+    pub id: StoreId,
+    /// The replica that holds the copy.
+    pub member: Address,
+    /// The size that counts against the [quota](crate::ChannelBuilder::store_quota), in bytes.
+    pub bytes: u64,
+}
+
+impl From<store::Status> for StoreStatus {
+    fn from(status: store::Status) -> Self {
+        let availability = match status.availability {
+            store::Availability::Synchronizing => Availability::Synchronizing,
+            store::Availability::Founding => Availability::Founding,
+            store::Availability::NoQuorum => Availability::NoQuorum,
+            store::Availability::Available => Availability::Available,
+        };
+        let voter = |store::Voter { name, member, zone, is_durable, is_reachable }| Voter {
+            name,
+            member: member.map(Address),
+            zone,
+            is_durable,
+            is_reachable,
+        };
         Self {
-            availability: status.availability,
-            quorum: Some(status.quorum).filter(|quorum| *quorum > 0),
-            voters: status.voters.iter().copied().map(Address).collect(),
-            generation: Some(status.generation).filter(|generation| *generation > 0),
-            state_losses: store.state_losses,
+            availability,
+            id: status.store,
+            leader: status.leader.map(Address),
+            voters: status.voters.into_iter().map(voter).collect(),
+            target_voters: status.target_voters,
+            founders: status.founders,
+            role: status.role,
+            session: status.session,
+            state_losses: status.state_losses,
+            is_ready: status.is_settled && availability == Availability::Available,
         }
     }
 }
 
-/// A [`Stream`](futures_core::Stream) of [`QuorumStatus`], created by [`Channel::quorum_statuses`].
+impl StoreStatus {
+    pub(super) fn reachable_voters(&self) -> u32 {
+        self.voters.iter().filter(|voter| voter.is_reachable).count() as u32
+    }
+
+    fn names(&self, is_reachable: bool) -> String {
+        let voters = self.voters.iter().filter(|voter| voter.is_reachable == is_reachable);
+        voters.map(|voter| printable(&voter.name)).collect::<Vec<_>>().join(", ")
+    }
+}
+
+impl fmt::Display for StoreStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (reachable, missing) = (self.names(true), self.names(false));
+        let (count, target) = (self.reachable_voters(), self.target_voters);
+        match self.availability {
+            Availability::Founding => write!(
+                f,
+                "the store is not founded yet: {} of {target} founders are present ({}); start the \
+                 others",
+                self.founders.len(),
+                printable(&self.founders.join(", "))
+            ),
+            Availability::NoQuorum if self.id.is_none() => f.write_str(
+                "no quorum: no replica of the store is reachable; start some with \
+                 ChannelBuilder::voters or `rgroups node CLUSTER --voters N`",
+            ),
+            Availability::NoQuorum => {
+                match self.voters.len() {
+                    0 => f.write_str("no quorum: no voter is reachable")?,
+                    all => write!(
+                        f,
+                        "no quorum: {count} of {all} voters are reachable (missing: {missing})"
+                    )?,
+                }
+                f.write_str(
+                    "; restart the missing voters or repair the network, or run `rgroups store \
+                     recover` if their data is lost for good",
+                )
+            }
+            Availability::Synchronizing => {
+                write!(f, "the store has no leader yet (reachable voters: {reachable})")?;
+                if missing.is_empty() { Ok(()) } else { write!(f, " (missing: {missing})") }
+            }
+            Availability::Available => {
+                write!(f, "the store is available with {count} of {target} voters ({reachable})")?;
+                if !missing.is_empty() {
+                    write!(f, " (missing: {missing})")?;
+                }
+                if count < target { f.write_str("; start another replica") } else { Ok(()) }
+            }
+        }
+    }
+}
+
+/// A [`Stream`](futures_core::Stream) of [`StoreStatus`], created by [`Channel::store_statuses`].
 ///
 /// It yields the current status and then each change, and ends when the channel is closed. A slow
 /// reader sees only the newest status.
 #[derive(Debug)]
-pub struct QuorumStatuses {
-    store: Arc<StoreService>,
-    seen: Option<QuorumStatus>,
+pub struct StoreStatuses {
+    service: Arc<StoreService>,
+    seen: Option<StoreStatus>,
     listener: Listener,
 }
 
-impl QuorumStatuses {
-    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<QuorumStatus>> {
-        self.listener.poll(&self.store.status, cx, |store| {
-            if store.closed {
+impl StoreStatuses {
+    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<StoreStatus>> {
+        self.listener.poll(&self.service.host.state, cx, |state| {
+            if state.is_closed() {
                 return Some(None);
             }
-            let status = Some(QuorumStatus::from(&*store));
-            (std::mem::replace(&mut self.seen, status.clone()) != status).then_some(status)
+            if self.seen.as_ref() == Some(&state.status) {
+                return None;
+            }
+            self.seen = Some(state.status.clone());
+            Some(self.seen.clone())
         })
     }
 }
 
-stream!([] QuorumStatuses => QuorumStatus);
+stream!([] StoreStatuses => StoreStatus);
+
+fn admin_result(
+    result: Result<CopyReport, AdminError>,
+    service: &StoreService,
+) -> Result<StoreCopy, Kind> {
+    let why = match result {
+        Ok(CopyReport { store, member, bytes }) => {
+            return Ok(StoreCopy { id: store, member: Address(member), bytes });
+        }
+        Err(AdminError::NoReplica) => return Err(Kind::Unavailable(Box::new(service.status()))),
+        Err(AdminError::HasMajority) => "a majority of its voters is reachable".to_owned(),
+        Err(AdminError::NotEmpty(id)) => {
+            format!("the store {id} has data, which would be replaced")
+        }
+        Err(AdminError::Replica(member, why)) => {
+            format!("replica {}: {}", Named(Address(member)), printable(&why))
+        }
+        Err(AdminError::Io(error)) => error.to_string(),
+    };
+    Err(Kind::Refused(why))
+}
 
 impl Channel {
-    /// Returns the state of the voters, or `None` if the channel is closed or has no
-    /// [partition policy](crate::ChannelBuilder::partitions).
-    pub fn quorum_status(&self) -> Option<QuorumStatus> {
-        Some(QuorumStatus::from(&*self.store().ok()?.status.borrow()))
+    /// Returns the state of the store, or `None` if the channel is closed or
+    /// [does not use it](crate::ChannelBuilder::voters).
+    pub fn store_status(&self) -> Option<StoreStatus> {
+        Some(self.store().ok()?.status())
     }
 
-    /// Subscribes to the state of the voters, for example to learn of a state loss.
+    /// Subscribes to the state of the store, for example to learn of a state loss.
     ///
     /// # Errors
-    /// Fails if the channel is closed or has no partition policy.
-    pub fn quorum_statuses(&self) -> Result<QuorumStatuses, CoordinationError> {
-        let store = self.store().map_err(|kind| kind.during("watch the quorum".to_owned()))?;
-        Ok(QuorumStatuses { store, seen: None, listener: Listener::default() })
+    /// Fails if the channel is closed or does not use the store.
+    pub fn store_statuses(&self) -> Result<StoreStatuses, CoordinationError> {
+        let service = self.store().map_err(|kind| kind.during("watch the store".to_owned()))?;
+        Ok(StoreStatuses { service, seen: None, listener: Listener::default() })
     }
 
-    /// Changes the group's quorum to N, which allows up to 2N − 1 voters. The state is kept.
-    ///
-    /// The group must have N to 2N − 1 voters, so that the old and new quorums overlap. To grow from
-    /// three voters to five, set the quorum to 3 and then start two voters. To shrink, stop two
-    /// voters and then set it to 2. Voters that are configured with the previous quorum can still
-    /// join, but update their configuration soon: it applies if they restart together.
+    /// Sets the number of voters that the store keeps, from 1 to 15. The leader then promotes standbys
+    /// or demotes voters, one at a time.
     ///
     /// # Errors
-    /// Fails with [`QuorumUnfit`](super::CoordinationErrorKind::QuorumUnfit) if the number of voters
-    /// does not allow the quorum, and like a counter operation otherwise. The timeout is 10 s.
+    /// Fails with [`Refused`](Kind::Refused) if `count` is out of range, and like a counter operation
+    /// otherwise. The timeout is 10 s.
     ///
     /// # Cancel safety
     /// Dropping the future only cancels the wait. The change may still be applied.
-    pub async fn set_quorum(&self, quorum: u32) -> Result<(), CoordinationError> {
-        let result = self.execute(Execute::SetQuorum(quorum), DEFAULT_TIMEOUT).await;
-        result.map(drop).map_err(|kind| kind.during(format!("set the quorum to {quorum}")))
+    pub async fn set_voters(&self, count: u32) -> Result<(), CoordinationError> {
+        let result = match count {
+            1..=MAX_VOTERS => self.execute(Execute::SetVoters(count), DEFAULT_TIMEOUT).await,
+            _ => {
+                coop::charge_error(Err(Kind::Refused(format!("expected 1 to {MAX_VOTERS}")))).await
+            }
+        };
+        result.map(drop).map_err(|kind| kind.during(format!("set the number of voters to {count}")))
+    }
+
+    async fn administer(
+        &self,
+        verb: &str,
+        command: impl AsyncFnOnce(&store::Store) -> Result<CopyReport, AdminError>,
+    ) -> Result<StoreCopy, CoordinationError> {
+        coop::consume_budget().await;
+        let error = |kind: Kind| kind.during(format!("{verb} the store"));
+        let service = self.store().map_err(error)?;
+        admin_result(command(&service.store).await, &service).map_err(error)
+    }
+
+    /// Writes a backup of all counters and maps to `out`, in pieces of 500 KB. Each write may block.
+    ///
+    /// The backup is a consistent state of the leader. Without a leader it comes from the most complete
+    /// reachable copy, and may include writes that were never acknowledged.
+    ///
+    /// # Errors
+    /// Fails with [`Unavailable`](Kind::Unavailable) if no copy is reachable, and with
+    /// [`Refused`](Kind::Refused) if the replica or `out` fails.
+    ///
+    /// # Cancel safety
+    /// Dropping the future leaves a truncated backup, which [`Channel::restore_store`] refuses.
+    pub async fn backup_store(
+        &self,
+        out: &mut (impl Write + Send),
+    ) -> Result<StoreCopy, CoordinationError> {
+        self.administer("back up", async |store| store.backup(None, out).await).await
+    }
+
+    /// Like [`Channel::backup_store`], for the copy that the replica `member` last gave up in favour of
+    /// another store. After a restart, that copy is only in its data directory, as
+    /// `retired-ID.backup`.
+    pub async fn backup_retired_store(
+        &self,
+        member: Address,
+        out: &mut (impl Write + Send),
+    ) -> Result<StoreCopy, CoordinationError> {
+        self.administer("back up", async |store| store.backup(Some(member.0), out).await).await
+    }
+
+    /// Starts a new store with the content of a backup. It replaces the current one, whose replicas
+    /// keep their copies as [retired](Channel::backup_retired_store). One running replica suffices.
+    ///
+    /// All members count a state loss and lose their locks. Fencing tokens continue to increase, and the
+    /// counters must be [set](super::Counter#state-loss) before they count again.
+    ///
+    /// # Errors
+    /// Fails with [`Refused`](Kind::Refused) if the backup is damaged, or if the store has data and
+    /// `replace` is `false`, and with [`Unavailable`](Kind::Unavailable) if no replica is reachable.
+    ///
+    /// # Cancel safety
+    /// Once all of `input` has been read, dropping the future may not prevent the restore.
+    pub async fn restore_store(
+        &self,
+        input: &mut (impl Read + Send),
+        replace: bool,
+    ) -> Result<StoreCopy, CoordinationError> {
+        self.administer("restore", async |store| store.restore(input, replace).await).await
+    }
+
+    /// Continues a store that has lost its majority for good, from the most complete reachable copy, or
+    /// empty if there is none. The effects are those of [`Channel::restore_store`].
+    ///
+    /// **Acknowledged writes may be lost.** Voters that are only cut off give up their copies when they
+    /// meet the new store, and until then both sides may grant the same lock.
+    ///
+    /// # Errors
+    /// Fails with [`Refused`](Kind::Refused) if a majority of the voters is reachable, and with
+    /// [`Unavailable`](Kind::Unavailable) if no replica is.
+    ///
+    /// # Cancel safety
+    /// Dropping the future may not prevent the recovery.
+    pub async fn recover_store(&self) -> Result<StoreCopy, CoordinationError> {
+        self.administer("recover", async |store| store.recover().await).await
     }
 }

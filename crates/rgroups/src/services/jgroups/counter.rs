@@ -2,12 +2,11 @@
 //!
 //! The COUNTER protocol layer does the work; this module submits operations to it.
 
-use crate::coop;
 use crate::types::error::Diagnose;
 use crate::types::names::Named;
 use crate::{Address, Channel, SendError};
+use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::counter::{CounterCall, CounterFailure};
-use rgroups_core::services::store::CounterAction;
 use std::time::Duration;
 
 /// A 64-bit counter shared by all members of a group (JGroups `CounterService`).
@@ -20,11 +19,11 @@ use std::time::Duration;
 /// starts at its [initial value](Counter::initially).
 ///
 /// ```
-/// use rgroups::{Channel, Config, Partitions, jgroups};
+/// use rgroups::{Channel, Config, jgroups};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> { rgroups::block_on(async {
 /// let config = Config::in_process().on_top("COUNTER")?;
-/// let ch = Channel::builder(config).partitions(Partitions::AllowSplitBrain).join("tickets").await?;
+/// let ch = Channel::builder(config).join("tickets").await?;
 /// let tickets = jgroups::Counter::new(&ch, "tickets");
 /// assert_eq!(tickets.increment().await?, 1);
 /// assert_eq!(tickets.add_and_get(10).await?, 11);
@@ -51,9 +50,6 @@ pub struct Counter {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CounterError {
-    /// The channel has no partition policy; see the [module documentation](super).
-    #[error("counter operation failed: {}", super::NO_POLICY)]
-    NoPolicy,
     /// The stack has no COUNTER. The operation had no effect.
     #[error("counter operation failed: the COUNTER protocol is not in the channel's stack")]
     NotInStack,
@@ -92,7 +88,6 @@ pub enum CounterError {
 impl Diagnose for CounterError {
     fn code(&self) -> &'static str {
         match self {
-            CounterError::NoPolicy => "RG0920",
             CounterError::NotInStack => "RG0901",
             CounterError::Closed => SendError::Closed.code(),
             CounterError::Timeout { .. } => "RG0902",
@@ -174,10 +169,6 @@ impl Counter {
     }
 
     async fn execute(&self, action: CounterAction) -> Result<i64, CounterError> {
-        if !super::has_policy(&self.channel) {
-            coop::consume_budget().await;
-            return Err(CounterError::NoPolicy);
-        }
         let call = CounterCall { name: self.name.clone(), initial: self.initial, action };
         let op = self.channel.shared().commands.next_op();
         let result = self.channel.perform(op, call, self.timeout).await;

@@ -114,14 +114,24 @@ fn membership(scrape: &Scrape, shared: &Shared, report: &MemberReport) -> Result
     scrape.counter("views_total", "Views installed.", stats.views as f64)?;
     scrape.counter("merges_total", "Merge views installed.", stats.merges as f64)?;
     scrape.counter("suspects_total", "Verified suspicions.", report.suspicions as f64)?;
-    let Some(quorum) = report.quorum else { return Ok(()) };
-    let is_available = quorum.availability == Availability::Available;
-    scrape.gauge("quorum_available", "1 if the voters execute operations.", is_available)?;
-    let help = "Voters that an update needs; 0 if split brain is accepted.";
-    scrape.gauge("quorum_size", help, quorum.quorum.unwrap_or(0))?;
-    scrape.gauge("quorum_voters", "Voters in the view.", quorum.voters)?;
+    let Some(store) = report.store else { return Ok(()) };
+    let is_available = store.availability == Availability::Available;
+    scrape.gauge("store_available", "1 if this member can use the store.", is_available)?;
+    scrape.gauge("store_voters", "Voters of the store.", store.voters)?;
+    scrape.gauge("store_reachable_voters", "Voters that respond.", store.reachable_voters)?;
+    scrape.gauge("store_target_voters", "Voters that the store keeps.", store.target_voters)?;
+    scrape.gauge("store_is_voter", "1 if this member is a voter.", store.is_voter)?;
+    scrape.gauge("store_is_leader", "1 if this member leads the store.", store.is_leader)?;
+    scrape.gauge("store_bytes", "Size that counts against the quota.", store.bytes as f64)?;
+    scrape.gauge("store_quota_bytes", "Maximum size of the store.", store.quota as f64)?;
+    scrape.gauge("store_term", "Raft term.", store.term as f64)?;
+    scrape.gauge("store_log_index", "Last entry of the leader's log.", store.log_index as f64)?;
+    let pending = store.pending_requests as f64;
+    scrape.gauge("store_pending_requests", "Operations without a result.", pending)?;
+    scrape.gauge("store_locks_held", "Locks that this member holds.", store.locks_held as f64)?;
+    scrape.counter("store_locks_lost_total", "Locks lost while held.", store.locks_lost as f64)?;
     let help = "Times that acknowledged updates may have been lost.";
-    scrape.counter("state_losses_total", help, quorum.state_losses as f64)
+    scrape.counter("state_losses_total", help, store.state_losses as f64)
 }
 
 fn traffic(scrape: &Scrape, report: &MemberReport, inspection: &Inspection) -> Result<()> {

@@ -147,6 +147,7 @@ pub(crate) async fn invoke(
             wire::Method::Numbered(_) => "numbered",
         },
     }));
+    coop::charge_error(channel.shared().check_quorum()).await.map_err(RpcError::Send)?;
     let plan = coop::charge_error(Plan::new(channel, to, &options.exclude)).await?;
     let jgroups_target = plan.members.iter().map(|m| Address(*m)).find(|m| !m.is_rgroups());
     if let (Some(member), false) = (jgroups_target, options.headers.is_empty()) {

@@ -86,7 +86,7 @@ pub(super) struct Registry {
 }
 
 impl Extension for Registry {
-    fn start(&self, owner: &Arc<Owner>) -> Result<(), ConnectError> {
+    fn start(&self, owner: &Arc<Owner>, _seed: u64) -> Result<(), ConnectError> {
         let shared = &owner.shared;
         let executor = Arc::new(Executor {
             shared: Arc::clone(shared),

@@ -256,7 +256,7 @@ struct EarlySubscription {
 }
 
 impl Extension for EarlySubscription {
-    fn start(&self, owner: &Arc<Owner>) -> Result<(), ConnectError> {
+    fn start(&self, owner: &Arc<Owner>, _seed: u64) -> Result<(), ConnectError> {
         let route = &self.inbox.route;
         let why = if route.name().len() > MAX_NAME {
             format!("its name is longer than {MAX_NAME} bytes")

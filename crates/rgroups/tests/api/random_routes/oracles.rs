@@ -174,6 +174,10 @@ fn check_one_way_calls(history: &History, reader: &Reader, report: &mut Report) 
 /// Bounds the bytes by which a producer is ahead of a subscription, without trusting the gauges.
 /// Replies are not counted, because they may wait in the reply reserve.
 fn check_backlog(history: &History, reader: &Reader, report: &mut Report) {
+    // Limit: buffering during `fetch_state`. This member left before its state arrived.
+    if reader.description.starts_with("Replica") && reader.state.is_none() {
+        return;
+    }
     let mut reads = reads(history, reader);
     // Limit: memory of an excluded receiver. A leaving member overhears later IP multicasts.
     reads.retain(|(_, message)| {

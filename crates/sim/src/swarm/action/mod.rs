@@ -4,13 +4,12 @@
 //! The variants of [`Action`] describe what each event does.
 
 mod read;
-mod store;
 
 use super::draw::Action;
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
 use crate::payload::Kind;
+use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
-use rgroups_core::services::store::CounterAction;
 use rgroups_core::wire::Value;
 use rgroups_core::{Duration, SyncLevel};
 use std::fmt;
@@ -38,8 +37,6 @@ impl Action {
             | Action::CounterOp(n, ..)
             | Action::UpdateMap(n, ..)
             | Action::FetchState(n, ..)
-            | Action::Store(n, _)
-            | Action::Watch(n)
             | Action::SetStatePolicy(n, _) => Some(n),
             Action::Partition(_) | Action::BlockLink(..) | Action::Heal => None,
         }
@@ -73,8 +70,6 @@ impl fmt::Display for Action {
             Action::Flush(n, Some(timeout)) => write!(f, "flush {n} within {}", Seconds(*timeout)),
             Action::SetFailing(n, on) => write!(f, "fail {n} {}", if *on { "on" } else { "off" }),
             Action::Rpc(from, call) => write_call(f, from, call),
-            Action::Store(n, call) => write!(f, "store {n} {call}"),
-            Action::Watch(n) => write!(f, "watch {n}"),
             Action::UpdateMap(n, change, within) => {
                 write!(f, "change {n} ")?;
                 match change {

@@ -5,12 +5,11 @@ use super::{Action, LEVELS, seconds};
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
 use crate::payload::Kind;
 use crate::script::Words;
-use crate::store::StoreCall;
 use crate::swarm::draw::COUNTERS;
 use rgroups_core::Duration;
+use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::Wait;
-use rgroups_core::services::store::CounterAction;
 use rgroups_core::types::send::AckOptions;
 use rgroups_core::wire::{Flags, Value};
 
@@ -43,8 +42,6 @@ impl Action {
             "flush" => Action::Flush(n, None),
             "fail" => Action::SetFailing(n, one_of(w, &[(true, "on"), (false, "off")])?),
             "call" => Action::Rpc(n, call(w)?),
-            "store" => Action::Store(n, StoreCall::read(w)?),
-            "watch" => Action::Watch(n),
             "change" => Action::UpdateMap(n, change(w)?, after(w, "within")?),
             "count" => {
                 let counter = one_of(w, &COUNTERS.map(|c| (c, c)))?;

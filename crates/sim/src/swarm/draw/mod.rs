@@ -8,19 +8,15 @@
 mod bursts;
 mod cascades;
 mod shared;
-mod store;
 mod variety;
-
-pub(super) use store::{STORE_COUNTERS, STORE_KEYS};
 
 use super::plan::StackParams;
 use super::{Profile, RunSpec, node_name};
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
 use crate::network::Link;
-use crate::store::{StoreCall, StoreSetup};
+use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::Wait;
-use rgroups_core::services::store::CounterAction;
 use rgroups_core::types::send::AckOptions;
 use rgroups_core::{Duration, Rng, SyncLevel};
 
@@ -43,8 +39,6 @@ pub struct Configuration {
     pub largest: usize,
     /// Padding added to the application state in every state transfer, in bytes.
     pub padding: usize,
-    /// The deployment of STORE, if the run has one.
-    pub store: Option<StoreSetup>,
     /// Whether each process draws metadata. Its size affects the timing of the run.
     pub metadata: bool,
 }
@@ -96,10 +90,6 @@ pub enum Action {
     FetchState(String, Option<String>, Duration),
     /// Sets how the application responds to state requests.
     SetStatePolicy(String, StatePolicy),
-    /// Starts a STORE operation.
-    Store(String, StoreCall),
-    /// Makes the application watch the maps and the election of STORE.
-    Watch(String),
 }
 
 /// The message load during the fault phase.
@@ -113,14 +103,11 @@ pub struct Workload {
     pub until: Duration,
 }
 
-/// The names of the shared counters. Each operation with an unknown outcome doubles the work of
-/// checking its counter for linearizability, so the operations are spread over eight counters to
-/// keep the number of such operations per counter small.
+/// The names of the shared counters.
 pub(super) const COUNTERS: [&str; 8] =
     ["orders", "stock", "visits", "seats", "errors", "clicks", "cups", "doors"];
 
-/// Number of map keys. As with [`COUNTERS`], spreading the operations over many keys keeps the
-/// linearizability check of each key cheap.
+/// Number of map keys.
 pub(super) const KEYS: i32 = 12;
 
 /// Returns the maximum nesting depth of RPCs. An RPC of depth `d` causes `members` to the power of
@@ -219,10 +206,6 @@ impl Configuration {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0030);
             draw.correlated_faults(run_spec.profile);
         }
-        let store = (run_spec.store || run_spec.split_brain).then(|| {
-            draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0007);
-            draw.store(run_spec)
-        });
         let mut link = link;
         if run_spec.ethernet && stack_params.transport != super::Transport::InProcess {
             let rng = &mut Rng::new(seed ^ 0x5eed_0000_0000_0040);
@@ -248,7 +231,6 @@ impl Configuration {
             schedule,
             largest,
             padding,
-            store,
             metadata: true,
         }
     }

@@ -4,8 +4,8 @@
 use super::{Action, COUNTERS, FAULTS_FROM, FAULTS_UNTIL, KEYS, ScheduleBuilder};
 use crate::cluster::StatePolicy;
 use rgroups_core::Duration;
+use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
-use rgroups_core::services::store::CounterAction;
 use rgroups_core::wire::Value;
 
 impl ScheduleBuilder {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::protocols::gms::payload::{self, JoinResponse};
 use crate::testing::test_stack::view;
-use crate::types::capabilities::{QUORUM_VOTER, SPLIT_BRAIN_VOTER, tagged};
+use crate::types::capabilities::tagged;
 use crate::types::extension::Extension;
 use crate::types::signature::SIGNED;
 use crate::wire::address::{ExtendedUuid, FlagsUuid};
@@ -83,21 +83,6 @@ fn rejections(joiners: impl IntoIterator<Item = Address>) -> Vec<alloc::string::
         JoinResponse::Accepted(..) => None,
     };
     responses.iter().filter_map(reason).collect()
-}
-
-#[test]
-fn voters_of_different_kinds_cannot_join_together() {
-    let join =
-        |bits: [u32; 3]| rejections((3..).zip(bits).map(|(n, b)| tagged(n, n, SIGNED | b).into()));
-    assert!(join([QUORUM_VOTER, 0, QUORUM_VOTER]).is_empty());
-    assert_eq!(
-        join([0, QUORUM_VOTER, SPLIT_BRAIN_VOTER]),
-        ["incompatible stack: the group requires a quorum, but this member accepts split brain"]
-    );
-    assert_eq!(
-        join([0, SPLIT_BRAIN_VOTER, QUORUM_VOTER]),
-        ["incompatible stack: the group accepts split brain, but this member requires a quorum"]
-    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Checks that the counter of one generation is linearizable.
+//! Checks that the counter is linearizable.
 //!
 //! The counter starts at 0 and is only incremented, so the results determine the order of the
 //! operations. A value that no increment returned must stem from an [uncertain](super) increment.

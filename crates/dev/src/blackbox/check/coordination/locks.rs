@@ -1,4 +1,4 @@
-//! Checks mutual exclusion and the fencing tokens of one lock, across all state losses.
+//! Checks mutual exclusion and the fencing tokens of one lock.
 //!
 //! A member counts as the holder from the grant until the release, or until the end of the last
 //! period that the guard's `valid_for` promised. A killed or paused member therefore holds the lock

@@ -1,4 +1,4 @@
-//! Checks that one map key is linearizable within a generation.
+//! Checks that one map key is linearizable.
 //!
 //! Values are unique and a write reveals the value that it replaced, so the writes form chains
 //! whose order is known. One chain starts with the absent key. Each other starts with an

@@ -1,14 +1,13 @@
-//! Checks locks, counters and maps under a quorum.
+//! Checks locks, counters and maps.
 //!
-//! Counters and maps are checked within each generation, and locks across all of them. Every check
-//! decides every history: none searches for an order, so none can time out.
+//! Every check decides every history: none searches for an order, so none can time out.
 //!
 //! An operation is *uncertain* if it failed but may have been applied, or never completed.
 
 mod counter;
-mod generations;
 mod locks;
 mod map;
+mod state_loss;
 #[cfg(test)]
 mod tests;
 
@@ -36,18 +35,17 @@ pub(super) fn check(history: &History, report: &mut Report) {
         let operations = member.coordination.operations.values();
         all.extend(operations.map(|operation| Logged { history, member, operation }));
     }
-    generations::check(history, &all, report);
+    state_loss::check(history, &all, report);
     let lock = |op: &Operation| match op.request {
         Request::Lock { lock } => Some(lock),
         _ => None,
     };
     group_by(&all, lock).for_each(|operations| locks::check(&operations, report));
     let counter = |op: &Operation| {
-        matches!(op.request, Request::Increment | Request::ReadCounter).then_some(op.generation)
+        matches!(op.request, Request::Increment | Request::ReadCounter).then_some(())
     };
     group_by(&all, counter).for_each(|operations| counter::check(&operations, report));
-    let key = |op: &Operation| Some((op.generation, op.request.key()?));
-    group_by(&all, key).for_each(|operations| map::check(&operations, report));
+    group_by(&all, |op| op.request.key()).for_each(|operations| map::check(&operations, report));
     check_progress(history, &all, report);
 }
 

@@ -3,28 +3,24 @@
 use super::{MIN_SUCCESSES_PER_ROUND, Report, Rule, check};
 use crate::blackbox::history::{History, MemberLog};
 use crate::blackbox::record::{
-    CoordinationRecord, Entry, Generation, MemberId, OperationId, Record, Request, Response, Time,
-    Value, View, ViewId,
+    CoordinationRecord, Entry, MemberId, OperationId, Record, Request, Response, Status, Time,
+    Value,
 };
-use crate::blackbox::scenario::{Ordering, RECOVERY_TIMEOUT, Scenario, Stack};
+use crate::blackbox::scenario::{Ordering, Scenario, Stack};
 
 const A: MemberId = 1;
 const B: MemberId = 2;
 const C: MemberId = 3;
-/// A voter that has just started and has no state.
-const D: MemberId = 4;
 
 const LEASE: Time = 1000;
 const GET: Request = Request::Get { key: 0 };
 
 type Invocation = (MemberId, OperationId);
 
-/// Builds a history in which A, B and C have the state of generation 1. Each record advances the
-/// clock.
+/// Builds a history in which A, B and C use one store. Each record advances the clock.
 struct Script {
     history: History,
     time: Time,
-    generation: Generation,
 }
 
 impl Script {
@@ -36,15 +32,12 @@ impl Script {
             rounds: 0,
             keyed: false,
         };
-        let members = ["A", "B", "C", "D"].map(|name| MemberLog::new(name.into())).into();
-        let mut s =
-            Self { history: History { scenario, start: 0, members }, time: 0, generation: 0 };
-        for id in [A, B, C, D] {
-            s.member(id).votes = true;
+        let members = ["A", "B", "C"].map(|name| MemberLog::new(name.into())).into();
+        let mut s = Self { history: History { scenario, start: 0, members }, time: 0 };
+        for id in [A, B, C] {
             s.member(id).append(0, Record::Connected(id));
+            s.status(id, Some("first"), 0);
         }
-        s.view(&[A, B, C]);
-        s.start_generation(&[A, B, C]);
         s
     }
 
@@ -58,38 +51,19 @@ impl Script {
         self.member(member).append(time, Record::Coordination(record));
     }
 
-    fn view(&mut self, members: &[MemberId]) {
-        let (time, id) = (self.time, ViewId { number: self.time, creator: members[0] });
-        let view = View { id, members: members.to_vec(), subgroups: Vec::new() };
-        members.iter().for_each(|m| self.member(*m).append(time, Record::View(view.clone())));
-    }
-
-    fn start_generation(&mut self, at: &[MemberId]) {
-        self.generation += 1;
-        let status = CoordinationRecord::Status { generation: self.generation, available: true };
-        at.iter().for_each(|member| self.log(*member, status));
-    }
-
-    fn kill(&mut self, member: MemberId) {
-        self.member(member).ended = Some(self.time);
-    }
-
-    /// Kills B and C, and starts a generation at A and D.
-    fn lose_state(&mut self) {
-        self.kill(B);
-        self.kill(C);
-        self.start_generation(&[A, D]);
+    fn status(&mut self, member: MemberId, id: Option<&str>, state_losses: u64) {
+        let status = Status { id: id.map(Into::into), state_losses, is_ready: id.is_some() };
+        self.log(member, CoordinationRecord::Status(status));
     }
 
     fn invoke(&mut self, member: MemberId, request: Request) -> Invocation {
         let id = self.member(member).coordination.operations.len() as OperationId;
-        self.log(member, CoordinationRecord::Invoke { id, generation: self.generation, request });
+        self.log(member, CoordinationRecord::Invoke { id, request });
         (member, id)
     }
 
     fn complete(&mut self, (member, id): Invocation, response: Response) {
-        let generation = Some(self.generation);
-        self.log(member, CoordinationRecord::Complete { id, generation, response });
+        self.log(member, CoordinationRecord::Complete { id, response });
     }
 
     fn run(&mut self, member: MemberId, request: Request, response: Response) {
@@ -157,26 +131,24 @@ fn grant_before_the_release_violates_mutual_exclusion() {
 }
 
 #[test]
-fn hold_lasts_until_the_last_promise_even_across_a_state_loss() {
+fn hold_lasts_until_the_last_promise() {
     assert_detects(&[Rule::MutualExclusion], |s, bad| {
         let (member, id) = s.lock(B, 1);
         s.time += LEASE / 2;
         s.log(member, CoordinationRecord::Held { id, from: s.time, until: s.time + LEASE });
-        s.lose_state();
         s.time += if bad { LEASE * 3 / 4 } else { LEASE };
         s.lock(A, 2);
     });
 }
 
 #[test]
-fn tokens_increase_across_a_state_loss() {
+fn tokens_increase_in_the_order_of_the_holds() {
     for bad_token in [4, 5] {
         assert_detects(&[Rule::FencingToken], |s, bad| {
             // The requests overlap, so only the order of the holds reveals the violation.
             let waiter = s.invoke(A, Request::Lock { lock: 0 });
             let first = s.lock(B, 5);
             s.release(first);
-            s.lose_state();
             s.grant(waiter, if bad { bad_token } else { 6 });
         });
     }
@@ -229,27 +201,12 @@ fn only_an_uncertain_increment_explains_a_skipped_value() {
 }
 
 #[test]
-fn counter_and_map_reset_only_in_a_new_generation() {
+fn counter_and_map_never_reset() {
     assert_detects(&[Rule::Counter, Rule::Map], |s, bad| {
         s.increment(A, 1);
         s.put(A, 1, None);
-        if !bad {
-            s.lose_state();
-        }
-        s.increment(A, 1);
-        s.run(A, GET, Response::Read(None));
-    });
-}
-
-#[test]
-fn result_that_spans_a_state_loss_is_uncertain() {
-    assert_detects(&[Rule::Counter], |s, bad| {
-        s.increment(A, 1);
-        let spanning = s.invoke(A, Request::Increment);
-        if !bad {
-            s.lose_state();
-        }
-        s.complete(spanning, Response::Counter(1));
+        s.increment(A, if bad { 1 } else { 2 });
+        s.run(A, GET, if bad { Response::Read(None) } else { read(1) });
     });
 }
 
@@ -325,48 +282,22 @@ fn versions_increase_with_every_write() {
 }
 
 #[test]
-fn state_survives_the_loss_of_one_voter() {
+fn store_id_never_changes() {
     assert_detects(&[Rule::StateLoss], |s, bad| {
-        s.kill(B);
-        if !bad {
-            s.kill(C);
-        }
-        s.start_generation(&[A, D]);
+        s.status(B, None, 0);
+        s.status(B, Some(if bad { "second" } else { "first" }), 0);
     });
 }
 
 #[test]
-fn absent_voter_is_awaited_for_the_recovery_timeout() {
+fn no_status_counts_a_state_loss() {
+    assert_detects(&[Rule::StateLoss], |s, bad| s.status(B, Some("first"), u64::from(bad)));
+}
+
+#[test]
+fn no_operation_reports_a_state_loss() {
     assert_detects(&[Rule::StateLoss], |s, bad| {
-        let timeout = RECOVERY_TIMEOUT.as_micros() as Time;
-        s.kill(B);
-        // Time without a quorum of voters does not count.
-        s.view(&[A]);
-        s.time += timeout;
-        s.view(&[A, D]);
-        s.time += if bad { timeout / 2 } else { timeout };
-        s.start_generation(&[A, D]);
-    });
-}
-
-#[test]
-fn replaced_generation_serves_no_operation() {
-    assert_detects(&[Rule::Generation], |s, bad| {
-        s.lose_state();
-        s.increment(D, 1);
-        s.generation -= u64::from(bad);
-        s.run(A, GET, Response::Read(None));
-    });
-}
-
-#[test]
-fn state_lost_error_requires_a_new_generation() {
-    assert_detects(&[Rule::Generation], |s, bad| {
-        let increment = s.invoke(A, Request::Increment);
-        if !bad {
-            s.lose_state();
-        }
-        s.complete(increment, Response::StateLost);
+        s.run(A, Request::Increment, if bad { Response::StateLost } else { Response::NotApplied });
     });
 }
 

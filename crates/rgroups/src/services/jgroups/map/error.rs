@@ -8,9 +8,6 @@ use crate::{Address, ConnectError};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MapError {
-    /// The channel has no partition policy; see the [module documentation](crate::jgroups).
-    #[error("map change was refused: {}", crate::services::jgroups::NO_POLICY)]
-    NoPolicy,
     /// The stack has no SEQUENCER, so replicas could diverge.
     #[error(
         "failed to open the map: the SEQUENCER protocol, which gives changes the same order on \
@@ -64,7 +61,6 @@ impl Diagnose for MapError {
         match self {
             MapError::Connect(e) => e.code(),
             MapError::Call(e) => e.code(),
-            MapError::NoPolicy => "RG0920",
             MapError::NoTotalOrder => "RG1001",
             MapError::State { .. } => "RG1002",
             MapError::Unusable { .. } => "RG1003",

@@ -29,11 +29,11 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// ```
 /// use rgroups::jgroups::ReplicatedMap;
-/// use rgroups::{Channel, Config, Partitions};
+/// use rgroups::{Channel, Config};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> { rgroups::block_on(async {
 /// let config = Config::in_process().with_total_order()?;
-/// let builder = Channel::builder(config).partitions(Partitions::AllowSplitBrain);
+/// let builder = Channel::builder(config);
 /// let prices = ReplicatedMap::builder(builder).open("prices").await?;
 /// assert_eq!(prices.put("apple", 3).await?, None);
 /// assert!(prices.replace_if("apple", 3, 4).await?);
@@ -271,10 +271,6 @@ impl ReplicatedMap {
             why: why.to_string(),
         };
         let channel = &self.channel;
-        if !crate::services::jgroups::has_policy(channel) {
-            coop::consume_budget().await;
-            return Err(MapError::NoPolicy);
-        }
         let call =
             Invocation::Values(coop::charge_error(change.to_call().map_err(unusable)).await?);
         let options = CallOptions { timeout: self.timeout, ..CallOptions::default() };

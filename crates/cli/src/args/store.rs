@@ -1,0 +1,125 @@
+//! Arguments of `node` and `store`.
+
+use super::objects::LeaseArgs;
+use super::{HttpArgs, JoinArgs, duration};
+use clap::builder::RangedI64ValueParser;
+use clap::{Args, Subcommand};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The largest number of voters that the library accepts.
+const MAX_VOTERS: i64 = 15;
+
+fn voter_count() -> RangedI64ValueParser<u32> {
+    RangedI64ValueParser::new().range(1..=MAX_VOTERS)
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NodeArgs {
+    /// Cluster name.
+    pub(crate) cluster: String,
+    /// Number of voters of a new store: 3 or 5 in production, 1 for development. Pass the same
+    /// number to every node; surplus nodes are standbys.
+    #[arg(long, env = "RGROUPS_VOTERS", value_parser = voter_count(), value_name = "N")]
+    pub(crate) voters: u32,
+    /// Keep the copy of the store in this directory (default: in memory only).
+    #[arg(long, env = "RGROUPS_DATA_DIR", value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Number of empty nodes that must meet to found the store (default: the number of voters).
+    #[arg(long, value_parser = voter_count(), value_name = "N", conflicts_with = "founder")]
+    pub(crate) founders: Option<u32>,
+    /// Found the store only when the nodes with these names meet; may be repeated, or be a
+    /// comma-separated list.
+    #[arg(long, env = "RGROUPS_FOUNDER", value_delimiter = ',', value_name = "NAME")]
+    pub(crate) founder: Vec<String>,
+    /// Failure domain of this node. The voters are spread over the zones.
+    #[arg(long, env = "RGROUPS_ZONE")]
+    pub(crate) zone: Option<String>,
+    /// Maximum size of the store. An entry counts its key, its value and 200 bytes (default:
+    /// 1000000000).
+    #[arg(long, value_name = "BYTES")]
+    pub(crate) quota: Option<u64>,
+    /// Recover automatically after this time without a majority. This is unsafe: in a partition
+    /// both sides continue, and the acknowledged writes of one side are lost (default: never).
+    #[arg(long, value_parser = duration, value_name = "TIME")]
+    pub(crate) recover_after: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) lease: LeaseArgs,
+    #[command(flatten)]
+    pub(crate) http: HttpArgs,
+    #[command(flatten)]
+    pub(crate) join: JoinArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct StoreArgs {
+    #[command(subcommand)]
+    pub(crate) action: StoreAction,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum StoreAction {
+    /// Show the availability, the leader and the voters.
+    ///
+    /// Exit code 6: the store is unavailable.
+    ///
+    /// Example: rgroups store status demo
+    Status(StoreClusterArgs),
+    /// Change the number of voters that the store maintains.
+    ///
+    /// The leader then promotes standbys or demotes voters in the background.
+    ///
+    /// Example: rgroups store voters demo 5
+    Voters {
+        #[command(flatten)]
+        shared: StoreClusterArgs,
+        /// New number of voters.
+        #[arg(value_name = "N", value_parser = voter_count())]
+        count: u32,
+    },
+    /// Write a copy of the store to a file.
+    ///
+    /// This also works without a majority, but the copy may then lack acknowledged writes.
+    ///
+    /// Example: rgroups store backup demo demo.backup
+    Backup {
+        #[command(flatten)]
+        shared: StoreClusterArgs,
+        /// Output file. It is created with mode 0600, or replaced, once the copy is complete.
+        file: PathBuf,
+        /// Fetch the copy that this member kept when another store replaced its own.
+        #[arg(long, value_name = "MEMBER")]
+        retired: Option<String>,
+    },
+    /// Create a new store from a backup, on the running nodes.
+    ///
+    /// All locks are revoked, and each counter must be set before it can be changed again.
+    ///
+    /// Example: rgroups store restore demo demo.backup
+    Restore {
+        #[command(flatten)]
+        shared: StoreClusterArgs,
+        /// A file that `store backup` has written.
+        file: PathBuf,
+        /// Replace a store that has data. Its writes since the backup are lost.
+        #[arg(long)]
+        replace: bool,
+    },
+    /// Continue from the most complete reachable copy after a majority of the voters is lost.
+    ///
+    /// Acknowledged writes may be lost. All locks are revoked, and each counter must be set before
+    /// it can be changed again. Make sure first that the missing voters are stopped: if they are
+    /// only partitioned, both sides serve requests until they meet.
+    ///
+    /// Example: rgroups store recover demo
+    Recover(StoreClusterArgs),
+}
+
+/// Options for joining the cluster that hosts the store.
+#[derive(Debug, Args)]
+pub(crate) struct StoreClusterArgs {
+    /// Cluster name.
+    pub(crate) cluster: String,
+    #[command(flatten)]
+    pub(crate) join: JoinArgs,
+}

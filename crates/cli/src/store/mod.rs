@@ -1,0 +1,161 @@
+//! `store`: shows, resizes, backs up, restores and recovers the store of a cluster.
+
+mod copy;
+
+use crate::args::{StoreAction, StoreArgs, StoreClusterArgs};
+use crate::failure::Failure;
+use crate::{host_cluster, join, output};
+use rgroups::{Availability, Channel, StoreRole, StoreStatus, Voter};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// Exit code when the store is unavailable.
+const UNAVAILABLE: u8 = 6;
+/// Maximum time for a replica in the view to respond, or for a change to appear in the status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Runs the command.
+pub(crate) async fn run(a: &StoreArgs, json: bool) -> Result<u8, Failure> {
+    match &a.action {
+        StoreAction::Status(shared) => {
+            as_client(shared, async |ch| {
+                let is_final =
+                    |status: &StoreStatus| status.availability != Availability::Synchronizing;
+                Ok(print_status(ch, &await_status(ch, is_final).await?, json).await)
+            })
+            .await
+        }
+        StoreAction::Voters { shared, count } => {
+            as_client(shared, async |ch| {
+                ch.set_voters(*count).await?;
+                let status = await_status(ch, |status| status.target_voters == *count).await?;
+                Ok(print_status(ch, &status, json).await)
+            })
+            .await
+        }
+        StoreAction::Backup { shared, file, retired } => {
+            copy::backup(shared, file, retired.as_deref(), json).await
+        }
+        StoreAction::Restore { shared, file, replace } => {
+            copy::restore(shared, file, *replace, json).await
+        }
+        StoreAction::Recover(shared) => copy::recover(shared, json).await,
+    }
+}
+
+/// Joins as a client of the store, runs `operation` if a replica is in reach, and leaves.
+async fn as_client(
+    a: &StoreClusterArgs,
+    operation: impl AsyncFnOnce(&Channel) -> Result<u8, Failure>,
+) -> Result<u8, Failure> {
+    let joining = join::builder(&a.join)?.administrative().store_client().join(&a.cluster);
+    let joining = async { Ok((join::within_timeout(&a.cluster, &a.join, joining).await?, ())) };
+    host_cluster::session(joining, async |ch, ()| {
+        require_replica(ch).await?;
+        operation(ch).await
+    })
+    .await
+}
+
+/// Fails if no replica is in reach, so that a command in the wrong cluster does not wait.
+pub(crate) async fn require_replica(ch: &Channel) -> Result<(), Failure> {
+    let has_replica =
+        |status: &StoreStatus| status.availability != Availability::NoQuorum || status.id.is_some();
+    let status = await_status(ch, has_replica).await?;
+    if has_replica(&status) {
+        return Ok(());
+    }
+    let cluster = ch.cluster();
+    let hint = format!("if replicas are running, run: rgroups doctor --cluster {cluster:?}");
+    Err(Failure::join(format!("cluster {cluster:?}: {status}")).coded("RG0921").hint(hint))
+}
+
+/// Returns the first status that `is_wanted` accepts, or the latest one after a timeout.
+async fn await_status(
+    ch: &Channel,
+    is_wanted: impl Fn(&StoreStatus) -> bool,
+) -> Result<StoreStatus, Failure> {
+    let mut statuses = ch.store_statuses()?;
+    let deadline = tokio::time::Instant::now() + STATUS_TIMEOUT;
+    while let Ok(Some(status)) = tokio::time::timeout_at(deadline, statuses.next()).await {
+        if is_wanted(&status) {
+            return Ok(status);
+        }
+    }
+    ch.store_status().ok_or_else(|| Failure::run("cannot query the store: the channel closed"))
+}
+
+/// Prints a status with one line for each voter, and returns the exit code.
+async fn print_status(ch: &Channel, status: &StoreStatus, json: bool) -> u8 {
+    output::await_names(ch, &ch.view()).await;
+    if json {
+        output::object("store", status_json(ch, status));
+    } else {
+        output::line(&output::printable(&status.to_string()));
+        if let Some(id) = status.id {
+            output::line(&format!("id: {id}"));
+        }
+        for voter in &status.voters {
+            output::line(&output::printable(&describe_voter(voter, status)));
+        }
+    }
+    if status.availability == Availability::Available { 0 } else { UNAVAILABLE }
+}
+
+/// Formats a voter: `voter A: leader, on disk, zone west`.
+fn describe_voter(voter: &Voter, status: &StoreStatus) -> String {
+    let state = if !voter.is_reachable {
+        "unreachable"
+    } else if voter.member.is_some() && voter.member == status.leader {
+        "leader"
+    } else {
+        "reachable"
+    };
+    let medium = if voter.is_durable { "on disk" } else { "in memory" };
+    let zone = voter.zone.as_ref().map(|zone| format!(", zone {zone}")).unwrap_or_default();
+    format!("voter {}: {state}, {medium}{zone}", voter.name)
+}
+
+/// Returns a status as JSON fields.
+pub(crate) fn status_json(ch: &Channel, status: &StoreStatus) -> Value {
+    let voter = |voter: &Voter| {
+        json!({
+            "name": voter.name, "zone": voter.zone, "is_durable": voter.is_durable,
+            "is_reachable": voter.is_reachable,
+        })
+    };
+    json!({
+        "availability": availability(status.availability).replace(' ', "_"),
+        "id": status.id.map(|id| id.to_string()),
+        "leader": status.leader.map(|leader| output::name(ch, leader)),
+        "voters": status.voters.iter().map(voter).collect::<Vec<_>>(),
+        "target_voters": status.target_voters,
+        "founders": status.founders,
+        "role": role(ch, status),
+        "state_losses": status.state_losses,
+    })
+}
+
+/// The [`role`] of the store's leader.
+pub(crate) const LEADER: &str = "leader";
+
+/// Returns the word for this member's role in the store.
+pub(crate) fn role(ch: &Channel, status: &StoreStatus) -> &'static str {
+    match status.role {
+        StoreRole::Voter if status.leader == Some(ch.address()) => LEADER,
+        StoreRole::Voter => "voter",
+        StoreRole::Standby => "standby",
+        StoreRole::Failed => "failed",
+        _ => "client",
+    }
+}
+
+/// Returns the word for an availability.
+pub(crate) fn availability(availability: Availability) -> &'static str {
+    match availability {
+        Availability::Available => "available",
+        Availability::NoQuorum => "no quorum",
+        Availability::Founding => "founding",
+        Availability::Synchronizing => "synchronizing",
+    }
+}

@@ -1,0 +1,262 @@
+//! `node` and `store`: voters, data directories, backups and recovery.
+
+use crate::common::{CommandOutput, Net, Proc, TIMEOUT, run};
+use crate::nodes::{LEASE, await_voters, error, node, three_nodes};
+use serde_json::Value;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+
+/// A temporary directory.
+struct TempDir(PathBuf);
+
+impl TempDir {
+    fn new(test: &str) -> Self {
+        let dir = std::env::temp_dir().join(format!("rgroups-{}-{test}", std::process::id()));
+        fs::create_dir_all(&dir).expect("created");
+        Self(dir)
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.0.join(name).to_str().expect("UTF-8").to_owned()
+    }
+}
+
+impl Drop for TempDir {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+fn store(net: &Net, action: &str, args: &[&str]) -> CommandOutput {
+    net.start_subcommand(&["store", action], "S", args).wait(TIMEOUT)
+}
+
+fn counter(net: &Net, args: &[&str]) -> CommandOutput {
+    net.start("counter", "C", &[&["tickets"], args].concat()).wait(TIMEOUT)
+}
+
+fn increment(net: &Net) -> Value {
+    counter(net, &["add"]).object("counter")["value"].clone()
+}
+
+fn put_colour(net: &Net, colour: &str) {
+    let ended = net.start("map", "M", &["m", "put", "colour", colour]).wait(TIMEOUT);
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+}
+
+fn colour(net: &Net) -> Value {
+    net.start("map", "M", &["m", "get", "colour"]).wait(TIMEOUT).object("value")["value"].clone()
+}
+
+/// Acquires and releases a lock, and returns its fencing token.
+fn token(net: &Net) -> u64 {
+    let args = ["l", "--", "printenv", "RGROUPS_LOCK_TOKEN"];
+    let ended = net.start_subcommand(&["lock", "run"], "L", &args).wait(TIMEOUT);
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    ended.stdout[0].parse().expect("a token")
+}
+
+fn assert_fails(ended: &CommandOutput, exit_code: i32, code: &str, text: &str) {
+    assert_eq!(ended.code, Some(exit_code), "{ended:?}");
+    assert!(ended.stderr.contains(&format!("error[{code}]")), "{ended:?}");
+    assert!(error(ended).contains(text), "{text:?} is not in {ended:?}");
+}
+
+#[test]
+fn invalid_node_options_are_rejected() {
+    for options in
+        [&[][..], &["--voters=0"], &["--voters=16"], &["--voters=3", "--founders=1", "--founder=A"]]
+    {
+        let ended = run(&[&["node", "demo"], options].concat());
+        assert_eq!(ended.code, Some(2), "{options:?}: {ended:?}");
+    }
+    let ended = Net::udp().start("node", "N", &["--voters=1", "--founders=2"]).wait(TIMEOUT);
+    assert_fails(&ended, 4, "RG0922", "2 founders");
+}
+
+#[test]
+fn commands_without_a_replica_say_how_to_start_one() {
+    let commands: [(&[&str], &[&str], i32); 6] = [
+        (&["lock", "run"], &["l", "--", "true"], 123),
+        (&["lock", "status"], &["l"], 4),
+        (&["counter"], &["c", "get"], 4),
+        (&["map"], &["m", "list"], 4),
+        (&["store", "status"], &[], 4),
+        (&["store", "recover"], &[], 4),
+    ];
+    let net = Net::udp();
+    let started =
+        commands.map(|(words, args, code)| (net.start_subcommand(words, "A", args), code));
+    for (command, code) in started {
+        let ended = command.wait(TIMEOUT);
+        assert_fails(&ended, code, "RG0921", "`rgroups node CLUSTER --voters N`");
+    }
+}
+
+#[test]
+fn store_is_founded_only_by_the_named_founders() {
+    let net = Net::udp();
+    let start = |name| node(&net, name, "2", &["--founder=A", "--founder=B"]);
+    let _early = [start("A"), start("X")];
+    let founding = store(&net, "status", &[]);
+    assert_eq!(founding.code, Some(6), "{founding:?}");
+    assert_eq!(founding.object("store")["availability"], "founding");
+    await_voters(&mut start("B"), &["A", "B"]);
+}
+
+#[test]
+fn nodes_hand_over_on_a_signal() {
+    let net = Net::udp();
+    let [first, second, third] = three_nodes(&net);
+    let mut standby = node(&net, "N4", "3", &[]);
+    assert_eq!(increment(&net), 1);
+
+    first.signal("TERM");
+    assert_eq!(first.wait(TIMEOUT).code, Some(143));
+    await_voters(&mut standby, &["N2", "N3", "N4"]);
+    assert_eq!(increment(&net), 2);
+
+    // Without a standby, a voter in memory gives up its seat.
+    for node in [second, third] {
+        node.signal("INT");
+        assert_eq!(node.wait(TIMEOUT).code, Some(130));
+    }
+    assert_eq!(await_voters(&mut standby, &["N4"])["state_losses"], 0);
+    assert_eq!(increment(&net), 3);
+}
+
+#[test]
+fn voters_are_shown_and_their_number_is_changed() {
+    let net = Net::udp();
+    let _first = node(&net, "N1", "1", &["--zone=west"]);
+    let mut second = node(&net, "N2", "1", &[]);
+    let args: Vec<&str> = ["store", "status", "demo"].into_iter().chain(net.options()).collect();
+    let shown = run(&args);
+    assert_eq!(shown.code, Some(0), "{shown:?}");
+    assert_eq!(shown.stdout[2..], ["voter N1: leader, in memory, zone west"]);
+
+    let changed = store(&net, "voters", &["2"]);
+    assert_eq!(changed.code, Some(0), "{changed:?}");
+    assert_eq!(changed.object("store")["target_voters"], 2);
+    await_voters(&mut second, &["N1", "N2"]);
+}
+
+#[test]
+fn write_beyond_the_quota_is_refused() {
+    let net = Net::udp();
+    let _node = node(&net, "N", "1", &["--quota=5000"]);
+    let ended = net.start("map", "M", &["m", "put", "k", &"x".repeat(6_000)]).wait(TIMEOUT);
+    assert_fails(&ended, 1, "RG0926", "quota");
+}
+
+#[test]
+fn backup_restores_into_a_new_cluster_with_increasing_tokens() {
+    let dir = TempDir::new("backup");
+    let file = dir.path("demo.backup");
+    let old = Net::udp();
+    let old_node = node(&old, "N", "1", &[]);
+    put_colour(&old, "blue");
+    let old_token = token(&old);
+    let backup = store(&old, "backup", &[&file]).object("backup");
+    assert_eq!(backup["member"], "N");
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    // A failed backup keeps the previous file, and leaves no temporary one.
+    assert_eq!(store(&old, "backup", &[&file, "--retired=N"]).code, Some(1));
+    assert_eq!(fs::read_dir(&dir.0).unwrap().count(), 1);
+    drop(old_node);
+
+    let new = Net::udp();
+    let mut nodes = three_nodes(&new);
+    let restored = store(&new, "restore", &[&file]).object("restore");
+    assert_ne!(restored["id"], backup["id"]);
+    nodes[0].find(TIMEOUT, |v| v["id"] == restored["id"]);
+    await_voters(&mut nodes[0], &["N1", "N2", "N3"]);
+    assert_eq!(colour(&new), "blue");
+    assert!(token(&new) > old_token);
+
+    put_colour(&new, "red");
+    assert_fails(&store(&new, "restore", &[&file]), 1, "RG0927", "replace");
+    assert_eq!(colour(&new), "red");
+    assert_eq!(store(&new, "restore", &[&file, "--replace"]).code, Some(0));
+    assert_eq!(colour(&new), "blue");
+    let retired = store(&new, "backup", &[&file, "--retired=N1"]).object("backup");
+    assert_eq!(retired["id"], restored["id"]);
+}
+
+#[test]
+fn recover_continues_from_the_surviving_copy() {
+    let net = Net::udp();
+    let [mut first, mut second, mut third] = three_nodes(&net);
+    put_colour(&net, "blue");
+    assert_eq!(increment(&net), 1);
+    let old_token = token(&net);
+    assert_fails(&store(&net, "recover", &[]), 1, "RG0927", "majority");
+
+    second.kill();
+    third.kill();
+    first.find(TIMEOUT, |v| v["availability"] == "no_quorum");
+    assert_eq!(store(&net, "status", &[]).code, Some(6));
+    let refused = counter(&net, &["add", "--within=500ms"]);
+    for missing in ["N2", "N3"] {
+        assert_fails(&refused, 1, "RG0921", missing);
+    }
+
+    let recovered = store(&net, "recover", &[]);
+    assert_eq!(recovered.object("recover")["member"], "N1");
+    assert!(recovered.stderr.contains("acknowledged writes may be lost"), "{recovered:?}");
+    first.find(TIMEOUT, |v| v["availability"] == "available" && v["state_losses"] == 1);
+    assert_eq!(colour(&net), "blue");
+    assert!(token(&net) > old_token);
+    assert_fails(&counter(&net, &["add"]), 1, "RG0923", "tickets");
+    assert_eq!(counter(&net, &["set", "10"]).code, Some(0));
+    assert_eq!(increment(&net), 11);
+}
+
+#[test]
+fn killing_all_durable_voters_keeps_the_data() {
+    let (net, dir) = (Net::udp(), TempDir::new("durable"));
+    let names = ["N1", "N2", "N3"];
+    let start = || names.map(|name| node(&net, name, "3", &["--data-dir", &dir.path(name)]));
+    let mut nodes = start();
+    let before = await_voters(&mut nodes[2], &names);
+    let old_token = token(&net);
+    put_colour(&net, "blue");
+    assert_eq!(increment(&net), 1);
+    for node in &mut nodes {
+        node.kill();
+    }
+
+    let mut nodes = start();
+    let after = await_voters(&mut nodes[2], &names);
+    assert_eq!((&after["id"], after["state_losses"].as_u64()), (&before["id"], Some(0)));
+    assert_eq!(colour(&net), "blue");
+    assert_eq!(increment(&net), 2);
+    assert!(token(&net) > old_token);
+}
+
+#[test]
+fn locked_foreign_and_corrupt_directories_are_refused() {
+    let (net, dir) = (Net::udp(), TempDir::new("refused"));
+    let data = dir.path("data");
+    let assert_refused = |cluster, reason| {
+        let args = ["--json", "node", cluster, "--voters=1", LEASE, "--data-dir", &data];
+        let args: Vec<&str> = args.into_iter().chain(net.options()).collect();
+        let ended = Proc::start(&args).wait(TIMEOUT);
+        assert_fails(&ended, 4, "RG0922", reason);
+        assert!(error(&ended).contains(&data), "{ended:?}");
+    };
+    let owner = node(&net, "N", "1", &["--data-dir", &data]);
+    put_colour(&net, "blue");
+    assert_refused("demo", "locked");
+    drop(owner);
+    assert_refused("other", "\"demo\"");
+
+    let owner = node(&net, "N", "1", &["--data-dir", &data]);
+    assert_eq!(colour(&net), "blue", "the refused nodes have changed nothing");
+    drop(owner);
+    for entry in fs::read_dir(&data).unwrap() {
+        fs::write(entry.unwrap().path(), [0x55; 8192]).unwrap();
+    }
+    assert_refused("demo", "corrupt");
+}

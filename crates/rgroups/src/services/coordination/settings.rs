@@ -1,0 +1,166 @@
+//! The builder's settings for the store.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rgroups_core::protocols::datagram::DatagramConfig;
+use rgroups_store::{Config, Founders, Medium, ReplicaConfig};
+
+use super::service::StoreService;
+use crate::channel::{Extension, Owner, Wait};
+use crate::driver::shared::Shared;
+use crate::{ChannelBuilder, ConnectError};
+
+/// The store settings of a member that uses the store.
+#[derive(Clone, Debug, Default)]
+struct StoreSettings {
+    config: Config,
+    /// Whether [`ChannelBuilder::voters`] was called.
+    has_voters: bool,
+    requires_quorum: bool,
+}
+
+impl Extension for StoreSettings {
+    fn configure(&self, config: &mut crate::Config, cluster: &str) -> Result<(), ConnectError> {
+        let checked = match self.config.replica {
+            Some(_) if !self.has_voters => Err("data_dir, founders, zone, store_quota and \
+                 recover_after apply only to a replica; call voters too"
+                .to_owned()),
+            _ => self.config.check(),
+        };
+        checked.map_err(|reason| ConnectError::Store { cluster: cluster.into(), reason })?;
+        let plan = config.plan_mut();
+        *plan = std::mem::take(plan).with_datagrams(DatagramConfig { replica: self.has_voters });
+        Ok(())
+    }
+
+    fn start(&self, owner: &Arc<Owner>, seed: u64) -> Result<(), ConnectError> {
+        #[cfg_attr(not(feature = "testing"), expect(unused_mut))]
+        let mut config = self.config.clone();
+        #[cfg(feature = "testing")]
+        if let crate::driver::runtime::Spawner::Simulated(host) = &owner.shared.tasks
+            && let Some(replica) = &mut config.replica
+            && let Medium::Directory(path) = &replica.medium
+        {
+            replica.medium = Medium::Simulated(host.disk(path));
+        }
+        StoreService::start(&owner.shared, config, self.requires_quorum, seed)
+            .map_err(|error| ConnectError::system("start the store's thread", &error))
+    }
+
+    fn startup(&self, shared: &Shared) -> Option<Wait> {
+        let store = shared.services.get::<StoreService>()?;
+        Some(Box::pin(async move { store.opened().await }))
+    }
+
+    fn readiness(&self, shared: &Shared) -> Option<Wait> {
+        let store = shared.services.get::<StoreService>()?;
+        Some(Box::pin(async move {
+            store.joined().await;
+            Ok(())
+        }))
+    }
+}
+
+/// Settings of the store behind locks, elections, counters and maps. The
+/// [guide](https://github.com/rgroups/rgroups/blob/main/docs/guide/coordination.md) explains them.
+/// An invalid one fails the join with [`ConnectError::Store`].
+impl ChannelBuilder {
+    fn with_store(self, change: impl FnOnce(&mut StoreSettings)) -> Self {
+        self.extend(change)
+    }
+
+    fn with_replica(self, change: impl FnOnce(&mut ReplicaConfig)) -> Self {
+        self.with_store(|store| change(store.config.replica.get_or_insert_default()))
+    }
+
+    /// Makes this member a *replica* of a store with `count` voters, from 1 to 15. Default: the member
+    /// does not use the store.
+    ///
+    /// Give all replicas the same setting, and run any number of them. An operation succeeds once a
+    /// majority of the voters has it. The other replicas work as clients, and take the seat of a voter
+    /// that leaves or fails. `voters(1)` founds a store alone, and is meant for development.
+    ///
+    /// The count applies when the store is founded, recovered or restored.
+    /// [`Channel::set_voters`](crate::Channel::set_voters) changes it later.
+    pub fn voters(self, count: u32) -> Self {
+        self.with_replica(|replica| replica.voters = count).with_store(|s| s.has_voters = true)
+    }
+
+    /// Lets this member use the store without ever holding a copy. A [replica](Self::voters) is a
+    /// client too.
+    pub fn store_client(self) -> Self {
+        self.with_store(|_| {})
+    }
+
+    /// Keeps this replica's copy in `path`, which is created if necessary. Default: in memory only.
+    ///
+    /// A write is then acknowledged once a majority of the voters has synced it, and the store survives
+    /// the restart of all members. Each replica needs its own directory, which must never be copied.
+    pub fn data_dir(self, path: impl Into<PathBuf>) -> Self {
+        self.with_replica(|replica| replica.medium = Medium::Directory(path.into()))
+    }
+
+    /// Sets how many empty replicas must agree to found the store. Default: the number of voters.
+    ///
+    /// Twice as many, if they start in two partitions, can found two stores.
+    pub fn founders(self, count: u32) -> Self {
+        self.with_replica(|replica| replica.founders = Founders::Count(count))
+    }
+
+    /// Lets only the replicas with these [names](Self::name), all together, found the store. That rules
+    /// out a second store while one of them keeps its data directory.
+    pub fn named_founders(self, names: impl IntoIterator<Item: Into<String>>) -> Self {
+        let names = names.into_iter().map(Into::into).collect();
+        self.with_replica(|replica| replica.founders = Founders::Named(names))
+    }
+
+    /// Declares this replica's failure domain. The voters are spread over as many as possible.
+    /// Default: none.
+    pub fn zone(self, zone: impl Into<String>) -> Self {
+        self.with_replica(|replica| replica.zone = Some(zone.into()))
+    }
+
+    /// Limits the size of the store, in bytes. Each map entry and counter counts with its key, its value
+    /// and 200 bytes. The leader's setting applies. Default: 1 GB.
+    pub fn store_quota(self, bytes: u64) -> Self {
+        self.with_replica(|replica| replica.quota = bytes)
+    }
+
+    /// [Recovers](crate::Channel::recover_store) the store automatically once it has had no majority
+    /// for `timeout`. Default: never.
+    ///
+    /// **This is unsafe in a network partition**: the minority starts a second store, which replaces
+    /// that of the majority when they meet.
+    pub fn recover_after(self, timeout: Duration) -> Self {
+        self.with_replica(|replica| replica.recover_after = Some(timeout))
+    }
+
+    /// Sets how long this member keeps its locks and leaderships without reaching the store. It is also
+    /// the least delay before they are granted again after this member has failed. At least 100 ms.
+    /// Default: 5 s.
+    ///
+    /// The shorter of this member's and the leader's setting applies. Implies [`Self::store_client`].
+    pub fn lease(self, lease: Duration) -> Self {
+        self.with_store(|store| store.config.lease = lease)
+    }
+
+    /// Sets the time scale of the store's failure detection. A silent leader is replaced after three to
+    /// four times this. At least 100 ms, and more than five round trips. Default: 500 ms.
+    ///
+    /// Use the same value on all members. Implies [`Self::store_client`].
+    pub fn election_timeout(self, timeout: Duration) -> Self {
+        self.with_store(|store| store.config.election_timeout = timeout)
+    }
+
+    /// Makes sends, publishes and RPCs fail with [`SendError::NoQuorum`](crate::SendError::NoQuorum)
+    /// while the store is not [available](crate::Availability) to this member. Default: a minority
+    /// continues to send.
+    ///
+    /// A member notices a partition after about two election timeouts, so this is no substitute for a
+    /// lock. Implies [`Self::store_client`].
+    pub fn require_quorum(self) -> Self {
+        self.with_store(|store| store.requires_quorum = true)
+    }
+}

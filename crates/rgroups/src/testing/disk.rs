@@ -1,0 +1,38 @@
+//! The disk of a simulated host.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use rgroups_store::SimulatedDisk;
+
+#[derive(Debug, Default)]
+pub(super) struct Disk {
+    directories: BTreeMap<PathBuf, SimulatedDisk>,
+    faults: Faults,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Faults {
+    pub(super) is_failing: bool,
+    pub(super) ignores_syncs: bool,
+}
+
+impl Disk {
+    pub(super) fn directory(&mut self, path: &Path) -> SimulatedDisk {
+        let directory = self.directories.entry(path.to_owned()).or_default().clone();
+        self.configure(|_| {});
+        directory
+    }
+
+    pub(super) fn configure(&mut self, change: impl FnOnce(&mut Faults)) {
+        change(&mut self.faults);
+        for directory in self.directories.values() {
+            directory.set_failing(self.faults.is_failing);
+            directory.set_ignoring_syncs(self.faults.ignores_syncs);
+        }
+    }
+
+    pub(super) fn cut_power(&self, mut random: impl FnMut() -> u64) {
+        self.directories.values().for_each(|directory| directory.cut_power(random()));
+    }
+}

@@ -1,0 +1,431 @@
+//! One run: founds a store, disturbs it under load, and lets it recover.
+
+use super::history::{Call, Grant, History, Record, Tick};
+use crate::simulated::{ms, secs};
+use rgroups::testing::{Host, TestNet};
+use rgroups::{Channel, CoordinationErrorKind, MapEvent, StoreId};
+use rgroups_core::Rng;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use tokio::time::sleep;
+
+/// Object 0 is a counter, and the others are entries of a map.
+pub(super) const OBJECTS: u8 = 4;
+const FOUNDERS: [&str; 3] = ["R0", "R1", "R2"];
+const MAX_REPLICAS: usize = 9;
+const ROUNDS: usize = 5;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Disks {
+    Honest,
+    /// They stop making writes durable once the store is in use.
+    Lying,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    PowerCut,
+    PowerCutOfAll,
+    /// Blocks random links, some in one direction only.
+    Links,
+    Isolate,
+    Loss,
+    Pause,
+    Grow,
+    Shrink,
+    /// Writes so much that the log is compacted, and new voters need a snapshot.
+    Flood,
+}
+
+struct Shared {
+    history: History,
+    rng: Rng,
+    /// The channel of each host that has joined since it was started.
+    channels: BTreeMap<usize, Channel>,
+    store: Option<StoreId>,
+    voters: BTreeSet<String>,
+}
+
+#[derive(Clone)]
+struct App {
+    net: TestNet,
+    shared: Arc<Mutex<Shared>>,
+}
+
+impl App {
+    fn shared(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().expect("no task panics")
+    }
+
+    fn below(&self, limit: u64) -> u64 {
+        self.shared().rng.below(limit)
+    }
+
+    fn problem(&self, text: String) {
+        self.shared().history.problems.push(format!("{:?}: {text}", self.net.elapsed()));
+    }
+
+    async fn run_member(self, index: usize, host: Host) {
+        let builder = host.builder().voters(3).named_founders(FOUNDERS).data_dir("store");
+        let channel = match builder.lease(secs(2)).failure_timeout(secs(2)).join("test").await {
+            Ok(channel) => channel,
+            Err(error) => return self.problem(format!("R{index}: {error}")),
+        };
+        self.shared().channels.insert(index, channel.clone());
+        host.spawn(self.clone().use_lock(host.clone(), channel.clone()));
+        host.spawn(self.clone().watch(index, channel.clone()));
+        let presence = channel.map::<u64, usize>("members").ephemeral();
+        let key = self.shared().history.tick() as u64;
+        host.spawn(async move { presence.put(key, index).await });
+        while channel.store_status().is_some() {
+            self.operate(&channel, self.below(OBJECTS.into()) as u8, self.below(2) == 0).await;
+            self.check_status(index, &channel);
+            sleep(ms(self.below(400))).await;
+        }
+    }
+
+    fn check_status(&self, index: usize, channel: &Channel) {
+        let Some(status) = channel.store_status().filter(|status| status.is_ready) else { return };
+        let mut shared = self.shared();
+        for voter in &status.voters {
+            if shared.voters.insert(voter.name.clone()) {
+                shared.history.count("new voter");
+            }
+        }
+        shared.store = shared.store.or(status.id);
+        let is_lost = status.id != shared.store || status.state_losses > 0;
+        drop(shared);
+        if is_lost {
+            self.problem(format!("R{index} uses another store: {status:?}"));
+        }
+    }
+
+    /// Returns whether the operation has succeeded.
+    async fn operate(&self, channel: &Channel, object: u8, is_write: bool) -> bool {
+        let (counter, map) = (channel.counter("counter"), channel.map::<u8, i64>("map"));
+        let (counter, map) = (counter.timeout(secs(6)), map.timeout(secs(6)));
+        // A write is recorded first, because its host may crash before it returns.
+        let (index, start) = {
+            let history = &mut self.shared().history;
+            let start = history.tick();
+            let call = if object == 0 { Call::Increment(None) } else { Call::Put(start, None) };
+            history.records.push(is_write.then_some(Record {
+                object,
+                call,
+                start,
+                end: Tick::MAX,
+            }));
+            (history.records.len() - 1, start)
+        };
+        let result = match (object, is_write) {
+            (0, true) => counter.increment().await.map(|value| Call::Increment(Some(value))),
+            (0, false) => counter.get().await.map(Call::Get),
+            (_, true) => {
+                let previous = map.put(object, start).await;
+                previous.map(|previous| Call::Put(start, Some(previous.unwrap_or(0))))
+            }
+            (_, false) => map.get(&object).await.map(|value| Call::Get(value.unwrap_or(0))),
+        };
+        let history = &mut self.shared().history;
+        match &result {
+            Ok(call) => {
+                let end = history.tick();
+                history.records[index] = Some(Record { object, call: call.clone(), start, end });
+                history.count("completed operation");
+            }
+            Err(error) if error.may_have_applied() => history.count("uncertain operation"),
+            Err(_) => history.records[index] = None,
+        }
+        result.is_ok()
+    }
+
+    /// Follows the map, and requires that each change starts from the value that the last one left.
+    async fn watch(self, index: usize, channel: Channel) {
+        let map = channel.map::<u8, i64>("map");
+        while channel.store_status().is_some() {
+            let Ok(listing) = map.list().await else {
+                sleep(ms(100)).await;
+                continue;
+            };
+            let mut last = listing.revision;
+            let entries = listing.entries.into_iter().map(|(key, entry)| (key, entry.value));
+            let mut copy: BTreeMap<u8, i64> = entries.collect();
+            let Ok(mut changes) = map.changes_after(last) else { return };
+            loop {
+                match changes.next().await {
+                    Some(MapEvent::Set { key, value, before, revision })
+                        if revision > last && before == copy.get(&key).copied() =>
+                    {
+                        last = revision;
+                        copy.insert(key, value);
+                        self.shared().history.count("watched change");
+                    }
+                    Some(MapEvent::Missed) => break,
+                    Some(event) => {
+                        return self.problem(format!("R{index} has {copy:?}, and got {event:?}"));
+                    }
+                    None => return,
+                }
+            }
+        }
+    }
+
+    /// Writes with a token whose grant may have ended. No write may follow that of a later grant.
+    async fn write_fenced(self, channel: Channel, token: u64) {
+        sleep(ms(self.below(1_000))).await;
+        match channel.map::<u8, u64>("tokens").fenced(token).put(0, token).await {
+            Ok(Some(later)) if later > token => {
+                self.problem(format!("the write with token {token} followed that with {later}"));
+            }
+            Err(error) if matches!(error.kind(), CoordinationErrorKind::Fenced { .. }) => {
+                self.shared().history.count("fenced write");
+            }
+            Ok(_) | Err(_) => {}
+        }
+    }
+
+    /// Holds the lock now and then. A grant counts for as long as its guard has promised, even if the
+    /// holder then pauses or crashes.
+    async fn use_lock(self, host: Host, channel: Channel) {
+        while let Ok(guard) = channel.lock("lock").lock().await {
+            let from = self.net.elapsed();
+            if guard.is_lost().is_some() {
+                continue;
+            }
+            let index = {
+                let history = &mut self.shared().history;
+                history.count("grant");
+                history.grants.push(Grant { token: guard.token(), from, until: from });
+                history.grants.len() - 1
+            };
+            host.spawn(self.clone().write_fenced(channel.clone(), guard.token()));
+            for _ in 0..=self.below(8) {
+                if guard.is_lost().is_none() {
+                    self.shared().history.grants[index].until =
+                        self.net.elapsed() + guard.valid_for();
+                    tokio::select! {
+                        biased;
+                        _ = guard.lost() => {}
+                        () = sleep(ms(100)) => {}
+                    }
+                }
+            }
+            let until = &mut self.shared().history.grants[index].until;
+            *until = self.net.elapsed().min(*until);
+        }
+    }
+}
+
+async fn flood(channel: Channel) {
+    let map = channel.map::<u8, String>("flood");
+    for _ in 0..10 {
+        let _ = map.put_all([(0, "x".repeat(900_000))]).await;
+    }
+}
+
+struct Run {
+    app: App,
+    hosts: Vec<Host>,
+    /// The hosts that should run a member.
+    wanted: BTreeSet<usize>,
+}
+
+pub(super) fn run(seed: u64, disks: Disks) -> History {
+    TestNet::run(seed, async |net| {
+        let shared = Arc::new(Mutex::new(Shared {
+            history: History::default(),
+            rng: Rng::new(seed),
+            channels: BTreeMap::new(),
+            store: None,
+            voters: FOUNDERS.map(String::from).into(),
+        }));
+        let hosts = (0..MAX_REPLICAS).map(|index| net.host(&format!("R{index}"))).collect();
+        let mut run = Run { app: App { net, shared }, hosts, wanted: BTreeSet::new() };
+        (0..FOUNDERS.len()).for_each(|index| run.start(index));
+        // In some runs, the first fault hits the founding.
+        sleep(ms(if disks == Disks::Lying { 4_000 } else { 900 + run.app.below(3_000) })).await;
+        run.hosts.iter().for_each(|host| host.ignore_syncs(disks == Disks::Lying));
+        for _ in 0..ROUNDS {
+            run.step().await;
+        }
+        run.finish().await;
+        run.hosts.iter().for_each(Host::crash);
+        let mut shared = run.app.shared();
+        shared.channels.clear();
+        std::mem::take(&mut shared.history)
+    })
+}
+
+impl Run {
+    fn start(&mut self, index: usize) {
+        let host = &self.hosts[index];
+        host.spawn(self.app.clone().run_member(index, host.clone()));
+        self.wanted.insert(index);
+    }
+
+    fn cut_power(&self, index: usize) {
+        self.hosts[index].crash();
+        self.app.shared().channels.remove(&index);
+    }
+
+    /// Picks a host, and half of the time the leader's.
+    fn victim(&self) -> usize {
+        let mut shared = self.app.shared();
+        let leads = |channel: &Channel| {
+            channel.store_status().is_some_and(|status| status.leader == Some(channel.address()))
+        };
+        let leader = shared.channels.iter().find(|(_, c)| leads(c)).map(|(index, _)| *index);
+        let all: Vec<usize> = self.wanted.iter().copied().collect();
+        let any = *shared.rng.pick(&all).expect("a host is wanted");
+        leader.filter(|_| shared.rng.chance(0.5)).unwrap_or(any)
+    }
+
+    async fn step(&mut self) {
+        use Step::{Flood, Grow, Isolate, Links, Loss, Pause, PowerCut, PowerCutOfAll, Shrink};
+        let mut steps = vec![PowerCut, PowerCut, PowerCutOfAll, Links, Links, Isolate, Loss, Pause];
+        if !self.app.shared().history.counts.contains_key("Flood") {
+            steps.push(Flood);
+        }
+        if self.wanted.len() < MAX_REPLICAS {
+            steps.extend([Grow, Grow]);
+        }
+        if self.wanted.len() > FOUNDERS.len() && self.app.shared().store.is_some() {
+            steps.extend([Shrink; 3]);
+        }
+        let step = steps[self.app.below(steps.len() as u64) as usize];
+        let (victim, net) = (self.victim(), self.app.net.clone());
+        let duration = ms(self.app.below(if self.wanted.len() > 3 { 13_000 } else { 5_000 }));
+        {
+            let history = &mut self.app.shared().history;
+            history.steps.push(format!("{:?}: {step:?} R{victim}, {duration:?}", net.elapsed()));
+            history.count(&format!("{step:?}"));
+        }
+        let wanted: Vec<usize> = self.wanted.iter().copied().collect();
+        match step {
+            PowerCut | PowerCutOfAll => {
+                let victims = if step == PowerCut { vec![victim] } else { wanted };
+                // A cut is most harmful while a write is being synced.
+                let channel = self.app.shared().channels.get(&victim).cloned();
+                if let Some(channel) = channel {
+                    let app = self.app.clone();
+                    self.hosts[victim].spawn(async move { app.operate(&channel, 1, true).await });
+                    sleep(ms(self.app.below(10))).await;
+                }
+                victims.iter().for_each(|index| self.cut_power(*index));
+                sleep(if step == PowerCut { duration } else { duration / 10 }).await;
+                victims.into_iter().for_each(|index| self.start(index));
+            }
+            Links | Isolate | Loss => {
+                for &a in &wanted {
+                    for &b in wanted.iter().filter(|b| **b != a) {
+                        let is_isolated = step == Isolate && (a == victim || b == victim);
+                        if is_isolated || step == Links && self.app.below(5) < 2 {
+                            net.block(&self.hosts[a], &self.hosts[b]);
+                        }
+                    }
+                }
+                net.set_loss(if step == Loss { 0.2 } else { 0.0 });
+                sleep(duration).await;
+            }
+            Pause => self.hosts[victim].pause(duration),
+            Grow => {
+                let idle: Vec<usize> = (0..MAX_REPLICAS).filter(|i| !wanted.contains(i)).collect();
+                let count = 1 + self.app.below(idle.len() as u64) as usize;
+                idle[..count].iter().for_each(|index| self.start(*index));
+            }
+            Shrink => self.shrink(victim).await,
+            Flood => {
+                let channel = self.app.shared().channels.get(&victim).cloned();
+                // The next fault may hit the flood, or the snapshot.
+                if let Some(channel) = channel {
+                    self.hosts[victim].spawn(flood(channel));
+                }
+            }
+        }
+        // Otherwise the next fault adds to this one.
+        if self.app.below(4) > 0 {
+            net.heal();
+            net.set_loss(0.0);
+        }
+        sleep(ms(self.app.below(2_500))).await;
+    }
+
+    /// Stops some replicas gracefully, all at once.
+    async fn shrink(&mut self, first: usize) {
+        let mut leavers = BTreeSet::from([first]);
+        for _ in 0..self.app.below((self.wanted.len() - FOUNDERS.len()) as u64) {
+            leavers.insert(self.victim());
+        }
+        let mut tasks = Vec::new();
+        for index in &leavers {
+            let Some(channel) = self.app.shared().channels.remove(index) else { continue };
+            tasks.push(self.hosts[*index].spawn(channel.close()));
+        }
+        for task in tasks {
+            // A leave may fail behind a partition.
+            let _ = task.await;
+        }
+        for index in leavers {
+            self.cut_power(index);
+            self.wanted.remove(&index);
+        }
+    }
+
+    /// Requires that every member works again.
+    async fn finish(&mut self) {
+        self.app.net.heal();
+        self.app.net.set_loss(0.0);
+        let start = self.app.net.elapsed();
+        let mut pending = self.wanted.clone();
+        let mut has_called_back = false;
+        while let Some(&index) = pending.first() {
+            let channel = self.app.shared().channels.get(&index).cloned();
+            let status = channel.as_ref().and_then(Channel::store_status);
+            let mut works = status.as_ref().is_some_and(|status| status.is_ready);
+            for object in 0..OBJECTS {
+                if let Some(channel) = channel.as_ref().filter(|_| works) {
+                    works = self.app.operate(channel, object, false).await;
+                }
+            }
+            if works {
+                pending.remove(&index);
+                continue;
+            }
+            let waited = self.app.net.elapsed() - start;
+            if waited > secs(120) {
+                return self.app.problem(format!("R{index} does not recover: {status:?}"));
+            }
+            // A voter that left without a majority could not hand over, and is needed again.
+            let missing = status.iter().flat_map(|status| &status.voters);
+            let missing: Vec<usize> = missing.filter_map(|v| v.name[1..].parse().ok()).collect();
+            if waited > secs(20) && missing.iter().any(|voter| !self.wanted.contains(voter)) {
+                has_called_back = true;
+                let absent: Vec<usize> =
+                    (0..MAX_REPLICAS).filter(|i| !self.wanted.contains(i)).collect();
+                absent.into_iter().for_each(|index| self.start(index));
+            }
+            sleep(ms(250)).await;
+        }
+        if has_called_back {
+            self.app.shared().history.count("voter called back");
+        }
+        self.await_end_of_stopped_members().await;
+    }
+
+    /// Requires that the ephemeral entries of stopped and restarted members disappear.
+    async fn await_end_of_stopped_members(&self) {
+        let Some(channel) = self.app.shared().channels.values().next().cloned() else { return };
+        let mut owners = Vec::new();
+        for _ in 0..60 {
+            if let Ok(listing) = channel.map::<u64, usize>("members").list().await {
+                owners = listing.entries.into_iter().map(|(_, entry)| entry.value).collect();
+                let distinct: BTreeSet<usize> = owners.iter().copied().collect();
+                if distinct.len() == owners.len() && distinct.is_subset(&self.wanted) {
+                    return;
+                }
+            }
+            sleep(ms(500)).await;
+        }
+        self.app.problem(format!("the hosts {owners:?} still have ephemeral entries"));
+    }
+}

@@ -1,0 +1,144 @@
+//! The operator's commands: backup, restore and recovery.
+
+use std::io::{self, Read, Write};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rgroups_wire::Uuid;
+
+use crate::message::{Holding, Lane, Request, Response};
+use crate::{Store, StoreId};
+
+/// The timeout of one step. The last one of a restore or a recovery writes the whole state.
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+const UPLOAD_BYTES: u64 = 500_000;
+
+/// The copy that a command has read or created.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyReport {
+    /// The store.
+    pub store: StoreId,
+    /// The replica that holds the copy.
+    pub member: Uuid,
+    /// The size that counts against the quota, in bytes.
+    pub bytes: u64,
+}
+
+/// The reason why a backup, a restore or a recovery failed.
+#[derive(Debug)]
+pub enum AdminError {
+    /// No suitable replica is reachable.
+    NoReplica,
+    /// There is nothing to recover, because a majority of the voters is reachable.
+    HasMajority,
+    /// A restore would replace this store, which has data.
+    NotEmpty(StoreId),
+    /// This replica refused the command for this reason, or did not respond.
+    Replica(Uuid, String),
+    /// The backup could not be written or read.
+    Io(io::Error),
+}
+
+impl Store {
+    /// Returns the leader's copy, or else the most complete one of a live replica.
+    fn best_copy(&self) -> Option<CopyReport> {
+        let network = self.cx.network();
+        let copies = network.peers.copies(self.cx.now());
+        let (replica, copy) = copies
+            .max_by_key(|(_, copy)| (copy.leading.as_ref().map(|_| copy.term), copy.last_log))?;
+        Some(CopyReport { store: copy.identity.id, member: replica.member, bytes: copy.bytes })
+    }
+
+    /// Returns the replica that is to start a new store.
+    fn new_founder(&self) -> Result<Uuid, AdminError> {
+        if let Some(copy) = self.best_copy() {
+            return Ok(copy.member);
+        }
+        let network = self.cx.network();
+        let usable = network.peers.replicas(self.cx.now()).filter(|replica| {
+            !replica.is_leaving && !matches!(replica.info.holding, Holding::Failed)
+        });
+        let best = usable.max_by_key(|replica| replica.info.node.is_durable);
+        best.map(|replica| replica.member).ok_or(AdminError::NoReplica)
+    }
+
+    async fn step(&self, member: Uuid, request: Request) -> Result<Response, AdminError> {
+        let response = self.cx.call(member, Some(Lane::Bulk), request, STEP_TIMEOUT).await;
+        response.map_err(|why| AdminError::Replica(member, why))
+    }
+
+    /// Writes a backup of the most complete reachable copy, or of the store that the replica
+    /// `retired_at` has last given up. `out` may block.
+    ///
+    /// # Errors
+    /// See [`AdminError`].
+    pub async fn backup(
+        &self,
+        retired_at: Option<Uuid>,
+        out: &mut (dyn Write + Send),
+    ) -> Result<CopyReport, AdminError> {
+        let member = retired_at.or_else(|| Some(self.best_copy()?.member));
+        let member = member.ok_or(AdminError::NoReplica)?;
+        let mut index = 0;
+        loop {
+            let request = Request::Download { index, is_retired: retired_at.is_some() };
+            match self.step(member, request).await? {
+                Response::Chunk(bytes) => out.write_all(&bytes).map_err(AdminError::Io)?,
+                response => return report(member, response),
+            }
+            index += 1;
+        }
+    }
+
+    /// Replaces the store by a new one with the content of a backup. `input` may block.
+    ///
+    /// # Errors
+    /// See [`AdminError`].
+    pub async fn restore(
+        &self,
+        input: &mut (dyn Read + Send),
+        may_replace_data: bool,
+    ) -> Result<CopyReport, AdminError> {
+        let member = self.new_founder()?;
+        // The announced size may be outdated.
+        if self.best_copy().is_some() && !may_replace_data {
+            let probe = Request::Download { index: u64::MAX, is_retired: false };
+            let copy = report(member, self.step(member, probe).await?)?;
+            if copy.bytes > 0 {
+                return Err(AdminError::NotEmpty(copy.store));
+            }
+        }
+        for index in 0.. {
+            let mut chunk = Vec::new();
+            (&mut *input).take(UPLOAD_BYTES).read_to_end(&mut chunk).map_err(AdminError::Io)?;
+            if chunk.is_empty() && index > 0 {
+                break;
+            }
+            self.step(member, Request::Upload(index, Bytes::from(chunk))).await?;
+        }
+        report(member, self.step(member, Request::Restore).await?)
+    }
+
+    /// Continues a store that has no majority from its most complete reachable copy.
+    ///
+    /// # Errors
+    /// See [`AdminError`].
+    pub async fn recover(&self) -> Result<CopyReport, AdminError> {
+        let store = {
+            let network = self.cx.network();
+            if network.peers.has_majority(self.cx.now()) {
+                return Err(AdminError::HasMajority);
+            }
+            network.peers.store.as_ref().ok_or(AdminError::NoReplica)?.id
+        };
+        let member = self.new_founder()?;
+        report(member, self.step(member, Request::Recover(store)).await?)
+    }
+}
+
+fn report(member: Uuid, response: Response) -> Result<CopyReport, AdminError> {
+    match response {
+        Response::Done(store, bytes) => Ok(CopyReport { store, member, bytes }),
+        _ => Err(AdminError::Replica(member, "it sent the response to another request".into())),
+    }
+}

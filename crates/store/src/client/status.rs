@@ -1,0 +1,146 @@
+//! Derives a member's [`Status`] from what it knows about its peers.
+
+use super::Client;
+use crate::context::Context;
+use crate::message::{Holding, Seat};
+use crate::network::Peers;
+use crate::replica::CAUGHT_UP;
+use crate::{Availability, Metrics, Notice, Role, Status, Time, Voter, lock};
+
+/// A failover of up to this many election timeouts does not change the availability.
+const FAILOVER_GRACE: u32 = 6;
+
+#[derive(Debug, Default)]
+pub(crate) struct StatusTracker {
+    pub(super) status: Status,
+    /// When the member got its first view.
+    joined_at: Option<Time>,
+    /// When the client last had a connection.
+    connected_at: Option<Time>,
+}
+
+fn describe(seat: &Seat, peers: &Peers, now: Time) -> Voter {
+    let live = peers.reachable(seat.id, now);
+    let node = live.map_or(&seat.node, |live| &live.info.node);
+    Voter {
+        name: node.name.clone(),
+        member: live.map(|live| live.member).or(seat.member),
+        zone: node.zone.clone(),
+        is_durable: node.is_durable,
+        is_reachable: live.is_some(),
+    }
+}
+
+/// Returns whether this member has copied the state, or is not needed as a voter.
+fn has_caught_up(peers: &Peers, now: Time) -> bool {
+    let Some((_, leader, leading)) = peers.leader(now) else { return false };
+    let Some(own) = peers.own().replica.as_ref().filter(|own| own.holding != Holding::Failed)
+    else {
+        return true;
+    };
+    if leader.voters.iter().any(|seat| seat.id == own.id && seat.is_old) {
+        let index = |log: Option<crate::replica::types::LogId>| log.map(|id| id.index);
+        let own = index(own.copy().and_then(|copy| copy.last_log));
+        return own.map(|index| index + CAUGHT_UP) >= index(leader.last_log);
+    }
+    let needs_disk = leader.voters.iter().any(|seat| seat.node.is_durable);
+    !leading.has_vacancy || needs_disk && !own.node.is_durable
+}
+
+impl StatusTracker {
+    /// Reports the status to the host if it has changed, and updates the metrics.
+    pub(crate) fn update(&mut self, cx: &Context, client: &Client, now: Time) {
+        let network = cx.network();
+        let peers = &network.peers;
+        if peers.view.is_empty() {
+            return;
+        }
+        if client.is_connected() {
+            self.connected_at = Some(now);
+        }
+        let mut status = Status {
+            store: peers.store.as_ref().map(|identity| identity.id),
+            leader: peers.leader(now).map(|(member, ..)| member),
+            session: client.session,
+            state_losses: client.state_losses,
+            is_settled: self.status.is_settled
+                || client.is_connected() && has_caught_up(peers, now),
+            ..Status::default()
+        };
+        let mut metrics = client.metrics();
+        let own = peers.own().replica.as_ref();
+        let mut is_voter = false;
+        if let Some(copy) = peers.authority(now) {
+            // A leader's promotion counts once it is complete.
+            let seats = || copy.voters.iter().filter(|seat| seat.is_old || copy.leading.is_none());
+            status.voters = seats().map(|seat| describe(seat, peers, now)).collect();
+            status.voters.sort_by(|a, b| a.name.cmp(&b.name));
+            status.target_voters = copy.target_voters;
+            is_voter = seats().any(|seat| own.is_some_and(|own| own.id == seat.id));
+            let log_index = copy.last_log.map_or(0, |id| id.index);
+            let (bytes, quota, term) = (copy.bytes, copy.quota, copy.term);
+            metrics = Metrics { bytes, quota, term, log_index, ..metrics };
+        }
+        status.role = match own.map(|own| &own.holding) {
+            None if cx.config.replica.is_none() => Role::Client,
+            Some(Holding::Failed) => Role::Failed,
+            _ if is_voter => Role::Voter,
+            _ => Role::Standby,
+        };
+        status.availability = self.availability(cx, peers, &mut status, now);
+        drop(network);
+        *lock(&cx.metrics) = metrics;
+        if status != self.status {
+            self.status = status.clone();
+            cx.host.notify(Notice::Status(status));
+        }
+    }
+
+    fn availability(
+        &mut self,
+        cx: &Context,
+        peers: &Peers,
+        status: &mut Status,
+        now: Time,
+    ) -> Availability {
+        let grace = cx.config.election_timeout * FAILOVER_GRACE;
+        let joined_at = *self.joined_at.get_or_insert(now);
+        if peers.has_majority(now) {
+            return match self.connected_at {
+                Some(at) if at == now => Availability::Available,
+                Some(at)
+                    if now < at + grace && self.status.availability != Availability::NoQuorum =>
+                {
+                    Availability::Available
+                }
+                _ => Availability::Synchronizing,
+            };
+        }
+        let is_starting = self.status.availability == Availability::Synchronizing
+            && now < joined_at + cx.config.silence() * 2;
+        if is_starting && !peers.hears_view(now) {
+            return Availability::Synchronizing;
+        }
+        if peers.store.is_some() {
+            return Availability::NoQuorum;
+        }
+        let mut is_founded = false;
+        for replica in peers.replicas(now) {
+            match replica.info.holding {
+                Holding::Nothing { expected, is_founder, .. } => {
+                    status.target_voters = status.target_voters.max(expected);
+                    status.founders.extend(is_founder.then(|| replica.info.node.name.clone()));
+                }
+                Holding::Copy(_) => is_founded = true,
+                Holding::Standby(_) | Holding::Failed => {}
+            }
+        }
+        status.founders.sort();
+        match status.target_voters as usize {
+            _ if is_founded => Availability::Synchronizing,
+            0 => Availability::NoQuorum,
+            expected if status.founders.len() >= expected => Availability::Synchronizing,
+            _ => Availability::Founding,
+        }
+    }
+}

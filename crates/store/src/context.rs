@@ -1,0 +1,151 @@
+//! What the tasks of one member's store share.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use rgroups_wire::Uuid;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::engine::Input;
+use crate::message::{Lane, Message, ReplicaInfo, Request, Response};
+use crate::network::Network;
+use crate::{Config, Host, Metrics, Notice, Time, lock};
+
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) local: Uuid,
+    pub(crate) config: Config,
+    pub(crate) host: Arc<dyn Host>,
+    pub(crate) metrics: Mutex<Metrics>,
+    network: Mutex<Network>,
+    calls: Mutex<Calls>,
+    inputs: mpsc::UnboundedSender<Input>,
+    /// Whether the engine will flush the network without a further input.
+    pub(crate) will_flush: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Calls {
+    last_id: u64,
+    pending: BTreeMap<u64, Call>,
+    is_closed: bool,
+}
+
+#[derive(Debug)]
+struct Call {
+    to: Uuid,
+    deadline: Time,
+    response: oneshot::Sender<Response>,
+}
+
+impl Context {
+    pub(crate) fn new(
+        config: Config,
+        host: Arc<dyn Host>,
+        inputs: mpsc::UnboundedSender<Input>,
+    ) -> Self {
+        let local = host.address();
+        Self {
+            local,
+            network: Mutex::new(Network::new(local, &config)),
+            config,
+            host,
+            metrics: Mutex::default(),
+            calls: Mutex::default(),
+            inputs,
+            will_flush: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn now(&self) -> Time {
+        self.host.now()
+    }
+
+    pub(crate) fn network(&self) -> MutexGuard<'_, Network> {
+        lock(&self.network)
+    }
+
+    /// Passes an input to the engine, or drops it if the engine has stopped.
+    pub(crate) fn submit(&self, input: Input) {
+        let _ = self.inputs.send(input);
+    }
+
+    /// Passes a notice to the host, from the engine's task.
+    pub(crate) fn notify(&self, notice: Notice) {
+        self.submit(Input::Notify(notice));
+    }
+
+    fn request_flush(&self) {
+        if !self.will_flush.swap(true, Ordering::AcqRel) {
+            self.submit(Input::Flush);
+        }
+    }
+
+    /// Sends a message on a reliable stream, or once if there is no `lane`.
+    pub(crate) fn send(&self, to: Uuid, lane: Option<Lane>, message: Message) {
+        if to == self.local {
+            return self.submit(Input::Loopback(message));
+        }
+        self.network().send(to, lane, message);
+        self.request_flush();
+    }
+
+    pub(crate) fn announce(&self, replica: ReplicaInfo) {
+        let mut network = self.network();
+        network.announce(self.now(), |presence| presence.replica = Some(replica));
+        if network.peers.has_changed {
+            self.request_flush();
+        }
+    }
+
+    /// Calls a replica. Fails once it is silent, and after `timeout`.
+    pub(crate) async fn call(
+        &self,
+        to: Uuid,
+        lane: Option<Lane>,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<Response, String> {
+        let (sender, response) = oneshot::channel();
+        let id = {
+            let mut calls = lock(&self.calls);
+            if calls.is_closed {
+                return Err("this member has stopped".into());
+            }
+            calls.last_id += 1;
+            let id = calls.last_id;
+            calls.pending.insert(id, Call { to, deadline: self.now() + timeout, response: sender });
+            id
+        };
+        self.send(to, lane, Message::Request(id, lane, request));
+        match response.await {
+            Ok(Response::Refused(why)) => Err(why),
+            Ok(response) => Ok(response),
+            Err(_) => Err("it does not respond".into()),
+        }
+    }
+
+    pub(crate) fn complete_call(&self, from: Uuid, id: u64, response: Response) {
+        let mut calls = lock(&self.calls);
+        if calls.pending.get(&id).is_some_and(|call| call.to == from)
+            && let Some(call) = calls.pending.remove(&id)
+        {
+            let _ = call.response.send(response);
+        }
+    }
+
+    /// Fails the calls that have timed out, and those to silent members or members in `reset`.
+    pub(crate) fn expire_calls(&self, reset: &[Uuid], now: Time) {
+        let network = self.network();
+        lock(&self.calls).pending.retain(|_, call| {
+            let is_lost = reset.contains(&call.to) || network.peers.is_silent(call.to, now);
+            now < call.deadline && !is_lost && !call.response.is_closed()
+        });
+    }
+
+    pub(crate) fn close_calls(&self) {
+        *lock(&self.calls) = Calls { is_closed: true, ..Calls::default() };
+    }
+}

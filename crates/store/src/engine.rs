@@ -1,0 +1,232 @@
+//! The main task of a member's store. It runs the network and the client, passes the replica its
+//! inputs, and is the only task that calls back into the [`Host`](crate::Host).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rgroups_wire::Uuid;
+use tokio::sync::mpsc;
+
+use crate::client::{Client, ClientInput, StatusTracker};
+use crate::context::Context;
+use crate::message::{Life, Message, Response, ToClient};
+use crate::replica::{self, ElectionCallback, ReplicaInput};
+use crate::{Notice, Time, ViewMember};
+
+/// The number of inputs after which the other tasks run.
+const INPUTS_PER_TURN: usize = 512;
+
+pub(crate) enum Input {
+    Datagrams(Uuid, Vec<Bytes>),
+    /// A message of this member to itself.
+    Loopback(Message),
+    /// Another task has something to send.
+    Flush,
+    Notify(Notice),
+    View(Vec<ViewMember>),
+    Client(ClientInput),
+    ObserveElection(String, ElectionCallback),
+    Leave {
+        releases_locks: bool,
+        timeout: Duration,
+    },
+    ReplicaStopped,
+    Abort,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Running,
+    /// The member ends its session and hands its seat over, at most until this time.
+    Leaving(Time),
+    /// The replica closes its storage.
+    Stopping,
+    Stopped,
+}
+
+pub(crate) struct Engine {
+    cx: Arc<Context>,
+    inputs: mpsc::UnboundedReceiver<Input>,
+    replica: Option<mpsc::UnboundedSender<ReplicaInput>>,
+    client: Client,
+    status: StatusTracker,
+    phase: Phase,
+    next_tick: Time,
+}
+
+impl Drop for Engine {
+    fn drop(&mut self) {
+        self.cx.close_calls();
+    }
+}
+
+impl Engine {
+    pub(crate) fn new(cx: Arc<Context>, inputs: mpsc::UnboundedReceiver<Input>) -> Self {
+        Self {
+            client: Client::new(Arc::clone(&cx)),
+            cx,
+            inputs,
+            replica: None,
+            status: StatusTracker::default(),
+            phase: Phase::Running,
+            next_tick: Time::ZERO,
+        }
+    }
+
+    pub(crate) async fn run(mut self) {
+        match self.cx.config.replica.clone() {
+            Some(config) => self.replica = Some(replica::spawn(Arc::clone(&self.cx), config)),
+            None => self.cx.host.notify(Notice::Started(Ok(()))),
+        }
+        let mut inputs = Vec::new();
+        while self.phase != Phase::Stopped {
+            let idle_for = self.advance().saturating_sub(self.cx.now());
+            let received = self.inputs.recv_many(&mut inputs, INPUTS_PER_TURN);
+            let count = tokio::time::timeout(idle_for, received).await.unwrap_or(0);
+            self.cx.will_flush.store(true, Ordering::Release);
+            // The process may have been paused, so the lease is checked before anything else.
+            self.client.expire_locks(self.cx.now());
+            inputs.drain(..).for_each(|input| self.handle(input));
+            if count == INPUTS_PER_TURN {
+                tokio::task::yield_now().await;
+            }
+        }
+        self.flush(self.cx.now());
+    }
+
+    /// Returns false if this member is not a replica, or no longer one.
+    fn tell_replica(&self, input: ReplicaInput) -> bool {
+        self.replica.as_ref().is_some_and(|replica| replica.send(input).is_ok())
+    }
+
+    fn handle(&mut self, input: Input) {
+        let now = self.cx.now();
+        match input {
+            Input::Datagrams(from, datagrams) => {
+                for datagram in datagrams {
+                    let received = self.cx.network().receive(from, &datagram, now);
+                    match received {
+                        Some((author, all)) => {
+                            all.into_iter().for_each(|m| self.receive(author, m))
+                        }
+                        None => self.cx.host.notify(Notice::Malformed(from)),
+                    }
+                }
+            }
+            Input::Loopback(message) => self.receive(self.cx.local, message),
+            Input::Flush => {}
+            Input::Notify(notice) => self.cx.host.notify(notice),
+            Input::View(view) => {
+                let mut network = self.cx.network();
+                network.peers.view = view;
+                network.peers.has_changed = true;
+            }
+            Input::Client(input) => self.client.submit(input, now),
+            Input::ObserveElection(name, respond) => {
+                self.tell_replica(ReplicaInput::ObserveElection(name, respond));
+            }
+            Input::Leave { releases_locks, timeout } if self.phase == Phase::Running => {
+                self.phase = Phase::Leaving(now.saturating_add(timeout));
+                self.client.close(releases_locks);
+                self.cx.network().announce(now, |presence| presence.life = Life::Leaving);
+            }
+            Input::Leave { .. } => {}
+            Input::ReplicaStopped if self.phase == Phase::Stopping => self.phase = Phase::Stopped,
+            Input::ReplicaStopped => self.replica = None,
+            Input::Abort => self.phase = Phase::Stopped,
+        }
+    }
+
+    fn receive(&mut self, from: Uuid, message: Message) {
+        match message {
+            Message::ToClient(connection, message) => {
+                self.client.receive(from, connection, message, &mut self.status);
+            }
+            Message::Response(id, response) => self.cx.complete_call(from, id, response),
+            Message::ToLeader(connection, message) => {
+                if !self.tell_replica(ReplicaInput::Client(from, connection, message)) {
+                    self.cx.send(from, None, Message::ToClient(connection, ToClient::Disconnected));
+                }
+            }
+            Message::Request(id, lane, request) => {
+                let responder = replica::Responder { to: from, id, lane };
+                if !self.tell_replica(ReplicaInput::Request(responder, request)) {
+                    responder.respond(&self.cx, Response::Refused("it is not a replica".into()));
+                }
+            }
+        }
+    }
+
+    /// Does everything that is due, and returns when to continue.
+    fn advance(&mut self) -> Time {
+        let now = self.cx.now();
+        let is_tick = now >= self.next_tick;
+        if is_tick {
+            self.next_tick = now + self.cx.config.ping_interval() / 2;
+            self.cx.host.notify(Notice::Tick);
+            let reset = self.cx.network().reset_stalled(now);
+            self.cx.expire_calls(&reset, now);
+            for member in reset {
+                self.client.note_reset(member);
+                self.tell_replica(ReplicaInput::Reset(member));
+            }
+        }
+        if is_tick || self.cx.network().peers.has_changed {
+            self.review(now);
+        }
+        let client = self.client.advance(now, &self.status);
+        if let Phase::Leaving(deadline) = self.phase
+            && (now >= deadline || self.may_stop(now))
+        {
+            self.cx.network().announce(now, |presence| presence.life = Life::Stopped);
+            let is_stopping = self.tell_replica(ReplicaInput::Stop);
+            self.phase = if is_stopping { Phase::Stopping } else { Phase::Stopped };
+            self.cx.submit(Input::Flush);
+        }
+        self.flush(now).into_iter().chain(client).fold(self.next_tick, Time::min)
+    }
+
+    /// Follows the leader, and reports the status.
+    fn review(&mut self, now: Time) {
+        let mut network = self.cx.network();
+        network.peers.choose_store(now);
+        if std::mem::take(&mut network.peers.has_changed) {
+            self.tell_replica(ReplicaInput::Review);
+        }
+        let leader = network.peers.leader(now);
+        let leader =
+            leader.map(|(member, copy, leading)| (member, copy.identity.id, leading.epoch));
+        let holds_copy = network.peers.own().replica.as_ref().is_some_and(|r| r.copy().is_some());
+        if self.phase != Phase::Stopping {
+            network.ping(holds_copy || leader.is_none(), now);
+        }
+        let store = network.peers.store.as_ref().map(|identity| identity.id);
+        drop(network);
+        self.client.follow(store, leader, now);
+        self.status.update(&self.cx, &self.client, now);
+    }
+
+    /// Returns whether a leaving member has nothing left to wait for.
+    fn may_stop(&self, now: Time) -> bool {
+        let network = self.cx.network();
+        let peers = &network.peers;
+        let seat = peers.own().replica.as_ref().filter(|replica| replica.copy().is_some());
+        match peers.leader(now) {
+            Some((_, _, leading)) => {
+                self.client.has_left() && seat.is_none_or(|own| leading.released.contains(&own.id))
+            }
+            None => !peers.has_majority(now) || self.client.has_left() && seat.is_none(),
+        }
+    }
+
+    fn flush(&self, now: Time) -> Option<Time> {
+        self.cx.will_flush.store(false, Ordering::Release);
+        let (datagrams, deadline) = self.cx.network().flush(now);
+        if !datagrams.is_empty() {
+            self.cx.host.send(datagrams);
+        }
+        deadline
+    }
+}

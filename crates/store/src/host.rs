@@ -1,0 +1,76 @@
+//! What the store needs from the member that runs it.
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rgroups_wire::Uuid;
+
+use crate::{Hold, LockLoss, Status};
+
+/// The member that runs the store. No method may block.
+pub trait Host: Debug + Send + Sync {
+    /// Returns the member's address.
+    fn address(&self) -> Uuid;
+
+    /// Returns the member's name.
+    fn name(&self) -> &str;
+
+    /// Returns the name of the cluster.
+    fn cluster(&self) -> &str;
+
+    /// Returns a monotonic time that includes suspends of the machine.
+    fn now(&self) -> Duration;
+
+    /// Returns the wall-clock time in microseconds since 1970.
+    fn wall_clock(&self) -> u64;
+
+    /// Sends datagrams, which may be lost, duplicated or reordered.
+    fn send(&self, datagrams: Vec<Datagram>);
+
+    /// Handles a notice. It precedes the results of operations that depend on it.
+    fn notify(&self, notice: Notice);
+}
+
+/// An outgoing datagram of at most about 16 KB.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Datagram {
+    /// The recipient, which need not be in the view.
+    pub to: Uuid,
+    /// The content.
+    pub payload: Bytes,
+    /// Whether congestion control may delay it.
+    pub is_bulk: bool,
+}
+
+/// A member of the view that uses the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ViewMember {
+    /// Its address.
+    pub address: Uuid,
+    /// Whether it is a replica.
+    pub is_replica: bool,
+}
+
+/// A notification from the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// The store has started, or has failed to open its data directory for this reason.
+    Started(Result<(), String>),
+    /// The status has changed.
+    Status(Status),
+    /// Is repeated several times per second.
+    Tick,
+    /// The locks of this member are valid until this [time](Host::now).
+    Lease(Duration),
+    /// A grant was lost before it was released.
+    LockLost(Hold, LockLoss),
+    /// Describes an ordinary event for the log.
+    Info(String),
+    /// Describes the contact with another store, or the replacement of one.
+    Conflict(String),
+    /// Describes why this replica no longer keeps a copy.
+    StorageFailed(String),
+    /// This member has sent a datagram that cannot be decoded.
+    Malformed(Uuid),
+}

@@ -1,0 +1,53 @@
+//! The replicated store behind the locks, elections, counters and maps of `rgroups`. Applications
+//! use it through that crate.
+//!
+//! Every member that uses the store is a *client*. A *replica* is a member that can also hold a
+//! copy. Some replicas are *voters*, which replicate a log with Raft (Ongaro and Ousterhout, 2014;
+//! the `openraft` crate) and keep it in `redb`. The others are *standbys*, which the Raft *leader*
+//! promotes when it needs a voter.
+//!
+//! The crate has no socket. Its [`Host`] carries unreliable datagrams between members, and reports
+//! views, which are only hints. The design is in `docs/internals/decisions/094-store-on-raft.md` of
+//! the repository.
+
+mod admin;
+mod api;
+mod client;
+mod config;
+mod context;
+mod engine;
+mod handle;
+mod host;
+mod message;
+mod network;
+mod replica;
+mod runtime;
+mod state;
+mod status;
+mod storage;
+
+pub use self::admin::{AdminError, CopyReport};
+pub use self::api::{
+    Acquire, Change, CounterAction, DEFAULT_TIMEOUT, Execute, Expected, Failure, Hold, Lifetime,
+    LockHolder, LockKind, LockLoss, LockName, LockStatus, MAX_OPERATION_BYTES, MAX_REQUESTS,
+    MapAction, Outcome, Record, Rejection, Update, Watch, WatchId,
+};
+pub use self::config::{Config, Founders, MAX_VOTERS, Medium, ReplicaConfig};
+pub use self::handle::Store;
+pub use self::host::{Datagram, Host, Notice, ViewMember};
+pub use self::message::fuzz;
+pub use self::status::{Availability, Metrics, Role, Status, StoreId, Voter};
+#[cfg(feature = "testing")]
+pub use self::storage::SimulatedDisk;
+
+/// A point on the member's monotonic clock; see [`Host::now`].
+type Time = std::time::Duration;
+
+/// Locks `mutex`, even if a panic has poisoned it.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+fn micros(duration: std::time::Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}

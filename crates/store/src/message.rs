@@ -1,0 +1,317 @@
+//! What members send to each other. The order of variants and fields is the wire format.
+//!
+//! A datagram is [`VERSION`] followed by a [`Frame`] in postcard encoding.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use rgroups_wire::Uuid;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::api::{Outcome, Record, Rejection, Update, Watch, WatchId};
+use crate::replica::types::{LogId, Node, NodeId, SnapshotMeta, Types, Vote};
+use crate::state::{Decoder, Operation, RequestId, SessionId};
+use crate::status::StoreId;
+
+const VERSION: u8 = 1;
+
+/// The number of predecessors that an identity lists.
+const MAX_PREDECESSORS: usize = 32;
+
+pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
+    postcard::to_allocvec(value).expect("all sequences have a known length").into()
+}
+
+pub(crate) fn encoded_len<T: Serialize>(value: &T) -> usize {
+    let size = postcard::ser_flavors::Size::default();
+    postcard::serialize_with_flavor(value, size).expect("all sequences have a known length")
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
+    rest.is_empty().then_some(value)
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Frame {
+    /// Asks for a `Pong` on the same route.
+    Ping(Presence),
+    Pong(Presence),
+    /// Announces a change.
+    Presence(Presence),
+    /// A message that is not retransmitted.
+    Message(Message),
+    Chunk(Lane, Chunk),
+    Ack(Lane, Ack),
+    /// Asks the receiver to pass a datagram to this member.
+    Relay(Uuid, Bytes),
+    /// A datagram of this member.
+    Relayed(Uuid, Bytes),
+}
+
+impl Frame {
+    pub(crate) fn encode(&self) -> Bytes {
+        encode(&(VERSION, self))
+    }
+
+    pub(crate) fn decode(datagram: &[u8]) -> Option<Self> {
+        decode(datagram.strip_prefix(&[VERSION])?)
+    }
+}
+
+/// One of the reliable streams to a peer. They do not block each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Lane {
+    /// Elections.
+    Control,
+    /// Operations and log entries.
+    Data,
+    /// Snapshots and watches.
+    Bulk,
+}
+
+/// A piece of a stream.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Chunk {
+    /// Increases whenever the sender starts a stream.
+    pub(crate) stream: u64,
+    pub(crate) seq: u64,
+    /// Increases with every transmission, like a packet number of QUIC.
+    pub(crate) transmission: u64,
+    pub(crate) bytes: Bytes,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ack {
+    pub(crate) stream: u64,
+    /// The first missing chunk.
+    pub(crate) next: u64,
+    /// The later chunks that have arrived.
+    pub(crate) received: Vec<u64>,
+    /// The latest transmission that has arrived.
+    pub(crate) transmission: u64,
+}
+
+/// What a member tells its peers about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Presence {
+    /// Increases with every change.
+    pub(crate) version: u64,
+    pub(crate) life: Life,
+    pub(crate) replica: Option<ReplicaInfo>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Life {
+    #[default]
+    Running,
+    Leaving,
+    Stopped,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReplicaInfo {
+    pub(crate) id: NodeId,
+    pub(crate) node: Node,
+    pub(crate) holding: Holding,
+}
+
+/// What a replica holds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Holding {
+    /// Nothing, and it knows of no store.
+    Nothing {
+        /// The number of founders that it expects.
+        expected: u32,
+        /// Whether its settings let it be a founder.
+        is_founder: bool,
+        /// Whether it hears all replicas of its view, and none knows of a store.
+        sees_no_store: bool,
+    },
+    /// Nothing, but it knows that this store exists.
+    Standby(Identity),
+    Copy(CopyInfo),
+    /// Its storage has failed.
+    Failed,
+}
+
+/// A store, and the stores that it has replaced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Identity {
+    pub(crate) id: StoreId,
+    predecessors: Vec<StoreId>,
+}
+
+impl Identity {
+    /// Creates the identity of a store that replaces `earlier`.
+    pub(crate) fn new(id: StoreId, earlier: &[Self]) -> Self {
+        let mut predecessors = Vec::new();
+        for identity in earlier {
+            predecessors.push(identity.id);
+            predecessors.extend(&identity.predecessors);
+        }
+        predecessors.sort_unstable_by(|a, b| b.cmp(a));
+        predecessors.dedup();
+        predecessors.truncate(MAX_PREDECESSORS);
+        Self { id, predecessors }
+    }
+
+    pub(crate) fn succeeds(&self, other: &Self) -> bool {
+        self.predecessors.contains(&other.id)
+    }
+}
+
+/// A replica's copy of a store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CopyInfo {
+    pub(crate) identity: Identity,
+    /// `false` while the founding may still fail.
+    pub(crate) is_established: bool,
+    pub(crate) term: u64,
+    pub(crate) last_log: Option<LogId>,
+    /// The entry of the membership that `voters` comes from.
+    pub(crate) membership: Option<LogId>,
+    /// During a change, the old and the new voters.
+    pub(crate) voters: Vec<Seat>,
+    pub(crate) target_voters: u32,
+    pub(crate) bytes: u64,
+    pub(crate) quota: u64,
+    /// Present while it is a leader that reaches a majority.
+    pub(crate) leading: Option<Leading>,
+}
+
+/// A voter, and the latest address that it is known to have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Seat {
+    pub(crate) id: NodeId,
+    pub(crate) node: Node,
+    pub(crate) member: Option<Uuid>,
+    /// Whether it votes before and after the change of the membership that is in progress, if any.
+    pub(crate) is_old: bool,
+    pub(crate) is_new: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Leading {
+    /// Increases whenever this replica starts to lead.
+    pub(crate) epoch: u64,
+    /// Whether a voter is missing or about to change.
+    pub(crate) has_vacancy: bool,
+    /// The leaving replicas that may stop.
+    pub(crate) released: Vec<NodeId>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Message {
+    /// Has the number of the client's connection.
+    ToLeader(u64, ToLeader),
+    ToClient(u64, ToClient),
+    /// Has the number of the call, and the lane for the response, which is not retransmitted
+    /// without one.
+    Request(u64, Option<Lane>, Request),
+    Response(u64, Response),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum ToLeader {
+    /// Opens the connection.
+    Hello {
+        store: StoreId,
+        lease: Duration,
+    },
+    /// The client has the results of all requests below `floor`.
+    Request {
+        id: RequestId,
+        floor: RequestId,
+        op: Operation,
+    },
+    /// Keeps the session alive. `sent` is a time on the client's clock.
+    Renew {
+        sent: Duration,
+        needs_lease: bool,
+    },
+    Watch(WatchId, Watch),
+    Unwatch(WatchId),
+    /// Ends the session.
+    Goodbye,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum ToClient {
+    /// Has the session's lease and lock requests, with the tokens of those that are granted.
+    Welcome {
+        session: SessionId,
+        lease: Duration,
+        locks: Vec<(RequestId, Option<u64>)>,
+    },
+    Response(RequestId, Result<Outcome, Rejection>),
+    Grant(RequestId, Option<u64>),
+    /// The session's locks are valid for one lease from this time.
+    Renewed(Duration),
+    /// Entries that belong to the next [`Update::Content`].
+    Page(WatchId, Vec<(Bytes, Record)>),
+    Update(WatchId, Update),
+    /// The session has ended.
+    Farewell,
+    /// The connection does not exist.
+    Disconnected,
+}
+
+/// A call to a replica.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Request {
+    Raft(StoreId, NodeId, RaftRequest),
+    /// Has the chunk of a snapshot with this index.
+    Upload(u64, Bytes),
+    /// Asks for the chunk of a backup with this index. `u64::MAX` asks only for its size.
+    Download {
+        index: u64,
+        is_retired: bool,
+    },
+    /// Continues this store alone, under a new identity.
+    Recover(StoreId),
+    /// Replaces the store by the uploaded snapshot.
+    Restore,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum RaftRequest {
+    Append(AppendEntriesRequest<Types>),
+    Vote(VoteRequest<Types>),
+    PreVote(VoteRequest<Types>),
+    Transfer(TransferLeaderRequest<Types>),
+    /// Installs the uploaded snapshot.
+    Install(Vote, SnapshotMeta),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Response {
+    Refused(String),
+    Appended(AppendEntriesResponse<Types>),
+    Voted(VoteResponse<Types>),
+    Transferred(TransferLeaderResponse<Types>),
+    Installed(SnapshotResponse<Types>),
+    Uploaded,
+    Chunk(Bytes),
+    /// Ends a download, a recovery or a restore: the store, and its size in bytes.
+    Done(StoreId, u64),
+}
+
+/// Passes `bytes` to the decoders of peer input and of backups.
+#[doc(hidden)]
+pub fn fuzz(bytes: &[u8]) {
+    if let Some(frame) = Frame::decode(bytes) {
+        assert!(Frame::decode(&frame.encode()).is_some());
+    }
+    let _ = decode::<Message>(bytes);
+    let _ = decode::<crate::state::Batch>(bytes);
+    let mut decoder = Decoder::default();
+    if decoder.push(bytes).is_ok() {
+        let _ = decoder.finish();
+    }
+}

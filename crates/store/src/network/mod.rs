@@ -1,0 +1,253 @@
+//! Messages between members, over the datagrams of the [`Host`](crate::Host).
+//!
+//! Every member pings the voters, and so learns their [`Presence`]. If a peer does not answer, a
+//! voter that does relays the traffic, so one broken link affects nobody.
+
+mod peers;
+mod stream;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rgroups_wire::Uuid;
+
+pub(crate) use self::peers::{Live, Peers};
+use self::stream::{Receiver, Sender};
+use crate::message::{Frame, Lane, Message, Presence, decode, encode};
+use crate::{Config, Datagram, Time};
+
+/// A relayed datagram of more than this many bytes is subject to congestion control.
+const MAX_RELAYED_CONTROL: usize = 1_000;
+
+/// The connection to one peer.
+#[derive(Debug, Default)]
+struct Link {
+    senders: BTreeMap<Lane, Sender>,
+    receivers: BTreeMap<Lane, Receiver>,
+    /// The member that relays the datagrams to the peer.
+    via: Option<Uuid>,
+    pinged_at: Option<Time>,
+    /// When the first direct ping was sent that has no answer.
+    unanswered_since: Option<Time>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Network {
+    local: Uuid,
+    ping_interval: Duration,
+    silence: Duration,
+    pub(crate) peers: Peers,
+    links: BTreeMap<Uuid, Link>,
+    /// The links whose streams have something to send, now or later.
+    busy: BTreeSet<Uuid>,
+    last_stream: u64,
+    /// Selects among the possible relays.
+    relay_turn: usize,
+    datagrams: Vec<Datagram>,
+}
+
+impl Network {
+    pub(crate) fn new(local: Uuid, config: &Config) -> Self {
+        Self {
+            local,
+            ping_interval: config.ping_interval(),
+            silence: config.silence(),
+            peers: Peers::new(local, config.silence()),
+            links: BTreeMap::new(),
+            busy: BTreeSet::new(),
+            last_stream: 0,
+            relay_turn: 0,
+            datagrams: Vec::new(),
+        }
+    }
+
+    /// Sends a message on a reliable stream, or once if there is no `lane`.
+    pub(crate) fn send(&mut self, to: Uuid, lane: Option<Lane>, message: Message) {
+        let Some(lane) = lane else { return self.transmit(to, &Frame::Message(message)) };
+        let sender = self.links.entry(to).or_default().senders.entry(lane).or_insert_with(|| {
+            self.last_stream += 1;
+            Sender::new(self.last_stream)
+        });
+        sender.push(&encode(&message));
+        self.busy.insert(to);
+    }
+
+    /// Returns the bytes that wait for the window of a stream.
+    pub(crate) fn backlog(&self, to: Uuid, lane: Lane) -> usize {
+        self.links.get(&to).and_then(|link| link.senders.get(&lane)).map_or(0, Sender::backlog)
+    }
+
+    fn transmit(&mut self, to: Uuid, frame: &Frame) {
+        self.transmit_via(to, self.links.get(&to).and_then(|link| link.via), frame);
+    }
+
+    fn transmit_via(&mut self, to: Uuid, via: Option<Uuid>, frame: &Frame) {
+        let is_bulk = matches!(frame, Frame::Chunk(Lane::Data | Lane::Bulk, _));
+        self.datagrams.push(match via {
+            None => Datagram { to, payload: frame.encode(), is_bulk },
+            Some(via) => {
+                Datagram { to: via, payload: Frame::Relay(to, frame.encode()).encode(), is_bulk }
+            }
+        });
+    }
+
+    /// Changes this member's presence, and tells its peers of a significant change.
+    pub(crate) fn announce(&mut self, now: Time, change: impl FnOnce(&mut Presence)) {
+        if self.peers.update_own(change) {
+            let frame = Frame::Presence(self.peers.own().clone());
+            for member in self.peers.audience(now) {
+                self.transmit(member, &frame);
+            }
+        }
+    }
+
+    /// Handles a datagram, and returns its author and the messages that it completes. Returns `None`
+    /// if it is malformed.
+    pub(crate) fn receive(
+        &mut self,
+        from: Uuid,
+        datagram: &[u8],
+        now: Time,
+    ) -> Option<(Uuid, Vec<Message>)> {
+        let (from, via, frame) = match Frame::decode(datagram)? {
+            Frame::Relay(to, datagram) => {
+                self.relay(from, to, datagram, now);
+                return Some((from, Vec::new()));
+            }
+            Frame::Relayed(author, datagram) => (author, Some(from), Frame::decode(&datagram)?),
+            frame => (from, None, frame),
+        };
+        if from == self.local || !self.peers.hear(from, now) {
+            return Some((from, Vec::new()));
+        }
+        let link = self.links.entry(from).or_default();
+        let is_pinged = link.pinged_at.is_some_and(|at| now < at + self.silence);
+        if !is_pinged && !matches!(frame, Frame::Ping(_) | Frame::Pong(_)) {
+            // Only the peer tests the link, so its choice of the route applies.
+            link.via = via;
+        }
+        let mut messages = Vec::new();
+        match frame {
+            Frame::Ping(presence) => {
+                self.peers.update(from, presence);
+                self.transmit_via(from, via, &Frame::Pong(self.peers.own().clone()));
+            }
+            Frame::Pong(presence) => {
+                if via.is_none() {
+                    link.unanswered_since = None;
+                    link.via = None;
+                }
+                self.peers.update(from, presence);
+            }
+            Frame::Presence(presence) => self.peers.update(from, presence),
+            Frame::Message(message) => messages.push(message),
+            Frame::Chunk(lane, chunk) => {
+                self.busy.insert(from);
+                for bytes in link.receivers.entry(lane).or_default().receive(chunk, now) {
+                    messages.push(decode(&bytes)?);
+                }
+            }
+            Frame::Ack(lane, ack) => {
+                if let Some(sender) = link.senders.get_mut(&lane) {
+                    sender.acknowledge(&ack, now);
+                }
+            }
+            Frame::Relay(..) | Frame::Relayed(..) => return None,
+        }
+        Some((from, messages))
+    }
+
+    fn relay(&mut self, from: Uuid, to: Uuid, datagram: Bytes, now: Time) {
+        if to != self.local && !self.peers.is_silent(to, now) {
+            let is_bulk = datagram.len() > MAX_RELAYED_CONTROL;
+            let payload = Frame::Relayed(from, datagram).encode();
+            self.datagrams.push(Datagram { to, payload, is_bulk });
+        }
+    }
+
+    /// Sends the pings that are due: to the voters, and with `is_searching` also to the other replicas
+    /// of the view, which may hold another store or a later membership.
+    pub(crate) fn ping(&mut self, is_searching: bool, now: Time) {
+        let mut relays = self.peers.voters(now);
+        let mut targets = relays.clone();
+        for member in self.peers.view.iter().filter(|member| member.is_replica && is_searching) {
+            let address = member.address;
+            let is_quiet = self.peers.quiet_for(address, now).is_none_or(|quiet| {
+                quiet > self.silence / 3 || self.peers.live(address, now).is_none()
+            });
+            if is_quiet && address != self.local && !self.peers.has_stopped(address) {
+                targets.push(address);
+            }
+        }
+        relays.retain(|voter| {
+            let has_direct_path = self.links.get(voter).is_some_and(|link| link.via.is_none());
+            has_direct_path && !self.peers.is_silent(*voter, now)
+        });
+        for member in targets {
+            let link = self.links.entry(member).or_default();
+            if link.pinged_at.is_some_and(|at| now < at + self.ping_interval) {
+                continue;
+            }
+            link.pinged_at = Some(now);
+            let unanswered_for = now - *link.unanswered_since.get_or_insert(now);
+            let is_quiet = self.peers.quiet_for(member, now).is_none_or(|q| q > self.silence / 2);
+            if unanswered_for >= self.ping_interval && (link.via.is_none() || is_quiet) {
+                self.relay_turn += 1;
+                let others: Vec<Uuid> = relays.iter().copied().filter(|r| *r != member).collect();
+                link.via = others.get(self.relay_turn % others.len().max(1)).copied();
+            }
+            let via = link.via;
+            let frame = Frame::Ping(self.peers.own().clone());
+            self.transmit_via(member, None, &frame);
+            if via.is_some() {
+                self.transmit_via(member, via, &frame);
+            }
+        }
+    }
+
+    /// Drops the streams that make no progress, and returns their peers. Messages to those are lost.
+    pub(crate) fn reset_stalled(&mut self, now: Time) -> Vec<Uuid> {
+        let mut reset = self.peers.forget(now);
+        for member in &reset {
+            self.links.remove(member);
+        }
+        self.links.retain(|member, link| {
+            let before = link.senders.len();
+            link.senders.retain(|_, sender| sender.stalled_for(now) < self.silence * 3);
+            if link.senders.len() < before {
+                reset.push(*member);
+            }
+            let is_pinged = link.pinged_at.is_some_and(|at| now < at + self.silence * 3);
+            is_pinged || !link.senders.is_empty() || self.peers.quiet_for(*member, now).is_some()
+        });
+        reset
+    }
+
+    /// Returns the datagrams to send, and when this method is due again.
+    pub(crate) fn flush(&mut self, now: Time) -> (Vec<Datagram>, Option<Time>) {
+        let mut next = None;
+        for member in std::mem::take(&mut self.busy) {
+            let Some(link) = self.links.get_mut(&member) else { continue };
+            let mut frames = Vec::new();
+            for (lane, sender) in &mut link.senders {
+                frames.extend(sender.poll(now).into_iter().map(|chunk| Frame::Chunk(*lane, chunk)));
+            }
+            // The transport bundles an acknowledgement with the chunks.
+            let until = if frames.is_empty() { now } else { Time::MAX };
+            for (lane, receiver) in &mut link.receivers {
+                frames.extend(receiver.poll(until).map(|ack| Frame::Ack(*lane, ack)));
+            }
+            let probes = link.senders.values().filter_map(Sender::deadline);
+            let acks = link.receivers.values().filter_map(Receiver::deadline);
+            if let Some(deadline) = probes.chain(acks).min() {
+                self.busy.insert(member);
+                next = Some(next.map_or(deadline, |next: Time| next.min(deadline)));
+            }
+            frames.iter().for_each(|frame| self.transmit(member, frame));
+        }
+        (std::mem::take(&mut self.datagrams), next)
+    }
+}

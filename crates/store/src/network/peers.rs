@@ -1,0 +1,270 @@
+//! What a member knows about the other members, from their [`Presence`].
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rgroups_wire::Uuid;
+
+use crate::message::{CopyInfo, Holding, Identity, Leading, Life, Presence, ReplicaInfo, Seat};
+use crate::replica::types::NodeId;
+use crate::{Time, ViewMember};
+
+/// The maximum number of peers.
+const MAX_PEERS: usize = 4096;
+/// How long a silent peer is remembered, unless it is a voter.
+const FORGET_AFTER: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+struct Peer {
+    presence: Presence,
+    /// When its last datagram arrived.
+    heard: Time,
+}
+
+/// A replica that is not silent.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Live<'a> {
+    pub(crate) member: Uuid,
+    pub(crate) info: &'a ReplicaInfo,
+    pub(crate) is_leaving: bool,
+}
+
+impl ReplicaInfo {
+    pub(crate) fn copy(&self) -> Option<&CopyInfo> {
+        match &self.holding {
+            Holding::Copy(copy) => Some(copy),
+            Holding::Nothing { .. } | Holding::Standby(_) | Holding::Failed => None,
+        }
+    }
+
+    /// Returns the established store that the replica holds or knows of.
+    pub(crate) fn known_store(&self) -> Option<&Identity> {
+        match &self.holding {
+            Holding::Copy(copy) => copy.is_established.then_some(&copy.identity),
+            Holding::Standby(identity) => Some(identity),
+            Holding::Nothing { .. } | Holding::Failed => None,
+        }
+    }
+}
+
+/// All known members, including this one.
+#[derive(Debug)]
+pub(crate) struct Peers {
+    local: Uuid,
+    silence: Duration,
+    peers: BTreeMap<Uuid, Peer>,
+    /// Empty until the member has joined.
+    pub(crate) view: Vec<ViewMember>,
+    /// The store that this member uses.
+    pub(crate) store: Option<Identity>,
+    /// Whether a change may affect the status, or the replica's decisions.
+    pub(crate) has_changed: bool,
+}
+
+/// Returns whether two states of a member differ in more than their gauges.
+fn differs(old: &Presence, new: &Presence) -> bool {
+    let without_gauges = |presence: &Presence| {
+        let mut replica = presence.replica.clone();
+        if let Some(ReplicaInfo { holding: Holding::Copy(copy), .. }) = &mut replica {
+            copy.last_log = None;
+            copy.bytes = 0;
+        }
+        (presence.life, replica)
+    };
+    without_gauges(old) != without_gauges(new)
+}
+
+impl Peers {
+    pub(crate) fn new(local: Uuid, silence: Duration) -> Self {
+        let peers = BTreeMap::from([(local, Peer::default())]);
+        Self { local, silence, peers, view: Vec::new(), store: None, has_changed: false }
+    }
+
+    /// Records that a datagram of `member` has arrived. Returns false if there are too many peers.
+    pub(super) fn hear(&mut self, member: Uuid, now: Time) -> bool {
+        if self.peers.len() >= MAX_PEERS && !self.peers.contains_key(&member) {
+            return false;
+        }
+        self.has_changed |= self.is_silent(member, now);
+        self.peers.entry(member).or_default().heard = now;
+        true
+    }
+
+    pub(super) fn update(&mut self, member: Uuid, presence: Presence) {
+        if let Some(peer) = self.peers.get_mut(&member)
+            && presence.version > peer.presence.version
+        {
+            self.has_changed |= differs(&peer.presence, &presence);
+            peer.presence = presence;
+        }
+    }
+
+    pub(crate) fn own(&self) -> &Presence {
+        &self.peers[&self.local].presence
+    }
+
+    /// Changes this member's presence. Returns whether its peers should be told at once.
+    pub(super) fn update_own(&mut self, change: impl FnOnce(&mut Presence)) -> bool {
+        let mut presence = self.own().clone();
+        change(&mut presence);
+        if presence == *self.own() {
+            return false;
+        }
+        let is_urgent = differs(self.own(), &presence);
+        presence.version += 1;
+        self.update(self.local, presence);
+        is_urgent
+    }
+
+    /// Returns the time since the last datagram of `member`, or `None` if it has sent none.
+    pub(crate) fn quiet_for(&self, member: Uuid, now: Time) -> Option<Duration> {
+        match self.peers.get(&member)? {
+            _ if member == self.local => Some(Duration::ZERO),
+            peer => Some(now.saturating_sub(peer.heard)),
+        }
+    }
+
+    pub(crate) fn is_silent(&self, member: Uuid, now: Time) -> bool {
+        self.has_stopped(member)
+            || self.quiet_for(member, now).is_none_or(|quiet| quiet > self.silence)
+    }
+
+    pub(crate) fn has_stopped(&self, member: Uuid) -> bool {
+        self.peers.get(&member).is_some_and(|peer| peer.presence.life == Life::Stopped)
+    }
+
+    pub(crate) fn is_in_view(&self, member: Uuid) -> bool {
+        self.view.iter().any(|other| other.address == member)
+    }
+
+    /// Returns whether this member has joined, and hears all replicas of its view.
+    pub(crate) fn hears_view(&self, now: Time) -> bool {
+        let mut replicas = self.view.iter().filter(|member| member.is_replica);
+        let is_known = |member| self.live(member, now).is_some() || self.has_stopped(member);
+        !self.view.is_empty() && replicas.all(|member| is_known(member.address))
+    }
+
+    /// Returns the other members that are not silent.
+    pub(super) fn audience(&self, now: Time) -> Vec<Uuid> {
+        let others = self.peers.keys().copied().filter(|member| *member != self.local);
+        others.filter(|member| !self.is_silent(*member, now)).collect()
+    }
+
+    pub(crate) fn live(&self, member: Uuid, now: Time) -> Option<Live<'_>> {
+        let presence = &self.peers.get(&member).filter(|_| !self.is_silent(member, now))?.presence;
+        let is_leaving = presence.life != Life::Running;
+        Some(Live { member, info: presence.replica.as_ref()?, is_leaving })
+    }
+
+    pub(crate) fn replicas(&self, now: Time) -> impl Iterator<Item = Live<'_>> {
+        let replicas = self.peers.iter().filter(|(_, peer)| peer.presence.replica.is_some());
+        replicas.filter_map(move |(member, _)| self.live(*member, now))
+    }
+
+    /// Returns the live replicas that hold a copy of this member's store.
+    pub(crate) fn copies(&self, now: Time) -> impl Iterator<Item = (Live<'_>, &CopyInfo)> {
+        let copies = self.replicas(now).filter_map(|live| Some((live, live.info.copy()?)));
+        copies.filter(|(_, copy)| Some(&copy.identity) == self.store.as_ref())
+    }
+
+    /// Returns the live leader of this member's store.
+    pub(crate) fn leader(&self, now: Time) -> Option<(Uuid, &CopyInfo, &Leading)> {
+        let leaders = self.copies(now).filter(|(_, copy)| copy.leading.is_some());
+        let (leader, copy) = leaders.max_by_key(|(replica, copy)| (copy.term, replica.info.id))?;
+        Some((leader.member, copy, copy.leading.as_ref()?))
+    }
+
+    /// Returns the copy of this member's store with the latest membership, even of a silent peer.
+    pub(crate) fn latest(&self) -> Option<(Uuid, &CopyInfo)> {
+        let copies = self.peers.iter().filter_map(|(member, peer)| {
+            let copy = peer.presence.replica.as_ref()?.copy()?;
+            (Some(&copy.identity) == self.store.as_ref()).then_some((*member, copy))
+        });
+        copies.max_by_key(|(_, copy)| (copy.membership, copy.last_log))
+    }
+
+    /// Returns the leader's copy, or else the [latest](Self::latest) one.
+    pub(crate) fn authority(&self, now: Time) -> Option<&CopyInfo> {
+        self.leader(now).map(|(_, copy, _)| copy).or_else(|| Some(self.latest()?.1))
+    }
+
+    /// Returns the address under which the replica `id` was last heard.
+    pub(crate) fn member_of(&self, id: NodeId) -> Option<Uuid> {
+        let has_id = |peer: &Peer| peer.presence.replica.as_ref().is_some_and(|r| r.id == id);
+        let incarnations = self.peers.iter().filter(|(_, peer)| has_id(peer));
+        let latest = incarnations.max_by_key(|(member, peer)| (**member == self.local, peer.heard));
+        latest.map(|(member, _)| *member)
+    }
+
+    /// Returns the replica `id` if it is live, and its storage works.
+    pub(crate) fn reachable(&self, id: NodeId, now: Time) -> Option<Live<'_>> {
+        self.live(self.member_of(id)?, now).filter(|live| live.info.holding != Holding::Failed)
+    }
+
+    /// Returns whether this member reaches a leader, or voters that can elect one.
+    pub(crate) fn has_majority(&self, now: Time) -> bool {
+        if self.leader(now).is_some() {
+            return true;
+        }
+        let Some((_, copy)) = self.latest() else { return false };
+        let is_majority = |is_in_set: fn(&Seat) -> bool| {
+            let voters = || copy.voters.iter().filter(|seat| is_in_set(seat));
+            let reachable = voters().filter(|seat| self.reachable(seat.id, now).is_some());
+            reachable.count() > voters().count() / 2
+        };
+        is_majority(|seat| seat.is_old) && is_majority(|seat| seat.is_new)
+    }
+
+    /// Returns the addresses that the other voters may have.
+    pub(super) fn voters(&self, now: Time) -> Vec<Uuid> {
+        let mut voters = Vec::new();
+        for seat in self.authority(now).iter().flat_map(|copy| &copy.voters) {
+            match self.member_of(seat.id) {
+                Some(member) if !self.is_silent(member, now) => voters.push(member),
+                known => voters.extend(known.into_iter().chain(seat.member)),
+            }
+        }
+        voters.retain(|member| *member != self.local && !self.has_stopped(*member));
+        voters.sort_unstable();
+        voters.dedup();
+        voters
+    }
+
+    /// Selects the store that this member uses. It stays with its store while a copy is live, unless
+    /// it meets a successor.
+    pub(crate) fn choose_store(&mut self, now: Time) {
+        let has_copy = self.copies(now).next().is_some();
+        let mut candidates = Vec::new();
+        for Live { info, .. } in self.replicas(now) {
+            let Some(other) = info.known_store() else { continue };
+            let is_leading = info.copy().is_some_and(|copy| copy.leading.is_some());
+            let is_better = self.store.as_ref().is_none_or(|own| {
+                other.succeeds(own) || is_leading && !has_copy && !own.succeeds(other)
+            });
+            if is_better {
+                candidates.push((is_leading, other));
+            }
+        }
+        let best = candidates.into_iter().min_by_key(|(is_leading, other)| (!is_leading, other.id));
+        if let Some((_, identity)) = best {
+            self.store = Some(identity.clone());
+            self.has_changed = true;
+        }
+    }
+
+    /// Forgets the peers that have been silent for long, and returns them.
+    pub(super) fn forget(&mut self, now: Time) -> Vec<Uuid> {
+        let mut forgotten: Vec<Uuid> = self.peers.keys().copied().collect();
+        forgotten.retain(|member| self.quiet_for(*member, now) > Some(FORGET_AFTER));
+        if !forgotten.is_empty()
+            && let Some((latest, copy)) = self.latest()
+        {
+            let is_voter = |m| copy.voters.iter().any(|seat| self.member_of(seat.id) == Some(m));
+            forgotten.retain(|member| *member != latest && !is_voter(*member));
+        }
+        for member in &forgotten {
+            self.peers.remove(member);
+        }
+        forgotten
+    }
+}

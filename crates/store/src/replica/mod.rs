@@ -1,0 +1,524 @@
+//! The task of a replica. It owns the storage, runs a Raft node while it holds a copy, and serves the
+//! calls of other members.
+
+mod leader;
+mod lineage;
+mod log;
+mod machine;
+mod node;
+mod seats;
+#[cfg(test)]
+mod tests;
+mod transfers;
+mod transport;
+pub(crate) mod types;
+mod watchers;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use openraft::Membership;
+use rgroups_wire::Uuid;
+use tokio::sync::mpsc;
+
+use self::leader::Completion;
+use self::node::RaftNode;
+use self::transfers::Transfers;
+use self::types::{
+    LogId, NOBODY, Node, NodeId, RaftSnapshot, SnapshotMeta, StoredMembership, Vote,
+};
+use crate::config::MAX_LABEL;
+use crate::context::Context;
+use crate::engine::Input;
+use crate::message::{
+    Holding, Identity, Lane, Life, Message, RaftRequest, ReplicaInfo, Request, Response, ToClient,
+    ToLeader,
+};
+use crate::state::Snapshot;
+use crate::storage::{Meta, Storage, Stored, Write};
+use crate::{Medium, Notice, ReplicaConfig, StoreId, Time, runtime};
+
+/// The number of entries by which a replica may lag and still count as caught up.
+pub(crate) const CAUGHT_UP: u64 = 250;
+
+/// The error is a failure of the storage or of Raft, after which the replica gives up.
+type Result<T> = std::result::Result<T, String>;
+
+pub(crate) type ElectionCallback = Box<dyn FnOnce(Option<(Uuid, u64)>) + Send>;
+
+pub(crate) enum ReplicaInput {
+    Request(Responder, Request),
+    /// Has the client and the number of its connection.
+    Client(Uuid, u64, ToLeader),
+    /// Messages to this member were lost.
+    Reset(Uuid),
+    ObserveElection(String, ElectionCallback),
+    /// Entries were applied.
+    Applied,
+    /// Something has changed that the periodic work depends on.
+    Review,
+    /// Has the leader's epoch.
+    Completed(u64, Completion),
+    MembershipChanged(StoreId),
+    Stop,
+}
+
+/// Where the response to a call goes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Responder {
+    pub(crate) to: Uuid,
+    pub(crate) id: u64,
+    pub(crate) lane: Option<Lane>,
+}
+
+impl Responder {
+    pub(crate) fn respond(self, cx: &Context, response: Response) {
+        cx.send(self.to, self.lane, Message::Response(self.id, response));
+    }
+}
+
+struct Replica {
+    cx: Arc<Context>,
+    config: ReplicaConfig,
+    inputs: mpsc::UnboundedSender<ReplicaInput>,
+    storage: Storage,
+    meta: Meta,
+    node: Option<RaftNode>,
+    /// The last copy that this replica gave up.
+    retired: Option<Snapshot>,
+    transfers: Transfers,
+    /// Held while a snapshot is installed.
+    installation: Arc<tokio::sync::Mutex<()>>,
+    /// The number of epochs in which this replica has led.
+    epochs: u64,
+    reported_rivals: BTreeSet<StoreId>,
+    /// When this replica last reached a majority.
+    had_majority_at: Time,
+    /// When its store last had a leader, or no unrelated store had one.
+    unrivalled_at: Time,
+}
+
+fn new_id() -> NodeId {
+    runtime::random().max(NOBODY + 1)
+}
+
+/// Starts the task, and returns its inputs.
+pub(crate) fn spawn(
+    cx: Arc<Context>,
+    config: ReplicaConfig,
+) -> mpsc::UnboundedSender<ReplicaInput> {
+    let (sender, mut inputs) = mpsc::unbounded_channel();
+    let meta =
+        Meta { cluster: cx.host.cluster().into(), id: new_id(), store: None, has_copy: false };
+    let mut replica = Replica {
+        cx,
+        config,
+        inputs: sender.clone(),
+        storage: Storage::default(),
+        meta,
+        node: None,
+        retired: None,
+        transfers: Transfers::default(),
+        installation: Arc::default(),
+        epochs: 0,
+        reported_rivals: BTreeSet::new(),
+        had_majority_at: Time::ZERO,
+        unrivalled_at: Time::ZERO,
+    };
+    runtime::spawn(async move {
+        let opened = replica.open().await;
+        if opened.is_ok() {
+            replica.cx.notify(Notice::Started(Ok(())));
+            if let Err(why) = replica.run(&mut inputs).await {
+                replica.fail(why);
+            }
+        }
+        drop(inputs);
+        replica.close().await;
+        if opened.is_err() {
+            replica.cx.notify(Notice::Started(opened));
+        }
+        replica.cx.submit(Input::ReplicaStopped);
+    });
+    sender
+}
+
+impl Replica {
+    async fn open(&mut self) -> Result<()> {
+        // The first Raft node of a process builds large tables for openraft's statistics. Doing that
+        // later would make this replica silent just when it is needed.
+        drop(base2histogram::Histogram::<()>::new());
+        let (storage, mut stored) = Storage::open(&self.config.medium).await?;
+        self.storage = storage;
+        let place = match &self.config.medium {
+            Medium::Directory(path) => format!("the data directory {}", path.display()),
+            _ => "the simulated disk".to_owned(),
+        };
+        match stored.meta.take() {
+            None => self.reset(self.meta.id, None, false).await?,
+            Some(meta) if meta.cluster == self.meta.cluster => self.meta = meta,
+            Some(Meta { cluster, .. }) => {
+                return Err(format!("cannot use {place}: it belongs to the cluster {cluster:?}"));
+            }
+        }
+        if self.meta.has_copy {
+            self.start(stored).await.map_err(|why| format!("cannot use {place}: {why}"))?;
+        } else {
+            self.cx.network().peers.store.clone_from(&self.meta.store);
+        }
+        self.announce()
+    }
+
+    async fn close(&mut self) {
+        if let Some(node) = &mut self.node {
+            node.stop().await;
+        }
+        let _ = self.storage.write(vec![Write::Close]).await;
+    }
+
+    fn fail(&self, why: String) {
+        let why = self.storage.failure().map_or(why, str::to_owned);
+        self.cx.notify(Notice::StorageFailed(why));
+        self.cx.announce(self.describe(Holding::Failed));
+    }
+
+    async fn run(&mut self, inputs: &mut mpsc::UnboundedReceiver<ReplicaInput>) -> Result<()> {
+        let mut next_review = Time::ZERO;
+        let mut batch = Vec::new();
+        loop {
+            let now = self.cx.now();
+            if now >= next_review {
+                let divisor = if self.node.is_some() { 10 } else { 2 };
+                next_review = now + self.cx.config.election_timeout / divisor;
+                self.transfers.expire(now);
+                self.announce()?;
+                self.review_lineage().await?;
+            }
+            if let Some(node) = &mut self.node {
+                node.advance();
+            }
+            let idle_for = next_review.saturating_sub(self.cx.now());
+            let _ = tokio::time::timeout(idle_for, inputs.recv_many(&mut batch, usize::MAX)).await;
+            for input in batch.drain(..) {
+                match input {
+                    ReplicaInput::Stop => return Ok(()),
+                    ReplicaInput::Request(responder, request) => {
+                        self.serve(responder, request).await?
+                    }
+                    input => {
+                        if self.handle(input) {
+                            next_review = Time::ZERO;
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns whether the input calls for a review.
+    fn handle(&mut self, input: ReplicaInput) -> bool {
+        let is_active = |node: &RaftNode| node.leader.as_ref().is_some_and(|l| l.is_active);
+        let was_active = self.node.as_ref().is_some_and(is_active);
+        match (input, &mut self.node) {
+            (ReplicaInput::Review, _) => return true,
+            (ReplicaInput::Client(member, connection, message), node) => {
+                let node = node.as_mut().filter(|node| match message {
+                    ToLeader::Hello { store, .. } => store == node.identity.id,
+                    _ => true,
+                });
+                let leader = node.and_then(|node| node.leader.as_mut()).filter(|_| was_active);
+                if !leader.is_some_and(|leader| leader.receive(member, connection, message)) {
+                    self.cx.send(
+                        member,
+                        None,
+                        Message::ToClient(connection, ToClient::Disconnected),
+                    );
+                }
+            }
+            (ReplicaInput::Reset(member), Some(RaftNode { leader: Some(leader), .. })) => {
+                leader.disconnect(member);
+            }
+            (ReplicaInput::ObserveElection(name, respond), Some(node)) => {
+                let network = self.cx.network();
+                let follows = network.peers.leader(self.cx.now()).is_some_and(|(_, copy, _)| {
+                    copy.voters.iter().any(|seat| seat.id == node.id && seat.is_old)
+                });
+                drop(network);
+                if follows {
+                    let leader = node.machine.applied().state.leader(&name);
+                    respond(leader);
+                }
+            }
+            (ReplicaInput::Completed(epoch, completion), Some(node)) => {
+                node.complete(epoch, completion);
+                return is_active(node) != was_active;
+            }
+            (ReplicaInput::MembershipChanged(store), Some(node)) if store == node.identity.id => {
+                node.is_changing = false;
+                return true;
+            }
+            _ => {}
+        }
+        false
+    }
+
+    fn describe(&self, holding: Holding) -> ReplicaInfo {
+        let name = self.cx.host.name();
+        let end = (0..=MAX_LABEL).rfind(|end| name.is_char_boundary(*end)).unwrap_or(0);
+        let node = Node {
+            name: name[..end].to_owned(),
+            zone: self.config.zone.clone(),
+            is_durable: self.storage.is_durable(),
+        };
+        ReplicaInfo { id: self.meta.id, node, holding }
+    }
+
+    /// Does the periodic work of the Raft node, and tells the peers what this replica holds.
+    fn announce(&mut self) -> Result<()> {
+        if let Some(why) = self.storage.failure() {
+            return Err(why.to_owned());
+        }
+        let holding = match (&mut self.node, &self.meta.store) {
+            (Some(node), _) => {
+                let copy = node.review(&self.config, &mut self.epochs)?;
+                if copy.is_established {
+                    self.cx.network().peers.store.get_or_insert_with(|| copy.identity.clone());
+                }
+                Holding::Copy(copy)
+            }
+            (None, Some(store)) => Holding::Standby(store.clone()),
+            (None, None) => Holding::Nothing {
+                expected: self.config.founder_count() as u32,
+                is_founder: self.is_founder(self.cx.host.name()),
+                sees_no_store: lineage::sees_no_store(&self.cx.network().peers, self.cx.now()),
+            },
+        };
+        self.cx.announce(self.describe(holding));
+        Ok(())
+    }
+
+    /// Replaces the persistent data by an identity.
+    async fn reset(&mut self, id: NodeId, store: Option<Identity>, has_copy: bool) -> Result<()> {
+        self.meta = Meta { id, store, has_copy, ..self.meta.clone() };
+        self.write(vec![Write::Reset(self.meta.clone())]).await
+    }
+
+    async fn write(&self, writes: Vec<Write>) -> Result<()> {
+        self.storage.write(writes).await.map_err(|error| error.to_string())
+    }
+
+    async fn start(&mut self, stored: Stored) -> Result<()> {
+        let identity = self.meta.store.clone().ok_or("it has a log, but no store")?;
+        let id = (self.meta.id, identity);
+        self.node = Some(RaftNode::start(&self.cx, &self.inputs, id, &self.storage, stored).await?);
+        self.had_majority_at = self.cx.now();
+        self.unrivalled_at = self.cx.now();
+        Ok(())
+    }
+
+    fn new_identity(&self, earlier: &[Identity]) -> Identity {
+        let id = StoreId { created: self.cx.host.wall_clock(), nonce: runtime::random() as u32 };
+        Identity::new(id, earlier)
+    }
+
+    async fn found(&mut self, voters: BTreeMap<NodeId, Node>) -> Result<()> {
+        let identity = self.new_identity(&[]);
+        let names: Vec<&str> = voters.values().map(|node| node.name.as_str()).collect();
+        self.cx.notify(Notice::Info(format!("founding the store {} with {names:?}", identity.id)));
+        self.reset(self.meta.id, Some(identity), true).await?;
+        self.start(Stored::default()).await?;
+        // The other founders accept the request for their vote only after this announcement.
+        self.announce()?;
+        let Some(node) = &self.node else { return Ok(()) };
+        node.raft.initialize(voters).await.map_err(|error| error.to_string())
+    }
+
+    /// Stops the Raft node, and returns its state.
+    async fn stop_node(&mut self) -> Result<Option<Snapshot>> {
+        let Some(mut node) = self.node.take() else { return Ok(None) };
+        node.stop().await;
+        node.fullest_copy().map(Some)
+    }
+
+    async fn retire(&mut self, copy: Snapshot, successor: StoreId) -> Result<()> {
+        self.write(vec![Write::Retire(copy.clone())]).await?;
+        self.cx.notify(Notice::Conflict(format!(
+            "the store {} has stopped at this member in favour of {successor}; `rgroups store \
+             backup --retired` saves its {} bytes",
+            copy.identity.id,
+            copy.state.bytes()
+        )));
+        self.retired = Some(copy);
+        Ok(())
+    }
+
+    /// Drops the copy, and becomes a standby of `winner`, or knows of no store. The id goes too,
+    /// because the votes that were cast under it are forgotten.
+    async fn give_up(&mut self, winner: Option<Identity>) -> Result<()> {
+        if let (Some(copy), Some(winner)) = (self.stop_node().await?, &winner) {
+            self.retire(copy, winner.id).await?;
+        }
+        self.reset(new_id(), winner, false).await?;
+        self.announce()?;
+        self.cx.network().peers.store.clone_from(&self.meta.store);
+        Ok(())
+    }
+
+    /// Starts a successor of the store with this replica as its only voter. Its content is `backup`,
+    /// or else this replica's copy.
+    async fn succeed(&mut self, backup: Option<Snapshot>) -> Result<Response> {
+        let own = self.stop_node().await?;
+        let known = self.cx.network().peers.store.clone();
+        let copies = || own.iter().chain(&backup);
+        let earlier: Vec<Identity> =
+            copies().map(|copy| copy.identity.clone()).chain(known).collect();
+        let identity = self.new_identity(&earlier);
+        let not_before =
+            copies().map(|copy| copy.state.time).fold(self.cx.host.wall_clock(), u64::max);
+        let mut state = match (backup, own) {
+            (Some(backup), own) => {
+                if let Some(own) = own {
+                    self.retire(own, identity.id).await?;
+                }
+                backup.state
+            }
+            (None, own) => own.map(|own| own.state).unwrap_or_default(),
+        };
+        state.restart(not_before);
+        state.target_voters = self.config.voters;
+        let response = Response::Done(identity.id, state.bytes());
+        self.cx.notify(Notice::Conflict(format!(
+            "starting the store {} with {} bytes as the successor of an earlier one, whose last \
+             writes may be lost",
+            identity.id,
+            state.bytes()
+        )));
+
+        self.meta = Meta {
+            id: new_id(),
+            store: Some(identity.clone()),
+            has_copy: true,
+            ..self.meta.clone()
+        };
+        let (id, node) = (self.meta.id, self.describe(Holding::Failed).node);
+        let vote = Vote::new(1, id);
+        let first = LogId::new(vote.leader_id, 1);
+        let membership = Membership::new(vec![[id].into()], BTreeMap::from([(id, node)]));
+        let membership = StoredMembership::new(Some(first), membership.map_err(|e| e.to_string())?);
+        let meta = SnapshotMeta { last_log_id: Some(first), last_membership: membership };
+        let snapshot = Snapshot { identity: identity.clone(), state: state.clone() };
+        machine::write_chunks(&self.storage, snapshot).await.map_err(|error| error.to_string())?;
+        let reset = Write::Reset(self.meta.clone());
+        self.write(vec![
+            reset,
+            Write::Vote(vote),
+            Write::Snapshot(meta.clone()),
+            Write::Purge(first),
+        ])
+        .await?;
+        let snapshot = Some((meta, state));
+        self.start(Stored { vote: Some(vote), purged: Some(first), snapshot, ..Stored::default() })
+            .await?;
+        self.announce()?;
+        self.cx.network().peers.store = Some(identity);
+        Ok(response)
+    }
+
+    async fn serve(&mut self, responder: Responder, request: Request) -> Result<()> {
+        let (from, now) = (responder.to, self.cx.now());
+        let response = match request {
+            Request::Raft(store, id, request) if id == self.meta.id => {
+                if self.node.is_none() {
+                    self.join(from, store).await?;
+                }
+                match self.pass_to_raft(store, request, responder) {
+                    Ok(()) => return Ok(()),
+                    Err(why) => Err(why),
+                }
+            }
+            Request::Raft(..) => Err("it is another replica".into()),
+            Request::Upload(index, chunk) => self.transfers.upload((from, index), &chunk, now),
+            Request::Download { index, is_retired } => {
+                let source = || match &self.node {
+                    _ if is_retired => self.retired.clone().ok_or("it has retired no store".into()),
+                    Some(node) => node.fullest_copy(),
+                    None => Err("it holds no copy".into()),
+                };
+                self.transfers.download((from, index), source, now)
+            }
+            Request::Recover(_) if self.cx.network().peers.has_majority(now) => {
+                Err("it reaches a majority of the voters".into())
+            }
+            Request::Recover(store)
+                if self.meta.store.as_ref().is_some_and(|own| own.id != store) =>
+            {
+                Err("it belongs to another store".into())
+            }
+            Request::Recover(_) => Ok(self.succeed(None).await?),
+            Request::Restore => match self.transfers.finish_upload(from) {
+                Ok(backup) => Ok(self.succeed(Some(backup)).await?),
+                Err(why) => Err(why),
+            },
+        };
+        responder.respond(&self.cx, response.unwrap_or_else(Response::Refused));
+        Ok(())
+    }
+
+    /// Starts an empty Raft node for the store of `sender`, if this replica may be part of it.
+    async fn join(&mut self, sender: Uuid, store: StoreId) -> Result<()> {
+        let copy = {
+            let (peers, now) = (&self.cx.network().peers, self.cx.now());
+            let copy = peers.live(sender, now).and_then(|live| live.info.copy());
+            let copy = copy.filter(|copy| match &peers.store {
+                Some(known) => *known == copy.identity,
+                None => copy.is_established || lineage::sees_no_store(peers, now),
+            });
+            copy.filter(|copy| copy.identity.id == store && peers.own().life == Life::Running)
+                .cloned()
+        };
+        let Some(copy) = copy else { return Ok(()) };
+        self.reset(self.meta.id, Some(copy.identity), true).await?;
+        self.start(Stored::default()).await?;
+        if let Some(node) = &mut self.node {
+            node.is_established = copy.is_established;
+        }
+        self.announce()
+    }
+
+    fn pass_to_raft(
+        &mut self,
+        store: StoreId,
+        request: RaftRequest,
+        responder: Responder,
+    ) -> Result<()> {
+        let node = self.node.as_ref().filter(|node| node.identity.id == store);
+        let raft = node.ok_or("it holds no copy of this store")?.raft.clone();
+        let state = match request {
+            RaftRequest::Install(..) => self.transfers.finish_upload(responder.to)?.state,
+            _ => Default::default(),
+        };
+        let (cx, storage) = (Arc::clone(&self.cx), self.storage.clone());
+        let installation = Arc::clone(&self.installation);
+        runtime::spawn(async move {
+            let response = match request {
+                RaftRequest::Append(r) => raft.append_entries(r).await.ok().map(Response::Appended),
+                RaftRequest::Vote(r) => raft.vote(r).await.ok().map(Response::Voted),
+                RaftRequest::PreVote(r) => raft.pre_vote(r).await.ok().map(Response::Voted),
+                RaftRequest::Transfer(r) => {
+                    raft.handle_transfer_leader(r).await.ok().map(Response::Transferred)
+                }
+                RaftRequest::Install(vote, meta) => {
+                    // openraft acknowledges a redundant snapshot at once, although the entries or the
+                    // snapshot that make it redundant may not be synced yet.
+                    let _exclusive = installation.lock().await;
+                    let snapshot = RaftSnapshot { meta, snapshot: state };
+                    let response = raft.install_full_snapshot(vote, snapshot).await.ok();
+                    storage.write(Vec::new()).await.ok().and(response).map(Response::Installed)
+                }
+            };
+            let stopped = || Response::Refused("its Raft node has stopped".into());
+            responder.respond(&cx, response.unwrap_or_else(stopped));
+        });
+        Ok(())
+    }
+}

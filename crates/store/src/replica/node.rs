@@ -1,0 +1,415 @@
+//! A replica's Raft node for one store.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::raft::TransferLeaderRequest;
+use openraft::{ChangeMembers, ServerState, SnapshotPolicy, StepDownPolicy};
+use openraft_rt::Instant as _;
+use openraft_rt::watch::WatchReceiver;
+use tokio::sync::mpsc;
+
+use super::leader::{Completion, Leader};
+use super::log::Log;
+use super::machine::{Machine, apply_entry};
+use super::seats::{Candidate, Seats, Step};
+use super::transport::Transport;
+use super::types::{NOBODY, NodeId, Raft, RaftMetrics, StoredMembership, Vote};
+use super::{CAUGHT_UP, ReplicaInput};
+use crate::context::Context;
+use crate::message::{CopyInfo, Holding, Identity, Leading, Seat};
+use crate::state::Snapshot;
+use crate::storage::{Storage, Stored};
+use crate::{Config, Notice, ReplicaConfig, Time, runtime};
+
+/// A snapshot is written when the log has grown by this many bytes, or by a quarter of the state if that is
+/// more.
+const SNAPSHOT_AFTER: u64 = 8_000_000;
+/// The end of the log that is kept for followers that lag a little, in bytes.
+const LOG_TAIL: u64 = 2_000_000;
+/// The leader keeps the entries that a live follower lacks up to this size, or twice that of the
+/// state. A follower that receives a snapshot would otherwise need the next one.
+const MAX_LOG: u64 = 256_000_000;
+
+pub(super) struct RaftNode {
+    cx: Arc<Context>,
+    inputs: mpsc::UnboundedSender<ReplicaInput>,
+    pub(super) id: NodeId,
+    pub(super) identity: Identity,
+    pub(super) raft: Raft,
+    pub(super) machine: Machine,
+    log: Log,
+    pub(super) is_established: bool,
+    pub(super) started_at: Time,
+    pub(super) leader: Option<Leader>,
+    /// Whether the leader is changing the membership.
+    pub(super) is_changing: bool,
+    /// No epoch begins, and no change or transfer, before this time.
+    hold_until: Time,
+    reviewed_at: Time,
+    /// The vote of the last leader whose departure from the view was acted on.
+    abandoned: Option<Vote>,
+}
+
+pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, String> {
+    let election = config.election_timeout.as_millis() as u64;
+    let config = openraft::Config {
+        heartbeat_interval: config.heartbeat_interval().as_millis() as u64,
+        election_timeout_min: election,
+        election_timeout_max: 2 * election,
+        enable_pre_vote: Some(true),
+        quorum_loss_probe_interval: Some(4 * election),
+        // A restored leader would reuse the ids of entries that it had not synced.
+        enable_leader_restore: Some(false),
+        removed_leader_step_down: StepDownPolicy::After(0),
+        broadcast_submitted_on_append: Some(true),
+        // `RaftNode::compact` decides by size.
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
+        max_payload_entries: 4096,
+        backoff: format!("10ms 20ms ...{}ms", election / 5),
+        ..openraft::Config::default()
+    };
+    config.validate().map_err(|error| error.to_string())
+}
+
+impl RaftNode {
+    pub(super) async fn start(
+        cx: &Arc<Context>,
+        inputs: &mpsc::UnboundedSender<ReplicaInput>,
+        (id, identity): (NodeId, Identity),
+        storage: &Storage,
+        stored: Stored,
+    ) -> Result<Self, String> {
+        let log = Log::new(storage.clone(), stored.vote, stored.purged, stored.log);
+        let is_established = stored.snapshot.is_some() || log.has_commands();
+        let machine =
+            Machine::new(identity.clone(), storage.clone(), stored.snapshot, inputs.clone());
+        let transport = Transport { cx: Arc::clone(cx), identity: identity.clone() };
+        let config = Arc::new(raft_config(&cx.config)?);
+        let raft = Raft::new(id, config, transport, log.clone(), machine.clone()).await;
+        let raft = raft.map_err(|error| error.to_string())?;
+        let (mut changes, replica) = (raft.server_metrics(), inputs.clone());
+        runtime::spawn(async move {
+            while changes.changed().await.is_ok() && replica.send(ReplicaInput::Review).is_ok() {}
+        });
+        let now = cx.now();
+        Ok(Self {
+            cx: Arc::clone(cx),
+            inputs: inputs.clone(),
+            id,
+            identity,
+            raft,
+            machine,
+            log,
+            is_established,
+            started_at: now,
+            leader: None,
+            is_changing: false,
+            hold_until: now,
+            reviewed_at: now,
+            abandoned: None,
+        })
+    }
+
+    /// Stops the node. It writes nothing afterwards.
+    pub(super) async fn stop(&mut self) {
+        self.leader = None;
+        let _ = self.raft.shutdown().await;
+        self.machine.close().await;
+    }
+
+    /// Returns the state with all entries of the log, or with the committed ones at an active leader.
+    /// Any entry may have been acknowledged without this replica's knowledge.
+    pub(super) fn fullest_copy(&self) -> Result<Snapshot, String> {
+        let applied = self.machine.applied();
+        let mut state = applied.state.clone();
+        if !self.leader.as_ref().is_some_and(|leader| leader.is_active) {
+            let next = applied.meta.last_log_id.map_or(0, |id| id.index + 1);
+            for entry in self.log.entries(next..) {
+                apply_entry(&mut state, &entry, &mut Vec::new()).map_err(|e| e.to_string())?;
+            }
+        }
+        Ok(Snapshot { identity: self.identity.clone(), state })
+    }
+
+    fn spawn<F: Future<Output: Send> + Send + 'static>(&self, operation: impl FnOnce(Raft) -> F) {
+        let operation = operation(self.raft.clone());
+        runtime::spawn(async move { drop(operation.await) });
+    }
+
+    pub(super) fn complete(&mut self, epoch: u64, completion: Completion) {
+        let Some(leader) = self.leader.as_mut().filter(|leader| leader.epoch == epoch) else {
+            return;
+        };
+        match completion {
+            Completion::Committed => leader.committed(),
+            Completion::BarrierPassed => leader.barrier_passed(&self.machine.applied()),
+            Completion::Failed => {
+                self.leader = None;
+                self.hold_until = self.cx.now() + self.cx.config.heartbeat_interval() / 2;
+            }
+        }
+    }
+
+    /// Passes the effects of applied entries to the clients.
+    pub(super) fn advance(&mut self) {
+        let mut applied = self.machine.applied();
+        let effects = std::mem::take(&mut applied.effects);
+        if let Some(leader) = &mut self.leader {
+            leader.advance(effects, &applied);
+        }
+    }
+
+    /// Does the periodic work, and returns what the replica announces. Fails if Raft has stopped.
+    pub(super) fn review(
+        &mut self,
+        config: &ReplicaConfig,
+        epochs: &mut u64,
+    ) -> Result<CopyInfo, String> {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        metrics.running_state.as_ref().map_err(ToString::to_string)?;
+        let now = self.cx.now();
+        self.is_established = self.is_established || self.log.has_commands();
+        self.update_epoch(&metrics, config, epochs, now);
+        let mut leading = None;
+        if let Some(leader) = &mut self.leader {
+            leader.review(&self.machine.applied());
+            let (epoch, since) = (leader.epoch, leader.since);
+            if leader.is_active {
+                leading = Some(Leading { epoch, ..self.manage_seats(&metrics, now, now - since) });
+            }
+        } else {
+            self.replace_departed_leader(&metrics, now);
+        }
+        self.compact(&metrics, now);
+        // A change survives the leader only once it is committed.
+        let membership = match leading {
+            Some(_) => &metrics.committed_membership_config,
+            None => &metrics.membership_config,
+        };
+        let applied = self.machine.applied();
+        Ok(CopyInfo {
+            identity: self.identity.clone(),
+            is_established: self.is_established,
+            term: metrics.current_term,
+            last_log: self.log.last().max(applied.meta.last_log_id),
+            membership: *membership.log_id(),
+            voters: self.seats(membership),
+            target_voters: Some(applied.state.target_voters)
+                .filter(|n| *n > 0)
+                .unwrap_or(config.voters),
+            bytes: applied.state.bytes(),
+            quota: config.quota,
+            leading,
+        })
+    }
+
+    fn update_epoch(
+        &mut self,
+        metrics: &RaftMetrics,
+        config: &ReplicaConfig,
+        epochs: &mut u64,
+        now: Time,
+    ) {
+        let silence = self.cx.config.silence();
+        let was_paused = now > std::mem::replace(&mut self.reviewed_at, now) + silence;
+        let has_majority = metrics.membership_config.voter_ids().count() == 1
+            || metrics.last_quorum_acked.as_ref().is_some_and(|at| at.elapsed() < silence);
+        let leads = metrics.state == ServerState::Leader && has_majority;
+        self.leader.take_if(|leader| !leads || was_paused || leader.term != metrics.current_term);
+        if leads && self.leader.is_none() && now >= self.hold_until {
+            *epochs += 1;
+            self.leader = Some(Leader::new(
+                (Arc::clone(&self.cx), config),
+                self.raft.clone(),
+                self.inputs.clone(),
+                (*epochs, metrics.current_term),
+                self.machine.applied().state.time,
+            ));
+        }
+    }
+
+    fn seats(&self, stored: &StoredMembership) -> Vec<Seat> {
+        let membership = stored.membership();
+        let sets = membership.get_joint_config();
+        let network = self.cx.network();
+        let mut seats = Vec::new();
+        for (&id, node) in membership.nodes() {
+            let [is_old, is_new] =
+                [sets.first(), sets.last()].map(|set| set.is_some_and(|set| set.contains(&id)));
+            if is_old || is_new {
+                let member = network.peers.member_of(id);
+                seats.push(Seat { id, node: node.clone(), member, is_old, is_new });
+            }
+        }
+        seats
+    }
+
+    fn assess(&self, metrics: &RaftMetrics, now: Time, leading_for: Duration) -> Seats {
+        let membership = metrics.membership_config.membership();
+        let target = self.machine.applied().state.target_voters as usize;
+        let network = self.cx.network();
+        let assess = |id: NodeId, node| Candidate {
+            matched: metrics
+                .replication
+                .as_ref()
+                .and_then(|all| Some(all.get(&id)?.as_ref()?.index)),
+            ..Candidate::assess(
+                (id, node),
+                &network.peers,
+                (now, leading_for),
+                self.cx.config.election_timeout,
+            )
+        };
+        let voter_ids: BTreeSet<NodeId> = membership.voter_ids().collect();
+        let voters = membership.nodes().filter(|(id, _)| voter_ids.contains(id));
+        let standbys = network.peers.replicas(now).map(|live| live.info).filter(|info| {
+            let can_join = match &info.holding {
+                Holding::Nothing { .. } => true,
+                Holding::Standby(identity) | Holding::Copy(CopyInfo { identity, .. }) => {
+                    *identity == self.identity
+                }
+                Holding::Failed => false,
+            };
+            can_join && !voter_ids.contains(&info.id)
+        });
+        Seats {
+            leader: self.id,
+            target,
+            voters: voters.map(|(id, node)| assess(*id, node)).collect(),
+            standbys: standbys.map(|info| assess(info.id, &info.node)).collect(),
+            learners: membership.learner_ids().collect(),
+            caught_up: metrics.last_log_index.unwrap_or(0).saturating_sub(CAUGHT_UP),
+        }
+    }
+
+    fn manage_seats(&mut self, metrics: &RaftMetrics, now: Time, leading_for: Duration) -> Leading {
+        let seats = self.assess(metrics, now, leading_for);
+        let is_committed =
+            metrics.membership_config.log_id() == metrics.committed_membership_config.log_id();
+        let sets = metrics.membership_config.membership().get_joint_config();
+        // A seat is vacant until the change that fills it is complete.
+        let has_vacancy = seats.has_vacancy() || !is_committed || sets.len() > 1;
+        let mut leading = Leading { has_vacancy, ..Leading::default() };
+        if self.is_changing || !is_committed || now < self.hold_until {
+            return leading;
+        }
+        if let [_, new] = &sets[..] {
+            // An earlier leader has left this change unfinished.
+            self.change(ChangeMembers::ReplaceAllVoters(new.clone()), None);
+            return leading;
+        }
+        let name = |id| {
+            let mut all = seats.voters.iter().chain(&seats.standbys);
+            all.find(|c| c.id == id)
+                .map_or_else(String::new, |c| c.node.name.escape_debug().collect())
+        };
+        let step = seats.next_step();
+        // A replica of the view that is silent for the moment may yet take over a seat.
+        let hears_view = self.cx.network().peers.hears_view(now);
+        leading.released = seats.released(step.is_none() && hears_view);
+        match step {
+            None | Some(Step::Wait) => {}
+            Some(Step::AddLearner(id, node)) => {
+                let text = format!("copying the store to {}", name(id));
+                self.change(ChangeMembers::AddNodes([(id, node)].into()), Some(text));
+            }
+            Some(Step::RemoveLearner(id)) => {
+                self.change(ChangeMembers::RemoveNodes([id].into()), None)
+            }
+            Some(Step::Promote(id)) => {
+                let text = format!("{} is now a voter", name(id));
+                self.change(ChangeMembers::AddVoterIds([id].into()), Some(text));
+            }
+            Some(Step::Demote(id)) => {
+                let text = format!("{} is no longer a voter", name(id));
+                self.change(ChangeMembers::RemoveVoters([id].into()), Some(text));
+            }
+            // `Seats` names only other voters. A transfer to anyone else would block all writes.
+            Some(Step::Transfer(id)) => {
+                self.leader = None;
+                self.hold_until = now + self.cx.config.election_timeout;
+                self.cx.notify(Notice::Info(format!(
+                    "handing the store's leadership to {}",
+                    name(id)
+                )));
+                self.spawn(|raft| async move { raft.trigger().transfer_leader(id).await });
+            }
+        }
+        leading
+    }
+
+    fn change(&mut self, change: ChangeMembers<NodeId, super::types::Node>, text: Option<String>) {
+        self.is_changing = true;
+        let (cx, inputs, store) = (Arc::clone(&self.cx), self.inputs.clone(), self.identity.id);
+        self.spawn(|raft| async move {
+            match (raft.change_membership(change, false).await, text) {
+                (Ok(_), Some(text)) => cx.notify(Notice::Info(text)),
+                (Ok(_), None) => {}
+                (Err(_), _) => tokio::time::sleep(cx.config.heartbeat_interval()).await,
+            }
+            inputs.send(ReplicaInput::MembershipChanged(store)).is_ok()
+        });
+    }
+
+    /// Starts an election early if the leader has left the view and its heartbeats have stopped. The
+    /// voters drop their leases first, and then campaign one after another.
+    fn replace_departed_leader(&mut self, metrics: &RaftMetrics, now: Time) {
+        let Some(leader) = metrics.current_leader.filter(|leader| *leader != self.id) else {
+            return;
+        };
+        let heartbeat = self.cx.config.heartbeat_interval();
+        let network = self.cx.network();
+        let has_departed = network.peers.member_of(leader).is_some_and(|member| {
+            let is_quiet = network.peers.quiet_for(member, now) > Some(heartbeat * 3 / 2);
+            is_quiet && !network.peers.is_in_view(member)
+        });
+        drop(network);
+        let mut others = metrics.membership_config.voter_ids().filter(|id| *id != leader);
+        let Some(rank) = others.position(|id| id == self.id).filter(|_| has_departed) else {
+            return;
+        };
+        let vote = metrics.vote;
+        if self.abandoned.replace(vote) == Some(vote) {
+            return;
+        }
+        self.spawn(|raft| async move {
+            let _ =
+                raft.handle_transfer_leader(TransferLeaderRequest::new(vote, NOBODY, None)).await;
+            tokio::time::sleep(heartbeat * 3 / 5 * (rank as u32 + 1)).await;
+            if raft.metrics().borrow_watched().vote == vote {
+                let _ = raft.trigger().elect(true).await;
+            }
+        });
+    }
+
+    /// Writes a snapshot when the log has grown, and removes the entries that it covers.
+    fn compact(&self, metrics: &RaftMetrics, now: Time) {
+        let applied = self.machine.applied();
+        let (state_bytes, log_bytes) = (applied.state.bytes(), applied.log_bytes);
+        drop(applied);
+        if log_bytes > SNAPSHOT_AFTER.max(state_bytes / 4) {
+            self.spawn(|raft| async move { raft.trigger().snapshot().await });
+        }
+        let Some(snapshot) = metrics.snapshot.filter(|id| Some(*id) > metrics.purged) else {
+            return;
+        };
+        let mut limit = Some(snapshot.index);
+        if self.log.bytes() < MAX_LOG.max(2 * state_bytes) {
+            let network = self.cx.network();
+            for (id, matched) in metrics.replication.iter().flatten() {
+                if network.peers.reachable(*id, now).is_some() {
+                    limit = limit.min(matched.map(|id| id.index));
+                }
+            }
+        }
+        if self.log.bytes() > 2 * LOG_TAIL
+            && limit > metrics.purged.map(|id| id.index)
+            && let Some(upto) = limit.min(self.log.index_before_tail(LOG_TAIL))
+        {
+            self.spawn(|raft| async move { raft.trigger().purge_log(upto).await });
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! openraft's storage suite, the choice of voters, and the countermeasures in the configuration.
+
+use openraft::StorageError;
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft_rt::AsyncRuntime;
+
+use super::log::Log;
+use super::machine::Machine;
+use super::seats::{Candidate, Health, Seats, Step};
+use super::types::{Node, Types};
+use crate::message::Identity;
+use crate::runtime::Runtime;
+use crate::storage::{Meta, Storage, Write};
+use crate::{Medium, SimulatedDisk, StoreId};
+
+struct Builder(fn() -> Medium);
+
+impl StoreBuilder<Types, Log, Machine> for Builder {
+    async fn build(&self) -> Result<((), Log, Machine), StorageError<Types>> {
+        let (storage, _) = Storage::open(&self.0()).await.expect("the medium is empty");
+        let meta = Meta { cluster: "test".into(), id: 1, store: None, has_copy: true };
+        storage.write(vec![Write::Reset(meta)]).await.expect("the disk works");
+        let identity = Identity::new(StoreId { created: 1, nonce: 1 }, &[]);
+        let (replica, _) = tokio::sync::mpsc::unbounded_channel();
+        let log = Log::new(storage.clone(), None, None, Vec::new());
+        Ok(((), log, Machine::new(identity, storage, None, replica)))
+    }
+}
+
+#[test]
+fn storage_suite_of_openraft_passes() {
+    let media: [fn() -> Medium; 2] =
+        [|| Medium::Memory, || Medium::Simulated(SimulatedDisk::default())];
+    for medium in media {
+        Runtime.block_on(Suite::test_all(Builder(medium))).unwrap();
+    }
+}
+
+#[test]
+fn watch_channel_passes_the_suite_of_openraft() {
+    type Suite = openraft_rt::testing::Suite<Runtime>;
+    Runtime.block_on(async {
+        Suite::test_watch_init_value().await;
+        Suite::test_watch_overwrite_init_value().await;
+        Suite::test_watch_send_error_no_receiver().await;
+        Suite::test_watch_send_if_modified().await;
+    });
+}
+
+#[test]
+fn restarted_leader_is_not_restored() {
+    let config = super::node::raft_config(&crate::Config::default()).unwrap();
+    assert_eq!(config.enable_leader_restore, Some(false));
+}
+
+fn candidate(id: u64, health: Health) -> Candidate {
+    let node = Node { name: id.to_string(), zone: None, is_durable: true };
+    Candidate { id, node, health, is_reachable: health != Health::Gone, matched: Some(10) }
+}
+
+fn seats(target: usize, voters: &[Health]) -> Seats {
+    let voters = (1..).zip(voters).map(|(id, health)| candidate(id, *health)).collect();
+    Seats { leader: 1, target, voters, standbys: Vec::new(), learners: Vec::new(), caught_up: 10 }
+}
+
+#[test]
+fn leadership_moves_only_to_another_voter() {
+    let mut seats = seats(1, &[Health::Leaving]);
+    assert_eq!(seats.next_step(), None);
+    assert_eq!(seats.released(true), [1]);
+    seats.standbys.push(Candidate { matched: Some(3), ..candidate(2, Health::Good) });
+    seats.learners.push(2);
+    assert_eq!(seats.next_step(), Some(Step::Wait));
+    seats.standbys[0].matched = Some(10);
+    assert_eq!(seats.next_step(), Some(Step::Promote(2)));
+    seats.voters.append(&mut seats.standbys);
+    seats.learners.clear();
+    assert_eq!(seats.next_step(), Some(Step::Transfer(2)));
+}
+
+#[test]
+fn failures_never_shrink_the_set_and_never_make_it_less_durable() {
+    let mut seats = seats(3, &[Health::Good, Health::Good, Health::Gone]);
+    assert_eq!(seats.next_step(), None);
+    let mut standby = candidate(4, Health::Good);
+    standby.node.is_durable = false;
+    seats.standbys.push(standby);
+    assert_eq!(seats.next_step(), None);
+    seats.standbys[0].node.is_durable = true;
+    assert!(matches!(seats.next_step(), Some(Step::AddLearner(4, _))));
+    seats.voters.append(&mut seats.standbys);
+    assert_eq!(seats.next_step(), Some(Step::Demote(3)));
+}

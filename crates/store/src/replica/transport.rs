@@ -1,0 +1,188 @@
+//! Carries the calls of openraft to other replicas.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use futures_util::{Stream, StreamExt, stream};
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{RPCOption, stream_append_sequential};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::{RaftNetworkFactory, RaftNetworkV2};
+
+use super::types::{Node, NodeId, RaftSnapshot, Types, Vote};
+use crate::context::Context;
+use crate::message::{Identity, Lane, RaftRequest, Request, Response};
+use crate::state::{Encoder, Snapshot, State};
+
+/// The timeout of a call to a replica that is not silent. Its disk may be slow.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long an append that only announces a commit waits for one with entries to replace it.
+const COMMIT_DELAY: Duration = Duration::from_millis(5);
+
+type AppendResults<'a> = BoxStream<'a, Result<StreamAppendResult<Types>, RPCError<Types>>>;
+
+pub(super) struct Transport {
+    pub(super) cx: Arc<Context>,
+    pub(super) identity: Identity,
+}
+
+pub(super) struct Peer {
+    cx: Arc<Context>,
+    identity: Identity,
+    id: NodeId,
+    /// The lane of appends. Heartbeats have none, because a late one is useless.
+    lane: Option<Lane>,
+}
+
+impl RaftNetworkFactory<Types> for Transport {
+    type Network = Peer;
+
+    async fn new_client(&mut self, id: NodeId, _: &Node) -> Peer {
+        let (cx, identity) = (Arc::clone(&self.cx), self.identity.clone());
+        Peer { cx, identity, id, lane: Some(Lane::Data) }
+    }
+
+    async fn new_heartbeat_client(&mut self, id: NodeId, node: &Node) -> Peer {
+        Peer { lane: None, ..self.new_client(id, node).await }
+    }
+}
+
+fn unreachable(why: &str) -> Unreachable<Types> {
+    Unreachable::new(&std::io::Error::other(why))
+}
+
+fn unexpected() -> Unreachable<Types> {
+    unreachable("it sent the response to another request")
+}
+
+/// Drops each append without entries that another one follows closely. openraft announces every commit
+/// with such an append, and the next entry would wait for its round trip.
+fn merge_commits(
+    appends: impl Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin,
+) -> impl Stream<Item = AppendEntriesRequest<Types>> + Send {
+    stream::unfold(appends.fuse(), |mut appends| async move {
+        let mut append = appends.next().await?;
+        while append.entries.is_empty()
+            && let Ok(Some(next)) = tokio::time::timeout(COMMIT_DELAY, appends.next()).await
+        {
+            append = next;
+        }
+        Some((append, appends))
+    })
+}
+
+impl Peer {
+    /// Sends nothing to a silent replica. A leader that receives nothing therefore falls silent
+    /// itself, and does not keep the others from electing a new one.
+    async fn call(
+        &self,
+        lane: Option<Lane>,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<Response, Unreachable<Types>> {
+        let member = self.cx.network().peers.reachable(self.id, self.cx.now()).map(|r| r.member);
+        let member = member.ok_or_else(|| unreachable("it is silent"))?;
+        self.cx.call(member, lane, request, timeout).await.map_err(|why| unreachable(&why))
+    }
+
+    fn request(&self, request: RaftRequest) -> Request {
+        Request::Raft(self.identity.id, self.id, request)
+    }
+
+    async fn ask(&self, request: RaftRequest) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        match self.call(Some(Lane::Control), self.request(request), CALL_TIMEOUT).await? {
+            Response::Voted(response) => Ok(response),
+            _ => Err(unexpected().into()),
+        }
+    }
+
+    async fn send_snapshot(
+        &self,
+        vote: Vote,
+        RaftSnapshot { meta, snapshot: state }: RaftSnapshot,
+    ) -> Result<SnapshotResponse<Types>, Unreachable<Types>> {
+        let chunks = Encoder::new(Snapshot { identity: self.identity.clone(), state });
+        for (index, chunk) in (0..).zip(chunks) {
+            self.call(Some(Lane::Bulk), Request::Upload(index, chunk), INSTALL_TIMEOUT).await?;
+        }
+        let install = self.request(RaftRequest::Install(vote, meta));
+        match self.call(Some(Lane::Bulk), install, INSTALL_TIMEOUT).await? {
+            Response::Installed(response) => Ok(response),
+            _ => Err(unexpected()),
+        }
+    }
+}
+
+impl RaftNetworkV2<Types> for Peer {
+    type SnapshotData = State;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        _: RPCOption,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let request = self.request(RaftRequest::Append(request));
+        match self.call(self.lane, request, CALL_TIMEOUT).await? {
+            Response::Appended(response) => Ok(response),
+            _ => Err(unexpected().into()),
+        }
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        appends: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<AppendResults<'s>, RPCError<Types>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    {
+        stream_append_sequential(self, Box::pin(merge_commits(appends)), option)
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.ask(RaftRequest::Vote(request)).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.ask(RaftRequest::PreVote(request)).await
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: RaftSnapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        match select(Box::pin(cancel), Box::pin(self.send_snapshot(vote, snapshot))).await {
+            Either::Left((closed, _)) => Err(closed.into()),
+            Either::Right((result, _)) => Ok(result?),
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        _: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        let request = self.request(RaftRequest::Transfer(request));
+        match self.call(Some(Lane::Control), request, CALL_TIMEOUT).await? {
+            Response::Transferred(response) => Ok(response),
+            _ => Err(unexpected().into()),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The lock table of the replicated state: the holders and the FIFO queue of each lock.
+//!
+//! Locks belong to [sessions](super::Session). Each grant uses its log time as the fencing
+//! token.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use rgroups_wire::Uuid;
+use serde::{Deserialize, Serialize};
+
+use super::{Effect, RequestId, SessionId};
+use crate::api::{Acquire, LockHolder, LockName, LockStatus, MAX_LISTED_HOLDERS, Rejection};
+
+/// Identifies a request for a lock.
+type Owner = (SessionId, RequestId);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Locks {
+    /// `false` while holders that an earlier store has admitted may still have a lease.
+    granting: bool,
+    table: BTreeMap<LockName, Lock>,
+    /// The lock of each request, and its token once it is granted.
+    requests: BTreeMap<Owner, (LockName, Option<u64>)>,
+    /// The tokens of all held grants.
+    tokens: BTreeSet<u64>,
+    /// The locks that [`Locks::grant`] has to examine.
+    changed: BTreeSet<LockName>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Lock {
+    permits: u32,
+    /// The token and owner of each grant.
+    holders: BTreeSet<(u64, Owner)>,
+    /// The waiting requests, and whether each stays queued if the lock is held.
+    queue: VecDeque<(Owner, bool)>,
+}
+
+impl Locks {
+    pub(crate) fn is_granting(&self) -> bool {
+        self.granting
+    }
+
+    pub(crate) fn enable_grants(&mut self) {
+        self.granting = true;
+    }
+
+    fn lock(&mut self, request: &Acquire) -> Result<&mut Lock, Rejection> {
+        self.changed.insert(request.name.clone());
+        let new = || Lock { permits: request.permits, ..Lock::default() };
+        match self.table.entry(request.name.clone()).or_insert_with(new) {
+            lock if lock.permits == request.permits => Ok(lock),
+            lock => Err(Rejection::PermitMismatch(lock.permits)),
+        }
+    }
+
+    pub(crate) fn enqueue(&mut self, owner: Owner, request: &Acquire) -> Result<(), Rejection> {
+        if !self.requests.contains_key(&owner) {
+            self.lock(request)?.queue.push_back((owner, request.wait));
+            self.requests.insert(owner, (request.name.clone(), None));
+        }
+        Ok(())
+    }
+
+    /// Removes a granted or queued request.
+    pub(crate) fn release(&mut self, owner: Owner) {
+        let Some((name, token)) = self.requests.remove(&owner) else { return };
+        let Some(lock) = self.table.get_mut(&name) else { return };
+        match token {
+            Some(token) => {
+                lock.holders.remove(&(token, owner));
+                self.tokens.remove(&token);
+            }
+            None => lock.queue.retain(|(waiter, _)| *waiter != owner),
+        }
+        self.changed.insert(name);
+    }
+
+    /// Returns the requests of a session, with the tokens of those that are granted.
+    pub(crate) fn of(&self, session: SessionId) -> Vec<(RequestId, Option<u64>)> {
+        let requests = self.requests.range((session, 0)..=(session, RequestId::MAX));
+        requests.map(|((_, id), (_, token))| (*id, *token)).collect()
+    }
+
+    pub(crate) fn release_all(&mut self, session: SessionId) {
+        self.of(session).into_iter().for_each(|(id, _)| self.release((session, id)));
+    }
+
+    /// Returns whether the grant with this token is held.
+    pub(crate) fn is_held(&self, token: u64) -> bool {
+        self.tokens.contains(&token)
+    }
+
+    /// Grants the free permits in queue order, and advances `time` once for each token.
+    pub(crate) fn grant(&mut self, time: &mut u64, effects: &mut Vec<Effect>) {
+        if !self.granting {
+            return;
+        }
+        for name in core::mem::take(&mut self.changed) {
+            let Some(lock) = self.table.get_mut(&name) else { continue };
+            while lock.holders.len() < lock.permits as usize
+                && let Some((owner, _)) = lock.queue.pop_front()
+            {
+                *time = time.saturating_add(1);
+                lock.holders.insert((*time, owner));
+                self.requests.insert(owner, (name.clone(), Some(*time)));
+                self.tokens.insert(*time);
+                effects.push(Effect::Grant(owner.0, owner.1, Some(*time)));
+            }
+            lock.queue.retain(|(owner, waits)| {
+                if !waits {
+                    self.requests.remove(owner);
+                    effects.push(Effect::Grant(owner.0, owner.1, None));
+                }
+                *waits
+            });
+            if lock.holders.is_empty() && lock.queue.is_empty() {
+                self.table.remove(&name);
+            }
+        }
+    }
+
+    /// Returns the session and token of the oldest grant.
+    pub(crate) fn first_holder(&self, name: &LockName) -> Option<(SessionId, u64)> {
+        self.table.get(name)?.holders.first().map(|(token, (session, _))| (*session, *token))
+    }
+
+    pub(crate) fn status(
+        &self,
+        name: &LockName,
+        now: u64,
+        member: impl Fn(SessionId) -> Option<Uuid>,
+    ) -> LockStatus {
+        let Some(lock) = self.table.get(name) else { return LockStatus::default() };
+        let describe = |(token, (session, _)): &(u64, Owner)| {
+            let held_for = Duration::from_micros(now.saturating_sub(*token));
+            Some(LockHolder { member: member(*session)?, token: *token, held_for })
+        };
+        LockStatus {
+            holders: lock.holders.iter().filter_map(describe).take(MAX_LISTED_HOLDERS).collect(),
+            held: lock.holders.len() as u32,
+            waiting: lock.queue.len() as u32,
+        }
+    }
+}

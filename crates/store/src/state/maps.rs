@@ -1,0 +1,239 @@
+//! The maps of the replicated state. Keys and values are opaque bytes.
+//!
+//! The entries are in persistent trees, so a snapshot or a listing needs no copy of them.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{Effect, SessionId};
+use crate::api::{Change, Expected, MapAction, Outcome, Record};
+
+/// The bytes that each entry or counter adds to the size of the store, besides its key and value.
+/// This is about its overhead in memory.
+pub(super) const ENTRY_OVERHEAD: u64 = 200;
+
+/// The size at which a [`page`] ends, in bytes.
+const PAGE_BYTES: usize = 400_000;
+
+/// The entries of one map.
+pub(crate) type Entries = immutable_chunkmap::map::Map<Bytes, Record, 32>;
+
+/// When an entry ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Expiry {
+    /// At this log time.
+    At(u64),
+    WithSession(SessionId),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Maps {
+    /// The maps that have entries, by name.
+    maps: BTreeMap<String, Entries>,
+    /// The expiry, map and key of each entry that has an expiry.
+    expiries: immutable_chunkmap::map::Map<(Expiry, String, Bytes), (), 32>,
+    bytes: u64,
+}
+
+fn size(key: &[u8], value: &[u8]) -> u64 {
+    (key.len() + value.len()) as u64 + ENTRY_OVERHEAD
+}
+
+/// Returns the entries whose keys have `prefix` and follow `after`.
+fn scan<'a>(
+    entries: &'a Entries,
+    prefix: &'a Bytes,
+    after: Option<&Bytes>,
+) -> impl Iterator<Item = (&'a Bytes, &'a Record)> + use<'a> {
+    let start = after.map_or(Bound::Included(prefix), Bound::Excluded).cloned();
+    let range = entries.range::<Bytes, _>((start, Bound::Unbounded));
+    range.take_while(move |(key, _)| key.starts_with(prefix))
+}
+
+/// Returns the next entries whose keys have `prefix` and follow `after`. It is empty at the end.
+pub(crate) fn page(
+    entries: &Entries,
+    prefix: &Bytes,
+    after: Option<&Bytes>,
+) -> Vec<(Bytes, Record)> {
+    let mut page = Vec::new();
+    let mut bytes = 0;
+    for (key, record) in scan(entries, prefix, after) {
+        page.push((key.clone(), record.clone()));
+        bytes += key.len() + record.value.len() + 16;
+        if bytes >= PAGE_BYTES {
+            break;
+        }
+    }
+    page
+}
+
+impl Maps {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn entries(&self, name: &str) -> Entries {
+        self.maps.get(name).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn into_maps(self) -> Vec<(String, Entries)> {
+        self.maps.into_iter().collect()
+    }
+
+    fn get(&self, name: &str, key: &Bytes) -> Option<&Record> {
+        self.maps.get(name)?.get(key)
+    }
+
+    /// Returns the log time at which the next entry expires.
+    pub(crate) fn next_expiry(&self) -> Option<u64> {
+        match self.expiries.into_iter().next()? {
+            ((Expiry::At(at), ..), ()) => Some(*at),
+            ((Expiry::WithSession(_), ..), ()) => None,
+        }
+    }
+
+    /// Removes the entries that have expired at `now`.
+    pub(super) fn expire(&mut self, now: u64, effects: &mut Vec<Effect>) {
+        if self.next_expiry().is_some_and(|at| at <= now) {
+            self.remove_expiring(Expiry::At(0), Expiry::At(now), now, effects);
+        }
+    }
+
+    pub(super) fn end_session(&mut self, id: SessionId, now: u64, effects: &mut Vec<Effect>) {
+        self.remove_expiring(Expiry::WithSession(id), Expiry::WithSession(id), now, effects);
+    }
+
+    fn remove_expiring(&mut self, from: Expiry, to: Expiry, now: u64, effects: &mut Vec<Effect>) {
+        let expiries = self.expiries.clone();
+        for ((expiry, name, key), ()) in expiries.range((from, String::new(), Bytes::new())..) {
+            if *expiry > to {
+                break;
+            }
+            self.change(name, key, None, now, effects);
+        }
+    }
+
+    /// Answers an action that changes nothing. Returns `None` for any other.
+    pub(super) fn read(&self, name: &str, action: &MapAction) -> Option<Outcome> {
+        match action {
+            MapAction::Get(key) => {
+                Some(Outcome::Map { applied: true, previous: self.get(name, key).cloned() })
+            }
+            MapAction::Count(prefix) => {
+                let entries = self.entries(name);
+                let count = match prefix.is_empty() {
+                    true => entries.len(),
+                    false => scan(&entries, prefix, None).count(),
+                };
+                Some(Outcome::Count(count as u64))
+            }
+            MapAction::Write { .. } | MapAction::PutAll(_) | MapAction::Clear(_) => None,
+        }
+    }
+
+    /// Returns whether `action` makes the maps grow by at most `free` bytes.
+    pub(super) fn fits(&self, name: &str, action: &MapAction, free: u64) -> bool {
+        let written: Vec<(&Bytes, &Bytes)> = match action {
+            MapAction::Write { key, value: Some(value), .. } => vec![(key, value)],
+            MapAction::PutAll(entries) => entries.iter().map(|(key, value)| (key, value)).collect(),
+            _ => return true,
+        };
+        if written.iter().map(|(key, value)| size(key, value)).sum::<u64>() <= free {
+            return true;
+        }
+        let mut added = 0;
+        let mut removed = 0;
+        for (key, value) in written.into_iter().collect::<BTreeMap<_, _>>() {
+            added += size(key, value);
+            removed += self.get(name, key).map_or(0, |record| size(key, &record.value));
+        }
+        added.saturating_sub(removed) <= free
+    }
+
+    pub(super) fn write(
+        &mut self,
+        name: &str,
+        action: &MapAction,
+        expiry: Option<Expiry>,
+        now: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
+        let record = |value: &Bytes| Record { value: value.clone(), version: now, expiry };
+        match action {
+            MapAction::Write { key, expected, value } => {
+                let previous = self.get(name, key).cloned();
+                let applied = match expected {
+                    Expected::Any => true,
+                    Expected::Absent => previous.is_none(),
+                    Expected::Present => previous.is_some(),
+                    Expected::Version(v) => previous.as_ref().is_some_and(|r| r.version == *v),
+                };
+                if applied {
+                    self.change(name, key, value.as_ref().map(record), now, effects);
+                }
+                return Outcome::Map { applied, previous };
+            }
+            MapAction::PutAll(entries) => {
+                for (key, value) in entries {
+                    self.change(name, key, Some(record(value)), now, effects);
+                }
+            }
+            MapAction::Clear(prefix) => {
+                for (key, _) in scan(&self.entries(name), prefix, None) {
+                    self.change(name, key, None, now, effects);
+                }
+            }
+            MapAction::Get(_) | MapAction::Count(_) => {}
+        }
+        Outcome::Map { applied: true, previous: None }
+    }
+
+    fn change(
+        &mut self,
+        name: &str,
+        key: &Bytes,
+        record: Option<Record>,
+        revision: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        let after = record.as_ref().map(|record| record.value.clone());
+        let before = self.set(name, key.clone(), record).map(|record| record.value);
+        if before.is_some() || after.is_some() {
+            let change = Change { revision, key: key.clone(), before, after };
+            effects.push(Effect::Changed(name.into(), change));
+        }
+    }
+
+    /// Sets or removes an entry, and returns the previous one.
+    pub(super) fn set(&mut self, name: &str, key: Bytes, record: Option<Record>) -> Option<Record> {
+        let entries = match self.maps.get_mut(name) {
+            Some(entries) => entries,
+            None => self.maps.entry(name.into()).or_default(),
+        };
+        let expiry = record.as_ref().and_then(|record| record.expiry);
+        let previous = match record {
+            Some(record) => {
+                self.bytes += size(&key, &record.value);
+                entries.insert_cow(key.clone(), record)
+            }
+            None => entries.remove_cow(&key),
+        };
+        if entries.len() == 0 {
+            self.maps.remove(name);
+        }
+        if let Some(previous) = &previous {
+            self.bytes -= size(&key, &previous.value);
+            if let Some(expiry) = previous.expiry {
+                self.expiries.remove_cow(&(expiry, name.into(), key.clone()));
+            }
+        }
+        if let Some(expiry) = expiry {
+            self.expiries.insert_cow((expiry, name.into(), key), ());
+        }
+        previous
+    }
+}

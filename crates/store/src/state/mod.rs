@@ -1,0 +1,321 @@
+//! The replicated state machine. Replicas that apply the same commands have equal states.
+//!
+//! *Log time* is in microseconds. It starts from the wall clock, advances with the leader's
+//! monotonic clock and never repeats, so it also serves as session id, revision and fencing token.
+
+mod history;
+mod locks;
+mod maps;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rgroups_wire::Uuid;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::history::History;
+use self::locks::Locks;
+use self::maps::{ENTRY_OVERHEAD, Maps};
+pub(crate) use self::maps::{Entries, Expiry, page};
+pub(crate) use self::snapshot::{Decoder, Encoder, Snapshot};
+use crate::api::{
+    Acquire, Change, CounterAction, Execute, Lifetime, LockKind, LockName, MapAction, Outcome,
+    Rejection,
+};
+use crate::{MAX_VOTERS, micros};
+
+/// The log time at which a session was opened.
+pub(crate) type SessionId = u64;
+
+/// The number that a member assigns to a request.
+pub(crate) type RequestId = u64;
+
+/// The content of one log entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Batch {
+    /// The Raft term in which the leader decided on the commands. A batch that enters the log in
+    /// another term is ignored, because it may rest on outdated knowledge of leases.
+    pub(crate) term: u64,
+    pub(crate) time: u64,
+    /// The leader's quota, in bytes.
+    pub(crate) quota: u64,
+    pub(crate) commands: Vec<Command>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Command {
+    /// Opens a session for the member, unless it has one.
+    Open { member: Uuid, lease: Duration, connection: u64 },
+    /// Executes a request, and drops the session's results below `floor`.
+    Request { session: SessionId, id: RequestId, floor: RequestId, op: Operation },
+    /// Ends a session, releases its locks and removes its entries.
+    Close(SessionId),
+    /// All leases of earlier stores have expired.
+    EnableGrants,
+    /// Sets the number of voters, unless it is set.
+    InitVoters(u32),
+    /// Only advances the time, which expires map entries.
+    Tick,
+}
+
+/// An operation of a client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Operation {
+    Execute(Execute),
+    Acquire(Acquire),
+    /// Releases or withdraws the `Acquire` with this id.
+    Release(RequestId),
+}
+
+/// One member in the replicated state. A *session* holds its locks, and the results of its recent
+/// requests so that a repeated request is not executed twice.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Session {
+    pub(crate) member: Uuid,
+    pub(crate) lease: Duration,
+    floor: RequestId,
+    results: BTreeMap<RequestId, Result<Outcome, Rejection>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Counter {
+    value: i64,
+    /// Whether it may lack acknowledged updates, so that continuing from it could repeat values.
+    is_suspect: bool,
+}
+
+/// A consequence of a command that clients or watchers must learn of.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// The session of a connection is open, and has these lock requests and tokens.
+    Opened {
+        member: Uuid,
+        connection: u64,
+        session: SessionId,
+        locks: Vec<(u64, Option<u64>)>,
+    },
+    Closed(SessionId),
+    Result(SessionId, RequestId, Result<Outcome, Rejection>),
+    /// A lock request was granted with this token, or was refused because the lock is held.
+    Grant(SessionId, RequestId, Option<u64>),
+    Changed(String, Change),
+}
+
+/// All locks, counters and maps of a store. A clone shares the map entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct State {
+    pub(crate) time: u64,
+    /// The number of voters that the leader maintains; 0 until the first leader has set it.
+    pub(crate) target_voters: u32,
+    pub(crate) sessions: BTreeMap<SessionId, Session>,
+    pub(crate) locks: Locks,
+    counters: BTreeMap<String, Counter>,
+    counter_bytes: u64,
+    /// A snapshot encodes these separately.
+    #[serde(skip)]
+    pub(crate) maps: Maps,
+}
+
+impl Operation {
+    /// Returns whether [`State::read`] can usually answer the operation.
+    pub(crate) fn is_read(&self) -> bool {
+        matches!(
+            self,
+            Self::Execute(
+                Execute::LockStatus(_)
+                    | Execute::Counter { action: CounterAction::Get, .. }
+                    | Execute::Map { action: MapAction::Get(_) | MapAction::Count(_), .. }
+            )
+        )
+    }
+}
+
+impl State {
+    /// Prepares the state for a successor store, which keeps the counters and maps but no session.
+    pub(crate) fn restart(&mut self, not_before: u64) {
+        self.time = self.time.saturating_add(1).max(not_before);
+        for session in std::mem::take(&mut self.sessions).into_keys() {
+            self.maps.end_session(session, self.time, &mut Vec::new());
+        }
+        self.locks = Locks::default();
+        self.counters.values_mut().for_each(|counter| counter.is_suspect = true);
+    }
+
+    /// Returns the size that counts against the quota, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.maps.bytes().saturating_add(self.counter_bytes)
+    }
+
+    pub(crate) fn apply(&mut self, batch: &Batch, effects: &mut Vec<Effect>) {
+        for command in &batch.commands {
+            self.time = self.time.saturating_add(1).max(batch.time);
+            self.maps.expire(self.time, effects);
+            match *command {
+                Command::Open { member, lease, connection } => {
+                    let session = self.open(member, lease);
+                    let locks = self.locks.of(session);
+                    effects.push(Effect::Opened { member, connection, session, locks });
+                }
+                Command::Request { session, id, floor, ref op } => {
+                    self.request((session, id), floor, op, batch.quota, effects);
+                }
+                Command::Close(session) => {
+                    self.sessions.remove(&session);
+                    self.locks.release_all(session);
+                    self.maps.end_session(session, self.time, effects);
+                    effects.push(Effect::Closed(session));
+                }
+                Command::EnableGrants => self.locks.enable_grants(),
+                Command::InitVoters(voters) if self.target_voters == 0 => {
+                    self.target_voters = voters;
+                }
+                Command::InitVoters(_) | Command::Tick => {}
+            }
+            self.locks.grant(&mut self.time, effects);
+        }
+    }
+
+    fn open(&mut self, member: Uuid, lease: Duration) -> SessionId {
+        if let Some((id, _)) = self.sessions.iter().find(|(_, session)| session.member == member) {
+            return *id;
+        }
+        let session = Session { member, lease, floor: 0, results: BTreeMap::new() };
+        self.sessions.insert(self.time, session);
+        self.time
+    }
+
+    fn request(
+        &mut self,
+        (owner, id): (SessionId, RequestId),
+        floor: RequestId,
+        op: &Operation,
+        quota: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(session) = self.sessions.get_mut(&owner) else { return };
+        if floor > session.floor {
+            session.floor = floor;
+            session.results = session.results.split_off(&floor);
+        }
+        if id < session.floor {
+            return;
+        }
+        let result = match session.results.get(&id) {
+            Some(result) => result.clone(),
+            None => self.execute((owner, id), op, quota, effects),
+        };
+        if let Some(session) = self.sessions.get_mut(&owner) {
+            session.results.insert(id, result.clone());
+        }
+        effects.push(Effect::Result(owner, id, result));
+    }
+
+    /// Answers an operation that changes nothing. Returns `None` for any other.
+    pub(crate) fn read(&self, op: &Operation, now: u64) -> Option<Outcome> {
+        let Operation::Execute(execute) = op else { return None };
+        match execute {
+            Execute::LockStatus(name) => {
+                let member = |session| Some(self.sessions.get(&session)?.member);
+                Some(Outcome::Lock(self.locks.status(name, now, member)))
+            }
+            Execute::Counter { name, action: CounterAction::Get, .. } => {
+                Some(Outcome::Counter(self.counters.get(name)?.value))
+            }
+            // The entry may be one of those that are due to expire.
+            Execute::Map { .. } if self.maps.next_expiry().is_some_and(|at| at <= now) => None,
+            Execute::Map { name, action, .. } => self.maps.read(name, action),
+            Execute::Counter { .. } | Execute::SetVoters(_) => None,
+        }
+    }
+
+    fn execute(
+        &mut self,
+        (session, id): (SessionId, RequestId),
+        op: &Operation,
+        quota: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Outcome, Rejection> {
+        if let Some(outcome) = self.read(op, self.time) {
+            return Ok(outcome);
+        }
+        match op {
+            Operation::Acquire(request) => self.locks.enqueue((session, id), request)?,
+            Operation::Release(id) => self.locks.release((session, *id)),
+            Operation::Execute(Execute::Counter { name, initial, action }) => {
+                return self.count(name, *initial, *action, quota).map(Outcome::Counter);
+            }
+            Operation::Execute(Execute::Map { name, action, lifetime, fence }) => {
+                if let Some(token) = fence.filter(|token| !self.locks.is_held(*token)) {
+                    return Err(Rejection::Fenced(token));
+                }
+                if !self.maps.fits(name, action, quota.saturating_sub(self.bytes())) {
+                    return Err(Rejection::QuotaExceeded(quota));
+                }
+                let expiry = match *lifetime {
+                    Lifetime::Unlimited => None,
+                    Lifetime::Ttl(ttl) => {
+                        Some(Expiry::At(self.time.saturating_add(micros(ttl).max(1))))
+                    }
+                    Lifetime::Session => Some(Expiry::WithSession(session)),
+                };
+                return Ok(self.maps.write(name, action, expiry, self.time, effects));
+            }
+            Operation::Execute(Execute::SetVoters(voters)) => {
+                self.target_voters = (*voters).clamp(1, MAX_VOTERS);
+            }
+            Operation::Execute(Execute::LockStatus(_)) => {}
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn count(
+        &mut self,
+        name: &str,
+        initial: i64,
+        action: CounterAction,
+        quota: u64,
+    ) -> Result<i64, Rejection> {
+        let stored = self.counters.get(name).copied();
+        let size = name.len() as u64 + ENTRY_OVERHEAD;
+        let before = stored.map_or(initial, |counter| counter.value);
+        let (value, result) = match action {
+            CounterAction::Delete => {
+                if self.counters.remove(name).is_some() {
+                    self.counter_bytes = self.counter_bytes.saturating_sub(size);
+                }
+                return Ok(0);
+            }
+            CounterAction::Set(value) => (value, value),
+            _ if stored.is_some_and(|counter| counter.is_suspect) => {
+                return Err(Rejection::StateLost);
+            }
+            CounterAction::Get => (before, before),
+            CounterAction::AddAndGet(delta) => {
+                let sum = before.wrapping_add(delta);
+                (sum, sum)
+            }
+            CounterAction::CompareAndSwap { expected, update } if before == expected => {
+                (update, before)
+            }
+            CounterAction::CompareAndSwap { .. } => (before, before),
+        };
+        if stored.is_none() {
+            if self.bytes().saturating_add(size) > quota {
+                return Err(Rejection::QuotaExceeded(quota));
+            }
+            self.counter_bytes = self.counter_bytes.saturating_add(size);
+        }
+        self.counters.insert(name.into(), Counter { value, is_suspect: false });
+        Ok(result)
+    }
+
+    /// Returns the leader of an election and its term.
+    pub(crate) fn leader(&self, election: &str) -> Option<(Uuid, u64)> {
+        let name = LockName { kind: LockKind::Election, name: election.into() };
+        let (session, token) = self.locks.first_holder(&name)?;
+        Some((self.sessions.get(&session)?.member, token))
+    }
+}

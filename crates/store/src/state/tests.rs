@@ -1,0 +1,61 @@
+//! Repeated requests, and the encoding of snapshots.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use rgroups_wire::Uuid;
+
+use super::*;
+use crate::StoreId;
+use crate::message::Identity;
+
+/// Applies `op` as request `id` of the only session, and returns its result.
+fn request(state: &mut State, id: RequestId, execute: Execute) -> Result<Outcome, Rejection> {
+    let session = state.open(Uuid::new(1, 1), Duration::from_secs(1));
+    let commands =
+        vec![Command::Request { session, id, floor: 0, op: Operation::Execute(execute) }];
+    let mut effects = Vec::new();
+    state.apply(&Batch { term: 1, time: 1, quota: u64::MAX, commands }, &mut effects);
+    match effects.pop() {
+        Some(Effect::Result(_, _, result)) => result,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn repeated_request_is_applied_once() {
+    let mut state = State::default();
+    let add =
+        Execute::Counter { name: "c".into(), initial: 0, action: CounterAction::AddAndGet(1) };
+    let results = [1, 2, 1, 3].map(|id| request(&mut state, id, add.clone()));
+    assert_eq!(results, [1, 2, 1, 3].map(|value| Ok(Outcome::Counter(value))));
+}
+
+fn decode(bytes: &[u8]) -> Result<Snapshot, String> {
+    let mut decoder = Decoder::default();
+    bytes.chunks(70_001).try_for_each(|piece| decoder.push(piece))?;
+    decoder.finish()
+}
+
+#[test]
+fn snapshot_survives_its_encoding_and_any_damage_is_noticed() {
+    let mut state = State::default();
+    let lifetimes = [Lifetime::Unlimited, Lifetime::Session, Lifetime::Ttl(Duration::from_secs(9))];
+    for (id, lifetime) in (1..).zip(lifetimes) {
+        let entry = |n: u16| (n.to_le_bytes().to_vec().into(), Bytes::from(vec![id as u8; 500]));
+        let action = MapAction::PutAll((0..1_000).map(entry).collect());
+        let put = Execute::Map { name: id.to_string(), action, lifetime, fence: None };
+        request(&mut state, id, put).unwrap();
+    }
+    let identity = Identity::new(StoreId { created: 1, nonce: 2 }, &[]);
+    let snapshot = Snapshot { identity, state };
+    let bytes = Encoder::new(snapshot.clone()).collect::<Vec<_>>().concat();
+    assert!(decode(&bytes) == Ok(snapshot));
+    for at in (0..40).chain((40..bytes.len()).step_by(99_991)).chain([bytes.len() - 1]) {
+        let mut damaged = bytes.clone();
+        damaged[at] ^= 4;
+        assert!(decode(&damaged).is_err(), "a flipped bit at {at}");
+        assert!(decode(&bytes[..at]).is_err(), "an end at {at}");
+    }
+    assert!(decode(&[&bytes[..], b"x"].concat()).is_err());
+}

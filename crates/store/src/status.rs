@@ -1,0 +1,111 @@
+//! The state of the store, as one member knows it.
+
+use std::fmt;
+
+use rgroups_wire::Uuid;
+use serde::{Deserialize, Serialize};
+
+/// The identity of a store, which is one unbroken history of the state. Founding, recovering and
+/// restoring each create a new one. Ids are ordered by that time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct StoreId {
+    /// The time of the creation, in microseconds since 1970.
+    pub(crate) created: u64,
+    pub(crate) nonce: u32,
+}
+
+impl fmt::Display for StoreId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:x}-{:08x}", self.created, self.nonce)
+    }
+}
+
+/// Whether a member can execute operations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Availability {
+    /// The member is looking for the leader, or the voters are electing one.
+    #[default]
+    Synchronizing,
+    /// No store exists, and too few founders are present.
+    Founding,
+    /// The member reaches no majority of the voters.
+    NoQuorum,
+    /// Operations are executed, or wait for a failover that has just begun.
+    Available,
+}
+
+/// The part of a member in the store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Role {
+    /// It is not a replica.
+    #[default]
+    Client,
+    /// It is a replica, but not a voter.
+    Standby,
+    /// It is a voter.
+    Voter,
+    /// It is a replica whose storage has failed. It continues as a client.
+    Failed,
+}
+
+/// A voter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Voter {
+    /// Its latest known name.
+    pub name: String,
+    /// Its latest address, if that is known.
+    pub member: Option<Uuid>,
+    /// Its failure domain.
+    pub zone: Option<String>,
+    /// Whether it has a data directory.
+    pub is_durable: bool,
+    /// Whether this member currently hears from it.
+    pub is_reachable: bool,
+}
+
+/// The state of the store, as one member knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// Whether operations are executed.
+    pub availability: Availability,
+    /// The store that this member uses.
+    pub store: Option<StoreId>,
+    /// The leader, if this member reaches one.
+    pub leader: Option<Uuid>,
+    /// The voters.
+    pub voters: Vec<Voter>,
+    /// The number of voters that the leader maintains. Before the founding, the number of founders
+    /// that are needed, or 0 if no replica is present.
+    pub target_voters: u32,
+    /// Before the founding: the names of the founders that are present.
+    pub founders: Vec<String>,
+    /// The part of this member.
+    pub role: Role,
+    /// The id of this member's latest session.
+    pub session: Option<u64>,
+    /// How often this member has moved to another store, which may lack acknowledged updates.
+    pub state_losses: u64,
+    /// Whether this member has found the store available and, if it was needed as a voter, has
+    /// copied the state. It never becomes `false` again.
+    pub is_settled: bool,
+}
+
+/// Gauges and counters of one member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Metrics {
+    /// The size of the store that counts against the quota, in bytes.
+    pub bytes: u64,
+    /// The quota, in bytes.
+    pub quota: u64,
+    /// The Raft term.
+    pub term: u64,
+    /// The index of the last entry of the leader's log.
+    pub log_index: u64,
+    /// The operations of this member that have no result yet.
+    pub pending_requests: u64,
+    /// The locks that this member holds.
+    pub locks_held: u64,
+    /// The locks that this member has lost before it released them.
+    pub locks_lost: u64,
+}

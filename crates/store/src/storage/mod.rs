@@ -1,0 +1,156 @@
+//! A replica's persistent data. Writes are applied in order, in batches with one sync each, outside
+//! the task that runs Raft. Without a data directory they are discarded.
+
+mod database;
+#[cfg(feature = "testing")]
+mod simulated;
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot};
+
+use self::database::Database;
+#[cfg(feature = "testing")]
+pub use self::simulated::SimulatedDisk;
+use crate::Medium;
+use crate::message::Identity;
+use crate::replica::types::{Entry, LogId, NodeId, SnapshotMeta, Vote};
+use crate::state::{Snapshot, State};
+
+/// The maximum number of jobs in one transaction.
+const MAX_BATCH: usize = 1024;
+
+/// Identifies a replica and its store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Meta {
+    pub(crate) cluster: String,
+    pub(crate) id: NodeId,
+    pub(crate) store: Option<Identity>,
+    /// Whether the replica takes part in Raft for `store`, or only knows that it exists.
+    pub(crate) has_copy: bool,
+}
+
+/// The persistent data at the start.
+#[derive(Debug, Default)]
+pub(crate) struct Stored {
+    pub(crate) meta: Option<Meta>,
+    pub(crate) vote: Option<Vote>,
+    pub(crate) purged: Option<LogId>,
+    pub(crate) log: Vec<Entry>,
+    pub(crate) snapshot: Option<(SnapshotMeta, State)>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Write {
+    /// Sets the identity, and removes the vote, the log and the snapshot's description.
+    Reset(Meta),
+    Vote(Vote),
+    Append(Vec<Entry>),
+    /// Removes the entries from this index on.
+    Truncate(u64),
+    /// Removes the entries up to this one.
+    Purge(LogId),
+    /// Adds the chunk with this index to the next snapshot. Index 0 begins it.
+    Chunk(u64, Bytes),
+    /// Replaces the snapshot by the next one.
+    Snapshot(SnapshotMeta),
+    /// Keeps a backup of a store that the replica gives up.
+    Retire(Snapshot),
+    Close,
+}
+
+type Job = (Vec<Write>, oneshot::Sender<()>);
+
+/// A handle to the storage. After one failed write, all fail.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Storage {
+    jobs: Option<mpsc::UnboundedSender<Job>>,
+    failure: Arc<OnceLock<String>>,
+}
+
+impl Storage {
+    /// Opens the storage and reads it. The error says what failed, and where.
+    pub(crate) async fn open(medium: &Medium) -> Result<(Self, Stored), String> {
+        let (sender, jobs) = mpsc::unbounded_channel();
+        let storage = Self { jobs: Some(sender), failure: Arc::default() };
+        let failure = Arc::clone(&storage.failure);
+        match medium {
+            Medium::Memory => Ok((Self::default(), Stored::default())),
+            Medium::Directory(path) => {
+                let (sender, opened) = oneshot::channel();
+                let path = path.clone();
+                let work = move || match Database::open_directory(&path) {
+                    Ok((database, stored)) => {
+                        let _ = sender.send(Ok(stored));
+                        write_blocking(database, jobs, &failure);
+                    }
+                    Err(why) => drop(sender.send(Err(why))),
+                };
+                let thread = std::thread::Builder::new().name("rgroups disk".into()).spawn(work);
+                thread.map_err(|error| format!("failed to start the disk thread: {error}"))?;
+                let stored = opened.await.map_err(|_| "the disk thread has panicked".to_owned())?;
+                Ok((storage, stored?))
+            }
+            #[cfg(feature = "testing")]
+            Medium::Simulated(disk) => {
+                let (database, stored) = disk.open()?;
+                crate::runtime::spawn(disk.clone().write(database, jobs, failure));
+                Ok((storage, stored))
+            }
+        }
+    }
+
+    /// Returns why a write has failed.
+    pub(crate) fn failure(&self) -> Option<&str> {
+        self.failure.get().map(String::as_str)
+    }
+
+    pub(crate) fn is_durable(&self) -> bool {
+        self.jobs.is_some()
+    }
+
+    /// Queues `writes` as one atomic change. The future tells when they, and all earlier ones, are
+    /// durable.
+    pub(crate) fn write(&self, writes: Vec<Write>) -> impl Future<Output = io::Result<()>> + use<> {
+        let (done, result) = oneshot::channel();
+        match &self.jobs {
+            Some(jobs) => drop(jobs.send((writes, done))),
+            None => drop(done.send(())),
+        }
+        let failure = Arc::clone(&self.failure);
+        async move {
+            let why = || failure.get().map_or("the storage is closed", String::as_str).to_owned();
+            result.await.map_err(|_| io::Error::other(why()))
+        }
+    }
+}
+
+fn is_close((writes, _): &Job) -> bool {
+    matches!(writes.last(), Some(Write::Close))
+}
+
+fn acknowledge(batch: &mut Vec<Job>) {
+    batch.drain(..).for_each(|(_, done)| done.send(()).unwrap_or(()));
+}
+
+fn write_blocking(
+    mut database: Database,
+    mut jobs: mpsc::UnboundedReceiver<Job>,
+    failure: &OnceLock<String>,
+) {
+    let mut batch = Vec::new();
+    while jobs.blocking_recv_many(&mut batch, MAX_BATCH) > 0 {
+        if let Err(why) = database.commit(batch.iter().flat_map(|(writes, _)| writes)) {
+            let _ = failure.set(why);
+            return;
+        }
+        if batch.iter().any(is_close) {
+            drop(database);
+            return acknowledge(&mut batch);
+        }
+        acknowledge(&mut batch);
+    }
+}

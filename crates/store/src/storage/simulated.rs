@@ -1,0 +1,203 @@
+//! A disk for simulated hosts, on which redb runs unchanged.
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
+
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+use redb::{BackendError, StorageBackend};
+use tokio::sync::mpsc;
+
+use super::database::{Database, builder};
+use super::{Job, MAX_BATCH, Stored, acknowledge, is_close};
+use crate::{lock, runtime};
+
+/// The unit in which writes are atomic, in bytes.
+const SECTOR: usize = 512;
+/// The longest time that a sync takes, in milliseconds.
+const MAX_SYNC_MS: u64 = 8;
+
+/// One file on a simulated disk. Clones refer to the same file.
+#[derive(Clone, Default)]
+pub struct SimulatedDisk(Arc<Mutex<Disk>>);
+
+#[derive(Default)]
+struct Disk {
+    /// What reads return.
+    cached: Vec<u8>,
+    /// What survives a power cut.
+    durable: Vec<u8>,
+    /// The changes that `durable` lacks, in groups that a sync separates.
+    pending: Vec<Vec<Change>>,
+    /// Increases with each power cut, which invalidates the open file.
+    boot: u64,
+    is_open: bool,
+    is_failing: bool,
+    ignores_syncs: bool,
+}
+
+enum Change {
+    Write(usize, Vec<u8>),
+    Resize(usize),
+}
+
+impl Change {
+    fn apply(&self, image: &mut Vec<u8>, mut keeps_sector: impl FnMut() -> bool) {
+        match self {
+            Self::Resize(len) => image.resize(*len, 0),
+            Self::Write(offset, bytes) => {
+                image.resize(image.len().max(offset + bytes.len()), 0);
+                for (old, new) in image[*offset..].chunks_mut(SECTOR).zip(bytes.chunks(SECTOR)) {
+                    if keeps_sector() {
+                        old[..new.len()].copy_from_slice(new);
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Disk {
+    fn persist(&mut self, groups: usize) {
+        for change in self.pending.drain(..groups).flatten() {
+            change.apply(&mut self.durable, || true);
+        }
+    }
+
+    /// Completes the syncs that have been requested.
+    fn complete_syncs(&mut self) {
+        if !self.ignores_syncs {
+            self.persist(self.pending.len().saturating_sub(1));
+        }
+    }
+}
+
+impl std::fmt::Debug for SimulatedDisk {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SimulatedDisk").finish_non_exhaustive()
+    }
+}
+
+impl SimulatedDisk {
+    /// Cuts the power. Of the writes whose sync has not completed, a random part survives.
+    pub fn cut_power(&self, seed: u64) {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let disk = &mut *lock(&self.0);
+        disk.persist(rng.random_range(0..disk.pending.len().max(1)));
+        let survival = [0.0, 0.5, 0.95, 1.0][rng.random_range(0..4usize)];
+        for change in std::mem::take(&mut disk.pending).into_iter().take(1).flatten() {
+            change.apply(&mut disk.durable, || rng.random_bool(survival));
+        }
+        disk.cached.clone_from(&disk.durable);
+        disk.boot += 1;
+        disk.is_open = false;
+    }
+
+    /// Makes writes fail as on a full disk, or succeed again.
+    pub fn set_failing(&self, is_failing: bool) {
+        lock(&self.0).is_failing = is_failing;
+    }
+
+    /// Makes syncs return without making anything durable, or work again.
+    pub fn set_ignoring_syncs(&self, ignores_syncs: bool) {
+        lock(&self.0).ignores_syncs = ignores_syncs;
+    }
+
+    pub(super) fn open(&self) -> Result<(Database, Stored), String> {
+        let fail = |why: &dyn std::fmt::Display| format!("cannot use the simulated disk: {why}");
+        let mut disk = lock(&self.0);
+        if std::mem::replace(&mut disk.is_open, true) {
+            return Err(fail(&"it is locked by another member"));
+        }
+        let file = File { disk: self.clone(), boot: disk.boot };
+        drop(disk);
+        let redb = builder().create_with_backend(file).map_err(|error| fail(&error))?;
+        let opened = Database::load(redb, None).map_err(|error| fail(&error))?;
+        lock(&self.0).complete_syncs();
+        Ok(opened)
+    }
+
+    /// Executes `jobs`. A sync takes virtual time, in which the power can be cut.
+    pub(super) async fn write(
+        self,
+        mut database: Database,
+        mut jobs: mpsc::UnboundedReceiver<Job>,
+        failure: Arc<OnceLock<String>>,
+    ) {
+        let mut batch = Vec::new();
+        while jobs.recv_many(&mut batch, MAX_BATCH).await > 0 {
+            if let Err(why) = database.commit(batch.iter().flat_map(|(writes, _)| writes)) {
+                let _ = failure.set(why);
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(1 + runtime::random() % MAX_SYNC_MS)).await;
+            lock(&self.0).complete_syncs();
+            if batch.iter().any(is_close) {
+                drop(database);
+                return acknowledge(&mut batch);
+            }
+            acknowledge(&mut batch);
+        }
+    }
+}
+
+#[derive(Debug)]
+struct File {
+    disk: SimulatedDisk,
+    boot: u64,
+}
+
+impl File {
+    fn disk(&self) -> io::Result<MutexGuard<'_, Disk>> {
+        let disk = lock(&self.disk.0);
+        if disk.boot == self.boot { Ok(disk) } else { Err(io::Error::other("the power was cut")) }
+    }
+
+    fn change(&self, change: Change) -> io::Result<()> {
+        let disk = &mut *self.disk()?;
+        if disk.is_failing {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        change.apply(&mut disk.cached, || true);
+        match disk.pending.last_mut() {
+            Some(group) => group.push(change),
+            None => disk.pending.push(vec![change]),
+        }
+        Ok(())
+    }
+}
+
+impl Drop for File {
+    fn drop(&mut self) {
+        if let Ok(mut disk) = self.disk() {
+            disk.is_open = false;
+        }
+    }
+}
+
+impl StorageBackend for File {
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.disk()?.cached.len() as u64)
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        let disk = self.disk()?;
+        let bytes = disk.cached.get(offset as usize..offset as usize + out.len());
+        out.copy_from_slice(bytes.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?);
+        Ok(())
+    }
+
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.change(Change::Resize(len as usize))?)
+    }
+
+    fn sync_data(&self) -> Result<(), BackendError> {
+        self.disk()?.pending.push(Vec::new());
+        Ok(())
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.change(Change::Write(offset as usize, data.to_vec()))?)
+    }
+}
