@@ -1,7 +1,7 @@
 //! The cluster page of `up` in a real browser.
 
 use crate::browser::Browser;
-use crate::common::{Net, TIMEOUT};
+use crate::common::{Net, TIMEOUT, eventually};
 use crate::operations::page_url;
 use crate::up::Up;
 use serde_json::json;
@@ -37,7 +37,9 @@ fn page_shows_faults_and_their_reasons() {
     browser.await_text("h1", "All 3 members agree");
     assert_eq!(browser.texts("#graph figure").len(), 1);
 
-    assert_eq!(browser.texts(".problem"), [""; 0]);
+    // The store does not follow views, so C may reach its leader only after the merge.
+    let is_healthy = eventually(TIMEOUT, || browser.texts(".problem").is_empty());
+    assert!(is_healthy, "{:?}", browser.texts(".problem"));
     inject("B", "Slow");
     browser.await_text(".problem", "B slows the group");
     browser.await_text("#matrix td", "blocked");
