@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rgroups_wire::Uuid;
 
-use crate::message::{Holding, Lane, Request, Response};
+use crate::message::{Lane, Request, Response};
 use crate::{Store, StoreId};
 
 /// The timeout of one step. The last one of a restore or a recovery writes the whole state.
@@ -33,6 +33,8 @@ pub enum AdminError {
     HasMajority,
     /// A restore would replace this store, which has data.
     NotEmpty(StoreId),
+    /// No copy of this store is reachable, and the command would discard its data.
+    NoCopy(StoreId),
     /// This replica refused the command for this reason, or did not respond.
     Replica(Uuid, String),
     /// The backup could not be written or read.
@@ -43,7 +45,9 @@ impl Store {
     /// Returns the leader's copy, or else the most complete one of a live replica.
     fn best_copy(&self) -> Option<CopyReport> {
         let network = self.cx.network();
-        let copies = network.peers.copies(self.cx.now());
+        // A standby that still receives its snapshot holds nothing.
+        let copies =
+            network.peers.copies(self.cx.now()).filter(|(_, copy)| copy.last_log.is_some());
         let (replica, copy) = copies
             .max_by_key(|(_, copy)| (copy.leading.as_ref().map(|_| copy.term), copy.last_log))?;
         Some(CopyReport { store: copy.identity.id, member: replica.member, bytes: copy.bytes })
@@ -55,9 +59,10 @@ impl Store {
             return Ok(copy.member);
         }
         let network = self.cx.network();
-        let usable = network.peers.replicas(self.cx.now()).filter(|replica| {
-            !replica.is_leaving && !matches!(replica.info.holding, Holding::Failed)
-        });
+        let usable = network
+            .peers
+            .replicas(self.cx.now())
+            .filter(|replica| !replica.is_leaving && !replica.info.has_failed());
         let best = usable.max_by_key(|replica| replica.info.node.is_durable);
         best.map(|replica| replica.member).ok_or(AdminError::NoReplica)
     }
@@ -100,8 +105,10 @@ impl Store {
         may_replace_data: bool,
     ) -> Result<CopyReport, AdminError> {
         let member = self.new_founder()?;
-        // The announced size may be outdated.
-        if self.best_copy().is_some() && !may_replace_data {
+        let store = self.cx.network().peers.store.as_ref().map(|identity| identity.id);
+        if !may_replace_data && let Some(store) = store {
+            self.best_copy().ok_or(AdminError::NoCopy(store))?;
+            // The announced size may be outdated.
             let probe = Request::Download { index: u64::MAX, is_retired: false };
             let copy = report(member, self.step(member, probe).await?)?;
             if copy.bytes > 0 {
@@ -114,16 +121,18 @@ impl Store {
             if chunk.is_empty() && index > 0 {
                 break;
             }
-            self.step(member, Request::Upload(index, Bytes::from(chunk))).await?;
+            let request = Request::Upload { index, chunk: Bytes::from(chunk), is_backup: true };
+            self.step(member, request).await?;
         }
         report(member, self.step(member, Request::Restore).await?)
     }
 
-    /// Continues a store that has no majority from its most complete reachable copy.
+    /// Continues a store that has no majority from its most complete reachable copy. If there is
+    /// none, the store continues empty, provided that `allow_empty` is set.
     ///
     /// # Errors
     /// See [`AdminError`].
-    pub async fn recover(&self) -> Result<CopyReport, AdminError> {
+    pub async fn recover(&self, allow_empty: bool) -> Result<CopyReport, AdminError> {
         let store = {
             let network = self.cx.network();
             if network.peers.has_majority(self.cx.now()) {
@@ -132,6 +141,9 @@ impl Store {
             network.peers.store.as_ref().ok_or(AdminError::NoReplica)?.id
         };
         let member = self.new_founder()?;
+        if !allow_empty && self.best_copy().is_none_or(|copy| copy.member != member) {
+            return Err(AdminError::NoCopy(store));
+        }
         report(member, self.step(member, Request::Recover(store)).await?)
     }
 }

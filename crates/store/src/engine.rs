@@ -17,6 +17,11 @@ use crate::{Notice, Time, ViewMember};
 
 /// The number of inputs after which the other tasks run.
 const INPUTS_PER_TURN: usize = 512;
+/// How long a leaving member waits for the leader, not counting the time in which a standby copies the
+/// store.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time after which a leaving member is [overdue](Life::Overdue), at most.
+const OVERDUE_AFTER: Duration = Duration::from_secs(8);
 
 pub(crate) enum Input {
     Datagrams(Uuid, Vec<Bytes>),
@@ -39,8 +44,14 @@ pub(crate) enum Input {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Running,
-    /// The member ends its session and hands its seat over, at most until this time.
-    Leaving(Time),
+    /// The member ends its session and hands its seat over.
+    Leaving {
+        overdue_at: Time,
+        /// The end of the [`LEAVE_TIMEOUT`].
+        give_up_at: Time,
+        /// The end of the caller's timeout.
+        deadline: Time,
+    },
     /// The replica closes its storage.
     Stopping,
     Stopped,
@@ -128,7 +139,11 @@ impl Engine {
                 self.tell_replica(ReplicaInput::ObserveElection(name, respond));
             }
             Input::Leave { releases_locks, timeout } if self.phase == Phase::Running => {
-                self.phase = Phase::Leaving(now.saturating_add(timeout));
+                self.phase = Phase::Leaving {
+                    overdue_at: now + OVERDUE_AFTER.min(timeout / 2),
+                    give_up_at: now + LEAVE_TIMEOUT,
+                    deadline: now.saturating_add(timeout),
+                };
                 self.client.close(releases_locks);
                 self.cx.network().announce(now, |presence| presence.life = Life::Leaving);
             }
@@ -177,14 +192,7 @@ impl Engine {
             self.review(now);
         }
         let client = self.client.advance(now, &self.status);
-        if let Phase::Leaving(deadline) = self.phase
-            && (now >= deadline || self.may_stop(now))
-        {
-            self.cx.network().announce(now, |presence| presence.life = Life::Stopped);
-            let is_stopping = self.tell_replica(ReplicaInput::Stop);
-            self.phase = if is_stopping { Phase::Stopping } else { Phase::Stopped };
-            self.cx.submit(Input::Flush);
-        }
+        self.advance_leave(now);
         self.flush(now).into_iter().chain(client).fold(self.next_tick, Time::min)
     }
 
@@ -198,7 +206,7 @@ impl Engine {
         let leader = network.peers.leader(now);
         let leader =
             leader.map(|(member, copy, leading)| (member, copy.identity.id, leading.epoch));
-        let holds_copy = network.peers.own().replica.as_ref().is_some_and(|r| r.copy().is_some());
+        let holds_copy = network.peers.holds_copy();
         if self.phase != Phase::Stopping {
             network.ping(holds_copy || leader.is_none(), now);
         }
@@ -206,6 +214,34 @@ impl Engine {
         drop(network);
         self.client.follow(store, leader, now);
         self.status.update(&self.cx, &self.client, now);
+    }
+
+    /// Stops a leaving member once it is released, or its time is up.
+    fn advance_leave(&mut self, now: Time) {
+        let Phase::Leaving { overdue_at, give_up_at, deadline } = &mut self.phase else { return };
+        let mut network = self.cx.network();
+        if now >= *overdue_at && network.peers.own().life == Life::Leaving {
+            network.announce(now, |presence| presence.life = Life::Overdue);
+        }
+        let awaits_copy = network.peers.holds_copy()
+            && network.peers.leader(now).is_some_and(|(_, _, leading)| leading.is_copying);
+        drop(network);
+        if awaits_copy {
+            *give_up_at = now + LEAVE_TIMEOUT;
+        }
+        let has_time = now < *give_up_at && now < *deadline;
+        if !self.may_stop(now) {
+            if has_time {
+                return;
+            }
+            if awaits_copy {
+                self.cx.host.notify(Notice::HandoverIncomplete);
+            }
+        }
+        self.cx.network().announce(now, |presence| presence.life = Life::Stopped);
+        let is_stopping = self.tell_replica(ReplicaInput::Stop);
+        self.phase = if is_stopping { Phase::Stopping } else { Phase::Stopped };
+        self.cx.submit(Input::Flush);
     }
 
     /// Returns whether a leaving member has nothing left to wait for.

@@ -32,7 +32,7 @@ pub trait Host: Debug + Send + Sync {
     fn notify(&self, notice: Notice);
 }
 
-/// An outgoing datagram of at most about 16 KB.
+/// An outgoing datagram. Those of bulk traffic are smaller than 1 KB.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Datagram {
     /// The recipient, which need not be in the view.
@@ -71,6 +71,8 @@ pub enum Notice {
     Conflict(String),
     /// Describes why this replica no longer keeps a copy.
     StorageFailed(String),
+    /// This voter stops although a standby is still copying the store.
+    HandoverIncomplete,
     /// This member has sent a datagram that cannot be decoded.
     Malformed(Uuid),
 }

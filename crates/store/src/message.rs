@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use rgroups_wire::Uuid;
@@ -55,6 +55,11 @@ pub(crate) enum Frame {
 }
 
 impl Frame {
+    /// Returns whether congestion control may delay the frame.
+    pub(crate) fn is_bulk(&self) -> bool {
+        matches!(self, Self::Chunk(Lane::Data | Lane::Bulk, _))
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
         encode(&(VERSION, self))
     }
@@ -91,8 +96,8 @@ pub(crate) struct Ack {
     pub(crate) stream: u64,
     /// The first missing chunk.
     pub(crate) next: u64,
-    /// The later chunks that have arrived.
-    pub(crate) received: Vec<u64>,
+    /// A bitmap of the chunks from `next` on that have arrived, lowest bit first.
+    pub(crate) received: Vec<u8>,
     /// The latest transmission that has arrived.
     pub(crate) transmission: u64,
 }
@@ -112,6 +117,8 @@ pub(crate) enum Life {
     Running,
     Leaving,
     Stopped,
+    /// It is leaving, and should not wait any longer for a standby to copy the store.
+    Overdue,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,6 +126,8 @@ pub(crate) struct ReplicaInfo {
     pub(crate) id: NodeId,
     pub(crate) node: Node,
     pub(crate) holding: Holding,
+    /// Unless it holds a copy: the voters that it last knew of.
+    pub(crate) last_voters: Vec<Seat>,
 }
 
 /// What a replica holds.
@@ -136,8 +145,8 @@ pub(crate) enum Holding {
     /// Nothing, but it knows that this store exists.
     Standby(Identity),
     Copy(CopyInfo),
-    /// Its storage has failed.
-    Failed,
+    /// Its storage has failed. Has the store that it knew.
+    Failed(Option<Identity>),
 }
 
 /// A store, and the stores that it has replaced.
@@ -202,6 +211,8 @@ pub(crate) struct Leading {
     pub(crate) epoch: u64,
     /// Whether a voter is missing or about to change.
     pub(crate) has_vacancy: bool,
+    /// Whether a standby is copying the store.
+    pub(crate) is_copying: bool,
     /// The leaving replicas that may stop.
     pub(crate) released: Vec<NodeId>,
 }
@@ -266,8 +277,12 @@ pub(crate) enum ToClient {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
     Raft(StoreId, NodeId, RaftRequest),
-    /// Has the chunk of a snapshot with this index.
-    Upload(u64, Bytes),
+    /// Has the chunk with this index of a backup, or of the leader's snapshot.
+    Upload {
+        index: u64,
+        chunk: Bytes,
+        is_backup: bool,
+    },
     /// Asks for the chunk of a backup with this index. `u64::MAX` asks only for its size.
     Download {
         index: u64,
@@ -292,7 +307,7 @@ pub(crate) enum RaftRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Response {
     Refused(String),
-    Appended(AppendEntriesResponse<Types>),
+    Appended(StreamAppendResult<Types>),
     Voted(VoteResponse<Types>),
     Transferred(TransferLeaderResponse<Types>),
     Installed(SnapshotResponse<Types>),

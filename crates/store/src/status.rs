@@ -80,6 +80,8 @@ pub struct Status {
     pub target_voters: u32,
     /// Before the founding: the names of the founders that are present.
     pub founders: Vec<String>,
+    /// The names of the reachable replicas whose storage has failed.
+    pub failed_replicas: Vec<String>,
     /// The part of this member.
     pub role: Role,
     /// The id of this member's latest session.

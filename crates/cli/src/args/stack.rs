@@ -104,7 +104,7 @@ impl Cli {
                 | StoreAction::Voters { shared, .. }
                 | StoreAction::Backup { shared, .. }
                 | StoreAction::Restore { shared, .. }
-                | StoreAction::Recover(shared) => shared.join.stack = stack,
+                | StoreAction::Recover { shared, .. } => shared.join.stack = stack,
             },
             Command::Status(a) => a.observe.stack = stack,
             Command::Evict(a) => a.join.stack = stack,

@@ -112,7 +112,13 @@ pub(crate) enum StoreAction {
     /// only partitioned, both sides serve requests until they meet.
     ///
     /// Example: rgroups store recover demo
-    Recover(StoreClusterArgs),
+    Recover {
+        #[command(flatten)]
+        shared: StoreClusterArgs,
+        /// Continue with an empty store if no copy is reachable. All data is lost.
+        #[arg(long)]
+        allow_empty: bool,
+    },
 }
 
 /// Options for joining the cluster that hosts the store.

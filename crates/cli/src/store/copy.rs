@@ -77,11 +77,15 @@ pub(super) async fn restore(
     .await
 }
 
-pub(super) async fn recover(a: &StoreClusterArgs, json: bool) -> Result<u8, Failure> {
+pub(super) async fn recover(
+    a: &StoreClusterArgs,
+    allow_empty: bool,
+    json: bool,
+) -> Result<u8, Failure> {
     as_client(a, async |ch| {
-        let copy = ch.recover_store().await?;
+        let copy = ch.recover_store(allow_empty).await?;
         let (id, member) = (copy.id, output::member(ch, copy.member));
-        let text = format!("recovered the copy of {member} as store {id}");
+        let text = format!("recovered {} bytes at {member} as store {id}", copy.bytes);
         print_copy(ch, "recover", &copy, &text, json);
         output::warning(&format!("acknowledged writes may be lost; {AFTERMATH}"));
         Ok(0)

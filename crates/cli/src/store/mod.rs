@@ -39,7 +39,9 @@ pub(crate) async fn run(a: &StoreArgs, json: bool) -> Result<u8, Failure> {
         StoreAction::Restore { shared, file, replace } => {
             copy::restore(shared, file, *replace, json).await
         }
-        StoreAction::Recover(shared) => copy::recover(shared, json).await,
+        StoreAction::Recover { shared, allow_empty } => {
+            copy::recover(shared, *allow_empty, json).await
+        }
     }
 }
 
@@ -131,6 +133,7 @@ pub(crate) fn status_json(ch: &Channel, status: &StoreStatus) -> Value {
         "voters": status.voters.iter().map(voter).collect::<Vec<_>>(),
         "target_voters": status.target_voters,
         "founders": status.founders,
+        "failed_replicas": status.failed_replicas,
         "role": role(ch, status),
         "state_losses": status.state_losses,
     })

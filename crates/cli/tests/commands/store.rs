@@ -1,6 +1,6 @@
 //! `node` and `store`: voters, data directories, backups and recovery.
 
-use crate::common::{CommandOutput, Net, Proc, TIMEOUT, run};
+use crate::common::{CommandOutput, Net, Proc, TIMEOUT, eventually, run};
 use crate::nodes::{LEASE, await_voters, error, node, three_nodes};
 use serde_json::Value;
 use std::fs;
@@ -211,6 +211,22 @@ fn recover_continues_from_the_surviving_copy() {
     assert_fails(&counter(&net, &["add"]), 1, "RG0923", "tickets");
     assert_eq!(counter(&net, &["set", "10"]).code, Some(0));
     assert_eq!(increment(&net), 11);
+}
+
+#[test]
+fn survivor_recovers_by_itself_on_request_and_warns() {
+    let net = Net::udp();
+    let names = ["N1", "N2"];
+    let [mut first, mut second] = names.map(|name| node(&net, name, "2", &["--recover-after=5s"]));
+    await_voters(&mut second, &names);
+    put_colour(&net, "blue");
+    second.kill();
+    first.find(TIMEOUT * 2, |v| v["availability"] == "available" && v["state_losses"] == 1);
+    assert_eq!(colour(&net), "blue");
+    for code in ["RG0921", "RG0928", "RG0923"] {
+        let is_logged = eventually(TIMEOUT, || first.stderr().contains(code));
+        assert!(is_logged, "no {code} in {}", first.stderr());
+    }
 }
 
 #[test]

@@ -14,8 +14,8 @@ use crate::types::error::CloseError;
 /// How long [`Channel::close`] waits for running handlers and jobs.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a leaving member waits for the store to end its session and take over its seat.
-pub(super) const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a leaving voter waits for a standby to copy the store, unless the caller has set a timeout.
+pub(super) const HANDOVER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The most that [`Channel::shutdown`] reserves of its timeout for leaving the group.
 const LEAVE_RESERVE: Duration = Duration::from_secs(2);
@@ -29,8 +29,9 @@ struct Leave<'a>(&'a Shared, Option<Time>);
 
 impl Drop for Leave<'_> {
     fn drop(&mut self) {
-        let remaining = self.1.map_or(Duration::MAX, |until| until.since(self.0.clock.now()));
-        self.0.leave(HANDOVER_TIMEOUT.min(remaining - LEAVE_RESERVE.min(remaining / 2)));
+        let Some(until) = self.1 else { return self.0.leave(HANDOVER_TIMEOUT) };
+        let remaining = until.since(self.0.clock.now());
+        self.0.leave(remaining - LEAVE_RESERVE.min(remaining / 2));
     }
 }
 
@@ -44,7 +45,8 @@ impl Channel {
     ///    channel. Half of `timeout`, at most 2 s, is reserved for the following steps.
     /// 2. **Release.** Remaining lock guards are marked as lost, and their locks are released. If the
     ///    drain has timed out, the locks expire after their lease instead. A voter of the store hands
-    ///    its seat over, for at most 10 s.
+    ///    its seat over. That takes at most 10 s, unless all voters leave together and a standby
+    ///    is still copying the store.
     /// 3. **Leave.** Pending operations end as closed. The member sends all accepted messages, waits
     ///    until their receivers have them, and waits for the coordinator to confirm the leave.
     ///
@@ -64,7 +66,7 @@ impl Channel {
     }
 
     /// Like [`Channel::shutdown`], with up to 10 s each for the drain and the release, and up to
-    /// 15 s for the leave.
+    /// 15 s for the leave. The last voters of a store wait up to 2 min for a standby to copy it.
     pub async fn close(self) -> Result<(), CloseError> {
         self.drain_and_leave(DRAIN_TIMEOUT, None).await
     }

@@ -24,8 +24,8 @@ use std::time::Duration;
 /// use std::time::Duration;
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> { rgroups::block_on(async {
-/// let member = Channel::builder(Config::in_process()).name("A").join("shop").await?;
-/// let mut observer = Channel::builder(Config::in_process()).observe("shop")?;
+/// let member = Channel::builder(Config::in_process()).name("A").join("observed").await?;
+/// let mut observer = Channel::builder(Config::in_process()).observe("observed")?;
 /// let views = observer.views(Duration::from_secs(3)).await?;
 /// assert_eq!(views[0].to_string(), "[A|0] (1) [A]");
 /// assert_eq!(views[0].view(), &member.view());

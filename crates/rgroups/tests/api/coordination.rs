@@ -213,7 +213,7 @@ fn recovery_reports_the_loss_after_two_of_three_voters_restart() {
                 restarted.push(join(voter(host.builder())).await);
             }
             until(|| !is_available(&members[survivor])).await;
-            restarted[0].recover_store().await.unwrap();
+            restarted[0].recover_store(false).await.unwrap();
             assert!(token(&restarted[0]).await > old.token());
             assert!(old.is_lost().is_some());
             assert_eq!(changes.next().await, Some(MapEvent::StateLost));

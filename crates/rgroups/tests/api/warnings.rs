@@ -1,5 +1,5 @@
-//! Records the warnings of all members of this process. A test that reads them gives its members
-//! unique names.
+//! Records the warnings and errors of all members of this process. A test that reads them gives its
+//! members unique names.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -26,7 +26,7 @@ struct Recorder;
 
 impl tracing::Subscriber for Recorder {
     fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
-        *metadata.level() == tracing::Level::WARN
+        *metadata.level() <= tracing::Level::WARN
     }
 
     fn event(&self, event: &tracing::Event<'_>) {

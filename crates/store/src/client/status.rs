@@ -34,8 +34,7 @@ fn describe(seat: &Seat, peers: &Peers, now: Time) -> Voter {
 /// Returns whether this member has copied the state, or is not needed as a voter.
 fn has_caught_up(peers: &Peers, now: Time) -> bool {
     let Some((_, leader, leading)) = peers.leader(now) else { return false };
-    let Some(own) = peers.own().replica.as_ref().filter(|own| own.holding != Holding::Failed)
-    else {
+    let Some(own) = peers.own().replica.as_ref().filter(|own| !own.has_failed()) else {
         return true;
     };
     if leader.voters.iter().any(|seat| seat.id == own.id && seat.is_old) {
@@ -74,16 +73,26 @@ impl StatusTracker {
             // A leader's promotion counts once it is complete.
             let seats = || copy.voters.iter().filter(|seat| seat.is_old || copy.leading.is_none());
             status.voters = seats().map(|seat| describe(seat, peers, now)).collect();
-            status.voters.sort_by(|a, b| a.name.cmp(&b.name));
             status.target_voters = copy.target_voters;
             is_voter = seats().any(|seat| own.is_some_and(|own| own.id == seat.id));
             let log_index = copy.last_log.map_or(0, |id| id.index);
             let (bytes, quota, term) = (copy.bytes, copy.quota, copy.term);
             metrics = Metrics { bytes, quota, term, log_index, ..metrics };
         }
+        for replica in peers.replicas(now) {
+            if status.voters.is_empty() && replica.info.known_store() == peers.store.as_ref() {
+                let seats = replica.info.last_voters.iter();
+                status.voters = seats.map(|seat| describe(seat, peers, now)).collect();
+            }
+            if replica.info.has_failed() {
+                status.failed_replicas.push(replica.info.node.name.clone());
+            }
+        }
+        status.voters.sort_by(|a, b| a.name.cmp(&b.name));
+        status.failed_replicas.sort();
         status.role = match own.map(|own| &own.holding) {
             None if cx.config.replica.is_none() => Role::Client,
-            Some(Holding::Failed) => Role::Failed,
+            Some(Holding::Failed(_)) => Role::Failed,
             _ if is_voter => Role::Voter,
             _ => Role::Standby,
         };
@@ -132,7 +141,7 @@ impl StatusTracker {
                     status.founders.extend(is_founder.then(|| replica.info.node.name.clone()));
                 }
                 Holding::Copy(_) => is_founded = true,
-                Holding::Standby(_) | Holding::Failed => {}
+                Holding::Standby(_) | Holding::Failed(_) => {}
             }
         }
         status.founders.sort();

@@ -19,9 +19,6 @@ use self::stream::{Receiver, Sender};
 use crate::message::{Frame, Lane, Message, Presence, decode, encode};
 use crate::{Config, Datagram, Time};
 
-/// A relayed datagram of more than this many bytes is subject to congestion control.
-const MAX_RELAYED_CONTROL: usize = 1_000;
-
 /// The connection to one peer.
 #[derive(Debug, Default)]
 struct Link {
@@ -85,7 +82,7 @@ impl Network {
     }
 
     fn transmit_via(&mut self, to: Uuid, via: Option<Uuid>, frame: &Frame) {
-        let is_bulk = matches!(frame, Frame::Chunk(Lane::Data | Lane::Bulk, _));
+        let is_bulk = frame.is_bulk();
         self.datagrams.push(match via {
             None => Datagram { to, payload: frame.encode(), is_bulk },
             Some(via) => {
@@ -162,7 +159,7 @@ impl Network {
 
     fn relay(&mut self, from: Uuid, to: Uuid, datagram: Bytes, now: Time) {
         if to != self.local && !self.peers.is_silent(to, now) {
-            let is_bulk = datagram.len() > MAX_RELAYED_CONTROL;
+            let is_bulk = Frame::decode(&datagram).is_none_or(|frame| frame.is_bulk());
             let payload = Frame::Relayed(from, datagram).encode();
             self.datagrams.push(Datagram { to, payload, is_bulk });
         }

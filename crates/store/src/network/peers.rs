@@ -27,13 +27,19 @@ pub(crate) struct Live<'a> {
     pub(crate) member: Uuid,
     pub(crate) info: &'a ReplicaInfo,
     pub(crate) is_leaving: bool,
+    /// See [`Life::Overdue`].
+    pub(crate) is_overdue: bool,
 }
 
 impl ReplicaInfo {
+    pub(crate) fn has_failed(&self) -> bool {
+        matches!(self.holding, Holding::Failed(_))
+    }
+
     pub(crate) fn copy(&self) -> Option<&CopyInfo> {
         match &self.holding {
             Holding::Copy(copy) => Some(copy),
-            Holding::Nothing { .. } | Holding::Standby(_) | Holding::Failed => None,
+            Holding::Nothing { .. } | Holding::Standby(_) | Holding::Failed(_) => None,
         }
     }
 
@@ -42,7 +48,8 @@ impl ReplicaInfo {
         match &self.holding {
             Holding::Copy(copy) => copy.is_established.then_some(&copy.identity),
             Holding::Standby(identity) => Some(identity),
-            Holding::Nothing { .. } | Holding::Failed => None,
+            Holding::Failed(identity) => identity.as_ref(),
+            Holding::Nothing { .. } => None,
         }
     }
 }
@@ -103,6 +110,10 @@ impl Peers {
         &self.peers[&self.local].presence
     }
 
+    pub(crate) fn holds_copy(&self) -> bool {
+        self.own().replica.as_ref().is_some_and(|own| own.copy().is_some())
+    }
+
     /// Changes this member's presence. Returns whether its peers should be told at once.
     pub(super) fn update_own(&mut self, change: impl FnOnce(&mut Presence)) -> bool {
         let mut presence = self.own().clone();
@@ -153,7 +164,8 @@ impl Peers {
     pub(crate) fn live(&self, member: Uuid, now: Time) -> Option<Live<'_>> {
         let presence = &self.peers.get(&member).filter(|_| !self.is_silent(member, now))?.presence;
         let is_leaving = presence.life != Life::Running;
-        Some(Live { member, info: presence.replica.as_ref()?, is_leaving })
+        let is_overdue = presence.life == Life::Overdue;
+        Some(Live { member, info: presence.replica.as_ref()?, is_leaving, is_overdue })
     }
 
     pub(crate) fn replicas(&self, now: Time) -> impl Iterator<Item = Live<'_>> {
@@ -196,9 +208,17 @@ impl Peers {
         latest.map(|(member, _)| *member)
     }
 
+    /// Returns an older member of the view that uses the replica id of this one.
+    pub(crate) fn duplicate(&self, id: NodeId, now: Time) -> Option<Live<'_>> {
+        let older = self.view.iter().take_while(|member| member.address != self.local);
+        older
+            .filter_map(|member| self.live(member.address, now))
+            .find(|live| live.info.id == id && !live.info.has_failed())
+    }
+
     /// Returns the replica `id` if it is live, and its storage works.
     pub(crate) fn reachable(&self, id: NodeId, now: Time) -> Option<Live<'_>> {
-        self.live(self.member_of(id)?, now).filter(|live| live.info.holding != Holding::Failed)
+        self.live(self.member_of(id)?, now).filter(|live| !live.info.has_failed())
     }
 
     /// Returns whether this member reaches a leader, or voters that can elect one.

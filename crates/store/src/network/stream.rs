@@ -12,17 +12,19 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crate::Time;
 use crate::message::{Ack, Chunk};
 
-/// The maximum size of a chunk, in bytes.
-const CHUNK_BYTES: usize = 8_000;
+/// The maximum size of a chunk, in bytes. With all headers it fits a packet of 1,200 bytes, because IP
+/// fragments multiply the loss rate, and incomplete ones exhaust the receiver's reassembly buffer.
+/// The transport bundles chunks where the path allows it.
+const CHUNK_BYTES: usize = 900;
 /// The maximum number of chunks from the first unacknowledged one.
-const WINDOW: u64 = 128;
+const WINDOW: u64 = 512;
 /// The maximum size of a message, in bytes.
 const MAX_MESSAGE: usize = 16_000_000;
 /// The number of later transmissions that must have arrived for a chunk to count as lost.
 const REORDERING: u64 = 3;
 /// An acknowledgement waits this long for other traffic, unless this many chunks have arrived.
 const ACK_DELAY: Duration = Duration::from_millis(10);
-const ACK_EVERY: u32 = 16;
+const ACK_EVERY: u32 = 64;
 /// The delay of the first probe. It doubles up to the maximum.
 const MIN_PROBE_DELAY: Duration = Duration::from_millis(40);
 const MAX_PROBE_DELAY: Duration = Duration::from_millis(320);
@@ -101,9 +103,10 @@ impl Sender {
             self.first = ack.next;
             self.note_progress(now);
         }
-        for (seq, (_, state)) in (self.first..).zip(&mut self.in_flight) {
+        for (offset, (_, state)) in self.in_flight.iter_mut().enumerate() {
+            let bits = ack.received.get(offset / 8).copied().unwrap_or(0);
             match *state {
-                _ if ack.received.binary_search(&seq).is_ok() => *state = ChunkState::Received,
+                _ if bits & (1 << (offset % 8)) != 0 => *state = ChunkState::Received,
                 ChunkState::Sent(number) if number + REORDERING <= ack.transmission => {
                     *state = ChunkState::Due;
                 }
@@ -205,6 +208,12 @@ impl Receiver {
         self.ack_at.take_if(|at| *at <= until)?;
         self.unacknowledged = 0;
         let Self { stream, next, transmission, .. } = *self;
-        Some(Ack { stream, next, received: self.ahead.keys().copied().collect(), transmission })
+        let mut received = Vec::new();
+        for seq in self.ahead.keys() {
+            let offset = (seq - next) as usize;
+            received.resize(offset / 8 + 1, 0);
+            received[offset / 8] |= 1 << (offset % 8);
+        }
+        Some(Ack { stream, next, received, transmission })
     }
 }

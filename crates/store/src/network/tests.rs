@@ -13,6 +13,12 @@ use crate::message::{Ack, Chunk, Frame, Lane, Life, Message, Presence, ToClient,
 use crate::state::Operation;
 use crate::{Config, Time};
 
+/// Checks that a relayed `frame` leaves 250 of 1,200 bytes for the headers of the stack.
+fn assert_fits_one_packet(frame: &Frame) {
+    let len = Frame::Relay(Uuid::new(1, 2), frame.encode()).encode().len();
+    assert!(len <= 950, "{len} bytes");
+}
+
 /// Transfers messages over a link with this loss, and returns the bytes sent per message byte.
 fn transfer(seed: u64, loss: f64) -> f64 {
     let mut rng = SmallRng::seed_from_u64(seed);
@@ -24,6 +30,7 @@ fn transfer(seed: u64, loss: f64) -> f64 {
     let mut sent_bytes = 0;
     for now in (0..60_000).map(Duration::from_millis) {
         for chunk in sender.poll(now) {
+            assert_fits_one_packet(&Frame::Chunk(Lane::Bulk, chunk.clone()));
             sent_bytes += chunk.bytes.len();
             if !rng.random_bool(loss) {
                 received.extend(receiver.receive(chunk.clone(), now));
@@ -34,6 +41,7 @@ fn transfer(seed: u64, loss: f64) -> f64 {
         }
         if let Some(ack) = receiver.poll(now).filter(|_| !rng.random_bool(loss)) {
             sender.acknowledge(&ack, now);
+            assert_fits_one_packet(&Frame::Ack(Lane::Bulk, ack));
         }
     }
     assert!(received == messages, "seed {seed}: {} messages arrived", received.len());

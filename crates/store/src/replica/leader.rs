@@ -48,6 +48,9 @@ struct Connection {
     number: u64,
     /// `None` until its session is open.
     session: Option<SessionId>,
+    /// Its last write that has arrived, and its highest request that is applied.
+    last_write: RequestId,
+    last_applied: RequestId,
     /// `None` while a watch waits for a barrier.
     watchers: BTreeMap<WatchId, Option<Watcher>>,
 }
@@ -55,7 +58,13 @@ struct Connection {
 /// Work that waits for a barrier.
 #[derive(Debug)]
 enum Read {
-    Request { id: RequestId, floor: RequestId, op: Operation },
+    /// It must see the writes of its connection up to `after`.
+    Request {
+        id: RequestId,
+        floor: RequestId,
+        op: Operation,
+        after: RequestId,
+    },
     Renewal(Time),
     Watch(WatchId, Watch),
 }
@@ -159,7 +168,13 @@ impl Leader {
         if let ToLeader::Hello { lease, .. } = message {
             if self.connections.get(&member).is_none_or(|known| known.number < number) {
                 self.disconnect(member);
-                let connection = Connection { number, session: None, watchers: BTreeMap::new() };
+                let connection = Connection {
+                    number,
+                    session: None,
+                    last_write: 0,
+                    last_applied: 0,
+                    watchers: BTreeMap::new(),
+                };
                 self.connections.insert(member, connection);
                 let lease = lease.clamp(MIN_LEASE, self.cx.config.lease);
                 self.commands.push_back(Command::Open { member, lease, connection: number });
@@ -171,24 +186,26 @@ impl Leader {
             return self.connections.get(&member).is_some_and(|known| known.number == number);
         };
         self.liveness.insert(session, Liveness::Heard(self.cx.now()));
-        let watchers = self.connections.get_mut(&member).map(|c| &mut c.watchers);
-        match (message, watchers) {
-            (ToLeader::Request { id, floor, op }, _) if op.is_read() => {
-                self.reads.push((member, number, Read::Request { id, floor, op }));
+        let Some(connection) = self.connections.get_mut(&member) else { return false };
+        match message {
+            ToLeader::Request { id, floor, op } if op.is_read() => {
+                let after = connection.last_write;
+                self.reads.push((member, number, Read::Request { id, floor, op, after }));
             }
-            (ToLeader::Request { id, floor, op }, _) => {
+            ToLeader::Request { id, floor, op } => {
+                connection.last_write = id;
                 self.commands.push_back(Command::Request { session, id, floor, op });
             }
-            (ToLeader::Renew { sent, needs_lease: true }, _) => {
+            ToLeader::Renew { sent, needs_lease: true } => {
                 self.reads.push((member, number, Read::Renewal(sent)));
             }
-            (ToLeader::Watch(id, watch), Some(watchers)) => {
-                watchers.insert(id, None);
+            ToLeader::Watch(id, watch) => {
+                connection.watchers.insert(id, None);
                 self.reads.push((member, number, Read::Watch(id, watch)));
             }
-            (ToLeader::Unwatch(id), Some(watchers)) => drop(watchers.remove(&id)),
-            (ToLeader::Goodbye, _) => self.close(session),
-            _ => {}
+            ToLeader::Unwatch(id) => drop(connection.watchers.remove(&id)),
+            ToLeader::Goodbye => self.close(session),
+            ToLeader::Hello { .. } | ToLeader::Renew { .. } => {}
         }
         true
     }
@@ -211,7 +228,13 @@ impl Leader {
                 continue;
             };
             match read {
-                Read::Request { id, floor, op } => match applied.state.read(&op, log_time) {
+                // In the log, the read follows the write that it must see.
+                Read::Request { id, floor, op, after }
+                    if self.connections[&member].last_applied < after =>
+                {
+                    self.commands.push_back(Command::Request { session, id, floor, op });
+                }
+                Read::Request { id, floor, op, .. } => match applied.state.read(&op, log_time) {
                     Some(outcome) => {
                         self.send_to_session(session, ToClient::Response(id, Ok(outcome)))
                     }
@@ -255,6 +278,11 @@ impl Leader {
                 }
             }
             Effect::Result(session, id, result) => {
+                if let Some(member) = self.members.get(&session)
+                    && let Some(connection) = self.connections.get_mut(member)
+                {
+                    connection.last_applied = connection.last_applied.max(id);
+                }
                 self.send_to_session(session, ToClient::Response(id, result));
             }
             Effect::Grant(session, id, token) => {

@@ -44,7 +44,7 @@ impl Replica {
             let agrees = match &live.info.holding {
                 Holding::Nothing { is_founder, sees_no_store, .. } => *is_founder && *sees_no_store,
                 Holding::Copy(copy) => !copy.is_established,
-                Holding::Standby(_) | Holding::Failed => false,
+                Holding::Standby(_) | Holding::Failed(_) => false,
             };
             let name = &live.info.node.name;
             let is_repeated = matches!(self.config.founders, Founders::Named(_))

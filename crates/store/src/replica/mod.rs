@@ -31,8 +31,8 @@ use crate::config::MAX_LABEL;
 use crate::context::Context;
 use crate::engine::Input;
 use crate::message::{
-    Holding, Identity, Lane, Life, Message, RaftRequest, ReplicaInfo, Request, Response, ToClient,
-    ToLeader,
+    Holding, Identity, Lane, Life, Message, RaftRequest, ReplicaInfo, Request, Response, Seat,
+    ToClient, ToLeader,
 };
 use crate::state::Snapshot;
 use crate::storage::{Meta, Storage, Stored, Write};
@@ -87,8 +87,8 @@ struct Replica {
     /// The last copy that this replica gave up.
     retired: Option<Snapshot>,
     transfers: Transfers,
-    /// Held while a snapshot is installed.
-    installation: Arc<tokio::sync::Mutex<()>>,
+    /// The latest known voters, for clients that reach none of them.
+    last_voters: Vec<Seat>,
     /// The number of epochs in which this replica has led.
     epochs: u64,
     reported_rivals: BTreeSet<StoreId>,
@@ -119,7 +119,7 @@ pub(crate) fn spawn(
         node: None,
         retired: None,
         transfers: Transfers::default(),
-        installation: Arc::default(),
+        last_voters: Vec::new(),
         epochs: 0,
         reported_rivals: BTreeSet::new(),
         had_majority_at: Time::ZERO,
@@ -145,9 +145,6 @@ pub(crate) fn spawn(
 
 impl Replica {
     async fn open(&mut self) -> Result<()> {
-        // The first Raft node of a process builds large tables for openraft's statistics. Doing that
-        // later would make this replica silent just when it is needed.
-        drop(base2histogram::Histogram::<()>::new());
         let (storage, mut stored) = Storage::open(&self.config.medium).await?;
         self.storage = storage;
         let place = match &self.config.medium {
@@ -179,7 +176,8 @@ impl Replica {
     fn fail(&self, why: String) {
         let why = self.storage.failure().map_or(why, str::to_owned);
         self.cx.notify(Notice::StorageFailed(why));
-        self.cx.announce(self.describe(Holding::Failed));
+        let store = self.cx.network().peers.store.clone();
+        self.cx.announce(self.describe(Holding::Failed(store)));
     }
 
     async fn run(&mut self, inputs: &mut mpsc::UnboundedReceiver<ReplicaInput>) -> Result<()> {
@@ -191,6 +189,7 @@ impl Replica {
                 let divisor = if self.node.is_some() { 10 } else { 2 };
                 next_review = now + self.cx.config.election_timeout / divisor;
                 self.transfers.expire(now);
+                self.review_peers(now)?;
                 self.announce()?;
                 self.review_lineage().await?;
             }
@@ -262,15 +261,40 @@ impl Replica {
         false
     }
 
-    fn describe(&self, holding: Holding) -> ReplicaInfo {
+    fn own_node(&self) -> Node {
         let name = self.cx.host.name();
         let end = (0..=MAX_LABEL).rfind(|end| name.is_char_boundary(*end)).unwrap_or(0);
-        let node = Node {
+        Node {
             name: name[..end].to_owned(),
             zone: self.config.zone.clone(),
             is_durable: self.storage.is_durable(),
+        }
+    }
+
+    fn describe(&self, holding: Holding) -> ReplicaInfo {
+        let last_voters = match holding {
+            Holding::Copy(_) | Holding::Nothing { .. } => Vec::new(),
+            Holding::Standby(_) | Holding::Failed(_) => self.last_voters.clone(),
         };
-        ReplicaInfo { id: self.meta.id, node, holding }
+        ReplicaInfo { id: self.meta.id, node: self.own_node(), holding, last_voters }
+    }
+
+    /// Notes the current voters. Fails if this replica runs on a copy of another's data directory,
+    /// because both would vote under one id.
+    fn review_peers(&mut self, now: Time) -> Result<()> {
+        let peers = &self.cx.network().peers;
+        if let Some(copy) = peers.authority(now)
+            && copy.voters != self.last_voters
+        {
+            self.last_voters.clone_from(&copy.voters);
+        }
+        let Some(original) = peers.duplicate(self.meta.id, now) else { return Ok(()) };
+        // The failure must not count as one of the other replica.
+        self.meta.id = new_id();
+        Err(format!(
+            "its data directory and that of {:?} are copies of each other; start it with an empty one",
+            original.info.node.name
+        ))
     }
 
     /// Does the periodic work of the Raft node, and tells the peers what this replica holds.
@@ -400,7 +424,7 @@ impl Replica {
             has_copy: true,
             ..self.meta.clone()
         };
-        let (id, node) = (self.meta.id, self.describe(Holding::Failed).node);
+        let (id, node) = (self.meta.id, self.own_node());
         let vote = Vote::new(1, id);
         let first = LogId::new(vote.leader_id, 1);
         let membership = Membership::new(vec![[id].into()], BTreeMap::from([(id, node)]));
@@ -437,7 +461,11 @@ impl Replica {
                 }
             }
             Request::Raft(..) => Err("it is another replica".into()),
-            Request::Upload(index, chunk) => self.transfers.upload((from, index), &chunk, now),
+            Request::Upload { index, chunk, is_backup } => {
+                // The leader's own quota bounds its snapshot.
+                let quota = if is_backup { self.config.quota } else { u64::MAX };
+                self.transfers.upload((from, index), &chunk, quota, now)
+            }
             Request::Download { index, is_retired } => {
                 let source = || match &self.node {
                     _ if is_retired => self.retired.clone().ok_or("it has retired no store".into()),
@@ -497,23 +525,21 @@ impl Replica {
             RaftRequest::Install(..) => self.transfers.finish_upload(responder.to)?.state,
             _ => Default::default(),
         };
-        let (cx, storage) = (Arc::clone(&self.cx), self.storage.clone());
-        let installation = Arc::clone(&self.installation);
+        let cx = Arc::clone(&self.cx);
         runtime::spawn(async move {
             let response = match request {
-                RaftRequest::Append(r) => raft.append_entries(r).await.ok().map(Response::Appended),
+                RaftRequest::Append(r) => {
+                    let result = raft.append_entries(r).await.ok();
+                    result.map(|result| Response::Appended(result.map_err(Into::into)))
+                }
                 RaftRequest::Vote(r) => raft.vote(r).await.ok().map(Response::Voted),
                 RaftRequest::PreVote(r) => raft.pre_vote(r).await.ok().map(Response::Voted),
                 RaftRequest::Transfer(r) => {
                     raft.handle_transfer_leader(r).await.ok().map(Response::Transferred)
                 }
                 RaftRequest::Install(vote, meta) => {
-                    // openraft acknowledges a redundant snapshot at once, although the entries or the
-                    // snapshot that make it redundant may not be synced yet.
-                    let _exclusive = installation.lock().await;
                     let snapshot = RaftSnapshot { meta, snapshot: state };
-                    let response = raft.install_full_snapshot(vote, snapshot).await.ok();
-                    storage.write(Vec::new()).await.ok().and(response).map(Response::Installed)
+                    raft.install_full_snapshot(vote, snapshot).await.ok().map(Response::Installed)
                 }
             };
             let stopped = || Response::Refused("its Raft node has stopped".into());

@@ -60,15 +60,17 @@ pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, String> {
         election_timeout_max: 2 * election,
         enable_pre_vote: Some(true),
         quorum_loss_probe_interval: Some(4 * election),
-        // A restored leader would reuse the ids of entries that it had not synced.
+        // A restarted leader would campaign at once, although it may have a successor.
         enable_leader_restore: Some(false),
+        // A voter whose disk has lost synced entries would otherwise never catch up, but still vote.
+        allow_log_reversion: Some(true),
         removed_leader_step_down: StepDownPolicy::After(0),
         broadcast_submitted_on_append: Some(true),
         // `RaftNode::compact` decides by size.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         max_payload_entries: 4096,
-        backoff: format!("10ms 20ms ...{}ms", election / 5),
+        backoff: Some(format!("10ms 20ms ...{}ms", election / 5)),
         ..openraft::Config::default()
     };
     config.validate().map_err(|error| error.to_string())
@@ -271,7 +273,7 @@ impl RaftNode {
                 Holding::Standby(identity) | Holding::Copy(CopyInfo { identity, .. }) => {
                     *identity == self.identity
                 }
-                Holding::Failed => false,
+                Holding::Failed(_) => false,
             };
             can_join && !voter_ids.contains(&info.id)
         });
@@ -280,7 +282,7 @@ impl RaftNode {
             target,
             voters: voters.map(|(id, node)| assess(*id, node)).collect(),
             standbys: standbys.map(|info| assess(info.id, &info.node)).collect(),
-            learners: membership.learner_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
             caught_up: metrics.last_log_index.unwrap_or(0).saturating_sub(CAUGHT_UP),
         }
     }
@@ -292,7 +294,8 @@ impl RaftNode {
         let sets = metrics.membership_config.membership().get_joint_config();
         // A seat is vacant until the change that fills it is complete.
         let has_vacancy = seats.has_vacancy() || !is_committed || sets.len() > 1;
-        let mut leading = Leading { has_vacancy, ..Leading::default() };
+        let is_copying = !seats.learners.is_empty();
+        let mut leading = Leading { has_vacancy, is_copying, ..Leading::default() };
         if self.is_changing || !is_committed || now < self.hold_until {
             return leading;
         }

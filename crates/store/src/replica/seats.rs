@@ -1,10 +1,10 @@
-//! How the leader chooses the voters. It makes one step at a time, and adds before it removes.
+//! How the leader chooses the voters. It makes one step at a time, and adds before it removes,
+//! unless a leaving voter cannot wait for that.
 
 use std::time::Duration;
 
 use super::types::{Node, NodeId};
 use crate::Time;
-use crate::message::Holding;
 use crate::network::Peers;
 
 /// The number of election timeouts after which a silent voter is replaced.
@@ -16,6 +16,8 @@ const REPLACE_LOST_AFTER: u32 = 3;
 pub(super) enum Health {
     /// It has stopped, or has been silent for long.
     Gone,
+    /// It is leaving, and has waited long enough for a standby.
+    Overdue,
     Leaving,
     /// It is silent or outside the view, but not for long enough to be replaced.
     Doubtful,
@@ -49,7 +51,8 @@ impl Candidate {
             if is_in_view || node.is_durable { REPLACE_AFTER } else { REPLACE_LOST_AFTER };
         let has_stopped = member.is_some_and(|member| peers.has_stopped(member));
         let health = match live {
-            Some(live) if live.info.holding == Holding::Failed => Health::Gone,
+            Some(live) if live.info.has_failed() => Health::Gone,
+            Some(live) if live.is_overdue => Health::Overdue,
             Some(live) if live.is_leaving => Health::Leaving,
             Some(_) if is_in_view || quiet < election_timeout / 3 => Health::Good,
             _ if has_stopped || quiet.min(leading_for) > election_timeout * patience => {
@@ -65,6 +68,10 @@ impl Candidate {
             is_reachable: health != Health::Gone && live.is_some(),
             matched: None,
         }
+    }
+
+    fn is_leaving(&self) -> bool {
+        matches!(self.health, Health::Leaving | Health::Overdue)
     }
 
     fn stays(&self) -> bool {
@@ -137,7 +144,7 @@ impl Seats {
             });
         }
         // A voter without a data directory cannot return. The last one keeps its seat.
-        let leaving = self.voters.iter().filter(|voter| voter.health == Health::Leaving);
+        let leaving = self.voters.iter().filter(|voter| voter.is_leaving());
         leaving.filter(|voter| !voter.node.is_durable).find(|voter| voter.id != self.leader)
     }
 
@@ -150,6 +157,12 @@ impl Seats {
     fn keeps_majority_without(&self, id: NodeId) -> bool {
         let others = || self.voters.iter().filter(|voter| voter.id != id);
         others().filter(|voter| voter.is_reachable).count() > others().count() / 2
+    }
+
+    /// Returns a voter that should give up its seat before a standby can take it.
+    fn overdue(&self) -> Option<NodeId> {
+        let overdue = self.voters.iter().filter(|voter| voter.health == Health::Overdue);
+        overdue.map(|voter| voter.id).find(|id| self.keeps_majority_without(*id))
     }
 
     /// Returns the next step, or `None` if the voters are as they should be.
@@ -166,6 +179,8 @@ impl Seats {
             return Some(match recruit.matched {
                 _ if self.learners.is_empty() => Step::AddLearner(recruit.id, recruit.node.clone()),
                 Some(matched) if matched >= self.caught_up => Step::Promote(recruit.id),
+                // A voter that stopped with its seat could take the majority with it.
+                _ if !is_leaving => self.overdue().map_or(Step::Wait, Step::Demote),
                 _ => Step::Wait,
             });
         }
@@ -183,6 +198,6 @@ impl Seats {
     pub(super) fn released(&self, is_final: bool) -> Vec<NodeId> {
         let voters = self.voters.iter().filter(|_| is_final);
         let standbys = self.standbys.iter().filter(|standby| !self.learners.contains(&standby.id));
-        voters.chain(standbys).filter(|r| r.health == Health::Leaving).map(|r| r.id).collect()
+        voters.chain(standbys).filter(|r| r.is_leaving()).map(|r| r.id).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! openraft's storage suite, the choice of voters, and the countermeasures in the configuration.
+//! openraft's storage suite and the choice of voters.
 
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -45,12 +45,6 @@ fn watch_channel_passes_the_suite_of_openraft() {
         Suite::test_watch_send_error_no_receiver().await;
         Suite::test_watch_send_if_modified().await;
     });
-}
-
-#[test]
-fn restarted_leader_is_not_restored() {
-    let config = super::node::raft_config(&crate::Config::default()).unwrap();
-    assert_eq!(config.enable_leader_restore, Some(false));
 }
 
 fn candidate(id: u64, health: Health) -> Candidate {

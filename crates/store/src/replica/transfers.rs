@@ -46,6 +46,7 @@ impl Transfers {
         &mut self,
         (member, index): (Uuid, u64),
         chunk: &[u8],
+        quota: u64,
         now: Time,
     ) -> Result<Response, String> {
         let mut decoder = match self.take(member, index) {
@@ -54,6 +55,9 @@ impl Transfers {
             _ => return Err(INTERRUPTED.into()),
         };
         decoder.push(chunk).map_err(|why| format!("the backup is invalid: {why}"))?;
+        if decoder.state_bytes() > quota {
+            return Err(format!("the backup exceeds its store quota of {quota} bytes"));
+        }
         self.keep(member, index, Direction::Upload(decoder), now);
         Ok(Response::Uploaded)
     }

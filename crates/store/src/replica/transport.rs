@@ -9,8 +9,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 
@@ -25,7 +25,7 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long an append that only announces a commit waits for one with entries to replace it.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
-type AppendResults<'a> = BoxStream<'a, Result<StreamAppendResult<Types>, RPCError<Types>>>;
+type AppendResults<'a> = BoxStream<'a, Result<AppendResult<Types>, RPCError<Types>>>;
 
 pub(super) struct Transport {
     pub(super) cx: Arc<Context>,
@@ -109,7 +109,8 @@ impl Peer {
     ) -> Result<SnapshotResponse<Types>, Unreachable<Types>> {
         let chunks = Encoder::new(Snapshot { identity: self.identity.clone(), state });
         for (index, chunk) in (0..).zip(chunks) {
-            self.call(Some(Lane::Bulk), Request::Upload(index, chunk), INSTALL_TIMEOUT).await?;
+            let request = Request::Upload { index, chunk, is_backup: false };
+            self.call(Some(Lane::Bulk), request, INSTALL_TIMEOUT).await?;
         }
         let install = self.request(RaftRequest::Install(vote, meta));
         match self.call(Some(Lane::Bulk), install, INSTALL_TIMEOUT).await? {
@@ -125,11 +126,19 @@ impl RaftNetworkV2<Types> for Peer {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        option: RPCOption,
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let request = self.request(RaftRequest::Append(request));
-        match self.call(self.lane, request, CALL_TIMEOUT).await? {
-            Response::Appended(response) => Ok(response),
+        let call = self.call(self.lane, request, CALL_TIMEOUT);
+        let response = if self.lane.is_some() {
+            call.await?
+        } else {
+            // A heartbeat may be lost, and openraft sends no other while this call lasts.
+            let timed = tokio::time::timeout(option.hard_ttl(), call).await;
+            timed.map_err(|_| unreachable("it does not respond"))??
+        };
+        match response {
+            Response::Appended(result) => Ok(result.map_err(Into::into)),
             _ => Err(unexpected().into()),
         }
     }

@@ -1,7 +1,7 @@
 //! Runs all tasks of one member's store inside a single future.
 //!
-//! The version of openraft in use is safe only if its tasks share a thread. A single future also
-//! pauses and crashes as a whole on a simulated host, and runs in the same order for the same seed.
+//! A single future pauses and crashes as a whole on a simulated host, and runs in the same order for
+//! the same seed.
 
 mod watch;
 

@@ -157,6 +157,14 @@ impl Decoder {
         }
     }
 
+    /// Returns the [size](State::bytes) of the state that has been decoded so far.
+    pub(crate) fn state_bytes(&self) -> u64 {
+        match &self.phase {
+            Phase::Magic | Phase::Head => 0,
+            Phase::Entries(snapshot) | Phase::Ended(snapshot) => snapshot.state.bytes(),
+        }
+    }
+
     pub(crate) fn finish(self) -> Result<Snapshot, String> {
         match self.phase {
             Phase::Ended(snapshot) if self.buffer.is_empty() => Ok(snapshot),

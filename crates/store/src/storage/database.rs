@@ -1,4 +1,5 @@
-//! The layout of a data directory. It has one redb file, whose tables map `u64` to bytes.
+//! The layout of a data directory. It has a redb file, whose tables map `u64` to bytes, and the
+//! [`Journal`].
 
 use std::error::Error;
 use std::fs::{self, File, OpenOptions};
@@ -7,16 +8,20 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use redb::{DatabaseError, ReadableDatabase, ReadableTable, TableDefinition, TableError};
+use redb::backends::FileBackend;
+use redb::{
+    DatabaseError, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, TableError,
+};
 use serde::de::DeserializeOwned;
 
+use super::journal::{self, Journal};
 use super::{Stored, Write};
 use crate::message::{decode, encode};
-use crate::replica::types::SnapshotMeta;
+use crate::replica::types::{Entry, SnapshotMeta};
 use crate::state::{Decoder, Encoder, Snapshot};
 
 type Table = TableDefinition<'static, u64, &'static [u8]>;
-type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
+pub(super) type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 
 const FILE: &str = "store.redb";
 const RECORDS: Table = TableDefinition::new("rgroups.records");
@@ -31,6 +36,7 @@ const META: u64 = 1;
 const VOTE: u64 = 2;
 const PURGED: u64 = 3;
 const SNAPSHOT: u64 = 4;
+const GENERATION: u64 = 5;
 
 const VERSION: u32 = 1;
 const CACHE_BYTES: usize = 8_000_000;
@@ -40,6 +46,8 @@ const OPEN_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct Database {
+    /// Closed first, because the lock of `redb` stands for the whole directory.
+    journal: Journal,
     redb: redb::Database,
     /// `None` on a simulated disk.
     directory: Option<PathBuf>,
@@ -55,7 +63,7 @@ pub(super) fn builder() -> redb::Builder {
 
 fn create_private(path: &Path, is_exclusive: bool) -> std::io::Result<File> {
     let mut options = OpenOptions::new();
-    options.write(true).create(true).create_new(is_exclusive).truncate(false);
+    options.read(true).write(true).create(true).create_new(is_exclusive).truncate(false);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     options.open(path)
@@ -71,24 +79,32 @@ fn read<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T> {
 }
 
 impl Database {
-    pub(super) fn open_directory(path: &Path) -> Result<(Self, Stored), String> {
+    /// `salt` is a random number for a new journal.
+    pub(super) fn open_directory(path: &Path, salt: u32) -> Result<(Self, Stored), String> {
         // redb can panic on a damaged file.
-        let opened = catch_unwind(|| Self::open_file(path).map_err(|error| error.to_string()));
+        let opened =
+            catch_unwind(|| Self::open_file(path, salt).map_err(|error| error.to_string()));
         let opened = opened.unwrap_or_else(|_| Err(format!("{FILE} is corrupt")));
         opened.map_err(|why| format!("cannot use the data directory {}: {why}", path.display()))
     }
 
-    fn open_file(path: &Path) -> Result<(Self, Stored)> {
+    fn open_file(path: &Path, salt: u32) -> Result<(Self, Stored)> {
         let file = path.join(FILE);
         fs::create_dir_all(path)?;
-        if !file.exists() {
-            create_private(&file, false)?;
-            sync_directory(path)?;
+        let is_new = !file.exists();
+        create_private(&file, false).map_err(|error| format!("{FILE}: {error}"))?;
+        let journal = create_private(&path.join(journal::FILE), false)
+            .map_err(|error| format!("{}: {error}", journal::FILE))?;
+        sync_directory(path)?;
+        if is_new {
             sync_directory(&path.join(".."))?;
         }
         for _ in 0..OPEN_ATTEMPTS {
             match builder().create(&file) {
-                Ok(redb) => return Self::load(redb, Some(path.to_owned())),
+                Ok(redb) => {
+                    let journal = Box::new(FileBackend::new(journal));
+                    return Self::load(redb, journal, salt, Some(path.to_owned()));
+                }
                 Err(DatabaseError::DatabaseAlreadyOpen) => std::thread::sleep(OPEN_INTERVAL),
                 Err(DatabaseError::Storage(redb::StorageError::Io(error)))
                     if error.raw_os_error().is_some() =>
@@ -101,13 +117,20 @@ impl Database {
         Err("it is locked by another member".into())
     }
 
-    pub(super) fn load(redb: redb::Database, directory: Option<PathBuf>) -> Result<(Self, Stored)> {
+    pub(super) fn load(
+        redb: redb::Database,
+        journal: Box<dyn StorageBackend>,
+        salt: u32,
+        directory: Option<PathBuf>,
+    ) -> Result<(Self, Stored)> {
         let mut stored = Stored::default();
         let transaction = redb.begin_read()?;
-        let mut database = Self { redb, directory, current: 0 };
+        let mut current = 0;
+        let mut generation = None;
         let records = match transaction.open_table(RECORDS) {
             Err(TableError::TableDoesNotExist(_)) if transaction.list_tables()?.count() == 0 => {
-                return Ok((database, stored));
+                let journal = Journal::create(journal, salt)?;
+                return Ok((Self { journal, redb, directory, current }, stored));
             }
             Err(TableError::TableDoesNotExist(_)) => {
                 return Err(format!("{FILE} belongs to another program").into());
@@ -122,12 +145,13 @@ impl Database {
                 META => stored.meta = Some(read(bytes, "the identity")?),
                 VOTE => stored.vote = Some(read(bytes, "the vote")?),
                 PURGED => stored.purged = Some(read(bytes, "the start of the log")?),
+                GENERATION => generation = Some(read(bytes, "the journal's generation")?),
                 SNAPSHOT => {
                     let (is_second, meta): (bool, SnapshotMeta) = read(bytes, "the snapshot")?;
-                    database.current = usize::from(is_second);
+                    current = usize::from(is_second);
                     let corrupt = |why| format!("its snapshot is corrupt: {why}");
                     let mut decoder = Decoder::default();
-                    for chunk in transaction.open_table(CHUNKS[database.current])?.iter()? {
+                    for chunk in transaction.open_table(CHUNKS[current])?.iter()? {
                         decoder.push(chunk?.1.value()).map_err(corrupt)?;
                     }
                     stored.snapshot = Some((meta, decoder.finish().map_err(corrupt)?.state));
@@ -135,14 +159,19 @@ impl Database {
                 _ => return Err("a later version of rgroups has written it".into()),
             }
         }
-        for entry in transaction.open_table(LOG)?.iter()? {
+        let generation = generation.ok_or("an earlier version of rgroups has written it")?;
+        let journal = Journal::open(journal, generation)?;
+        let mut database = Self { journal, redb, directory, current };
+        // A killed process may have left a record that can be read, but is not synced.
+        database.checkpoint(&[])?;
+        for entry in database.redb.begin_read()?.open_table(LOG)?.iter()? {
             let (index, bytes) = entry?;
             stored.log.push(read(bytes.value(), &format!("log entry {}", index.value()))?);
         }
         Ok((database, stored))
     }
 
-    /// Applies `writes` in one transaction, and syncs it.
+    /// Applies `writes` atomically, with one sync.
     pub(super) fn commit<'a>(
         &mut self,
         writes: impl Iterator<Item = &'a Write>,
@@ -159,15 +188,39 @@ impl Database {
     }
 
     fn try_commit<'a>(&mut self, writes: impl Iterator<Item = &'a Write>) -> Result<()> {
-        let mut writes = writes.filter(|write| !matches!(write, Write::Close)).peekable();
-        if writes.peek().is_none() {
+        let mut writes: Vec<&Write> = writes.collect();
+        if self.journal.entries().is_empty() {
+            // Closing needs a checkpoint only to empty the journal.
+            writes.retain(|write| !matches!(write, Write::Close));
+        }
+        let mut appended = Vec::new();
+        for write in &writes {
+            match write {
+                Write::Append(entries) => appended.extend_from_slice(entries),
+                _ => return self.checkpoint(&writes),
+            }
+        }
+        if appended.is_empty() || self.journal.try_append(appended)? {
             return Ok(());
         }
+        self.checkpoint(&writes)
+    }
+
+    /// Moves the journal's entries to redb, and applies `writes` in the same transaction.
+    fn checkpoint(&mut self, writes: &[&Write]) -> Result<()> {
         let transaction = self.redb.begin_write()?;
         let set = |key, bytes: &[u8]| -> Result<()> {
             transaction.open_table(RECORDS)?.insert(key, bytes)?;
             Ok(())
         };
+        let append = |entries: &[Entry]| -> Result<()> {
+            let mut log = transaction.open_table(LOG)?;
+            for entry in entries {
+                log.insert(entry.log_id.index, &encode(entry)[..])?;
+            }
+            Ok(())
+        };
+        append(self.journal.entries())?;
         for write in writes {
             let next = 1 - self.current;
             match write {
@@ -180,12 +233,7 @@ impl Database {
                     set(META, &encode(meta))?;
                 }
                 Write::Vote(vote) => set(VOTE, &encode(vote))?,
-                Write::Append(entries) => {
-                    let mut log = transaction.open_table(LOG)?;
-                    for entry in entries {
-                        log.insert(entry.log_id.index, &encode(entry)[..])?;
-                    }
-                }
+                Write::Append(entries) => append(entries)?,
                 Write::Truncate(from) => {
                     transaction.open_table(LOG)?.retain_in(*from.., |_, _| false)?
                 }
@@ -208,7 +256,10 @@ impl Database {
                 Write::Close => {}
             }
         }
-        Ok(transaction.commit()?)
+        set(GENERATION, &encode(&self.journal.next_generation()))?;
+        transaction.commit()?;
+        self.journal.restart();
+        Ok(())
     }
 
     fn write_backup(&self, snapshot: &Snapshot) -> std::io::Result<()> {

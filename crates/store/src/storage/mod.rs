@@ -2,8 +2,11 @@
 //! the task that runs Raft. Without a data directory they are discarded.
 
 mod database;
+mod journal;
 #[cfg(feature = "testing")]
 mod simulated;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -82,7 +85,8 @@ impl Storage {
             Medium::Directory(path) => {
                 let (sender, opened) = oneshot::channel();
                 let path = path.clone();
-                let work = move || match Database::open_directory(&path) {
+                let salt = crate::runtime::random() as u32;
+                let work = move || match Database::open_directory(&path, salt) {
                     Ok((database, stored)) => {
                         let _ = sender.send(Ok(stored));
                         write_blocking(database, jobs, &failure);

@@ -1,4 +1,4 @@
-//! A disk for simulated hosts, on which redb runs unchanged.
+//! A disk for simulated hosts, on which redb and the journal run unchanged.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -18,12 +18,16 @@ const SECTOR: usize = 512;
 /// The longest time that a sync takes, in milliseconds.
 const MAX_SYNC_MS: u64 = 8;
 
-/// One file on a simulated disk. Clones refer to the same file.
-#[derive(Clone, Default)]
-pub struct SimulatedDisk(Arc<Mutex<Disk>>);
+/// One data directory on a simulated disk. Clones refer to the same directory.
+#[derive(Clone, Debug, Default)]
+pub struct SimulatedDisk {
+    database: Arc<Mutex<Inode>>,
+    journal: Arc<Mutex<Inode>>,
+}
 
+/// The content and state of one file.
 #[derive(Default)]
-struct Disk {
+struct Inode {
     /// What reads return.
     cached: Vec<u8>,
     /// What survives a power cut.
@@ -58,14 +62,24 @@ impl Change {
     }
 }
 
-impl Disk {
+impl Inode {
     fn persist(&mut self, groups: usize) {
         for change in self.pending.drain(..groups).flatten() {
             change.apply(&mut self.durable, || true);
         }
     }
 
-    /// Completes the syncs that have been requested.
+    fn cut_power(&mut self, rng: &mut SmallRng) {
+        self.persist(rng.random_range(0..self.pending.len().max(1)));
+        let survival = [0.0, 0.5, 0.95, 1.0][rng.random_range(0..4usize)];
+        for change in std::mem::take(&mut self.pending).into_iter().take(1).flatten() {
+            change.apply(&mut self.durable, || rng.random_bool(survival));
+        }
+        self.cached.clone_from(&self.durable);
+        self.boot += 1;
+        self.is_open = false;
+    }
+
     fn complete_syncs(&mut self) {
         if !self.ignores_syncs {
             self.persist(self.pending.len().saturating_sub(1));
@@ -73,48 +87,46 @@ impl Disk {
     }
 }
 
-impl std::fmt::Debug for SimulatedDisk {
+impl std::fmt::Debug for Inode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SimulatedDisk").finish_non_exhaustive()
+        f.debug_struct("Inode").finish_non_exhaustive()
     }
 }
 
 impl SimulatedDisk {
+    fn inodes(&self) -> impl Iterator<Item = MutexGuard<'_, Inode>> {
+        [lock(&self.database), lock(&self.journal)].into_iter()
+    }
+
+    /// Completes the syncs that have been requested.
+    pub(super) fn complete_syncs(&self) {
+        self.inodes().for_each(|mut inode| inode.complete_syncs());
+    }
+
     /// Cuts the power. Of the writes whose sync has not completed, a random part survives.
     pub fn cut_power(&self, seed: u64) {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let disk = &mut *lock(&self.0);
-        disk.persist(rng.random_range(0..disk.pending.len().max(1)));
-        let survival = [0.0, 0.5, 0.95, 1.0][rng.random_range(0..4usize)];
-        for change in std::mem::take(&mut disk.pending).into_iter().take(1).flatten() {
-            change.apply(&mut disk.durable, || rng.random_bool(survival));
-        }
-        disk.cached.clone_from(&disk.durable);
-        disk.boot += 1;
-        disk.is_open = false;
+        self.inodes().for_each(|mut inode| inode.cut_power(&mut rng));
     }
 
     /// Makes writes fail as on a full disk, or succeed again.
     pub fn set_failing(&self, is_failing: bool) {
-        lock(&self.0).is_failing = is_failing;
+        self.inodes().for_each(|mut inode| inode.is_failing = is_failing);
     }
 
     /// Makes syncs return without making anything durable, or work again.
     pub fn set_ignoring_syncs(&self, ignores_syncs: bool) {
-        lock(&self.0).ignores_syncs = ignores_syncs;
+        self.inodes().for_each(|mut inode| inode.ignores_syncs = ignores_syncs);
     }
 
     pub(super) fn open(&self) -> Result<(Database, Stored), String> {
         let fail = |why: &dyn std::fmt::Display| format!("cannot use the simulated disk: {why}");
-        let mut disk = lock(&self.0);
-        if std::mem::replace(&mut disk.is_open, true) {
-            return Err(fail(&"it is locked by another member"));
-        }
-        let file = File { disk: self.clone(), boot: disk.boot };
-        drop(disk);
+        let open = |inode| File::open(inode).ok_or_else(|| fail(&"it is locked by another member"));
+        let file = open(&self.database)?;
+        let journal = Box::new(open(&self.journal)?);
         let redb = builder().create_with_backend(file).map_err(|error| fail(&error))?;
-        let opened = Database::load(redb, None).map_err(|error| fail(&error))?;
-        lock(&self.0).complete_syncs();
+        let opened = Database::load(redb, journal, 0, None).map_err(|error| fail(&error))?;
+        self.complete_syncs();
         Ok(opened)
     }
 
@@ -132,7 +144,7 @@ impl SimulatedDisk {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(1 + runtime::random() % MAX_SYNC_MS)).await;
-            lock(&self.0).complete_syncs();
+            self.complete_syncs();
             if batch.iter().any(is_close) {
                 drop(database);
                 return acknowledge(&mut batch);
@@ -144,25 +156,34 @@ impl SimulatedDisk {
 
 #[derive(Debug)]
 struct File {
-    disk: SimulatedDisk,
+    inode: Arc<Mutex<Inode>>,
     boot: u64,
 }
 
 impl File {
-    fn disk(&self) -> io::Result<MutexGuard<'_, Disk>> {
-        let disk = lock(&self.disk.0);
-        if disk.boot == self.boot { Ok(disk) } else { Err(io::Error::other("the power was cut")) }
+    /// Returns `None` if the file is open already.
+    fn open(inode: &Arc<Mutex<Inode>>) -> Option<Self> {
+        let mut state = lock(inode);
+        if std::mem::replace(&mut state.is_open, true) {
+            return None;
+        }
+        Some(Self { inode: Arc::clone(inode), boot: state.boot })
+    }
+
+    fn inode(&self) -> io::Result<MutexGuard<'_, Inode>> {
+        let inode = lock(&self.inode);
+        if inode.boot == self.boot { Ok(inode) } else { Err(io::Error::other("the power was cut")) }
     }
 
     fn change(&self, change: Change) -> io::Result<()> {
-        let disk = &mut *self.disk()?;
-        if disk.is_failing {
+        let inode = &mut *self.inode()?;
+        if inode.is_failing {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        change.apply(&mut disk.cached, || true);
-        match disk.pending.last_mut() {
+        change.apply(&mut inode.cached, || true);
+        match inode.pending.last_mut() {
             Some(group) => group.push(change),
-            None => disk.pending.push(vec![change]),
+            None => inode.pending.push(vec![change]),
         }
         Ok(())
     }
@@ -170,20 +191,20 @@ impl File {
 
 impl Drop for File {
     fn drop(&mut self) {
-        if let Ok(mut disk) = self.disk() {
-            disk.is_open = false;
+        if let Ok(mut inode) = self.inode() {
+            inode.is_open = false;
         }
     }
 }
 
 impl StorageBackend for File {
     fn len(&self) -> Result<u64, BackendError> {
-        Ok(self.disk()?.cached.len() as u64)
+        Ok(self.inode()?.cached.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
-        let disk = self.disk()?;
-        let bytes = disk.cached.get(offset as usize..offset as usize + out.len());
+        let inode = self.inode()?;
+        let bytes = inode.cached.get(offset as usize..offset as usize + out.len());
         out.copy_from_slice(bytes.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
@@ -193,7 +214,7 @@ impl StorageBackend for File {
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
-        self.disk()?.pending.push(Vec::new());
+        self.inode()?.pending.push(Vec::new());
         Ok(())
     }
 

@@ -287,6 +287,10 @@ impl store::Host for StoreHost {
             Notice::StorageFailed(why) => log!(error, shared, code = "RG0929";
                 "this member no longer keeps a copy of the store: {why}"
             ),
+            Notice::HandoverIncomplete => log!(warn, shared, code = "RG0921";
+                "this voter stops before a standby has copied the store, which may lose its \
+                 majority; allow more time for the shutdown, or stop one voter at a time"
+            ),
             Notice::Malformed(from) => {
                 let (mut state, now) = (self.state.borrow(), shared.clock.now());
                 if now >= state.next_warning {

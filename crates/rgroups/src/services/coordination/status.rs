@@ -33,6 +33,8 @@ pub struct StoreStatus {
     pub target_voters: u32,
     /// Before the founding: the names of the founders that are present.
     pub founders: Vec<String>,
+    /// The names of the reachable replicas whose storage has failed.
+    pub failed_replicas: Vec<String>,
     /// The part of this member.
     pub role: StoreRole,
     /// Identifies this member's latest session. When it changes, the member has lost its locks and its
@@ -94,6 +96,7 @@ impl From<store::Status> for StoreStatus {
             voters: status.voters.into_iter().map(voter).collect(),
             target_voters: status.target_voters,
             founders: status.founders,
+            failed_replicas: status.failed_replicas,
             role: status.role,
             session: status.session,
             state_losses: status.state_losses,
@@ -137,10 +140,17 @@ impl fmt::Display for StoreStatus {
                         "no quorum: {count} of {all} voters are reachable (missing: {missing})"
                     )?,
                 }
+                if !self.failed_replicas.is_empty() {
+                    let failed = printable(&self.failed_replicas.join(", "));
+                    write!(f, "; the storage of {failed} has failed (see RG0929 in the log)")?;
+                }
                 f.write_str(
                     "; restart the missing voters or repair the network, or run `rgroups store \
                      recover` if their data is lost for good",
                 )
+            }
+            Availability::Synchronizing if self.voters.is_empty() => {
+                f.write_str("the store has no leader yet")
             }
             Availability::Synchronizing => {
                 write!(f, "the store has no leader yet (reachable voters: {reachable})")?;
@@ -196,8 +206,13 @@ fn admin_result(
         Err(AdminError::NoReplica) => return Err(Kind::Unavailable(Box::new(service.status()))),
         Err(AdminError::HasMajority) => "a majority of its voters is reachable".to_owned(),
         Err(AdminError::NotEmpty(id)) => {
-            format!("the store {id} has data, which would be replaced")
+            format!("the store {id} has data, which only the option `replace` discards")
         }
+        Err(AdminError::NoCopy(id)) => format!(
+            "no copy of the store {id} is reachable (missing voters: {}); restart them, or discard \
+             their data with `rgroups store restore --replace` or `recover --allow-empty`",
+            service.status().names(false)
+        ),
         Err(AdminError::Replica(member, why)) => {
             format!("replica {}: {}", Named(Address(member)), printable(&why))
         }
@@ -288,8 +303,9 @@ impl Channel {
     /// counters must be [set](super::Counter#state-loss) before they count again.
     ///
     /// # Errors
-    /// Fails with [`Refused`](Kind::Refused) if the backup is damaged, or if the store has data and
-    /// `replace` is `false`, and with [`Unavailable`](Kind::Unavailable) if no replica is reachable.
+    /// Fails with [`Refused`](Kind::Refused) if the backup is damaged or exceeds the quota, or if
+    /// `replace` is `false` and the store has data or no reachable copy. Fails with
+    /// [`Unavailable`](Kind::Unavailable) if no replica is reachable.
     ///
     /// # Cancel safety
     /// Once all of `input` has been read, dropping the future may not prevent the restore.
@@ -301,19 +317,20 @@ impl Channel {
         self.administer("restore", async |store| store.restore(input, replace).await).await
     }
 
-    /// Continues a store that has lost its majority for good, from the most complete reachable copy, or
-    /// empty if there is none. The effects are those of [`Channel::restore_store`].
+    /// Continues a store that has lost its majority for good, from the most complete reachable copy. If
+    /// there is none and `allow_empty` is set, it continues empty. The effects are those of
+    /// [`Channel::restore_store`].
     ///
     /// **Acknowledged writes may be lost.** Voters that are only cut off give up their copies when they
     /// meet the new store, and until then both sides may grant the same lock.
     ///
     /// # Errors
-    /// Fails with [`Refused`](Kind::Refused) if a majority of the voters is reachable, and with
-    /// [`Unavailable`](Kind::Unavailable) if no replica is.
+    /// Fails with [`Refused`](Kind::Refused) if a majority of the voters is reachable, or if no copy is
+    /// and `allow_empty` is `false`. Fails with [`Unavailable`](Kind::Unavailable) if no replica is.
     ///
     /// # Cancel safety
     /// Dropping the future may not prevent the recovery.
-    pub async fn recover_store(&self) -> Result<StoreCopy, CoordinationError> {
-        self.administer("recover", async |store| store.recover().await).await
+    pub async fn recover_store(&self, allow_empty: bool) -> Result<StoreCopy, CoordinationError> {
+        self.administer("recover", async |store| store.recover(allow_empty).await).await
     }
 }

@@ -175,8 +175,9 @@ fn check_one_way_calls(history: &History, reader: &Reader, report: &mut Report) 
 /// Replies are not counted, because they may wait in the reply reserve.
 fn check_backlog(history: &History, reader: &Reader, report: &mut Report) {
     // Limit: buffering during `fetch_state`. This member left before its state arrived.
+    let mut limit = history.settings.max_credits;
     if reader.description.starts_with("Replica") && reader.state.is_none() {
-        return;
+        limit += super::scenario::INBOUND_LIMIT;
     }
     let mut reads = reads(history, reader);
     // Limit: memory of an excluded receiver. A leaving member overhears later IP multicasts.
@@ -192,7 +193,7 @@ fn check_backlog(history: &History, reader: &Reader, report: &mut Report) {
         let unread = reads[index + 1..].iter().map(|(_, later)| later);
         let unread = unread.take_while(|m| m.sender == message.sender && m.start < *time);
         let bytes: usize = unread.filter(|m| m.accepted < *time).map(|m| m.size).sum();
-        report.expect("backlog", bytes <= history.settings.max_credits, || {
+        report.expect("backlog", bytes <= limit, || {
             format!("{reader} read {message} at {time:?}, {bytes} bytes behind its sender")
         });
     }

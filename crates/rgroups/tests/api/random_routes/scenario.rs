@@ -14,6 +14,9 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
+/// The `inbound_limit` of every member, in bytes.
+pub(super) const INBOUND_LIMIT: usize = 1_000_000;
+
 const FOUNDERS: usize = 3;
 const ROUNDS: usize = 3;
 
@@ -86,7 +89,8 @@ fn config(settings: Settings) -> Config {
 /// Joins with a random set of subscriptions.
 async fn join(app: App, settings: Settings) {
     use Behaviour::{DropOldest, Dropping, Failing, Panicking, Replica, Replying, Slow};
-    let mut builder = serve(&app, app.host.builder_with(config(settings)));
+    let mut builder =
+        serve(&app, app.host.builder_with(config(settings)).inbound_limit(INBOUND_LIMIT));
     let mut plan = vec![
         (TOPICS[0], Replica),
         (app.pick_topic(), app.pick(&[Slow, DropOldest, Failing, Panicking, Dropping])),

@@ -7,6 +7,7 @@ use rgroups::{Channel, CoordinationErrorKind, MapEvent, StoreId};
 use rgroups_core::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 use tokio::time::sleep;
 
 /// Object 0 is a counter, and the others are entries of a map.
@@ -14,6 +15,8 @@ pub(super) const OBJECTS: u8 = 4;
 const FOUNDERS: [&str; 3] = ["R0", "R1", "R2"];
 const MAX_REPLICAS: usize = 9;
 const ROUNDS: usize = 5;
+const OPERATION_TIMEOUT: Duration = secs(6);
+const LEASE: Duration = secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Disks {
@@ -44,6 +47,8 @@ struct Shared {
     channels: BTreeMap<usize, Channel>,
     store: Option<StoreId>,
     voters: BTreeSet<String>,
+    /// The end of each host's latest pause.
+    paused_until: BTreeMap<String, Duration>,
 }
 
 #[derive(Clone)]
@@ -67,7 +72,7 @@ impl App {
 
     async fn run_member(self, index: usize, host: Host) {
         let builder = host.builder().voters(3).named_founders(FOUNDERS).data_dir("store");
-        let channel = match builder.lease(secs(2)).failure_timeout(secs(2)).join("test").await {
+        let channel = match builder.lease(LEASE).failure_timeout(secs(2)).join("test").await {
             Ok(channel) => channel,
             Err(error) => return self.problem(format!("R{index}: {error}")),
         };
@@ -102,8 +107,9 @@ impl App {
 
     /// Returns whether the operation has succeeded.
     async fn operate(&self, channel: &Channel, object: u8, is_write: bool) -> bool {
-        let (counter, map) = (channel.counter("counter"), channel.map::<u8, i64>("map"));
-        let (counter, map) = (counter.timeout(secs(6)), map.timeout(secs(6)));
+        let counter = channel.counter("counter").timeout(OPERATION_TIMEOUT);
+        let map = channel.map::<u8, i64>("map").timeout(OPERATION_TIMEOUT);
+        let began = self.net.elapsed();
         // A write is recorded first, because its host may crash before it returns.
         let (index, start) = {
             let history = &mut self.shared().history;
@@ -126,6 +132,13 @@ impl App {
             }
             (_, false) => map.get(&object).await.map(|value| Call::Get(value.unwrap_or(0))),
         };
+        let resumed = self.shared().paused_until.get(channel.name()).copied().unwrap_or_default();
+        if self.net.elapsed() > resumed.max(began + OPERATION_TIMEOUT) + ms(10) {
+            self.problem(format!(
+                "{} has missed the deadline of its call at {began:?}",
+                channel.name()
+            ));
+        }
         let history = &mut self.shared().history;
         match &result {
             Ok(call) => {
@@ -237,6 +250,7 @@ pub(super) fn run(seed: u64, disks: Disks) -> History {
             rng: Rng::new(seed),
             channels: BTreeMap::new(),
             store: None,
+            paused_until: BTreeMap::new(),
             voters: FOUNDERS.map(String::from).into(),
         }));
         let hosts = (0..MAX_REPLICAS).map(|index| net.host(&format!("R{index}"))).collect();
@@ -245,8 +259,11 @@ pub(super) fn run(seed: u64, disks: Disks) -> History {
         // In some runs, the first fault hits the founding.
         sleep(ms(if disks == Disks::Lying { 4_000 } else { 900 + run.app.below(3_000) })).await;
         run.hosts.iter().for_each(|host| host.ignore_syncs(disks == Disks::Lying));
+        // Every few seeds cover these steps, whatever the timing makes them draw.
+        let mut first =
+            [Some(Step::PowerCutOfAll), Some(Step::Grow), None, None][seed as usize % 4];
         for _ in 0..ROUNDS {
-            run.step().await;
+            run.step(first.take()).await;
         }
         run.finish().await;
         run.hosts.iter().for_each(Host::crash);
@@ -280,7 +297,7 @@ impl Run {
         leader.filter(|_| shared.rng.chance(0.5)).unwrap_or(any)
     }
 
-    async fn step(&mut self) {
+    async fn step(&mut self, given: Option<Step>) {
         use Step::{Flood, Grow, Isolate, Links, Loss, Pause, PowerCut, PowerCutOfAll, Shrink};
         let mut steps = vec![PowerCut, PowerCut, PowerCutOfAll, Links, Links, Isolate, Loss, Pause];
         if !self.app.shared().history.counts.contains_key("Flood") {
@@ -292,7 +309,7 @@ impl Run {
         if self.wanted.len() > FOUNDERS.len() && self.app.shared().store.is_some() {
             steps.extend([Shrink; 3]);
         }
-        let step = steps[self.app.below(steps.len() as u64) as usize];
+        let step = given.unwrap_or(steps[self.app.below(steps.len() as u64) as usize]);
         let (victim, net) = (self.victim(), self.app.net.clone());
         let duration = ms(self.app.below(if self.wanted.len() > 3 { 13_000 } else { 5_000 }));
         {
@@ -327,7 +344,12 @@ impl Run {
                 net.set_loss(if step == Loss { 0.2 } else { 0.0 });
                 sleep(duration).await;
             }
-            Pause => self.hosts[victim].pause(duration),
+            Pause => {
+                self.hosts[victim].pause(duration);
+                let mut shared = self.app.shared();
+                let until = shared.paused_until.entry(format!("R{victim}")).or_default();
+                *until = (net.elapsed() + duration).max(*until);
+            }
             Grow => {
                 let idle: Vec<usize> = (0..MAX_REPLICAS).filter(|i| !wanted.contains(i)).collect();
                 let count = 1 + self.app.below(idle.len() as u64) as usize;
@@ -410,6 +432,21 @@ impl Run {
             self.app.shared().history.count("voter called back");
         }
         self.await_end_of_stopped_members().await;
+        self.check_lock_retention().await;
+    }
+
+    /// Requires that a lock outlasts its lease while there is no fault.
+    async fn check_lock_retention(&self) {
+        let Some(channel) = self.app.shared().channels.values().last().cloned() else { return };
+        match channel.lock("retained").try_lock(secs(10)).await {
+            Ok(guard) => {
+                sleep(LEASE + ms(500)).await;
+                if let Some(loss) = guard.is_lost() {
+                    self.app.problem(format!("{} has lost a lock: {loss:?}", channel.name()));
+                }
+            }
+            Err(error) => self.app.problem(error.to_string()),
+        }
     }
 
     /// Requires that the ephemeral entries of stopped and restarted members disappear.

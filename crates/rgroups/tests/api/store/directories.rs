@@ -1,8 +1,9 @@
 //! Data directories on the real file system.
 
-use super::{read, status, write};
+use super::{read, role, status, write};
 use crate::common::{Kind, TIMEOUT, config};
-use rgroups::{Channel, ConnectError, Diagnose};
+use crate::simulated::until;
+use rgroups::{Channel, ConnectError, Diagnose, StoreRole};
 use std::path::{Path, PathBuf};
 use tokio::time::timeout;
 
@@ -16,15 +17,11 @@ impl Directory {
         Self(path)
     }
 
-    /// Returns the path and content of each file, the largest first.
-    fn files(&self) -> Vec<(PathBuf, Vec<u8>)> {
-        let mut files = Vec::new();
-        for entry in std::fs::read_dir(&self.0).expect("a directory") {
-            let path = entry.expect("an entry").path();
-            files.push((path.clone(), std::fs::read(path).expect("a file")));
-        }
-        files.sort_by_key(|(_, content)| std::cmp::Reverse(content.len()));
-        files
+    /// Returns the path and content of the database.
+    fn database(&self) -> (PathBuf, Vec<u8>) {
+        let path = self.0.join("store.redb");
+        let content = std::fs::read(&path).expect("a file");
+        (path, content)
     }
 }
 
@@ -94,7 +91,7 @@ async fn directory_of_another_cluster_is_refused_and_keeps_its_data() {
 async fn corrupt_directory_is_refused_and_not_overwritten() {
     let directory = Directory::new("corrupt");
     populate(&directory.0).await;
-    let (file, intact) = directory.files().swap_remove(0);
+    let (file, intact) = directory.database();
     let garbage = vec![0x5a; intact.len()];
     let valid_header = [&intact[..4096], &garbage[4096..]].concat();
     for damaged in [&garbage, &valid_header, &intact[..intact.len() / 2]] {
@@ -106,13 +103,45 @@ async fn corrupt_directory_is_refused_and_not_overwritten() {
 }
 
 #[tokio::test]
+async fn directory_without_one_of_its_files_is_refused() {
+    for file in ["store.journal", "store.redb"] {
+        let directory = Directory::new(file);
+        populate(&directory.0).await;
+        std::fs::remove_file(directory.0.join(file)).unwrap();
+        for _ in 0..2 {
+            let message = refusal(&directory.0, "test").await;
+            assert!(message.contains("is missing"), "{message}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn replica_on_a_copied_directory_stops_voting() {
+    let [original, copy] = ["original", "copy"].map(Directory::new);
+    populate(&original.0).await;
+    for file in ["store.journal", "store.redb"] {
+        std::fs::copy(original.0.join(file), copy.0.join(file)).unwrap();
+    }
+    let config = config(Kind::InProcess);
+    let start = |path| Channel::builder(config.clone()).voters(1).data_dir(path).join("test");
+    let first = start(&original.0).await.unwrap();
+    let second = start(&copy.0).await.unwrap();
+    until(|| role(&second) == StoreRole::Failed).await;
+    until(|| status(&first).failed_replicas == [second.name()]).await;
+    assert_eq!(read(&second, 1).await, Some(1));
+    assert_eq!(role(&first), StoreRole::Voter);
+    second.close().await.unwrap();
+    first.close().await.unwrap();
+}
+
+#[tokio::test]
 async fn damaged_value_is_never_served() {
     const VALUE: &str = "a value that is easy to find";
     let directory = Directory::new("flipped");
     let channel = open(&directory.0, "test").await.unwrap();
     channel.map("m").put(1, VALUE.to_owned()).await.unwrap();
     channel.close().await.unwrap();
-    let (file, mut content) = directory.files().swap_remove(0);
+    let (file, mut content) = directory.database();
     while let Some(at) = content.windows(VALUE.len()).position(|bytes| bytes == VALUE.as_bytes()) {
         content[at] ^= 1;
     }

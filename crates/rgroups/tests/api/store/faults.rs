@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::simulated::{failure, is_available, secs, simulate};
+use crate::warnings;
 use rgroups::rpc::Method;
 use rgroups::{CoordinationErrorKind, Diagnose, Message, SendError};
 
@@ -29,6 +30,36 @@ fn one_broken_link_does_not_stop_writes() {
             }
         });
     }
+}
+
+/// Reads and renewals wait for a heartbeat, which is not retransmitted.
+#[test]
+fn lost_heartbeats_neither_stop_reads_nor_end_locks() {
+    simulate(async |net| {
+        let [leader, b, _c] = replicas(&net, durable).await;
+        let guard = b.lock("l").lock().await.unwrap();
+        net.set_loss(0.1);
+        for _ in 0..100 {
+            let began = net.elapsed();
+            read(&b, 1).await;
+            assert!(net.elapsed() - began < ms(700), "{:?}", net.elapsed() - began);
+            assert!(is_leader(&leader));
+            sleep(ms(200)).await;
+        }
+        assert_eq!(guard.is_lost(), None);
+    });
+}
+
+#[test]
+fn failed_disk_is_logged_with_its_cause() {
+    warnings::start_recording();
+    simulate(async |net| {
+        let node = Node::start(&net, "full disk", |builder| durable(builder).voters(1)).await;
+        node.host.fail_disk(true);
+        assert!(node.map("m").timeout(secs(1)).put(1, 1).await.is_err());
+        let text = warnings::repeated("full disk", "RG0929").await;
+        assert!(text.contains("cannot write") && text.contains("no storage space"), "{text}");
+    });
 }
 
 /// Checks that writes resume after `fault` has hit the leader, and that locks are kept.
@@ -141,6 +172,39 @@ fn full_disks_at_all_voters_lose_no_acknowledged_write() {
             node.restart(durable).await;
         }
         assert_eq!(read(&nodes[2], 1).await, Some(1));
+    });
+}
+
+#[test]
+fn replicas_with_failed_disks_are_named_and_prevent_a_second_founding() {
+    simulate(async |net| {
+        let a = Node::start(&net, "A", |builder| durable(builder).voters(1)).await;
+        write(&a, 1, 1).await;
+        sleep(secs(1)).await;
+        a.host.fail_disk(true);
+        assert!(a.map("m").timeout(secs(1)).put(2, 2).await.is_err());
+        let b = Node::start(&net, "B", |builder| durable(builder).voters(1)).await;
+        sleep(secs(3)).await;
+        let text = status(&b).to_string();
+        assert!(text.contains("(missing: A); the storage of A has failed"), "{text}");
+    });
+}
+
+#[test]
+fn follower_whose_disk_has_lost_entries_catches_up() {
+    simulate(async |net| {
+        let [leader, b, mut c] = replicas(&net, durable).await;
+        sleep(secs(1)).await;
+        c.host.ignore_syncs(true);
+        for value in 0..50 {
+            write(&leader, 1, value).await;
+        }
+        c.host.crash();
+        c.host.ignore_syncs(false);
+        c.restart(durable).await;
+        b.host.crash();
+        write(&leader, 2, 2).await;
+        assert_eq!(read(&c, 1).await, Some(49));
     });
 }
 

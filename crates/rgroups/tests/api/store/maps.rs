@@ -158,3 +158,25 @@ fn update_by_an_older_type_keeps_newer_fields() {
         assert_eq!(new.get(&1).await, Ok(Some(vec![user(1), user(2)])));
     });
 }
+
+#[test]
+fn read_does_not_overtake_an_earlier_write_of_its_member() {
+    simulate(async |net| {
+        let [_a, b, _c] = replicas(&net, durable).await;
+        // Other writes fill the leader's pipeline.
+        let other = |delay| {
+            let b = &b;
+            async move {
+                sleep(ms(delay)).await;
+                write(b, 0, 0).await;
+            }
+        };
+        for value in 0..20 {
+            let pipelined = async {
+                sleep(ms(2)).await;
+                futures_util::future::join(write(&b, 1, value), read(&b, 1)).await.1
+            };
+            assert_eq!(tokio::join!(pipelined, other(0), other(1)).0, Some(value));
+        }
+    });
+}

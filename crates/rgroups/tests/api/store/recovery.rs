@@ -108,6 +108,22 @@ fn damaged_and_truncated_backups_are_refused() {
 }
 
 #[test]
+fn backup_beyond_the_quota_is_refused() {
+    simulate(async |net| {
+        let old = Node::start(&net, "old", |builder| builder.voters(1)).await;
+        old.map("m").put_all((0..100).map(|key| (key, key))).await.unwrap();
+        let bytes = backup(&old).await;
+        old.host.crash();
+
+        let new = Node::start(&net, "new", |builder| builder.voters(1).store_quota(10_000)).await;
+        write(&new, 1, 7).await;
+        let error = new.restore_store(&mut &bytes[..], true).await.unwrap_err();
+        assert!(error.to_string().contains("quota of 10000 bytes"), "{error}");
+        assert_eq!(read(&new, 1).await, Some(7));
+    });
+}
+
+#[test]
 fn backup_needs_no_majority() {
     simulate(async |net| {
         let [a, b, c] = replicas(&net, volatile).await;
@@ -131,11 +147,31 @@ fn recovery_is_refused_while_a_majority_is_reachable() {
     simulate(async |net| {
         let [a, b, c] = replicas(&net, durable).await;
         let id = status(&a).id;
-        assert_refused(c.recover_store().await);
+        assert_refused(c.recover_store(false).await);
         a.host.crash();
-        assert_refused(c.recover_store().await);
+        assert_refused(c.recover_store(false).await);
         write(&b, 1, 1).await;
         assert_eq!(status(&b).id, id);
+    });
+}
+
+#[test]
+fn unreachable_copies_are_discarded_only_on_request() {
+    simulate(async |net| {
+        let [a, b, c, standby] = replicas(&net, durable).await;
+        let bytes = backup(&a).await;
+        write(&a, 1, 1).await;
+        sleep(secs(1)).await;
+        [&a, &b, &c].iter().for_each(|node| node.host.crash());
+        until(|| standby.view().members().len() == 1).await;
+        let client = Node::client(&net).await;
+        until(|| has_no_quorum(&client)).await;
+        assert!(status(&client).to_string().contains("missing: A, B, C"), "{}", status(&client));
+        assert_refused(client.restore_store(&mut &bytes[..], false).await);
+        assert_refused(client.recover_store(false).await);
+
+        assert_eq!(client.recover_store(true).await.unwrap().bytes, 0);
+        assert_eq!(read(&client, 1).await, None);
     });
 }
 
@@ -154,7 +190,7 @@ fn recovered_store_retires_the_returning_voters_of_its_predecessor() {
         net.heal();
         until(|| has_no_quorum(&client) && has_no_quorum(&c)).await;
 
-        let copy = client.recover_store().await.unwrap();
+        let copy = client.recover_store(false).await.unwrap();
         assert_eq!(copy.member, c.address());
         assert_eq!(read(&client, 1).await, Some(1));
         write(&client, 3, 3).await;
@@ -182,7 +218,7 @@ fn recovery_continues_from_the_most_complete_copy() {
         [a, b, c].iter().for_each(|node| node.host.crash());
         net.heal();
         until(|| has_no_quorum(behind) && has_no_quorum(complete)).await;
-        assert_eq!(behind.recover_store().await.unwrap().member, complete.address());
+        assert_eq!(behind.recover_store(false).await.unwrap().member, complete.address());
         assert_eq!(read(behind, 1).await, Some(1));
     });
 }

@@ -295,3 +295,40 @@ fn late_joiner_catches_up_from_a_snapshot() {
         assert!(entries.eq((0..ENTRIES).map(|key| (key, value(key)))));
     });
 }
+
+/// Fills the store, and slows a standby so that its copy takes longer than a usual handover.
+async fn delay_copy(standby: &Node) -> JoinHandle<()> {
+    for key in 0..4 {
+        standby.map("large").put(key, "x".repeat(900_000)).await.expect("the write succeeds");
+    }
+    let host = standby.host.clone();
+    tokio::spawn(async move {
+        for _ in 0..22 {
+            host.pause(ms(699));
+            sleep(ms(700)).await;
+        }
+    })
+}
+
+#[test]
+fn leaving_voters_keep_the_store_available_if_the_copy_is_slow() {
+    for (settings, do_all_leave) in [(durable as Settings, false), (volatile, true)] {
+        simulate(async |net| {
+            let [a, b, c, standby] = replicas(&net, settings).await;
+            write(&a, 1, 1).await;
+            let _delay = delay_copy(&standby).await;
+            let began = net.elapsed();
+            if do_all_leave {
+                tokio::join!(a.leave(), b.leave(), c.leave());
+                assert!(net.elapsed() - began > secs(12), "{:?}", net.elapsed() - began);
+            } else {
+                // The slow standby may delay the confirmation of the leaves.
+                let _ = tokio::join!(b.shutdown(secs(5)), c.shutdown(secs(5)));
+                assert_eq!(voter_names(&a), [a.name()]);
+                write(&a, 2, 2).await;
+            }
+            until(|| role(&standby) == StoreRole::Voter).await;
+            assert_eq!((read(&standby, 1).await, status(&standby).state_losses), (Some(1), 0));
+        });
+    }
+}
