@@ -15,6 +15,11 @@ impl Cluster {
         self.event_queue.schedule(at, SimEvent::Sample);
     }
 
+    /// Returns the sum of a metric over the layers of a node, or 0 if the node is not running.
+    pub(crate) fn gauge(&self, node: &str, metric: &str) -> u64 {
+        self.node(node).map_or(0, |node| gauge(node.stack(), &[metric]))
+    }
+
     /// Records the gauges of every running node.
     pub fn sample(&mut self) {
         for i in 0..self.members.len() {

@@ -4,7 +4,8 @@ use super::Invariant;
 use std::path::{Path, PathBuf};
 
 /// The invariants that the swarm checks itself, because they are not properties of a history.
-const WITHOUT_ORACLE: [Invariant; 2] = [Invariant::DiscoveryEntries, Invariant::ValidPlan];
+const WITHOUT_ORACLE: [Invariant; 3] =
+    [Invariant::DiscoveryEntries, Invariant::NoAgeing, Invariant::ValidPlan];
 
 fn entries(folder: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect()

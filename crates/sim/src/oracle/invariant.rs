@@ -236,6 +236,8 @@ invariants! {
     BoundedOverhead = "bounded-overhead",
     /// After the faults, a discovery store lists exactly the running members.
     DiscoveryEntries = "discovery-entries",
+    /// After all faults, a view is acknowledged as fast as in a new group.
+    NoAgeing = "no-ageing",
 
     // Reporting
     /// Exclusions, merges and long waits for credit are reported to the application.

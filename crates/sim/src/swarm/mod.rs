@@ -14,6 +14,7 @@ mod pool;
 mod run;
 mod saved;
 mod shrink;
+mod trigger;
 
 pub use draw::{Action, Configuration, Workload};
 pub use feature::Feature;
@@ -26,6 +27,7 @@ pub use run::{
 };
 
 pub use shrink::{Selection, ShrinkResult, shrink};
+pub use trigger::Trigger;
 
 use std::fmt;
 use std::str::FromStr;
@@ -62,11 +64,14 @@ pub enum Profile {
     /// A lossless LAN with random bytes and packets from another cluster. No member may be
     /// suspected.
     Foreign,
+    /// Slow links with a backlog, on which a node restarts, and a partition returns at a [`Trigger`]
+    /// of its merge.
+    Flapping,
 }
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 13] = [
+    pub const ALL: [Profile; 14] = [
         Profile::Lan,
         Profile::Lossy,
         Profile::Churn,
@@ -80,6 +85,7 @@ impl Profile {
         Profile::Star,
         Profile::LongPartition,
         Profile::Foreign,
+        Profile::Flapping,
     ];
 
     /// Parses a comma-separated list of profile names. `sends` stands for the profiles that
@@ -119,6 +125,7 @@ impl Profile {
             Profile::Star => "star",
             Profile::LongPartition => "apart",
             Profile::Foreign => "foreign",
+            Profile::Flapping => "flapping",
         }
     }
 }

@@ -7,7 +7,7 @@
 
 use super::draw::{Action, COUNTERS, Configuration, KEYS, max_nesting};
 use super::plan::{FAILURE_TIMEOUT, HEARTBEAT, MERGE_INTERVAL, STABLE_INTERVAL, VERIFICATION};
-use super::{Profile, RunSpec};
+use super::{Profile, RunSpec, Trigger};
 use crate::cluster::{Cluster, Outgoing, OutgoingRpc, RpcBehaviour, Settings};
 use crate::coverage::Coverage;
 use crate::discovery::Store;
@@ -117,10 +117,10 @@ pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<S
         return (Outcome { seed: c.seed, tier, violations, ..Outcome::default() }, Vec::new());
     }
     crate::panics::silence();
-    let Run { cluster, ping_store_violation, .. } = execute(c, keep_lines);
+    let Run { cluster, violations: at_rest, .. } = execute(c, keep_lines);
     let (violations, tally) = tally::collect(|| {
         let mut violations = oracle::check_all(cluster.history(), &conditions(c, &cluster));
-        violations.extend(ping_store_violation);
+        violations.extend(at_rest);
         if c.stack_params.uniform {
             violations.extend(oracle::uniform::check(cluster.history()));
         }
@@ -144,6 +144,9 @@ fn execute(c: &Configuration, keep_lines: bool) -> Run {
         run.final_round(c);
         run.idle();
         run.check_ping_store();
+        if c.run_spec.profile == Profile::Flapping {
+            run.check_ageing();
+        }
         run.leave_all();
     }
     run
@@ -237,8 +240,8 @@ struct Run {
     healthy: Link,
     /// The discovery store, if the stack has one.
     ping_store: Option<Store>,
-    /// Set if the discovery store did not end with exactly the live members.
-    ping_store_violation: Option<Violation>,
+    /// The violations that the history does not show.
+    violations: Vec<Violation>,
 }
 
 impl Run {
@@ -275,7 +278,7 @@ impl Run {
             cluster.drift(&super::node_name(i), *ppm);
         }
         let healthy = Link { loss: 0.0, duplication: 0.0, reordering: 0.0, ..c.link };
-        Run { cluster, healthy, ping_store, ping_store_violation: None }
+        Run { cluster, healthy, ping_store, violations: Vec::new() }
     }
 
     fn set_ping_store_down(&self, is_down: bool) {
@@ -290,15 +293,42 @@ impl Run {
         let live: BTreeSet<Uuid> = live.collect();
         if listed != live {
             let what = format!("the discovery store lists {listed:?} instead of {live:?}");
-            self.ping_store_violation = Some(Violation::new(Invariant::DiscoveryEntries, what));
+            self.violations.push(Violation::new(Invariant::DiscoveryEntries, what));
+        }
+    }
+
+    /// Makes the newest member leave, and checks that the view change needs no retransmission, as in a
+    /// new group.
+    fn check_ageing(&mut self) {
+        /// Less than the delay of the first retransmission of a view.
+        const LIMIT: Duration = Duration::from_millis(150);
+        let c = &mut self.cluster;
+        let Some(view) = c.views().flatten().next().cloned() else { return };
+        let name_of = |member| {
+            let has_address =
+                |name: &&str| c.node(name).is_some_and(|n| n.stack().local() == member);
+            c.names().find(has_address).map(str::to_owned)
+        };
+        let [first, .., last] = view.members[..] else { return };
+        let (Some(coordinator), Some(newest)) = (name_of(first), name_of(last)) else { return };
+        c.leave(&newest);
+        Trigger::View.wait(c, FAILURE_TIMEOUT);
+        c.run_for(LIMIT);
+        let missing = c.gauge(&coordinator, "missing_acks");
+        if missing > 0 {
+            let text = format!(
+                "{coordinator} still lacks {missing} acknowledgements of a view after {LIMIT:?}"
+            );
+            self.violations.push(Violation::new(Invariant::NoAgeing, text));
         }
     }
 
     /// Applies each scheduled event at its time.
     fn load_and_faults(&mut self, c: &Configuration) {
+        let mut elapsed = Duration::ZERO;
         for (when, action) in &c.schedule {
-            let now = self.cluster.now().since(rgroups_core::Time::ZERO);
-            self.cluster.run_for(when.saturating_sub(now));
+            self.cluster.run_for(when.saturating_sub(elapsed));
+            elapsed = elapsed.max(*when);
             // This profile checks that each side converges during the partition. A restarted member
             // knows no address, so it needs the store for that.
             let is_outage = matches!(action, Action::Partition(_))
@@ -325,6 +355,7 @@ impl Run {
             Action::Consumption(name, consumption) => c.consumption(name, *consumption),
             Action::BlockLink(from, to) => c.block_link(from, to),
             Action::Heal => c.heal(),
+            Action::Await(trigger, timeout) => trigger.wait(c, *timeout),
             Action::Reset(name) => c.reset_connections(name),
             Action::ForeignTraffic(name, times) => {
                 c.garbage(name, *times);

@@ -172,6 +172,11 @@ pub enum Extension {
     LeftVoluntarily(Vec<Uuid>),
     /// The message's payload is a datagram of the replicated store.
     Datagram,
+    /// On a VIEW_ACK: the view that it acknowledges.
+    AcknowledgedView {
+        /// The number of the view.
+        view: u64,
+    },
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]
     Unreadable(Box<[u8]>),

@@ -77,6 +77,7 @@ impl Extension {
             Self::Unframed => annotation("Unframed", ProtId::FORK),
             Self::LeftVoluntarily(..) => annotation("LeftVoluntarily", ProtId::GMS),
             Self::Datagram => control("Datagram", ProtId::UNICAST3),
+            Self::AcknowledgedView { .. } => annotation("AcknowledgedView", ProtId::GMS),
             Self::Unreadable(..) => control("Unreadable", ProtId::ENVELOPE),
         }
     }

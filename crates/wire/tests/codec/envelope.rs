@@ -78,6 +78,7 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (Extension::Unframed, "23"),
         (Extension::LeftVoluntarily(vec![MEMBER]), "24 01 M"),
         (Extension::Datagram, "25"),
+        (Extension::AcknowledgedView { view: 7 }, "26 07"),
     ]
 }
 

@@ -12,12 +12,12 @@ use crate::types::capabilities;
 use crate::types::extension::Extension;
 use crate::types::suspensions::Suspension;
 use crate::wire::header::GmsHeader;
-use crate::wire::{Address, Flags, SeqnoPair};
+use crate::wire::{self, Address, Flags, ProtId, SeqnoPair};
 use crate::{
     Cx, Digest, Dir, DropReason, Event, MembershipEvent, Query, StabilityEvent, Time, Uuid, View,
     ViewId,
 };
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -32,8 +32,8 @@ const FIRST_RESEND_DIVISOR: u32 = 8;
 #[derive(Debug)]
 pub(super) struct AckRound {
     pub(super) view: ViewId,
-    /// The members that have not acknowledged the view, with the number of copies sent to each.
-    missing: BTreeMap<Uuid, u32>,
+    /// The members that have not acknowledged the view.
+    missing: BTreeSet<Uuid>,
     /// The delay between the last transmission of the view and the next.
     resend_after: Duration,
     give_up_at: Time,
@@ -250,44 +250,31 @@ impl Gms {
         let resend_after = wait / FIRST_RESEND_DIVISOR;
         cx.arm(ACKS, cx.now + resend_after);
         let give_up_at = cx.now + wait;
-        let missing = missing.into_iter().map(|m| (m, 1)).collect();
         self.acks = Some(AckRound { view, missing, resend_after, give_up_at });
         self.end_round_if_complete(cx);
     }
 
-    /// Handles VIEW_ACK. The message does not identify the view that it acknowledges. While the
-    /// sender still owes acknowledgements of earlier views, it is counted as one of those, and only
-    /// otherwise for the current view.
-    pub(super) fn receive_ack(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+    /// Handles VIEW_ACK. That of a JGroups member does not name its view, and counts for the current
+    /// one, as it does in JGroups.
+    pub(super) fn receive_ack(&mut self, src: Uuid, ack: &wire::Message, cx: &mut Cx<'_>) {
         self.joiner_digests.remove(&src);
         // The sender has a view, so any queued join request of it is a retransmission from before
         // it joined, and is discarded. If the sender has been removed since, it must return by a
         // merge.
         self.requests.withdraw_join(src);
-        match self.outstanding_acks.get_mut(&src) {
-            Some(owed) if *owed > 1 => *owed -= 1,
-            Some(_) => {
-                self.outstanding_acks.remove(&src);
-            }
-            None => self.stop_awaiting_ack(src, cx),
+        if let Some(wire::Extension::AcknowledgedView { view }) =
+            ack.headers.extension_of(ProtId::GMS)
+            && self.acks.as_ref().is_some_and(|round| *view < round.view.id)
+        {
+            return;
         }
+        self.stop_awaiting_ack(src, cx);
     }
 
     /// Stops waiting for `member`, which has acknowledged the view or never will.
     pub(super) fn stop_awaiting_ack(&mut self, member: Uuid, cx: &mut Cx<'_>) {
-        if let Some(times) = self.acks.as_mut().and_then(|a| a.missing.remove(&member)) {
-            self.expect_late_acks(member, times - 1);
+        if self.acks.as_mut().is_some_and(|round| round.missing.remove(&member)) {
             self.end_round_if_complete(cx);
-        }
-    }
-
-    /// Records that `member` still owes acknowledgements for `copies` transmissions of earlier
-    /// views. Those acknowledgements must not count for the next view. If one never arrives, the
-    /// member's acknowledgement of the next view is mistaken for it. That view is then
-    /// retransmitted, and the member's second acknowledgement corrects the count.
-    fn expect_late_acks(&mut self, member: Uuid, copies: u32) {
-        if copies > 0 {
-            *self.outstanding_acks.entry(member).or_insert(0) += copies;
         }
     }
 
@@ -308,9 +295,7 @@ impl Gms {
 
     /// Ends the wait for acknowledgements, whether or not all have arrived.
     pub(super) fn end_round(&mut self, cx: &mut Cx<'_>) {
-        for (m, times) in self.acks.take().into_iter().flat_map(|a| a.missing) {
-            self.expect_late_acks(m, times);
-        }
+        self.acks = None;
         cx.disarm(ACKS);
         cx.raise(Dir::Down, StabilityEvent::ResumeStable(Suspension::View));
         self.request_leave_now(cx);
@@ -329,11 +314,7 @@ impl Gms {
         round.resend_after = (round.resend_after * 2).min(self.config.view_ack_collection_timeout);
         let again_at = cx.now + round.resend_after;
         cx.arm(ACKS, if is_pending { again_at } else { again_at.min(round.give_up_at) });
-        for times in round.missing.values_mut() {
-            *times += 1;
-        }
-        let late: Vec<Uuid> = round.missing.keys().copied().collect();
-        for m in late {
+        for m in round.missing.clone() {
             self.send_full_view(m, None, cx);
         }
     }

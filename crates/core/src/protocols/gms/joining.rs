@@ -287,7 +287,7 @@ impl Gms {
         let local = cx.local();
         let older = view.members_with_extensions().take_while(|(m, _)| *m != local);
         if let Some(difference) = join_difference((local, cx.group().extension.as_ref()), older) {
-            cx.send_down(payload::view_ack(ack_to));
+            cx.send_down(payload::view_ack(ack_to, view.id.id));
             cx.send_down(payload::leave_retry(src, local));
             return self.fail_as_incompatible(difference, cx);
         }

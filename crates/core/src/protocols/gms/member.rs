@@ -92,7 +92,7 @@ impl Gms {
         if id.id <= current.id.id && !self.replaces_pending(&announced) {
             // The view was retransmitted because the sender lacks this member's acknowledgement.
             if self.view.as_deref().is_some_and(|v| v.id == id) && !msg.is_multicast() {
-                cx.send_down(payload::view_ack(src));
+                cx.send_down(payload::view_ack(src, id.id));
             }
             return self.send_missed_view(src, &announced, cx);
         }
@@ -152,7 +152,7 @@ impl Gms {
     fn accept_view(&mut self, src: Uuid, view: View, digest: Option<Digest>, cx: &mut Cx<'_>) {
         if !view.contains(cx.local()) {
             if matches!(self.role, Role::Leaving(_)) {
-                cx.send_down(payload::view_ack(src));
+                cx.send_down(payload::view_ack(src, view.id.id));
                 return self.confirm_leave(src, cx);
             }
             // The others have excluded this member wrongly and continue without it. Only a merge
@@ -162,7 +162,7 @@ impl Gms {
         }
         #[cfg(feature = "mutants")]
         if cx.mutant(Mutant::ViewSkipped) && view.id.id % 3 == 2 {
-            return cx.send_down(payload::view_ack(src));
+            return cx.send_down(payload::view_ack(src, view.id.id));
         }
         let windows = match (view.is_merge(), digest) {
             (true, Some(digest)) => ReceiveWindowUpdate::Merge(digest),
@@ -172,7 +172,7 @@ impl Gms {
         let ack_to = view.contains(src).then_some(src);
         if ack_to.is_none() {
             // Acknowledge first, because installing the view closes the connection to the sender.
-            cx.send_down(payload::view_ack(src));
+            cx.send_down(payload::view_ack(src, view.id.id));
         }
         self.install_or_defer(view, windows, src, ack_to, cx);
     }
@@ -242,7 +242,6 @@ impl Gms {
             // because they can no longer return through it.
             self.merge_expected_until = Time::ZERO;
         }
-        self.outstanding_acks.retain(|m, _| view.contains(*m));
         match &windows {
             ReceiveWindowUpdate::MatchView => {
                 self.joiner_digests.retain(|m, _| view.contains(*m));
@@ -284,7 +283,7 @@ impl Gms {
         }
         self.schedule_expiry(cx);
         if let Some(to) = ack_to {
-            cx.send_down(payload::view_ack(to));
+            cx.send_down(payload::view_ack(to, view.id.id));
         }
         // After a join or a merge, some members are new to this one and may not know its physical
         // address. MERGE3's view announcement carries that address.

@@ -207,8 +207,6 @@ pub struct Gms {
     deferred_joiners: BTreeSet<Uuid>,
     /// Members that are suspected only because they block the pending view.
     blockers: BTreeSet<Uuid>,
-    /// The number of acknowledgements of earlier views that are outstanding from each member.
-    outstanding_acks: BTreeMap<Uuid, u32>,
     /// The merge in which this member currently participates.
     merging: Option<MergeState>,
     merge_counter: i32,
@@ -277,7 +275,6 @@ impl Gms {
             evictions: Vec::new(),
             last_merge: None,
             acks: None,
-            outstanding_acks: BTreeMap::new(),
             merging: None,
             merge_counter: 0,
             merge_expected_until: Time::ZERO,
@@ -349,7 +346,7 @@ impl Gms {
             GmsKind::LeaveReq => self.receive_leave(src, h, cx),
             GmsKind::LeaveRsp => self.on_leave_confirmed(src, cx),
             GmsKind::View => self.receive_view(src, msg, cx),
-            GmsKind::ViewAck => self.receive_ack(src, cx),
+            GmsKind::ViewAck => self.receive_ack(src, msg, cx),
             GmsKind::GetCurrentView => self.receive_view_request(src, msg, cx),
             GmsKind::MergeReq
             | GmsKind::MergeRsp

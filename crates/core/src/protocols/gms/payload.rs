@@ -1,6 +1,7 @@
 //! Builds GMS messages and decodes their payloads (JGroups `GMS`, `JoinRsp`, `DeltaView`). The
 //! decoding functions return `None` for invalid input, which the caller drops and counts.
 
+use crate::types::capabilities;
 use crate::types::extension::Extension;
 use crate::wire::address_codec::{decode_addrs, encode_addrs};
 use crate::wire::header::{GmsHeader, GmsKind};
@@ -128,10 +129,14 @@ pub(super) fn view_unicast(to: Uuid, view: &View, digest: Option<&ReferenceDiges
     message(Some(to), header(GmsKind::View), encoded(&payload), flags)
 }
 
-/// Builds a VIEW_ACK.
-pub(super) fn view_ack(to: Uuid) -> Message {
+/// Builds a VIEW_ACK. It names the view unless the recipient is a JGroups member.
+pub(super) fn view_ack(to: Uuid, view: u64) -> Message {
     let flags = Flags::OOB | Flags::NO_FC;
-    message(Some(to), header(GmsKind::ViewAck), Body::Empty, flags)
+    let mut ack = message(Some(to), header(GmsKind::ViewAck), Body::Empty, flags);
+    if capabilities::is_rgroups(to) {
+        ack.headers.put_extension(wire::Extension::AcknowledgedView { view });
+    }
+    ack
 }
 
 /// Builds an unconditional request for the full current view.

@@ -149,7 +149,7 @@ impl Gms {
             // Acknowledge the replaced view, which will never be installed, so that its sender
             // stops waiting.
             if let Some(to) = old.ack_to {
-                cx.send_down(payload::view_ack(to));
+                cx.send_down(payload::view_ack(to, old.view.id.id));
             }
             announcers = old.announcers;
             // Messages that were deferred for the replaced view stay deferred, with two exceptions

@@ -177,11 +177,6 @@ impl DeliveryState {
         self.new_authors(next, buffered_before_view.map_or(&[], Vec::as_slice))
     }
 
-    /// Returns whether `m` is a current member that was the sequencer but has been replaced.
-    pub(super) fn is_past_sequencer(&self, m: Uuid) -> bool {
-        self.past_sequencers.contains(&m)
-    }
-
     /// Translates the consumption of ordered messages into consumption on the sequencer's account.
     pub(super) fn sequencer_credit(&self, consumed: &Consumed) -> Option<Consumed> {
         if consumed.pool != Pool::Ordered {

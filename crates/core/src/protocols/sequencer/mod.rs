@@ -140,7 +140,7 @@ struct Counters {
     repeated: u64,
     /// This member's messages that the sequencer skipped.
     skipped_by_sequencer: u64,
-    /// Forwards that were dropped because they were sent before a merge.
+    /// Forwards that were dropped because their sender must repeat them.
     outdated: u64,
 }
 
@@ -265,35 +265,33 @@ impl Sequencer {
             self.max_cost = if fragment.is_some_and(|size| size <= max) { u64::MAX } else { max };
         }
         self.uniform.leave_view(view, cx);
-        // A former sequencer that becomes the sequencer again may still receive forwards meant for
-        // its earlier term. Without tail repair it cannot tell them from new ones, so this member
-        // announces below that it restarts its forwarding.
-        let returns =
-            self.delivering.is_past_sequencer(next) && !capabilities::repairs_tails(local);
-        if let Some(before) = before.as_deref().filter(|_| former == Some(local) && next != local) {
-            self.ordering.end_term(before);
+        let ends_term = former == Some(local) && next != local;
+        if ends_term {
             stale_order::announce_end_of_term(view, cx);
         }
         self.delivering.on_view(former, view, local);
-        self.ordering.forget_leavers(view, cx);
-        self.ordering.await_restarts(view, cx);
+        self.ordering.install(view, ends_term, cx);
         self.deliver_view(before.as_deref(), view, cx);
         // Forwarding restarts if the sequencer has changed. It also restarts if a merge reunites
         // this member with the same sequencer, which has missed the forwards sent during the
-        // partition.
-        if former != Some(next) || view.merges_from_different_views(local, next) {
+        // partition, or if this member has missed views in which either may have happened.
+        let has_missed_views = view.is_merge()
+            && next != local
+            && capabilities::is_rgroups(next)
+            && before.is_some_and(|before| view.subgroups.iter().all(|s| s.id != before.id));
+        if former != Some(next) || view.merges_from_different_views(local, next) || has_missed_views
+        {
             if let Some(BlockedMessage { origin: Origin::Forwarded(f), .. }) =
                 self.in_flow_control.take()
             {
                 f.return_credit(cx);
             }
-            self.ordering.resign(cx);
+            self.ordering.resign();
             let kept = former.is_none() || self.config.flush_forward_table;
             #[cfg(feature = "mutants")]
             let kept = kept && !cx.mutant(crate::stack::mutants::Mutant::ForwardedOnce);
-            let restarts = (view.merges_from_different_views(local, next) || returns)
-                && capabilities::is_rgroups(next);
-            let pending_restart_view = restarts.then(|| ordering::view_number(view));
+            let pending_restart_view =
+                capabilities::is_rgroups(next).then(|| ordering::view_number(view));
             let rewinds = kept;
             #[cfg(feature = "mutants")]
             let rewinds =

@@ -10,7 +10,7 @@ use crate::types::message_run::{MessageRun, Order};
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Body, Encode, Flags, Header, ProtId, Wrapped};
 use crate::{Batch, Consumed, Cx, DropReason, Message, Pool, Receipt, Uuid, View, wire};
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
@@ -30,17 +30,22 @@ pub(super) struct OrderingQueue {
     is_sequencer: bool,
     /// At other members: the forwards that arrived before their view.
     held: VecDeque<Forwarded>,
-    /// The members that the merged view numbered `merge_view_number` reunited with this sequencer,
-    /// and that have not yet announced a restart of their forwarding. Their forwards are dropped
-    /// until then: earlier ones may have been lost in the partition, and the restart resends all of
-    /// them in order.
-    awaiting_restart: BTreeSet<Uuid>,
-    merge_view_number: i64,
-    /// Members that forwarded to this member before it was replaced as the sequencer, until they
-    /// restart their forwarding.
-    former_clients: BTreeSet<Uuid>,
+    /// The members whose forwarding has restarted, or must restart.
+    restarts: BTreeMap<Uuid, Restart>,
     /// The buffer in which this member's own messages are wrapped.
     chunk: BytesMut,
+}
+
+/// The numbers of the views in which an rgroups member restarts its forwarding to this one.
+///
+/// A restart resends all messages that have not come back. Once a forward of the member may have been
+/// lost, later ones are dropped until the restart, because ordering them would skip the lost message.
+#[derive(Clone, Copy, Debug, Default)]
+struct Restart {
+    /// The view of the latest restart that the member has announced.
+    announced: i64,
+    /// The view before which forwards may have been lost.
+    required: i64,
 }
 
 /// An entry in the sequencer's queue.
@@ -59,15 +64,18 @@ pub(super) struct Forwarded {
     seqno: i64,
     /// Whether the sender waits for the message to come back before it forwards the next.
     acknowledge: bool,
-    /// The view number, if the sender restarts its forwarding with this message.
-    restart_view: Option<i64>,
-    /// Whether the message was meant for an earlier term of this member as the sequencer.
-    for_earlier_term: bool,
+    /// The view of the last [`Restart`] that its sender has announced, with this message or before it.
+    restart_view: i64,
     payload: Body,
     receipt: Receipt,
 }
 
 impl Forwarded {
+    /// Returns whether the message follows the restart that its sender had to make, if any.
+    fn is_current(&self, restarts: &BTreeMap<Uuid, Restart>) -> bool {
+        restarts.get(&self.from).is_none_or(|restart| self.restart_view >= restart.required)
+    }
+
     fn consumed(&self) -> Consumed {
         Consumed::one(self.from, self.receipt)
     }
@@ -140,70 +148,45 @@ impl OrderingQueue {
         self.queue.extend(held.into_iter().map(QueueEntry::Forwarded));
     }
 
-    /// Stops ordering and drops the queued forwards. Their senders forward them to the next
-    /// sequencer.
-    pub(super) fn resign(&mut self, cx: &mut Cx<'_>) {
+    /// Stops ordering, and holds the queued forwards.
+    pub(super) fn resign(&mut self) {
         self.is_sequencer = false;
         for slot in core::mem::take(&mut self.queue) {
             if let QueueEntry::Forwarded(f) = slot {
+                self.held.push_back(f);
+            }
+        }
+    }
+
+    /// Drops the forwards that `view` makes obsolete: those of departed members, and those that their
+    /// senders will repeat. `ends_term` tells that it replaces this member as the sequencer.
+    pub(super) fn install(&mut self, view: &View, ends_term: bool, cx: &mut Cx<'_>) {
+        self.restarts.retain(|member, _| view.contains(*member));
+        for &member in view.members.iter().filter(|member| capabilities::is_rgroups(**member)) {
+            if ends_term || view.merges_from_different_views(cx.local(), member) {
+                self.restarts.entry(member).or_default().required = view_number(view);
+            }
+        }
+        let restarts = &self.restarts;
+        let mut keep = |f: &Forwarded| {
+            // A JGroups member announces no restart.
+            let is_repeated = ends_term && !capabilities::is_rgroups(f.from);
+            let is_kept = view.contains(f.from) && f.is_current(restarts) && !is_repeated;
+            if !is_kept {
                 f.return_credit(cx);
             }
-        }
-    }
-
-    /// Records that this member was the sequencer of `before` and has been replaced.
-    pub(super) fn end_term(&mut self, before: &View) {
-        self.former_clients.extend(before.members.iter().filter(|m| capabilities::is_rgroups(**m)));
-    }
-
-    /// Drops the forwards of members that are not in the view, because no member would deliver
-    /// them.
-    pub(super) fn forget_leavers(&mut self, view: &View, cx: &mut Cx<'_>) {
-        self.queue.retain(|t| match t {
+            is_kept
+        };
+        self.queue.retain(|slot| match slot {
             QueueEntry::OwnMessages => true,
-            QueueEntry::Forwarded(f) => retain_or_return_credit(f, view, cx),
+            QueueEntry::Forwarded(f) => keep(f),
         });
-        self.held.retain(|f| retain_or_return_credit(f, view, cx));
-        self.former_clients.retain(|m| view.contains(*m));
-    }
-
-    /// Drops the forwards of the members that `view` reunites with the sequencer, until they
-    /// announce a restart. JGroups members never do, so they are exempt.
-    pub(super) fn await_restarts(&mut self, view: &View, cx: &mut Cx<'_>) {
-        let local = cx.local();
-        let is_reunited = |m: &&Uuid| {
-            capabilities::is_rgroups(**m) && view.merges_from_different_views(local, **m)
-        };
-        self.awaiting_restart = match view.coordinator() == local {
-            true => view.members.iter().filter(is_reunited).copied().collect(),
-            false => BTreeSet::new(),
-        };
-        self.merge_view_number = view_number(view);
-        for slot in core::mem::take(&mut self.queue) {
-            match slot {
-                QueueEntry::Forwarded(f) if !self.is_current(&f) => f.return_credit(cx),
-                slot => self.queue.push_back(slot),
-            }
-        }
-        for f in core::mem::take(&mut self.held) {
-            match self.is_current(&f) {
-                true => self.held.push_back(f),
-                false => f.return_credit(cx),
-            }
-        }
-    }
-
-    /// Returns whether `f` is current: its sender has restarted its forwarding since the merge, or
-    /// did not have to.
-    fn is_current(&mut self, f: &Forwarded) -> bool {
-        if f.restart_view == Some(self.merge_view_number) {
-            self.awaiting_restart.remove(&f.from);
-        }
-        !self.awaiting_restart.contains(&f.from)
+        self.held.retain(keep);
     }
 
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) {
-        self.resign(cx);
+        self.resign();
+        self.restarts.clear();
         for f in core::mem::take(&mut self.held) {
             f.return_credit(cx);
         }
@@ -213,15 +196,6 @@ impl OrderingQueue {
 /// Returns the view's number as [`forwarding::restart_view`] represents it.
 pub(super) fn view_number(view: &View) -> i64 {
     i64::try_from(view.id.id).unwrap_or(i64::MAX)
-}
-
-/// Returns whether the sender of `f` is in `view`. If not, returns the credit of `f` to it.
-fn retain_or_return_credit(f: &Forwarded, view: &View, cx: &mut Cx<'_>) -> bool {
-    let is_member = view.contains(f.from);
-    if !is_member {
-        f.return_credit(cx);
-    }
-    is_member
 }
 
 /// Marks `c` as consumed, which returns its credit, unless it is exempt from flow control.
@@ -254,18 +228,17 @@ impl Sequencer {
                 refuse(src, m, DropReason::Malformed, cx);
                 return false;
             };
-            let restart_view = forwarding::restart_view(m);
-            if restart_view.is_some() {
-                self.ordering.former_clients.remove(&src);
+            if let Some(view) = forwarding::restart_view(m) {
+                self.ordering.restarts.entry(src).or_default().announced = view;
             }
-            let for_earlier_term = self.ordering.former_clients.contains(&src);
+            let restart_view =
+                self.ordering.restarts.get(&src).map_or(0, |restart| restart.announced);
             let (mut rest, mut seqno) = (bytes.clone(), seqno);
             let forwarded = |seqno, bytes, receipt| Forwarded {
                 from: src,
                 seqno,
                 acknowledge,
                 restart_view,
-                for_earlier_term,
                 payload: Body::Bytes(Some(bytes)),
                 receipt,
             };
@@ -288,7 +261,7 @@ impl Sequencer {
 
     fn take_forwarded(&mut self, f: Forwarded, cx: &mut Cx<'_>) {
         self.counters.received_forwards += 1;
-        if !self.ordering.is_current(&f) {
+        if !f.is_current(&self.ordering.restarts) {
             self.counters.outdated += 1;
             f.return_credit(cx);
         } else if self.is_sequencer(cx.local()) {
@@ -305,9 +278,8 @@ impl Sequencer {
     /// meantime, provided that their sender supports tail repair. Such a sender has delivered the
     /// message too, and no longer waits for it.
     ///
-    /// Any other sender may still need the message to be ordered again, so its forward is kept,
-    /// unless it was meant for an earlier term of this member as the sequencer. The credit is
-    /// returned in every case, because this member may never become the sequencer.
+    /// Any other sender may still need the message to be ordered again, so its forward is kept.
+    /// The credit is returned in every case, because this member may never become the sequencer.
     pub(super) fn drop_held_and_delivered(&mut self, cx: &mut Cx<'_>) {
         let seen = self.delivering.seen();
         self.ordering.held.retain_mut(|f| {
@@ -316,7 +288,7 @@ impl Sequencer {
             }
             f.return_credit(cx);
             f.receipt = Receipt::default();
-            !capabilities::repairs_tails(f.from) && !f.for_earlier_term
+            !capabilities::repairs_tails(f.from)
         });
     }
 
@@ -324,7 +296,7 @@ impl Sequencer {
     /// has left or this member is no longer the sequencer.
     pub(super) fn requeue(&mut self, f: Forwarded, cx: &mut Cx<'_>) {
         let of_member = self.view.as_ref().is_some_and(|v| v.contains(f.from));
-        match of_member && self.ordering.is_sequencer {
+        match of_member && self.ordering.is_sequencer && f.is_current(&self.ordering.restarts) {
             true => self.ordering.queue.push_front(QueueEntry::Forwarded(f)),
             false => f.return_credit(cx),
         }

@@ -38,7 +38,7 @@ impl Action {
             | Action::UpdateMap(n, ..)
             | Action::FetchState(n, ..)
             | Action::SetStatePolicy(n, _) => Some(n),
-            Action::Partition(_) | Action::BlockLink(..) | Action::Heal => None,
+            Action::Partition(_) | Action::BlockLink(..) | Action::Heal | Action::Await(..) => None,
         }
     }
 }
@@ -63,6 +63,9 @@ impl fmt::Display for Action {
             }
             Action::BlockLink(from, to) => write!(f, "cut {from} > {to}"),
             Action::Heal => f.write_str("heal"),
+            Action::Await(trigger, timeout) => {
+                write!(f, "await {} within {}", trigger.name(), Seconds(*timeout))
+            }
             Action::Reset(n) => write!(f, "reset {n}"),
             Action::ForeignTraffic(n, times) => write!(f, "garbage {n} {times}"),
             Action::Send(from, m) => write_send(f, from, m),

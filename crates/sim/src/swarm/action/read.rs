@@ -5,6 +5,7 @@ use super::{Action, LEVELS, seconds};
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
 use crate::payload::Kind;
 use crate::script::Words;
+use crate::swarm::Trigger;
 use crate::swarm::draw::COUNTERS;
 use rgroups_core::Duration;
 use rgroups_core::services::counter::CounterAction;
@@ -19,6 +20,7 @@ impl Action {
         let verb = w.next("an event")?;
         match verb {
             "heal" => return Ok(Action::Heal),
+            "await" => return Ok(Action::Await(one_of(w, &Trigger::ALL)?, after(w, "within")?)),
             "cut" => return Ok(cut(&w.rest())),
             _ => {}
         }

@@ -7,11 +7,12 @@
 
 mod bursts;
 mod cascades;
+mod flapping;
 mod shared;
 mod variety;
 
 use super::plan::StackParams;
-use super::{Profile, RunSpec, node_name};
+use super::{Profile, RunSpec, Trigger, node_name};
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
 use crate::network::Link;
 use rgroups_core::services::counter::CounterAction;
@@ -70,6 +71,8 @@ pub enum Action {
     BlockLink(String, String),
     /// Ends all partitions and unblocks all links.
     Heal,
+    /// Waits for a protocol event, with this timeout. All later events are delayed by the wait.
+    Await(Trigger, Duration),
     /// Resets the node's connections.
     Reset(String),
     /// Sends the node random bytes this many times, and a packet from another cluster.
@@ -128,6 +131,12 @@ impl Configuration {
         // The run uses the same seed, so derive a different random stream here.
         let mut rng = Rng::new(seed ^ 0x5eed_0000_0000_0001);
         let mut stack_params = StackParams::draw(&mut rng, run_spec.stack);
+        // The in-process transport has no congestion control, so it cannot use a slow link.
+        if run_spec.profile == Profile::Flapping
+            && stack_params.transport == super::Transport::InProcess
+        {
+            stack_params.transport = super::Transport::Udp;
+        }
         stack_params.transport = run_spec.transport.unwrap_or(stack_params.transport);
         let names: Vec<String> = (0..run_spec.members).map(node_name).collect();
         let mut draw = ScheduleBuilder { rng, names, schedule: Vec::new() };
@@ -284,6 +293,9 @@ impl ScheduleBuilder {
             | Profile::LongPartition
             | Profile::Foreign
             | Profile::OneWay => lan,
+            Profile::Flapping => {
+                Link { delay: lan.delay, ..Link::ethernet(self.rng.between(5, 20), 256_000) }
+            }
             Profile::Lossy => lossy(1.0),
             Profile::Churn | Profile::Mixed if self.rng.chance(0.5) => lossy(0.4),
             Profile::Churn | Profile::Mixed => lan,
@@ -483,6 +495,7 @@ impl ScheduleBuilder {
             Profile::Churn => self.churn(3, 8),
             Profile::Partition => self.partitions(),
             Profile::Slow => self.slowness(2, 5),
+            Profile::Flapping => self.flapping(),
             Profile::Outages => self.outages(),
             Profile::Frozen => self.frozen(),
             Profile::Star => self.star_partitions(),

@@ -136,7 +136,7 @@ fn request_during_ack_round_is_not_lost() {
     c.settle();
     c.suspect(1, &[4]);
     c.at(1).arrive(8, payload::join_request(id(1), id(8)).wire);
-    c.at(1).arrive(9, payload::view_ack(id(1)).wire);
+    c.at(1).arrive(9, super::view_ack(id(1)).wire);
     c.settle();
     assert_eq!(c.view_members(1), [1, 2, 3, 9, 8]);
 }

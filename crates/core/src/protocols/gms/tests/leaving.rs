@@ -143,7 +143,7 @@ fn coordinator_finishes_view_before_leaving() {
     c.leave(1);
     // The successor receives the leave request after the coordinator's last view, and creates a
     // later one.
-    c.at(1).arrive(4, payload::view_ack(id(1)).wire);
+    c.at(1).arrive(4, super::view_ack(id(1)).wire);
     c.settle();
     assert_eq!((c.view(2).id.id, c.view_members(3)), (4, Vec::from([2, 3, 4])));
 }

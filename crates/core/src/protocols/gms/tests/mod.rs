@@ -35,6 +35,11 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use std::sync::Mutex;
 
+/// Builds a VIEW_ACK that counts for any view.
+fn view_ack(to: Uuid) -> crate::Message {
+    super::payload::view_ack(to, u64::MAX)
+}
+
 /// The members that every joiner's discovery finds.
 type DiscoveryResults = Arc<Mutex<Vec<Found>>>;
 

@@ -14,7 +14,7 @@ fn later_views_are_sent_as_deltas() {
             let sent = c.at(1).sent();
             let v = sent.iter().find(|m| m.is_multicast() && kind(m).is_some()).unwrap();
             for m in [2, 3, 4] {
-                c.at(1).arrive(m, payload::view_ack(id(1)).wire);
+                c.at(1).arrive(m, super::view_ack(id(1)).wire);
             }
             matches!(payload::read_view(&v.body), Some(payload::ViewAnnouncement::Delta(_)))
         })
@@ -53,7 +53,7 @@ fn delta_with_wrong_base_triggers_view_request() {
     // Member 2 misses the view that adds 4, and receives the view that adds 5 as a delta to it.
     c.settle_losing(|_, to, m| to == id(2) && kind(m) == Some(GmsKind::View));
     for m in [2, 3, 4] {
-        c.at(1).arrive(m, payload::view_ack(id(1)).wire);
+        c.at(1).arrive(m, super::view_ack(id(1)).wire);
     }
     assert_eq!(c.view_members(2), [1, 2, 3]);
     c.at(1).arrive(5, payload::join_request(id(1), id(5)).wire);
@@ -145,7 +145,7 @@ fn malformed_gms_payloads_are_ignored() {
     let mut c = Cluster::formed(2);
     for body in [wire::Body::Empty, wire::Body::bytes(Vec::from([0xff; 40]))] {
         for kind in [
-            payload::view_ack(id(2)),
+            super::view_ack(id(2)),
             payload::view_request(id(2)),
             payload::view_multicast(&view(9, &[1]), None),
         ] {
@@ -183,7 +183,7 @@ fn delta_on_wrong_base_mutant_diverges() {
     c.at(1).arrive(4, payload::join_request(id(1), id(4)).wire);
     c.settle_losing(|_, to, m| to == id(2) && kind(m) == Some(GmsKind::View));
     for m in [2, 4] {
-        c.at(1).arrive(m, payload::view_ack(id(1)).wire);
+        c.at(1).arrive(m, super::view_ack(id(1)).wire);
     }
     c.at(1).arrive(5, payload::join_request(id(1), id(5)).wire);
     c.settle();
@@ -207,7 +207,7 @@ fn with_outstanding_acks() -> Cluster {
     let mut c = Cluster::formed(2);
     c.at(1).arrive(3, payload::join_request(id(1), id(3)).wire);
     c.at(1).run(ms(1));
-    c.at(1).arrive(3, payload::view_ack(id(1)).wire);
+    c.at(1).arrive(3, super::view_ack(id(1)).wire);
     c.at(1).run(ms(2100));
     c.at(1).arrive(4, payload::join_request(id(1), id(4)).wire);
     c.at(1).run(ms(1));
@@ -218,14 +218,17 @@ fn with_outstanding_acks() -> Cluster {
 fn ack_of_earlier_view_does_not_count_for_current() {
     let mut c = with_outstanding_acks();
     for m in [3, 4] {
-        c.at(1).arrive(m, payload::view_ack(id(1)).wire);
+        c.at(1).arrive(m, super::view_ack(id(1)).wire);
     }
+    let ack = |view| {
+        super::view_ack(id(1)).wire.with_extension(wire::Extension::AcknowledgedView { view })
+    };
     // The earlier view was sent once and retransmitted three times. Each copy is now acknowledged.
     for _ in 0..4 {
-        c.at(1).arrive(2, payload::view_ack(id(1)).wire);
+        c.at(1).arrive(2, ack(2));
         assert_eq!(missing_acks(&mut c), 1);
     }
-    c.at(1).arrive(2, payload::view_ack(id(1)).wire);
+    c.at(1).arrive(2, ack(3));
     assert_eq!(missing_acks(&mut c), 0);
 }
 
@@ -233,7 +236,7 @@ fn ack_of_earlier_view_does_not_count_for_current() {
 fn missing_earlier_ack_delays_at_most_one_round() {
     let mut c = with_outstanding_acks();
     for m in [3, 4] {
-        c.at(1).arrive(m, payload::view_ack(id(1)).wire);
+        c.at(1).arrive(m, super::view_ack(id(1)).wire);
     }
     c.run(ms(1100));
     assert_eq!(missing_acks(&mut c), 0);

@@ -42,7 +42,7 @@ impl Harness {
             w.joins(n);
             w.node.run(ms(100));
             for m in 2..=n {
-                w.from(m, payload::view_ack(survivor(1)));
+                w.from(m, super::view_ack(survivor(1)));
             }
         }
         w.node.sent();
