@@ -17,8 +17,8 @@ use crate::{Notice, Time, ViewMember};
 
 /// The number of inputs after which the other tasks run.
 const INPUTS_PER_TURN: usize = 512;
-/// How long a leaving member waits for the leader, not counting the time in which a standby copies the
-/// store.
+/// How long a leaving member waits for the leader, not counting the time in which the majority
+/// depends on leaving voters.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time after which a leaving member is [overdue](Life::Overdue), at most.
 const OVERDUE_AFTER: Duration = Duration::from_secs(8);
@@ -223,10 +223,9 @@ impl Engine {
         if now >= *overdue_at && network.peers.own().life == Life::Leaving {
             network.announce(now, |presence| presence.life = Life::Overdue);
         }
-        let awaits_copy = network.peers.holds_copy()
-            && network.peers.leader(now).is_some_and(|(_, _, leading)| leading.is_copying);
+        let is_needed = network.peers.holds_copy() && network.peers.depends_on_leavers(now);
         drop(network);
-        if awaits_copy {
+        if is_needed {
             *give_up_at = now + LEAVE_TIMEOUT;
         }
         let has_time = now < *give_up_at && now < *deadline;
@@ -234,7 +233,7 @@ impl Engine {
             if has_time {
                 return;
             }
-            if awaits_copy {
+            if is_needed {
                 self.cx.host.notify(Notice::HandoverIncomplete);
             }
         }

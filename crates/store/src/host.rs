@@ -71,7 +71,7 @@ pub enum Notice {
     Conflict(String),
     /// Describes why this replica no longer keeps a copy.
     StorageFailed(String),
-    /// This voter stops although a standby is still copying the store.
+    /// This voter stops although the majority still depends on it.
     HandoverIncomplete,
     /// This member has sent a datagram that cannot be decoded.
     Malformed(Uuid),

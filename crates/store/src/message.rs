@@ -211,8 +211,6 @@ pub(crate) struct Leading {
     pub(crate) epoch: u64,
     /// Whether a voter is missing or about to change.
     pub(crate) has_vacancy: bool,
-    /// Whether a standby is copying the store.
-    pub(crate) is_copying: bool,
     /// The leaving replicas that may stop.
     pub(crate) released: Vec<NodeId>,
 }

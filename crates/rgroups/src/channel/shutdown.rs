@@ -45,8 +45,7 @@ impl Channel {
     ///    channel. Half of `timeout`, at most 2 s, is reserved for the following steps.
     /// 2. **Release.** Remaining lock guards are marked as lost, and their locks are released. If the
     ///    drain has timed out, the locks expire after their lease instead. A voter of the store hands
-    ///    its seat over. That takes at most 10 s, unless all voters leave together and a standby
-    ///    is still copying the store.
+    ///    its seat over. That takes at most 10 s, unless the store would lose its majority.
     /// 3. **Leave.** Pending operations end as closed. The member sends all accepted messages, waits
     ///    until their receivers have them, and waits for the coordinator to confirm the leave.
     ///
@@ -66,7 +65,7 @@ impl Channel {
     }
 
     /// Like [`Channel::shutdown`], with up to 10 s each for the drain and the release, and up to
-    /// 15 s for the leave. The last voters of a store wait up to 2 min for a standby to copy it.
+    /// 15 s for the leave. A handover on which the store's majority depends may take 2 min.
     pub async fn close(self) -> Result<(), CloseError> {
         self.drain_and_leave(DRAIN_TIMEOUT, None).await
     }

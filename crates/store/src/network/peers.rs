@@ -235,6 +235,15 @@ impl Peers {
         is_majority(|seat| seat.is_old) && is_majority(|seat| seat.is_new)
     }
 
+    /// Returns whether a replica stays, but has no majority without the voters that are leaving.
+    pub(crate) fn depends_on_leavers(&self, now: Time) -> bool {
+        let Some(copy) = self.authority(now) else { return false };
+        let stays = |live: Live<'_>| !live.is_leaving && !live.info.has_failed();
+        let staying =
+            copy.voters.iter().filter(|seat| self.reachable(seat.id, now).is_some_and(stays));
+        staying.count() <= copy.voters.len() / 2 && self.replicas(now).any(stays)
+    }
+
     /// Returns the addresses that the other voters may have.
     pub(super) fn voters(&self, now: Time) -> Vec<Uuid> {
         let mut voters = Vec::new();

@@ -294,8 +294,7 @@ impl RaftNode {
         let sets = metrics.membership_config.membership().get_joint_config();
         // A seat is vacant until the change that fills it is complete.
         let has_vacancy = seats.has_vacancy() || !is_committed || sets.len() > 1;
-        let is_copying = !seats.learners.is_empty();
-        let mut leading = Leading { has_vacancy, is_copying, ..Leading::default() };
+        let mut leading = Leading { has_vacancy, ..Leading::default() };
         if self.is_changing || !is_committed || now < self.hold_until {
             return leading;
         }

@@ -32,7 +32,10 @@ fn storage_suite_of_openraft_passes() {
     let media: [fn() -> Medium; 2] =
         [|| Medium::Memory, || Medium::Simulated(SimulatedDisk::default())];
     for medium in media {
-        Runtime.block_on(Suite::test_all(Builder(medium))).unwrap();
+        Runtime.block_on(async {
+            tokio::time::pause();
+            Suite::test_all(Builder(medium)).await.unwrap();
+        });
     }
 }
 

@@ -288,7 +288,7 @@ impl store::Host for StoreHost {
                 "this member no longer keeps a copy of the store: {why}"
             ),
             Notice::HandoverIncomplete => log!(warn, shared, code = "RG0921";
-                "this voter stops before a standby has copied the store, which may lose its \
+                "this voter stops before its handover is complete, so the store may lose its \
                  majority; allow more time for the shutdown, or stop one voter at a time"
             ),
             Notice::Malformed(from) => {
