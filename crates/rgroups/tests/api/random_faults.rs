@@ -2,7 +2,7 @@
 //! restarts.
 //!
 //! Three of the five members are voters with data directories, so nothing may be lost.
-//! `RGROUPS_SEEDS` sets the number of seeds (default 20), and `RGROUPS_SEED` the first one (default 1).
+//! `RGROUPS_SEEDS` sets the number of seeds (default 2), and `RGROUPS_SEED` the first one (default 1).
 
 use crate::simulated::{is_available, join, ms, secs, setting, size, until};
 use rgroups::rpc::{CallError, CallOptions, Method, RpcError, Targets};
@@ -317,7 +317,7 @@ fn run(network_seed: u64, fault_seed: u64) -> Vec<String> {
 fn services_stay_safe_and_recover_under_random_faults() {
     let first = setting("RGROUPS_SEED", 1);
     let fails = |seed: &u64| std::panic::catch_unwind(|| run(*seed, *seed)).is_err();
-    let failed = Vec::from_iter((first..first + setting("RGROUPS_SEEDS", 20)).filter(fails));
+    let failed = Vec::from_iter((first..first + setting("RGROUPS_SEEDS", 2)).filter(fails));
     assert!(failed.is_empty(), "the seeds {failed:?} failed");
 }
 

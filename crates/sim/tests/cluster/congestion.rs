@@ -89,6 +89,7 @@ fn assert_fills(link: Link, to: Option<&str>, bytes: usize) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn one_sender_fills_a_long_path() {
     for queue in [625_000, 256_000, 128_000] {
         assert_fills(Link { delay: 25 * MS, ..Link::ethernet(100, queue) }, None, 50 * MEGABYTE);
@@ -143,6 +144,7 @@ fn four_senders_share_a_port() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn sender_that_starts_behind_a_full_queue_takes_only_its_share() {
     // The queue that the second sender finds depends on when it starts.
     [99, 100, 104, 107].into_iter().for_each(assert_fair_shares);

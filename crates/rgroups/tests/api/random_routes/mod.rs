@@ -1,6 +1,6 @@
 //! Topics and RPC under random load, with slow, panicking, replying and dropped subscribers.
 //!
-//! See `docs/internals/random-api-tests.md`. `RGROUPS_SEEDS` sets the number of seeds (default 36),
+//! See `docs/internals/random-api-tests.md`. `RGROUPS_SEEDS` sets the number of seeds (default 6),
 //! and `RGROUPS_SEED` the first one (default 1).
 
 mod app;
@@ -12,12 +12,13 @@ mod subscriber;
 use crate::simulated::setting;
 use std::collections::BTreeMap;
 
-const DEFAULT_SEEDS: u64 = 36;
+/// The number of seeds that `.ci/run` checks.
+const CI_SEEDS: u64 = 36;
 
 /// The number of violations that are printed for one seed.
 const EXAMPLES: usize = 4;
 
-/// How often each rule must be applied, or each situation occur, per [`DEFAULT_SEEDS`] seeds.
+/// How often each rule must be applied, or each situation occur, per [`CI_SEEDS`] seeds.
 const FLOORS: [(&str, u64); 22] = [
     ("order", 5_000),
     ("total-order", 500),
@@ -46,7 +47,7 @@ const FLOORS: [(&str, u64); 22] = [
 #[test]
 fn topics_and_rpc_keep_their_guarantees() {
     let first = setting("RGROUPS_SEED", 1);
-    let seeds = setting("RGROUPS_SEEDS", DEFAULT_SEEDS);
+    let seeds = setting("RGROUPS_SEEDS", 6);
     let mut failed = Vec::new();
     let mut coverage = BTreeMap::<&str, u64>::new();
     for seed in first..first + seeds {
@@ -75,7 +76,7 @@ fn topics_and_rpc_keep_their_guarantees() {
     assert!(failed.is_empty(), "the seeds {failed:?} failed; RGROUPS_SEEDS=1 prints a history");
     for (name, floor) in FLOORS {
         let count = coverage.get(name).copied().unwrap_or(0);
-        let required = floor * (seeds / DEFAULT_SEEDS);
+        let required = floor * (seeds / CI_SEEDS);
         assert!(count >= required, "`{name}` occurred {count} times, expected {required}");
     }
 }

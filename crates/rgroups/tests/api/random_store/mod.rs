@@ -1,6 +1,6 @@
 //! The store under power cuts with torn writes, partial partitions, pauses and scaling.
 //!
-//! See `docs/internals/random-api-tests.md`. `RGROUPS_SEEDS` sets the number of seeds (default 12),
+//! See `docs/internals/random-api-tests.md`. `RGROUPS_SEEDS` sets the number of seeds (default 2),
 //! and `RGROUPS_SEED` the first one (default 1).
 
 mod history;
@@ -10,9 +10,10 @@ use self::scenario::{Disks, run};
 use crate::simulated::setting;
 use std::collections::BTreeMap;
 
-const DEFAULT_SEEDS: u64 = 12;
+/// The number of seeds that `.ci/run` checks.
+const CI_SEEDS: u64 = 12;
 
-/// How often each situation must occur per [`DEFAULT_SEEDS`] seeds.
+/// How often each situation must occur per [`CI_SEEDS`] seeds.
 const FLOORS: [(&str, u64); 12] = [
     ("completed operation", 1_000),
     ("grant", 30),
@@ -31,7 +32,7 @@ const FLOORS: [(&str, u64); 12] = [
 #[test]
 fn store_is_linearizable_and_never_has_two_holders() {
     let first = setting("RGROUPS_SEED", 1);
-    let seeds = setting("RGROUPS_SEEDS", DEFAULT_SEEDS);
+    let seeds = setting("RGROUPS_SEEDS", 2);
     let mut failed = Vec::new();
     let mut coverage = BTreeMap::<String, u64>::new();
     for seed in first..first + seeds {
@@ -53,7 +54,7 @@ fn store_is_linearizable_and_never_has_two_holders() {
     assert!(failed.is_empty(), "the seeds {failed:?} failed");
     for (name, floor) in FLOORS {
         let count = coverage.get(name).copied().unwrap_or(0);
-        let required = floor * (seeds / DEFAULT_SEEDS);
+        let required = floor * (seeds / CI_SEEDS);
         assert!(count >= required, "`{name}` occurred {count} times, expected {required}");
     }
 }

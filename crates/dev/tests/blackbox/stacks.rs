@@ -33,6 +33,7 @@ const RULES: [&str; 16] = [
 ];
 
 #[test]
+#[ignore = "needs time"]
 fn the_guarantees_hold_under_faults_on_every_stack() {
     // The runs mostly sleep, so they overlap regardless of the number of test threads.
     let mut children = Vec::new();

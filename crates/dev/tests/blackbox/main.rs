@@ -1,0 +1,3 @@
+//! The black-box test. It has a binary of its own, because other tests would disturb its timing.
+
+mod stacks;
