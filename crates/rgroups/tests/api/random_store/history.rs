@@ -85,17 +85,31 @@ impl History {
         let was_seen = |value| {
             records().any(|r| matches!(r.call, Call::Get(v) | Call::Put(_, Some(v)) if v == value))
         };
+        // Increments without a result are interchangeable, and the search would try all their subsets.
+        // If any choice explains the values that no increment has returned, the earliest ones do.
+        let values = records().filter_map(|record| match record.call {
+            Call::Get(value) | Call::Increment(Some(value)) => Some(value),
+            Call::Put(..) | Call::Increment(None) => None,
+        });
+        let was_returned = |value| records().any(|r| r.call == Call::Increment(Some(value)));
+        let mut unexplained = (1..=values.max().unwrap_or(0)).filter(|value| !was_returned(*value));
         let mut operations = Vec::new();
         for record in records() {
-            if !matches!(record.call, Call::Put(value, None) if !was_seen(value)) {
-                operations.push(Operation::<Register> {
-                    client_id: None,
-                    call_time: record.start,
-                    return_time: record.end,
-                    op: record.call.clone(),
-                    metadata: None,
-                });
-            }
+            let op = match record.call {
+                Call::Put(value, None) if !was_seen(value) => continue,
+                Call::Increment(None) => match unexplained.next() {
+                    Some(value) => Call::Increment(Some(value)),
+                    None => continue,
+                },
+                _ => record.call.clone(),
+            };
+            operations.push(Operation::<Register> {
+                client_id: None,
+                call_time: record.start,
+                return_time: record.end,
+                op,
+                metadata: None,
+            });
         }
         porcupine_rs::check_operations_timeout(&operations, Duration::from_secs(60))
     }
