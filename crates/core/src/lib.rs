@@ -23,6 +23,7 @@ pub mod stack;
 pub(crate) mod testing;
 pub mod types;
 
+pub use protocols::gms::{PeerChange, ViewChange};
 pub use rgroups_wire as wire;
 pub use rgroups_wire::Uuid;
 pub use stack::app::{AppEvent, Command, OpResult};

@@ -5,9 +5,8 @@ use crate::stack::app::{AnswerState, FetchState, TakeState};
 use crate::types::message::Ordered;
 use crate::types::suspensions::Suspension;
 use crate::wire::{self, PingData};
-use crate::{AnyValue, Digest, OpId, Suspicion, Uuid, View, ViewId, Withdrawal};
+use crate::{AnyValue, Digest, OpId, Suspicion, Uuid, View, ViewChange, ViewId, Withdrawal};
 use alloc::boxed::Box;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -70,10 +69,10 @@ pub enum MembershipEvent {
     /// `Disconnect` follows once its messages have arrived.
     Closing,
     /// Down, then up, from GMS: this view is installed. `Group::view` already shows it.
-    View(Arc<View>),
+    View(ViewChange),
     /// Down, from GMS at the coordinator: this view is about to be multicast. Layers create their
     /// per-member state, such as receive windows, for the members that join with it.
-    PendingView(Arc<View>),
+    PendingView(ViewChange),
     /// Down, from GMS: the join is complete, so messages may be delivered.
     BecomeServer,
     /// Up, from MERGE3 to GMS: members have different views.
@@ -184,11 +183,12 @@ pub enum StabilityEvent {
 /// Agreeing on delivered messages before a view is installed.
 #[derive(Clone, Debug)]
 pub enum FlushEvent {
-    /// Down, from GMS: this view is accepted, but is not installed until the surviving members
-    /// agree on the last multicasts of the departed ones. Completes with `Repaired`.
+    /// From GMS: this view is accepted, but is not installed until the surviving members agree on
+    /// the last multicasts of the departed ones. Completes with `Repaired`. It travels down, and for
+    /// a synchronous view change up before that, so that total order stops first.
     Freeze {
         /// The view.
-        view: Arc<View>,
+        view: ViewChange,
         /// Set if the view change is synchronous: the surviving members also agree on their own
         /// messages, and wait this long for a member that does not respond.
         synchronous: Option<Duration>,

@@ -93,13 +93,6 @@ pub enum Query<'a> {
     /// Whether the given member has requested to leave the group voluntarily (GMS). Failure
     /// detection skips such members when it determines which member must act on a suspicion.
     Leaves(Uuid, &'a Reply<bool>),
-    /// Whether the given member is in the installed view, but not in the next view, which is
-    /// accepted and waits to be installed (GMS).
-    Removed(Uuid, &'a Reply<bool>),
-    /// Whether the given member is not in the installed view, but is in the next view, which is
-    /// accepted and waits to be installed (GMS). Always `false` if the next view results from a
-    /// merge.
-    Joins(Uuid, &'a Reply<bool>),
     /// The progress of the stability protocol (STABLE).
     Stability(&'a Reply<StabilityGauge>),
     /// The fragment size in bytes, which is the credit that a large message needs to start

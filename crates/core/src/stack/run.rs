@@ -372,7 +372,7 @@ impl Stack {
 
     fn event_at_top(&mut self, ev: Event) {
         if let Event::Membership(MembershipEvent::View(v)) = ev {
-            self.inner.app.push_back(AppEvent::View(v));
+            self.inner.app.push_back(AppEvent::View(v.view));
         }
     }
 

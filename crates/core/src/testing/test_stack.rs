@@ -6,7 +6,7 @@ use crate::stack::protocol::{Flow, Interests, Protocol, Spec, Traffic};
 use crate::wire::{Flags, Frame, FrameBody, Version};
 use crate::{
     AppEvent, Batch, Command, Cx, Dir, Env, Event, FrequentEvents, GroupChange, MembershipEvent,
-    Message, MessageBatch, Query, Stack, Time, Uuid, View, wire,
+    Message, MessageBatch, Query, Stack, Time, Uuid, View, ViewChange, wire,
 };
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -165,14 +165,21 @@ impl TestStack {
         Self { stack, now: Time::ZERO, below, above, top }
     }
 
+    /// Returns the change from the installed view to `view`.
+    pub(crate) fn change_to(&self, view: Arc<View>) -> ViewChange {
+        let group = self.stack.group();
+        ViewChange::new(group.view.clone(), view, group.local)
+    }
+
     /// Installs a view as GMS does: updates the group state, then sends the event down and up.
     pub(crate) fn install(&mut self, v: Arc<View>) {
+        let v = self.change_to(v);
         self.stack.inject_change(GroupChange::View(Some(Arc::clone(&v))));
         self.stack.inject_event(
             self.now,
             self.top,
             Dir::Down,
-            Event::Membership(MembershipEvent::View(Arc::clone(&v))),
+            Event::Membership(MembershipEvent::View(v.clone())),
         );
         self.stack.inject_event(self.now, 0, Dir::Up, Event::Membership(MembershipEvent::View(v)));
     }

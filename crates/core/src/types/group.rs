@@ -5,7 +5,7 @@
 
 use crate::types::extension::Extension;
 use crate::wire::IpAddress;
-use crate::{Uuid, View};
+use crate::{Uuid, View, ViewChange};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -30,6 +30,8 @@ pub struct Group {
     pub cluster: Bytes,
     /// The installed view. Written by GMS.
     pub view: Option<Arc<View>>,
+    /// The view that is accepted and waits for tail repair. Written by GMS.
+    pub pending_view: Option<ViewChange>,
     /// Names and physical addresses. Written by the transport and discovery.
     pub addresses: AddressBook,
     /// Whether an operation of the local application is pending. Written by the admission layer.
@@ -77,6 +79,7 @@ impl Group {
             cluster_name: String::new(),
             cluster: Bytes::new(),
             view: None,
+            pending_view: None,
             addresses,
             calls_pending: false,
             uses_routes: false,
@@ -92,6 +95,12 @@ impl Group {
     #[must_use]
     pub fn is_member(&self, m: Uuid) -> bool {
         self.ranks.contains_key(&m)
+    }
+
+    /// Returns whether `m` is in the installed view, but not in the pending one.
+    #[must_use]
+    pub fn is_being_removed(&self, m: Uuid) -> bool {
+        self.is_member(m) && self.pending_view.as_ref().is_some_and(|view| !view.contains(m))
     }
 
     /// Returns the [rank](crate::View::rank) of `m` in the installed view.
@@ -129,7 +138,9 @@ impl Group {
                     self.addresses.retain_for(&self.ranks, self.local);
                 }
                 self.view = v;
+                self.pending_view = None;
             }
+            GroupChange::PendingView(change) => self.pending_view = Some(change),
             GroupChange::Learn { member, name, physical } => {
                 self.addresses.learn(member, name, physical);
             }
@@ -145,6 +156,8 @@ impl Group {
 pub enum GroupChange {
     /// From GMS: installs a view; `None` after this member has left.
     View(Option<Arc<View>>),
+    /// From GMS: sets [`Group::pending_view`].
+    PendingView(ViewChange),
     /// From the transport, discovery or MERGE3: records a member's name or physical address.
     Learn {
         /// The member.

@@ -32,6 +32,8 @@ pub struct View {
     pub subgroups: Arc<[View]>,
     /// The extensions of the members that have one. Empty in the views of `subgroups`.
     pub extensions: Arc<BTreeMap<Uuid, Extension>>,
+    /// The [origin](View::origin) of a view without subgroups.
+    pub descends_from: Option<ViewId>,
 }
 
 impl View {
@@ -45,7 +47,13 @@ impl View {
         let members = members.into();
         assert!(!members.is_empty(), "a view has at least one member");
         let id = ViewId { id, creator };
-        Self { id, members, subgroups: Arc::new([]), extensions: Arc::default() }
+        Self {
+            id,
+            members,
+            subgroups: Arc::new([]),
+            extensions: Arc::default(),
+            descends_from: None,
+        }
     }
 
     /// Returns this view with the extension that `of` returns for each member.
@@ -99,6 +107,13 @@ impl View {
         !self.from_same_view(a, b)
     }
 
+    /// Returns the view's *origin*: the latest merged view among it and its ancestors, or else the
+    /// group's first view. Returns `None` if that is unknown, because JGroups does not report it.
+    #[must_use]
+    pub fn origin(&self) -> Option<ViewId> {
+        if self.is_merge() { Some(self.id) } else { self.descends_from }
+    }
+
     /// Returns whether this view is the result of a merge.
     #[must_use]
     pub fn is_merge(&self) -> bool {
@@ -149,6 +164,7 @@ impl View {
             members: members.into(),
             subgroups: subgroups.into(),
             extensions: Arc::new(extensions),
+            descends_from: None,
         })
     }
 

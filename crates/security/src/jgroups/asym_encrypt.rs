@@ -158,7 +158,7 @@ impl AsymEncrypt {
     }
 
     /// Records a view, unless a newer one is known.
-    fn observe(&mut self, number: u64, members: Vec<Uuid>, is_merge: bool) {
+    fn observe(&mut self, number: u64, members: Vec<Uuid>, reunites: bool) {
         if self.view.as_ref().is_some_and(|(known, _)| *known > number) {
             return;
         }
@@ -167,7 +167,7 @@ impl AsymEncrypt {
         let coordinator_changed =
             self.members().first().is_some_and(|old| members.first() != Some(old));
         // A merged view comes with its own key.
-        self.is_key_outdated |= !is_merge
+        self.is_key_outdated |= !reunites
             && (self.config.change_key_on_leave && !departed.is_empty()
                 || self.config.change_key_on_coord_leave && coordinator_changed);
         self.public_keys.retain(|member, _| !departed.contains(member));
@@ -184,12 +184,13 @@ impl AsymEncrypt {
     }
 
     /// Returns the number and the members of the view in a VIEW or INSTALL_MERGE_VIEW, and whether it
-    /// is a merged view. Returns `None` for a delta that is not newer than the known view.
-    fn read_view(&self, message: &Message) -> Option<(u64, Vec<Uuid>, bool)> {
+    /// reunites members. Returns `None` for a delta that is not newer than the known view.
+    fn read_view(&self, message: &Message, local: Uuid) -> Option<(u64, Vec<Uuid>, bool)> {
         match ViewDigest::from_bytes(message.body.as_bytes()?.clone()).ok()?.view? {
             ViewKind::Full(view) => {
                 let view = rgroups_core::View::from_wire(&view)?;
-                Some((view.id.id, view.members.to_vec(), view.is_merge()))
+                let view = rgroups_core::ViewChange::new(None, view.into(), local);
+                Some((view.id.id, view.members.to_vec(), !view.reunited.is_empty()))
             }
             ViewKind::Delta(delta) => {
                 let number = rgroups_core::ViewId::from_wire(&delta.id)?.id;
@@ -431,8 +432,8 @@ impl Protocol for AsymEncrypt {
                 }
             }
             Some(GmsKind::View) => {
-                if let Some((number, members, is_merge)) = self.read_view(message) {
-                    self.observe(number, members, is_merge);
+                if let Some((number, members, reunites)) = self.read_view(message, local) {
+                    self.observe(number, members, reunites);
                 }
                 if message.is_multicast() {
                     self.renew_key(local);
@@ -446,7 +447,7 @@ impl Protocol for AsymEncrypt {
                     self.merge = merge;
                     self.create_key();
                 }
-                members = self.read_view(message).map_or(members, |(_, merged, _)| merged);
+                members = self.read_view(message, local).map_or(members, |(_, merged, _)| merged);
             }
             _ => {}
         }
@@ -484,7 +485,7 @@ impl Protocol for AsymEncrypt {
         else {
             return Flow::Pass;
         };
-        self.observe(view.id.id, view.members.to_vec(), view.is_merge());
+        self.observe(view.id.id, view.members.to_vec(), !view.reunited.is_empty());
         if self.members().len() == 1 {
             self.renew_key(cx.local());
         }

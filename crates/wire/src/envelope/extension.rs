@@ -97,8 +97,12 @@ pub enum Extension {
         /// The number of the sender's view.
         view: i64,
     },
-    /// On an ordered multicast: its sequencer was replaced, so receivers discard it.
-    Void,
+    /// On a JOIN_RSP that rejects the joiner: it must repeat its request with this extension, to show
+    /// that the request is not a delayed one.
+    JoinChallenge {
+        /// The number of the coordinator's view.
+        view: u64,
+    },
     /// On an empty ordered multicast: a merge has replaced the sender as the sequencer.
     EndOfTerm {
         /// The number of the merged view.
@@ -177,6 +181,14 @@ pub enum Extension {
         /// The number of the view.
         view: u64,
     },
+    /// On a full view or a JOIN_RSP: the latest merged view among that view and its ancestors, or
+    /// else the group's first view.
+    Origin(ViewRef),
+    /// On the GET_DIGEST_REQ of a merge: only members that have installed this view respond.
+    Subgroup(ViewRef),
+    /// On a multicast of SEQUENCER: its author has forwarded it, and it had not come back when a merge
+    /// froze the view.
+    Unreturned,
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]
     Unreadable(Box<[u8]>),

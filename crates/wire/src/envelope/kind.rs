@@ -58,7 +58,7 @@ impl Extension {
             Self::LeaveAcknowledged => control("LeaveAcknowledged", ProtId::GMS),
             Self::Eviction(..) => control("Eviction", ProtId::GMS),
             Self::FirstForward { .. } => annotation("FirstForward", ProtId::SEQUENCER),
-            Self::Void => annotation("Void", ProtId::SEQUENCER),
+            Self::JoinChallenge { .. } => annotation("JoinChallenge", ProtId::GMS),
             Self::EndOfTerm { .. } => annotation("EndOfTerm", ProtId::SEQUENCER),
             Self::UniformProgress { .. } => control("UniformProgress", ProtId::SEQUENCER),
             Self::StateWindow { .. } => control("StateWindow", ProtId::STATE),
@@ -78,6 +78,9 @@ impl Extension {
             Self::LeftVoluntarily(..) => annotation("LeftVoluntarily", ProtId::GMS),
             Self::Datagram => control("Datagram", ProtId::UNICAST3),
             Self::AcknowledgedView { .. } => annotation("AcknowledgedView", ProtId::GMS),
+            Self::Origin(_) => annotation("Origin", ProtId::GMS),
+            Self::Subgroup(_) => annotation("Subgroup", ProtId::GMS),
+            Self::Unreturned => annotation("Unreturned", ProtId::SEQUENCER),
             Self::Unreadable(..) => control("Unreadable", ProtId::ENVELOPE),
         }
     }

@@ -46,7 +46,7 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (Extension::LeaveAcknowledged, "10"),
         (Extension::Eviction(MEMBER), "11 M"),
         (Extension::FirstForward { view: 7 }, "12 0e"),
-        (Extension::Void, "13"),
+        (Extension::JoinChallenge { view: 7 }, "13 07"),
         (Extension::EndOfTerm { view: 7 }, "14 0e"),
         (Extension::UniformProgress { view: 7, seqno: -1 }, "15 07 01"),
         (Extension::StateWindow { attempt: 3, limit: 2_000_000 }, "16 03 80897a"),

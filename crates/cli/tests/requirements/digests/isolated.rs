@@ -140,7 +140,11 @@ impl IsolatedMember {
             now,
             LAYERS,
             Dir::Down,
-            Event::Membership(MembershipEvent::View(Arc::clone(view))),
+            Event::Membership(MembershipEvent::View(rgroups_core::ViewChange::new(
+                None,
+                Arc::clone(view),
+                stack.group().local,
+            ))),
         );
         stack.inject_event(
             now,

@@ -12,7 +12,7 @@ use crate::wire::{Body, FrameBody};
 use crate::{
     AppEvent, Batch, Command, Cx, Dir, Event, FailureEvent, Flow, GroupChange, Interests,
     MembershipEvent, Message, MessageBatch, Protocol, Rng, Spec, Time, Trace, Traffic, Uuid, View,
-    wire,
+    ViewChange, wire,
 };
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -253,12 +253,13 @@ impl Net {
             stack.inject_change(GroupChange::Learn { member: *m, name: None, physical });
         }
         let top = stack.layer_names().count();
+        let view = ViewChange::new(stack.group().view.clone(), view, stack.group().local);
         stack.inject_change(GroupChange::View(Some(Arc::clone(&view))));
         stack.inject_event(
             self.now,
             top,
             Dir::Down,
-            Event::Membership(MembershipEvent::View(Arc::clone(&view))),
+            Event::Membership(MembershipEvent::View(view.clone())),
         );
         stack.inject_event(self.now, 0, Dir::Up, Event::Membership(MembershipEvent::View(view)));
         self.finish_turn(i);

@@ -17,9 +17,10 @@ use crate::stack::trace::Admitted;
 use crate::types::capabilities;
 use crate::wire::{Flags, Hints, ProtId};
 use crate::{
-    AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FrequentEvents, Group,
-    Interests, MembershipEvent, Message, MessageRun, OpId, Pool, Protocol, Query, Replied, RunFlow,
-    SendRefusal, Spec, TimerKey, Trace, Traffic, Uuid, View, Withdrawal,
+    AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FlushEvent,
+    FrequentEvents, Group, Interests, MembershipEvent, Message, MessageRun, OpId, Pool, Protocol,
+    Query, Replied, RunFlow, SendRefusal, Spec, TimerKey, Trace, Traffic, Uuid, ViewChange,
+    Withdrawal,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -171,6 +172,10 @@ impl Protocol for FlowControl {
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
             (Dir::Up, Event::Membership(MembershipEvent::View(v))) => self.install_view(v, cx),
+            (Dir::Up, Event::Flush(FlushEvent::Freeze { .. })) => {
+                self.refuse_view_bound(cx);
+                self.send_all_queued(cx);
+            }
             (Dir::Up, Event::Flow(FlowEvent::SendWindowStatus { full }))
                 if self.pool == Pool::Multicast =>
             {
@@ -560,12 +565,12 @@ impl FlowControl {
         }
     }
 
-    /// Opens accounts for joining members and closes those of departed members. After a merge, an
-    /// account is reset unless both members were together in every subgroup that contains either.
+    /// Opens accounts for joining members and closes those of departed members. The accounts
+    /// of reunited members are reset.
     #[cold]
-    fn install_view(&mut self, view: &View, cx: &mut Cx<'_>) {
+    fn install_view(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
         let local = cx.local();
-        self.accounts.retain(|m, _| view.contains(*m) && view.from_same_view(local, *m));
+        self.accounts.retain(|m, _| view.keeps(*m));
         self.accounts.values_mut().for_each(Account::enter_view);
         if let Some(d) = &mut self.slow_receivers {
             d.retain_open(|m| self.accounts.contains_key(m));

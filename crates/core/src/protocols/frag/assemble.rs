@@ -16,7 +16,6 @@
 
 use super::add;
 use crate::protocols::reliable::{connection_id, copy_seqno_headers, sequence_number};
-use crate::protocols::sequencer::copy_void_mark;
 use crate::stack::query::StreamPosition;
 use crate::types::capabilities;
 use crate::types::message::is_rpc_request;
@@ -291,7 +290,6 @@ impl Assembler {
         match assembly.finish(f, original) {
             Some(mut wire) => {
                 copy_seqno_headers(&mut wire, last.as_deref().unwrap_or(&m.wire));
-                copy_void_mark(&mut wire, &m.wire);
                 let no_fc = last.map_or(no_fc, |last| last.flags & Flags::NO_FC);
                 wire.flags = (wire.flags - Flags::NO_FC) | no_fc;
                 // The message inherits the receipt of the fragment that completed it.

@@ -275,8 +275,7 @@ impl Protocol for Frag2 {
             });
             let local = cx.local();
             let mut credit_to_return = self.assembler.retain(|m| view.contains(m));
-            credit_to_return
-                .extend(self.assembler.merge(|m| view.merges_from_different_views(local, m)));
+            credit_to_return.extend(self.assembler.merge(|m| view.reunites(m)));
             for c in credit_to_return {
                 cx.mark_consumed(c);
             }

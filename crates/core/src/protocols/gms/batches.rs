@@ -44,7 +44,7 @@ impl Gms {
                 m.headers.remove(ProtId::GMS);
                 // RSVP acknowledges the request if this member has it.
                 if !capabilities::flushes(cx.local()) && src != cx.local() {
-                    self.receive_digest_request(src, false, cx);
+                    self.receive_digest_request(src, None, cx);
                 }
             }
             let Some(header) = m.headers.remove(ProtId::GMS) else {
@@ -75,8 +75,10 @@ impl Gms {
                 }
             }
             cx.deliver_up(earlier);
-            if let Some(Extension::LeftVoluntarily(members)) = m.headers.extension_of(ProtId::GMS) {
-                self.receive_voluntary_leavers(members, cx);
+            for extension in m.headers.extensions() {
+                if let Extension::LeftVoluntarily(members) = extension {
+                    self.receive_voluntary_leavers(members, cx);
+                }
             }
             self.receive(src, &h, &m, cx);
             if self.view.as_deref().map(|v| v.id) != before {

@@ -54,7 +54,13 @@ impl Gms {
     }
 
     /// Handles JOIN_REQ.
-    pub(super) fn receive_join(&mut self, src: Uuid, h: &GmsHeader, cx: &mut Cx<'_>) {
+    pub(super) fn receive_join(
+        &mut self,
+        src: Uuid,
+        h: &GmsHeader,
+        request: &wire::Message,
+        cx: &mut Cx<'_>,
+    ) {
         let joiner = h.member.as_ref().and_then(Address::uuid);
         if joiner != Some(src) {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
@@ -66,8 +72,11 @@ impl Gms {
         if self.latest_view().is_some_and(|v| v.contains(src)) && !self.requests.is_departing(src) {
             return self.resend_join_response(src, cx);
         }
-        if self.may_be_late_join(src, cx.now) {
-            return cx.drop_from_peer(DropReason::Stale, Some(src));
+        if let Some(challenge) = self.challenge_for(src)
+            && request.headers.extension_of(ProtId::GMS) != Some(&challenge)
+        {
+            let rejection = payload::join_rejection(src, "the join request may be outdated");
+            return cx.send_down(rejection.wire.with_extension(challenge));
         }
         let extension = h.member.as_ref().and_then(Extension::from_wire);
         if self.reject_join((src, extension.as_ref()), cx) {
@@ -78,15 +87,14 @@ impl Gms {
         }
     }
 
-    /// Returns whether the join request of `joiner` may be stale: sent before the joiner was
-    /// admitted, and delayed until after it was excluded again. Stale requests arrive in one burst,
-    /// whereas a process that still wants to join keeps retrying. The requests of an excluded
-    /// member are therefore ignored for half of `join_timeout`, counted from the first one.
-    fn may_be_late_join(&mut self, joiner: Uuid, now: Time) -> bool {
-        self.late_joins.retain(|m, _| self.excluded.contains(m));
-        self.excluded.contains(&joiner)
-            && now.since(*self.late_joins.entry(joiner).or_insert(now))
-                < self.config.join_timeout / 2
+    /// Returns the challenge that `joiner` must echo if it may be a former member. Its request may
+    /// then have been delayed until after its removal, and a member that has had a view can return
+    /// only through a merge. After a merge, the former members of other subgroups are unknown here.
+    fn challenge_for(&self, joiner: Uuid) -> Option<wire::Extension> {
+        let view = self.latest_view()?.id.id;
+        let may_be_former = self.has_removed(joiner) || self.merges.has_merged();
+        (may_be_former && capabilities::is_rgroups(joiner))
+            .then_some(wire::Extension::JoinChallenge { view })
     }
 
     /// Responds to the joiners of a pending view once that view, or its replacement, is installed.
@@ -170,9 +178,8 @@ impl Gms {
         let local = cx.local();
         let number = base.id.id.max(self.highest_id) + 1;
         let extension = |m| base.extension(m).or_else(|| next.extensions.get(&m)).cloned();
-        let view = Arc::new(
-            View::new(number, next.members[0], &next.members[..]).with_extensions(extension),
-        );
+        let view = View::new(number, next.members[0], &next.members[..]).with_extensions(extension);
+        let view = Arc::new(View { descends_from: base.origin(), ..view });
         // Messages that a joiner's digest refers to must not be purged before the joiner has them.
         cx.raise(Dir::Down, self.suspend_stable_for_view());
         // Take the digest before multicasting the view: the announcement uses the coordinator's
@@ -201,7 +208,6 @@ impl Gms {
         }
         let is_pending = self.needs_tail_repair(&view, cx);
         if !is_pending {
-            cx.raise(Dir::Down, MembershipEvent::PendingView(Arc::clone(&view)));
             self.install_or_defer(
                 Arc::clone(&view),
                 ReceiveWindowUpdate::MatchView,

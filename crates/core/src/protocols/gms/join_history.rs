@@ -5,7 +5,7 @@
 //! may be stale.
 
 use crate::stack::event::Found;
-use crate::{Cx, Query, Time, Uuid};
+use crate::{Cx, Query, Time, Uuid, View};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
@@ -28,6 +28,8 @@ pub(super) struct JoinHistory {
     rounds: u32,
     /// The number of join requests sent to each coordinator.
     requests: BTreeMap<Uuid, u32>,
+    /// The view number in the latest challenge of each coordinator.
+    pub(super) challenges: BTreeMap<Uuid, u64>,
     /// Members that are no longer relied on: coordinators that other members reported but that have
     /// not answered repeated join requests, and joiners that failed to form the group.
     distrusted: BTreeSet<Uuid>,
@@ -122,6 +124,11 @@ impl JoinHistory {
         let times = self.requests.entry(m).or_insert(0);
         *times += 1;
         *times
+    }
+
+    /// Returns whether a member of `view` has challenged this one in that view or a later one.
+    pub(super) fn precedes_challenge(&self, view: &View) -> bool {
+        self.challenges.iter().any(|(by, number)| view.contains(*by) && view.id.id <= *number)
     }
 
     /// Returns the total number of join requests sent.

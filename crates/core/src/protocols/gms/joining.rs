@@ -8,14 +8,16 @@
 //! succeeds or fails. Every join thus ends in bounded time, even if discovery returns stale
 //! records.
 
+use super::ancestry::read_origin;
 use super::compatibility::{MISMATCH_PREFIX, join_difference};
 use super::join_history::label;
 use super::member::ReceiveWindowUpdate;
 use super::payload::JoinResponse;
 use super::{Gms, JOIN, Role, payload};
 use crate::stack::event::Found;
+use crate::types::capabilities::is_rgroups;
 use crate::types::extension::Extension;
-use crate::wire::SeqnoPair;
+use crate::wire::{self, ProtId, SeqnoPair};
 use crate::{
     AppEvent, Cx, Digest, Dir, DiscoveryEvent, DropReason, MembershipEvent, Message, Purpose,
     Query, Time, Trace, Uuid, View,
@@ -145,8 +147,16 @@ impl Gms {
         self.enter(Role::Joining { coordinator }, cx);
         cx.trace(|| Trace::JoinAttempt { coordinator, attempt });
         cx.arm(JOIN, cx.now + self.config.join_timeout);
+        self.send_join_request(coordinator, cx);
+    }
+
+    fn send_join_request(&self, coordinator: Uuid, cx: &mut Cx<'_>) {
         let address = Extension::address(cx.local(), cx.group().extension.as_ref());
-        cx.send_down(payload::join_request(coordinator, address));
+        let mut request = payload::join_request(coordinator, address);
+        if let Some(&view) = self.join.challenges.get(&coordinator) {
+            request.headers.put_extension(wire::Extension::JoinChallenge { view });
+        }
+        cx.send_down(request);
     }
 
     /// Handles the expiry of the join timer.
@@ -242,10 +252,11 @@ impl Gms {
         let local = cx.local();
         cx.notify_app(AppEvent::Founded { how: self.join.describe(cx).into() });
         let digest: Digest = [(local, SeqnoPair::default())].into_iter().collect();
-        let view = Arc::new(
-            View::new(0, local, [local]).with_extensions(|_| cx.group().extension.clone()),
-        );
-        self.install(view, ReceiveWindowUpdate::Set(digest), None, cx);
+        let mut view =
+            View::new(0, local, [local]).with_extensions(|_| cx.group().extension.clone());
+        view.descends_from = is_rgroups(local).then_some(view.id);
+        let view = self.classify(Arc::new(view), local);
+        self.install(&view, ReceiveWindowUpdate::Set(digest), None, cx);
         cx.raise(Dir::Down, MembershipEvent::BecomeServer);
     }
 
@@ -256,9 +267,23 @@ impl Gms {
         if !joining || self.join.requests_sent_to(src) == 0 {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
-        let local = cx.local();
+        let challenge = self.join.challenges.get(&src).copied();
+        if let Some(&wire::Extension::JoinChallenge { view }) =
+            msg.headers.extension_of(ProtId::GMS)
+        {
+            if challenge < Some(view) {
+                self.join.challenges.insert(src, view);
+                self.send_join_request(src, cx);
+            }
+            return;
+        }
         match payload::read_join_response(&msg.body) {
-            Some(JoinResponse::Accepted(view, digest)) if view.contains(local) => {
+            // This is the response to an earlier admission, which a later view has revoked.
+            Some(JoinResponse::Accepted(view, _)) if self.join.precedes_challenge(&view) => {
+                cx.drop_from_peer(DropReason::Stale, Some(src));
+            }
+            Some(JoinResponse::Accepted(mut view, digest)) if view.contains(cx.local()) => {
+                view.descends_from = read_origin(msg);
                 self.accept(src, view, digest, cx);
             }
             Some(JoinResponse::Refused(reason)) => {
@@ -291,7 +316,8 @@ impl Gms {
             cx.send_down(payload::leave_retry(src, local));
             return self.fail_as_incompatible(difference, cx);
         }
-        self.install(Arc::new(view), ReceiveWindowUpdate::Set(digest), Some(ack_to), cx);
+        let view = self.classify(Arc::new(view), local);
+        self.install(&view, ReceiveWindowUpdate::Set(digest), Some(ack_to), cx);
         cx.raise(Dir::Down, MembershipEvent::BecomeServer);
     }
 

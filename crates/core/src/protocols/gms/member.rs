@@ -2,17 +2,16 @@
 //! acknowledges them, and sends views to members that missed one.
 
 use super::admissions::Admissions;
-use super::last_merge::may_have_missed_merge;
+use super::ancestry::{Descent, read_origin};
 use super::payload::{DeltaError, ViewAnnouncement};
 use super::unrepaired::report_unrepaired_tails;
 use super::view_recovery::ViewRecovery;
 use super::{Gms, MAX_EXCLUDED, Role, VIEW_RECOVERY, payload};
 #[cfg(feature = "mutants")]
 use crate::stack::mutants::Mutant;
-use crate::types::capabilities;
 use crate::{
     Cx, Digest, Dir, DropReason, GroupChange, MembershipEvent, Message, Query, StabilityEvent,
-    Time, Uuid, View,
+    Time, Uuid, View, ViewChange,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -30,45 +29,6 @@ pub(super) enum ReceiveWindowUpdate {
     Set(Digest),
     /// The windows of members from other subgroups advance to this digest.
     Merge(Digest),
-}
-
-/// Returns whether `m` and this member were in the same partition throughout the time before the
-/// merge. If so, the receive window for `m` continues unchanged, because neither has purged
-/// messages that the other may lack. Advancing the window to the merge digest would lose messages
-/// that were sent but not yet received.
-///
-/// `merged` may list this member in a subgroup whose view is newer than `previous`, because this
-/// member missed that view. It still counts as having been in that subgroup throughout, unless it
-/// may have been excluded and merged back without noticing. That is possible only if it missed at
-/// least two views and contributed to an earlier merge whose view it never installed
-/// (`missed_merges`).
-fn shared_partition_throughout(
-    m: Uuid,
-    local: Uuid,
-    previous: &View,
-    merged: &View,
-    missed_merges: bool,
-) -> bool {
-    let continues = |s: &View| {
-        let ahead = s.id.id.saturating_sub(previous.id.id);
-        s.id == previous.id || ahead == 1 || ahead > 1 && !missed_merges
-    };
-    previous.contains(m)
-        && merged.from_same_view(local, m)
-        && merged.subgroups.iter().filter(|s| s.contains(local)).all(continues)
-}
-
-/// Returns whether the non-merged `view` descends from a view other than `ours`.
-///
-/// Joiners are appended, so a successor of `ours` starts with one of its members and preserves
-/// their order. A view that breaks this rule stems from a merge that did not include this member,
-/// so this member must reject it and wait for another merge. Views created by a JGroups coordinator
-/// are exempt, because it may use any order.
-fn diverges_from(view: &View, ours: &View) -> bool {
-    let common = || view.members.iter().filter(|m| ours.contains(**m));
-    let in_our_order = ours.members.iter().filter(|m| view.contains(**m)).eq(common());
-    let follows = ours.contains(view.coordinator()) && in_our_order;
-    !view.is_merge() && capabilities::is_rgroups(view.id.creator) && !follows
 }
 
 impl Gms {
@@ -101,31 +61,23 @@ impl Gms {
         }
         self.highest_id = self.highest_id.max(id.id);
         let (view, digest) = match announced {
-            ViewAnnouncement::Full(view, _)
-                if self.contains_excluded_member(&view) || diverges_from(&view, &current) =>
-            {
-                return cx.drop_from_peer(DropReason::Stale, Some(src));
+            ViewAnnouncement::Full(mut view, digest) => {
+                if !view.is_merge() {
+                    view.descends_from = read_origin(msg);
+                }
+                let can_ask = msg.is_multicast() && view.contains(src);
+                match self.descent(&view, &current, can_ask, cx.local()) {
+                    Descent::Continues => (view, digest),
+                    Descent::MissedMerge => return self.request_full_view(src, cx),
+                    Descent::Diverges => return cx.drop_from_peer(DropReason::Stale, Some(src)),
+                }
             }
-            ViewAnnouncement::Full(view, _)
-                if msg.is_multicast()
-                    && view.contains(src)
-                    && may_have_missed_merge(&current, &view) =>
-            {
-                return self.request_full_view(src, cx);
-            }
-            ViewAnnouncement::Full(view, digest) => (view, digest),
             #[cfg(feature = "mutants")]
             ViewAnnouncement::Delta(change) if cx.mutant(Mutant::DeltaOnWrongBase) => {
                 let Ok(view) = change.apply_unchecked(&current) else { return };
                 (view, None)
             }
             ViewAnnouncement::Delta(change) => match change.apply(&current) {
-                // The view adds a member that a merge excluded here. The coordinator came from
-                // another subgroup, never knew that member, and admitted it as a new one. Reject
-                // the view, because a former member can return only through a merge.
-                Ok(view) if view.members.iter().any(|m| self.excluded_by_merge.contains(m)) => {
-                    return cx.drop_from_peer(DropReason::Stale, Some(src));
-                }
                 Ok(view) => (view, None),
                 Err(DeltaError::WrongBase) => return self.request_full_view(src, cx),
                 Err(DeltaError::InvalidMembership) => {
@@ -134,19 +86,6 @@ impl Gms {
             },
         };
         self.accept_view(src, view, digest, cx);
-    }
-
-    /// Returns whether the non-merged `view` contains a member that an earlier local view excluded.
-    ///
-    /// Such a view descends from the view of another partition that also listed this member. The
-    /// local window for the excluded member is gone, and only a merge provides the digest for a new
-    /// one. Until then this member keeps its view, and MERGE3 detects the difference.
-    fn contains_excluded_member(&self, view: &View) -> bool {
-        !view.is_merge()
-            && view
-                .members
-                .iter()
-                .any(|m| self.excluded.contains(m) || self.is_removed_by_pending_view(*m))
     }
 
     fn accept_view(&mut self, src: Uuid, view: View, digest: Option<Digest>, cx: &mut Cx<'_>) {
@@ -178,7 +117,7 @@ impl Gms {
     }
 
     /// Requests the full view from `src`, whose announcement does not follow the local view.
-    fn request_full_view(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+    pub(super) fn request_full_view(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         if self.view_requested_at.is_some_and(|at| cx.now.since(at) < VIEW_REQUEST_INTERVAL) {
             return;
         }
@@ -207,18 +146,18 @@ impl Gms {
     /// unicasts of its members, send the acknowledgement.
     pub(super) fn install(
         &mut self,
-        view: Arc<View>,
+        view: &ViewChange,
         windows: ReceiveWindowUpdate,
         ack_to: Option<Uuid>,
         cx: &mut Cx<'_>,
     ) {
         assert!(view.contains(cx.local()), "a member installs only views that contain it");
         debug_assert!(self.pending.is_none(), "the pending view must be taken first");
-        self.view_start_digest = self.start_digest_of(&view, &windows, cx);
-        let previous = self.view.replace(Arc::clone(&view));
+        self.view_start_digest = self.start_digest_of(view, &windows, cx);
+        let previous = self.view.replace(Arc::clone(view));
         if let Some(previous) = previous.as_deref() {
-            report_unrepaired_tails(previous, &view, cx);
-            self.check_synchrony(previous, &view, cx);
+            report_unrepaired_tails(view, cx);
+            self.check_synchrony(previous, view, cx);
         }
         assert!(
             previous.as_deref().is_none_or(|p| p.id.id < view.id.id),
@@ -245,7 +184,7 @@ impl Gms {
         match &windows {
             ReceiveWindowUpdate::MatchView => {
                 self.joiner_digests.retain(|m, _| view.contains(*m));
-                self.note_joiners(previous.as_deref(), &view, cx);
+                self.note_joiners(previous.as_deref(), view, cx);
             }
             // The digests sent to joiners no longer match the windows.
             ReceiveWindowUpdate::Set(_) | ReceiveWindowUpdate::Merge(_) => {
@@ -254,31 +193,23 @@ impl Gms {
             }
         }
         self.view_retransmitted = false;
-        self.note_excluded(previous.as_deref(), &view, cx.local());
-        cx.change(GroupChange::View(Some(Arc::clone(&view))));
+        self.note_excluded(view);
+        cx.change(GroupChange::View(Some(Arc::clone(view))));
         match windows {
             ReceiveWindowUpdate::MatchView => {}
             ReceiveWindowUpdate::Set(digest) => {
                 cx.raise(Dir::Down, StabilityEvent::SetDigest(digest))
             }
             ReceiveWindowUpdate::Merge(digest) => {
-                let missed = core::mem::take(&mut self.merges_contributed_to) > 1;
-                let (from_same_view, reunited): (Vec<_>, Vec<_>) =
-                    digest.iter().partition(|(m, _)| {
-                        previous.as_deref().is_some_and(|p| {
-                            shared_partition_throughout(*m, cx.local(), p, &view, missed)
-                        })
-                    });
+                let (reunited, kept): (Vec<_>, Vec<_>) =
+                    digest.iter().partition(|(m, _)| view.reunites(*m));
                 cx.raise(Dir::Down, StabilityEvent::MergeDigest(reunited.into_iter().collect()));
-                cx.raise(
-                    Dir::Down,
-                    StabilityEvent::HighestSent(from_same_view.into_iter().collect()),
-                );
+                cx.raise(Dir::Down, StabilityEvent::HighestSent(kept.into_iter().collect()));
             }
         }
-        cx.raise(Dir::Down, MembershipEvent::View(Arc::clone(&view)));
-        cx.raise(Dir::Up, MembershipEvent::View(Arc::clone(&view)));
-        for batch in self.held.release(&view) {
+        cx.raise(Dir::Down, MembershipEvent::View(view.clone()));
+        cx.raise(Dir::Up, MembershipEvent::View(view.clone()));
+        for batch in self.held.release(view) {
             cx.deliver_up(batch);
         }
         self.schedule_expiry(cx);
@@ -290,11 +221,14 @@ impl Gms {
         if previous.is_none() || view.is_merge() {
             cx.raise(Dir::Down, MembershipEvent::AnnounceView);
         }
-        self.respond_to_joiners(&view, cx);
+        self.respond_to_joiners(view, cx);
         self.unsuspect_blockers();
-        self.update_requests(&view, cx);
-        self.update_role(&view, cx);
+        self.update_requests(view, cx);
+        self.update_role(view, cx);
         self.release_held_messages(cx);
+        if let Some((representative, subgroup)) = self.merges.deferred_request.take() {
+            self.enter_subgroup(representative, Some(subgroup), cx);
+        }
     }
 
     /// Records the members that another coordinator's `view` adds. With view synchrony, a joiner
@@ -312,19 +246,10 @@ impl Gms {
         }
     }
 
-    fn note_excluded(&mut self, previous: Option<&View>, view: &View, local: Uuid) {
-        if let Some(previous) = previous {
-            self.excluded.extend(previous.without(view));
-            if view.is_merge() && view.merges_from_different_views(local, view.coordinator()) {
-                self.excluded_by_merge.extend(previous.without(view));
-            }
-        }
+    fn note_excluded(&mut self, view: &ViewChange) {
         self.excluded.retain(|m| !view.contains(*m));
-        self.late_joins.retain(|m, _| !view.contains(*m));
-        while self.excluded.len() > MAX_EXCLUDED {
-            self.excluded.pop_first();
-        }
-        self.excluded_by_merge.retain(|m| self.excluded.contains(m));
+        self.excluded.extend(view.previous.iter().flat_map(|previous| previous.without(view)));
+        self.excluded.drain(..self.excluded.len().saturating_sub(MAX_EXCLUDED));
     }
 
     fn update_role(&mut self, view: &View, cx: &mut Cx<'_>) {
@@ -340,12 +265,12 @@ impl Gms {
 
     /// Removes the requests that `view` fulfils. Joiners retry with a new coordinator themselves,
     /// but leavers may be gone before they can, so known leaves are forwarded.
-    fn update_requests(&mut self, view: &View, cx: &mut Cx<'_>) {
+    fn update_requests(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
         self.requests.installed(view);
         self.leave_responses.installed(view, cx.now);
         let local = cx.local();
         // A suspicion from before a merge says nothing about a member of another subgroup.
-        for m in view.members.iter().filter(|m| view.merges_from_different_views(local, **m)) {
+        for m in view.reunited.iter() {
             self.requests.unsuspect(*m);
         }
         let acting = self.requests.first_surviving(view, None);

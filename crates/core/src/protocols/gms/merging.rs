@@ -146,7 +146,7 @@ impl Gms {
             return cx.drop_from_peer(DropReason::NotConnected, Some(src));
         }
         if h.kind == GmsKind::GetDigestReq {
-            return self.receive_digest_request(src, h.merge_id.is_some(), cx);
+            return self.receive_digest_request(src, h.merge_id.is_some().then_some(msg), cx);
         }
         if h.kind == GmsKind::GetDigestRsp {
             return self.receive_digest(src, msg, cx);

@@ -3,7 +3,7 @@
 //! There is no election. The coordinator's role passes over members that are leaving or suspected,
 //! and every member derives that from the same view. The coordinator combines all queued requests
 //! into one view, installs it, multicasts it, and collects acknowledgements before it creates the
-//! next. A member accepts a view by its view number alone, and only if the view contains it.
+//! next. A member accepts a view that is newer than its own, continues it and contains the member.
 //! Invalid or stale messages are dropped and counted, and every wait for a peer has a timeout.
 //!
 //! - [`joining`], [`join_history`]: the client side of a join.
@@ -11,7 +11,8 @@
 //! - [`admissions`]: joiners that a crashed coordinator may not have responded to.
 //! - [`compatibility`]: rejecting joins and merges of incompatible stacks.
 //! - [`member`]: receiving and installing views.
-//! - [`view_recovery`], [`last_merge`], [`succession`]: recovery from missed views.
+//! - [`ancestry`], [`view_change`]: which views are accepted, and what they mean for each peer.
+//! - [`view_recovery`], [`succession`]: recovery from missed views.
 //! - [`leaving`], [`leave_responses`]: leaving the group.
 //! - [`eviction`]: removing another member on request.
 //! - [`merging`], [`merge_plan`], [`subgroup`]: merging partitions.
@@ -23,6 +24,7 @@
 //! - [`payload`]: message encoding.
 
 mod admissions;
+mod ancestry;
 mod batches;
 mod compatibility;
 mod coordinator;
@@ -30,7 +32,6 @@ mod eviction;
 mod holding;
 mod join_history;
 mod joining;
-mod last_merge;
 mod leave_responses;
 mod leaving;
 mod member;
@@ -45,9 +46,11 @@ mod synchrony;
 #[cfg(test)]
 mod tests;
 mod unrepaired;
+mod view_change;
 mod view_recovery;
 
 use self::admissions::Admissions;
+use self::ancestry::MergeHistory;
 use self::batches::{drop_multicasts, is_from_remote_site};
 use self::coordinator::AckRound;
 use self::eviction::Eviction;
@@ -55,12 +58,13 @@ pub use self::eviction::{Departing, Evict, EvictOutcome, MAX_REASON, SERVICE};
 pub(crate) use self::holding::cost as holding_cost;
 use self::holding::{Limits, NonMemberUnicasts};
 use self::join_history::JoinHistory;
-use self::last_merge::LastMerge;
 use self::leave_responses::LeaveResponses;
 use self::leaving::Leave;
 use self::merging::MergeState;
 use self::pending::PendingView;
 use self::requests::Requests;
+pub(crate) use self::synchrony::is_synchronous;
+pub use self::view_change::{PeerChange, ViewChange};
 use self::view_recovery::ViewRecovery;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::types::attributes::ByteSize;
@@ -188,8 +192,7 @@ pub struct Gms {
     voluntary_leavers: Vec<Uuid>,
     /// The evictions that this member has requested.
     evictions: Vec<Eviction>,
-    /// The last accepted merged view, kept for members that missed it.
-    last_merge: Option<LastMerge>,
+    merges: MergeHistory,
     /// Outstanding acknowledgements of the last view that this member announced.
     acks: Option<AckRound>,
     /// As coordinator: the digest sent to each joiner, kept until the joiner acknowledges a view.
@@ -212,18 +215,10 @@ pub struct Gms {
     merge_counter: i32,
     /// The latest time at which a merge that this member contributed to can complete.
     merge_expected_until: Time,
-    /// The number of merges that this member has contributed to since it last installed a merged
-    /// view.
-    merges_contributed_to: u64,
     /// Unicasts from senders that are not in the view yet.
     held: NonMemberUnicasts,
-    /// Members that a view excluded and no later one contains.
-    excluded: BTreeSet<Uuid>,
-    /// The subset of `excluded` that was dropped by a merged view whose coordinator came from
-    /// another subgroup and never knew them.
-    excluded_by_merge: BTreeSet<Uuid>,
-    /// When each excluded member first sent another join request.
-    late_joins: BTreeMap<Uuid, Time>,
+    /// Members that a view excluded and no later one contains, oldest first.
+    excluded: Vec<Uuid>,
     /// The highest view number seen.
     highest_id: u64,
     /// As coordinator: whether this member has already announced a view, so that it can announce
@@ -273,16 +268,13 @@ impl Gms {
             requests: Requests::default(),
             leave_responses: LeaveResponses::default(),
             evictions: Vec::new(),
-            last_merge: None,
+            merges: MergeHistory::default(),
             acks: None,
             merging: None,
             merge_counter: 0,
             merge_expected_until: Time::ZERO,
-            merges_contributed_to: 0,
             held: NonMemberUnicasts::new(limits),
-            excluded: BTreeSet::new(),
-            excluded_by_merge: BTreeSet::new(),
-            late_joins: BTreeMap::new(),
+            excluded: Vec::new(),
             voluntary_leavers: Vec::new(),
             joiner_digests: BTreeMap::new(),
             admissions: Admissions::default(),
@@ -341,7 +333,7 @@ impl Gms {
     fn receive(&mut self, src: Uuid, h: &GmsHeader, msg: &Message, cx: &mut Cx<'_>) {
         match h.kind {
             // Whether the joiner will request state is irrelevant to membership.
-            GmsKind::JoinReq | GmsKind::JoinReqWithState => self.receive_join(src, h, cx),
+            GmsKind::JoinReq | GmsKind::JoinReqWithState => self.receive_join(src, h, msg, cx),
             GmsKind::JoinRsp => self.receive_join_response(src, msg, cx),
             GmsKind::LeaveReq => self.receive_leave(src, h, cx),
             GmsKind::LeaveRsp => self.on_leave_confirmed(src, cx),
@@ -538,7 +530,7 @@ impl Protocol for Gms {
                 Flow::Stop
             }
             (Dir::Down, Event::Flush(FlushEvent::DeliveredInAnotherView)) => {
-                if let Some(view) = self.view.clone().filter(|v| synchrony::is_synchronous(v)) {
+                if let Some(view) = self.view.clone().filter(|v| is_synchronous(v)) {
                     self.report_not_synchronous(view.id, cx);
                 }
                 Flow::Stop
@@ -593,13 +585,8 @@ impl Protocol for Gms {
                 reply.send(*now < self.merge_expected_until || self.pending_merge().is_some())
             }
             Query::Leaves(m, reply) => reply.send(self.requests.is_leaving(*m)),
-            Query::Removed(m, reply) => reply.send(self.is_removed_by_pending_view(*m)),
             Query::HoldCapacity { from, coming, total_buffered, reply } => {
                 reply.send(self.held.capacity(*from, *coming, *total_buffered))
-            }
-            Query::Joins(m, reply) => {
-                let in_latest = self.latest_view().is_some_and(|v| !v.is_merge() && v.contains(*m));
-                reply.send(in_latest && !self.is_member(*m))
             }
             Query::InSkippedView(m, reply) => {
                 reply.send(!self.excluded.contains(m) && self.skips_view_of(*m))

@@ -1,6 +1,7 @@
 //! Builds GMS messages and decodes their payloads (JGroups `GMS`, `JoinRsp`, `DeltaView`). The
 //! decoding functions return `None` for invalid input, which the caller drops and counts.
 
+use super::ancestry::with_origin;
 use crate::types::capabilities;
 use crate::types::extension::Extension;
 use crate::wire::address_codec::{decode_addrs, encode_addrs};
@@ -67,7 +68,7 @@ pub(super) fn join_response(
     flags: Flags,
 ) -> Option<Message> {
     let rsp = JoinRsp::accept(&view.to_wire(), ReferenceDigest::of(view, digest)?.to_wire());
-    Some(message(Some(joiner), header(GmsKind::JoinRsp), encoded(&rsp), flags))
+    Some(with_origin(message(Some(joiner), header(GmsKind::JoinRsp), encoded(&rsp), flags), view))
 }
 
 /// Builds the JOIN_RSP that rejects `joiner`. It is unreliable, because the joiner may run another
@@ -104,12 +105,12 @@ pub(super) fn leave_response(leaver: Uuid) -> Message {
 
 /// Builds the multicast that announces `view`, as a delta to `base` if possible.
 pub(super) fn view_multicast(view: &View, base: Option<&View>) -> Message {
-    let payload = match base.and_then(|base| delta(base, view)) {
-        Some(delta) => ViewDigest::delta(delta),
-        None => ViewDigest::view(view.to_wire()),
-    };
     let flags = Flags::NO_RELAY | Flags::NO_FC;
-    message(None, header(GmsKind::View), encoded(&payload), flags)
+    let announcement = |payload| message(None, header(GmsKind::View), encoded(&payload), flags);
+    match base.and_then(|base| delta(base, view)) {
+        Some(delta) => announcement(ViewDigest::delta(delta)),
+        None => with_origin(announcement(ViewDigest::view(view.to_wire())), view),
+    }
 }
 
 /// Builds the multicast that announces a merged view and its digest to a subgroup.
@@ -126,7 +127,7 @@ pub(super) fn view_unicast(to: Uuid, view: &View, digest: Option<&ReferenceDiges
         None => ViewDigest::view(view.to_wire()),
     };
     let flags = Flags::OOB | Flags::NO_FC;
-    message(Some(to), header(GmsKind::View), encoded(&payload), flags)
+    with_origin(message(Some(to), header(GmsKind::View), encoded(&payload), flags), view)
 }
 
 /// Builds a VIEW_ACK. It names the view unless the recipient is a JGroups member.
@@ -281,7 +282,8 @@ impl ViewDelta {
             return Err(DeltaError::InvalidMembership);
         }
         let extension = |m| self.extensions.get(&m).or_else(|| base.extension(m)).cloned();
-        Ok(View::new(self.id.id, self.id.creator, members).with_extensions(extension))
+        let view = View::new(self.id.id, self.id.creator, members).with_extensions(extension);
+        Ok(View { descends_from: base.origin(), ..view })
     }
 }
 

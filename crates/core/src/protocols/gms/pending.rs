@@ -7,14 +7,16 @@
 //! and the application of the partition. Views that follow it are deferred until it is installed
 //! (decision 041), and `ViewOvertaken` asks reliable multicast to shorten its wait.
 
-use super::last_merge::LastMerge;
 use super::member::ReceiveWindowUpdate;
 use super::synchrony::is_synchronous;
 use super::{Gms, payload};
 use crate::types::capabilities;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::wire::{ProtId, SeqnoPair};
-use crate::{Batch, Cx, Dir, FlushEvent, Message, Uuid, View, ViewId};
+use crate::{
+    Batch, Cx, Dir, FlushEvent, GroupChange, MembershipEvent, Message, Uuid, View, ViewChange,
+    ViewId,
+};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -22,7 +24,7 @@ use alloc::vec::Vec;
 /// The state of the pending view.
 #[derive(Debug)]
 pub(super) struct PendingView {
-    view: Arc<View>,
+    view: ViewChange,
     /// How the multicast receive windows are updated when the view is installed.
     windows: ReceiveWindowUpdate,
     /// The member that is sent VIEW_ACK once the view is installed.
@@ -60,15 +62,14 @@ impl Gms {
     /// Returns the newest accepted view: the pending one if there is one, otherwise the installed
     /// one.
     pub(super) fn latest_view(&self) -> Option<&Arc<View>> {
-        self.pending.as_ref().map(|p| &p.view).or(self.view.as_ref())
+        self.pending.as_ref().map(|p| &*p.view).or(self.view.as_ref())
     }
 
     /// Returns whether the non-member `m` may have joined and left again in views that this member
     /// never installs, because their numbers lie between those of the installed and the pending
     /// view.
     pub(super) fn skips_view_of(&self, m: Uuid) -> bool {
-        let (Some(installed), Some(next)) = (&self.view, self.latest_view()) else { return false };
-        next.id.id.saturating_sub(installed.id.id) > 1 && !next.is_merge() && !next.contains(m)
+        self.pending.as_ref().is_some_and(|p| p.view.skips_views && !p.view.contains(m))
     }
 
     /// Returns the initial digest entry of `m` if it has no window yet because it joined with the
@@ -99,9 +100,10 @@ impl Gms {
         cx.raise(Dir::Down, FlushEvent::ViewOvertaken);
     }
 
-    /// Returns whether `m` is in the installed view but not in the pending one.
-    pub(super) fn is_removed_by_pending_view(&self, m: Uuid) -> bool {
-        self.is_member(m) && self.latest_view().is_some_and(|v| !v.contains(m))
+    /// Returns whether the pending view or an installed one has removed `m`.
+    pub(super) fn has_removed(&self, m: Uuid) -> bool {
+        self.latest_view().is_some_and(|v| !v.contains(m))
+            && (self.is_member(m) || self.excluded.contains(&m))
     }
 
     /// Returns whether installing `view` requires agreement on messages, and a member remains to
@@ -133,9 +135,6 @@ impl Gms {
         ack_to: Option<Uuid>,
         cx: &mut Cx<'_>,
     ) {
-        if let ReceiveWindowUpdate::Merge(digest) = &windows {
-            self.last_merge = LastMerge::of(&view, digest);
-        }
         let replaced = self.pending.take();
         let mut announcers = BTreeSet::new();
         let mut waiting = Vec::new();
@@ -143,7 +142,11 @@ impl Gms {
         if let Some(old) = &replaced
             && cx.mutant(crate::stack::mutants::Mutant::ReplacedViewInstalled)
         {
-            self.install(Arc::clone(&old.view), ReceiveWindowUpdate::MatchView, None, cx);
+            self.install(&old.view, ReceiveWindowUpdate::MatchView, None, cx);
+        }
+        let view = self.classify(view, cx.local());
+        if let ReceiveWindowUpdate::Merge(digest) = &windows {
+            self.merges.record_merge(&view, digest);
         }
         if let Some(old) = replaced {
             // Acknowledge the replaced view, which will never be installed, so that its sender
@@ -168,7 +171,10 @@ impl Gms {
             }
         }
         if !self.needs_tail_repair(&view, cx) {
-            self.install(view, windows, ack_to, cx);
+            if from == cx.local() {
+                cx.raise(Dir::Down, MembershipEvent::PendingView(view.clone()));
+            }
+            self.install(&view, windows, ack_to, cx);
             return waiting.into_iter().for_each(|batch| cx.deliver_up(batch));
         }
         announcers.retain(|m| view.contains(*m));
@@ -178,12 +184,16 @@ impl Gms {
             announcers.insert(from);
         }
         self.highest_id = self.highest_id.max(view.id.id);
-        let pending_view = Arc::clone(&view);
         let synchronous = is_synchronous(&view);
+        let timeout = synchronous.then_some(self.config.view_synchrony_timeout);
+        let freeze = FlushEvent::Freeze { view: view.clone(), synchronous: timeout };
+        cx.change(GroupChange::PendingView(view.clone()));
+        if synchronous {
+            cx.raise(Dir::Up, freeze.clone());
+        }
+        cx.raise(Dir::Down, freeze);
         self.pending =
             Some(PendingView { view, windows, ack_to, announcers, waiting, synchronous });
-        let timeout = synchronous.then_some(self.config.view_synchrony_timeout);
-        cx.raise(Dir::Down, FlushEvent::Freeze { view: pending_view, synchronous: timeout });
     }
 
     /// Allows the pending view to be replaced, because its tail repair may be waiting for a report
@@ -214,7 +224,7 @@ impl Gms {
         if !agreed {
             self.report_not_synchronous(id, cx);
         }
-        self.install(pending.view, pending.windows, pending.ack_to, cx);
+        self.install(&pending.view, pending.windows, pending.ack_to, cx);
         pending.waiting.into_iter().for_each(|batch| cx.up_again(batch));
     }
 
@@ -264,7 +274,7 @@ mod tests {
         let mut gms = Gms::new(GmsConfig::default());
         gms.view = Some(view(1, &[1, 2]));
         gms.pending = Some(PendingView {
-            view: view(2, &[1, 2, 3, 4]),
+            view: gms.classify(view(2, &[1, 2, 3, 4]), id(1)),
             windows: ReceiveWindowUpdate::MatchView,
             ack_to: None,
             announcers: BTreeSet::new(),

@@ -9,11 +9,11 @@ use super::merging::{MergeLeader, MergeState};
 use super::synchrony::mark_unreliable;
 use super::{Gms, Role, payload};
 use crate::stack::event::AckEvent;
+use crate::types::capabilities::is_rgroups;
 use crate::types::suspensions::Suspension;
-use crate::wire::{MergeId, SeqnoPair};
+use crate::wire::{Extension, MergeId, ProtId, SeqnoPair};
 use crate::{
-    Cx, Digest, Dir, DropReason, MembershipEvent, Message, Query, StabilityEvent, Time, Trace,
-    Uuid, View,
+    Cx, Digest, Dir, DropReason, Message, Query, StabilityEvent, Time, Trace, Uuid, View, ViewId,
 };
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -54,6 +54,7 @@ impl Gms {
         lead: Option<MergeLeader>,
         cx: &mut Cx<'_>,
     ) {
+        let Some(view) = self.view.clone() else { return };
         let members: BTreeSet<Uuid> = listed
             .iter()
             .copied()
@@ -61,7 +62,6 @@ impl Gms {
             .collect();
         let give_up_at = cx.now + self.config.merge_timeout * 2;
         self.merge_expected_until = give_up_at;
-        self.merges_contributed_to += 1;
         cx.raise(
             Dir::Down,
             StabilityEvent::SuspendStable(Suspension::Merge, self.config.merge_timeout * 2),
@@ -70,7 +70,11 @@ impl Gms {
         if !alone {
             // This member records its own digest entry only when this multicast request loops back,
             // so that the entry includes the seqno of the request itself.
-            cx.send_down(payload::digest_request(&id));
+            let mut request = payload::digest_request(&id);
+            if is_rgroups(cx.local()) {
+                request.headers.put_extension(Extension::Subgroup(view.id.into()));
+            }
+            cx.send_down(request);
         }
         let until = cx.now + self.config.merge_timeout / 2;
         let contribution =
@@ -82,8 +86,14 @@ impl Gms {
         }
     }
 
-    /// Handles GET_DIGEST_REQ, a request for this member's own digest entry.
-    pub(super) fn receive_digest_request(&mut self, src: Uuid, merging: bool, cx: &mut Cx<'_>) {
+    /// Handles GET_DIGEST_REQ, a request for this member's own digest entry. `merge_request` is the
+    /// message if it belongs to a merge.
+    pub(super) fn receive_digest_request(
+        &mut self,
+        src: Uuid,
+        merge_request: Option<&Message>,
+        cx: &mut Cx<'_>,
+    ) {
         let local = cx.local();
         let Some(own) = own_entry(cx) else { return };
         if src == local {
@@ -92,12 +102,42 @@ impl Gms {
         if !self.is_member(src) || matches!(self.role, Role::Leaving(_)) {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
-        if merging {
-            self.merges_contributed_to += 1;
-            self.merge_expected_until = cx.now + self.config.merge_timeout * 2;
+        match merge_request.map(|request| request.headers.extension_of(ProtId::GMS)) {
+            Some(Some(&Extension::Subgroup(view))) => {
+                self.enter_subgroup(src, Some(view.into()), cx)
+            }
+            Some(_) => self.enter_subgroup(src, None, cx),
+            None => self.send_own_entry(src, cx),
         }
-        self.counters.merge_digests += 1;
-        cx.send_down(payload::digest_response(src, local, own));
+    }
+
+    /// Agrees to be merged as a member of `subgroup`, once that view is installed here. A JGroups
+    /// `representative` does not name its view.
+    pub(super) fn enter_subgroup(
+        &mut self,
+        representative: Uuid,
+        subgroup: Option<ViewId>,
+        cx: &mut Cx<'_>,
+    ) {
+        let Some(installed) = self.view.as_ref().map(|view| view.id) else { return };
+        match subgroup {
+            None => self.merges.unchecked_contributions += 1,
+            Some(subgroup) if subgroup == installed => {}
+            Some(subgroup) if subgroup.id > installed.id => {
+                self.merges.deferred_request = Some((representative, subgroup));
+                return self.request_full_view(representative, cx);
+            }
+            Some(_) => return cx.drop_from_peer(DropReason::Stale, Some(representative)),
+        }
+        self.merge_expected_until = cx.now + self.config.merge_timeout * 2;
+        self.send_own_entry(representative, cx);
+    }
+
+    fn send_own_entry(&mut self, to: Uuid, cx: &mut Cx<'_>) {
+        if let Some(own) = own_entry(cx) {
+            self.counters.merge_digests += 1;
+            cx.send_down(payload::digest_response(to, cx.local(), own));
+        }
     }
 
     /// Handles GET_DIGEST_RSP. Unless a merge waits for it, it answers a receipt request of RSVP.
@@ -211,7 +251,6 @@ impl Gms {
         let windows = if needs_tail_repair {
             Some(windows)
         } else {
-            cx.raise(Dir::Down, MembershipEvent::PendingView(Arc::clone(&view)));
             self.install_or_defer(Arc::clone(&view), windows, local, None, cx);
             None
         };

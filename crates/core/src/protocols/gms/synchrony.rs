@@ -15,12 +15,12 @@ use crate::types::capabilities;
 use crate::wire::{Flags, SeqnoPair};
 use crate::{
     AppEvent, Cx, Digest, Dir, Evidence, FlushEvent, Message, Query, Suspicion, Trace, Uuid, View,
-    ViewId,
+    ViewChange, ViewId,
 };
 use alloc::vec::Vec;
 
 /// Returns whether all members of `view` have view synchrony enabled.
-pub(super) fn is_synchronous(view: &View) -> bool {
+pub(crate) fn is_synchronous(view: &View) -> bool {
     view.members.iter().all(|m| capabilities::synchronizes(*m))
 }
 
@@ -61,7 +61,7 @@ impl Gms {
     /// digest, and a joiner's entry is zero.
     pub(super) fn start_digest_of(
         &self,
-        view: &View,
+        view: &ViewChange,
         windows: &ReceiveWindowUpdate,
         cx: &Cx<'_>,
     ) -> Option<Digest> {
@@ -76,7 +76,8 @@ impl Gms {
         };
         let entry = |m| {
             let known = own.get(m).filter(|_| self.is_member(m));
-            known.or_else(|| given.and_then(|d| d.get(m))).unwrap_or(SeqnoPair::default())
+            let merged = given.filter(|_| view.reunites(m)).and_then(|digest| digest.get(m));
+            known.or(merged).unwrap_or(SeqnoPair::default())
         };
         Some(view.members.iter().map(|m| (*m, entry(*m))).collect())
     }

@@ -6,13 +6,13 @@
 
 use super::synchrony::is_synchronous;
 use crate::types::capabilities;
-use crate::{AppEvent, Cx, Query, Trace, Uuid, View};
+use crate::{AppEvent, Cx, Query, Trace, Uuid, ViewChange};
 use alloc::vec::Vec;
 
-/// Raises `FlushIncomplete` if the change from `previous` to `view` leaves a tail unrepaired.
-pub(super) fn report_unrepaired_tails(previous: &View, view: &View, cx: &mut Cx<'_>) {
+/// Raises `FlushIncomplete` if the change to `view` leaves a tail unrepaired.
+pub(super) fn report_unrepaired_tails(view: &ViewChange, cx: &mut Cx<'_>) {
     let ordered = cx.ask_above(|reply| Query::Sequencer(reply)).is_some();
-    let of = unrepaired_senders(previous, view, cx.local(), ordered);
+    let of = unrepaired_senders(view, cx.local(), ordered);
     if !of.is_empty() {
         cx.trace(|| Trace::FlushIncomplete { of: of.clone() });
         cx.notify_app(AppEvent::FlushIncomplete { of });
@@ -20,7 +20,8 @@ pub(super) fn report_unrepaired_tails(previous: &View, view: &View, cx: &mut Cx<
 }
 
 /// Returns the senders whose last multicasts may differ between `local` and another survivor.
-fn unrepaired_senders(previous: &View, view: &View, local: Uuid, ordered: bool) -> Vec<Uuid> {
+fn unrepaired_senders(view: &ViewChange, local: Uuid, ordered: bool) -> Vec<Uuid> {
+    let Some(previous) = &view.previous else { return Vec::new() };
     let repairs = capabilities::repairs_tails(local);
     // Ordered messages travel in the sequencer's stream, so repairing the stream of their author
     // is not enough (decision 042).
@@ -33,27 +34,20 @@ fn unrepaired_senders(previous: &View, view: &View, local: Uuid, ordered: bool) 
         return Vec::new();
     }
     let mut senders = previous.without(view);
-    if ordered && !repairs && merge_ends_ordered_stream(previous, view, local) {
-        senders.push(previous.coordinator());
+    // A merge also ends the stream of a sequencer that it replaces or brings from another subgroup.
+    let sequencer = previous.coordinator();
+    let ends_term = view.reunites(sequencer) || view.rank(sequencer).is_some_and(|rank| rank > 0);
+    let has_peer = previous.members.iter().any(|m| *m != local && view.keeps(*m));
+    if ordered && !repairs && ends_term && has_peer && capabilities::is_rgroups(sequencer) {
+        senders.push(sequencer);
     }
     senders
-}
-
-/// Returns whether `view` is a merge after which this subgroup no longer delivers the stream of its
-/// sequencer, because the sequencer is replaced or comes from another subgroup.
-fn merge_ends_ordered_stream(previous: &View, view: &View, local: Uuid) -> bool {
-    let sequencer = previous.coordinator();
-    let in_same_partition = |m: Uuid| view.contains(m) && view.from_same_view(local, m);
-    view.is_merge()
-        && view.contains(sequencer)
-        && (view.coordinator() != sequencer || !in_same_partition(sequencer))
-        && capabilities::is_rgroups(sequencer)
-        && previous.members.iter().any(|m| *m != local && in_same_partition(*m))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::View;
     use crate::testing::test_stack::id;
     use crate::types::capabilities::{TAIL_REPAIR, VIEW_SYNCHRONY};
 
@@ -65,7 +59,12 @@ mod tests {
     fn reported(previous: &[Uuid], next: &[Uuid], ordered: bool) -> Vec<Uuid> {
         let local = previous[0];
         let previous = View::new(1, local, previous.to_vec());
-        unrepaired_senders(&previous, &View::new(2, local, next.to_vec()), local, ordered)
+        let next = View::new(2, local, next.to_vec());
+        unrepaired_senders(
+            &ViewChange::new(Some(previous.into()), next.into(), local),
+            local,
+            ordered,
+        )
     }
 
     #[test]

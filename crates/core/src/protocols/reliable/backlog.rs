@@ -118,11 +118,6 @@ impl Backlog {
         self.queues.get(&dest).into_iter().flat_map(|queue| &queue.list).map(|w| &w.msg)
     }
 
-    /// Returns the messages queued for `dest` mutably, so that their headers can be changed.
-    pub(super) fn queued_mut(&mut self, dest: Option<Uuid>) -> impl Iterator<Item = &mut Message> {
-        self.queues.get_mut(&dest).into_iter().flat_map(|queue| &mut queue.list).map(|w| &mut w.msg)
-    }
-
     /// Returns whether the backlog has reached its byte or message limit.
     fn is_full(&self) -> bool {
         self.bytes >= MAX_BYTES || self.messages >= MAX_MESSAGES

@@ -9,7 +9,7 @@ use crate::protocols::frag::is_cancellation;
 use crate::protocols::sequencer::ordered_fragment;
 use crate::wire::header::FragHeader;
 use crate::wire::{Flags, ProtId};
-use crate::{Cx, Message, Uuid, View, wire};
+use crate::{Cx, Message, Uuid, ViewChange, wire};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -59,9 +59,9 @@ impl PartlySentMessages {
 
     /// Forgets the totally ordered messages that this member, as sequencer, will not finish in
     /// `view`. Their authors forward them again from the first fragment.
-    pub(super) fn enter(&mut self, view: &View, local: Uuid) {
+    pub(super) fn enter(&mut self, view: &ViewChange, local: Uuid) {
         self.messages.retain(|(author, _), sent| {
-            let survives = view.contains(*author) && view.from_same_view(local, *author);
+            let survives = view.keeps(*author);
             !sent.ordered || view.coordinator() == local && survives
         });
     }

@@ -16,7 +16,7 @@ use crate::protocols::reliable::{connection_id, sequence_number};
 use crate::stack::query::StreamPosition;
 use crate::stack::queued::Path;
 use crate::wire::{Extension, Flags};
-use crate::{Cx, Message, Query, Uuid, View};
+use crate::{Cx, Message, Query, Uuid, ViewChange};
 
 /// The last covered message in each stream of a sender.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -98,9 +98,10 @@ impl Coverage {
 }
 
 impl StreamState {
-    pub(super) fn install(&mut self, view: &View) {
+    pub(super) fn install(&mut self, view: &ViewChange) {
         self.view = view.id.id;
-        if view.is_merge() || self.sequencer.is_none_or(|(m, _)| m != view.coordinator()) {
+        if !view.reunited.is_empty() || self.sequencer.is_none_or(|(m, _)| m != view.coordinator())
+        {
             self.sequencer = Some((view.coordinator(), self.view));
         }
     }

@@ -15,12 +15,12 @@
 //! member had received when it replied, and the JGroups member counts as done once STABLE reports
 //! the target as stable.
 
+use super::Rsvp;
 use super::addressees::{Addressees, Status};
 use super::coverage::is_delivered;
 use super::lane::Lane;
 use super::readership::Readership;
 use super::reports::OperationKind;
-use super::{Rsvp, stays};
 use crate::stack::app::{Backlog, SyncEnd};
 use crate::stack::queued::{Filter, Paths};
 use crate::types::capabilities;
@@ -28,7 +28,7 @@ use crate::wire::envelope::{ConsumptionStatus, Extension, FlushStep, LastOrdered
 use crate::wire::{self, Flags};
 use crate::{
     Cx, Digest, Dir, Disposition, Duration, Message, OpId, Priority, Query, SendToken,
-    StabilityEvent, Time, TimerKey, Uuid, View,
+    StabilityEvent, Time, TimerKey, Uuid, ViewChange,
 };
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -491,7 +491,7 @@ impl Rsvp {
 
     /// Stops waiting for the replies of members that left.
     #[cold]
-    pub(super) fn install_flush_view(&mut self, view: &View, cx: &mut Cx<'_>) {
+    pub(super) fn install_flush_view(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
         self.flushes.targets.retain(|(caller, _), _| view.contains(*caller));
         self.flushes.seqno_requests.retain(|(caller, _), _| view.contains(*caller));
         self.flushes.readership.install(view);
@@ -499,10 +499,10 @@ impl Rsvp {
         self.flushes.failures_reported.retain(|m, _| view.contains(*m));
         for number in self.flushes.started.keys().copied().collect::<Vec<_>>() {
             let Some(flush) = self.flushes.started.get_mut(&number) else { continue };
-            flush.addressees.settle(Status::Left, |m| !stays(m, view, cx));
+            flush.addressees.settle(Status::Left, |m| !view.keeps(m));
             flush.view = flush.view.max(view.id.id);
             let was_in_second_phase = flush.unreplied.is_empty();
-            flush.unreplied.retain(|m| stays(*m, view, cx));
+            flush.unreplied.retain(|m| view.keeps(*m));
             if flush.addressees.is_settled() {
                 self.end_flush(number, SyncEnd::Complete, cx);
             } else if !was_in_second_phase {

@@ -7,7 +7,7 @@
 
 use super::probes::SyncMulticast;
 use crate::types::capabilities::is_rgroups;
-use crate::{Cx, Uuid, View};
+use crate::{Cx, Uuid, ViewChange};
 use alloc::collections::{BTreeMap, VecDeque};
 use smallvec::SmallVec;
 
@@ -106,11 +106,11 @@ impl ExpectedResponses {
     }
 
     /// Forgets the members that left, and expects joiners to answer the multicasts in transit.
-    pub(super) fn install(&mut self, view: &View, cx: &Cx<'_>) {
+    pub(super) fn install(&mut self, view: &ViewChange) {
         self.peers.retain(|member, _| view.contains(*member));
         for &member in view.members.iter() {
             let peer = self.peers.entry(member).or_default();
-            if view.merges_from_different_views(cx.local(), member) {
+            if view.reunites(member) {
                 // These requests may have been lost in the partition, and their id cannot be
                 // avoided.
                 peer.unanswered.remove(&RECEIPT);

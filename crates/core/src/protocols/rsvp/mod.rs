@@ -32,7 +32,7 @@ use crate::wire::envelope::AckProbe;
 use crate::{
     AckEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FrequentEvents, Group,
     Interests, MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow,
-    SendRefusal, Spec, StabilityEvent, TimerKey, Traffic, Uuid, View,
+    SendRefusal, Spec, StabilityEvent, TimerKey, Traffic, Uuid,
 };
 use acks::PendingAcks;
 use alloc::collections::BTreeSet;
@@ -298,10 +298,4 @@ impl Protocol for Rsvp {
         self.acks.inspect(out);
         self.flushes.inspect(out);
     }
-}
-
-/// Returns whether `member` is still awaited in `view`. A member that a merge brings back is not,
-/// because it skips the messages that were sent in its absence.
-fn stays(member: Uuid, view: &View, cx: &Cx<'_>) -> bool {
-    view.contains(member) && !view.merges_from_different_views(cx.local(), member)
 }

@@ -4,13 +4,13 @@ use super::addressees::{Addressees, Status};
 use super::jgroups::{RECEIPT, ShortId};
 use super::probes::SyncMulticast;
 use super::reports::OperationKind;
-use super::{MAX_SHORT_IDS, REMIND, Rsvp, stays};
+use super::{MAX_SHORT_IDS, REMIND, Rsvp};
 use crate::stack::app::SyncEnd;
 use crate::types::capabilities;
 use crate::wire::envelope::AckResult;
 use crate::{
     AckEvent, Cx, Dir, FlowEvent, OpId, SendRefusal, SendToken, SyncLevel, Time, TimerKey, Trace,
-    Uuid, View, Withdrawal,
+    Uuid, ViewChange, Withdrawal,
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -292,13 +292,13 @@ impl Rsvp {
 
     /// Stops waiting for members that left. Joining members are never awaited.
     #[cold]
-    pub(super) fn install(&mut self, view: &View, cx: &mut Cx<'_>) {
+    pub(super) fn install(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
         self.unreported_failures.retain(|m| view.contains(*m));
-        self.jgroups.install(view, cx);
+        self.jgroups.install(view);
         for id in self.pending_ids() {
             let Some(sync) = self.syncs.get_mut(&id) else { continue };
             if sync.multicast.is_none_or(|multicast| multicast.addressed_view != Some(view.id)) {
-                sync.addressees.settle(Status::Left, |m| !stays(m, view, cx));
+                sync.addressees.settle(Status::Left, |m| !view.keeps(m));
                 self.finish_if_complete(id, cx);
             }
         }

@@ -6,8 +6,8 @@
 
 use super::Sequencer;
 use super::fragments::is_non_final_fragment;
+use super::ordering::{end_of_term, view_number};
 use super::seen::DeliveredSeqnos;
-use super::stale_order::{ends_term, is_void};
 use crate::types::capabilities;
 use crate::types::message::multicast_seqno;
 use crate::wire::envelope::LastOrdered;
@@ -15,11 +15,11 @@ use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Address, Decode, Extension, Header, ProtId, Reader};
 use crate::{
     AckEvent, AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, FlushEvent, MembershipEvent,
-    Message, Ordered, Pool, Query, Receipt, StateEvent, Trace, Uuid, View, wire,
+    Message, Ordered, PeerChange, Pool, Query, Receipt, StateEvent, Trace, Uuid, View, ViewChange,
+    wire,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// The record of delivered messages, and the ordered messages that wait for a view.
@@ -151,17 +151,6 @@ impl DeliveryState {
         self.buffered_before_view.values().map(Vec::len).sum()
     }
 
-    /// Returns whether messages that were ordered in a view between `before` and `view` will be
-    /// delivered in `view`.
-    fn holds_messages_of_skipped_view(&self, before: &View, view: &View, local: Uuid) -> bool {
-        let skipped = match view.is_merge() {
-            true => view.subgroups.iter().all(|subgroup| subgroup.id != before.id),
-            false => view.id.id.saturating_sub(before.id.id) > 1,
-        };
-        let held = self.new_authors(before.coordinator(), &self.awaiting_joiner_view);
-        skipped && held.chain(self.buffered_authors(view, local)).any(|m| view.contains(m))
-    }
-
     /// Returns the authors of the undelivered `messages` that `by` has ordered.
     fn new_authors(&self, by: Uuid, messages: &[Message]) -> impl Iterator<Item = Uuid> {
         let origins = messages.iter().filter_map(move |m| origin(by, m));
@@ -170,10 +159,10 @@ impl DeliveryState {
 
     /// Returns the authors of the messages that the sequencer of `view` ordered before this member
     /// installed it.
-    fn buffered_authors(&self, view: &View, local: Uuid) -> impl Iterator<Item = Uuid> {
+    fn buffered_authors(&self, view: &ViewChange) -> impl Iterator<Item = Uuid> {
         let next = view.coordinator();
         let buffered_before_view =
-            self.buffered_before_view.get(&next).filter(|_| view.from_same_view(local, next));
+            self.buffered_before_view.get(&next).filter(|_| view.keeps(next));
         self.new_authors(next, buffered_before_view.map_or(&[], Vec::as_slice))
     }
 
@@ -189,16 +178,15 @@ impl DeliveryState {
     }
 
     /// Updates the state for a new view. `former` is the sequencer of the previous one.
-    pub(super) fn on_view(&mut self, former: Option<Uuid>, view: &View, local: Uuid) {
+    pub(super) fn on_view(&mut self, former: Option<Uuid>, view: &ViewChange) {
         self.seen.on_view(view);
         self.reported.clear();
-        self.together_since.retain(|m, _| view.contains(*m) && view.from_same_view(local, *m));
+        self.together_since.retain(|m, _| view.keeps(*m));
         for member in view.members.iter() {
             self.together_since.entry(*member).or_insert(view.id.id);
         }
         self.rejoined_by_merge.retain(|m| view.contains(*m));
-        self.rejoined_by_merge
-            .extend(view.members.iter().filter(|m| view.merges_from_different_views(local, **m)));
+        self.rejoined_by_merge.extend(view.reunited.iter());
         let next = view.coordinator();
         let ordered = view.subgroups.iter().map(View::coordinator).chain(former);
         self.former = ordered.filter(|m| *m != next).collect();
@@ -236,7 +224,7 @@ impl DeliveryState {
     /// Discards a message that `src` ordered for a view that this member was not in, or has left.
     fn skip(&self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
         let is_new = origin(src, m).is_none_or(|(author, seqno)| !self.seen.has(author, seqno));
-        if let Some(number) = multicast_seqno(m).filter(|_| is_new && !is_void(m)) {
+        if let Some(number) = multicast_seqno(m).filter(|_| is_new && end_of_term(m).is_none()) {
             cx.raise(Dir::Up, Event::skipped(src, number));
         }
         return_credit(src, m.receipt, cx);
@@ -276,14 +264,17 @@ impl Sequencer {
                 ordered
             }
         };
-        let is_end = |m: &Message| self.view.as_ref().is_some_and(|view| ends_term(m, view));
+        let installed = self.view.as_deref().map(view_number);
+        let is_end = |m: &Message| end_of_term(m).is_some_and(|view| Some(view) <= installed);
         if let Some(end) = ordered.iter().rposition(is_end) {
             let held = self.delivering.buffered_before_view.remove(&src).unwrap_or_default();
             for m in held.into_iter().chain(ordered.drain(..end)) {
                 self.delivering.skip(src, &m, cx);
             }
         }
-        ordered.extract_if(.., |m| is_void(m)).for_each(|m| return_credit(src, m.receipt, cx));
+        ordered
+            .extract_if(.., |m| end_of_term(m).is_some())
+            .for_each(|m| return_credit(src, m.receipt, cx));
         if ordered.is_empty() {
             return;
         }
@@ -308,33 +299,25 @@ impl Sequencer {
         self.schedule_send_queued(cx);
     }
 
-    /// Passes up the view that follows `before`, and then delivers the messages that waited for its
+    /// Passes up `view`, and then delivers the messages that waited for its
     /// joining members. Held messages of members that the view removes can no longer be delivered;
     /// the application is notified of that with `FlushIncomplete`.
-    pub(super) fn deliver_view(
-        &mut self,
-        before: Option<&View>,
-        view: &Arc<View>,
-        cx: &mut Cx<'_>,
-    ) {
-        if before.is_some_and(|before| {
-            self.delivering.holds_messages_of_skipped_view(before, view, cx.local())
-        }) {
+    pub(super) fn deliver_view(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
+        let awaiting_joiner_view = core::mem::take(&mut self.delivering.awaiting_joiner_view);
+        let before = view.previous.as_ref().unwrap_or(view);
+        let src = before.coordinator();
+        let held = self.delivering.new_authors(src, &awaiting_joiner_view);
+        let senders: BTreeSet<Uuid> = held.chain(self.delivering.buffered_authors(view)).collect();
+        if view.skips_views && senders.iter().any(|m| view.contains(*m)) {
             cx.raise(Dir::Down, FlushEvent::DeliveredInAnotherView);
         }
-        let awaiting_joiner_view = core::mem::take(&mut self.delivering.awaiting_joiner_view);
-        let before = before.unwrap_or(view);
-        let src = before.coordinator();
-        let mut senders: BTreeSet<Uuid> =
-            awaiting_joiner_view.iter().filter_map(|m| Some(origin(src, m)?.0)).collect();
-        senders.extend(self.delivering.buffered_authors(view, cx.local()));
         let of: Vec<Uuid> =
             senders.into_iter().filter(|m| before.contains(*m) && !view.contains(*m)).collect();
         if !of.is_empty() {
             cx.trace(|| Trace::FlushIncomplete { of: of.clone() });
             cx.notify_app(AppEvent::FlushIncomplete { of });
         }
-        cx.raise(Dir::Up, MembershipEvent::View(Arc::clone(view)));
+        cx.raise(Dir::Up, MembershipEvent::View(view.clone()));
         self.deliver_all(src, awaiting_joiner_view, cx);
     }
 
@@ -545,7 +528,7 @@ impl Sequencer {
 
 /// Returns whether `m` is not a member yet and joins with the pending view.
 fn joins(m: Uuid, cx: &Cx<'_>) -> bool {
-    !cx.is_member(m) && cx.ask_below(|reply| Query::Joins(m, reply)).unwrap_or(false)
+    cx.group().pending_view.as_ref().is_some_and(|view| view.peer(m) == PeerChange::Joined)
 }
 
 /// Returns the author of a message that `src` has ordered, and the author's seqno.

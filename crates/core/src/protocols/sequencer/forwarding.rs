@@ -386,7 +386,8 @@ impl Sequencer {
         let dest = self.next_hop(cx.local());
         let waits = self.own_messages.waiting() > 0
             || self.ordering.waiting() > 0
-            || self.in_flow_control.is_some();
+            || self.in_flow_control.is_some()
+            || !self.may_send(cx.group());
         let awaits_previous =
             self.own_messages.stop_and_wait_acks().is_some() && self.own_messages.len() > 0;
         let is_full = dest.is_some_and(|to| self.own_messages.is_window_full(to));
@@ -430,7 +431,7 @@ impl Sequencer {
 
     /// Repeats the single outstanding forward, because the sequencer may have dropped it.
     pub(super) fn repeat(&mut self, cx: &mut Cx<'_>) {
-        if self.own_messages.stop_and_wait_acks().is_none() || !self.has_current_view(cx) {
+        if self.own_messages.stop_and_wait_acks().is_none() || !self.may_send(cx.group()) {
             return;
         }
         if let (Some(to), Some(first), true) = (

@@ -4,7 +4,6 @@
 //! ordered again after a merge or a change of sequencer, and FRAG2 discards the duplicates.
 
 use super::delivering::unwrap;
-use super::stale_order::is_void;
 use crate::wire::header::{FragHeader, SequencerKind};
 use crate::wire::{Header, ProtId};
 use crate::{Uuid, wire};
@@ -19,7 +18,6 @@ pub(super) fn is_non_final_fragment(m: &wire::Message) -> bool {
 pub(crate) fn ordered_fragment(sequencer: Uuid, m: &wire::Message) -> Option<(Uuid, FragHeader)> {
     let Header::Sequencer(h) = m.headers.get(ProtId::SEQUENCER)? else { return None };
     match m.headers.fragment() {
-        _ if is_void(m) => None,
         Some(f) => Some((sequencer, f)),
         None if h.kind == SequencerKind::WrappedBcast => {
             let (author, inner) = unwrap(m)?;

@@ -23,15 +23,14 @@ mod fragments;
 mod ordering;
 mod runs;
 mod seen;
-mod stale_order;
 #[cfg(test)]
 mod tests;
 mod uniform;
 
 pub(crate) use fragments::ordered_fragment;
-pub(crate) use stale_order::{copy_void_mark, void_if_sequencer_replaced};
 
 use crate::protocols::flow::FragmentRefusal;
+use crate::protocols::gms::is_synchronous;
 use crate::stack::query::{Outstanding, SendCapacity};
 use crate::types::capabilities;
 use crate::wire::header::{SequencerHeader, SequencerKind};
@@ -39,7 +38,7 @@ use crate::wire::{Flags, Header, Hints, ProtId};
 use crate::{
     Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FrequentEvents, Group, Interests,
     MembershipEvent, Message, MessageRun, Pool, Protocol, Query, Replied, RunFlow, SendRefusal,
-    Spec, StateEvent, TimerKey, Traffic, Uuid, View, wire,
+    Spec, StateEvent, TimerKey, Traffic, Uuid, View, ViewChange, wire,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -174,15 +173,19 @@ impl Sequencer {
         self.sequencer() == Some(local)
     }
 
-    /// Returns whether this layer has processed the view that GMS has installed.
-    fn has_current_view(&self, cx: &Cx<'_>) -> bool {
+    /// Returns whether this layer may order and forward messages: it has processed the installed
+    /// view, and no synchronous view change has frozen that view. A message that it ordered now would
+    /// otherwise be sent in the next view, which may have another sequencer.
+    fn may_send(&self, group: &Group) -> bool {
         let here = self.view.as_ref().map(|v| v.id);
-        here.is_some() && here == cx.group().view.as_ref().map(|v| v.id)
+        here.is_some()
+            && here == group.view.as_ref().map(|v| v.id)
+            && group.pending_view.as_ref().is_none_or(|next| !is_synchronous(next))
     }
 
     /// Sends queued messages until one blocks in flow control.
     fn send_queued(&mut self, cx: &mut Cx<'_>) {
-        if self.in_flow_control.is_none() && self.has_current_view(cx) {
+        if self.in_flow_control.is_none() && self.may_send(cx.group()) {
             let is_sequencer = self.is_sequencer(cx.local());
             #[cfg(feature = "mutants")]
             let is_sequencer =
@@ -218,8 +221,10 @@ impl Sequencer {
     }
 
     /// Returns this layer's capacity for application messages.
-    fn capacity(&self) -> SendCapacity {
-        let immediate = self.in_flow_control.is_none() && self.own_messages.waiting() == 0;
+    fn capacity(&self, group: &Group) -> SendCapacity {
+        let immediate = self.may_send(group)
+            && self.in_flow_control.is_none()
+            && self.own_messages.waiting() == 0;
         let (free_bytes, free_messages) = self.own_messages.free();
         SendCapacity {
             queue_open: !self.own_messages.is_full(),
@@ -253,10 +258,10 @@ impl Sequencer {
     }
 
     /// Installs a view. The previous sequencer's messages were delivered before it.
-    fn install(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) {
+    fn install(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
         let local = cx.local();
         let former = self.sequencer();
-        let before = self.view.replace(Arc::clone(view));
+        self.view = Some(Arc::clone(view));
         let next = view.coordinator();
         if let Some(accounts) = cx.ask_below(|reply| Query::Credits(Pool::Multicast, reply)) {
             let max = accounts.iter().map(|a| a.max).max().unwrap_or(u64::MAX);
@@ -267,20 +272,15 @@ impl Sequencer {
         self.uniform.leave_view(view, cx);
         let ends_term = former == Some(local) && next != local;
         if ends_term {
-            stale_order::announce_end_of_term(view, cx);
+            ordering::announce_end_of_term(view, cx);
         }
-        self.delivering.on_view(former, view, local);
+        self.delivering.on_view(former, view);
         self.ordering.install(view, ends_term, cx);
-        self.deliver_view(before.as_deref(), view, cx);
+        self.deliver_view(view, cx);
         // Forwarding restarts if the sequencer has changed. It also restarts if a merge reunites
         // this member with the same sequencer, which has missed the forwards sent during the
-        // partition, or if this member has missed views in which either may have happened.
-        let has_missed_views = view.is_merge()
-            && next != local
-            && capabilities::is_rgroups(next)
-            && before.is_some_and(|before| view.subgroups.iter().all(|s| s.id != before.id));
-        if former != Some(next) || view.merges_from_different_views(local, next) || has_missed_views
-        {
+        // partition.
+        if former != Some(next) || view.reunites(next) {
             if let Some(BlockedMessage { origin: Origin::Forwarded(f), .. }) =
                 self.in_flow_control.take()
             {
@@ -497,7 +497,7 @@ impl Protocol for Sequencer {
     fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
         match query {
             Query::SendCapacity { dest: None, oob: false, reply, .. } if self.view.is_some() => {
-                reply.send(self.capacity())
+                reply.send(self.capacity(group))
             }
             Query::DeliveredUpTo { of, multicast: true, reply }
                 if self.sequencer() == Some(*of) =>

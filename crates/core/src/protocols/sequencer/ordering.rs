@@ -8,8 +8,10 @@ use super::{CreditBudget, Origin, Sequencer, forwarding, runs};
 use crate::types::capabilities;
 use crate::types::message_run::{MessageRun, Order};
 use crate::wire::header::{SequencerHeader, SequencerKind};
-use crate::wire::{Body, Encode, Flags, Header, ProtId, Wrapped};
-use crate::{Batch, Consumed, Cx, DropReason, Message, Pool, Receipt, Uuid, View, wire};
+use crate::wire::{Body, Encode, Extension, Flags, Header, ProtId, Wrapped};
+use crate::{
+    Batch, Consumed, Cx, DropReason, Message, Pool, Receipt, Uuid, View, ViewChange, wire,
+};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
@@ -160,10 +162,10 @@ impl OrderingQueue {
 
     /// Drops the forwards that `view` makes obsolete: those of departed members, and those that their
     /// senders will repeat. `ends_term` tells that it replaces this member as the sequencer.
-    pub(super) fn install(&mut self, view: &View, ends_term: bool, cx: &mut Cx<'_>) {
+    pub(super) fn install(&mut self, view: &ViewChange, ends_term: bool, cx: &mut Cx<'_>) {
         self.restarts.retain(|member, _| view.contains(*member));
         for &member in view.members.iter().filter(|member| capabilities::is_rgroups(**member)) {
-            if ends_term || view.merges_from_different_views(cx.local(), member) {
+            if ends_term || view.reunites(member) {
                 self.restarts.entry(member).or_default().required = view_number(view);
             }
         }
@@ -190,6 +192,27 @@ impl OrderingQueue {
         for f in core::mem::take(&mut self.held) {
             f.return_credit(cx);
         }
+    }
+}
+
+/// Announces that `view` has replaced this member as the sequencer. Members that installed `view`
+/// before its last ordered messages arrived are holding those, because they look like early
+/// messages of a later term, and can now discard them.
+pub(super) fn announce_end_of_term(view: &View, cx: &mut Cx<'_>) {
+    if view.members.iter().all(|m| capabilities::is_rgroups(*m)) {
+        let announcement = wire::Message::multicast(Body::Empty)
+            .into_control()
+            .with_header(ProtId::SEQUENCER, Sequencer::header(SequencerKind::Bcast, 0, false))
+            .with_extension(Extension::EndOfTerm { view: view_number(view) });
+        cx.send_down(announcement);
+    }
+}
+
+/// Returns the number of the view that ended its sender's term, if `m` announces that.
+pub(super) fn end_of_term(m: &wire::Message) -> Option<i64> {
+    match m.headers.extension_of(ProtId::SEQUENCER) {
+        Some(Extension::EndOfTerm { view }) => Some(*view),
+        _ => None,
     }
 }
 

@@ -27,7 +27,7 @@ use crate::wire::header::StreamingKind;
 use crate::wire::{Body, Exception, Flags, Reader, SeqnoPair};
 use crate::{
     AppEvent, Batch, Cx, Digest, Dir, DropReason, Flow, MembershipEvent, Message, OpId, Time,
-    Trace, Uuid, View,
+    Trace, Uuid, View, ViewChange,
 };
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -349,9 +349,7 @@ impl StateTransfer {
         // messages that arrived here before that merge. It may not know this partition's sequencer,
         // and so cannot list them as a gap. Record the gap here, so that a later message of the
         // same author does not make them appear to be contained in the state.
-        for (sequencer, n) in
-            fetching.held.ordered_before(|view| view.merges_from_different_views(cx.local(), src))
-        {
+        for (sequencer, n) in fetching.held.ordered_before_reunion(src) {
             self.state_filter.skip(sequencer, n - 1, n);
         }
         let fetched = FetchedState { provider: src, state, contains };
@@ -415,7 +413,7 @@ impl StateTransfer {
 
     /// Handles a view. During a fetch, holds it with the messages and checks that the provider is
     /// still a member.
-    pub(super) fn on_view_during_fetch(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) -> Flow {
+    pub(super) fn on_view_during_fetch(&mut self, view: &ViewChange, cx: &mut Cx<'_>) -> Flow {
         match &mut self.fetch {
             Fetch::Idle => Flow::Pass,
             // The first view is delivered immediately. Holding starts after it.
@@ -425,11 +423,11 @@ impl StateTransfer {
                 Flow::Pass
             }
             Fetch::Fetching(fetching) => {
-                fetching.held.view(Arc::clone(view));
+                fetching.held.view(view.clone());
                 cx.trace(|| Trace::ViewHeld(Arc::clone(view)));
                 // The provider is lost if it left the view, and also if this view merges it back
                 // in: it had then excluded this member and discarded the request.
-                let lost = |p| !view.contains(p) || view.merges_from_different_views(cx.local(), p);
+                let lost = |p| !view.keeps(p);
                 let provider_lost = fetching.phase.provider().is_some_and(lost);
                 // The provider is no longer needed once it has sent the whole state.
                 let needed = !matches!(&fetching.phase, FetchPhase::Receiving(i) if i.eof_received);

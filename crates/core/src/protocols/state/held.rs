@@ -6,9 +6,8 @@ use crate::types::route::route_kind;
 use crate::types::state_contents::{Contents, Inclusion};
 use crate::wire::route::RouteKind;
 use crate::wire::{Hints, SeqnoPair};
-use crate::{Batch, Consumed, Digest, Disposition, Message, Pool, Receipt, Uuid, View};
+use crate::{Batch, Consumed, Digest, Disposition, Message, Pool, Receipt, Uuid, ViewChange};
 use alloc::collections::{BTreeMap, VecDeque};
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// Minimum cost of a message without flow control, in bytes, so that empty messages are bounded
@@ -19,7 +18,7 @@ const MIN_COST: u64 = 128;
 #[derive(Debug)]
 pub(super) enum Item {
     Messages(Batch),
-    View(Arc<View>),
+    View(ViewChange),
     /// The original sender and its seqno of a message that the sequencer ordered a second time. See
     /// [`StateEvent::OrderedAgain`](crate::StateEvent::OrderedAgain).
     OrderedAgain(Uuid, i64),
@@ -36,7 +35,7 @@ pub(super) struct FetchBuffer {
 }
 
 impl FetchBuffer {
-    pub(super) fn view(&mut self, v: Arc<View>) {
+    pub(super) fn view(&mut self, v: ViewChange) {
         self.items.push_back(Item::View(v));
     }
 
@@ -105,9 +104,9 @@ impl FetchBuffer {
     }
 
     /// Returns the sequencer and its seqno for each held ordered message that arrived before the
-    /// last held view for which `is_merge` returns `true`.
-    pub(super) fn ordered_before(&self, is_merge: impl Fn(&View) -> bool) -> Vec<(Uuid, i64)> {
-        let merge = self.items.iter().rposition(|i| matches!(i, Item::View(v) if is_merge(v)));
+    /// last held view that reunites this member with `peer`.
+    pub(super) fn ordered_before_reunion(&self, peer: Uuid) -> Vec<(Uuid, i64)> {
+        let merge = self.items.iter().rposition(|i| matches!(i, Item::View(v) if v.reunites(peer)));
         let batches = self.items.iter().take(merge.unwrap_or(0)).filter_map(|item| match item {
             Item::Messages(batch) => Some(batch.messages()),
             Item::View(_) | Item::OrderedAgain(..) => None,

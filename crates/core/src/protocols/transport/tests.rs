@@ -11,7 +11,7 @@ use crate::wire::header::{Rtt, TpHeader};
 use crate::wire::{Address, Body, Flags, Frame, FrameBody, Header, Version};
 use crate::{
     AppEvent, Command, DiscoveryEvent, DropReason, Env, GroupChange, MembershipEvent, MessageBatch,
-    OpId, OpResult, Stack, wire,
+    OpId, OpResult, Stack, ViewChange, wire,
 };
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -77,7 +77,11 @@ impl TestTransport {
             self.now,
             1,
             Dir::Down,
-            Event::Membership(MembershipEvent::View(v)),
+            Event::Membership(MembershipEvent::View(ViewChange::new(
+                None,
+                v,
+                self.stack.group().local,
+            ))),
         );
     }
 

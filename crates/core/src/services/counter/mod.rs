@@ -20,7 +20,7 @@ use crate::wire::{Body, CounterPayload, Decode, Encode, Header, Message, ProtId}
 use crate::{
     Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, FlowEvent, Interests,
     MembershipEvent, Operation, Protocol, SendRefusal, ServiceId, ServiceRequest, Spec, TimerKey,
-    Uuid, View,
+    Uuid, ViewChange,
 };
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -155,7 +155,7 @@ impl Counter {
         }
     }
 
-    fn install(&mut self, view: &View, cx: &mut Cx<'_>) {
+    fn install(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
         self.client.install(view.coordinator(), &mut self.outbox, cx);
         self.server.install(view, &mut self.outbox, cx);
         self.flush(cx);

@@ -3,7 +3,7 @@
 use super::table::{Executed, Table};
 use super::{CounterConfig, Outbox, RECONCILIATION};
 use crate::wire::{CounterOperation, CounterOwner, CounterPayload, NamedCounter};
-use crate::{Cx, Uuid, View};
+use crate::{Cx, Uuid, ViewChange};
 use alloc::vec::Vec;
 
 /// A member's counters and its role.
@@ -47,13 +47,13 @@ impl Server {
         self.members.iter().copied().skip(1).take(self.config.num_backups as usize)
     }
 
-    pub(super) fn install(&mut self, view: &View, outbox: &mut Outbox, cx: &mut Cx<'_>) {
+    pub(super) fn install(&mut self, view: &ViewChange, outbox: &mut Outbox, cx: &mut Cx<'_>) {
         let old_backups: Vec<Uuid> = self.backups().collect();
         self.members = view.members.to_vec();
         if view.coordinator() != cx.local() {
             self.role = Role::Member;
             cx.disarm(RECONCILIATION);
-        } else if self.role == Role::Member || view.is_merge() {
+        } else if self.role == Role::Member || !view.reunited.is_empty() {
             self.start_reconciliation(outbox, cx);
         } else if let Role::Reconciling { awaited } = &mut self.role {
             awaited.retain(|member| view.contains(*member));

@@ -20,7 +20,7 @@ use crate::types::small_map::SmallMap;
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
 use crate::wire::{Address, Body, Flags, Header, Hints, ProtId};
 use crate::{
-    Cx, Dir, FlowEvent, Message, OpId, SendRefusal, SendToken, TimerKey, Uuid, View, ViewId,
+    Cx, Dir, FlowEvent, Message, OpId, SendRefusal, SendToken, TimerKey, Uuid, ViewChange, ViewId,
     Withdrawal, wire,
 };
 use alloc::vec::Vec;
@@ -296,9 +296,8 @@ impl RpcClient {
     /// Installs a view. Resolves the targets that have left, including those that returned in a
     /// merge, because they will not respond.
     #[cold]
-    pub(crate) fn install(&mut self, view: &View, cx: &mut Cx<'_>) {
-        let local = cx.local();
-        let survives = |m: Uuid| view.contains(m) && !view.merges_from_different_views(local, m);
+    pub(crate) fn install(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
+        let survives = |m: Uuid| view.keeps(m);
         #[cfg(feature = "mutants")]
         let merged = cx.mutant(Mutant::MergedTargetsAwaited);
         #[cfg(feature = "mutants")]

@@ -74,7 +74,15 @@ fn an_emptied_batch_goes_no_further() {
 fn top_output_reaches_the_application_in_order() {
     let mut run = Builder::new().passive("1").start();
     run.stack.inner.loopback.push_back((0, Loopback::Batch(batch(1))));
-    run.event(0, Dir::Up, Event::Membership(MembershipEvent::View(view(1, &[1]))));
+    run.event(
+        0,
+        Dir::Up,
+        Event::Membership(MembershipEvent::View(crate::ViewChange::new(
+            None,
+            view(1, &[1]),
+            id(1),
+        ))),
+    );
     let events: Vec<AppEvent> = core::iter::from_fn(|| run.stack.poll_app()).collect();
     assert!(matches!(&events[..], [AppEvent::View(_), AppEvent::Deliver(_)]), "{events:?}");
 }

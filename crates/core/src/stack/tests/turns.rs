@@ -128,7 +128,10 @@ fn group_change_is_visible_only_to_the_next_layer() {
                     let v = view(1, &[1, 2]);
                     cx.change(GroupChange::View(Some(Arc::clone(&v))));
                     record("writer", cx);
-                    cx.raise(Dir::Down, MembershipEvent::View(v));
+                    cx.raise(
+                        Dir::Down,
+                        MembershipEvent::View(crate::ViewChange::new(None, v, cx.local())),
+                    );
                 }
                 _ => {}
             }

@@ -13,7 +13,7 @@ use crate::types::capabilities::is_rgroups;
 use crate::wire::{Extension, Message};
 use crate::{
     AppEvent, Cx, Dir, DropReason, Evidence, FailureEvent, MembershipEvent, Query, Suspicion, Time,
-    Trace, Uuid,
+    Trace, Uuid, ViewChange,
 };
 use core::time::Duration;
 
@@ -117,9 +117,9 @@ impl VerifySuspect2 {
 
     /// Drops the checks of departed members. A merge restarts those that are undecided, because the
     /// merge's own multicasts would make this member look like a sender.
-    pub(super) fn update_link_checks(&mut self, view: &View) {
+    pub(super) fn update_link_checks(&mut self, view: &ViewChange) {
         self.link_checks
-            .retain(|m, c| view.contains(*m) && (c.removed.is_some() || !view.is_merge()));
+            .retain(|m, c| view.contains(*m) && (c.removed.is_some() || view.reunited.is_empty()));
     }
 
     /// Returns whether a merge of these views must wait, because it would bring back a member that
@@ -141,7 +141,7 @@ impl VerifySuspect2 {
             return cx
                 .send_down(Message::of_extension(coordinator, Extension::RemoveMember(member)));
         }
-        let is_removed = |m| cx.ask_above(|reply| Query::Removed(m, reply)).unwrap_or(false);
+        let is_removed = |m| cx.group().is_being_removed(m);
         let is_current = cx.is_member(member) && !is_removed(member) && !is_removed(by);
         if !cx.group().is_coordinator() || member == cx.local() || !is_current {
             return cx.drop_from_peer(DropReason::Stale, Some(by));

@@ -204,8 +204,7 @@ impl VerifySuspect2 {
         // Drop the suspects that GMS has already removed in a view that is not installed yet. A
         // member whose leave is confirmed stops responding at once, and must not be reported as
         // failed.
-        self.suspects
-            .retain(|m, _| !cx.ask_above(|reply| Query::Removed(*m, reply)).unwrap_or(false));
+        self.suspects.retain(|m, _| !cx.group().is_being_removed(*m));
         let now = cx.running_time();
         // A message that arrived after the refusal contradicts it. It may also have been in flight
         // when the suspect crashed, so the ports are checked again.

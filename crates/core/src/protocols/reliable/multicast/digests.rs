@@ -12,11 +12,10 @@
 use super::super::syncs::SyncArrivalTracker;
 use super::super::window::Window;
 use super::{Phase, ReliableMulticast, Sender};
-use crate::protocols::sequencer::void_if_sequencer_replaced;
 use crate::wire::SeqnoPair;
 use crate::{
     AckEvent, Batch, Cx, Digest, Dir, Event, FlushEvent, Group, MembershipEvent, StabilityEvent,
-    StateEvent, Trace, Uuid, View,
+    StateEvent, Trace, Uuid, View, ViewChange,
 };
 use alloc::vec::Vec;
 
@@ -139,11 +138,7 @@ impl ReliableMulticast {
 
     /// Handles a new view: creates windows for new members and removes those of departed ones.
     #[cold]
-    fn install(&mut self, v: &View, cx: &mut Cx<'_>) {
-        self.repair.void_held_back(cx);
-        if let Some(acks) = &mut self.acks {
-            acks.backlog.queued_mut(None).for_each(|msg| void_if_sequencer_replaced(msg, cx));
-        }
+    fn install(&mut self, v: &ViewChange, cx: &mut Cx<'_>) {
         self.restore_windows(&v.members, cx);
         self.add_members(v, cx);
         let departed =
@@ -159,7 +154,7 @@ impl ReliableMulticast {
         self.senders.retain(|m, _| v.contains(*m));
         self.stable_received.retain(|m, _| v.contains(*m));
         self.partly_sent.enter(v, cx.local());
-        if v.is_merge() {
+        if !v.reunited.is_empty() {
             self.resend_partly_sent(cx);
         } else {
             self.merged_at.clear();

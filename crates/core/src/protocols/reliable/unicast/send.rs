@@ -18,7 +18,7 @@ use crate::wire::header::UnicastHeader;
 use crate::wire::{Extension, Flags, Header, SeqnoList};
 use crate::{
     AckEvent, Cx, Dir, DropReason, Duration, Group, Message, MessageRun, RunFlow, Time, Trace,
-    Uuid, View, wire,
+    Uuid, ViewChange, wire,
 };
 use alloc::vec::Vec;
 
@@ -145,12 +145,12 @@ impl ReliableUnicast {
     /// Resends the first fragments of partly sent messages to the peers that `view` reunites with
     /// this member. A message to a peer that has left is abandoned.
     #[cold]
-    pub(super) fn resend_partly_sent(&mut self, view: &View, cx: &mut Cx<'_>) {
+    pub(super) fn resend_partly_sent(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
         let mut repeated = Vec::new();
         for (peer, conn) in &mut self.sends {
             if !view.contains(*peer) {
                 conn.partly_sent = PartlySentMessages::default();
-            } else if view.merges_from_different_views(cx.local(), *peer) {
+            } else if view.reunites(*peer) {
                 repeated.push((*peer, conn.partly_sent.repeat(cx)));
             }
         }

@@ -12,7 +12,7 @@ use super::messages;
 use super::messages::Boundary;
 use crate::wire::SeqnoPair;
 use crate::wire::envelope::ranges::is_after;
-use crate::{Cx, DropReason, Group, Uuid, View, ViewId};
+use crate::{Cx, DropReason, Group, Uuid, ViewChange, ViewId};
 use alloc::collections::{BTreeMap, BTreeSet};
 
 /// The boundaries of the last synchronous merged view that this member accepted.
@@ -33,13 +33,8 @@ pub(super) struct Boundaries {
 }
 
 impl Boundaries {
-    pub(super) fn new(view: &View, local: Uuid, own_boundary: i64) -> Self {
-        let missing = view
-            .members
-            .iter()
-            .copied()
-            .filter(|m| view.merges_from_different_views(local, *m))
-            .collect();
+    pub(super) fn new(view: &ViewChange, own_boundary: i64) -> Self {
+        let missing = view.reunited.iter().copied().collect();
         Self { view: view.id, own_boundary, known: BTreeMap::new(), missing, timed_out: false }
     }
 }

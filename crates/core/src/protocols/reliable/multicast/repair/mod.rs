@@ -46,10 +46,9 @@ use crate::wire::envelope::repair::Report;
 pub(crate) use crate::wire::envelope::repair::{DeliverySet, WindowSummary};
 use crate::{
     AppEvent, Batch, Cx, Dir, Duration, FlushEvent, Group, Time, TimerKey, Trace, Uuid, View,
-    ViewId,
+    ViewChange, ViewId,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use boundaries::Boundaries;
 use synchrony::{MulticastGate, SynchronousChange};
@@ -113,7 +112,7 @@ struct FrozenWindow {
 /// A repair in progress for a pending view.
 #[derive(Debug)]
 struct ActiveRepair {
-    view: Arc<View>,
+    view: ViewChange,
     excluded: Vec<Uuid>,
     /// The participating survivors in view order, including this member. Members that a merge
     /// brings back are not included, because they lost the excluded members in another partition
@@ -221,7 +220,7 @@ impl Repair {
 
     /// Returns whether a merged view is accepted but not yet installed.
     pub(super) fn awaits_merge(&self) -> bool {
-        self.active.as_ref().is_some_and(|active| active.view.is_merge())
+        self.active.as_ref().is_some_and(|active| !active.view.reunited.is_empty())
     }
 
     /// Returns the excluded members and their frozen receive state.
@@ -285,7 +284,7 @@ impl ReliableMulticast {
     /// synchronous. For a synchronous view, `timeout` is how long to wait for an unresponsive
     /// member.
     #[cold]
-    pub(super) fn freeze(&mut self, view: &Arc<View>, timeout: Option<Duration>, cx: &mut Cx<'_>) {
+    pub(super) fn freeze(&mut self, view: &ViewChange, timeout: Option<Duration>, cx: &mut Cx<'_>) {
         let local = cx.local();
         let Some(current) = cx.group().view.clone() else { return };
         let excluded = current.without(view);
@@ -294,15 +293,15 @@ impl ReliableMulticast {
         let surviving = view.members.iter().copied().filter(|m| current.contains(*m));
         let (participants, foreign): (Vec<Uuid>, Vec<Uuid>) = surviving.partition(takes_part);
         let (survivors, reunited): (Vec<Uuid>, Vec<Uuid>) =
-            participants.into_iter().partition(|m| view.from_same_view(local, *m));
+            participants.into_iter().partition(|m| !view.reunites(*m));
         let synchrony =
             timeout.map(|timeout| SynchronousChange::new(timeout, view, &survivors, cx.now));
-        let skips = !view.is_merge() && view.id.id.saturating_sub(current.id.id) > 1;
         let mut early_joiners = view.without(&current);
-        early_joiners.retain(|m| skips && self.non_members.has_multicast(*m));
+        early_joiners
+            .retain(|m| view.skips_views && view.keeps(*m) && self.non_members.has_multicast(*m));
         let active = self.repair.active.insert(ActiveRepair {
             early_joiners,
-            view: Arc::clone(view),
+            view: view.clone(),
             excluded,
             survivors,
             reunited,
@@ -320,9 +319,8 @@ impl ReliableMulticast {
                 self.repair.frozen.insert(*m, FrozenWindow { sender, delivery_set: None });
             }
         }
-        if timeout.is_some() && view.is_merge() {
-            self.repair.boundaries =
-                Some(Boundaries::new(view, local, self.send_state.window.received()));
+        if timeout.is_some() && !view.reunited.is_empty() {
+            self.repair.boundaries = Some(Boundaries::new(view, self.send_state.window.received()));
         }
         self.repair.counters.runs += 1;
         self.repair.reports.retain(|_, (id, _)| id.id >= view.id.id);

@@ -21,7 +21,6 @@
 
 use super::super::ReliableMulticast;
 use super::{ActiveRepair, PEER_TIMEOUT, RepairPhase, decision, deliver_set};
-use crate::protocols::sequencer::void_if_sequencer_replaced;
 use crate::types::message::is_membership_message;
 use crate::wire::Flags;
 use crate::wire::envelope::ranges::{Ranges, is_after};
@@ -105,16 +104,6 @@ impl super::Repair {
         if let Some(synchrony) = self.active.as_mut().and_then(|r| r.synchrony.as_mut()) {
             synchrony.collects_until.get_or_insert(now + PEER_TIMEOUT);
             synchrony.until = synchrony.until.min(now + PEER_TIMEOUT * 3);
-        }
-    }
-
-    /// Marks as void the held-back multicasts that this member ordered as the sequencer, if the new
-    /// view has replaced it as the sequencer or reunited it with their author. This must happen
-    /// when the view is installed: by the time the gate opens, SEQUENCER has added messages of the
-    /// new view, which must stay valid.
-    pub(in super::super) fn void_held_back(&mut self, cx: &Cx<'_>) {
-        if let MulticastGate::Closed(waiting) = &mut self.gate {
-            waiting.iter_mut().for_each(|msg| void_if_sequencer_replaced(msg, cx));
         }
     }
 

@@ -117,7 +117,7 @@ fn decision_is_sent_for_the_same_view() {
     let mut s = member_two();
     let pending = view(2, 2, &[2, 3]);
     s.event_down(Event::Flush(FlushEvent::Freeze {
-        view: Arc::clone(&pending),
+        view: s.change_to(Arc::clone(&pending)),
         synchronous: None,
     }));
     report_empty_tail(&mut s, &pending);
@@ -129,7 +129,7 @@ fn repair_decision_is_not_sent_for_another_partitions_view() {
     let mut s = member_two();
     let pending = view(2, 2, &[2, 3]);
     s.event_down(Event::Flush(FlushEvent::Freeze {
-        view: Arc::clone(&pending),
+        view: s.change_to(Arc::clone(&pending)),
         synchronous: None,
     }));
     s.run(PEER_TIMEOUT);
@@ -142,7 +142,10 @@ fn repair_decision_is_not_sent_for_another_partitions_view() {
 fn report_for_an_unknown_view_is_answered_on_install() {
     let mut s = member_two();
     let (first, second) = (view(2, 2, &[2, 3]), view(3, 2, &[2, 3, 4]));
-    s.event_down(Event::Flush(FlushEvent::Freeze { view: Arc::clone(&first), synchronous: None }));
+    s.event_down(Event::Flush(FlushEvent::Freeze {
+        view: s.change_to(Arc::clone(&first)),
+        synchronous: None,
+    }));
     s.run(PEER_TIMEOUT);
     s.install(first);
     report_empty_tail(&mut s, &second);
@@ -156,7 +159,7 @@ fn decision_without_a_survivor_is_sent_as_uncertain() {
     let mut s = member_two();
     let pending = view(2, 2, &[2, 3]);
     s.event_down(Event::Flush(FlushEvent::Freeze {
-        view: Arc::clone(&pending),
+        view: s.change_to(Arc::clone(&pending)),
         synchronous: None,
     }));
     s.run(PEER_TIMEOUT);
@@ -174,7 +177,7 @@ fn decision_without_a_survivor_is_sent_as_uncertain() {
 fn replacement_view_restores_a_frozen_window() {
     let mut s = member_two();
     s.event_down(Event::Flush(FlushEvent::Freeze {
-        view: view(2, 1, &[1, 2, 3]),
+        view: s.change_to(view(2, 1, &[1, 2, 3])),
         synchronous: None,
     }));
     s.install(view(3, 1, &[1, 2, 3, 9]));
@@ -186,13 +189,16 @@ fn replacement_view_restores_a_frozen_window() {
 #[test]
 fn sole_survivor_forgets_undecided_tails() {
     let mut s = member_two();
-    s.event_down(Event::Flush(FlushEvent::Freeze { view: view(2, 2, &[2, 3]), synchronous: None }));
+    s.event_down(Event::Flush(FlushEvent::Freeze {
+        view: s.change_to(view(2, 2, &[2, 3])),
+        synchronous: None,
+    }));
     s.install(view(3, 2, &[2]));
     s.install(view(4, 2, &[2, 4, 5]));
     // Member 4 coordinates the next view and decides. It never knew member 9.
     let next = view(5, 4, &[4, 2]);
     s.sent();
-    s.event_down(Event::Flush(FlushEvent::Freeze { view: next, synchronous: None }));
+    s.event_down(Event::Flush(FlushEvent::Freeze { view: s.change_to(next), synchronous: None }));
     let repairs = s.sent().into_iter();
     let reports = repairs.filter_map(|m| match m.headers.extension_of(ProtId::NAKACK2) {
         Some(Extension::RepairReport(_, r)) => Some(Report::clone(r)),
