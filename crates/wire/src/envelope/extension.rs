@@ -186,9 +186,6 @@ pub enum Extension {
     Origin(ViewRef),
     /// On the GET_DIGEST_REQ of a merge: only members that have installed this view respond.
     Subgroup(ViewRef),
-    /// On a multicast of SEQUENCER: its author has forwarded it, and it had not come back when a merge
-    /// froze the view.
-    Unreturned,
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]
     Unreadable(Box<[u8]>),

@@ -80,7 +80,6 @@ impl Extension {
             Self::AcknowledgedView { .. } => annotation("AcknowledgedView", ProtId::GMS),
             Self::Origin(_) => annotation("Origin", ProtId::GMS),
             Self::Subgroup(_) => annotation("Subgroup", ProtId::GMS),
-            Self::Unreturned => annotation("Unreturned", ProtId::SEQUENCER),
             Self::Unreadable(..) => control("Unreadable", ProtId::ENVELOPE),
         }
     }
