@@ -19,6 +19,7 @@
 //! The example `custom_protocol` is a complete layer with a header and an attribute.
 
 pub use rgroups_core::plan::{PlanProblem, ProtocolConfig, ProtocolFactory, Registry, StackPlan};
+pub use rgroups_core::stack::invariants::Checker;
 pub use rgroups_core::stack::net::{ConnId, Listener, NetEvent, NetOp, StreamEvent, StreamOp};
 pub use rgroups_core::types::attributes::{AttrValue, Attributes, ByteSize};
 pub use rgroups_core::wire::{

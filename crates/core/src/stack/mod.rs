@@ -9,6 +9,7 @@ mod absent_protocols;
 pub mod app;
 pub mod context;
 pub mod event;
+pub mod invariants;
 #[cfg(feature = "mutants")]
 pub mod mutants;
 pub mod net;
@@ -113,6 +114,7 @@ pub(crate) struct Inner {
     /// This member's messages to itself, each with the layer at which they start upwards.
     pub(crate) loopback: VecDeque<(usize, Loopback)>,
     pub(crate) timers: Timers,
+    called: invariants::CalledLayers,
     pub(crate) stall_clock: StallClock,
     pub(crate) rng: Rng,
     /// The output for [`Stack::poll_net`].
@@ -187,6 +189,7 @@ impl Stack {
                 spare_frames: spare_lists::SpareLists::default(),
                 loopback: VecDeque::new(),
                 timers: Timers::default(),
+                called: invariants::CalledLayers::default(),
                 stall_clock: StallClock::default(),
                 rng: Rng::new(env.seed),
                 net: VecDeque::new(),

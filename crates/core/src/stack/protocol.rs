@@ -7,7 +7,7 @@
 use crate::stack::net::NetEvent;
 use crate::wire::ProtId;
 use crate::{
-    Batch, Command, Consumed, Cx, Dir, Event, FrequentEvents, Group, Message, MessageRun,
+    Batch, Checker, Command, Consumed, Cx, Dir, Event, FrequentEvents, Group, Message, MessageRun,
     Operation, Query, Replied, RunFlow, SendRefusal, ServiceId, TimerKey, Uuid,
 };
 use bytes::Bytes;
@@ -217,4 +217,8 @@ pub trait Protocol: core::fmt::Debug + Send + 'static {
 
     /// Reports counters and gauges, under their JGroups attribute names where those exist.
     fn inspect(&self, _out: &mut dyn FnMut(&str, u64)) {}
+
+    /// Checks the consistency of the layer's state. The simulator calls it between turns; drivers
+    /// never do.
+    fn check_invariants(&self, _check: &mut Checker<'_>) {}
 }

@@ -398,6 +398,7 @@ impl Inner {
         layer: usize,
         f: impl FnOnce(&mut dyn crate::Protocol, &mut Cx<'_>) -> R,
     ) -> R {
+        self.called.insert(layer);
         let (below, rest) = layers.split_at_mut(layer);
         let Some((me, above)) = rest.split_first_mut() else {
             unreachable!("layer {layer} is not in the stack");

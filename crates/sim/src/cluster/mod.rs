@@ -233,6 +233,8 @@ pub struct Cluster {
     events_this_instant: u32,
     /// Whether a panic or a livelock has stopped the simulation.
     halted: bool,
+    /// The incarnations in which a layer has violated an invariant.
+    inconsistent: BTreeSet<Incarnation>,
     turn_count: u64,
     /// The bytes of all datagrams sent. A multicast counts once.
     wire_bytes: u64,
@@ -279,6 +281,7 @@ impl Cluster {
             packet_limit: settings.plan.transport().map_or(usize::MAX, |t| t.max_size()),
             events_this_instant: 0,
             halted: false,
+            inconsistent: BTreeSet::new(),
             turn_count: 0,
             wire_bytes: 0,
             dropped_by_path: 0,

@@ -120,3 +120,44 @@ fn fast_clock_causes_no_busy_loop() {
     cluster.run_for(Duration::from_secs(10));
     assert!(cluster.turns() < 1_000, "{} turns", cluster.turns());
 }
+
+fn pair_with_total_order() -> Cluster {
+    let sequencer = rgroups_core::protocols::sequencer::SequencerConfig::default();
+    let mut cluster =
+        Cluster::new(Settings::new(1, StackPlan::udp().insert_below("FRAG2", sequencer)));
+    cluster.form(&["A", "B"]);
+    cluster.run_for(Duration::from_secs(60));
+    cluster
+}
+
+#[test]
+fn layers_that_miss_a_view_are_reported() {
+    let mut cluster = pair_with_total_order();
+    assert!(cluster.inconsistent.is_empty());
+    let stack = cluster.members[0].process.as_mut().unwrap().node.stack_mut();
+    let view = View::new(9, stack.local(), [stack.local()]);
+    stack.inject_change(rgroups_core::GroupChange::View(Some(Arc::new(view))));
+    cluster.send("A", &Outgoing::new(None, 100));
+    cluster.run_for(Duration::from_millis(1));
+
+    let transcript = cluster.transcript().lines().join("\n");
+    for layer in ["UDP", "STABLE", "MFC", "SEQUENCER"] {
+        assert!(transcript.contains(&format!("A: breaks an invariant of {layer}: ")), "{layer}");
+    }
+}
+
+#[test]
+fn unfinished_work_is_reported_at_rest() {
+    let mut cluster = pair_with_total_order();
+    assert_eq!(cluster.check_layers_at_rest("B"), []);
+    cluster.freeze("A");
+    let sync = send::AckOptions { level: SyncLevel::OnDeliver, timeout: None, to: None };
+    cluster.send("B", &Outgoing { sync: Some(sync), ..Outgoing::new(None, 100) });
+    cluster.run_for(Duration::from_millis(1));
+
+    let broken = cluster.check_layers_at_rest("B");
+    for layer in ["UNICAST3", "SEQUENCER", "RSVP", "ADMISSION"] {
+        assert!(broken.iter().any(|b| b.layer == layer), "{layer}: {broken:?}");
+    }
+    assert!(cluster.inconsistent.is_empty());
+}

@@ -17,6 +17,7 @@ use crate::{addresses, panics};
 use bytes::Bytes;
 use rgroups_core::node::{DatagramDest, Node, RawEvent, RawOp};
 use rgroups_core::services::rpc;
+use rgroups_core::stack::invariants::{BrokenInvariant, Scope};
 use rgroups_core::{
     AppEvent, Command, Duration, MessageList, OpId, OpResult, Operation, Time, Trace,
 };
@@ -82,8 +83,28 @@ impl Cluster {
         self.turn_count += 1;
         if completed {
             self.drain(incarnation, local);
+            self.check_layers(incarnation);
         }
         self.schedule_next_turn(incarnation);
+    }
+
+    /// Records the invariants that the node's layers violate. Later turns are not checked after a
+    /// violation, because they would repeat it.
+    fn check_layers(&mut self, incarnation: Incarnation) {
+        if !self.settings.history || self.inconsistent.contains(&incarnation) {
+            return;
+        }
+        let Some(node) = self.node_of(incarnation) else { return };
+        for broken in node.stack_mut().check_invariants(Scope::Turn) {
+            self.inconsistent.insert(incarnation);
+            self.record(Some(incarnation), EventKind::InvariantBroken(broken));
+        }
+    }
+
+    /// Returns the conditions for a group [at rest](Scope::AtRest) that the named node violates.
+    pub fn check_layers_at_rest(&mut self, name: &str) -> Vec<BrokenInvariant> {
+        let node = self.incarnation(name).and_then(|incarnation| self.node_of(incarnation));
+        node.map(|node| node.stack_mut().check_invariants(Scope::AtRest)).unwrap_or_default()
     }
 
     /// Runs `f` on the node. A panic is recorded and halts the simulation. Returns whether `f`

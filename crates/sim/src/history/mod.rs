@@ -15,6 +15,7 @@ use rgroups_core::protocols::admission::NO_FC_ALLOWANCE;
 use rgroups_core::services::counter::{CounterAction, CounterFailure};
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::{CallOutcome, Wait};
+use rgroups_core::stack::invariants::BrokenInvariant;
 use rgroups_core::stack::query::{CreditAccount, WindowGauge};
 use rgroups_core::types::extension::Extension;
 use rgroups_core::wire::Value;
@@ -302,6 +303,8 @@ pub enum EventKind {
     SeqnosNotFound(u64),
     /// Too many events occurred without simulated time advancing.
     Livelock,
+    /// A turn left a layer in an inconsistent state. Recorded once per incarnation.
+    InvariantBroken(BrokenInvariant),
     /// A stack panicked.
     Panicked(String),
     /// A phase of the run begins.

@@ -175,6 +175,9 @@ invariants! {
     NoLivelock = "no-livelock",
     /// No member panics.
     NoPanic = "no-panic",
+    /// After every turn, each layer passes its own
+    /// [checks](rgroups_core::Protocol::check_invariants).
+    LayerState = "layer-state",
 
     // Stability
     /// Only messages that all members have are purged.
@@ -236,7 +239,7 @@ invariants! {
     BoundedOverhead = "bounded-overhead",
     /// After the faults, a discovery store lists exactly the running members.
     DiscoveryEntries = "discovery-entries",
-    /// After all faults, a view is acknowledged as fast as in a new group.
+    /// At rest, the bookkeeping of the layers and the time of a view change are those of a new group.
     NoAgeing = "no-ageing",
 
     // Reporting

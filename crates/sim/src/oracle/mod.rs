@@ -132,7 +132,7 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
     let (seen, installed) =
         (&in_stack_order(h, ViewFilter::Seen), &in_stack_order(h, ViewFilter::Installed));
     let mut found = Vec::new();
-    found.extend(livelocks_and_panics(h));
+    found.extend(recorded_violations(h));
     found.extend(views::check(h));
     found.extend(accuracy::check(h, c));
     found.extend(departures::check(installed, c));
@@ -168,13 +168,15 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
     limit_per_invariant(found)
 }
 
-/// Reports the history entries that are violations in themselves: livelocks and panics.
-fn livelocks_and_panics(h: &History) -> Vec<Violation> {
+/// Reports the history entries that are violations in themselves: livelocks, panics and broken
+/// invariants of layers.
+fn recorded_violations(h: &History) -> Vec<Violation> {
     tally::checked(Invariant::NoLivelock, 1);
     let of = |event: &EventKind| match event {
         EventKind::Livelock => {
             Some((Invariant::NoLivelock, "too many steps without time passing".to_owned()))
         }
+        EventKind::InvariantBroken(broken) => Some((Invariant::LayerState, broken.to_string())),
         EventKind::Panicked(why) => Some((Invariant::NoPanic, why.clone())),
         _ => None,
     };
@@ -363,9 +365,20 @@ mod tests {
         let mut h = three_started_nodes();
         push(&mut h, A, EventKind::Livelock);
         push(&mut h, B, EventKind::Panicked("boom".into()));
-        let found = livelocks_and_panics(&h);
+        let found = recorded_violations(&h);
         assert_eq!(names(&found), [Invariant::NoLivelock, Invariant::NoPanic]);
         assert!(found[1].text.contains("boom"));
+    }
+
+    #[test]
+    fn broken_invariant_names_member_and_layer() {
+        use rgroups_core::stack::invariants::BrokenInvariant;
+        let mut h = three_started_nodes();
+        let broken = BrokenInvariant { layer: "GMS", description: "no timer".into() };
+        push(&mut h, B, EventKind::InvariantBroken(broken));
+        let found = recorded_violations(&h);
+        assert_eq!(names(&found), [Invariant::LayerState]);
+        assert!(found[0].text.starts_with("B at ") && found[0].text.ends_with("GMS: no timer"));
     }
 
     #[test]

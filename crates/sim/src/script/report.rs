@@ -44,6 +44,7 @@ fn is_significant(f: &HistoryEntry) -> bool {
         | EventKind::Rejoining(_)
         | EventKind::CorruptMessage { .. }
         | EventKind::PurgedTooEarly { .. }
+        | EventKind::InvariantBroken(_)
         | EventKind::Panicked(_)
         | EventKind::Livelock
         | EventKind::OversizedPacket(_)

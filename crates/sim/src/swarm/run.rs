@@ -144,9 +144,8 @@ fn execute(c: &Configuration, keep_lines: bool) -> Run {
         run.final_round(c);
         run.idle();
         run.check_ping_store();
-        if c.run_spec.profile == Profile::Flapping {
-            run.check_ageing();
-        }
+        run.check_bookkeeping();
+        run.check_view_change_time();
         run.leave_all();
     }
     run
@@ -297,9 +296,19 @@ impl Run {
         }
     }
 
+    /// Checks that the faults have left nothing behind in any layer.
+    fn check_bookkeeping(&mut self) {
+        for name in self.running() {
+            for broken in self.cluster.check_layers_at_rest(&name) {
+                let text = format!("{name} at rest: {broken}");
+                self.violations.push(Violation::new(Invariant::NoAgeing, text));
+            }
+        }
+    }
+
     /// Makes the newest member leave, and checks that the view change needs no retransmission, as in a
     /// new group.
-    fn check_ageing(&mut self) {
+    fn check_view_change_time(&mut self) {
         /// Less than the delay of the first retransmission of a view.
         const LIMIT: Duration = Duration::from_millis(150);
         let c = &mut self.cluster;

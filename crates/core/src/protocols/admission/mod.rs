@@ -734,6 +734,29 @@ impl Protocol for Admission {
         out("pending_calls", self.operations.len() as u64);
         out("calls_expired", self.expired);
     }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        let mut totals = Totals::default();
+        for queued in self.waiting.values().flatten() {
+            totals.add(queued);
+        }
+        check.total(self.totals.messages, totals.messages, "waiting messages");
+        check.total(self.totals.awaited, totals.awaited, "awaited messages");
+        check.total(self.totals.accepted_bytes, totals.accepted_bytes, "accepted bytes");
+        let transfers =
+            self.operations.values().filter(|at| **at == PendingLocation::StateTransfer);
+        check.total(self.state_transfers, transfers.count(), "state transfers");
+        check.timer(matches!(self.state, State::Lingering(_)), LINGER, "lingering");
+        if check.is_at_rest() {
+            check.empty(self.waiting.len(), "send queues");
+            check.empty(self.operations.len(), "operations");
+            check.require(!self.window_full, "the send window is not full");
+            check.only_members(
+                self.unconfirmed_destinations.iter().flatten(),
+                "the unconfirmed destinations",
+            );
+        }
+    }
 }
 
 /// Returns how long a send may wait for credit in this pool, if such sends are to fail.

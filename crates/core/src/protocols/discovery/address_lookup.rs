@@ -66,6 +66,11 @@ impl AddressLookup {
     pub(super) fn clear(&mut self) {
         self.wanted.clear();
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.timer(!self.wanted.is_empty(), super::ADDRESS_LOOKUP, "address lookups");
+        check.require(self.wanted.len() <= Self::MAX, "address lookups are bounded");
+    }
 }
 
 #[cfg(test)]

@@ -663,6 +663,18 @@ impl Protocol for Discovery {
         out("num_discovery_responses", self.counters.responses);
         out("dynamic_hosts", self.dynamic_hosts.len() as u64);
     }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.timer(self.search.is_some(), JOIN_TIMEOUT, "the search");
+        check.timer(!self.requesters.is_empty(), RESPOND, "delayed responses");
+        check.only_members(&self.members, "the known members");
+        self.address_lookup.check_invariants(check);
+        if check.is_at_rest() {
+            check.require(self.search.is_none(), "no search is running");
+            check.require(matches!(self.role, Role::Server), "a member responds to discovery");
+            check.empty(self.requesters.len(), "delayed responses");
+        }
+    }
 }
 
 #[cfg(test)]

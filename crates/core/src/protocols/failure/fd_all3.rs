@@ -301,6 +301,22 @@ impl Protocol for FdAll3 {
         out("num_heartbeats_received", self.heartbeats_received);
         out("num_suspect_events", self.suspicions);
     }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.only_members(self.suspects.keys(), "the suspects");
+        check.timer(!self.last_seen.is_empty(), TICK, "heartbeats");
+        if !self.last_seen.is_empty() {
+            check.total(
+                self.last_seen.len() + 1,
+                check.group().members().len(),
+                "monitored members",
+            );
+        }
+        if check.is_at_rest() {
+            check.only_members(self.last_seen.keys(), "the monitored peers");
+            check.empty(self.suspects.len(), "suspects");
+        }
+    }
 }
 
 #[cfg(test)]

@@ -269,6 +269,44 @@ impl Protocol for FlowControl {
             self.accounts.values().map(|a| a.outgoing.balance()).min().unwrap_or(0),
         );
     }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        let mut messages = 0;
+        let mut bytes = 0;
+        for queue in self.queues.values() {
+            check.require(!queue.is_empty(), "empty queues are removed");
+            for queued in queue.all() {
+                messages += 1;
+                bytes += queued.length;
+            }
+        }
+        check.total(self.waiting_messages, messages, "waiting messages");
+        check.total(self.waiting_bytes, bytes, "waiting bytes");
+        check.timer(messages > 0 && !self.window_full, TICK, "blocked messages");
+        if let Some(view) = &check.group().view {
+            check.total(self.accounts.len(), view.members.len(), "accounts");
+        }
+        let max_credits = self.settings.limits.max;
+        for account in self.accounts.values() {
+            check.require(
+                account.outgoing.balance() <= max_credits,
+                "no balance exceeds max_credits",
+            );
+            check.require(
+                account.incoming.overdraft() <= max_credits,
+                "no overdraft exceeds max_credits",
+            );
+            check.timer(account.incoming.resync_at().is_some(), RESYNC, "a credit request");
+        }
+        if check.is_at_rest() {
+            check.only_members(self.accounts.keys(), "the accounts");
+            check.empty(self.queues.len(), "blocked destinations");
+            check.require(!self.window_full, "the send window is not full");
+            for account in self.accounts.values() {
+                check.require(account.incoming.unconsumed() == 0, "all messages are consumed");
+            }
+        }
+    }
 }
 
 impl FlowControl {

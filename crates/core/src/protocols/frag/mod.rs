@@ -16,6 +16,7 @@
 
 mod assemble;
 mod config;
+mod invariants;
 mod split;
 #[cfg(test)]
 mod tests;
@@ -341,6 +342,10 @@ impl Protocol for Frag2 {
         out("num_frags_received", self.fragments_received);
         out("reassembly_bytes", self.assembler.bytes());
         out("reassembly_messages", self.assembler.messages());
+    }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        invariants::check(self, check);
     }
 }
 

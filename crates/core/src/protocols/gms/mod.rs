@@ -30,6 +30,7 @@ mod compatibility;
 mod coordinator;
 mod eviction;
 mod holding;
+mod invariants;
 mod join_history;
 mod joining;
 mod leave_responses;
@@ -622,5 +623,9 @@ impl Protocol for Gms {
         out("held_bytes", self.held.bytes());
         out("held_dropped", c.held_dropped);
         out("let_go_by_others", c.forced_leaves);
+    }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        invariants::check(self, check);
     }
 }

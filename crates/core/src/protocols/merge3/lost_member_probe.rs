@@ -63,6 +63,17 @@ impl LostMemberProbe {
         let pause = cx.rng().duration(PROBE_INTERVAL.0, PROBE_INTERVAL.1);
         cx.now + pause
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        let group = check.group();
+        check.require(
+            !self.lost.iter().any(|(peer, _)| group.is_member(*peer)),
+            "no member counts as lost",
+        );
+        if check.is_at_rest() {
+            check.empty(self.leaving.len(), "leaving members");
+        }
+    }
 }
 
 #[cfg(test)]

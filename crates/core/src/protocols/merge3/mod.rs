@@ -510,4 +510,16 @@ impl Protocol for Merge3 {
         out("num_infos_received", self.received);
         out("num_merge_events", self.merges);
     }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.timer(self.view.is_some(), ANNOUNCE, "announcements");
+        check.timer(self.round.is_some(), REPORTS, "view requests");
+        check.require(self.reports.len() <= MAX_REPORTS, "announcements are bounded");
+        self.probe.check_invariants(check);
+        if check.is_at_rest() {
+            check.view(self.view.as_deref());
+            check.require(self.round.is_none(), "no views are being collected");
+            check.only_members(self.reports.keys(), "the announcers");
+        }
+    }
 }

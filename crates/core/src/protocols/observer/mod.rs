@@ -157,4 +157,8 @@ impl Protocol for Observer {
     fn on_timer(&mut self, _key: TimerKey, cx: &mut Cx<'_>) {
         self.round = self.round.take().and_then(|round| round.tick(cx));
     }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.timer(self.round.is_some(), TICK, "the observation");
+    }
 }

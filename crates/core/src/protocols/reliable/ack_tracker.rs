@@ -213,6 +213,16 @@ impl AckTracker {
         self.repeat = false;
         progress
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.require(
+            (0..=self.unconsumed).contains(&self.granted),
+            "only unconsumed messages are acknowledged early",
+        );
+        if check.is_at_rest() {
+            check.require(self.unconsumed == 0, "all messages are consumed");
+        }
+    }
 }
 
 /// Returns whether `m` is control traffic. The `CONTROL` hint is not transmitted, so a receiver

@@ -330,4 +330,21 @@ impl Backlog {
         out("waiting_bytes", self.bytes);
         out("waiting_messages", self.messages);
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.total(
+            self.messages,
+            self.queues.values().map(|queue| queue.list.len() as u64).sum(),
+            "backlog messages",
+        );
+        check.require(self.messages > 0 || self.bytes == 0, "an empty backlog has no bytes");
+        check.require(
+            self.queues.values().all(|queue| !queue.list.is_empty()),
+            "empty queues are removed",
+        );
+        check.empty(self.released.len(), "unresolved tokens of released messages");
+        if check.is_at_rest() {
+            check.empty(self.queues.len(), "backlogs");
+        }
+    }
 }

@@ -214,6 +214,15 @@ impl Gaps {
         });
         lists_of(gaps, limits)
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        for gap in &self.list {
+            check.require(gap.to.wrapping_sub(gap.from) >= 0, "no gap is empty");
+        }
+        for (gap, next) in self.list.iter().zip(self.list.iter().skip(1)) {
+            check.require(next.from.wrapping_sub(gap.to) > 0, "gaps are sorted and disjoint");
+        }
+    }
 }
 
 /// Packs ascending ranges into sequence number lists. Stops consuming ranges when `limits` is

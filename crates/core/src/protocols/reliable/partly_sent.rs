@@ -77,4 +77,10 @@ impl PartlySentMessages {
         let fragments = self.messages.values().flat_map(|sent| sent.fragments.values());
         fragments.map(|m| m.clone().with_flags(Flags::NO_FC).into()).collect()
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        if check.is_at_rest() {
+            check.empty(self.messages.len(), "partly sent messages");
+        }
+    }
 }

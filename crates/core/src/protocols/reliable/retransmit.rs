@@ -159,6 +159,11 @@ impl RequestSchedule {
         cx.disarm(EARLY);
         cx.disarm(TICK);
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.timer(self.ticking, TICK, "periodic requests");
+        check.timer(self.early_at.is_some(), EARLY, "early requests");
+    }
 }
 
 /// Minimum time until the next early request.

@@ -72,6 +72,15 @@ impl PendingAcks {
     fn is_in_order(&self) -> bool {
         self.behind_gap.is_empty() && self.consumed_lanes.is_empty()
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        if check.is_at_rest() {
+            check.empty(self.acked_in_window.len(), "acknowledged messages in windows");
+            check.empty(self.behind_gap.len(), "acknowledgements behind gaps");
+            check.empty(self.consumed_lanes.len(), "due acknowledgements");
+            check.only_members(&self.failure_reported_to, "the receivers of failure reports");
+        }
+    }
 }
 
 impl Rsvp {
@@ -303,7 +312,8 @@ impl Rsvp {
         let acks = &mut self.acks;
         acks.tracker.retain(|m| view.contains(m));
         acks.failure_reported_to.retain(|m| view.contains(*m));
-        acks.acked_in_window.retain(|(m, _)| view.contains(*m));
+        // A view change may discard messages in windows. Any other is merely acknowledged twice.
+        acks.acked_in_window.clear();
         acks.behind_gap.retain(|a| view.contains(a.source.0));
         acks.consumed_lanes.retain(|lane| view.contains(lane.source.0));
     }

@@ -89,6 +89,17 @@ impl Flushes {
         out("flushes", self.last);
         out("pending_flushes", self.started.len() as u64);
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.timer(!self.started.is_empty(), FLUSH, "flushes");
+        if check.is_at_rest() {
+            check.empty(self.started.len(), "flushes");
+            check.empty(self.seqno_requests.len(), "first-phase flush requests");
+            check.empty(self.targets.len(), "second-phase flush requests");
+            check.only_members(self.local_failures.keys(), "the local failure counts");
+            check.only_members(self.failures_reported.keys(), "the reported failure counts");
+        }
+    }
 }
 
 /// A flush that this member started.

@@ -26,6 +26,12 @@ impl Losses {
         self.missed.retain(|m, _| view.contains(*m));
         self.unreported.retain(|m| view.contains(*m));
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        if check.is_at_rest() {
+            check.empty(self.covered.len(), "positions of pending acknowledgements");
+        }
+    }
 }
 
 impl Rsvp {

@@ -14,6 +14,7 @@ mod addressees;
 mod consumption;
 mod coverage;
 mod flush;
+mod invariants;
 mod jgroups;
 mod lane;
 mod losses;
@@ -297,5 +298,9 @@ impl Protocol for Rsvp {
         self.counters.inspect(out);
         self.acks.inspect(out);
         self.flushes.inspect(out);
+    }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        invariants::check(self, check);
     }
 }

@@ -20,6 +20,7 @@
 mod delivering;
 mod forwarding;
 mod fragments;
+mod invariants;
 mod ordering;
 mod runs;
 mod seen;
@@ -553,5 +554,9 @@ impl Protocol for Sequencer {
         out("forwards_repeated", c.repeated);
         out("passed_over", c.skipped_by_sequencer);
         out("outdated_forwards", c.outdated);
+    }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        invariants::check(self, check);
     }
 }

@@ -589,6 +589,26 @@ impl Protocol for Stable {
         out("retained_vectors", self.vectors.count());
         out("senders_held_back", self.held_back.len() as u64);
     }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.view(self.view.as_deref());
+        if let Some(round) = &self.round {
+            round.check_invariants(check);
+        }
+        if let Some(view) = &self.view {
+            let is_coordinator = view.coordinator() == check.group().local;
+            check.require(
+                self.round.is_some() == is_coordinator,
+                "exactly the coordinator collects votes",
+            );
+            check.timer(!self.config.desired_avg_gossip.is_zero(), GOSSIP, "periodic reports");
+        }
+        check.only_members(self.resent_at.keys(), "the receivers of resent results");
+        if check.is_at_rest() {
+            check.require(!self.window_full, "the send window is not full");
+            check.empty(self.held_back.len(), "senders with unstable messages");
+        }
+    }
 }
 
 #[cfg(test)]

@@ -90,4 +90,12 @@ impl Round {
         };
         members.iter().zip(&self.tallies).filter_map(held).collect()
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.total(self.voted, self.votes.iter().flatten().count(), "votes");
+        check.require(!self.is_complete(), "a complete round is replaced");
+        if let Some(view) = &check.group().view {
+            check.total(self.votes.len(), view.members.len(), "voters");
+        }
+    }
 }

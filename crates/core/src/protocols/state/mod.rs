@@ -25,6 +25,7 @@ mod config;
 mod fetch;
 mod held;
 mod incoming;
+mod invariants;
 mod outgoing;
 mod receive;
 mod serve;
@@ -321,6 +322,10 @@ impl Protocol for StateTransfer {
         }
         out("open_requests", self.serving.len() as u64);
         out("held_messages", self.fetch.held_messages());
+    }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        invariants::check(self, check);
     }
 }
 

@@ -256,6 +256,17 @@ impl Bundler {
         let (target, open) = self.open.remove(next?);
         Some(open.close(target))
     }
+
+    pub(super) fn check_invariants(
+        &self,
+        paths: Option<&super::Paths>,
+        check: &mut crate::Checker<'_>,
+    ) {
+        for (target, _) in &self.open {
+            let is_backlogged = paths.is_some_and(|paths| paths.is_backlogged(*target));
+            check.require(is_backlogged, "a frame stays open only behind a backlog");
+        }
+    }
 }
 
 impl OpenFrame {

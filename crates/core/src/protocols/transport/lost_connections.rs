@@ -64,6 +64,13 @@ impl LostConnections {
     pub(super) fn suspicions(&self) -> Vec<Suspicion> {
         self.suspects.values().copied().collect()
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.only_members(self.suspects.keys(), "the suspects");
+        if check.is_at_rest() {
+            check.empty(self.suspects.len(), "suspects");
+        }
+    }
 }
 
 /// Returns the member of the view whose transport listens at `peer`.

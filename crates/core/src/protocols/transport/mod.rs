@@ -447,6 +447,22 @@ impl Protocol for Transport {
             paths.inspect(out);
         }
     }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.view(self.view.as_deref());
+        check.timer(!self.departed.is_empty(), RETAIN, "departed members");
+        self.bundler.check_invariants(self.paths.as_ref(), check);
+        self.unresolved.check_invariants(check);
+        if let Some(paths) = &self.paths {
+            paths.check_invariants(check);
+        }
+        if let Some(lost_connections) = &self.lost_connections {
+            lost_connections.check_invariants(check);
+        }
+        if check.is_at_rest() {
+            check.empty(self.departed.len(), "departed members");
+        }
+    }
 }
 
 #[cfg(test)]

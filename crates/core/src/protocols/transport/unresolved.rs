@@ -136,6 +136,20 @@ impl UnresolvedQueues {
     pub(super) fn is_empty(&self) -> bool {
         self.queues.is_empty()
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.timer(!self.queues.is_empty(), super::TICK, "unresolved addresses");
+        for queue in self.queues.values() {
+            check.total(
+                queue.bytes,
+                queue.messages.iter().map(|(_, len)| len).sum(),
+                "unresolved bytes",
+            );
+        }
+        if check.is_at_rest() {
+            check.only_members(self.last_multicast_lookup.keys(), "the address lookups");
+        }
+    }
 }
 
 #[cfg(test)]

@@ -242,4 +242,15 @@ impl Client {
         out("requests_timed_out", self.timed_out);
         out("answers_late", self.late);
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.timer(!self.pending.is_empty(), super::DEADLINE, "counter requests");
+        if check.is_at_rest() {
+            check.empty(self.pending.len(), "counter requests");
+            check.require(
+                self.coordinator == check.group().coordinator(),
+                "requests go to the coordinator",
+            );
+        }
+    }
 }

@@ -288,6 +288,11 @@ impl Protocol for Counter {
         self.server.inspect(out);
         out("unreadable", self.unreadable);
     }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        self.client.check_invariants(check);
+        self.server.check_invariants(check);
+    }
 }
 
 /// Builds a COUNTER message. It is exempt from flow control, because the receiver consumes it on

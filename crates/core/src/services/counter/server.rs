@@ -154,4 +154,23 @@ impl Server {
         out("messages_dropped", self.dropped);
         out("reconciliations", self.reconciliations);
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.timer(
+            matches!(self.role, Role::Reconciling { .. }),
+            super::RECONCILIATION,
+            "reconciliation",
+        );
+        let is_coordinator = self.members.first() == Some(&check.group().local);
+        check.require(
+            is_coordinator != matches!(self.role, Role::Member),
+            "exactly the coordinator serves counters",
+        );
+        if check.is_at_rest() {
+            check.require(
+                self.members == check.group().members(),
+                "the server has the installed view",
+            );
+        }
+    }
 }

@@ -402,6 +402,21 @@ impl RpcClient {
         out("answers_foreign", c.foreign);
         out("answers_unreadable", c.unreadable);
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.total(self.by_op.len(), self.pending.len(), "pending RPCs");
+        for (id, pending) in self.pending.iter() {
+            check.require(
+                self.by_op.get(&pending.op) == Some(id),
+                "an RPC is indexed by its operation",
+            );
+            check.timer(true, TimerKey(pending.op.0), "the deadline of an RPC");
+        }
+        if check.is_at_rest() {
+            check.empty(self.pending.len(), "pending RPCs");
+            check.empty(self.unadmitted.len(), "unadmitted requests");
+        }
+    }
 }
 
 impl Pending {

@@ -180,4 +180,9 @@ impl Protocol for Correlator {
         self.client.inspect(out);
         self.server.inspect(out);
     }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        self.client.check_invariants(check);
+        self.server.check_invariants(check);
+    }
 }

@@ -81,6 +81,13 @@ impl RequestDeduplicator {
             }
         }
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.total(self.left.len(), self.former.len(), "departed callers");
+        if check.is_at_rest() {
+            check.only_members(self.callers.keys(), "the callers");
+        }
+    }
 }
 
 #[cfg(test)]

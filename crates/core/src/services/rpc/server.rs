@@ -220,6 +220,24 @@ impl RpcServer {
         out("requests_overloaded", c.overloaded);
         out("requests_answered_late", c.answered_late);
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        let mut exempt = 0;
+        let mut exempt_bytes = 0;
+        let mut advanced_bytes = 0;
+        for running in self.running.values() {
+            if running.is_advanced {
+                advanced_bytes += running.bytes.max(MIN_ADVANCE);
+            } else if running.receipt.pool == Pool::Exempt {
+                exempt += 1;
+                exempt_bytes += running.bytes;
+            }
+        }
+        check.total(self.exempt, exempt, "requests without credit");
+        check.total(self.exempt_bytes, exempt_bytes, "bytes without credit");
+        check.total(self.advanced_bytes, advanced_bytes, "advanced credit");
+        self.seen.check_invariants(check);
+    }
 }
 
 fn consume(from: Uuid, receipt: Receipt, disposition: Disposition, cx: &mut Cx<'_>) {

@@ -765,4 +765,28 @@ impl Protocol for FdSock2 {
         out("num_suspect_events", self.suspect_events);
         out("num_unreachable", self.unreachable);
     }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.only_members(self.suspects.keys(), "the suspects");
+        check.only_members(&self.accused, "the accused");
+        check.timer(matches!(self.watch, Watch::Waiting { .. }), RETRY, "the next search");
+        for search in &self.searches {
+            check.timer(true, TimerKey(SEARCH + search.conn.0), "a connection attempt");
+        }
+        if let Watch::Searching { neighbour } = self.watch {
+            let is_searched = self.searches.iter().any(|search| search.member == neighbour);
+            check.require(is_searched, "a search for the neighbour is running");
+        }
+        if check.is_at_rest() {
+            check.empty(self.suspects.len(), "suspects");
+            check.empty(self.accused.len(), "accused members");
+            check.only_members(self.cleared.keys(), "the cleared suspects");
+            check.only_members(self.ports.keys(), "the monitor ports");
+            let is_watching = matches!(self.watch, Watch::Connected { .. });
+            check.require(
+                is_watching || check.group().members().len() == 1,
+                "the neighbour is watched",
+            );
+        }
+    }
 }

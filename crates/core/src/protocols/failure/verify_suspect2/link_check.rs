@@ -6,7 +6,7 @@
 //! nothing from a peer, or waits for its credit, therefore probes it and then asks others to. If
 //! the peer keeps responding to them, the member has one of the two removed from the view.
 
-use super::{VerifySuspect2, probe};
+use super::{EXPIRE_LINK_CHECKS, VerifySuspect2, probe};
 use crate::View;
 use crate::stack::app::NetworkNotice;
 use crate::types::capabilities::is_rgroups;
@@ -22,7 +22,7 @@ use core::time::Duration;
 /// in the first case and one more in the second; then only one of them is removed.
 const TIMEOUTS_TO_REMOVE: (u32, u32) = (5, 7);
 
-/// A check that has not been continued for this long starts again. It exceeds the heartbeat
+/// A check that has not been continued for this long is dropped. It exceeds the heartbeat
 /// interval of JGroups' stack files.
 const CHECK_EXPIRY: Duration = Duration::from_secs(15);
 /// How long the coordinator waits before it merges with a member that it has removed. The link has
@@ -55,7 +55,9 @@ impl VerifySuspect2 {
         }
         probe(self.config.id, peer, cx);
         let now = cx.running_time();
-        match self.link_checks.get_mut(&peer).filter(|c| now.since(c.probed_at) < CHECK_EXPIRY) {
+        self.link_checks.retain(|_, check| now.since(check.probed_at) < CHECK_EXPIRY);
+        cx.arm(EXPIRE_LINK_CHECKS, cx.now + CHECK_EXPIRY);
+        match self.link_checks.get_mut(&peer) {
             Some(check) => {
                 check.probed_at = now;
                 // Further probes keep a lossy link from being taken for a failed one.

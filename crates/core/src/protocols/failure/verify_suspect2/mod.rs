@@ -83,6 +83,8 @@ impl From<VerifySuspectConfig> for Verification {
 }
 
 const CHECK: TimerKey = TimerKey(0);
+/// Fires when the latest link check expires.
+const EXPIRE_LINK_CHECKS: TimerKey = TimerKey(1);
 
 /// How long a suspicion is still held after all ports have refused, so that members that crashed
 /// together are excluded in one view.
@@ -403,8 +405,11 @@ impl Protocol for VerifySuspect2 {
         Flow::Pass
     }
 
-    fn on_timer(&mut self, _key: TimerKey, cx: &mut Cx<'_>) {
-        self.check(cx);
+    fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
+        match key {
+            EXPIRE_LINK_CHECKS => self.link_checks.clear(),
+            _ => self.check(cx),
+        }
     }
 
     fn answer(&self, query: &Query<'_>, group: &crate::Group) -> Option<crate::Replied> {
@@ -418,5 +423,19 @@ impl Protocol for VerifySuspect2 {
         out("num_verified", self.verified);
         out("num_cleared", self.cleared);
         out("num_vouched_for", self.indirect_responses);
+    }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.timer(!self.suspects.is_empty(), CHECK, "verification");
+        check.only_members(self.suspects.keys(), "the suspects");
+        check.only_members(self.link_checks.keys(), "the checked links");
+        check.require(
+            !self.suspects.contains_key(&check.group().local),
+            "a member does not suspect itself",
+        );
+        if check.is_at_rest() {
+            check.empty(self.suspects.len(), "suspects");
+            check.empty(self.link_checks.len(), "link checks");
+        }
     }
 }

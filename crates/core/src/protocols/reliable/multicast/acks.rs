@@ -129,6 +129,12 @@ impl Acks {
         out("unconsumed_own_messages", self.loopback_tracker.unconsumed());
         self.backlog.inspect(out);
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.only_members(self.table.keys(), "the awaited receivers");
+        self.loopback_tracker.check_invariants(check);
+        self.backlog.check_invariants(check);
+    }
 }
 
 impl ReliableMulticast {

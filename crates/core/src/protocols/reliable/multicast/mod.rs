@@ -19,6 +19,7 @@ mod announce;
 mod config;
 mod digests;
 mod early_multicasts;
+mod invariants;
 mod leave_ack;
 mod receive;
 pub(super) mod repair;
@@ -421,6 +422,10 @@ impl Protocol for ReliableMulticast {
         out("multicasts_waiting_for_view", r.held_back().len() as u64);
         out("bytes_kept_of_former_members", r.held().0);
         out("messages_kept_of_former_members", r.held().1);
+    }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        invariants::check(self, check);
     }
 }
 

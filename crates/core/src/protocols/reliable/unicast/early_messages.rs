@@ -116,6 +116,17 @@ impl EarlyMessages {
     pub(super) fn is_empty(&self) -> bool {
         self.peers.is_empty()
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.total(
+            self.bytes,
+            self.peers.values().map(|waiting| waiting.bytes).sum(),
+            "bytes of early messages",
+        );
+        if check.is_at_rest() {
+            check.empty(self.peers.len(), "senders of early messages");
+        }
+    }
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@
 mod capacity;
 mod config;
 mod early_messages;
+mod invariants;
 mod receive;
 mod send;
 
@@ -401,6 +402,10 @@ impl Protocol for ReliableUnicast {
                 self.receives.values().map(|r| r.ack_tracker.unconsumed()).sum(),
             );
         }
+    }
+
+    fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        invariants::check(self, check);
     }
 }
 

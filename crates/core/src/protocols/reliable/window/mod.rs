@@ -587,6 +587,26 @@ impl Window {
     pub(crate) fn take_answered(&mut self) -> bool {
         core::mem::take(&mut self.answered)
     }
+
+    pub(crate) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        let retained = self.delivered.wrapping_sub(self.low);
+        let undelivered = self.received.wrapping_sub(self.delivered);
+        check.require(retained >= 0 && undelivered >= 0, "low <= delivered <= received");
+        let span = self.received.wrapping_sub(self.low).unsigned_abs();
+        check.require(self.messages <= span, "a window has at most one message per seqno");
+        check.require(self.messages > 0 || self.bytes == 0, "an empty window has no bytes");
+        check.require(undelivered > 0 || self.held == 0, "only undelivered messages are held");
+        if !self.gaps.is_empty() {
+            self.gaps.check_invariants(check);
+            check.require(
+                self.known().wrapping_sub(self.delivered) > 0,
+                "gaps follow the delivered messages",
+            );
+        }
+        if check.is_at_rest() {
+            check.require(self.known() == self.delivered, "all known messages are delivered");
+        }
+    }
 }
 
 /// Returns the cost of a message against memory limits, in bytes.

@@ -356,6 +356,29 @@ impl Paths {
         out("max_rtt_us", rtts.max().map_or(0, |rtt| rtt.as_micros() as u64));
         out("members_without_multicast", self.unicast_receivers.len() as u64);
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        self.multicast_queue.check_invariants(check);
+        check.only_members(&self.unicast_receivers, "the receivers of unicast copies");
+        for (peer, path) in &self.paths {
+            if !path.unicast_queue.is_empty() {
+                path.unicast_queue.check_invariants(check);
+                check.require(
+                    self.backlogged.contains(peer),
+                    "a path with queued packets is backlogged",
+                );
+            }
+        }
+        if check.is_at_rest() {
+            check.only_members(self.paths.keys(), "the paths");
+            check.empty(self.backlogged.len(), "backlogged paths");
+            check.total(
+                self.receivers.len() + 1,
+                check.group().members().len(),
+                "multicast receivers",
+            );
+        }
+    }
 }
 
 fn arm_no_later_than(timer: TimerKey, at: Time, cx: &mut Cx<'_>) {

@@ -146,4 +146,19 @@ impl SendQueue {
         let sent = Totals { packets: self.sent.packets + 1, ..self.sent };
         Checkpoint { seq: (self.last_probe.seq + 1) % Probe::SEQ_LIMIT, at: now, sent }
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        let packets = self.retransmissions.iter().chain(&self.data);
+        check.total(
+            self.queued_bytes,
+            packets.map(|packet| packet.frame.size).sum(),
+            "queued bytes",
+        );
+        if self.retransmissions.is_empty() {
+            check.empty(self.retransmitting.len(), "ids without a queued retransmission");
+        }
+        if check.is_at_rest() {
+            check.empty(self.data.len(), "queued packets");
+        }
+    }
 }

@@ -277,6 +277,16 @@ impl Repair {
             self.installed.pop_first();
         }
     }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        check.timer(self.active.is_some(), REPAIR, "tail repair");
+        if check.is_at_rest() {
+            check.require(self.active.is_none(), "no tail repair is running");
+            check.require(matches!(self.gate, MulticastGate::Open), "multicasts are not held back");
+            check.empty(self.frozen.len(), "frozen windows");
+            check.only_members(self.reports.keys(), "the repair reports");
+        }
+    }
 }
 
 impl ReliableMulticast {
