@@ -7,46 +7,30 @@ use std::collections::BinaryHeap;
 /// A queue of future events, ordered by time. Ties are in insertion order.
 #[derive(Debug)]
 pub struct EventQueue<T> {
-    heap: BinaryHeap<Reverse<Entry<T>>>,
+    heap: BinaryHeap<Reverse<Entry>>,
+    /// The events, which are too large to move with the entries of the heap.
+    slots: Vec<Option<T>>,
+    free_slots: Vec<usize>,
     /// Number of events scheduled so far.
     scheduled_count: u64,
 }
 
-#[derive(Debug)]
-struct Entry<T> {
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Entry {
     at: Time,
     /// Insertion index, which breaks ties between equal times.
     order: u64,
-    /// Boxed, because the heap moves its entries.
-    event: Box<T>,
-}
-
-impl<T> Entry<T> {
-    fn key(&self) -> (Time, u64) {
-        (self.at, self.order)
-    }
-}
-
-impl<T> PartialEq for Entry<T> {
-    fn eq(&self, other: &Self) -> bool {
-        self.key() == other.key()
-    }
-}
-impl<T> Eq for Entry<T> {}
-impl<T> PartialOrd for Entry<T> {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl<T> Ord for Entry<T> {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        self.key().cmp(&other.key())
-    }
+    slot: usize,
 }
 
 impl<T> Default for EventQueue<T> {
     fn default() -> Self {
-        Self { heap: BinaryHeap::new(), scheduled_count: 0 }
+        Self {
+            heap: BinaryHeap::new(),
+            slots: Vec::new(),
+            free_slots: Vec::new(),
+            scheduled_count: 0,
+        }
     }
 }
 
@@ -54,7 +38,12 @@ impl<T> EventQueue<T> {
     /// Schedules `event` for time `at`.
     pub fn schedule(&mut self, at: Time, event: T) {
         self.scheduled_count += 1;
-        self.heap.push(Reverse(Entry { at, order: self.scheduled_count, event: Box::new(event) }));
+        let slot = self.free_slots.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() - 1
+        });
+        self.slots[slot] = Some(event);
+        self.heap.push(Reverse(Entry { at, order: self.scheduled_count, slot }));
     }
 
     /// Returns the time of the next event.
@@ -68,7 +57,9 @@ impl<T> EventQueue<T> {
         if self.next_event_time()? > limit {
             return None;
         }
-        self.heap.pop().map(|Reverse(e)| (e.at, *e.event))
+        let Reverse(Entry { at, slot, .. }) = self.heap.pop()?;
+        self.free_slots.push(slot);
+        Some((at, self.slots[slot].take()?))
     }
 }
 
@@ -85,7 +76,11 @@ impl ClockDrift {
     /// Returns the clock's reading at simulated time `now`.
     #[must_use]
     pub fn local(self, now: Time) -> Time {
-        let gained = i128::from(now.0) * i128::from(self.ppm) / 1_000_000;
+        // Splitting the time avoids a 128-bit division.
+        let millis = i128::from(now.0 / 1_000_000);
+        let nanos = (now.0 % 1_000_000) as i64;
+        let gained =
+            millis * i128::from(self.ppm) + i128::from(nanos * i64::from(self.ppm) / 1_000_000);
         let reading = i128::from(now.0) + gained + self.origin.as_nanos() as i128;
         Time(u64::try_from(reading).unwrap_or(0))
     }

@@ -3,7 +3,9 @@
 
 use crate::history::MessageId;
 use bytes::{BufMut, Bytes, BytesMut};
+use memchr::memmem::Finder;
 use rgroups_core::wire::{Body, Message, Object, Value};
+use std::sync::LazyLock;
 
 /// Minimum payload size in bytes: a marker and the message id.
 pub const MIN_LEN: usize = 8;
@@ -82,8 +84,10 @@ pub fn make(message: MessageId, size: usize) -> Bytes {
     let mut b = BytesMut::with_capacity(size);
     b.put_u32(MAGIC);
     b.put_u32(message.0);
-    b.resize(size, 0);
-    b.iter_mut().enumerate().skip(MIN_LEN).for_each(|(i, byte)| *byte = filler(message, i));
+    while b.len() < size {
+        let filler = filler(message, b.len());
+        b.put_slice(&filler[..filler.len().min(size - b.len())]);
+    }
     b.freeze()
 }
 
@@ -92,21 +96,33 @@ pub fn make(message: MessageId, size: usize) -> Bytes {
 pub fn read(bytes: &[u8]) -> Option<MessageId> {
     let magic = u32::from_be_bytes(bytes.get(0..4)?.try_into().ok()?);
     let message = MessageId(u32::from_be_bytes(bytes.get(4..8)?.try_into().ok()?));
-    let intact = *bytes == *make(message, bytes.len());
-    (magic == MAGIC && intact).then_some(message)
+    let mut at = MIN_LEN;
+    while at < bytes.len() {
+        let filler = filler(message, at);
+        let end = bytes.len().min(at + filler.len());
+        if !filler.starts_with(&bytes[at..end]) {
+            return None;
+        }
+        at = end;
+    }
+    (magic == MAGIC).then_some(message)
 }
 
 /// Returns the ids of all payloads that start within `bytes`.
 pub fn find_message_ids(bytes: &[u8]) -> impl Iterator<Item = MessageId> + '_ {
-    let magic = MAGIC.to_be_bytes();
-    let begins = bytes.windows(MIN_LEN).filter(move |w| w[..magic.len()] == magic);
+    static FINDER: LazyLock<Finder<'_>> =
+        LazyLock::new(|| Finder::new(&MAGIC.to_be_bytes()).into_owned());
+    let begins = FINDER.find_iter(bytes).filter_map(|at| bytes.get(at..at + MIN_LEN));
     begins.map(|w| MessageId(u32::from_be_bytes([w[4], w[5], w[6], w[7]])))
 }
 
-/// Returns the byte at offset `at` of the payload of `message`.
-fn filler(message: MessageId, at: usize) -> u8 {
-    (message.0 as usize).wrapping_mul(131).wrapping_add(at.wrapping_mul(7)).wrapping_add(at >> 8)
-        as u8
+/// Returns the next bytes of the payload of `message`, from offset `at`. All payloads repeat one
+/// pattern, each from a different position.
+fn filler(message: MessageId, at: usize) -> &'static [u8] {
+    const PERIOD: usize = 1 << 16;
+    static PATTERN: LazyLock<Vec<u8>> =
+        LazyLock::new(|| (0..PERIOD).map(|i| (i * 7 + (i >> 8)) as u8).collect());
+    &PATTERN[(message.0 as usize % PERIOD * 131 + at) % PERIOD..]
 }
 
 #[cfg(test)]

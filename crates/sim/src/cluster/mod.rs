@@ -92,6 +92,8 @@ pub struct Settings {
     /// Whether the history is recorded for the oracles (invariant checkers). Very large groups
     /// disable it to save memory.
     pub history: bool,
+    /// Whether the transcript is written. Otherwise it stays empty.
+    pub transcript: bool,
     /// Whether the transcript keeps its lines as well as their hash.
     pub keep_lines: bool,
     /// A deliberate protocol bug to enable.
@@ -122,6 +124,7 @@ impl Settings {
             sampling: Some(Duration::from_secs(1)),
             coverage: false,
             history: true,
+            transcript: true,
             keep_lines: true,
             #[cfg(feature = "mutants")]
             mutant: None,
@@ -582,7 +585,7 @@ impl Cluster {
         if matches!(entry.event, EventKind::Trace(Trace::Admitted(_) | Trace::Counted { .. })) {
             return self.history.flow_control_entries.push(entry);
         }
-        if !entry.event.is_sample() {
+        if self.settings.transcript && !entry.event.is_sample() {
             self.transcript.add(&entry, &self.history);
         }
         self.history.entries.push(entry);

@@ -73,7 +73,7 @@ impl Cluster {
             if !consumed.is_empty() {
                 node.submit(local, Command::Consumed(consumed));
             }
-            for event in inputs {
+            for event in inputs.drain(..) {
                 node.receive(local, event);
             }
             admission::submit(node, local, commands);
@@ -81,6 +81,11 @@ impl Cluster {
             node.end_turn(local);
         });
         self.turn_count += 1;
+        if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
+            // Keeps the allocation for the next turn.
+            inputs.append(&mut process.inputs);
+            process.inputs = inputs;
+        }
         if completed {
             self.drain(incarnation, local);
             self.check_layers(incarnation);

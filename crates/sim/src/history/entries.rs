@@ -24,6 +24,10 @@ struct Index {
     /// Only the views and membership state changes.
     lifecycle: BTreeMap<Incarnation, Vec<usize>>,
     phases: Vec<(Phase, usize)>,
+    /// The beginnings and ends of faults.
+    faults: Vec<usize>,
+    /// The events of state transfers.
+    transfers: Vec<usize>,
 }
 
 impl HistoryEntries {
@@ -37,7 +41,7 @@ impl HistoryEntries {
 
     /// Returns the views and membership state changes of one incarnation, with their history
     /// indices.
-    pub(super) fn lifecycle_of(
+    pub(crate) fn lifecycle_of(
         &self,
         incarnation: Incarnation,
     ) -> impl Iterator<Item = (usize, &HistoryEntry)> {
@@ -47,6 +51,16 @@ impl HistoryEntries {
     /// Returns the history index at which `phase` first begins.
     pub(super) fn phase(&self, phase: Phase) -> Option<usize> {
         self.index().phases.iter().find(|(p, _)| *p == phase).map(|(_, i)| *i)
+    }
+
+    /// Returns the entries at which a fault begins or ends.
+    pub(crate) fn faults(&self) -> impl Iterator<Item = &HistoryEntry> {
+        self.at(Some(&self.index().faults)).map(|(_, entry)| entry)
+    }
+
+    /// Returns the entries of the requesters of state transfers, with their history indices.
+    pub(crate) fn transfers(&self) -> impl Iterator<Item = (usize, &HistoryEntry)> {
+        self.at(Some(&self.index().transfers))
     }
 
     fn at<'a>(
@@ -60,8 +74,18 @@ impl HistoryEntries {
         self.index.get_or_init(|| {
             let mut index = Index::default();
             for (i, entry) in self.list.iter().enumerate() {
-                if let EventKind::Phase(phase) = entry.event {
-                    index.phases.push((phase, i));
+                match entry.event {
+                    EventKind::Phase(phase) => index.phases.push((phase, i)),
+                    EventKind::Died { .. }
+                    | EventKind::Paused(_)
+                    | EventKind::Slowed(_)
+                    | EventKind::Partitioned(_)
+                    | EventKind::Network(_) => index.faults.push(i),
+                    EventKind::StateFetchStarted(..)
+                    | EventKind::StateApplied(_)
+                    | EventKind::StateFetched(..)
+                    | EventKind::Trace(Trace::MissingFromState { .. }) => index.transfers.push(i),
+                    _ => {}
                 }
                 let Some(incarnation) = entry.incarnation else { continue };
                 index.all.entry(incarnation).or_default().push(i);

@@ -340,6 +340,18 @@ impl SentMessage {
 }
 
 impl History {
+    /// Returns a copy of this history with other entries.
+    pub(crate) fn with_entries(&self, entries: HistoryEntries) -> Self {
+        Self {
+            incarnations: self.incarnations.clone(),
+            messages: self.messages.clone(),
+            calls: self.calls.clone(),
+            entries,
+            flow_control_entries: self.flow_control_entries.clone(),
+            by_identity: self.by_identity.clone(),
+        }
+    }
+
     /// Adds an incarnation.
     pub fn add_incarnation(&mut self, host: Host, name: String, id: Uuid) -> Incarnation {
         let incarnation = Incarnation(self.incarnations.len());

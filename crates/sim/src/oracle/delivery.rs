@@ -22,6 +22,11 @@ use std::sync::Arc;
 /// in flight before then.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
+    check_with(h, &in_stack_order(h, ViewFilter::Installed), c)
+}
+
+/// Like [`check`], with the result of [`in_stack_order`] for the installed views.
+pub(super) fn check_with(h: &History, installed: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
     for log in &member_logs(h) {
         found.extend(integrity(h, log));
@@ -33,7 +38,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     found.extend(never_retransmitted(h));
     // The addressees of a message depend on the views that the stacks installed, not on those that
     // the applications have seen.
-    let h = &in_stack_order(h, ViewFilter::Installed);
+    let h = installed;
     let (logs, accepted) = (member_logs(h), accepted(h));
     let obligations = Obligations::new(h, &logs, &accepted, c);
     found.extend(logs.iter().flat_map(|log| no_gap(h, log, &obligations)));

@@ -47,7 +47,7 @@ impl Faults {
     /// Collects the faults of a history. A fault that never ends lasts until `Time(u64::MAX)`.
     pub(crate) fn of(h: &History) -> Self {
         let mut faults = Self::default();
-        for f in &h.entries {
+        for f in h.entries.faults() {
             let (kind, begins) = match &f.event {
                 EventKind::Died { .. } => (FaultKind::Crash, true),
                 EventKind::Paused(on) => (FaultKind::Paused, *on),
@@ -183,7 +183,7 @@ pub(crate) fn timing_tolerance(of: Duration) -> Duration {
 /// there later.
 pub(crate) fn max_processing_delay(h: &History, incarnation: Incarnation) -> Duration {
     let host = |process: Incarnation| h.incarnations[process.0].host;
-    let slowed = h.entries.iter().filter_map(|f| match f.event {
+    let slowed = h.entries.faults().filter_map(|f| match f.event {
         // The history entry has no incarnation if nothing was running on the host at that time.
         EventKind::Slowed(by)
             if f.incarnation.is_none_or(|process| host(process) == host(incarnation)) =>

@@ -143,7 +143,7 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
     found.extend(transport::check(h));
     found.extend(observability::check(h));
     found.extend(states::check(h, c.ordered));
-    found.extend(delivery::check(h, c));
+    found.extend(delivery::check_with(h, installed, c));
     found.extend(tails::check_deliveries(seen, c));
     found.extend(tails::check_events(installed, c));
     found.extend(sync::check(installed, c));

@@ -135,7 +135,7 @@ pub(crate) fn role_at(
     incarnation: Incarnation,
     history_index: usize,
 ) -> Option<&'static str> {
-    let roles = h.entries_of(incarnation).filter_map(|(i, f)| match f.event {
+    let roles = h.entries.lifecycle_of(incarnation).filter_map(|(i, f)| match f.event {
         EventKind::Trace(Trace::Membership { state }) if i < history_index => Some(state),
         _ => None,
     });

@@ -197,12 +197,17 @@ fn pending_without_receivers(
     let incomplete = |text: String| {
         Some(violation(h, (wait.message, wait.sender), Invariant::SyncCompletion, text))
     };
-    let left = h.entries_of(wait.sender).find(|(_, f)| matches!(f.event, EventKind::Left { .. }));
+    let left = h
+        .entries
+        .lifecycle_of(wait.sender)
+        .find(|(_, f)| matches!(f.event, EventKind::Left { .. }));
     if left.is_some_and(|(i, _)| i > wait.from && wait.ended.is_none_or(|e| e > i)) {
         return incomplete("still pending when its sender left".into());
     }
-    let leaves =
-        h.entries_of(wait.sender).find(|(_, f)| matches!(f.event, EventKind::LeaveRequested));
+    let leaves = h
+        .entries
+        .lifecycle_of(wait.sender)
+        .find(|(_, f)| matches!(f.event, EventKind::LeaveRequested));
     let leaves = leaves.map(|(i, _)| i.max(wait.from));
     let since = nothing_awaited_since(h, wait, p, arrived).into_iter().chain(leaves).min()?;
     let since = h.entries[since].at;

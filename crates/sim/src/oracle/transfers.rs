@@ -30,7 +30,7 @@ pub(super) struct Transfers {
 
 impl Transfers {
     pub(super) fn of(h: &History) -> Self {
-        let reports = h.entries.iter().enumerate().filter_map(|(i, f)| match f.event {
+        let reports = h.entries.transfers().filter_map(|(i, f)| match f.event {
             EventKind::Trace(Trace::MissingFromState { from, .. }) => {
                 Some((f.incarnation?, from, i))
             }
@@ -39,7 +39,7 @@ impl Transfers {
         let mut transfers = Self { reports: reports.collect(), ..Self::default() };
         let mut open: BTreeMap<(Incarnation, OpId), usize> = BTreeMap::new();
         let mut state: &[MessageId] = &[];
-        for (i, f) in h.entries.iter().enumerate() {
+        for (i, f) in h.entries.transfers() {
             let Some(incarnation) = f.incarnation else { continue };
             match &f.event {
                 EventKind::StateFetchStarted(op, _) => drop(open.insert((incarnation, *op), i)),
@@ -196,7 +196,7 @@ pub(super) enum ViewFilter {
 /// moved to the history index at which the stack installed it. The withheld multicasts that precede
 /// such a view move with it, so their order relative to views is unchanged.
 pub(super) fn in_stack_order(h: &History, views: ViewFilter) -> Cow<'_, History> {
-    if !h.entries.iter().any(|f| matches!(f.event, EventKind::StateFetchStarted(..))) {
+    if !h.entries.transfers().any(|(_, f)| matches!(f.event, EventKind::StateFetchStarted(..))) {
         return Cow::Borrowed(h);
     }
     // For each history entry, the index of the entry that it will directly follow.
@@ -223,24 +223,30 @@ pub(super) fn in_stack_order(h: &History, views: ViewFilter) -> Cow<'_, History>
             _ => {}
         }
     }
-    let mut entries: Vec<(usize, HistoryEntry)> =
-        target_indices.into_iter().zip(h.entries.iter().cloned()).collect();
+    let adds_views = views == ViewFilter::Installed && !installed.is_empty();
+    if !adds_views && target_indices.iter().copied().eq(0..h.entries.len()) {
+        return Cow::Borrowed(h);
+    }
+    let mut entries: Vec<(usize, Cow<'_, HistoryEntry>)> =
+        target_indices.into_iter().zip(h.entries.iter().map(Cow::Borrowed)).collect();
     for ((incarnation, id), at) in installed.into_iter().filter(|_| views == ViewFilter::Installed)
     {
         let Some(view) = known.get(&id) else { continue };
         let event = EventKind::View(Arc::clone(view));
         entries.push((
             at,
-            HistoryEntry { at: h.entries[at].at, incarnation: Some(incarnation), event },
+            Cow::Owned(HistoryEntry {
+                at: h.entries[at].at,
+                incarnation: Some(incarnation),
+                event,
+            }),
         ));
     }
     entries.sort_by_key(|(target_index, _)| *target_index);
     let entries = entries
         .into_iter()
-        .map(|(target_index, f)| HistoryEntry { at: h.entries[target_index].at, ..f });
-    let mut moved = h.clone();
-    moved.entries = entries.collect();
-    Cow::Owned(moved)
+        .map(|(target_index, f)| HistoryEntry { at: h.entries[target_index].at, ..f.into_owned() });
+    Cow::Owned(h.with_entries(entries.collect()))
 }
 
 /// Returns the index of the last history entry in the event-loop iteration that contains

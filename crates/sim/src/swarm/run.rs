@@ -25,6 +25,9 @@ use rgroups_core::wire::Value;
 use rgroups_core::{Duration, Uuid};
 use std::collections::BTreeSet;
 
+/// The seeds that are multiples of this number run twice, to check determinism.
+const RERUN_EVERY: u64 = 20;
+
 /// The result of one seed.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
@@ -34,7 +37,8 @@ pub struct Outcome {
     pub tier: Tier,
     /// The violations. Empty if the seed passed.
     pub violations: Vec<Violation>,
-    /// The hash of the transcript, used to check determinism.
+    /// The hash of the transcript, used to check determinism. The transcript is written only if its
+    /// lines are requested, and for every twentieth seed.
     pub transcript_hash: u64,
     /// The statistics of the run.
     pub stats: Stats,
@@ -75,7 +79,6 @@ pub fn replay(seed: u64, run_spec: &RunSpec) -> (Outcome, Vec<String>) {
 /// is identical. With the `lan` profile, such a seed also runs with small and with large fragments
 /// and packets, to check that the deliveries are the same.
 fn run_and_compare(seed: u64, run_spec: &RunSpec, keep_lines: bool) -> (Outcome, Vec<String>) {
-    const RERUN_EVERY: u64 = 20;
     let c = Configuration::draw(seed, run_spec);
     let (mut outcome, lines) = run_configuration(&c, keep_lines);
     if seed.is_multiple_of(RERUN_EVERY) && outcome.violations.is_empty() {
@@ -258,6 +261,7 @@ impl Run {
             bursts: c.run_spec.bursts,
             metadata: c.metadata,
             cluster_key: c.run_spec.keyed,
+            transcript: keep_lines || c.seed.is_multiple_of(RERUN_EVERY),
             keep_lines,
             coverage: true,
             ..Settings::new(c.seed, plan)

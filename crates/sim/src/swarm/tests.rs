@@ -34,7 +34,7 @@ fn assert_seeds_pass(run_spec: &RunSpec, seeds: std::ops::Range<u64>) {
 fn the_same_seed_gives_the_same_transcript() {
     for profile in [Profile::Lossy, Profile::Mixed] {
         let run_spec = RunSpec::new(profile, 4);
-        let (a, b) = (run_seed(11, &run_spec), run_seed(11, &run_spec));
+        let (a, b) = (replay(11, &run_spec).0, replay(11, &run_spec).0);
         assert_eq!(a.transcript_hash, b.transcript_hash, "{profile}");
     }
 }
@@ -42,7 +42,7 @@ fn the_same_seed_gives_the_same_transcript() {
 #[test]
 fn different_seeds_give_different_transcripts() {
     let run_spec = RunSpec::new(Profile::Lossy, 3);
-    assert_ne!(run_seed(1, &run_spec).transcript_hash, run_seed(2, &run_spec).transcript_hash);
+    assert_ne!(run_seed(20, &run_spec).transcript_hash, run_seed(40, &run_spec).transcript_hash);
 }
 
 #[test]

@@ -114,8 +114,11 @@ fn in_time(h: &History, c: &Rpc<'_>, faults: &Faults) -> Option<Violation> {
 
 /// [`Invariant::CallDeadline`]: no RPC is pending after its caller has left.
 fn not_after_leaving(h: &History, c: &Rpc<'_>) -> Option<Violation> {
-    let left =
-        h.entries_of(c.record.caller).find(|(_, f)| matches!(f.event, EventKind::Left { .. }))?.0;
+    let left = h
+        .entries
+        .lifecycle_of(c.record.caller)
+        .find(|(_, f)| matches!(f.event, EventKind::Left { .. }))?
+        .0;
     let pending_after_leave = left > c.began && c.ended.is_none_or(|(i, _)| i > left);
     pending_after_leave
         .then(|| violation(h, c, Invariant::CallDeadline, "still pending when its caller left"))
@@ -143,6 +146,10 @@ fn refused(h: &History, c: &Rpc<'_>, result: &RpcResult) -> Option<Violation> {
 /// An RPC to all members may also reach members that join while it is in flight, and members of
 /// another partition after a merge. Neither are in the view in which the RPC began.
 fn at_most_once(h: &History, rpcs: &[Rpc<'_>], executions: &Executions) -> Vec<Violation> {
+    let mut by_rpc: BTreeMap<OpId, Vec<_>> = BTreeMap::new();
+    for execution @ ((op, _), _) in &executions.executed {
+        by_rpc.entry(*op).or_default().push(execution);
+    }
     let mut found = Vec::new();
     for rpc in rpcs {
         let views = first_views(h, rpc);
@@ -153,7 +160,7 @@ fn at_most_once(h: &History, rpcs: &[Rpc<'_>], executions: &Executions) -> Vec<V
             }
             None => true,
         };
-        for ((_, m), times) in executions.executed.iter().filter(|((op, _), _)| *op == rpc.op) {
+        for ((_, m), times) in by_rpc.get(&rpc.op).into_iter().flatten() {
             let name = h.name_of(*m);
             if tally::violates(Invariant::RpcExecution, times.len() == 1, None) {
                 let text = format!("executed by {name} {} times", times.len());
