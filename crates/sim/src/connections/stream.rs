@@ -391,6 +391,8 @@ impl Stream {
         side.held.clear();
         side.stalled_since = None;
         side.fin_pending = false;
+        // The kernel has forgotten the connection, so it resets it even if it has sent a FIN.
+        side.ended = false;
         to_notify
     }
 

@@ -7,12 +7,11 @@ use crate::Checker;
 
 pub(super) fn check(layer: &StateTransfer, check: &mut Checker<'_>) {
     check.timer(matches!(layer.fetch, Fetch::Fetching(_)), FETCH, "the state request");
-    for phase in layer.serving.open.values() {
-        check.timer(
-            matches!(phase, RequestPhase::Waiting { .. }),
-            REQUEST_WAIT,
-            "a delayed snapshot",
-        );
+    // While a transfer is running, other requests may wait for its end instead of a timer.
+    let open = &layer.serving.open;
+    let all_wait = open.values().all(|phase| matches!(phase, RequestPhase::Waiting { .. }));
+    check.timer(all_wait && !open.is_empty(), REQUEST_WAIT, "a delayed snapshot");
+    for phase in open.values() {
         check.timer(matches!(phase, RequestPhase::Streaming(_)), STREAMS, "an outgoing stream");
     }
     if check.is_at_rest() {

@@ -45,7 +45,7 @@ use bundler::{Bundler, ClosedFrame, Target};
 use core::time::Duration;
 use lost_connections::LostConnections;
 use packet::Packet;
-use paths::{PROBE_TIMER, Paths};
+use paths::{EXPIRY_TIMER, PROBE_TIMER, Paths};
 use unresolved::UnresolvedQueues;
 
 /// The timer that repeats the lookup of unknown physical addresses.
@@ -384,14 +384,11 @@ impl Protocol for Transport {
     }
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
-        match key {
-            TICK => self.retry_unresolved(cx),
-            RETAIN => self.retain_peers(cx),
-            PROBE_TIMER => {
-                if let Some(paths) = &mut self.paths {
-                    paths.on_probe_timer(cx);
-                }
-            }
+        match (key, &mut self.paths) {
+            (TICK, _) => self.retry_unresolved(cx),
+            (RETAIN, _) => self.retain_peers(cx),
+            (PROBE_TIMER, Some(paths)) => paths.on_probe_timer(cx),
+            (EXPIRY_TIMER, Some(paths)) => paths.expire_non_members(cx),
             _ => {}
         }
     }

@@ -42,6 +42,10 @@ use receiver::Receiver;
 pub(super) const PROBE_TIMER: TimerKey = TimerKey(3);
 /// Starts a turn when the pacer allows more packets.
 const PACING_TIMER: TimerKey = TimerKey(4);
+pub(super) const EXPIRY_TIMER: TimerKey = TimerKey(5);
+
+/// The time after which the path to a non-member is removed, unless it has queued packets.
+const NON_MEMBER_EXPIRY: Duration = Duration::from_secs(20);
 
 /// The two streams of packets that a peer receives from this member. They arrive on different
 /// sockets, so each has its own probes and counts.
@@ -126,12 +130,19 @@ impl Paths {
         self.paths.get(&member)?.rtt.smoothed()
     }
 
-    pub(super) fn install_view(&mut self, cx: &Cx<'_>) {
+    pub(super) fn install_view(&mut self, cx: &mut Cx<'_>) {
         let others = cx.group().members().iter().copied().filter(|m| *m != cx.local());
         self.receivers = others.collect();
         self.receiver.retain(|m| cx.is_member(m));
         self.retain_receivers(|m| cx.is_member(m));
+        self.expire_non_members(cx);
+    }
+
+    pub(super) fn expire_non_members(&mut self, cx: &mut Cx<'_>) {
         self.paths.retain(|m, path| cx.is_member(*m) || !path.unicast_queue.is_empty());
+        if self.paths.keys().any(|m| !cx.is_member(*m)) {
+            cx.arm(EXPIRY_TIMER, cx.now + NON_MEMBER_EXPIRY);
+        }
     }
 
     /// Stops limiting multicasts by the members that `remains` rejects.
@@ -265,7 +276,12 @@ impl Paths {
     fn capacity(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) -> Option<Limits> {
         let limits = match self.queue(dest).limits {
             Some(limits) => limits,
-            None => self.compute_limits(dest),
+            None => {
+                if dest.is_some_and(|peer| !cx.is_member(peer)) {
+                    arm_no_later_than(EXPIRY_TIMER, cx.now + NON_MEMBER_EXPIRY, cx);
+                }
+                self.compute_limits(dest)
+            }
         };
         let queue = self.queue(dest);
         queue.limits = Some(limits);
