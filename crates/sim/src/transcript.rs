@@ -196,6 +196,7 @@ fn write_event(w: &mut String, event: &EventKind, h: &History) -> std::fmt::Resu
         EventKind::SeqnosNotFound(n) => write!(w, "{n} requested seqnos not found"),
         EventKind::Livelock => write!(w, "livelock"),
         EventKind::InvariantBroken(broken) => write!(w, "breaks an invariant of {broken}"),
+        EventKind::EvictionNotified(m) => write!(w, "learns of the eviction of {}", h.name_of(*m)),
         EventKind::Panicked(why) => write!(w, "panicked: {why}"),
         EventKind::Phase(p) => write!(w, "== {}", phase_name(*p)),
     }

@@ -147,3 +147,8 @@ fn divergent_total_order_is_detected() {
     let run_spec = RunSpec { order: true, ..RunSpec::new(Profile::Partition, 5) };
     assert!(is_detected_with(Mutant::EverybodyOrders, run_spec));
 }
+
+#[test]
+fn stability_that_restarts_prevent_is_detected() {
+    assert!(is_detected(Mutant::StableNotResumed, Profile::Restarts));
+}

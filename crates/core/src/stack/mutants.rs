@@ -63,11 +63,13 @@ pub enum Mutant {
     /// A sender announces the sequence number of its last multicast only three times, even if a
     /// member has not confirmed it, so that member may never notice that it lost the message.
     TailNotConfirmed,
+    /// STABLE stays suspended after a view change, until the suspension expires.
+    StableNotResumed,
 }
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Mutant; 23] = [
+    pub const ALL: [Mutant; 24] = [
         Mutant::CreditsGrantedTwice,
         Mutant::WindowPurgedTooEarly,
         Mutant::ViewSkipped,
@@ -91,6 +93,7 @@ impl Mutant {
         Mutant::FragmentsNotRepeated,
         Mutant::AckCoversOnePath,
         Mutant::TailNotConfirmed,
+        Mutant::StableNotResumed,
     ];
 
     /// Returns the name used on command lines.
@@ -120,6 +123,7 @@ impl Mutant {
             Mutant::FragmentsNotRepeated => "fragments-not-repeated",
             Mutant::AckCoversOnePath => "ack-covers-one-path",
             Mutant::TailNotConfirmed => "tail-not-confirmed",
+            Mutant::StableNotResumed => "stable-not-resumed",
         }
     }
 

@@ -118,7 +118,8 @@ pub(crate) enum SimAction {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ScenarioOptions {
     /// Fault profile: lan, lossy, burst, slow, frozen, churn, partition, star, oneway, coldstart,
-    /// apart, foreign, flapping or mixed. Seeds cycle through a comma-separated list; `sends` stands
+    /// apart, foreign, flapping, triggered, restarts or mixed.
+    /// Seeds cycle through a comma-separated list; `sends` stands
     /// for lossy, burst, slow, frozen, churn and star with `--sends`. `all` draws the profile and every
     /// option that is not given, independently for each seed; `--order=false` pins a feature off.
     #[arg(long, default_value = "lossy")]

@@ -18,6 +18,7 @@ mod admission;
 mod calls;
 mod counting;
 mod duplicate_sends;
+mod evictions;
 mod faults;
 mod flushes;
 mod foreign;
@@ -249,6 +250,8 @@ pub struct Cluster {
     fetches: u64,
     /// Number of flushes started.
     flushes: u64,
+    /// Number of evictions started.
+    evictions: u64,
     /// Number of COUNTER operations started.
     object_ops: u64,
     /// The cluster keys, in the order of their use.
@@ -291,6 +294,7 @@ impl Cluster {
             padding: 0,
             fetches: 0,
             flushes: 0,
+            evictions: 0,
             object_ops: 0,
             keys: Vec::new(),
             settings,

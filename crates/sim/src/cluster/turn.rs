@@ -16,6 +16,7 @@ use crate::network::Host;
 use crate::{addresses, panics};
 use bytes::Bytes;
 use rgroups_core::node::{DatagramDest, Node, RawEvent, RawOp};
+use rgroups_core::protocols::gms::Departing;
 use rgroups_core::services::rpc;
 use rgroups_core::stack::invariants::{BrokenInvariant, Scope};
 use rgroups_core::{
@@ -31,6 +32,7 @@ const LENGTH_PREFIX: usize = 4;
 enum ProcessEnd {
     Left { confirmed: bool },
     Failed,
+    Evicted,
 }
 
 impl Cluster {
@@ -132,6 +134,10 @@ impl Cluster {
     /// Performs the node's pending I/O and records its events.
     fn drain(&mut self, incarnation: Incarnation, local: Time) {
         let mut ending = self.drain_polls(incarnation, local);
+        if ending == Some(ProcessEnd::Evicted) {
+            self.record(Some(incarnation), EventKind::Died { power_off: false });
+            return self.end_process(incarnation, Exit::Orderly);
+        }
         if ending.is_some() {
             let stopped = self.catch_panic(incarnation, |node| {
                 node.stack_mut().stop(local);
@@ -244,7 +250,13 @@ impl Cluster {
                 self.rpc_ended(incarnation, op, result);
                 return None;
             }
+            AppEvent::Resolved { op, .. } if super::evictions::is_eviction(op) => return None,
             AppEvent::Notice(notice) => {
+                if let Some(&Departing { member, eviction_reason: Some(_), .. }) = notice.body.get()
+                {
+                    self.record(Some(incarnation), EventKind::EvictionNotified(member));
+                    return (member == self.history.id(incarnation)).then_some(ProcessEnd::Evicted);
+                }
                 if let Some(request) = notice.body.get() {
                     self.requested(incarnation, local, request);
                 }

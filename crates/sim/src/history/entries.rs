@@ -28,6 +28,8 @@ struct Index {
     faults: Vec<usize>,
     /// The events of state transfers.
     transfers: Vec<usize>,
+    /// The steps of tail repairs, and the reports of unsynchronized views.
+    repairs: Vec<usize>,
 }
 
 impl HistoryEntries {
@@ -63,6 +65,11 @@ impl HistoryEntries {
         self.at(Some(&self.index().transfers))
     }
 
+    /// Returns every [`Trace::TailRepair`] and [`Trace::NotSynchronous`], with its history index.
+    pub(crate) fn repairs(&self) -> impl Iterator<Item = (usize, &HistoryEntry)> {
+        self.at(Some(&self.index().repairs))
+    }
+
     fn at<'a>(
         &'a self,
         positions: Option<&'a Vec<usize>>,
@@ -85,6 +92,9 @@ impl HistoryEntries {
                     | EventKind::StateApplied(_)
                     | EventKind::StateFetched(..)
                     | EventKind::Trace(Trace::MissingFromState { .. }) => index.transfers.push(i),
+                    EventKind::Trace(Trace::TailRepair { .. } | Trace::NotSynchronous { .. }) => {
+                        index.repairs.push(i)
+                    }
                     _ => {}
                 }
                 let Some(incarnation) = entry.incarnation else { continue };

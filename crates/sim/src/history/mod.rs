@@ -277,6 +277,8 @@ pub enum EventKind {
     },
     /// The application was notified that this member is suspected and about to be excluded.
     SuspectNotified(Uuid),
+    /// The application was notified that this member is being evicted.
+    EvictionNotified(Uuid),
     /// Sample: unread bytes of a chunked state transfer, and their limit.
     StateUnread {
         /// The number of unread bytes.

@@ -186,6 +186,8 @@ invariants! {
     ConsistentDigests = "consistent-digests",
     /// Stability never regresses.
     MonotonicStability = "monotonic-stability",
+    /// Rounds of STABLE complete although members keep restarting.
+    TimelyStability = "timely-stability",
 
     // Synchronous sends
     /// Synchronous sends return in time.

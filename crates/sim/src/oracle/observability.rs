@@ -35,7 +35,9 @@ fn unexplained_exclusion(h: &History, incarnation: Incarnation) -> Option<Violat
             h.incarnation_of(m).and_then(|member| h.leave_of(member)).is_some_and(|i| i < until);
         leaves
             || h.entries.iter().enumerate().any(|(i, f)| match f.event {
-                EventKind::SuspectNotified(suspect) => suspect == m && i < until,
+                EventKind::SuspectNotified(member) | EventKind::EvictionNotified(member) => {
+                    member == m && i < until
+                }
                 EventKind::Rejoining(_) => f.incarnation == h.incarnation_of(m),
                 _ => false,
             })

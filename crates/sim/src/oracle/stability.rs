@@ -68,6 +68,43 @@ pub fn check(h: &History) -> Vec<Violation> {
     found
 }
 
+/// Checks that a member that retains twice `STABLE.max_bytes` soon purges messages. It applies to
+/// runs whose only faults are departures.
+///
+/// A round needs the report of every member, so only the time counts in which all members of the
+/// view are running.
+#[must_use]
+pub fn check_progress(h: &History, max_bytes: u64) -> Vec<Violation> {
+    /// The limit in samples, which are one second apart.
+    const MAX_SAMPLES: u32 = 12;
+    let mut found = Vec::new();
+    for incarnation in h.all_incarnations() {
+        let mut samples = 0;
+        for (index, entry) in h.entries_of(incarnation) {
+            if let EventKind::Trace(Trace::Stability { .. }) = entry.event {
+                samples = 0;
+            }
+            let EventKind::Windows(windows) = &entry.event else { continue };
+            let windows = windows.iter().filter(|window| window.kind == WindowKind::Multicast);
+            let retained: u64 = windows.clone().map(|window| window.bytes).sum();
+            let mut ends = windows.filter_map(|window| h.end_of(h.incarnation_of(window.peer)?));
+            if retained >= 2 * max_bytes && ends.all(|end| end > index) {
+                samples += 1;
+            }
+            if tally::violates(Invariant::TimelyStability, samples <= MAX_SAMPLES, None) {
+                let name = h.name(incarnation);
+                let text = format!(
+                    "{name} retains {retained} bytes at {}, after {samples} s without stability",
+                    entry.at
+                );
+                found.push(Violation::new(Invariant::TimelyStability, text));
+                break;
+            }
+        }
+    }
+    found
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::fixtures::*;
@@ -124,5 +161,26 @@ mod tests {
             push(&mut h, A, EventKind::Trace(Trace::Purged { of: id(B), upto }));
         }
         assert_eq!(found(&h), [Invariant::MonotonicStability]);
+    }
+
+    #[test]
+    fn retention_without_stability_violates_timely_stability() {
+        let window = rgroups_core::stack::query::WindowGauge {
+            peer: id(B),
+            kind: WindowKind::Multicast,
+            low: 0,
+            delivered: 2,
+            received: 2,
+            known: 2,
+            bytes: 2_000,
+            messages: 2,
+        };
+        let mut h = three_members_in_one_view();
+        for _ in 0..13 {
+            assert_eq!(check_progress(&h, 1_000), []);
+            push(&mut h, A, EventKind::Windows(vec![window]));
+        }
+        assert_eq!(names(&check_progress(&h, 1_000)), [Invariant::TimelyStability]);
+        assert_eq!(check_progress(&h, 1_001), []);
     }
 }

@@ -90,7 +90,8 @@ fn supports_view_synchrony(v: &View) -> bool {
 /// Returns the history index at which `incarnation` raised `NotSynchronous` for `view`, if it did.
 fn not_synchronous_index(h: &History, incarnation: Incarnation, view: ViewId) -> Option<usize> {
     let is_event_for_view = |kind: &EventKind| matches!(kind, EventKind::Trace(Trace::NotSynchronous { view: v }) if *v == view);
-    h.entries_of(incarnation).find(|(_, f)| is_event_for_view(&f.event)).map(|(i, _)| i)
+    let mut own = h.entries.repairs().filter(|(_, f)| f.incarnation == Some(incarnation));
+    own.find(|(_, f)| is_event_for_view(&f.event)).map(|(i, _)| i)
 }
 
 /// Returns a violation if the member raised `NotSynchronous` for the view of `period` without

@@ -58,6 +58,10 @@ fn window_overflow(
         WindowKind::UnicastSend => true,
         WindowKind::UnicastReceive => false,
     };
+    if g.messages <= w.messages && g.bytes <= w.bytes {
+        tally::checked(Invariant::BoundedBuffers, 1);
+        return None;
+    }
     // State transfer data and messages flagged NO_FC do not wait for capacity, so their sizes are
     // added to the byte limit. A streaming transfer adds its own window. A transfer in a single
     // message adds the size of the state.

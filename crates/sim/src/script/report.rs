@@ -45,6 +45,7 @@ fn is_significant(f: &HistoryEntry) -> bool {
         | EventKind::CorruptMessage { .. }
         | EventKind::PurgedTooEarly { .. }
         | EventKind::InvariantBroken(_)
+        | EventKind::EvictionNotified(_)
         | EventKind::Panicked(_)
         | EventKind::Livelock
         | EventKind::OversizedPacket(_)

@@ -67,11 +67,15 @@ pub enum Profile {
     /// Slow links with a backlog, on which a node restarts, and a partition returns at a [`Trigger`]
     /// of its merge.
     Flapping,
+    /// Slow links with a backlog, and faults of every kind at a [`Trigger`].
+    Triggered,
+    /// A node leaves, crashes or is evicted every few seconds, under a steady load.
+    Restarts,
 }
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 14] = [
+    pub const ALL: [Profile; 16] = [
         Profile::Lan,
         Profile::Lossy,
         Profile::Churn,
@@ -86,7 +90,13 @@ impl Profile {
         Profile::LongPartition,
         Profile::Foreign,
         Profile::Flapping,
+        Profile::Triggered,
+        Profile::Restarts,
     ];
+
+    fn has_slow_links(self) -> bool {
+        matches!(self, Profile::Flapping | Profile::Triggered)
+    }
 
     /// Parses a comma-separated list of profile names. `sends` stands for the profiles that
     /// exercise flow control, synchronous sends, stability and tail repair.
@@ -126,6 +136,8 @@ impl Profile {
             Profile::LongPartition => "apart",
             Profile::Foreign => "foreign",
             Profile::Flapping => "flapping",
+            Profile::Triggered => "triggered",
+            Profile::Restarts => "restarts",
         }
     }
 }

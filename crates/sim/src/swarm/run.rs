@@ -7,7 +7,7 @@
 
 use super::draw::{Action, COUNTERS, Configuration, KEYS, max_nesting};
 use super::plan::{FAILURE_TIMEOUT, HEARTBEAT, MERGE_INTERVAL, STABLE_INTERVAL, VERIFICATION};
-use super::{Profile, RunSpec, Trigger};
+use super::{Profile, RunSpec};
 use crate::cluster::{Cluster, Outgoing, OutgoingRpc, RpcBehaviour, Settings};
 use crate::coverage::Coverage;
 use crate::discovery::Store;
@@ -124,6 +124,10 @@ pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<S
     let (violations, tally) = tally::collect(|| {
         let mut violations = oracle::check_all(cluster.history(), &conditions(c, &cluster));
         violations.extend(at_rest);
+        if c.run_spec.profile == Profile::Restarts && c.stack_params.windows.is_none() {
+            let max_bytes = c.stack_params.stable_max_bytes;
+            violations.extend(oracle::stability::check_progress(cluster.history(), max_bytes));
+        }
         if c.stack_params.uniform {
             violations.extend(oracle::uniform::check(cluster.history()));
         }
@@ -325,12 +329,13 @@ impl Run {
         let [first, .., last] = view.members[..] else { return };
         let (Some(coordinator), Some(newest)) = (name_of(first), name_of(last)) else { return };
         c.leave(&newest);
-        Trigger::View.wait(c, FAILURE_TIMEOUT);
         c.run_for(LIMIT);
+        let behind = c.views().flatten().filter(|view| view.contains(last)).count();
         let missing = c.gauge(&coordinator, "missing_acks");
-        if missing > 0 {
+        if behind > 0 || missing > 0 {
             let text = format!(
-                "{coordinator} still lacks {missing} acknowledgements of a view after {LIMIT:?}"
+                "{LIMIT:?} after {newest} began to leave, {behind} views still contain it, \
+                 and {coordinator} lacks {missing} acknowledgements"
             );
             self.violations.push(Violation::new(Invariant::NoAgeing, text));
         }
@@ -362,6 +367,7 @@ impl Run {
             Action::Crash(name) => c.crash(name),
             Action::PowerOff(name) => c.power_off(name),
             Action::Restart(name) => c.restart(name),
+            Action::Evict(name, member) => c.evict(name, member),
             Action::Freeze(name) => c.freeze(name),
             Action::Resume(name) => c.resume(name),
             Action::Slow(name, by) => c.slow(name, *by),

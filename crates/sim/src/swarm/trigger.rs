@@ -18,15 +18,18 @@ pub enum Trigger {
     Merged,
     /// A member starts to agree on the last messages of its view.
     Freeze,
+    /// A provider asks its application for a snapshot of the state.
+    StateCut,
 }
 
 impl Trigger {
     /// All triggers, with their keywords in saved scenarios.
-    pub(super) const ALL: [(Trigger, &str); 4] = [
+    pub(super) const ALL: [(Trigger, &str); 5] = [
         (Trigger::View, "view"),
         (Trigger::MergeStarted, "merging"),
         (Trigger::Merged, "merged"),
         (Trigger::Freeze, "freeze"),
+        (Trigger::StateCut, "state"),
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -37,6 +40,7 @@ impl Trigger {
         match (self, event) {
             (Self::Merged, EventKind::View(view)) => view.is_merge(),
             (Self::View, EventKind::View(_))
+            | (Self::StateCut, EventKind::StateRequested(_))
             | (Self::MergeStarted, EventKind::Trace(Trace::Merge { step: "started" }))
             | (Self::Freeze, EventKind::Trace(Trace::TailRepair { step: "frozen", .. })) => true,
             _ => false,

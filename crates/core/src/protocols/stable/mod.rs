@@ -516,6 +516,10 @@ impl Protocol for Stable {
                 self.suspensions.begin(*reason, cx.now + *time + *time / 10);
             }
             (Dir::Down, Event::Stability(StabilityEvent::ResumeStable(reason))) => {
+                #[cfg(feature = "mutants")]
+                if cx.mutant(crate::stack::mutants::Mutant::StableNotResumed) {
+                    return Flow::Pass;
+                }
                 let was_last = self.suspensions.end(*reason, cx.now);
                 if was_last {
                     self.begin_round();

@@ -575,7 +575,8 @@ pub(super) fn waited_since(
         }
         _ => false,
     };
-    h.entries[..end].iter().enumerate().find(began).map_or(h.entries[end].at, |(_, f)| f.at)
+    let mut earlier = h.entries.repairs().take_while(|(i, _)| *i < end);
+    earlier.find(began).map_or(h.entries[end].at, |(_, f)| f.at)
 }
 
 /// Returns whether any member raised `FlushIncomplete`.

@@ -24,6 +24,7 @@ impl Action {
             | Action::Crash(n)
             | Action::PowerOff(n)
             | Action::Restart(n)
+            | Action::Evict(n, _)
             | Action::Freeze(n)
             | Action::Resume(n)
             | Action::Slow(n, _)
@@ -62,6 +63,7 @@ impl fmt::Display for Action {
                 write!(f, "cut {}", groups.join(" | "))
             }
             Action::BlockLink(from, to) => write!(f, "cut {from} > {to}"),
+            Action::Evict(n, member) => write!(f, "evict {n} {member}"),
             Action::Heal => f.write_str("heal"),
             Action::Await(trigger, timeout) => {
                 write!(f, "await {} within {}", trigger.name(), Seconds(*timeout))

@@ -31,6 +31,7 @@ impl Action {
             "crash" => Action::Crash(n),
             "poweroff" => Action::PowerOff(n),
             "restart" => Action::Restart(n),
+            "evict" => Action::Evict(n, w.next("the evicted member")?.to_owned()),
             "freeze" => Action::Freeze(n),
             "resume" => Action::Resume(n),
             "reset" => Action::Reset(n),

@@ -7,7 +7,7 @@
 
 mod bursts;
 mod cascades;
-mod flapping;
+mod second_faults;
 mod shared;
 mod variety;
 
@@ -57,6 +57,8 @@ pub enum Action {
     PowerOff(String),
     /// Kills the node and restarts it immediately.
     Restart(String),
+    /// Makes the first node evict the second.
+    Evict(String, String),
     /// Pauses the node.
     Freeze(String),
     /// Resumes the node.
@@ -132,7 +134,7 @@ impl Configuration {
         let mut rng = Rng::new(seed ^ 0x5eed_0000_0000_0001);
         let mut stack_params = StackParams::draw(&mut rng, run_spec.stack);
         // The in-process transport has no congestion control, so it cannot use a slow link.
-        if run_spec.profile == Profile::Flapping
+        if run_spec.profile.has_slow_links()
             && stack_params.transport == super::Transport::InProcess
         {
             stack_params.transport = super::Transport::Udp;
@@ -148,7 +150,7 @@ impl Configuration {
             from: Duration::from_secs(2),
             until: FAULTS_UNTIL,
         });
-        draw.faults(run_spec.profile);
+        draw.faults(run_spec, &stack_params);
         if matches!(run_spec.profile, Profile::Lan | Profile::Lossy) {
             // A separate random stream leaves the seed's other draws unchanged.
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0002);
@@ -221,7 +223,11 @@ impl Configuration {
             let port = Link::ethernet(rng.between(50, 1_000), rng.between(32_000, 256_000));
             let path_mtu = if rng.chance(0.25) { 1_300 } else { port.path_mtu };
             link = Link {
-                bandwidth: port.bandwidth,
+                bandwidth: if run_spec.profile.has_slow_links() {
+                    link.bandwidth
+                } else {
+                    port.bandwidth
+                },
                 queue: port.queue,
                 mtu: port.mtu,
                 path_mtu,
@@ -292,8 +298,9 @@ impl ScheduleBuilder {
             | Profile::Star
             | Profile::LongPartition
             | Profile::Foreign
+            | Profile::Restarts
             | Profile::OneWay => lan,
-            Profile::Flapping => {
+            Profile::Flapping | Profile::Triggered => {
                 Link { delay: lan.delay, ..Link::ethernet(self.rng.between(5, 20), 256_000) }
             }
             Profile::Lossy => lossy(1.0),
@@ -488,14 +495,16 @@ impl ScheduleBuilder {
         AckOptions { level, timeout: Some(Duration::from_secs(5)), to: None }
     }
 
-    /// Schedules the faults of `profile`.
-    fn faults(&mut self, profile: Profile) {
-        match profile {
+    /// Schedules the faults of the run's profile.
+    fn faults(&mut self, run_spec: &RunSpec, stack_params: &StackParams) {
+        match run_spec.profile {
             Profile::Lan | Profile::Lossy | Profile::ColdStart => {}
             Profile::Churn => self.churn(3, 8),
             Profile::Partition => self.partitions(),
             Profile::Slow => self.slowness(2, 5),
             Profile::Flapping => self.flapping(),
+            Profile::Triggered => self.triggered_faults(run_spec),
+            Profile::Restarts => self.continuous_restarts(stack_params.stable_max_bytes),
             Profile::Outages => self.outages(),
             Profile::Frozen => self.frozen(),
             Profile::Star => self.star_partitions(),
