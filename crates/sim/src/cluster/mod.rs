@@ -18,6 +18,7 @@ mod admission;
 mod calls;
 mod counting;
 mod duplicate_sends;
+mod evictions;
 mod faults;
 mod flushes;
 mod foreign;
@@ -92,6 +93,8 @@ pub struct Settings {
     /// Whether the history is recorded for the oracles (invariant checkers). Very large groups
     /// disable it to save memory.
     pub history: bool,
+    /// Whether the transcript is written. Otherwise it stays empty.
+    pub transcript: bool,
     /// Whether the transcript keeps its lines as well as their hash.
     pub keep_lines: bool,
     /// A deliberate protocol bug to enable.
@@ -122,6 +125,7 @@ impl Settings {
             sampling: Some(Duration::from_secs(1)),
             coverage: false,
             history: true,
+            transcript: true,
             keep_lines: true,
             #[cfg(feature = "mutants")]
             mutant: None,
@@ -233,6 +237,8 @@ pub struct Cluster {
     events_this_instant: u32,
     /// Whether a panic or a livelock has stopped the simulation.
     halted: bool,
+    /// The incarnations in which a layer has violated an invariant.
+    inconsistent: BTreeSet<Incarnation>,
     turn_count: u64,
     /// The bytes of all datagrams sent. A multicast counts once.
     wire_bytes: u64,
@@ -244,6 +250,8 @@ pub struct Cluster {
     fetches: u64,
     /// Number of flushes started.
     flushes: u64,
+    /// Number of evictions started.
+    evictions: u64,
     /// Number of COUNTER operations started.
     object_ops: u64,
     /// The cluster keys, in the order of their use.
@@ -279,12 +287,14 @@ impl Cluster {
             packet_limit: settings.plan.transport().map_or(usize::MAX, |t| t.max_size()),
             events_this_instant: 0,
             halted: false,
+            inconsistent: BTreeSet::new(),
             turn_count: 0,
             wire_bytes: 0,
             dropped_by_path: 0,
             padding: 0,
             fetches: 0,
             flushes: 0,
+            evictions: 0,
             object_ops: 0,
             keys: Vec::new(),
             settings,
@@ -579,7 +589,7 @@ impl Cluster {
         if matches!(entry.event, EventKind::Trace(Trace::Admitted(_) | Trace::Counted { .. })) {
             return self.history.flow_control_entries.push(entry);
         }
-        if !entry.event.is_sample() {
+        if self.settings.transcript && !entry.event.is_sample() {
             self.transcript.add(&entry, &self.history);
         }
         self.history.entries.push(entry);

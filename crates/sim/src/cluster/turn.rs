@@ -16,7 +16,9 @@ use crate::network::Host;
 use crate::{addresses, panics};
 use bytes::Bytes;
 use rgroups_core::node::{DatagramDest, Node, RawEvent, RawOp};
+use rgroups_core::protocols::gms::Departing;
 use rgroups_core::services::rpc;
+use rgroups_core::stack::invariants::{BrokenInvariant, Scope};
 use rgroups_core::{
     AppEvent, Command, Duration, MessageList, OpId, OpResult, Operation, Time, Trace,
 };
@@ -30,6 +32,7 @@ const LENGTH_PREFIX: usize = 4;
 enum ProcessEnd {
     Left { confirmed: bool },
     Failed,
+    Evicted,
 }
 
 impl Cluster {
@@ -72,7 +75,7 @@ impl Cluster {
             if !consumed.is_empty() {
                 node.submit(local, Command::Consumed(consumed));
             }
-            for event in inputs {
+            for event in inputs.drain(..) {
                 node.receive(local, event);
             }
             admission::submit(node, local, commands);
@@ -80,10 +83,35 @@ impl Cluster {
             node.end_turn(local);
         });
         self.turn_count += 1;
+        if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
+            // Keeps the allocation for the next turn.
+            inputs.append(&mut process.inputs);
+            process.inputs = inputs;
+        }
         if completed {
             self.drain(incarnation, local);
+            self.check_layers(incarnation);
         }
         self.schedule_next_turn(incarnation);
+    }
+
+    /// Records the invariants that the node's layers violate. Later turns are not checked after a
+    /// violation, because they would repeat it.
+    fn check_layers(&mut self, incarnation: Incarnation) {
+        if !self.settings.history || self.inconsistent.contains(&incarnation) {
+            return;
+        }
+        let Some(node) = self.node_of(incarnation) else { return };
+        for broken in node.stack_mut().check_invariants(Scope::Turn) {
+            self.inconsistent.insert(incarnation);
+            self.record(Some(incarnation), EventKind::InvariantBroken(broken));
+        }
+    }
+
+    /// Returns the conditions for a group [at rest](Scope::AtRest) that the named node violates.
+    pub fn check_layers_at_rest(&mut self, name: &str) -> Vec<BrokenInvariant> {
+        let node = self.incarnation(name).and_then(|incarnation| self.node_of(incarnation));
+        node.map(|node| node.stack_mut().check_invariants(Scope::AtRest)).unwrap_or_default()
     }
 
     /// Runs `f` on the node. A panic is recorded and halts the simulation. Returns whether `f`
@@ -106,6 +134,10 @@ impl Cluster {
     /// Performs the node's pending I/O and records its events.
     fn drain(&mut self, incarnation: Incarnation, local: Time) {
         let mut ending = self.drain_polls(incarnation, local);
+        if ending == Some(ProcessEnd::Evicted) {
+            self.record(Some(incarnation), EventKind::Died { power_off: false });
+            return self.end_process(incarnation, Exit::Orderly);
+        }
         if ending.is_some() {
             let stopped = self.catch_panic(incarnation, |node| {
                 node.stack_mut().stop(local);
@@ -218,7 +250,13 @@ impl Cluster {
                 self.rpc_ended(incarnation, op, result);
                 return None;
             }
+            AppEvent::Resolved { op, .. } if super::evictions::is_eviction(op) => return None,
             AppEvent::Notice(notice) => {
+                if let Some(&Departing { member, eviction_reason: Some(_), .. }) = notice.body.get()
+                {
+                    self.record(Some(incarnation), EventKind::EvictionNotified(member));
+                    return (member == self.history.id(incarnation)).then_some(ProcessEnd::Evicted);
+                }
                 if let Some(request) = notice.body.get() {
                     self.requested(incarnation, local, request);
                 }

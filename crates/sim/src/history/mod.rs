@@ -15,6 +15,7 @@ use rgroups_core::protocols::admission::NO_FC_ALLOWANCE;
 use rgroups_core::services::counter::{CounterAction, CounterFailure};
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::{CallOutcome, Wait};
+use rgroups_core::stack::invariants::BrokenInvariant;
 use rgroups_core::stack::query::{CreditAccount, WindowGauge};
 use rgroups_core::types::extension::Extension;
 use rgroups_core::wire::Value;
@@ -276,6 +277,8 @@ pub enum EventKind {
     },
     /// The application was notified that this member is suspected and about to be excluded.
     SuspectNotified(Uuid),
+    /// The application was notified that this member is being evicted.
+    EvictionNotified(Uuid),
     /// Sample: unread bytes of a chunked state transfer, and their limit.
     StateUnread {
         /// The number of unread bytes.
@@ -302,6 +305,8 @@ pub enum EventKind {
     SeqnosNotFound(u64),
     /// Too many events occurred without simulated time advancing.
     Livelock,
+    /// A turn left a layer in an inconsistent state. Recorded once per incarnation.
+    InvariantBroken(BrokenInvariant),
     /// A stack panicked.
     Panicked(String),
     /// A phase of the run begins.
@@ -337,6 +342,18 @@ impl SentMessage {
 }
 
 impl History {
+    /// Returns a copy of this history with other entries.
+    pub(crate) fn with_entries(&self, entries: HistoryEntries) -> Self {
+        Self {
+            incarnations: self.incarnations.clone(),
+            messages: self.messages.clone(),
+            calls: self.calls.clone(),
+            entries,
+            flow_control_entries: self.flow_control_entries.clone(),
+            by_identity: self.by_identity.clone(),
+        }
+    }
+
     /// Adds an incarnation.
     pub fn add_incarnation(&mut self, host: Host, name: String, id: Uuid) -> Incarnation {
         let incarnation = Incarnation(self.incarnations.len());

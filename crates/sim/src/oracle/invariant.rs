@@ -175,6 +175,9 @@ invariants! {
     NoLivelock = "no-livelock",
     /// No member panics.
     NoPanic = "no-panic",
+    /// After every turn, each layer passes its own
+    /// [checks](rgroups_core::Protocol::check_invariants).
+    LayerState = "layer-state",
 
     // Stability
     /// Only messages that all members have are purged.
@@ -183,6 +186,8 @@ invariants! {
     ConsistentDigests = "consistent-digests",
     /// Stability never regresses.
     MonotonicStability = "monotonic-stability",
+    /// Rounds of STABLE complete although members keep restarting.
+    TimelyStability = "timely-stability",
 
     // Synchronous sends
     /// Synchronous sends return in time.
@@ -236,7 +241,7 @@ invariants! {
     BoundedOverhead = "bounded-overhead",
     /// After the faults, a discovery store lists exactly the running members.
     DiscoveryEntries = "discovery-entries",
-    /// After all faults, a view is acknowledged as fast as in a new group.
+    /// At rest, the bookkeeping of the layers and the time of a view change are those of a new group.
     NoAgeing = "no-ageing",
 
     // Reporting

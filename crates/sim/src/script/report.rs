@@ -44,6 +44,8 @@ fn is_significant(f: &HistoryEntry) -> bool {
         | EventKind::Rejoining(_)
         | EventKind::CorruptMessage { .. }
         | EventKind::PurgedTooEarly { .. }
+        | EventKind::InvariantBroken(_)
+        | EventKind::EvictionNotified(_)
         | EventKind::Panicked(_)
         | EventKind::Livelock
         | EventKind::OversizedPacket(_)

@@ -7,7 +7,7 @@
 
 use super::draw::{Action, COUNTERS, Configuration, KEYS, max_nesting};
 use super::plan::{FAILURE_TIMEOUT, HEARTBEAT, MERGE_INTERVAL, STABLE_INTERVAL, VERIFICATION};
-use super::{Profile, RunSpec, Trigger};
+use super::{Profile, RunSpec};
 use crate::cluster::{Cluster, Outgoing, OutgoingRpc, RpcBehaviour, Settings};
 use crate::coverage::Coverage;
 use crate::discovery::Store;
@@ -25,6 +25,9 @@ use rgroups_core::wire::Value;
 use rgroups_core::{Duration, Uuid};
 use std::collections::BTreeSet;
 
+/// The seeds that are multiples of this number run twice, to check determinism.
+const RERUN_EVERY: u64 = 20;
+
 /// The result of one seed.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
@@ -34,7 +37,8 @@ pub struct Outcome {
     pub tier: Tier,
     /// The violations. Empty if the seed passed.
     pub violations: Vec<Violation>,
-    /// The hash of the transcript, used to check determinism.
+    /// The hash of the transcript, used to check determinism. The transcript is written only if its
+    /// lines are requested, and for every twentieth seed.
     pub transcript_hash: u64,
     /// The statistics of the run.
     pub stats: Stats,
@@ -75,7 +79,6 @@ pub fn replay(seed: u64, run_spec: &RunSpec) -> (Outcome, Vec<String>) {
 /// is identical. With the `lan` profile, such a seed also runs with small and with large fragments
 /// and packets, to check that the deliveries are the same.
 fn run_and_compare(seed: u64, run_spec: &RunSpec, keep_lines: bool) -> (Outcome, Vec<String>) {
-    const RERUN_EVERY: u64 = 20;
     let c = Configuration::draw(seed, run_spec);
     let (mut outcome, lines) = run_configuration(&c, keep_lines);
     if seed.is_multiple_of(RERUN_EVERY) && outcome.violations.is_empty() {
@@ -121,6 +124,10 @@ pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<S
     let (violations, tally) = tally::collect(|| {
         let mut violations = oracle::check_all(cluster.history(), &conditions(c, &cluster));
         violations.extend(at_rest);
+        if c.run_spec.profile == Profile::Restarts && c.stack_params.windows.is_none() {
+            let max_bytes = c.stack_params.stable_max_bytes;
+            violations.extend(oracle::stability::check_progress(cluster.history(), max_bytes));
+        }
         if c.stack_params.uniform {
             violations.extend(oracle::uniform::check(cluster.history()));
         }
@@ -144,9 +151,8 @@ fn execute(c: &Configuration, keep_lines: bool) -> Run {
         run.final_round(c);
         run.idle();
         run.check_ping_store();
-        if c.run_spec.profile == Profile::Flapping {
-            run.check_ageing();
-        }
+        run.check_bookkeeping();
+        run.check_view_change_time();
         run.leave_all();
     }
     run
@@ -259,6 +265,7 @@ impl Run {
             bursts: c.run_spec.bursts,
             metadata: c.metadata,
             cluster_key: c.run_spec.keyed,
+            transcript: keep_lines || c.seed.is_multiple_of(RERUN_EVERY),
             keep_lines,
             coverage: true,
             ..Settings::new(c.seed, plan)
@@ -297,9 +304,19 @@ impl Run {
         }
     }
 
+    /// Checks that the faults have left nothing behind in any layer.
+    fn check_bookkeeping(&mut self) {
+        for name in self.running() {
+            for broken in self.cluster.check_layers_at_rest(&name) {
+                let text = format!("{name} at rest: {broken}");
+                self.violations.push(Violation::new(Invariant::NoAgeing, text));
+            }
+        }
+    }
+
     /// Makes the newest member leave, and checks that the view change needs no retransmission, as in a
     /// new group.
-    fn check_ageing(&mut self) {
+    fn check_view_change_time(&mut self) {
         /// Less than the delay of the first retransmission of a view.
         const LIMIT: Duration = Duration::from_millis(150);
         let c = &mut self.cluster;
@@ -312,12 +329,13 @@ impl Run {
         let [first, .., last] = view.members[..] else { return };
         let (Some(coordinator), Some(newest)) = (name_of(first), name_of(last)) else { return };
         c.leave(&newest);
-        Trigger::View.wait(c, FAILURE_TIMEOUT);
         c.run_for(LIMIT);
+        let behind = c.views().flatten().filter(|view| view.contains(last)).count();
         let missing = c.gauge(&coordinator, "missing_acks");
-        if missing > 0 {
+        if behind > 0 || missing > 0 {
             let text = format!(
-                "{coordinator} still lacks {missing} acknowledgements of a view after {LIMIT:?}"
+                "{LIMIT:?} after {newest} began to leave, {behind} views still contain it, \
+                 and {coordinator} lacks {missing} acknowledgements"
             );
             self.violations.push(Violation::new(Invariant::NoAgeing, text));
         }
@@ -349,6 +367,7 @@ impl Run {
             Action::Crash(name) => c.crash(name),
             Action::PowerOff(name) => c.power_off(name),
             Action::Restart(name) => c.restart(name),
+            Action::Evict(name, member) => c.evict(name, member),
             Action::Freeze(name) => c.freeze(name),
             Action::Resume(name) => c.resume(name),
             Action::Slow(name, by) => c.slow(name, *by),
