@@ -1,9 +1,9 @@
 //! The sending half of a connection: retains messages until they are acknowledged, and retransmits
 //! them on request.
 //!
-//! If the acknowledgement of the last message is overdue, that message is retransmitted so that the
-//! receiver can detect its gaps. JGroups instead waits for a round without progress, and one more
-//! round if there was progress.
+//! If the acknowledgement of the last message is overdue, an rgroups member is probed, so that it
+//! can detect its gaps. Any other peer is sent that message again. JGroups instead waits for a round
+//! without progress, and one more round if there was progress.
 
 use super::super::ack_tracker::is_control;
 use super::super::partly_sent::PartlySentMessages;
@@ -65,8 +65,8 @@ impl SendConnection {
     }
 
     /// Returns a probe, which follows the last message of a burst because the receiver cannot
-    /// detect the loss of that message. UNICAST4 also probes instead of retransmitting, since there
-    /// an overdue acknowledgement usually indicates a slow application.
+    /// detect the loss of that message. An overdue acknowledgement also causes a probe: a slow link
+    /// or application may have delayed it, and a retransmission would add to the backlog.
     fn probe(&self) -> Extension {
         Extension::UnicastProbe { conn_id: self.conn_id, highest: self.window.received() }
     }
@@ -317,7 +317,6 @@ impl ReliableUnicast {
     pub(super) fn resend_unacknowledged(&mut self, cx: &mut Cx<'_>) {
         let give_up = self.settings.max_retransmit_time;
         let (interval, threshold) = (self.settings.xmit_interval, self.settings.ack_threshold);
-        let bounded = self.backpressure.is_some();
         let (mut retransmissions, mut probes) = (Vec::new(), Vec::new());
         let mut abandoned_messages = 0;
         let mut waiting = false;
@@ -334,7 +333,7 @@ impl ReliableUnicast {
             if !conn.is_overdue(cx.now, interval, threshold) {
                 return true;
             }
-            if bounded && capabilities::is_rgroups(*peer) && cx.is_member(*peer) {
+            if capabilities::is_rgroups(*peer) && cx.is_member(*peer) {
                 probes.push((*peer, conn.probe()));
             } else {
                 retransmissions.extend(conn.window.get(last).map(|m| (*peer, last, m)));
