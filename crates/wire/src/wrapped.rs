@@ -12,10 +12,10 @@
 //! | 5, clong, 1 | SEQUENCER header: WRAPPED_BCAST, the sender's seqno, flush_ack unset |
 //! | 4, … | the non-empty payload |
 
-use crate::header::{SequencerHeader, SequencerKind, class};
+use crate::header::{FragHeader, SequencerHeader, SequencerKind, class};
 use crate::primitive::WriteExt;
 use crate::run::read_clong;
-use crate::{Encode, Header, ProtId, Uuid, Writer, address_codec};
+use crate::{Decode, Encode, Header, Message, ProtId, Uuid, Writer, address_codec};
 
 const BEFORE_SENDER: [u8; 6] = [0, 0, 2, 0, 0, address_codec::UUID];
 const ONE_HEADER: [u8; 2] = [0, 1];
@@ -23,6 +23,32 @@ const BEFORE_SEQNO: [u8; 5] = {
     let ([p0, p1], [m0, m1]) = (ProtId::SEQUENCER.0.to_be_bytes(), class::SEQUENCER.to_be_bytes());
     [p0, p1, m0, m1, 4]
 };
+
+impl Message {
+    /// Decodes any multicast that SEQUENCER has wrapped in this message's payload. Returns its
+    /// original sender and the multicast without its SEQUENCER header, or `None` if it is malformed.
+    #[must_use]
+    pub fn unwrapped(&self) -> Option<(Uuid, Message)> {
+        let mut inner = Message::from_bytes(self.body.as_bytes()?.clone()).ok()?;
+        let sender = inner.src.as_ref()?.uuid()?;
+        inner.headers.remove(ProtId::SEQUENCER)?;
+        inner.is_multicast().then_some((sender, inner))
+    }
+
+    /// Returns the original sender and the header of the fragment that this message of `src` is or
+    /// wraps, if any.
+    #[must_use]
+    pub fn carried_fragment(&self, src: Uuid) -> Option<(Uuid, FragHeader)> {
+        match (self.headers.fragment(), self.headers.get(ProtId::SEQUENCER)) {
+            (Some(fragment), _) => Some((src, fragment)),
+            (None, Some(Header::Sequencer(h))) if h.kind == SequencerKind::WrappedBcast => {
+                let (sender, inner) = self.unwrapped()?;
+                Some((sender, inner.headers.fragment()?))
+            }
+            _ => None,
+        }
+    }
+}
 
 /// A multicast wrapped by SEQUENCER.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -469,3 +469,21 @@ fn replaced_sequencer_orders_nothing_for_lagging_member() {
     }
     assert!(replaced > 0);
 }
+
+#[test]
+fn joiner_receives_multicast_that_preceded_the_view_at_the_next_coordinator() {
+    let mut c = group(1, StackPlan::udp(), &["A", "B", "C"]);
+    drop_messages(&mut c, Some("A"), "B", "GMS", "VIEW");
+    c.start("J");
+    drop_messages(&mut c, Some("A"), "J", "GMS", "JOIN_RSP");
+    await_view_size(&mut c, &["C"], 4);
+    // C addresses this multicast to J. B delivers it before it installs the view that adds J.
+    let sent = multicast(&mut c, "C");
+    c.clear_rules();
+    drop_messages(&mut c, Some("A"), "J", "GMS", "JOIN_RSP");
+    await_view_size(&mut c, &["B"], 4);
+    c.crash("A");
+    await_view_size(&mut c, &["B", "C", "J"], 3);
+    c.run_for(10 * SECOND);
+    assert_eq!(delivered(&c, "J"), [sent]);
+}

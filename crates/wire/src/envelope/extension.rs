@@ -181,11 +181,14 @@ pub enum Extension {
         /// The number of the view.
         view: u64,
     },
-    /// On a full view or a JOIN_RSP: the latest merged view among that view and its ancestors, or
-    /// else the group's first view.
+    /// On a message that carries a full view or names a subgroup: the latest merged view among that
+    /// view and its ancestors, or else the group's first view.
     Origin(ViewRef),
-    /// On the GET_DIGEST_REQ of a merge: only members that have installed this view respond.
+    /// On the GET_DIGEST_REQ of a merge: the view of the sender's subgroup.
     Subgroup(ViewRef),
+    /// On a VIEW_ACK for a new coordinator: the numbers of the latest views that added members, each
+    /// with the seqno of the sender's last multicast before that view.
+    SentBeforeViews(Vec<(u64, i64)>),
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]
     Unreadable(Box<[u8]>),

@@ -80,6 +80,7 @@ impl Extension {
             Self::AcknowledgedView { .. } => annotation("AcknowledgedView", ProtId::GMS),
             Self::Origin(_) => annotation("Origin", ProtId::GMS),
             Self::Subgroup(_) => annotation("Subgroup", ProtId::GMS),
+            Self::SentBeforeViews(_) => annotation("SentBeforeViews", ProtId::GMS),
             Self::Unreadable(..) => control("Unreadable", ProtId::ENVELOPE),
         }
     }

@@ -79,6 +79,9 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (Extension::LeftVoluntarily(vec![MEMBER]), "24 01 M"),
         (Extension::Datagram, "25"),
         (Extension::AcknowledgedView { view: 7 }, "26 07"),
+        (Extension::Origin(VIEW), "27 M 07"),
+        (Extension::Subgroup(VIEW), "28 M 07"),
+        (Extension::SentBeforeViews(vec![(7, 9)]), "29 01 07 12"),
     ]
 }
 

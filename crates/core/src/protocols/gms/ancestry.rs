@@ -1,8 +1,8 @@
 //! Decides whether a view continues this member's history (decision 096).
 //!
 //! Only a merged view tells the layers that messages were lost, and where the receive windows resume.
-//! A member must therefore never skip one. It accepts an ordinary view only if that has the
-//! [origin](View::origin) of its own, and a merged view only if its subgroup is the installed view.
+//! A member must therefore never skip one. It accepts an ordinary view, and a place in a subgroup of
+//! a merge, only if that view has the [origin](View::origin) of its own.
 //!
 //! JGroups members do not report origins. The inferences that replace them are all in this file.
 
@@ -19,15 +19,16 @@ pub(super) struct MergeHistory {
     last: Option<(Arc<View>, ReferenceDigest)>,
     /// The number of merges since then in which a JGroups member represented this one. Such a
     /// representative lists a member in its subgroup without comparing their views.
-    pub(super) unchecked_contributions: u64,
-    /// The representative whose digest request is answered once this view is installed.
-    pub(super) deferred_request: Option<(Uuid, ViewId)>,
+    unchecked_contributions: u64,
+    /// The last view since then that this member has agreed to be merged from.
+    agreed_subgroup: Option<ViewId>,
 }
 
 impl MergeHistory {
     pub(super) fn record_merge(&mut self, view: &Arc<View>, digest: &Digest) {
         self.last = ReferenceDigest::of(view, digest).map(|digest| (Arc::clone(view), digest));
         self.unchecked_contributions = 0;
+        self.agreed_subgroup = None;
     }
 
     pub(super) fn has_merged(&self) -> bool {
@@ -45,7 +46,7 @@ pub(super) enum Descent {
     Diverges,
 }
 
-/// Adds the origin of `view` to the message that carries that view.
+/// Adds the origin of `view` to a message that carries or names that view.
 pub(super) fn with_origin(mut message: Message, view: &View) -> Message {
     if let Some(origin) = view.origin() {
         message.headers.put_extension(Extension::Origin(origin.into()));
@@ -67,8 +68,14 @@ impl Gms {
     pub(super) fn descent(&self, view: &View, ours: &View, can_ask: bool, local: Uuid) -> Descent {
         if view.is_merge() {
             let installed = self.view.as_ref().map(|view| view.id);
+            let may_enter = |subgroup: &View| {
+                Some(subgroup.id) == installed
+                    || Some(subgroup.id) == self.merges.agreed_subgroup
+                        && subgroup.id.id >= ours.id.id
+                        && !self.readmits(subgroup, ours, local)
+            };
             let continues = self.merges.unchecked_contributions > 0
-                || view.subgroups.iter().all(|s| !s.contains(local) || Some(s.id) == installed);
+                || view.subgroups.iter().filter(|s| s.contains(local)).all(may_enter);
             return if continues { Descent::Continues } else { Descent::Diverges };
         }
         let has_missed_merge = match (view.origin(), ours.origin()) {
@@ -87,11 +94,31 @@ impl Gms {
     /// Returns whether `view` contains a member that an ancestor of `ours` has removed. This member
     /// has no receive window for it, and only a merge can start one.
     fn readmits(&self, view: &View, ours: &View, local: Uuid) -> bool {
-        // An rgroups coordinator appends joiners, so an unknown member that precedes this one was
-        // removed before this one joined. A JGroups coordinator may use any order.
-        let older = &view.members[..view.rank(local).unwrap_or(0)];
+        // An rgroups coordinator appends joiners, so the members up to this one must be known, in the
+        // same order. A JGroups coordinator may use any order.
+        let older = &view.members[..view.rank(local).map_or(0, |rank| rank + 1)];
+        let is_appended = ours.members.iter().filter(|m| older.contains(m)).eq(older);
         view.members.iter().any(|m| self.has_removed(*m))
-            || is_rgroups(view.id.creator) && older.iter().any(|m| !ours.contains(*m))
+            || is_rgroups(view.id.creator) && !is_appended
+    }
+
+    /// Decides whether this member can be merged in the subgroup that the digest `request` names, and
+    /// records that.
+    pub(super) fn enter_subgroup(&mut self, request: &Message) -> bool {
+        let subgroup = request.headers.extensions().find_map(|extension| match *extension {
+            Extension::Subgroup(view) => Some(ViewId::from(view)),
+            _ => None,
+        });
+        let (Some(subgroup), Some(ours)) = (subgroup, self.latest_view()) else {
+            self.merges.unchecked_contributions += 1;
+            return true;
+        };
+        let continues = subgroup == ours.id
+            || subgroup.id > ours.id.id && read_origin(request) == ours.origin();
+        if continues {
+            self.merges.agreed_subgroup = Some(subgroup);
+        }
+        continues
     }
 
     /// Classifies the peers for the change from the installed view to `view`.

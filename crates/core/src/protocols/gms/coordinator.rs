@@ -124,6 +124,12 @@ impl Gms {
             self.deferred_joiners.insert(joiner);
             return;
         }
+        let awaits_others = view.coordinator() != cx.local()
+            || self.acks.as_ref().is_some_and(|round| round.missing.iter().any(|m| *m != joiner));
+        if awaits_others && self.admissions.digest_of(joiner).is_some() {
+            // Acknowledgements may still correct the digest. The joiner repeats its request.
+            return;
+        }
         let mut digest = match &self.view_start_digest {
             Some(view_start_digest) => Some(view_start_digest.clone()),
             None => self.digest_for(&view, &[], cx),
@@ -268,13 +274,19 @@ impl Gms {
         // it joined, and is discarded. If the sender has been removed since, it must return by a
         // merge.
         self.requests.withdraw_join(src);
-        if let Some(wire::Extension::AcknowledgedView { view }) =
-            ack.headers.extension_of(ProtId::GMS)
-            && self.acks.as_ref().is_some_and(|round| *view < round.view.id)
-        {
-            return;
+        let mut is_current = true;
+        for extension in ack.headers.extensions() {
+            match extension {
+                wire::Extension::AcknowledgedView { view } => {
+                    is_current = self.acks.as_ref().is_none_or(|round| *view >= round.view.id);
+                }
+                wire::Extension::SentBeforeViews(sent) => self.admissions.correct(src, sent),
+                _ => {}
+            }
         }
-        self.stop_awaiting_ack(src, cx);
+        if is_current {
+            self.stop_awaiting_ack(src, cx);
+        }
     }
 
     /// Stops waiting for `member`, which has acknowledged the view or never will.

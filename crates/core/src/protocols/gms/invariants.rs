@@ -5,6 +5,11 @@ use crate::Checker;
 
 pub(super) fn check(layer: &Gms, check: &mut Checker<'_>) {
     check.view(layer.view.as_deref());
+    let published = check.group().pending_view.as_ref().map(|view| view.id);
+    check.require(
+        published == layer.pending.as_ref().map(|p| p.view().id),
+        "all layers see the pending view",
+    );
     let is_joining = matches!(layer.role, Role::Discovering | Role::Pausing | Role::Joining { .. });
     check.timer(is_joining, JOIN, "the join");
     check.timer(matches!(layer.role, Role::Leaving(_)), LEAVE, "the leave");

@@ -9,6 +9,8 @@ use super::view_recovery::ViewRecovery;
 use super::{Gms, MAX_EXCLUDED, Role, VIEW_RECOVERY, payload};
 #[cfg(feature = "mutants")]
 use crate::stack::mutants::Mutant;
+use crate::types::capabilities::is_rgroups;
+use crate::wire::Extension;
 use crate::{
     Cx, Digest, Dir, DropReason, GroupChange, MembershipEvent, Message, Query, StabilityEvent,
     Time, Uuid, View, ViewChange,
@@ -52,7 +54,7 @@ impl Gms {
         if id.id <= current.id.id && !self.replaces_pending(&announced) {
             // The view was retransmitted because the sender lacks this member's acknowledgement.
             if self.view.as_deref().is_some_and(|v| v.id == id) && !msg.is_multicast() {
-                cx.send_down(payload::view_ack(src, id.id));
+                self.acknowledge_view(src, id.id, true, cx);
             }
             return self.send_missed_view(src, &announced, cx);
         }
@@ -117,7 +119,7 @@ impl Gms {
     }
 
     /// Requests the full view from `src`, whose announcement does not follow the local view.
-    pub(super) fn request_full_view(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+    fn request_full_view(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         if self.view_requested_at.is_some_and(|at| cx.now.since(at) < VIEW_REQUEST_INTERVAL) {
             return;
         }
@@ -184,7 +186,11 @@ impl Gms {
         match &windows {
             ReceiveWindowUpdate::MatchView => {
                 self.joiner_digests.retain(|m, _| view.contains(*m));
-                self.note_joiners(previous.as_deref(), view, cx);
+                self.admissions.retain(|m| view.contains(m));
+                // With view synchrony, a joiner starts at the beginning of its own first view instead.
+                if view.coordinator() != cx.local() && self.view_start_digest.is_none() {
+                    self.admissions.record(view, || cx.ask_below(|reply| Query::Digest(reply)));
+                }
             }
             // The digests sent to joiners no longer match the windows.
             ReceiveWindowUpdate::Set(_) | ReceiveWindowUpdate::Merge(_) => {
@@ -214,7 +220,8 @@ impl Gms {
         }
         self.schedule_expiry(cx);
         if let Some(to) = ack_to {
-            cx.send_down(payload::view_ack(to, view.id.id));
+            let may_be_takeover = previous.as_ref().is_some_and(|p| p.coordinator() != to);
+            self.acknowledge_view(to, view.id.id, may_be_takeover, cx);
         }
         // After a join or a merge, some members are new to this one and may not know its physical
         // address. MERGE3's view announcement carries that address.
@@ -226,24 +233,16 @@ impl Gms {
         self.update_requests(view, cx);
         self.update_role(view, cx);
         self.release_held_messages(cx);
-        if let Some((representative, subgroup)) = self.merges.deferred_request.take() {
-            self.enter_subgroup(representative, Some(subgroup), cx);
-        }
     }
 
-    /// Records the members that another coordinator's `view` adds. With view synchrony, a joiner
-    /// starts at the beginning of its own first view instead.
-    fn note_joiners(&mut self, previous: Option<&View>, view: &View, cx: &Cx<'_>) {
-        self.admissions.retain(|m| view.contains(m));
-        if view.coordinator() == cx.local() || self.view_start_digest.is_some() {
-            return;
+    /// Acknowledges the installed view. A new coordinator also needs the [`Admissions`].
+    fn acknowledge_view(&self, to: Uuid, view: u64, may_be_takeover: bool, cx: &mut Cx<'_>) {
+        let mut ack = payload::view_ack(to, view);
+        if may_be_takeover && is_rgroups(to) {
+            let sent = self.admissions.sent_before_views(cx.local());
+            ack.headers.put_extension(Extension::SentBeforeViews(sent));
         }
-        let joiners = previous.map(|previous| view.without(previous)).unwrap_or_default();
-        if !joiners.is_empty()
-            && let Some(digest) = cx.ask_below(|reply| Query::Digest(reply))
-        {
-            self.admissions.record(joiners, digest);
-        }
+        cx.send_down(ack);
     }
 
     fn note_excluded(&mut self, view: &ViewChange) {

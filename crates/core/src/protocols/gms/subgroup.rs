@@ -3,6 +3,7 @@
 //! partition's *contribution*, and installs the merged view. The other members reply with their own
 //! digest entry.
 
+use super::ancestry::with_origin;
 use super::compatibility::MergeCandidates;
 use super::member::ReceiveWindowUpdate;
 use super::merging::{MergeLeader, MergeState};
@@ -11,10 +12,8 @@ use super::{Gms, Role, payload};
 use crate::stack::event::AckEvent;
 use crate::types::capabilities::is_rgroups;
 use crate::types::suspensions::Suspension;
-use crate::wire::{Extension, MergeId, ProtId, SeqnoPair};
-use crate::{
-    Cx, Digest, Dir, DropReason, Message, Query, StabilityEvent, Time, Trace, Uuid, View, ViewId,
-};
+use crate::wire::{Extension, MergeId, SeqnoPair};
+use crate::{Cx, Digest, Dir, DropReason, Message, Query, StabilityEvent, Time, Trace, Uuid, View};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -74,7 +73,7 @@ impl Gms {
             if is_rgroups(cx.local()) {
                 request.headers.put_extension(Extension::Subgroup(view.id.into()));
             }
-            cx.send_down(request);
+            cx.send_down(with_origin(request, &view));
         }
         let until = cx.now + self.config.merge_timeout / 2;
         let contribution =
@@ -102,42 +101,14 @@ impl Gms {
         if !self.is_member(src) || matches!(self.role, Role::Leaving(_)) {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
-        match merge_request.map(|request| request.headers.extension_of(ProtId::GMS)) {
-            Some(Some(&Extension::Subgroup(view))) => {
-                self.enter_subgroup(src, Some(view.into()), cx)
+        if let Some(request) = merge_request {
+            if !self.enter_subgroup(request) {
+                return cx.drop_from_peer(DropReason::Stale, Some(src));
             }
-            Some(_) => self.enter_subgroup(src, None, cx),
-            None => self.send_own_entry(src, cx),
+            self.merge_expected_until = cx.now + self.config.merge_timeout * 2;
         }
-    }
-
-    /// Agrees to be merged as a member of `subgroup`, once that view is installed here. A JGroups
-    /// `representative` does not name its view.
-    pub(super) fn enter_subgroup(
-        &mut self,
-        representative: Uuid,
-        subgroup: Option<ViewId>,
-        cx: &mut Cx<'_>,
-    ) {
-        let Some(installed) = self.view.as_ref().map(|view| view.id) else { return };
-        match subgroup {
-            None => self.merges.unchecked_contributions += 1,
-            Some(subgroup) if subgroup == installed => {}
-            Some(subgroup) if subgroup.id > installed.id => {
-                self.merges.deferred_request = Some((representative, subgroup));
-                return self.request_full_view(representative, cx);
-            }
-            Some(_) => return cx.drop_from_peer(DropReason::Stale, Some(representative)),
-        }
-        self.merge_expected_until = cx.now + self.config.merge_timeout * 2;
-        self.send_own_entry(representative, cx);
-    }
-
-    fn send_own_entry(&mut self, to: Uuid, cx: &mut Cx<'_>) {
-        if let Some(own) = own_entry(cx) {
-            self.counters.merge_digests += 1;
-            cx.send_down(payload::digest_response(to, cx.local(), own));
-        }
+        self.counters.merge_digests += 1;
+        cx.send_down(payload::digest_response(src, local, own));
     }
 
     /// Handles GET_DIGEST_RSP. Unless a merge waits for it, it answers a receipt request of RSVP.

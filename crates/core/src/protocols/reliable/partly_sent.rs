@@ -6,7 +6,6 @@
 //! until the last one has a sequence number, and after a merge resend them ahead of the rest.
 
 use crate::protocols::frag::is_cancellation;
-use crate::protocols::sequencer::ordered_fragment;
 use crate::wire::header::FragHeader;
 use crate::wire::{Flags, ProtId};
 use crate::{Cx, Message, Uuid, ViewChange, wire};
@@ -35,7 +34,7 @@ impl PartlySentMessages {
     pub(super) fn note(&mut self, m: &wire::Message, local: Uuid) {
         let ordered = m.headers.get(ProtId::SEQUENCER).is_some();
         let fragment = match ordered && m.is_multicast() {
-            true => ordered_fragment(local, m),
+            true => m.carried_fragment(local),
             false => m.headers.fragment().map(|f| (local, f)),
         };
         let Some((author, f @ FragHeader { id, frag, total, .. })) = fragment else { return };

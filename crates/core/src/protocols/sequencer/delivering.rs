@@ -4,15 +4,14 @@
 //! a message of the author. Receipts therefore refer to an entry of [`Accounts`], through which
 //! their consumption is attributed to the sequencer.
 
-use super::Sequencer;
-use super::fragments::is_non_final_fragment;
 use super::ordering::{end_of_term, view_number};
 use super::seen::DeliveredSeqnos;
+use super::{Sequencer, is_non_final_fragment};
 use crate::types::capabilities;
 use crate::types::message::multicast_seqno;
 use crate::wire::envelope::LastOrdered;
 use crate::wire::header::{SequencerHeader, SequencerKind};
-use crate::wire::{Address, Decode, Extension, Header, ProtId, Reader};
+use crate::wire::{Extension, Header, ProtId};
 use crate::{
     AckEvent, AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, FlushEvent, MembershipEvent,
     Message, Ordered, PeerChange, Pool, Query, Receipt, StateEvent, Trace, Uuid, View, ViewChange,
@@ -393,7 +392,7 @@ impl Sequencer {
                 m.headers.remove(ProtId::SEQUENCER);
                 (src, m)
             }
-            SequencerKind::WrappedBcast => match unwrap(&m) {
+            SequencerKind::WrappedBcast => match m.unwrapped() {
                 Some((sender, _)) if joins(sender, cx) && self.sequencer() == Some(src) => {
                     return self.delivering.awaiting_joiner_view.push(m);
                 }
@@ -534,16 +533,6 @@ fn joins(m: Uuid, cx: &Cx<'_>) -> bool {
 /// Returns the author of a message that `src` has ordered, and the author's seqno.
 pub(super) fn origin(src: Uuid, m: &wire::Message) -> Option<(Uuid, i64)> {
     let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return None };
-    let sender = if h.kind == SequencerKind::Bcast { src } else { unwrap(m)?.0 };
+    let sender = if h.kind == SequencerKind::Bcast { src } else { m.unwrapped()?.0 };
     Some((sender, h.seqno))
-}
-
-/// Decodes a forwarded message, and returns it with its author.
-pub(super) fn unwrap(m: &wire::Message) -> Option<(Uuid, wire::Message)> {
-    let mut r = Reader::new(m.body.as_bytes()?.clone());
-    let mut inner = wire::Message::decode(&mut r).ok()?;
-    r.finish("ordered message").ok()?;
-    let sender = inner.src.as_ref().and_then(Address::uuid)?;
-    inner.headers.remove(ProtId::SEQUENCER)?;
-    inner.is_multicast().then_some((sender, inner))
 }

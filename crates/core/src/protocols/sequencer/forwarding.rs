@@ -5,10 +5,9 @@
 //! sequencer, to all members), then the unsent ones. With a new sequencer, sending restarts at the
 //! front of the list. The application's operation completes when its message is first sent.
 
-use super::fragments::is_non_final_fragment;
 use super::{
     CreditBudget, MAX_FORWARDED_BYTES, MAX_WAITING, MAX_WAITING_BYTES, Origin, REPEAT,
-    REPEAT_AFTER, Sequencer,
+    REPEAT_AFTER, Sequencer, is_non_final_fragment,
 };
 use crate::protocols::flow::fragment_of;
 use crate::stack::queued::{Entry, Path};
@@ -40,7 +39,7 @@ pub(super) struct OwnMessages {
     waiting_bytes: u64,
     mode: ForwardingMode,
     /// If set, the next forward carries this view number, to notify the sequencer that this member
-    /// restarts its forwarding and that its earlier forwards are void.
+    /// restarts its forwarding and that its earlier forwards are obsolete.
     pending_restart_view: Option<i64>,
     pub(super) last_ordered: Option<LastOrdered>,
     /// The value of `last_ordered` while it stems from an earlier sequencer. Every message carries it,

@@ -19,7 +19,6 @@
 
 mod delivering;
 mod forwarding;
-mod fragments;
 mod invariants;
 mod ordering;
 mod runs;
@@ -27,8 +26,6 @@ mod seen;
 #[cfg(test)]
 mod tests;
 mod uniform;
-
-pub(crate) use fragments::ordered_fragment;
 
 use crate::protocols::flow::FragmentRefusal;
 use crate::protocols::gms::is_synchronous;
@@ -326,6 +323,14 @@ impl Sequencer {
 /// Returns whether the message bypasses total order.
 fn bypasses_order(m: &wire::Message) -> bool {
     m.has(Flags::OOB | Flags::NO_TOTAL_ORDER | Flags::NO_RELIABILITY)
+}
+
+/// Returns whether `m` is a fragment other than the last.
+///
+/// A fragmented message counts as ordered only with its last fragment. The earlier ones may be
+/// ordered again after a view change, and FRAG2 discards the duplicates.
+fn is_non_final_fragment(m: &wire::Message) -> bool {
+    m.headers.fragment().is_some_and(|f| f.frag < f.total.saturating_sub(1))
 }
 
 /// Returns the capacity of flow control, or `None` if the stack has none and nothing blocks.

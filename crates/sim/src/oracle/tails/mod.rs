@@ -15,6 +15,7 @@
 use super::faults::{FaultKind, Faults};
 use super::transfers::Transfers;
 use super::{Conditions, Exemption, Invariant, Violation, tally};
+use crate::cluster::rpc_index;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, HistoryEntry, MessageId};
 use crate::network::Host;
@@ -314,11 +315,44 @@ impl<'a> TailChecker<'a> {
         let hypothetical =
             FlushIncompleteEvent { at: h.entries[p.at].at, since: p.waited_since, of: removed };
         let incomplete = p.incomplete.as_ref().unwrap_or(&hypothetical);
-        let holds = p.incomplete.is_none() || self.deliveries_differ(p, incomplete, peers);
+        let holds = p.incomplete.is_none()
+            || self.deliveries_differ(p, incomplete, peers)
+            || self.missed_rpc(p, incomplete, peers);
         tally::violates(Invariant::TailWarning, holds, self.exemption(p, incomplete)).then(|| {
             let (name, view) = (h.name(p.incarnation), p.to.id.id);
             let text = format!("{name} raised FlushIncomplete before view {view} without cause");
             Violation::new(Invariant::TailAgreement, text)
+        })
+    }
+
+    /// Returns whether a peer executed, during the view that `p` leaves, a multicast RPC of a member
+    /// that `incomplete` names, and `p` never did.
+    fn missed_rpc(
+        &self,
+        p: &Transition,
+        incomplete: &FlushIncompleteEvent,
+        peers: &[&Transition],
+    ) -> bool {
+        let h = self.h;
+        let executed = |member| {
+            h.entries_of(member).filter_map(|(i, entry)| match entry.event {
+                EventKind::RpcExecuted(op, caller) if incomplete.of.contains(&caller) => {
+                    Some((i, op))
+                }
+                _ => None,
+            })
+        };
+        let start = h
+            .views_of(p.incarnation)
+            .iter()
+            .find(|(_, v)| v.id == p.from.id)
+            .map_or(0, |(i, _)| *i);
+        peers.iter().any(|peer| {
+            executed(peer.incarnation).any(|(i, op)| {
+                (start..peer.at).contains(&i)
+                    && h.calls[rpc_index(op) as usize].to.is_none()
+                    && executed(p.incarnation).all(|(_, own)| own != op)
+            })
         })
     }
 

@@ -9,6 +9,7 @@ use crate::wire::header::NakAckHeader;
 use crate::wire::{Body, Extension, Header, ProtId};
 use crate::{Event, FlushEvent, MembershipEvent, Protocol, Query};
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 
 fn report() -> Report {
     let window = WindowSummary {

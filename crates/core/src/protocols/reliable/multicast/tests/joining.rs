@@ -52,7 +52,7 @@ fn undelivered_messages_in_the_digest_are_requested() {
 #[test]
 fn pending_view_creates_windows_for_joining_members() {
     let mut a = member(1, &[1], tcp());
-    a.event_down(Event::Membership(MembershipEvent::PendingView(view(2, &[1, 3]))));
+    a.event_down(Event::Membership(MembershipEvent::PendingView(a.change_to(view(2, &[1, 3])))));
     a.arrive(3, numbered(1, text("early")));
     assert_eq!(delivered_texts(&mut a), ["early"]);
 }
