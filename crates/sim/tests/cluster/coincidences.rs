@@ -487,3 +487,33 @@ fn joiner_receives_multicast_that_preceded_the_view_at_the_next_coordinator() {
     c.run_for(10 * SECOND);
     assert_eq!(delivered(&c, "J"), [sent]);
 }
+
+#[test]
+fn member_that_missed_a_merge_is_a_subgroup_of_its_own() {
+    let mut c = group(1, fast_merging_stack(), &["A", "B", "C", "D"]);
+    c.partition(&[&["A", "B"], &["C"], &["D"]]);
+    await_view_size(&mut c, &["A", "B"], 2);
+    await_view_size(&mut c, &["C", "D"], 1);
+    // B takes part in the merge with C but misses its view, and MERGE3 does not notice.
+    drop_messages(&mut c, None, "B", "GMS", "VIEW");
+    drop_messages(&mut c, None, "B", "NAKACK2", "XMIT_RSP");
+    for other in ["A", "C", "D"] {
+        drop_messages(&mut c, Some("B"), other, "MERGE3", "INFO");
+        drop_messages(&mut c, Some(other), "B", "MERGE3", "INFO");
+    }
+    c.heal();
+    c.partition(&[&["A", "B", "C"], &["D"]]);
+    await_view_size(&mut c, &["A", "C"], 3);
+    c.heal();
+    assert!(c.run_until(60 * SECOND, |c| c.view("D").is_some_and(|v| v.is_merge())));
+
+    // B has missed C's multicasts since the first merge, so C must not take it for a continuing peer.
+    let id = |c: &Cluster, name| c.history().id(c.incarnation(name).expect("should be running"));
+    let merged = c.view("D").expect("D should have a view");
+    assert!(!merged.from_same_view(id(&c, "B"), id(&c, "C")), "{merged:?}");
+    c.clear_rules();
+    await_view_size(&mut c, &["A", "B", "C", "D"], 4);
+    let sent = multicast(&mut c, "C");
+    c.run_for(5 * SECOND);
+    assert_eq!(delivered(&c, "B"), [sent]);
+}

@@ -94,10 +94,12 @@ impl Gms {
     /// Returns whether `view` contains a member that an ancestor of `ours` has removed. This member
     /// has no receive window for it, and only a merge can start one.
     fn readmits(&self, view: &View, ours: &View, local: Uuid) -> bool {
-        // An rgroups coordinator appends joiners, so the members up to this one must be known, in the
-        // same order. A JGroups coordinator may use any order.
-        let older = &view.members[..view.rank(local).map_or(0, |rank| rank + 1)];
-        let is_appended = ours.members.iter().filter(|m| older.contains(m)).eq(older);
+        // An rgroups coordinator appends joiners, so it keeps the order, and the members before this
+        // one must be known. A JGroups coordinator may use any order.
+        let rank = view.rank(local).unwrap_or(0);
+        let (older, younger) = view.members.split_at(rank);
+        let known = older.iter().chain(younger.iter().filter(|m| ours.contains(**m)));
+        let is_appended = ours.members.iter().filter(|m| view.contains(**m)).eq(known);
         view.members.iter().any(|m| self.has_removed(*m))
             || is_rgroups(view.id.creator) && !is_appended
     }
