@@ -5,10 +5,10 @@
 //! address survives, and the frames written to the other one are retransmitted on it.
 //!
 //! With that rule alone, a dead connection to an old process could lock out its successor at the
-//! same address. An outgoing connection therefore wins automatically only while it is *unconfirmed*
-//! (for two seconds after it opens, or until the peer sends on it). A peer that connects despite an
-//! older connection has probably lost it, so the new connection is kept alongside as a *standby*.
-//! Unless the peer closes it shortly, the standby replaces the outgoing connection.
+//! same address. An outgoing connection therefore wins automatically only while it is new (see
+//! [`LinkConfig::REJECTION_WINDOW`]). A peer that connects despite an older connection has probably
+//! lost it, so the new connection is kept alongside as a *standby*. Unless the peer closes it
+//! shortly, the standby replaces the outgoing connection. The transport reads it only from then on.
 //!
 //! Invalid data, silence or a stuck peer affect only that peer's connection, and use at most a
 //! bounded queue.
@@ -303,7 +303,7 @@ impl Links {
     /// Passes all complete frames to `sink`.
     fn read(&mut self, now: Time, conn: ConnId, out: &mut Out, sink: Sink<'_>) {
         let Some(peer) = self.conns.get(&conn).copied() else { return };
-        if self.may_be_rejected(peer, conn) {
+        if self.is_unread_standby(peer, conn) {
             return;
         }
         let Some(link) = self.link_mut(conn) else { return };
@@ -340,14 +340,14 @@ impl Links {
         }
     }
 
-    /// Returns whether `conn` is a standby that is rejected if the outgoing connection succeeds.
-    /// Such a connection must not be read yet: after a rejection the peer retransmits its frames,
-    /// so unreliable messages would be delivered twice.
-    fn may_be_rejected(&self, peer: SocketAddr, conn: ConnId) -> bool {
+    /// Returns whether `conn` is a standby that must not be read yet. If the outgoing connection
+    /// survives, the peer sends the standby's frames again on it, so unreliable messages would be
+    /// delivered twice. Like any connection, a standby buffers at most one frame's worth of bytes.
+    fn is_unread_standby(&self, peer: SocketAddr, conn: ConnId) -> bool {
         let state = self.peers.get(&peer).map(|p| &p.state);
         !self.reads_losing_connection()
-            && matches!(state, Some(State::Active { link, .. })
-                if link.conn != conn && link.phase == Phase::Connecting)
+            && matches!(state, Some(State::Active { standby: Some(standby), .. })
+                if standby.conn == conn && standby.decoder.buffered() <= self.config.max_frame)
     }
 
     /// Marks an outgoing connection as accepted by the peer.
@@ -411,18 +411,22 @@ impl Links {
             return IncomingDecision::Adopt;
         };
         let is_lower = IpAddress::from(self.local_addr) < IpAddress::from(peer);
+        let is_new = match link.phase {
+            Phase::Connecting => false,
+            Phase::Unconfirmed => true,
+            // The peer's frames may overtake the handshake of the connection that it has abandoned.
+            Phase::Established => new.since < link.since + LinkConfig::REJECTION_WINDOW,
+        };
         match (link.origin, new.origin) {
             // The new connection was accepted before the current one, and only its handshake
             // arrived later. The current connection is the newer one, so it stays.
             (Origin::Incoming(old), Origin::Incoming(new)) if new < old => IncomingDecision::Reject,
             (Origin::Incoming(_), _) => IncomingDecision::Adopt,
             (Origin::Outgoing, _) if is_lower => IncomingDecision::Adopt,
-            (Origin::Outgoing, _) => match link.phase {
-                Phase::Unconfirmed if !self.reads_losing_connection() => IncomingDecision::Reject,
-                Phase::Unconfirmed | Phase::Connecting | Phase::Established => {
-                    IncomingDecision::KeepAsStandby
-                }
-            },
+            (Origin::Outgoing, _) if is_new && !self.reads_losing_connection() => {
+                IncomingDecision::Reject
+            }
+            (Origin::Outgoing, _) => IncomingDecision::KeepAsStandby,
         }
     }
 

@@ -48,9 +48,7 @@ fn simultaneous_connects_leave_one_connection_and_lose_nothing() {
         assert_eq!(n.streams_between(Port::Transport, 0, 1), 1, "seed {seed}");
         assert_eq!((n.open_socket_count(0), n.open_socket_count(1)), (1, 1), "seed {seed}");
         for (i, expected) in [(0, [b"b1", b"b2"]), (1, [b"a1", b"a2"])] {
-            for e in expected {
-                assert!(n.payloads(i).contains(&&e[..]), "seed {seed}: {i} misses {e:?}");
-            }
+            assert_eq!(n.payloads(i), expected, "seed {seed}, member {i}");
         }
         n.delivered.clear();
         n.multicast(0, b"after");
@@ -68,12 +66,28 @@ fn simultaneous_connects_survive_long_delays() {
         n.multicast(0, b"a");
         n.multicast(1, b"b");
         n.run(ms(8_000));
+        assert!(n.payloads(0).len() <= 1 && n.payloads(1).len() <= 1, "seed {seed}");
         n.delivered.clear();
         n.multicast(0, b"after");
         n.multicast(1, b"after");
         n.run(ms(4_000));
         assert_eq!(n.streams_between(Port::Transport, 0, 1), 1, "seed {seed}");
         assert!(!n.payloads(0).is_empty() && !n.payloads(1).is_empty(), "seed {seed}");
+    }
+}
+
+/// Member 0 abandons its connection for that of member 1 and sends its frame again. Member 1 sees
+/// the abandoned connection only afterwards.
+#[test]
+fn late_handshake_of_an_abandoned_connection_duplicates_nothing() {
+    for handshake_delay in [ms(50), ms(3_000)] {
+        let mut n = net(2, 1);
+        n.delay = (handshake_delay, handshake_delay);
+        n.multicast(0, b"once");
+        n.delay = (ms(1), ms(1));
+        n.multicast(1, b"b");
+        n.run(ms(10_000));
+        assert_eq!(n.payloads(1), [b"once"], "{handshake_delay:?}");
     }
 }
 
