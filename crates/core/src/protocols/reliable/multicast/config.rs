@@ -134,6 +134,7 @@ impl From<Nakack2Config> for MulticastSettings {
             max_xmit_req_size: c.max_xmit_req_size,
             limits: Limits {
                 max_buffered_bytes: bytes,
+                sender_capacity: 0,
                 max_retained_bytes: (!c.discard_delivered_msgs).then_some(bytes),
             },
             early_messages: c.become_server_queue_size as usize,
@@ -157,7 +158,11 @@ impl From<Nakack4Config> for MulticastSettings {
             announces: true,
             use_mcast_xmit: c.use_mcast_xmit,
             max_xmit_req_size: c.max_xmit_req_size,
-            limits: Limits { max_buffered_bytes: capacity.bytes, max_retained_bytes: None },
+            limits: Limits {
+                max_buffered_bytes: capacity.bytes,
+                sender_capacity: capacity.messages,
+                max_retained_bytes: None,
+            },
             early_messages: c.become_server_queue_size as usize,
         }
     }

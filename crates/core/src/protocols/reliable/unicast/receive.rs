@@ -267,7 +267,11 @@ impl ReliableUnicast {
             cx.drop_from_peer(DropReason::OverLimit, Some(peer));
             return false;
         }
-        let limits = Limits { max_buffered_bytes: MAX_HELD_BYTES, max_retained_bytes: None };
+        let limits = Limits {
+            max_buffered_bytes: MAX_HELD_BYTES,
+            sender_capacity: 0,
+            max_retained_bytes: None,
+        };
         let ack_tracker = self.new_ack_tracker(seqno.wrapping_sub(1));
         let conn = ReceiveConnection {
             ack_tracker,
@@ -294,11 +298,16 @@ impl ReliableUnicast {
                     oob_first.push(m);
                 }
             } else {
-                if let Some(sync_headers) = syncs::sync_headers(&m) {
+                let sync_headers = syncs::sync_headers(&m);
+                // This message must not overtake the first one, which has not been delivered yet.
+                let acceptance = conn.window.hold_arrival(seqno, &mut m, cx.now, &mut self.arena);
+                if let Acceptance::Refused(reason) = acceptance {
+                    cx.drop_from_peer(reason, Some(peer));
+                    continue;
+                }
+                if let Some(sync_headers) = sync_headers {
                     conn.arrived(peer, sync_headers, cx);
                 }
-                // This message must not overtake the first one, which has not been delivered yet.
-                let _ = conn.window.hold_arrival(seqno, &mut m, cx.now, &mut self.arena);
                 conn.unacknowledged += 1;
             }
         }

@@ -32,6 +32,9 @@ pub(crate) const MIN_MESSAGE_COST: u64 = 128;
 pub(crate) struct Limits {
     /// Maximum bytes of messages that await delivery.
     pub(crate) max_buffered_bytes: u64,
+    /// The capacity of the sender's window in messages (NAKACK4), or 0. Within that capacity only
+    /// the payload counts against `max_buffered_bytes`, as it does at the sender.
+    pub(crate) sender_capacity: u32,
     /// Maximum bytes retained after delivery. With `None`, messages are dropped on delivery.
     pub(crate) max_retained_bytes: Option<u64>,
 }
@@ -91,7 +94,14 @@ impl Window {
 
     /// Creates a send window, which retains messages until they are acknowledged or stable.
     pub(crate) fn for_sending() -> Self {
-        Self::new(0, Limits { max_buffered_bytes: u64::MAX, max_retained_bytes: Some(u64::MAX) })
+        Self::new(
+            0,
+            Limits {
+                max_buffered_bytes: u64::MAX,
+                sender_capacity: 0,
+                max_retained_bytes: Some(u64::MAX),
+            },
+        )
     }
 
     /// Offers the received message `seqno`. Out-of-band messages are delivered once, on arrival,
@@ -149,9 +159,14 @@ impl Window {
         }
         // The byte limit does not apply to the next message in order, or if no message awaits
         // delivery. A message larger than the limit can therefore still be accepted.
-        let full = ahead > 1
-            && self.held > 0
-            && self.held + message_cost(length) > self.limits.max_buffered_bytes;
+        if ahead == 1 {
+            return Ok(ahead);
+        }
+        let needed = match ahead <= i64::from(self.limits.sender_capacity) {
+            true => self.bytes + length as u64,
+            false => self.held + message_cost(length),
+        };
+        let full = self.held > 0 && needed > self.limits.max_buffered_bytes;
         if full || ahead > MAX_AHEAD { Err(DropReason::OverLimit) } else { Ok(ahead) }
     }
 

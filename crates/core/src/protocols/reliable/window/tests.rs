@@ -9,9 +9,11 @@ use bytes::Bytes;
 
 const FROM: Uuid = Uuid::new(3 << 32, 3);
 /// Limits of a window that drops messages on delivery.
-const NOTHING_KEPT: Limits = Limits { max_buffered_bytes: u64::MAX, max_retained_bytes: None };
+const NOTHING_KEPT: Limits =
+    Limits { max_buffered_bytes: u64::MAX, sender_capacity: 0, max_retained_bytes: None };
 /// Limits of a window that retains all delivered messages.
-const KEPT: Limits = Limits { max_buffered_bytes: u64::MAX, max_retained_bytes: Some(u64::MAX) };
+const KEPT: Limits =
+    Limits { max_buffered_bytes: u64::MAX, sender_capacity: 0, max_retained_bytes: Some(u64::MAX) };
 
 fn message(seqno: i64, oob: bool) -> Message {
     let body = Body::bytes(seqno.to_be_bytes().to_vec());
@@ -187,7 +189,10 @@ fn seqno_beyond_max_ahead_is_refused() {
 
 #[test]
 fn full_window_accepts_only_the_next_message() {
-    let mut w = Window::new(0, Limits { max_buffered_bytes: 256, max_retained_bytes: None });
+    let mut w = Window::new(
+        0,
+        Limits { max_buffered_bytes: 256, sender_capacity: 0, max_retained_bytes: None },
+    );
     let mut arena = PayloadArena::default();
     let mut offer = |w: &mut Window, n| w.accept(n, &mut message(n, false), Time::ZERO, &mut arena);
     assert_eq!(offer(&mut w, 3), Acceptance::Held);
@@ -228,7 +233,11 @@ fn only_large_runs_share_their_receive_buffer() {
 fn oldest_delivered_messages_are_evicted_at_the_limit() {
     let mut w = Window::new(
         0,
-        Limits { max_buffered_bytes: u64::MAX, max_retained_bytes: Some(10 * MIN_MESSAGE_COST) },
+        Limits {
+            max_buffered_bytes: u64::MAX,
+            sender_capacity: 0,
+            max_retained_bytes: Some(10 * MIN_MESSAGE_COST),
+        },
     );
     for n in 1..=25 {
         offer_message(&mut w, n, false);
@@ -264,7 +273,11 @@ fn ack_purges_only_sent_messages() {
 
 #[test]
 fn replacement_window_keeps_out_of_order_deliveries() {
-    let limits = Limits { max_buffered_bytes: u64::MAX, max_retained_bytes: Some(u64::MAX) };
+    let limits = Limits {
+        max_buffered_bytes: u64::MAX,
+        sender_capacity: 0,
+        max_retained_bytes: Some(u64::MAX),
+    };
     let mut old = Window::new(0, limits);
     offer_message(&mut old, 5, true);
     offer_message(&mut old, 6, false);

@@ -232,7 +232,11 @@ mod tests {
     fn shortened_delivery_set_omits_missing_messages_and_is_uncertain() {
         let mut window = Window::new(
             5,
-            Limits { max_buffered_bytes: u64::MAX, max_retained_bytes: Some(u64::MAX) },
+            Limits {
+                max_buffered_bytes: u64::MAX,
+                sender_capacity: 0,
+                max_retained_bytes: Some(u64::MAX),
+            },
         );
         for n in [6, 7, 9, 11] {
             let mut m = Message::from(crate::wire::Message::default());

@@ -130,3 +130,11 @@ fn retransmissions_keep_their_original_headers() {
     assert_eq!(resent.iter().map(seqno_of).collect::<Vec<_>>(), [Some(1), Some(3)]);
     assert_eq!(resent[0].headers, first[0].headers);
 }
+
+#[test]
+fn early_message_beyond_the_window_counts_as_dropped() {
+    let mut g = group(&[1, 2]);
+    g[1].arrive(1, data(text(2, "far ahead"), 1 << 30, 0, false));
+    g[1].arrive(1, data(text(2, "first"), 1, 0, true));
+    assert_eq!(g[1].stack.dropped(DropReason::OverLimit), 1);
+}
