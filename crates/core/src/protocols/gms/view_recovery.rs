@@ -6,7 +6,7 @@
 //! when an unknown sender's message arrives, and then requests the view.
 
 use super::{Gms, Role, VIEW_RECOVERY, payload};
-use crate::{Cx, Uuid};
+use crate::{Cx, Query, Uuid};
 use crate::{Evidence, Suspicion};
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -21,6 +21,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(32);
 /// How long a member waits for a newer view or a merge before it continues alone. It exceeds the
 /// time for which a coordinator delays the merge after a link failure.
 const MAX_TIME_BEHIND: Duration = Duration::from_secs(30);
+/// Replaces [`MAX_TIME_BEHIND`] while the member has suspects, which no coordinator would remove
+/// from its view.
+const MAX_TIME_BEHIND_WITH_SUSPECTS: Duration = Duration::from_secs(10);
 
 /// Evidence of a view newer than the local one.
 #[derive(Debug, Default)]
@@ -61,7 +64,10 @@ impl Gms {
             return;
         }
         let now = cx.running_time();
-        if now.since(*self.recovery.behind_since.get_or_insert(now)) >= MAX_TIME_BEHIND {
+        let suspects = cx.ask_below(|reply| Query::Suspects(reply)).unwrap_or_default();
+        let limit =
+            if suspects.is_empty() { MAX_TIME_BEHIND } else { MAX_TIME_BEHIND_WITH_SUSPECTS };
+        if now.since(*self.recovery.behind_since.get_or_insert(now)) >= limit {
             let suspicion =
                 |m: &Uuid| Suspicion { member: *m, by: cx.local(), why: Evidence::NewerView };
             let others: Vec<Suspicion> = cx.group().members().iter().map(suspicion).collect();
