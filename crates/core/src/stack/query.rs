@@ -83,8 +83,6 @@ pub enum Query<'a> {
     Credits(Pool, &'a Reply<Vec<CreditAccount>>),
     /// The receive and retransmission windows (reliable layers).
     Windows(&'a Reply<Vec<WindowGauge>>),
-    /// Whether a merge is in progress (GMS).
-    MergeRunning(&'a Reply<bool>),
     /// Whether, at the given time, other members may have installed a merged view that includes
     /// this member and that it has not installed yet (GMS).
     MergeImminent(Time, &'a Reply<bool>),

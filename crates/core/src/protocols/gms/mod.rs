@@ -581,7 +581,6 @@ impl Protocol for Gms {
 
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
-            Query::MergeRunning(reply) => reply.send(self.merging.is_some()),
             Query::MergeImminent(now, reply) => {
                 reply.send(*now < self.merge_expected_until || self.pending_merge().is_some())
             }

@@ -166,10 +166,11 @@ fn cancellation_requires_merge_id_and_leader() {
 }
 
 fn is_merging(c: &mut Cluster, m: u64) -> bool {
-    match c.at(m).ask(|reply| Query::MergeRunning(reply)) {
-        Some(running) => running,
-        other => panic!("{other:?}"),
-    }
+    let mut is_merging = false;
+    c.at(m)
+        .stack
+        .inspect(&mut |_, name, value| is_merging |= name == "merge_in_progress" && value > 0);
+    is_merging
 }
 
 /// A view change during a merge makes the view that the partition submitted to the merge leader
