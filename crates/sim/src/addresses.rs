@@ -41,10 +41,12 @@ pub fn ephemeral(host: Host, conn: ConnId) -> SocketAddr {
 }
 
 /// Returns the sockets of a node whose transport is at `transport`. Every port is free.
+/// `restarts` counts the earlier processes on that host, each of which had another ephemeral port.
 #[must_use]
-pub fn bound(transport: SocketAddr, plan: &StackPlan) -> Bound {
+pub fn bound(transport: SocketAddr, plan: &StackPlan, restarts: u16) -> Bound {
     // Port 0 asks for an ephemeral port.
-    let at = |port| SocketAddr::new(transport.ip(), if port == 0 { MONITOR_PORT } else { port });
+    let ephemeral = MONITOR_PORT + restarts % 1000;
+    let at = |port| SocketAddr::new(transport.ip(), if port == 0 { ephemeral } else { port });
     let listeners = plan.listeners().map(|(id, l)| (id, at(l.port(transport.port(), 0)))).collect();
     Bound { transport, listeners, socket: rgroups_core::SocketLimits::default() }
 }

@@ -44,7 +44,7 @@ impl Group {
     fn join(&mut self) {
         let index = self.nodes.len();
         let local = capabilities::make(&mut Rng::new(index as u64), self.plan.capabilities());
-        let bound = addresses::bound(addresses::transport(Host(index)), &self.plan);
+        let bound = addresses::bound(addresses::transport(Host(index)), &self.plan, 0);
         let env =
             NodeEnv { local, name: format!("M{index}").into(), bound, seed: 1, tracing: false };
         let mut node = Node::new(&self.plan, env).expect("the plan should be valid");

@@ -103,6 +103,7 @@ impl Cluster {
             return;
         }
         let member = &mut self.members[host.0];
+        let restarts = member.incarnations as u16;
         member.incarnations += 1;
         let incarnation_name = match member.incarnations {
             1 => name.to_owned(),
@@ -112,7 +113,7 @@ impl Cluster {
             Implementation::Rgroups => capabilities::make(&mut self.rng, plan.capabilities()),
             Implementation::JGroups => version_4(&mut self.rng),
         };
-        let mut bound = addresses::bound(addresses::transport(host), plan);
+        let mut bound = addresses::bound(addresses::transport(host), plan, restarts);
         bound.socket.datagram_size = self.network.default_link.datagram_size();
         if self.settings.cluster_key {
             bound.socket.overhead = rgroups_security::datagram::OVERHEAD;

@@ -18,7 +18,7 @@ impl Cluster {
         let env = NodeEnv {
             local: capabilities::make(&mut self.rng, plan.capabilities()),
             name: "foreigner".into(),
-            bound: crate::addresses::bound(from, &plan),
+            bound: crate::addresses::bound(from, &plan, 0),
             seed: self.rng.next_u64(),
             tracing: false,
         };

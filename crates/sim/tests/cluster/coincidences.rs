@@ -157,6 +157,33 @@ fn lagging_member_delivers_ordered_tail_of_crashed_sender() {
 }
 
 #[test]
+fn synchronous_unicast_ends_if_its_sender_misses_the_merged_view() {
+    for seed in 1..5 {
+        let mut c = group(seed, fast_merging_stack(), &["A", "B", "C"]);
+        // B acknowledges the unicast in vain, and discards the acknowledgement when it excludes C.
+        drop_messages(&mut c, Some("B"), "C", "UNICAST3", "DATA");
+        let sync = AckOptions { level: SyncLevel::OnDeliver, timeout: None, to: None };
+        let sent =
+            send(&mut c, "C", &Outgoing { sync: Some(sync), ..Outgoing::new(Some("B"), 100) });
+        drop_messages(&mut c, None, "C", "GMS", "VIEW");
+        drop_messages(&mut c, Some("C"), "A", "MERGE3", "INFO");
+        drop_messages(&mut c, Some("C"), "B", "MERGE3", "INFO");
+        c.partition(&[&["A", "C"], &["B"]]);
+        await_view_size(&mut c, &["B"], 1);
+        c.heal();
+        assert!(c.run_until(60 * SECOND, |c| c.view("B").is_some_and(|v| v.is_merge())));
+        c.start("J");
+        assert!(c.run_until(60 * SECOND, |c| c.view("J").is_some()));
+        let has_ended = |c: &Cluster| {
+            events(c, "C").any(|event| matches!(event, EventKind::Resolved(m, _) if *m == sent))
+        };
+        assert!(!has_ended(&c), "seed {seed}");
+        c.clear_rules();
+        assert!(c.run_until(60 * SECOND, has_ended), "seed {seed}");
+    }
+}
+
+#[test]
 fn member_skipping_join_view_delivers_ordered_messages() {
     let plan = ordered(StackPlan::udp()).with("GMS", "view_synchrony", "true");
     let mut c = group(1, plan, &["A", "B", "C"]);

@@ -29,6 +29,8 @@ struct Rpc<'a> {
     began: usize,
     /// The history index at which the RPC ended, and its result.
     ended: Option<(usize, &'a RpcResult)>,
+    /// The number of results that the caller was given.
+    results: usize,
 }
 
 /// The executions and responses of all RPCs, by RPC and target.
@@ -52,6 +54,9 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     for rpc in &rpcs {
         found.extend(in_time(h, rpc, &faults));
         found.extend(not_after_leaving(h, rpc));
+        if rpc.results > 1 {
+            found.push(violation(h, rpc, Invariant::RpcResults, "ended more than once"));
+        }
         match rpc.ended {
             Some((to, Ok(outcome))) => {
                 let ended = EndedRpc { rpc, rows: &outcome.responses, to, transfers: &transfers };
@@ -74,11 +79,11 @@ fn collect_rpcs(h: &History) -> (Vec<Rpc<'_>>, Executions) {
         match (&f.event, f.incarnation) {
             (EventKind::RpcStarted(op), _) => {
                 let record = &h.calls[rpc_index(*op) as usize];
-                rpcs.insert(*op, Rpc { op: *op, record, began: i, ended: None });
+                rpcs.insert(*op, Rpc { op: *op, record, began: i, ended: None, results: 0 });
             }
             (EventKind::RpcEnded(op, result), _) => {
                 if let Some(rpc) = rpcs.get_mut(op) {
-                    // Only the first result is checked.
+                    rpc.results += 1;
                     rpc.ended.get_or_insert((i, result));
                 }
             }

@@ -363,3 +363,14 @@ fn unanswered_at_rest(behaviour: RpcBehaviour) -> Vec<Invariant> {
     phase(&mut h, Phase::AtRest);
     found(&h)
 }
+
+#[test]
+fn rpc_that_ends_twice_violates_rpc_results() {
+    let mut h = three_members_in_one_view();
+    let op = call(&mut h, A, Some(&[B]), Wait::All);
+    execute(&mut h, B, op, ResponseKind::Value);
+    end(&mut h, op, &[answered(op, B)]);
+    assert_eq!(found(&h), []);
+    end(&mut h, op, &[answered(op, B)]);
+    assert_eq!(found(&h), [Invariant::RpcResults]);
+}
