@@ -375,12 +375,10 @@ impl Config {
     pub fn check(&self) -> Result<(), ConfigError> {
         let (warnings, errors): (Vec<PlanProblem>, Vec<PlanProblem>) =
             self.plan.validate().into_iter().partition(PlanProblem::is_warning);
-        // The report of a loaded file contains the same warnings, with source locations.
-        let reported = self.report.findings();
-        for w in warnings.iter().filter(|_| reported.is_empty()) {
-            tracing::warn!("{w}");
+        for warning in warnings.iter().filter(|warning| !self.is_in_report(warning)) {
+            tracing::warn!("{warning}");
         }
-        for f in reported {
+        for f in self.report.findings() {
             match f.severity() {
                 Severity::Note => tracing::debug!(code = f.code(), "{}", f.one_line()),
                 Severity::Warning | Severity::Error => {
@@ -389,6 +387,13 @@ impl Config {
             }
         }
         if errors.is_empty() { Ok(()) } else { Err(problems(&errors)) }
+    }
+
+    /// Returns whether loading has reported `warning`, with its source location. A change after
+    /// loading can cause further warnings.
+    fn is_in_report(&self, warning: &PlanProblem) -> bool {
+        let message = warning.to_string();
+        self.report.findings().iter().any(|finding| finding.message() == message)
     }
 
     /// Returns the address that the transport binds to and the rule that selected it, or `None` if

@@ -25,3 +25,16 @@ fn explain_reports_value_and_origin() {
     let ttl = all.iter().find(|s| s.attribute == "ip_ttl").expect("listed");
     assert_eq!((ttl.value.as_str(), ttl.origin.as_str()), ("8", "preset"));
 }
+
+#[test]
+fn report_of_a_file_does_not_hide_later_warnings() {
+    let unreported = |config: &Config| {
+        config.plan.validate().iter().filter(|warning| !config.is_in_report(warning)).count()
+    };
+    let file = r#"<config><UDP/><PING/><pbcast.NAKACK2/><UNICAST3/><pbcast.STABLE/><pbcast.GMS/>
+        <UFC/><MFC max_credits="50000"/><FRAG2/></config>"#;
+    let loaded = Config::from_xml(file).unwrap();
+    assert!(loaded.report().count(Severity::Warning) > 0);
+    assert_eq!(unreported(&loaded), 0);
+    assert!(unreported(&loaded.set("UFC", "max_credits", "50000").unwrap()) > 0);
+}

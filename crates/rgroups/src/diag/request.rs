@@ -12,6 +12,8 @@ const MAX_WORDS: usize = 64;
 const PREFIX: usize = 8 + 8 + 4;
 /// Length of the SHA-1 digest, in bytes.
 const DIGEST: usize = 20;
+/// Length in bytes of the binary fields that precede the text if a passcode is configured.
+pub(super) const AUTHENTICATION_LEN: usize = PREFIX + DIGEST;
 
 /// A probe request.
 #[derive(Debug, PartialEq, Eq)]

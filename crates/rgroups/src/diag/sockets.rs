@@ -1,6 +1,6 @@
 //! The sockets and event loop of the diagnostics handler.
 
-use super::request::LIMIT;
+use super::request::{AUTHENTICATION_LEN, LIMIT};
 use if_addrs::{IfAddr, Interface};
 use mio::net::{TcpListener, UdpSocket};
 use mio::{Events, Interest, Poll, Token, Waker};
@@ -31,6 +31,8 @@ pub(super) struct Sockets {
     listener: Option<TcpListener>,
     allowed_clients: AllowedClients,
     rate_limiter: RateLimiter,
+    /// The offset of the text in a request, in bytes.
+    text_offset: usize,
     /// The TLS settings of the cluster key, if the member has one.
     tls: Option<TlsContext>,
     sealed: SealedSocket,
@@ -88,6 +90,7 @@ impl Sockets {
             sealed: SealedSocket::new(tls.as_ref().and_then(TlsContext::keyring))
                 .map_err(io::Error::other)?,
             tls,
+            text_offset: if plan.passcode.is_some() { AUTHENTICATION_LEN } else { 0 },
             rate_limiter: RateLimiter { since: Instant::now(), left: MAX_REQUESTS_PER_SECOND },
         };
         let registry = sockets.poll.registry();
@@ -155,16 +158,19 @@ impl Sockets {
             };
             if self.allowed_clients.allow(from.ip()) && self.rate_limiter.take() {
                 // A slow or disconnected client gets no response.
-                let _ = serve_connection(stream.into(), self.tls.as_ref(), respond);
+                let _ =
+                    serve_connection(stream.into(), self.tls.as_ref(), self.text_offset, respond);
             }
         }
     }
 }
 
-/// Reads a one-line request, writes the response and closes the connection.
+/// Reads a one-line request, writes the response and closes the connection. The bytes before
+/// `text_offset` are binary, and do not end the line.
 fn serve_connection(
     socket: TcpStream,
     tls: Option<&TlsContext>,
+    text_offset: usize,
     respond: &impl Fn(&[u8]) -> Option<String>,
 ) -> io::Result<()> {
     socket.set_nonblocking(false)?;
@@ -177,7 +183,8 @@ fn serve_connection(
         let left = end.saturating_duration_since(Instant::now());
         stream.socket().set_read_timeout(Some(left.max(Duration::from_millis(1))))?;
         let n = stream.read(&mut part)?;
-        let line_ends = part[..n].iter().position(|b| *b == b'\n');
+        let text_start = text_offset.saturating_sub(request.len());
+        let line_ends = (text_start..n).find(|i| part[*i] == b'\n');
         request.extend_from_slice(&part[..line_ends.unwrap_or(n)]);
         if n == 0 || line_ends.is_some() || request.len() > LIMIT {
             break;
@@ -308,5 +315,23 @@ impl RateLimiter {
         let allowed = self.left > 0;
         self.left = self.left.saturating_sub(1);
         allowed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn newline_in_the_passcode_digest_does_not_end_a_tcp_request() {
+        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let request = "\n".repeat(AUTHENTICATION_LEN) + "keys";
+        client.write_all(format!("{request}\n").as_bytes()).unwrap();
+        client.shutdown(std::net::Shutdown::Write).unwrap();
+
+        let echo = |request: &[u8]| String::from_utf8(request.to_vec()).ok();
+        serve_connection(listener.accept().unwrap().0, None, AUTHENTICATION_LEN, &echo).unwrap();
+        assert_eq!(io::read_to_string(client).unwrap(), request);
     }
 }

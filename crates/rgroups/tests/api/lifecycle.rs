@@ -291,14 +291,8 @@ fn blocking_api_sends_receives_and_closes() {
 fn invalid_multicast_address_is_refused_with_a_hint() {
     let config = config(Kind::Udp).set("UDP", "mcast_addr", "127.0.0.5").expect("an address");
     let e = block_on(Channel::builder(config).connect("test")).expect_err("no multicast");
-    match &e {
-        ConnectError::Bind { what, .. } => assert!(what.contains("127.0.0.5"), "{e}"),
-        // Refused before a socket is created.
-        ConnectError::Config(_) => return,
-        other => panic!("{other}"),
-    }
-    assert_eq!(e.code(), "RG0201");
-    assert!(e.hint().is_some_and(|h| h.contains("Config::tcp")), "{e}");
+    let ConnectError::Config(e) = e else { panic!("{e}") };
+    assert!(e.to_string().contains("not a multicast address; use one in 239.0.0.0/8"), "{e}");
 }
 
 #[test]
