@@ -437,10 +437,7 @@ impl Links {
     /// connection, and would suspect this member if it got no response. The transport does not read
     /// it, because the peer retransmits all frames of that connection.
     fn reads_losing_connection(&self) -> bool {
-        match self.port {
-            Port::Transport => false,
-            Port::Layer(_) => true,
-        }
+        matches!(self.port, Port::Layer(_))
     }
 
     /// Keeps an incoming connection as a standby until it is clear which connection survives.

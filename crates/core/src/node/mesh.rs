@@ -61,20 +61,13 @@ impl Mesh {
 }
 
 fn deliver(now: Time, wire: crate::wire::Context, ev: LinkEvent, stack: &mut Stack) {
-    if let Some(ev) = to_net_event(wire, &stack.group().cluster, ev) {
-        stack.receive(now, ev);
-    }
-}
-
-fn to_net_event(wire: crate::wire::Context, cluster: &[u8], ev: LinkEvent) -> Option<NetEvent> {
-    match ev {
-        LinkEvent::Frame { peer, bytes } => Some(decode(wire, cluster, bytes, Some(peer))),
-        LinkEvent::InvalidData { from, error } => Some(NetEvent::Undecodable { error, from }),
-        LinkEvent::Down { peer, why: Down::Refused } => {
-            Some(NetEvent::ConnectionRefused(Some(peer)))
-        }
-        LinkEvent::Down { peer, why: Down::Lost } => Some(NetEvent::ConnectionLost(peer)),
-        LinkEvent::Up { peer, .. } => Some(NetEvent::ConnectionOpened(peer)),
-        LinkEvent::Down { .. } => None,
-    }
+    let event = match ev {
+        LinkEvent::Frame { peer, bytes } => decode(wire, &stack.group().cluster, bytes, Some(peer)),
+        LinkEvent::InvalidData { from, error } => NetEvent::Undecodable { error, from },
+        LinkEvent::Down { peer, why: Down::Refused } => NetEvent::ConnectionRefused(Some(peer)),
+        LinkEvent::Down { peer, why: Down::Lost } => NetEvent::ConnectionLost(peer),
+        LinkEvent::Up { peer, .. } => NetEvent::ConnectionOpened(peer),
+        LinkEvent::Down { .. } => return,
+    };
+    stack.receive(now, event);
 }

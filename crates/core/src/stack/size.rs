@@ -48,3 +48,8 @@ pub(crate) fn exceeded(m: &wire::Message, cx: &Cx<'_>) -> Option<u64> {
 pub(crate) fn too_large(m: &wire::Message, cx: &Cx<'_>) -> Option<SendRefusal> {
     exceeded(m, cx).map(|limit| SendRefusal::TooLarge { size: framed_payload_len(m) as u64, limit })
 }
+
+/// Returns the size of the first fragment of a payload of `bytes` bytes.
+pub(crate) fn first_fragment_len(bytes: u64, cx: &Cx<'_>) -> u64 {
+    cx.ask_below(|reply| Query::FragmentSize(reply)).map_or(bytes, |size| bytes.min(size))
+}

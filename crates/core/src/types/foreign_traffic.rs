@@ -150,13 +150,10 @@ impl ForeignTrafficLog {
     /// Records undecodable bytes.
     pub(crate) fn garbage(&mut self, error: DecodeError, now: Time, from: Option<SocketAddr>) {
         self.last_recorded = now;
-        match &mut self.garbage {
-            Some((last, entry)) => {
-                *last = error;
-                entry.record(now, from);
-            }
-            None => self.garbage = Some((error, ForeignTraffic { times: 1, last: now, from })),
-        }
+        let first = ForeignTraffic { times: 0, last: now, from };
+        let (last, entry) = self.garbage.get_or_insert((error, first));
+        *last = error;
+        entry.record(now, from);
     }
 }
 

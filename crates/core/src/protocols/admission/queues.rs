@@ -168,10 +168,7 @@ pub(super) fn capacity(
     window_full: bool,
     cx: &Cx<'_>,
 ) -> SendCapacity {
-    let first = match cx.ask_below(|reply| Query::FragmentSize(reply)) {
-        Some(size) => bytes.min(size),
-        _ => bytes,
-    };
+    let first = crate::stack::size::first_fragment_len(bytes, cx);
     let query_capacity = |dest| {
         cx.ask_below(|reply| Query::SendCapacity { dest, oob, bytes: first as usize, reply })
     };

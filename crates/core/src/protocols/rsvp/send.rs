@@ -6,6 +6,7 @@ use super::probes::SyncMulticast;
 use super::waiting::{PendingSync, Phase};
 use super::{REMIND, Rsvp};
 use crate::stack::app::SyncEnd;
+use crate::stack::size::first_fragment_len;
 use crate::types::capabilities;
 use crate::types::send::SyncRequest;
 use crate::wire::envelope::{AckRequest, Extension};
@@ -227,19 +228,11 @@ fn addressees_of(msg: &Message, subset: Option<&[Uuid]>, cx: &Cx<'_>) -> Address
 /// first fragment needs credit.
 #[cold]
 fn blocked_members(to: &[Uuid], msg: &Message, cx: &Cx<'_>) -> Vec<Uuid> {
-    let bytes = match cx.ask_below(|reply| Query::FragmentSize(reply)) {
-        Some(size) => msg.length().min(size as usize),
-        _ => msg.length(),
-    };
+    let bytes = first_fragment_len(msg.length() as u64, cx) as usize;
     let oob = msg.has(Flags::OOB);
-    let is_full = |m: &Uuid| match cx.ask_below(|reply| Query::SendCapacity {
-        dest: Some(*m),
-        oob,
-        bytes,
-        reply,
-    }) {
-        Some(capacity) => !capacity.immediate,
-        _ => false,
+    let is_full = |m: &Uuid| {
+        cx.ask_below(|reply| Query::SendCapacity { dest: Some(*m), oob, bytes, reply })
+            .is_some_and(|capacity| !capacity.immediate)
     };
     to.iter().copied().filter(is_full).collect()
 }

@@ -181,15 +181,8 @@ impl ReliableUnicast {
         let coming = self.receives.get(&peer).map_or(0, |c| waiting(&c.window));
         let non_members = self.receives.iter().filter(|(m, _)| !cx.is_member(**m));
         let total_buffered = non_members.map(|(_, c)| waiting(&c.window)).sum();
-        match cx.ask_above(|reply| Query::HoldCapacity {
-            from: peer,
-            coming,
-            total_buffered,
-            reply,
-        }) {
-            Some(bytes) => HoldBudget::Bytes(bytes),
-            _ => HoldBudget::Unlimited,
-        }
+        cx.ask_above(|reply| Query::HoldCapacity { from: peer, coming, total_buffered, reply })
+            .map_or(HoldBudget::Unlimited, HoldBudget::Bytes)
     }
 
     fn match_connection(
@@ -267,11 +260,7 @@ impl ReliableUnicast {
             cx.drop_from_peer(DropReason::OverLimit, Some(peer));
             return false;
         }
-        let limits = Limits {
-            max_buffered_bytes: MAX_HELD_BYTES,
-            sender_capacity: 0,
-            max_retained_bytes: None,
-        };
+        let limits = Limits { max_buffered_bytes: MAX_HELD_BYTES, ..Limits::NO_RETENTION };
         let ack_tracker = self.new_ack_tracker(seqno.wrapping_sub(1));
         let conn = ReceiveConnection {
             ack_tracker,

@@ -267,7 +267,7 @@ impl ReliableUnicast {
         let Some(first) = conn.window.get(seqno) else { return };
         let mut first = Message::from(first);
         first.headers.put(self.settings.id, Header::Unicast(header));
-        self.resend(peer, seqno, first, cx);
+        self.requests.resend(Some(peer), cx.local(), seqno, first, cx);
     }
 
     /// Handles a request from `peer` to retransmit the messages in `list`.
@@ -304,12 +304,8 @@ impl ReliableUnicast {
             }
         }
         for (seqno, m) in retransmissions {
-            self.resend(peer, seqno, m, cx);
+            self.requests.resend(Some(peer), cx.local(), seqno, m, cx);
         }
-    }
-
-    fn resend(&mut self, to: Uuid, seqno: i64, m: Message, cx: &mut Cx<'_>) {
-        self.requests.resend(Some(to), cx.local(), seqno, m, cx);
     }
 
     /// Retransmits the last message, or sends a probe, on each connection whose acknowledgement is
@@ -342,7 +338,7 @@ impl ReliableUnicast {
         });
         self.counters.abandoned_messages += abandoned_messages;
         for (peer, seqno, m) in retransmissions {
-            self.resend(peer, seqno, m.into(), cx);
+            self.requests.resend(Some(peer), cx.local(), seqno, m.into(), cx);
         }
         self.probe(probes, cx);
         if waiting {

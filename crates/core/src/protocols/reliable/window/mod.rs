@@ -39,6 +39,12 @@ pub(crate) struct Limits {
     pub(crate) max_retained_bytes: Option<u64>,
 }
 
+impl Limits {
+    /// Buffers without limit, and retains nothing after delivery.
+    pub(crate) const NO_RETENTION: Self =
+        Self { max_buffered_bytes: u64::MAX, sender_capacity: 0, max_retained_bytes: None };
+}
+
 /// The outcome of offering a received message to a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Acceptance {
@@ -94,14 +100,7 @@ impl Window {
 
     /// Creates a send window, which retains messages until they are acknowledged or stable.
     pub(crate) fn for_sending() -> Self {
-        Self::new(
-            0,
-            Limits {
-                max_buffered_bytes: u64::MAX,
-                sender_capacity: 0,
-                max_retained_bytes: Some(u64::MAX),
-            },
-        )
+        Self::new(0, Limits { max_retained_bytes: Some(u64::MAX), ..Limits::NO_RETENTION })
     }
 
     /// Offers the received message `seqno`. Out-of-band messages are delivered once, on arrival,
