@@ -27,6 +27,9 @@ pub(super) fn class_path() -> Result<String, Failure> {
 
 /// Returns the command that starts member `number`.
 pub(super) fn command(number: usize, spec: &WorkerSpec) -> Result<Command, Failure> {
+    if spec.order == MulticastOrder::Uniform {
+        return Err(Failure::usage("--peer java: JGroups has no uniform order".to_owned()));
+    }
     let failed = |e: std::io::Error| Failure::run(format!("cannot write Bench.java: {e}"));
     // Each member gets its own copy of the source file, because the JVM of an earlier member may
     // still be reading its copy while this one is written.
