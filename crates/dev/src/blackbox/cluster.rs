@@ -21,7 +21,7 @@ pub(crate) struct Cluster {
     pub(crate) history: History,
     /// In the order of `history.members`.
     processes: Vec<Process>,
-    network: Network,
+    pub(crate) network: Network,
     credits: Option<u64>,
     dir: PathBuf,
 }

@@ -27,6 +27,12 @@ const SHORT_FAULT_MS: Range<u64> = 200..1500;
 /// Pauses and partitions of this length, in milliseconds, usually cause an exclusion and a merge.
 const LONG_FAULT_MS: Range<u64> = 3500..6000;
 
+/// The rate of the links during [`Fault::FlappingLink`], in Mbit/s.
+const SLOW_LINK_RATE: u32 = 20;
+
+/// How many times a flapping link recovers and fails again.
+const FLAPS: usize = 2;
+
 #[derive(Clone, Debug)]
 enum Fault {
     Kill,
@@ -36,8 +42,11 @@ enum Fault {
     SlowReader,
     Pause(Range<u64>),
     Partition(Range<u64>),
+    /// Saturates slow links, and partitions the group again just after each merge.
+    FlappingLink,
 }
 
+/// The faults that every kind of network supports.
 const FAULTS: [Fault; 8] = [
     Fault::Kill,
     Fault::KillMajority,
@@ -68,7 +77,10 @@ pub(crate) fn run(scenario: &Scenario, network: NetworkKind, dir: &Path) -> Resu
 
     run.form_group()?;
     for _ in 0..scenario.rounds {
-        let mut faults = FAULTS;
+        let mut faults = FAULTS.to_vec();
+        if network == NetworkKind::Namespaces {
+            faults.push(Fault::FlappingLink);
+        }
         run.rng.shuffle(&mut faults);
         faults.into_iter().try_for_each(|fault| run.inject(fault))?;
     }
@@ -163,6 +175,14 @@ impl Run {
                 self.sleep(millis);
                 self.cluster.set_blocked_links(|_, _| false)?;
             }
+            Fault::FlappingLink => {
+                self.log_step(&format!("flap a slow link between {names:?} and the others"))?;
+                self.cluster.network.set_rate(Some(SLOW_LINK_RATE))?;
+                self.send_command_to_all(&Command::BulkLoad(true))?;
+                self.flap([host, other])?;
+                self.send_command_to_all(&Command::BulkLoad(false))?;
+                self.cluster.network.set_rate(None)?;
+            }
         }
         self.log_step("end of the fault")?;
         // Some faults hit a group that is still recovering from the previous one.
@@ -171,6 +191,33 @@ impl Run {
         }
         self.sleep(0..1000);
         Ok(())
+    }
+
+    /// Separates `half` from the other hosts, and does so again after each of [`FLAPS`] merges,
+    /// while the queues are still full.
+    fn flap(&mut self, half: [usize; HOSTS / 2]) -> Result<()> {
+        self.split_and_heal(half)?;
+        for _ in 0..FLAPS {
+            // The other members may not have installed the merged view when the link fails.
+            let host = self.rng.usize(..HOSTS);
+            if !self.expect("a merge over slow links", |c| spans_halves(c.member(host)))? {
+                break;
+            }
+            self.sleep(0..200);
+            self.split_and_heal(half)?;
+        }
+        Ok(())
+    }
+
+    /// Separates `half` from the other hosts until each side has excluded the other and has built
+    /// up a backlog of its own.
+    fn split_and_heal(&mut self, half: [usize; HOSTS / 2]) -> Result<()> {
+        self.log_step("the link fails")?;
+        self.cluster.set_blocked_links(|a, b| half.contains(&a) && !half.contains(&b))?;
+        self.expect("the halves to exclude each other", |c| !c.live().any(spans_halves))?;
+        self.sleep(1000..2000);
+        self.log_step("the link recovers")?;
+        self.cluster.set_blocked_links(|_, _| false)
     }
 
     /// Picks a random host, with a bias towards the coordinator, which is also the sequencer.
@@ -273,6 +320,11 @@ impl Run {
     fn log_step(&mut self, text: &str) -> Result<()> {
         Ok(writeln!(self.fault_log, "{:.3} {text}", self.cluster.history.seconds(record::now()))?)
     }
+}
+
+/// Returns whether the view of `member` is larger than half of the group.
+fn spans_halves(member: &MemberLog) -> bool {
+    member.views.last().is_some_and(|last| last.view.members.len() > HOSTS / 2)
 }
 
 fn final_calls_succeeded(member: &MemberLog) -> bool {

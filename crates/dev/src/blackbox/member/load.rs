@@ -22,6 +22,12 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(15);
 /// The number of call ids that the load leaves unused, for the final calls of [`Load::confirm`].
 const RESERVED_IDS: CallId = 1000;
 
+/// The size of a multicast of the bulk load, in bytes.
+const BULK_SIZE: usize = 40_000;
+
+/// The pause between two multicasts of the bulk load. Each member offers about 30 Mbit/s.
+const BULK_INTERVAL: Duration = Duration::from_millis(10);
+
 /// Each flag, and the share of sends that have it.
 const FLAGS: [(Flags, f64); 4] = [
     (Flags::OOB, 0.1),
@@ -35,17 +41,24 @@ pub(super) struct Load {
     log: Rc<Log>,
     next_id: Cell<CallId>,
     stopped: Cell<bool>,
+    is_bulk_enabled: Cell<bool>,
 }
 
 impl Load {
     pub(super) fn new(channel: Channel, log: Rc<Log>) -> Self {
-        Self { channel, log, next_id: Cell::new(0), stopped: Cell::new(false) }
+        Self {
+            channel,
+            log,
+            next_id: Cell::new(0),
+            stopped: Cell::new(false),
+            is_bulk_enabled: Cell::new(false),
+        }
     }
 
     /// Makes random calls, one at a time, until [`Load::stop`].
     pub(super) async fn run(self: Rc<Self>, seed: u64) {
         let mut rng = Rng::with_seed(seed);
-        while !self.stopped.get() && self.next_id.get() < CallId::MAX - RESERVED_IDS {
+        while self.is_running() {
             match rng.u8(..100) {
                 0..2 => {
                     // A call that directly follows a burst must cover messages still in flight.
@@ -72,6 +85,25 @@ impl Load {
             }
             tokio::time::sleep(Duration::from_millis(rng.u64(..120))).await;
         }
+    }
+
+    /// Sends a steady stream of multicasts while [`Load::set_bulk`] enables it, until
+    /// [`Load::stop`].
+    pub(super) async fn run_bulk(self: Rc<Self>) {
+        while self.is_running() {
+            if self.is_bulk_enabled.get() {
+                self.send(None, Send { size: BULK_SIZE, ..Send::default() }, LOAD_TIMEOUT).await;
+            }
+            tokio::time::sleep(BULK_INTERVAL).await;
+        }
+    }
+
+    pub(super) fn set_bulk(&self, is_enabled: bool) {
+        self.is_bulk_enabled.set(is_enabled);
+    }
+
+    fn is_running(&self) -> bool {
+        !self.stopped.get() && self.next_id.get() < CallId::MAX - RESERVED_IDS
     }
 
     pub(super) fn stop(&self) {

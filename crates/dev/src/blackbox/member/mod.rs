@@ -68,6 +68,8 @@ pub(crate) enum Command {
     ReadDelay(Duration),
     /// Replaces the set of addresses that cannot be reached.
     Block(Vec<SocketAddr>),
+    /// Starts or stops a stream of multicasts that saturates a slow link.
+    BulkLoad(bool),
     /// Stops the load, and logs [`Record::Idle`] when the last call has returned.
     StopLoad,
     /// Sends one synchronous multicast, flushes, and logs [`Record::Idle`].
@@ -111,6 +113,7 @@ async fn run(setup: Setup) -> Result<()> {
     for caller in 0..CALLERS {
         callers.spawn_local(Rc::clone(&load).run(setup.load_seed.wrapping_add(caller)));
     }
+    callers.spawn_local(Rc::clone(&load).run_bulk());
     let routes = Rc::new(RouteLoad::new(channel.clone(), Rc::clone(&log)));
     spawn_local(Rc::clone(&routes).read(subscription, Rc::clone(&read_delay)));
     spawn_local(Rc::clone(&routes).resubscribe(setup.load_seed));
@@ -124,6 +127,7 @@ async fn run(setup: Setup) -> Result<()> {
         match serde_json::from_str(&line)? {
             Command::ReadDelay(delay) => read_delay.set(delay),
             Command::Block(peers) => channel.admin().block(peers),
+            Command::BulkLoad(is_enabled) => load.set_bulk(is_enabled),
             Command::StopLoad => {
                 load.stop();
                 routes.stop();

@@ -4,7 +4,7 @@ mod loopback;
 mod namespaces;
 
 use crate::blackbox::scenario::value_name;
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::ValueEnum;
 use loopback::Loopback;
 use namespaces::Namespaces;
@@ -20,7 +20,7 @@ pub(crate) const HOSTS: usize = 4;
 pub(crate) enum NetworkKind {
     /// The loopback interface; the members drop traffic themselves. Needs no privileges.
     Loopback,
-    /// A network namespace per host; the kernel drops packets. Needs root, `ip` and `nft`.
+    /// A network namespace per host; the kernel drops packets. Needs root, `ip`, `nft` and `tc`.
     Namespaces,
 }
 
@@ -77,6 +77,14 @@ impl Network {
         match self {
             Self::Loopback(loopback) => f64::from(loopback.loss_percent) / 100.0,
             Self::Namespaces(_) => 0.0,
+        }
+    }
+
+    /// Limits the traffic towards each host to `megabits` per second, or removes the limit.
+    pub(crate) fn set_rate(&self, megabits: Option<u32>) -> Result<()> {
+        match self {
+            Self::Loopback(_) => bail!("cannot limit the rate of the loopback interface"),
+            Self::Namespaces(namespaces) => namespaces.set_rate(megabits),
         }
     }
 

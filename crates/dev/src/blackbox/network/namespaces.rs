@@ -20,7 +20,7 @@ pub(crate) struct Namespaces {
     hosts: Vec<Namespace>,
     loss_percent: u8,
     /// The namespace that contains the bridge.
-    _switch: Namespace,
+    switch: Namespace,
 }
 
 impl Namespaces {
@@ -41,9 +41,24 @@ impl Namespaces {
             ))?;
             hosts.push(host);
         }
-        let network = Self { hosts, loss_percent, _switch: switch };
+        let network = Self { hosts, loss_percent, switch };
         (0..HOSTS).try_for_each(|host| network.block(host, &[]))?;
+        network.set_rate(None)?;
         Ok(network)
+    }
+
+    /// Limits the traffic towards each host to `megabits` per second, with a queue of 256 KiB.
+    /// `None` removes the limit.
+    pub(crate) fn set_rate(&self, megabits: Option<u32>) -> Result<()> {
+        let discipline = match megabits {
+            Some(rate) => format!("tbf rate {rate}mbit burst 64k limit 256k"),
+            None => "pfifo".to_owned(),
+        };
+        let mut script = String::new();
+        for host in 0..HOSTS {
+            writeln!(script, "qdisc replace dev port{host} root {discipline}")?;
+        }
+        self.switch.run("tc", "-batch", &script)
     }
 
     /// Makes `host` drop all packets from `peers`, and a random share of the others.
