@@ -70,7 +70,9 @@ impl ScheduleBuilder {
             };
             self.at(when, action);
             if let Some(name) = begins.filter(|_| self.rng.chance(0.7)) {
-                let timeout = self.random_duration(shortest, longest).min(FAULTS_UNTIL - when);
+                // Triggered faults can start a node after the usual window.
+                let remaining = FAULTS_UNTIL.checked_sub(when).unwrap_or(Duration::from_secs(4));
+                let timeout = self.random_duration(shortest, longest).min(remaining);
                 self.at(when, Action::FetchState(name, None, timeout));
             }
         }
