@@ -92,6 +92,9 @@ impl FdSock2Config {
 const RETRY: TimerKey = TimerKey(0);
 /// Repeats the announcement of suspects.
 const REPEAT: TimerKey = TimerKey(1);
+/// Drops the suspicions of other members once they are no longer repeated, because the message
+/// that withdraws one may be lost.
+const EXPIRE: TimerKey = TimerKey(2);
 /// Base of the timer keys for searches. The connection id is added to it.
 const SEARCH: u64 = 16;
 
@@ -423,6 +426,7 @@ impl FdSock2 {
             let reported = Suspicion { member, by, why: Evidence::ReportedByPeer };
             self.suspects.entry(member).or_insert(reported);
         }
+        cx.arm(EXPIRE, cx.now + self.config.suspect_msg_interval * 3);
         self.pass_up(cx);
         self.update_neighbour(cx);
         if repeated {
@@ -718,6 +722,7 @@ impl Protocol for FdSock2 {
                 }
             }
             REPEAT => self.announce(cx),
+            EXPIRE => self.suspects.retain(|m, _| self.accused.contains(m)),
             TimerKey(n) => {
                 self.on_probe_outcome(ConnId(n.saturating_sub(SEARCH)), ProbeOutcome::Silent, cx)
             }
