@@ -11,12 +11,12 @@
 
 use crate::protocols::flow::{FragmentRefusal, fragment_of};
 use crate::stack::query::{Outstanding, SendCapacity};
-use crate::wire::Hints;
+use crate::wire::{Hints, ProtId};
 use crate::{
     AppEvent, Cx, Dir, Flow, FlowEvent, Message, OpId, Pool, SendRefusal, SendToken, Time,
-    TimerKey, Trace, Uuid, Withdrawal,
+    TimerKey, Trace, Uuid, ViewChange, Withdrawal,
 };
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -121,6 +121,41 @@ impl Backlog {
     /// Returns whether the backlog has reached its byte or message limit.
     fn is_full(&self) -> bool {
         self.bytes >= MAX_BYTES || self.messages >= MAX_MESSAGES
+    }
+
+    /// Refuses the totally ordered multicasts that must not be sent in `view`: all of them if this
+    /// member is no longer the sequencer, and otherwise the fragments of messages that it will not
+    /// finish. Their authors forward them again.
+    pub(super) fn refuse_stale_ordered(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
+        let local = cx.local();
+        let was_full = self.is_full();
+        let Some(queue) = self.queues.get_mut(&None) else { return };
+        let fragments = queue.list.iter().filter_map(|w| w.msg.carried_fragment(local));
+        let last_fragments = fragments.filter(|(_, f)| f.frag >= f.total.saturating_sub(1));
+        let finished: BTreeSet<_> = last_fragments.map(|(author, f)| (author, f.id)).collect();
+
+        // With fragmentation below SEQUENCER, only the first fragment has its header.
+        let mut last_stale = None;
+        let is_stale = |w: &QueuedMessage| {
+            let key = w.msg.carried_fragment(local).map(|(author, f)| (author, f.id));
+            let is_abandoned =
+                key.is_some_and(|key| !view.keeps(key.0) && !finished.contains(&key));
+            if w.msg.headers.get(ProtId::SEQUENCER).is_some()
+                && (view.coordinator() != local || is_abandoned)
+            {
+                last_stale = key;
+                return true;
+            }
+            key.is_some() && key == last_stale
+        };
+        let (stale, kept) = core::mem::take(&mut queue.list).into_iter().partition(is_stale);
+        queue.list = kept;
+        for mut w in stale {
+            self.forget(&w);
+            cx.discard(&mut w.msg, SendRefusal::WouldBlock { by: Vec::new() });
+        }
+        self.end_if_empty(None, cx);
+        self.signal_if_writable(was_full, cx);
     }
 
     /// Passes `msg` if it `fits` into the window and nothing is queued for `dest`. Otherwise queues

@@ -21,16 +21,13 @@ use crate::{Batch, Consumed, Cx, Disposition, Message, Pool, SyncLevel, Time, Uu
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// Maximum number of messages remembered as acknowledged while they were still in a receive window.
-/// A message that is not remembered is acknowledged a second time when it reaches this layer.
-const MAX_ACKED_IN_WINDOW: usize = 65_536;
-
 /// The acknowledgements that this member has yet to send.
 #[derive(Debug, Default)]
 pub(super) struct PendingAcks {
     pub(super) tracker: ConsumptionTracker,
-    /// Messages that were acknowledged while still in a window.
-    acked_in_window: BTreeSet<(Uuid, u64)>,
+    /// Messages that were acknowledged in this turn while still in a window. One that reaches this
+    /// layer in a later turn is acknowledged again; one that is discarded leaves no entry behind.
+    pub(super) acked_in_window: BTreeSet<(Uuid, u64)>,
     /// The messages that lower layers have dropped in this turn, with their senders.
     pub(super) dropped: Vec<(Uuid, Message)>,
     /// Out-of-band messages that wait for earlier messages.
@@ -204,9 +201,8 @@ impl Rsvp {
             return;
         }
         self.respond(from, id, AckResult::Acknowledged, cx);
-        if self.acks.acked_in_window.len() < MAX_ACKED_IN_WINDOW {
-            self.acks.acked_in_window.insert((from, id));
-        }
+
+        self.acks.acked_in_window.insert((from, id));
     }
 
     /// Records consumption by the application.
@@ -312,8 +308,6 @@ impl Rsvp {
         let acks = &mut self.acks;
         acks.tracker.retain(|m| view.contains(m));
         acks.failure_reported_to.retain(|m| view.contains(*m));
-        // A view change may discard messages in windows. Any other is merely acknowledged twice.
-        acks.acked_in_window.clear();
         acks.behind_gap.retain(|a| view.contains(a.source.0));
         acks.consumed_lanes.retain(|lane| view.contains(lane.source.0));
     }

@@ -264,6 +264,9 @@ impl Protocol for Rsvp {
         if !self.acks.dropped.is_empty() {
             self.fail_dropped(cx);
         }
+        if !self.acks.acked_in_window.is_empty() {
+            self.acks.acked_in_window.clear();
+        }
         // After this member has left it has no view, and the steps below would wrongly treat every
         // sender as departed, so they are skipped.
         if cx.group().view.is_none() {

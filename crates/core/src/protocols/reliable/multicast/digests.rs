@@ -150,6 +150,9 @@ impl ReliableMulticast {
             }
         }
         self.non_members.left(departed.into_iter().map(|(m, s)| (*m, s.window.delivered())));
+        if let Some(acks) = &mut self.acks {
+            acks.backlog.refuse_stale_ordered(v, cx);
+        }
         self.repair_installed(v, cx);
         self.senders.retain(|m, _| v.contains(*m));
         self.stable_received.retain(|m, _| v.contains(*m));
