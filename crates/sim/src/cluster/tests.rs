@@ -137,6 +137,7 @@ fn layers_that_miss_a_view_are_reported() {
     let stack = cluster.members[0].process.as_mut().unwrap().node.stack_mut();
     let view = View::new(9, stack.local(), [stack.local()]);
     stack.inject_change(rgroups_core::GroupChange::View(Some(Arc::new(view))));
+    cluster.send("A", &Outgoing { oob: true, ..Outgoing::new(None, 100) });
     cluster.send("A", &Outgoing::new(None, 100));
     cluster.run_for(Duration::from_millis(1));
 
