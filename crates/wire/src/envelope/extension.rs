@@ -172,7 +172,7 @@ pub enum Extension {
     Follows(LastOrdered),
     /// On a raw message whose payload starts like a [route frame](crate::route): it is not one.
     Unframed,
-    /// On a view: this view or an earlier one removed these members at their own request.
+    /// On a view or a coordinator's LEAVE_REQ: a view has removed these members at their own request.
     LeftVoluntarily(Vec<Uuid>),
     /// The message's payload is a datagram of the replicated store.
     Datagram,

@@ -376,7 +376,13 @@ impl Gms {
     }
 
     /// Handles LEAVE_REQ, sent by the leaver itself or forwarded by another member.
-    pub(super) fn receive_leave(&mut self, src: Uuid, h: &GmsHeader, cx: &mut Cx<'_>) {
+    pub(super) fn receive_leave(
+        &mut self,
+        src: Uuid,
+        h: &GmsHeader,
+        request: &wire::Message,
+        cx: &mut Cx<'_>,
+    ) {
         let Some(leaver) = h.member.as_ref().and_then(Address::uuid) else {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         };
@@ -410,6 +416,15 @@ impl Gms {
             cx.raise(Dir::Down, MembershipEvent::Leaves(leaver));
         }
         self.queue_leave(leaver, src, cx);
+        if let Some(wire::Extension::LeftVoluntarily(members)) =
+            request.headers.extension_of(ProtId::GMS)
+        {
+            for &member in members {
+                if member != cx.local() && self.is_member(member) {
+                    self.queue_leave(member, member, cx);
+                }
+            }
+        }
         if matches!(self.role, Role::Leaving(_)) {
             self.on_concurrent_leave(leaver, cx);
         }

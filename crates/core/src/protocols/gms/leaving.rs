@@ -121,7 +121,7 @@ impl Gms {
         leave.phase = LeavePhase::Requested { target, retransmit_at, fanout: 2 };
         leave.give_up_at = leave.deadline.min(cx.now + self.config.leave_timeout);
         leave.notified.insert(target);
-        cx.send_down(payload::leave_request(target, cx.local()));
+        self.send_leave_request(payload::leave_request(target, cx.local()), cx);
         self.arm_leave_timer(cx);
     }
 
@@ -171,7 +171,7 @@ impl Gms {
         }
     }
 
-    /// Handles the list of voluntary leavers that accompanies a view.
+    /// Handles the list of voluntary leavers that accompanies a view or a leave request.
     pub(super) fn receive_voluntary_leavers(&mut self, listed: &[Uuid], cx: &mut Cx<'_>) {
         let mut leavers = listed.to_vec();
         leavers.retain(|&member| member != cx.local() && self.is_member(member));
@@ -321,10 +321,20 @@ impl Gms {
         let targets: BTreeSet<Uuid> =
             staying.take(fanout).chain(self.requests.leavers()).chain([target]).collect();
         let Role::Leaving(leave) = &mut self.role else { return };
+        leave.notified.extend(&targets);
         for m in targets {
-            leave.notified.insert(m);
-            cx.send_down(payload::leave_retry(m, local));
+            self.send_leave_request(payload::leave_retry(m, local), cx);
         }
+    }
+
+    /// Sends this member's leave request. A coordinator adds the leaves that it has confirmed,
+    /// because its successor may have missed their view.
+    fn send_leave_request(&self, mut request: Message, cx: &mut Cx<'_>) {
+        let are_removed = self.voluntary_leavers.iter().all(|m| self.has_removed(*m));
+        if cx.group().is_coordinator() && are_removed {
+            self.list_voluntary_leavers(&mut request, cx.local());
+        }
+        cx.send_down(request);
     }
 }
 

@@ -336,7 +336,7 @@ impl Gms {
             // Whether the joiner will request state is irrelevant to membership.
             GmsKind::JoinReq | GmsKind::JoinReqWithState => self.receive_join(src, h, msg, cx),
             GmsKind::JoinRsp => self.receive_join_response(src, msg, cx),
-            GmsKind::LeaveReq => self.receive_leave(src, h, cx),
+            GmsKind::LeaveReq => self.receive_leave(src, h, msg, cx),
             GmsKind::LeaveRsp => self.on_leave_confirmed(src, cx),
             GmsKind::View => self.receive_view(src, msg, cx),
             GmsKind::ViewAck => self.receive_ack(src, msg, cx),

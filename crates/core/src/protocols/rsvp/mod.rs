@@ -195,6 +195,7 @@ impl Protocol for Rsvp {
                 self.streams.install(view);
                 self.forget_departed(view);
                 self.losses.forget_departed(view);
+                self.reports.forget_departed(view);
                 self.install(view, cx);
                 self.install_flush_view(view, cx);
             }
@@ -206,14 +207,11 @@ impl Protocol for Rsvp {
                 return Flow::Stop;
             }
             (Dir::Down, Event::Ack(AckEvent::OutcomeDiscarded(op))) => {
-                match self.reports.take(*op) {
-                    Some((reports::OperationKind::Send, failed)) => {
-                        self.unreported_failures.extend(failed)
+                for (kind, member) in self.reports.take(*op) {
+                    match kind {
+                        reports::OperationKind::Send => self.unreported_failures.extend([member]),
+                        reports::OperationKind::Flush => self.flushes.report_again(member),
                     }
-                    Some((reports::OperationKind::Flush, failed)) => {
-                        failed.into_iter().for_each(|m| self.flushes.report_again(m));
-                    }
-                    None => {}
                 }
                 return Flow::Stop;
             }

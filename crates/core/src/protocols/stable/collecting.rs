@@ -5,7 +5,7 @@
 
 use super::round::Round;
 use super::wire_format::WireFormat;
-use super::{RESEND_PAUSE, Stable, wire_format};
+use super::{REPEAT, REPEAT_AFTER, RESEND_PAUSE, Stable, wire_format};
 use crate::types::capabilities::is_rgroups;
 use crate::wire::Hints;
 use crate::wire::header::StableKind;
@@ -166,9 +166,13 @@ impl Stable {
     ) {
         self.counters.reports_received += 1;
         let voted = |rank| self.round.as_ref().is_some_and(|r| r.has_voted(rank));
-        match view.rank(from).is_some_and(voted) {
-            true => self.handle_repeated_report(view, from, base, cx),
-            false => self.vote(view, from, base, digest, cx),
+        if !view.rank(from).is_some_and(voted) {
+            return self.vote(view, from, base, digest, cx);
         }
+        // The member waits for a result, so solicit the missing votes even if no report is due here.
+        if cx.armed(REPEAT).is_none() && self.vectors.last().is_some_and(|last| last != digest) {
+            cx.arm(REPEAT, cx.now + REPEAT_AFTER);
+        }
+        self.handle_repeated_report(view, from, base, cx);
     }
 }
