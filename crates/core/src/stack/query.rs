@@ -16,7 +16,7 @@ use crate::stack::app::Backlog;
 use crate::stack::queued::Filter;
 use crate::wire::envelope::LastOrdered;
 use crate::{Digest, Pool, Suspicion, SyncLevel, Time, Uuid};
-use alloc::collections::BTreeSet;
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cell::Cell;
@@ -181,13 +181,13 @@ pub enum Query<'a> {
     /// Whether this non-member may have joined and left in views that the local member skips (GMS).
     /// Other members may then have delivered its ordered messages.
     InSkippedView(Uuid, &'a Reply<bool>),
-    /// The sender and first sequence number of each partly received multicast (fragmentation).
+    /// The lowest first sequence number of each sender's partly received multicasts (fragmentation).
     /// This includes reassembled multicasts that SEQUENCER, above fragmentation, has not passed up.
     PartlyReceived {
         /// The sequencer, and the seqno up to which its stream has reached the asking layer.
         ordered_up_to: Option<(Uuid, i64)>,
         /// Receives the result.
-        reply: &'a Reply<BTreeSet<(Uuid, i64)>>,
+        reply: &'a Reply<BTreeMap<Uuid, i64>>,
     },
     /// Whether a multicast was delivered out of order, ahead of an earlier one of its sender
     /// (reliable multicast, total order). The digest cannot express this, so state transfer
@@ -224,6 +224,9 @@ pub enum Query<'a> {
     /// Whether received messages of the given sender are buffered, and will not be delivered until
     /// another view is installed (GMS, total order).
     HeldForView(Uuid, &'a Reply<bool>),
+    /// Until when joins should wait, because they would restart the repetition of a large message
+    /// (reliable multicast).
+    JoinsDeferredUntil(&'a Reply<crate::Time>),
     /// Whether all multicasts are blocked for a synchronous view change (reliable multicast).
     MulticastsBlocked(&'a Reply<bool>),
     /// How long a send in the given pool may wait for credit before it fails. Flow control replies

@@ -97,8 +97,6 @@ exemptions! {
     /// The member was waiting for a state transfer, during which multicasts and views are withheld
     /// from its application.
     DelayedByStateTransfer = "delivery-during-a-state-transfer",
-    /// The response to a failed state request was taken as the response to the next one.
-    LateStateResponse = "late-state-response",
 }
 
 impl fmt::Display for Exemption {

@@ -33,7 +33,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let transfers = Transfers::of(h);
     for group in by_views.values() {
         for (i, a) in group.iter().enumerate() {
-            let differs = |b| difference(h, c, a, b, &sending_views, &transfers);
+            let differs = |b| difference(h, a, b, &sending_views, &transfers);
             found.extend(group[i + 1..].iter().find_map(differs));
         }
     }
@@ -124,7 +124,6 @@ fn transitions(h: &History, incarnation: Incarnation) -> Vec<Transition> {
 /// next view. If they entered the view from different views, only messages sent in it are required.
 fn difference(
     h: &History,
-    c: &Conditions,
     a: &Transition,
     b: &Transition,
     sending_views: &BTreeMap<MessageId, ViewId>,
@@ -134,7 +133,6 @@ fn difference(
     let find_missing = |deliverer: &Transition, lacking_member: &Transition| {
         let violates = |m: &&MessageId| {
             let message = h.message(**m);
-            let unfragmented = message.size as u64 <= c.frag_size;
             let sent_in_view = sending_views.get(*m) == Some(&lacking_member.view.id);
             let merged = lacking_member.view.merges_from_different_views(
                 h.id(lacking_member.incarnation),
@@ -145,8 +143,8 @@ fn difference(
             // may predate the join of the member that lacks it, or if that member reported it as
             // missing from a transferred state.
             let exemption = deliverer.exemption.or(lacking_member.exemption);
-            let exemption = exemption.or((!(sent_in_view || same_origin && unfragmented))
-                .then_some(Exemption::SentBeforeJoin));
+            let exemption =
+                exemption.or((!(sent_in_view || same_origin)).then_some(Exemption::SentBeforeJoin));
             let exemption =
                 exemption.or(transfers.exemption(lacking_member.incarnation, **m, usize::MAX));
             let holds = lacking_member.before.contains(*m)

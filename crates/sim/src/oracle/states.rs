@@ -38,14 +38,9 @@ pub fn check(h: &History, ordered: bool) -> Vec<Violation> {
     for f in &state_requests {
         found.extend(in_time(h, f, &faults));
         found.extend(succeeds_at_rest(h, f));
-        found.extend(wrong_contents(h, f, &state_requests));
+        found.extend(wrong_contents(h, f));
+        found.extend(gap(h, f, ordered));
     }
-    let last: BTreeMap<Incarnation, &StateRequest<'_>> = state_requests
-        .iter()
-        .filter(|f| f.received_state.is_some())
-        .map(|f| (f.requester_id, f))
-        .collect();
-    found.extend(last.values().filter_map(|f| gap(h, f, &state_requests, ordered)));
     found.extend(h.entries.iter().find_map(|f| beyond_window(h, f)));
     found.extend(
         (0..h.entries.len()).find_map(|i| false_missing_report(h, i, &state_requests, ordered)),
@@ -161,39 +156,25 @@ impl StateRequest<'_> {
         }
     }
 
-    /// Returns the history indices between `since` and the end of the request at which `provider`
-    /// received a state request from this requester.
-    fn requests(&self, h: &History, provider: Incarnation, since: usize) -> Vec<usize> {
+    /// Returns the history indices during the request at which `provider` received a state request
+    /// from this requester.
+    fn requests(&self, h: &History, provider: Incarnation) -> Vec<usize> {
         let end = self.ended.map_or(usize::MAX, |(i, _)| i);
         let requester = h.id(self.requester_id);
         let requests = h.entries_of(provider).filter(|(i, f)| {
-            (since..end).contains(i)
+            (self.began..end).contains(i)
                 && matches!(f.event, EventKind::StateRequested(requester_id) if requester_id == requester)
         });
         requests.map(|(i, _)| i).collect()
     }
 
-    /// Returns the first history index from `since` on at which the provider received a request and
-    /// had exactly this state.
-    fn snapshot_index(&self, h: &History, since: usize) -> Option<usize> {
+    /// Returns the first history index at which the provider received this request and had
+    /// exactly this state.
+    fn snapshot_index(&self, h: &History) -> Option<usize> {
         let (provider, received_state) = (self.provider(h)?, self.received_state?);
-        self.requests(h, provider, since)
+        self.requests(h, provider)
             .into_iter()
             .find(|i| known_multicasts(h, provider, *i) == received_state)
-    }
-
-    /// Returns the history index at which the first of the requester's consecutive failed requests
-    /// before this one began. Returns this request's own start if it does not follow a failed
-    /// request.
-    fn first_attempt(&self, state_requests: &[StateRequest<'_>]) -> usize {
-        let earlier = state_requests
-            .iter()
-            .filter(|f| f.requester_id == self.requester_id && f.began < self.began);
-        earlier
-            .rev()
-            .take_while(|f| f.received_state.is_none())
-            .last()
-            .map_or(self.began, |f| f.began)
     }
 }
 
@@ -253,19 +234,10 @@ fn known_multicasts(h: &History, member: Incarnation, until: usize) -> Vec<Messa
 
 /// [`Invariant::ConsistentState`]: the state equals the provider's multicasts at the time it
 /// received the request.
-fn wrong_contents(
-    h: &History,
-    request: &StateRequest<'_>,
-    state_requests: &[StateRequest<'_>],
-) -> Option<Violation> {
+fn wrong_contents(h: &History, request: &StateRequest<'_>) -> Option<Violation> {
     let provider = request.provider(h).filter(|_| request.received_state.is_some())?;
-    let holds = request.snapshot_index(h, request.began).is_some();
-    let late = !holds && request.snapshot_index(h, request.first_attempt(state_requests)).is_some();
-    if !tally::violates(
-        Invariant::ConsistentState,
-        holds,
-        late.then_some(Exemption::LateStateResponse),
-    ) {
+    let holds = request.snapshot_index(h).is_some();
+    if !tally::violates(Invariant::ConsistentState, holds, None) {
         return None;
     }
     let text = format!("the state does not match the deliveries of provider {}", h.name(provider));
@@ -291,18 +263,12 @@ fn duplicate(h: &History, member: Incarnation) -> Option<Violation> {
 }
 
 /// [`Invariant::ConsistentState`]: the requester also has every multicast that the provider
-/// delivered after taking the snapshot, if both stayed in one group.
-fn gap(
-    h: &History,
-    request: &StateRequest<'_>,
-    state_requests: &[StateRequest<'_>],
-    ordered: bool,
-) -> Option<Violation> {
+/// delivered after taking the snapshot, if both stayed in one group. If another state replaces this
+/// one, that applies to the multicasts that precede one which the requester delivered in between.
+fn gap(h: &History, request: &StateRequest<'_>, ordered: bool) -> Option<Violation> {
     let at_rest_index = h.phase(Phase::AtRest)?;
     let provider = request.provider(h)?;
-    let snapshot_index = request
-        .snapshot_index(h, request.began)
-        .or_else(|| request.snapshot_index(h, request.first_attempt(state_requests)))?;
+    let snapshot_index = request.snapshot_index(h)?;
     let both = [request.requester_id, provider];
     if both.iter().any(|member| h.departure_of(*member).is_some_and(|i| i < at_rest_index)) {
         return None;
@@ -314,16 +280,27 @@ fn gap(
     };
     let exemptions: BTreeMap<Incarnation, Option<Exemption>> =
         h.all_incarnations().map(|sender| (sender, divergence(sender))).collect();
+    let applied_at = request.ended?.0;
+    let replaced_at = h
+        .entries_of(request.requester_id)
+        .find(|(i, f)| *i > applied_at && matches!(f.event, EventKind::StateApplied(_)))
+        .map(|(i, _)| i);
+    let until = replaced_at.map_or(at_rest_index, |i| i.min(at_rest_index));
     let requester_messages: BTreeSet<MessageId> =
-        known_multicasts(h, request.requester_id, at_rest_index).into_iter().collect();
+        known_multicasts(h, request.requester_id, until).into_iter().collect();
     let later = h
         .entries_of(provider)
         .skip_while(|(i, _)| *i < snapshot_index)
         .take_while(|(i, _)| *i < at_rest_index);
-    let lacking = later.filter_map(|(_, f)| match &f.event {
-        EventKind::Delivered { message, multicast: true, .. } => Some(*message),
-        _ => None,
-    });
+    let mut expected: Vec<MessageId> = later
+        .filter_map(|(_, f)| match &f.event {
+            EventKind::Delivered { message, multicast: true, .. } => Some(*message),
+            _ => None,
+        })
+        .collect();
+    if until < at_rest_index {
+        expected = preceding(h, &expected, &requester_messages);
+    }
     // The requester need not receive its own multicasts, so they are not checked.
     let is_required =
         |m: &MessageId| h.message(*m).reliable && h.message(*m).sender != request.requester_id;
@@ -352,9 +329,25 @@ fn gap(
         };
         tally::violates(Invariant::ConsistentState, requester_messages.contains(m), exemption)
     };
-    let m = { lacking }.find(|m| is_required(m) && is_lost(m))?;
+    let m = expected.into_iter().find(|m| is_required(m) && is_lost(m))?;
     let text = format!("#{} is neither in the state nor delivered after it", m.0);
     Some(request.violation(h, Invariant::ConsistentState, &text))
+}
+
+/// Returns those of `deliveries` that FIFO order puts at or before a message in `known`.
+fn preceding(h: &History, deliveries: &[MessageId], known: &BTreeSet<MessageId>) -> Vec<MessageId> {
+    let mut senders = BTreeSet::new();
+    let mut found = Vec::new();
+    for m in deliveries.iter().rev() {
+        let message = h.message(*m);
+        if message.ordered && known.contains(m) {
+            senders.insert(message.sender);
+        }
+        if message.ordered && senders.contains(&message.sender) {
+            found.push(*m);
+        }
+    }
+    found
 }
 
 /// Returns the exemption under which a member may deliver other multicasts of `sender` than the
@@ -471,6 +464,26 @@ mod tests {
         let unknown = EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] });
         assert!(lacks_one(|h| push(h, B, unknown)).is_empty());
         assert!(lacks_one(|h| push(h, B, EventKind::Died { power_off: false })).is_empty());
+    }
+
+    #[test]
+    fn later_state_does_not_hide_a_gap() {
+        for (overtaken, expected) in [(true, &[Invariant::ConsistentState][..]), (false, &[])] {
+            let found = lacks_one(|h| {
+                let next = send(h, A, None);
+                deliver(h, A, next);
+                if overtaken {
+                    deliver(h, B, next);
+                }
+                push(h, B, EventKind::StateFetchStarted(OpId(2), Duration::from_secs(1)));
+                push(h, A, EventKind::StateRequested(id(B)));
+                let state = known_multicasts(h, A, usize::MAX);
+                push(h, B, EventKind::StateApplied(state.into()));
+                let result = StateTransferResult::Received(id(A), 3);
+                push(h, B, EventKind::StateFetched(OpId(2), result));
+            });
+            assert_eq!(names(&found), expected);
+        }
     }
 
     /// B requests a state with a timeout of one second. The request ends after `millis`, or never.

@@ -58,14 +58,12 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
         let next = period.next.as_ref().map(|v| v.id);
         by_views.entry((period.view.id, next)).or_default().push(period);
     }
-    let (sending_views, transfers) = (sending_views(h), Transfers::of(h));
+    let transfers = Transfers::of(h);
     let mut found = Vec::new();
     for same_views in by_views.values() {
         for (i, a) in same_views.iter().enumerate() {
             let others = same_views[..i].iter();
-            found.extend(
-                others.filter_map(|b| delivery_mismatch(h, c, a, b, &sending_views, &transfers)),
-            );
+            found.extend(others.filter_map(|b| delivery_mismatch(h, c, a, b, &transfers)));
         }
     }
     found
@@ -268,7 +266,6 @@ fn delivery_mismatch(
     c: &Conditions,
     a: &ViewPeriod,
     b: &ViewPeriod,
-    sending_views: &BTreeMap<MessageId, ViewId>,
     transfers: &Transfers,
 ) -> Option<Violation> {
     // Returns the exemption, if any, under which `lacking_member` need not have delivered `m` in
@@ -284,28 +281,6 @@ fn delivery_mismatch(
         if !message.reliable || no_loopback || received_by_state_transfer() {
             return Err(());
         }
-        let joined = h.views_of(lacking_member.incarnation).first().map(|(_, v)| Arc::clone(v));
-        let sent_before_join = joined.is_some_and(|first| {
-            let merged_since = || {
-                let views = h.views_of(lacking_member.incarnation);
-                views.iter().any(|(i, v)| *i <= lacking_member.span.start && v.is_merge())
-            };
-            sending_views.get(m).is_none_or(|sent| sent.id < first.id.id) && !merged_since()
-        });
-        // A member that joins the sender's partition (not by a merge) while a fragmented message is
-        // being sent never receives the first fragments, so it cannot deliver the message.
-        let joined_between_fragments = || {
-            let views = h.views_of(message.sender);
-            let since_sent =
-                views.iter().filter(|(_, v)| sending_views.get(m).is_none_or(|sent| v.id >= *sent));
-            let since_sent: Vec<&Arc<View>> = since_sent
-                .map(|(_, v)| v)
-                .filter(|v| v.id.id <= lacking_member.view.id.id)
-                .collect();
-            let last_without =
-                since_sent.iter().rposition(|v| !v.contains(h.id(lacking_member.incarnation)));
-            last_without.is_some_and(|i| since_sent[i + 1..].iter().all(|v| !v.is_merge()))
-        };
         let fragmented = message.size as u64 > c.frag_size;
         let incomplete_state = transfers.exemption(lacking_member.incarnation, *m, usize::MAX);
         // The message was in flight when the member merged with the sender and raised
@@ -326,8 +301,6 @@ fn delivery_mismatch(
             Some(Exemption::UnsynchronizedView)
         } else if incomplete_state.is_some() {
             incomplete_state
-        } else if fragmented && (sent_before_join || joined_between_fragments()) {
-            Some(Exemption::SentBeforeJoin)
         } else if c.ordered
             && delivered_before(h, lacking_member.incarnation, *m, lacking_member.span.start)
         {
@@ -455,14 +428,11 @@ mod tests {
     }
 
     #[test]
-    fn member_joining_between_fragments_may_lack_the_message() {
+    fn member_joining_between_fragments_must_deliver_the_message() {
         let frag_limit = conditions().frag_size as usize;
-        assert!(found(&sent_before_c_joined(frag_limit + 1)).is_empty());
-        assert_eq!(
-            found(&sent_before_c_joined(frag_limit)),
-            [Invariant::ViewSynchrony],
-            "the message is not fragmented"
-        );
+        for size in [frag_limit, frag_limit + 1] {
+            assert_eq!(found(&sent_before_c_joined(size)), [Invariant::ViewSynchrony]);
+        }
     }
 
     #[test]

@@ -26,6 +26,8 @@ pub fn check(h: &History) -> Option<Violation> {
     let mut survivors_by_view: BTreeMap<ViewId, Vec<Incarnation>> = BTreeMap::new();
     let mut sending_views: BTreeMap<MessageId, ViewId> = BTreeMap::new();
     let mut delivered: BTreeSet<(MessageId, Incarnation)> = BTreeSet::new();
+    // The view in which each message was ordered: the one whose creator delivered it in that view.
+    let mut ordered_in: BTreeSet<(MessageId, ViewId)> = BTreeSet::new();
     // The first member that delivered each message in a view, with and without a `NotUniform`
     // warning.
     let mut first_delivery: BTreeMap<(MessageId, ViewId, bool), Incarnation> = BTreeMap::new();
@@ -46,6 +48,9 @@ pub fn check(h: &History) -> Option<Violation> {
             {
                 delivered.insert((*message, incarnation));
                 if let Some(view) = views.get(&incarnation) {
+                    if view.creator == h.id(incarnation) {
+                        ordered_in.insert((*message, *view));
+                    }
                     first_delivery
                         .entry((*message, *view, warned.contains(&incarnation)))
                         .or_insert(incarnation);
@@ -61,18 +66,19 @@ pub fn check(h: &History) -> Option<Violation> {
         let is_addressee =
             |survivor: &&Incarnation| h.message(m).loopback || h.message(m).sender != **survivor;
         let was_member_at_send = |survivor: &Incarnation| {
-            sending_views
-                .get(&m)
-                .and_then(|v| survivors_by_view.get(v))
-                .is_some_and(|survivors| survivors.contains(survivor))
+            ordered_in.contains(&(m, view))
+                || sending_views
+                    .get(&m)
+                    .and_then(|v| survivors_by_view.get(v))
+                    .is_some_and(|survivors| survivors.contains(survivor))
         };
         let lacking_member =
             survivors_by_view.get(&view)?.iter().filter(is_addressee).find(|survivor| {
                 let has_message = delivered.contains(&(m, **survivor))
                     || transfers.covers(**survivor, m, usize::MAX);
                 // The case is exempt if the delivering member had raised `NotUniform`, if the
-                // survivor was not in the view in which the message was sent, or if it reported
-                // that its transferred state lacks the message.
+                // survivor was not in the view in which the message was sent or ordered, or if it
+                // reported that its transferred state lacks the message.
                 let exemption = warned.then_some(Exemption::NonUniformDelivery);
                 let exemption = exemption
                     .or((!was_member_at_send(survivor)).then_some(Exemption::SentBeforeJoin));

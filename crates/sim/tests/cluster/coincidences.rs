@@ -5,7 +5,6 @@
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_core::stack::app::StateEnd;
 use rgroups_core::types::send::AckOptions;
 use rgroups_core::{Duration, OpResult, SyncLevel, Trace};
 use rgroups_sim::cluster::{Consumption, StateTransferResult};
@@ -285,21 +284,14 @@ fn join_during_large_message(oob: bool, pause: Duration) -> (Cluster, MessageId)
 }
 
 #[test]
-fn state_contains_large_message_in_flight_at_join() {
+fn state_does_not_wait_for_large_message_in_flight_at_join() {
     for oob in [false, true] {
-        let (c, large) = join_during_large_message(oob, 3 * SECOND);
+        // The pause exceeds the time for which a provider postpones a snapshot.
+        let (c, large) = join_during_large_message(oob, 8 * SECOND);
+        let result = first_state_transfer_result(&c, "J");
+        assert!(matches!(result, Some(StateTransferResult::Received(_, 0))), "{result:?}");
         assert_eq!(c.contents("J"), Some(&[large][..]), "out of band: {oob}");
     }
-}
-
-#[test]
-fn state_lacking_large_message_is_refused() {
-    let (c, _) = join_during_large_message(false, 8 * SECOND);
-    let Some(StateTransferResult::Failed(failure)) = first_state_transfer_result(&c, "J") else {
-        panic!("the fetch did not fail")
-    };
-    assert_eq!(failure.end, StateEnd::NoProvider);
-    assert!(format!("{failure:?}").contains("remaining fragments"), "{failure:?}");
 }
 
 /// Returns a group in which A's send queue for `to` is full, because B consumes nothing.

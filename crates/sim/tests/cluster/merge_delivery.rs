@@ -280,7 +280,7 @@ fn large_message_in_flight_at_merge_reaches_other_subgroup() {
 }
 
 #[test]
-fn joiner_frees_fragments_of_message_begun_before_join() {
+fn joiner_delivers_message_begun_before_join() {
     for (stack, plan) in stacks() {
         for oob in [false, true] {
             let mut c = group(1, plan.clone(), &["A", "B"]);
@@ -291,6 +291,7 @@ fn joiner_frees_fragments_of_message_begun_before_join() {
             c.consumption("B", Consumption::Unlimited);
             c.run_for(30 * SECOND);
             assert!(delivered(&c, "B").contains(&sent[1]), "{stack}, oob {oob}");
+            assert!(delivered(&c, "C").contains(&sent[1]), "{stack}, oob {oob}");
             assert_eq!(reassembly_bytes(&c, "C"), 0, "{stack}, oob {oob}");
         }
     }

@@ -379,3 +379,129 @@ fn multicast_before_provider_joined_is_delivered_or_reported() {
         assert_eq!(multicast_outcome(&mut c, "B", m), expected);
     }
 }
+
+/// `author` multicasts 90 MB in total order, while C keeps sending small messages and a member joins
+/// with a state every second.
+fn join_every_second_during_large_message(megabits: u64, author: &str) {
+    let link = Link { bandwidth: Some(megabits * 125_000), ..Link::lan() };
+    let plan = StackPlan::udp().insert_below("FRAG2", SequencerConfig::default());
+    let mut c = state_common::cluster(1, &["A", "B", "C"], link, plan);
+    // A slow reader of C's messages limits the sequencer's credit, and so prolongs the large one.
+    c.consumption("C", Consumption::Rate(10_000_000));
+    let large = c.send(author, &Outgoing::new(None, 90_000_000)).expect("the author is running");
+    let mut joiners = Vec::new();
+    while !c.contents("C").expect("C is running").contains(&large) {
+        assert!(joiners.len() < 20, "the large message does not complete");
+        let name = format!("J{}", joiners.len());
+        c.start_with_state(&name, 30 * SECOND);
+        joiners.push(name);
+        for _ in 0..250 {
+            c.send("C", &Outgoing::new(None, 50_000));
+            c.run_for(ms(4));
+        }
+    }
+    c.run_for(40 * SECOND);
+    for name in &joiners {
+        let results = fetch_results(&c, name);
+        let first_provider = id(&c, "A");
+        assert!(
+            matches!(results[..], [StateTransferResult::Received(p, _)] if p == first_provider),
+            "{name}: {results:?}"
+        );
+        assert!(c.contents(name) == c.contents("A"), "{name} differs from A");
+    }
+    assert!(joiners.len() >= 3, "only {} members joined during the message", joiners.len());
+    let views = c.history().views_of(c.incarnation("A").expect("A is running"));
+    assert!(views.is_sorted_by_key(|(_, view)| view.members.len()), "a member was excluded");
+}
+
+#[test]
+fn large_ordered_message_completes_while_members_join() {
+    join_every_second_during_large_message(300, "B");
+}
+
+/// The repetition takes longer than a member may block a view change.
+#[test]
+fn large_message_of_the_sequencer_completes_while_members_join_on_a_slow_link() {
+    join_every_second_during_large_message(100, "A");
+}
+
+#[test]
+fn rpc_ordered_before_provider_joined_is_not_in_state() {
+    let plan = plan().insert_below("FRAG2", SequencerConfig::default());
+    let mut c = state_common::cluster(1, &["A", "B", "C"], Link::lan(), plan);
+    // C holds back multicasts until A has left and B has refused, and then asks D.
+    c.provide_state("A", StatePolicy::Silent);
+    c.provide_state("B", StatePolicy::Refuses);
+    c.fetch_state("C", None, 30 * SECOND);
+    c.run_for(ms(100));
+    c.call("B", None, Wait::All, 30 * SECOND);
+    c.run_for(ms(100));
+    c.consumption("B", Consumption::Stopped);
+    c.leave("A");
+    c.run_for(3 * SECOND);
+    // D never learns of the sequencer A. Its own transfer fails, and it delivers a later message of B.
+    c.start_with_state("D", 2 * SECOND);
+    assert!(c.run_until(10 * SECOND, |c| c.view("D").is_some()));
+    c.send("B", &Outgoing::new(None, 100));
+    c.run_for(ms(100));
+    c.consumption("B", Consumption::Unlimited);
+    c.run_for(10 * SECOND);
+    assert_eq!(fetch_results(&c, "C"), [StateTransferResult::Received(id(&c, "D"), 1)]);
+    let status = c.history().entries.iter().find_map(|f| match &f.event {
+        EventKind::RpcEnded(_, Ok(outcome)) => Some(&outcome.responses[2].status),
+        _ => None,
+    });
+    assert_eq!(status, Some(&Status::Failed(Failure::MissingFromState)));
+}
+
+#[test]
+fn large_state_reaches_a_sequencer_that_holds_forwards() {
+    for plan in [StackPlan::udp(), plan(), StackPlan::udp_new()] {
+        let plan = plan.insert_below("FRAG2", SequencerConfig::default());
+        let mut c = state_common::cluster(1, &["A", "C", "B"], Link::lan(), plan);
+        c.pad_states(10_000_000);
+        // B is asked once A's stream has stopped and B's forwards have piled up.
+        c.provide_state("C", StatePolicy::Silent);
+        c.fetch_state("A", None, 20 * SECOND);
+        for _ in 0..500 {
+            c.send("B", &Outgoing::new(None, 50_000));
+            c.run_for(ms(2));
+        }
+        c.leave("C");
+        c.run_for(20 * SECOND);
+        let results = fetch_results(&c, "A");
+        assert!(matches!(results[..], [StateTransferResult::Received(..)]), "{results:?}");
+    }
+}
+
+/// A later unicast RPC overtakes the held multicast RPC, and the held view that removed its caller.
+#[test]
+fn rpc_held_behind_a_merge_is_executed_before_a_state_covers_it() {
+    let plan = plan().with("FD_ALL3", "timeout", "3s").with("FD_ALL3", "interval", "1s");
+    let mut c = state_common::cluster(1, &["A", "B", "C"], Link::lan(), plan);
+    let view_size = |c: &Cluster| c.view("A").map(|view| view.members.len());
+    c.provide_state("A", StatePolicy::Refuses);
+    c.consumption("A", Consumption::Stopped);
+    c.fetch_state("B", Some("A"), 60 * SECOND);
+    c.partition(&[&["A", "B"], &["C"]]);
+    assert!(c.run_until(20 * SECOND, |c| view_size(c) == Some(2)));
+    c.heal();
+    assert!(c.run_until(35 * SECOND, |c| view_size(c) == Some(3)));
+    c.run_for(SECOND);
+    c.fetch_state("C", Some("B"), 10 * SECOND);
+    let rpc = c.call("C", None, Wait::All, 10 * SECOND);
+    c.call("C", Some(&["B"]), Wait::All, 10 * SECOND);
+    c.run_for(SECOND);
+    // A refuses B, which then provides its own state to C.
+    c.consumption("A", Consumption::Unlimited);
+    c.run_for(10 * SECOND);
+    let outcome = c.history().entries.iter().find_map(|f| match &f.event {
+        EventKind::RpcEnded(op, Ok(outcome)) if Some(*op) == rpc => Some(outcome),
+        _ => None,
+    });
+    let responses = &outcome.expect("the RPC has ended").responses;
+    let status = |name| responses.iter().find(|r| r.member == id(&c, name)).map(|r| &r.status);
+    assert_eq!(status("C"), Some(&Status::Failed(Failure::CoveredByState)));
+    assert!(matches!(status("B"), Some(Status::Answered(_))), "{responses:?}");
+}

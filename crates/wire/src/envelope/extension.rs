@@ -128,11 +128,11 @@ pub enum Extension {
         /// The number of the requester's state request.
         attempt: u64,
     },
-    /// The provider waits for a fragmented multicast, so the requester must return the credit of
-    /// the multicasts that it holds.
-    StateDelayed,
-    /// On a STATE_REQ: the sender and first seqno of each fragmented multicast that the requester
-    /// is reassembling. The provider does not wait for these.
+    /// On a STATE_REQ: its number, which increases with each request. On a STATE_RSP or STATE_EX:
+    /// the number of the request that it answers.
+    StateAttempt(u64),
+    /// On a STATE_REQ: for each sender, the first seqno of the oldest fragmented multicast that the
+    /// requester is reassembling. The provider does not wait for it or for later ones.
     StateReassembling(Vec<(Uuid, i64)>),
     /// On a STATE_RSP: the multicasts that the state contains.
     StateContents(Box<StateContents>),

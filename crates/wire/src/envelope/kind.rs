@@ -63,7 +63,7 @@ impl Extension {
             Self::UniformProgress { .. } => control("UniformProgress", ProtId::SEQUENCER),
             Self::StateWindow { .. } => control("StateWindow", ProtId::STATE),
             Self::StateStop { .. } => control("StateStop", ProtId::STATE),
-            Self::StateDelayed => control("StateDelayed", ProtId::STATE),
+            Self::StateAttempt(..) => annotation("StateAttempt", ProtId::STATE),
             Self::StateReassembling(..) => annotation("StateReassembling", ProtId::STATE),
             Self::StateContents(..) => annotation("StateContents", ProtId::STATE),
             Self::StateOrdered(..) => annotation("StateOrdered", ProtId::STATE),

@@ -51,7 +51,7 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (Extension::UniformProgress { view: 7, seqno: -1 }, "15 07 01"),
         (Extension::StateWindow { attempt: 3, limit: 2_000_000 }, "16 03 80897a"),
         (Extension::StateStop { attempt: 3 }, "17 03"),
-        (Extension::StateDelayed, "18"),
+        (Extension::StateAttempt(3), "18 03"),
         (Extension::StateReassembling(vec![(MEMBER, 9)]), "19 01 M 12"),
         (Extension::StateContents(Box::new(contents())), "1a 01 M 12 01 M 00 08"),
         (Extension::StateOrdered(vec![(MEMBER, 9)]), "1b 01 M 12"),

@@ -1,7 +1,7 @@
 //! Reassembles fragmented messages. Memory grows with the bytes received, never with the size that
 //! a header announces.
 //!
-//! A message whose first fragments were sent before this member joined or merged may never be
+//! A message whose last fragment was sent before its sender knew of this member may never be
 //! completed. Its last fragment has the highest sequence number, so it is discarded once the
 //! reliable layer has delivered everything up to that fragment. A message whose remaining fragments
 //! will never arrive is discarded once the receiver skips part of the multicast stream or
@@ -14,7 +14,6 @@
 //! [credit]: crate::protocols::flow
 //! [sequencer]: crate::protocols::sequencer
 
-use super::add;
 use crate::protocols::reliable::{connection_id, copy_seqno_headers, sequence_number};
 use crate::stack::query::StreamPosition;
 use crate::types::capabilities;
@@ -24,7 +23,7 @@ use crate::wire::header::FragHeader;
 use crate::wire::{Body, Flags, Reader};
 use crate::{Consumed, DropReason, Message, Pool, Uuid, wire};
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -41,17 +40,6 @@ const MAX_UNRELIABLE: usize = 16;
 /// The pair (multicast, out of band), which selects one of a sender's message streams.
 pub(super) type StreamKind = (bool, bool);
 
-/// The result of adding a fragment.
-#[derive(Debug)]
-pub(super) enum Outcome {
-    /// The fragment was stored, or has cancelled its message.
-    Stored,
-    /// The fragment was dropped.
-    Refused(DropReason),
-    /// The fragment completed this message.
-    Complete(Box<Message>),
-}
-
 /// All messages in reassembly.
 #[derive(Debug, Default)]
 pub(super) struct Assembler {
@@ -65,6 +53,8 @@ pub(super) struct Assembler {
     pub(super) merge_imminent: bool,
     /// The reassembled multicasts that SEQUENCER, above this layer, may still hold.
     ordered: Vec<OrderedSpan>,
+    /// The credit that has been freed, and that the layer must return.
+    pub(super) freed: Vec<Consumed>,
 }
 
 /// The seqnos of the first and last fragment of a message in the sequencer's stream.
@@ -167,15 +157,18 @@ impl CreditSlot {
 }
 
 /// A message in reassembly.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Assembly {
     class: StreamKind,
     serial: u32,
+    /// Whether a flow-controlled fragment has arrived. Repeated fragments are exempt.
+    is_charged: bool,
     /// The announced number of fragments.
     total: i32,
     /// The first fragment without its payload. It provides the message's headers, flags and type.
     first: Option<wire::Message>,
-    /// The multicast stream and seqno of the first fragment.
+    /// The multicast stream and seqno of the latest copy of the first fragment. Every member that
+    /// receives that copy can reassemble the message.
     first_seqno: Option<(Uuid, i64)>,
     /// The last fragment without its payload, if it overtook others. The message takes its seqno.
     last: Option<Box<wire::Message>>,
@@ -192,8 +185,8 @@ struct Assembly {
 }
 
 impl Assembler {
-    /// Adds a fragment, and appends the credit to return now to `credit_to_return`. `original` is
-    /// the unfragmented message if this member sent it.
+    /// Adds a fragment, and returns the message that it completes, if any. `original` is the
+    /// unfragmented message if this member sent it. The caller frees a dropped fragment's credit.
     pub(super) fn add(
         &mut self,
         src: Uuid,
@@ -201,69 +194,78 @@ impl Assembler {
         f: FragHeader,
         mut m: Message,
         original: Option<&wire::Message>,
-        credit_to_return: &mut Vec<Consumed>,
-    ) -> Outcome {
+    ) -> Result<Option<Message>, DropReason> {
         let receipt = Consumed::one(src, m.receipt);
         let part = match &m.body {
             Body::Fragment(part) => Some(part.clone()),
             body => body.as_bytes().cloned(),
         };
         let (Some(part), true) = (part, 0 <= f.frag && f.frag < f.total) else {
-            add(credit_to_return, receipt);
-            return Outcome::Refused(DropReason::Malformed);
+            return Err(DropReason::Malformed);
         };
         let sender = self.senders.entry(src).or_default();
         if super::is_cancellation(f, &m) && capabilities::is_rgroups(src) {
-            add(credit_to_return, receipt);
-            sender.discard(f.id, credit_to_return);
-            return Outcome::Stored;
+            add(&mut self.freed, receipt);
+            sender.discard(f.id, &mut self.freed);
+            return Ok(None);
         }
         let (in_order, is_last) = (arrives_in_order(src, &m), f.frag + 1 == f.total);
         if !sender.incomplete.contains_key(&f.id) {
             if in_order && f.frag > 0 || self.last_fragments.contains_key(&(src, f.id)) {
-                add(credit_to_return, receipt);
-                return Outcome::Refused(DropReason::Stale);
+                return Err(DropReason::Stale);
             }
             if m.has(Flags::NO_RELIABILITY) {
-                sender.track_unreliable(f.id, credit_to_return);
+                sender.track_unreliable(f.id, &mut self.freed);
             }
             if sender.incomplete.len() >= MAX_INCOMPLETE {
-                add(credit_to_return, receipt);
-                return Outcome::Refused(DropReason::OverLimit);
+                return Err(DropReason::OverLimit);
             }
             self.next_serial = self.next_serial.wrapping_add(1);
-            sender.begin(f, class, self.next_serial, m.receipt.pool, part.len());
+            let serial = self.next_serial;
+            let assembly = Assembly { class, serial, total: f.total, ..Assembly::default() };
+            sender.incomplete.insert(f.id, assembly);
         }
         let Some(assembly) = sender.incomplete.get_mut(&f.id) else {
             unreachable!("the entry was inserted above")
         };
         if assembly.total != f.total || assembly.class != class {
-            add(credit_to_return, receipt);
-            return Outcome::Refused(DropReason::Malformed);
+            return Err(DropReason::Malformed);
         }
         assembly.precedes_merge = self.merge_imminent;
         let route = Route::of(src, &m).filter(|r| assembly.route.is_none_or(|o| !r.precedes(&o)));
         assembly.route = route.or(assembly.route);
+        if f.frag == 0
+            && let Some((of, seqno)) = m.numbered(src)
+        {
+            let in_same_stream = assembly.first_seqno.filter(|(stream, _)| *stream == of);
+            assembly.first_seqno = in_same_stream.max(Some((of, seqno)));
+        }
         if assembly.has(f.frag) {
-            add(credit_to_return, receipt);
-            return Outcome::Refused(DropReason::Duplicate);
+            return Err(DropReason::Duplicate);
         }
         if is_last && in_order && assembly.next < f.frag {
-            add(credit_to_return, receipt);
-            sender.discard(f.id, credit_to_return);
-            return Outcome::Refused(DropReason::Stale);
+            sender.discard(f.id, &mut self.freed);
+            return Err(DropReason::Stale);
         }
         if let Some(seqno) = sequence_number(&m).filter(|_| is_last && m.has(Flags::OOB))
             && self.last_fragments.len() < MAX_LAST_FRAGMENTS
         {
             self.last_fragments.insert((src, f.id), LastFragment { multicast: class.0, seqno });
         }
+        if receipt.pool != Pool::Exempt && !assembly.is_charged {
+            assembly.is_charged = true;
+            sender.slots.entry(class).or_default().push_back(CreditSlot {
+                serial: assembly.serial,
+                size: f.total as u64 * part.len() as u64,
+                state: SlotState::Incomplete,
+                withheld: Vec::new(),
+            });
+        }
         // The reassembled message takes `NO_FC` from its last fragment. Earlier fragments may have
         // been resent with `NO_FC` added, so only the last one shows whether the sender set the
         // flag.
         let no_fc = m.flags & Flags::NO_FC;
         if f.frag == 0 {
-            assembly.first_seqno = m.numbered(src);
             let mut first = core::mem::take(&mut m.wire);
             first.body = match first.body {
                 Body::Nio { direct, .. } => Body::Nio { direct, bytes: None },
@@ -279,8 +281,8 @@ impl Assembler {
                 assembly.last = Some(Box::new(m.wire));
             }
             let serial = assembly.serial;
-            sender.return_or_withhold_credit(class, serial, receipt, credit_to_return);
-            return Outcome::Stored;
+            sender.return_or_withhold_credit(class, serial, receipt, &mut self.freed);
+            return Ok(None);
         }
         let Some(mut assembly) = sender.incomplete.remove(&f.id) else {
             unreachable!("the entry was accessed above")
@@ -308,90 +310,73 @@ impl Assembler {
                 if sender.completed(class, serial, state) {
                     assembled.receipt.reassembled = Some(serial);
                 }
-                Outcome::Complete(Box::new(assembled))
+                Ok(Some(assembled))
             }
             None => {
-                add(credit_to_return, receipt);
-                sender.remove_slot(class, serial, credit_to_return);
-                Outcome::Refused(DropReason::Undecodable)
+                sender.remove_slot(class, serial, &mut self.freed);
+                Err(DropReason::Undecodable)
             }
         }
     }
 
-    /// Records the consumption of a message, and returns the credit withheld behind it.
+    /// Records the consumption of a message, and frees the credit withheld behind it.
     #[inline(never)]
-    pub(super) fn release(&mut self, from: Uuid, serial: u32) -> Vec<Consumed> {
-        let mut credit_to_return = Vec::new();
-        let Some(sender) = self.senders.get_mut(&from) else { return credit_to_return };
+    pub(super) fn release(&mut self, from: Uuid, serial: u32) {
+        let Some(sender) = self.senders.get_mut(&from) else { return };
         let holds = |q: &VecDeque<CreditSlot>| q.iter().any(|t| t.serial == serial);
         let class = sender.slots.iter().find(|(_, q)| holds(q)).map(|(c, _)| *c);
         if let Some(class) = class {
-            sender.remove_slot(class, serial, &mut credit_to_return);
+            sender.remove_slot(class, serial, &mut self.freed);
         }
-        credit_to_return
     }
 
-    /// Forgets the incomplete messages of the senders that `keep` rejects, and returns their
+    /// Forgets the incomplete messages of the senders that `keep` rejects, and frees their
     /// withheld credit.
-    pub(super) fn retain(&mut self, keep: impl Fn(Uuid) -> bool) -> Vec<Consumed> {
-        let mut credit_to_return = Vec::new();
+    pub(super) fn retain(&mut self, keep: impl Fn(Uuid) -> bool) {
         self.senders.retain(|m, sender| {
             let kept = keep(*m);
             if !kept {
-                sender.return_all_credit(&mut credit_to_return);
+                sender.return_all_credit(&mut self.freed);
             }
             kept
         });
         self.last_fragments.retain(|(m, _), _| keep(*m));
         self.ordered.retain(|span| keep(span.sequencer));
-        credit_to_return
     }
 
     /// Forgets the incomplete messages of senders that a merge has `reunited` with this member,
-    /// except those that they may be sending in the merged view. Returns the withheld credit.
-    pub(super) fn merge(&mut self, reunited: impl Fn(Uuid) -> bool) -> Vec<Consumed> {
-        let mut credit_to_return = Vec::new();
+    /// except those that they may be sending in the merged view.
+    pub(super) fn merge(&mut self, reunited: impl Fn(Uuid) -> bool) {
         for (_, sender) in self.senders.iter_mut().filter(|(m, _)| reunited(**m)) {
-            sender.return_all_credit(&mut credit_to_return);
+            sender.return_all_credit(&mut self.freed);
             sender.incomplete.retain(|_, assembly| core::mem::take(&mut assembly.precedes_merge));
         }
-        credit_to_return
     }
 
     /// Discards the out-of-band messages that are still incomplete although everything up to their
-    /// last fragment has `arrived`. Returns the withheld credit.
+    /// last fragment has `arrived`.
     #[cold]
-    pub(super) fn discard_uncompletable(
-        &mut self,
-        arrived: impl Fn(Uuid, LastFragment) -> bool,
-    ) -> Vec<Consumed> {
-        let mut credit_to_return = Vec::new();
+    pub(super) fn discard_uncompletable(&mut self, arrived: impl Fn(Uuid, LastFragment) -> bool) {
         self.last_fragments.retain(|(src, id), last| {
             let over = arrived(*src, *last);
             if let Some(sender) = self.senders.get_mut(src).filter(|_| over) {
-                sender.discard(*id, &mut credit_to_return);
+                sender.discard(*id, &mut self.freed);
             }
             !over
         });
-        credit_to_return
     }
 
     /// Discards the incomplete messages whose route is `interrupted`. A sender that has not
-    /// finished such a message resends it from its first fragment. Returns the withheld credit.
+    /// finished such a message resends it from its first fragment.
     #[cold]
-    pub(super) fn discard_interrupted(
-        &mut self,
-        interrupted: impl Fn(Route) -> bool,
-    ) -> Vec<Consumed> {
-        let mut credit_to_return = Vec::new();
+    pub(super) fn discard_interrupted(&mut self, interrupted: impl Fn(Route) -> bool) {
         for sender in self.senders.values_mut().filter(|s| !s.incomplete.is_empty()) {
             let orphans =
                 sender.incomplete.iter().filter(|(_, a)| a.route.is_some_and(&interrupted));
             for id in orphans.map(|(id, _)| *id).collect::<Vec<_>>() {
-                sender.discard(id, &mut credit_to_return);
+                sender.discard(id, &mut self.freed);
             }
         }
-        credit_to_return
     }
 
     /// Forgets the reassembled ordered multicasts, except those that `is_held` accepts by their
@@ -407,11 +392,6 @@ impl Assembler {
             && self.senders.values().all(|s| s.incomplete.is_empty())
     }
 
-    /// Forgets all messages, and returns the withheld credit.
-    pub(super) fn clear(&mut self) -> Vec<Consumed> {
-        self.retain(|_| false)
-    }
-
     /// Returns the buffered bytes of one sender's incomplete messages.
     pub(super) fn bytes_of(&self, m: Uuid) -> u64 {
         self.senders.get(&m).map_or(0, |s| s.incomplete.values().map(Assembly::bytes).sum())
@@ -422,20 +402,22 @@ impl Assembler {
         self.senders.keys().map(|m| self.bytes_of(*m)).sum()
     }
 
-    /// Returns the stream and first seqno of each incomplete multicast whose first fragment has
-    /// arrived, and of each reassembled one that ends after `ordered_up_to` in the sequencer's
-    /// stream.
+    /// Returns the lowest first seqno in each stream, among the incomplete multicasts and the
+    /// reassembled ones that end after `ordered_up_to` in the sequencer's stream.
     pub(super) fn partly_received(
         &self,
         ordered_up_to: Option<(Uuid, i64)>,
-    ) -> BTreeSet<(Uuid, i64)> {
+    ) -> BTreeMap<Uuid, i64> {
         let incomplete = self.senders.values().flat_map(|s| s.incomplete.values());
-        let mut starts: BTreeSet<(Uuid, i64)> = incomplete.filter_map(|a| a.first_seqno).collect();
-        if let Some((sequencer, seqno)) = ordered_up_to {
-            let held = self.ordered.iter().filter(|s| s.sequencer == sequencer && s.last > seqno);
-            starts.extend(held.map(|s| (sequencer, s.first)));
+        let is_held = |span: &&OrderedSpan| {
+            ordered_up_to.is_some_and(|(of, seqno)| span.sequencer == of && span.last > seqno)
+        };
+        let held = self.ordered.iter().filter(is_held).map(|span| (span.sequencer, span.first));
+        let mut lowest = BTreeMap::new();
+        for (of, first) in incomplete.filter_map(|a| a.first_seqno).chain(held) {
+            lowest.entry(of).and_modify(|seqno| *seqno = first.min(*seqno)).or_insert(first);
         }
-        starts
+        lowest
     }
 
     /// Returns the number of incomplete messages.
@@ -454,60 +436,27 @@ fn arrives_in_order(src: Uuid, m: &Message) -> bool {
 }
 
 impl Sender {
-    fn discard(&mut self, id: i64, credit_to_return: &mut Vec<Consumed>) {
+    fn discard(&mut self, id: i64, freed: &mut Vec<Consumed>) {
         if let Some(assembly) = self.incomplete.remove(&id) {
-            self.remove_slot(assembly.class, assembly.serial, credit_to_return);
+            self.remove_slot(assembly.class, assembly.serial, freed);
         }
     }
 
-    /// Removes all slots, and appends their withheld credit to `credit_to_return`.
-    fn return_all_credit(&mut self, credit_to_return: &mut Vec<Consumed>) {
+    /// Removes all slots, and appends their withheld credit to `freed`.
+    fn return_all_credit(&mut self, freed: &mut Vec<Consumed>) {
         let slots = core::mem::take(&mut self.slots).into_values().flatten();
-        slots.flat_map(|t| t.withheld).for_each(|c| add(credit_to_return, c));
+        slots.flat_map(|t| t.withheld).for_each(|c| add(freed, c));
     }
 
     /// Records a new unreliable message, and discards the oldest one at the limit.
-    fn track_unreliable(&mut self, id: i64, credit_to_return: &mut Vec<Consumed>) {
+    fn track_unreliable(&mut self, id: i64, freed: &mut Vec<Consumed>) {
         self.unreliable.retain(|id| self.incomplete.contains_key(id));
         if self.unreliable.len() >= MAX_UNRELIABLE
             && let Some(oldest) = self.unreliable.pop_front()
         {
-            self.discard(oldest, credit_to_return);
+            self.discard(oldest, freed);
         }
         self.unreliable.push_back(id);
-    }
-
-    fn begin(
-        &mut self,
-        f: FragHeader,
-        class: StreamKind,
-        serial: u32,
-        pool: Pool,
-        fragment_len: usize,
-    ) {
-        self.incomplete.insert(
-            f.id,
-            Assembly {
-                class,
-                serial,
-                total: f.total,
-                first: None,
-                first_seqno: None,
-                last: None,
-                next: 0,
-                assembled: Vec::new(),
-                out_of_order: BTreeMap::new(),
-                out_of_order_bytes: 0,
-                precedes_merge: false,
-                route: None,
-            },
-        );
-        if pool != Pool::Exempt {
-            let size = f.total as u64 * fragment_len as u64;
-            let slot =
-                CreditSlot { serial, size, state: SlotState::Incomplete, withheld: Vec::new() };
-            self.slots.entry(class).or_default().push_back(slot);
-        }
     }
 
     /// Returns the credit of a stored fragment, or withholds it if an earlier message is complete
@@ -518,7 +467,7 @@ impl Sender {
         class: StreamKind,
         serial: u32,
         credit: Consumed,
-        credit_to_return: &mut Vec<Consumed>,
+        freed: &mut Vec<Consumed>,
     ) {
         if credit.pool == Pool::Exempt {
             return;
@@ -528,7 +477,7 @@ impl Sender {
         let held_up = |at: &usize| queue.iter().take(*at).any(|t| t.holds_up(&queue[*at]));
         match own.filter(held_up) {
             Some(at) => add(&mut queue[at].withheld, credit),
-            None => add(credit_to_return, credit),
+            None => add(freed, credit),
         }
     }
 
@@ -541,26 +490,21 @@ impl Sender {
 
     /// Removes a consumed or dropped message. Returns its credit, and that of the messages that no
     /// longer follow an unconsumed one.
-    fn remove_slot(
-        &mut self,
-        class: StreamKind,
-        serial: u32,
-        credit_to_return: &mut Vec<Consumed>,
-    ) {
+    fn remove_slot(&mut self, class: StreamKind, serial: u32, freed: &mut Vec<Consumed>) {
         let Some(queue) = self.slots.get_mut(&class) else { return };
         if let Some(at) = queue.iter().position(|t| t.serial == serial) {
             let withheld = queue.remove(at).map(|t| t.withheld).unwrap_or_default();
-            withheld.into_iter().for_each(|c| add(credit_to_return, c));
+            withheld.into_iter().for_each(|c| add(freed, c));
         }
         for slot in queue.iter_mut() {
-            slot.withheld.drain(..).for_each(|c| add(credit_to_return, c));
+            slot.withheld.drain(..).for_each(|c| add(freed, c));
             if slot.state != SlotState::Incomplete {
                 break;
             }
         }
         if let Some(mut newest) = queue.pop_back() {
             if !queue.iter().any(|earlier| earlier.holds_up(&newest)) {
-                newest.withheld.drain(..).for_each(|c| add(credit_to_return, c));
+                newest.withheld.drain(..).for_each(|c| add(freed, c));
             }
             queue.push_back(newest);
         }
@@ -626,5 +570,12 @@ impl Assembly {
             _ => Body::Bytes(Some(payload)),
         };
         Some(first)
+    }
+}
+
+/// Appends `c` to `list`, merging it into the last entry if possible.
+pub(super) fn add(list: &mut Vec<Consumed>, c: Consumed) {
+    if !list.last_mut().is_some_and(|last| last.absorb(&c)) {
+        list.push(c);
     }
 }

@@ -34,7 +34,7 @@ use crate::{
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use assemble::{Assembler, LastFragment, Outcome, Route};
+use assemble::{Assembler, LastFragment, Route, add};
 use config::Variant;
 
 /// The path MTU never reduces fragments below this many bytes. Headers that leave less space than
@@ -107,6 +107,11 @@ impl Frag2 {
         self.frag_size.min(fitting.max(MIN_PATH_FRAGMENT))
     }
 
+    /// Returns the credit that reassembly has freed.
+    fn return_credit(&mut self, cx: &mut Cx<'_>) {
+        self.assembler.freed.drain(..).for_each(|credit| cx.mark_consumed(credit));
+    }
+
     /// Removes the fragments from `batch`, and inserts the messages that they complete.
     fn reassemble(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let (src, class) = (batch.src, (batch.multicast, batch.oob));
@@ -114,16 +119,15 @@ impl Frag2 {
         self.assembler.merge_imminent =
             cx.ask_below(|reply| Query::MergeImminent(cx.now, reply)).unwrap_or(false);
         let mut out = Vec::with_capacity(batch.len());
-        // The flow control credit to return for this batch.
-        let mut credit_to_return: Vec<Consumed> = Vec::new();
         for mut m in batch.take_all() {
             let Some(header) = m.headers.remove(self.variant.id()) else {
                 out.push(m);
                 continue;
             };
+            let credit = Consumed::one(src, m.receipt);
             let Some(f) = header.fragment() else {
                 cx.drop_from_peer(DropReason::Malformed, Some(src));
-                add(&mut credit_to_return, Consumed::one(src, m.receipt));
+                add(&mut self.assembler.freed, credit);
                 continue;
             };
             self.fragments_received += 1;
@@ -132,25 +136,26 @@ impl Frag2 {
             // does not complete a message, its sequence number is reported to the layers above as
             // skipped.
             let last = m.numbered(src).filter(|_| f.frag.checked_add(1) == Some(f.total));
-            let outcome = self.assembler.add(src, class, f, m, original, &mut credit_to_return);
-            if let Some((of, seqno)) = last.filter(|_| !matches!(outcome, Outcome::Complete(_))) {
+            let outcome = self.assembler.add(src, class, f, m, original);
+            if let Some((of, seqno)) = last.filter(|_| !matches!(outcome, Ok(Some(_)))) {
                 cx.raise(Dir::Up, Event::skipped(of, seqno));
             }
             match outcome {
-                Outcome::Stored => {}
-                Outcome::Refused(why) => cx.drop_from_peer(why, Some(src)),
-                Outcome::Complete(whole) => {
+                Ok(None) => {}
+                Err(why) => {
+                    cx.drop_from_peer(why, Some(src));
+                    add(&mut self.assembler.freed, credit);
+                }
+                Ok(Some(whole)) => {
                     if own {
                         self.loopback_originals.remove(&f.id);
                     }
-                    out.push(*whole);
+                    out.push(whole);
                 }
             }
         }
         batch.replace(out);
-        for c in credit_to_return {
-            cx.mark_consumed(c);
-        }
+        self.return_credit(cx);
     }
 }
 
@@ -182,9 +187,8 @@ impl Protocol for Frag2 {
             cx.resolve(token, Err(SendRefusal::Closed));
         }
         self.loopback_originals.clear();
-        for c in self.assembler.clear() {
-            cx.mark_consumed(c);
-        }
+        self.assembler.retain(|_| false);
+        self.return_credit(cx);
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
@@ -265,8 +269,7 @@ impl Protocol for Frag2 {
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         if let (Dir::Up, Event::Membership(MembershipEvent::View(view))) = (dir, ev) {
             // Flow control has refused its part of the envelopes by now. The others wait in the
-            // reliable layers and belong to the previous view, because joiners lack their
-            // beginning.
+            // reliable layers and can no longer be withdrawn.
             self.sending.retain(|_, send| {
                 let is_begun = matches!(send.awaited, Awaited::Last(_));
                 if let Some(token) = send.token.take_if(|_| is_begun) {
@@ -275,11 +278,9 @@ impl Protocol for Frag2 {
                 !is_begun
             });
             let local = cx.local();
-            let mut credit_to_return = self.assembler.retain(|m| view.contains(m));
-            credit_to_return.extend(self.assembler.merge(|m| view.reunites(m)));
-            for c in credit_to_return {
-                cx.mark_consumed(c);
-            }
+            self.assembler.retain(|m| view.contains(m));
+            self.assembler.merge(|m| view.reunites(m));
+            self.return_credit(cx);
             if !view.contains(local) {
                 self.loopback_originals.clear();
             }
@@ -310,18 +311,15 @@ impl Protocol for Frag2 {
             sequencer.is_some_and(|s| cx.group().members().first() != Some(&s))
                 || cx.ask_below(|reply| Query::InterruptedAfter(position, reply)).unwrap_or(false)
         };
-        let mut credit_to_return = self.assembler.discard_uncompletable(arrived);
-        credit_to_return.extend(self.assembler.discard_interrupted(interrupted));
-        for c in credit_to_return {
-            cx.mark_consumed(c);
-        }
+        self.assembler.discard_uncompletable(arrived);
+        self.assembler.discard_interrupted(interrupted);
+        self.return_credit(cx);
     }
 
     fn on_consumed(&mut self, consumed: &Consumed, cx: &mut Cx<'_>) {
         if let Some(serial) = consumed.reassembled {
-            for c in self.assembler.release(consumed.from, serial) {
-                cx.mark_consumed(c);
-            }
+            self.assembler.release(consumed.from, serial);
+            self.return_credit(cx);
         }
     }
 
@@ -346,12 +344,5 @@ impl Protocol for Frag2 {
 
     fn check_invariants(&self, check: &mut crate::Checker<'_>) {
         invariants::check(self, check);
-    }
-}
-
-/// Appends `c` to `list`, merging it into the last entry if possible.
-fn add(list: &mut Vec<Consumed>, c: Consumed) {
-    if !list.last_mut().is_some_and(|last| last.absorb(&c)) {
-        list.push(c);
     }
 }

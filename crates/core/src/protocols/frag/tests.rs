@@ -295,7 +295,7 @@ fn an_announced_size_costs_no_memory() {
         original_type: 0,
     };
     let m = Message::from(wire::Message::multicast(Body::bytes(pattern(60_000))));
-    let _ = a.add(id(2), (true, false), h, m, None, &mut Vec::new());
+    let _ = a.add(id(2), (true, false), h, m, None);
     assert_eq!(a.bytes(), 60_000);
 }
 
@@ -403,40 +403,37 @@ fn interleaved_messages_do_not_block_each_other() {
     // complete, so credit is returned for both.
     let mut a = Assembler::default();
     let receipt = crate::Receipt { pool: Pool::Unicast, epoch: 1, bytes: 100, ..<_>::default() };
-    let mut credit_to_return = Vec::new();
     for frag in 0..2 {
         for id in [1, 2] {
             let (needs_deserialization, original_type) = (false, 0);
             let f = FragHeader { id, frag, total: 3, needs_deserialization, original_type };
             let mut m = Message::from(wire::Message::multicast(Body::bytes(pattern(100))));
             m.receipt = receipt;
-            let _ = a.add(rgroups_uuid(1), (false, false), f, m, None, &mut credit_to_return);
+            let _ = a.add(rgroups_uuid(1), (false, false), f, m, None);
         }
     }
-    assert_eq!(credit_to_return.iter().map(|c| c.bytes).sum::<u64>(), 400);
+    assert_eq!(a.freed.iter().map(|c| c.bytes).sum::<u64>(), 400);
 }
 
 #[test]
 fn credit_is_withheld_behind_an_unconsumed_message() {
     let mut a = Assembler::default();
     let receipt = crate::Receipt { pool: Pool::Unicast, epoch: 1, bytes: 100, ..<_>::default() };
-    let mut credit_to_return = Vec::new();
     let mut serial = None;
     for (id, frag) in [(1, 0), (1, 1), (2, 0), (2, 1)] {
         let (needs_deserialization, original_type) = (false, 0);
         let f = FragHeader { id, frag, total: 1 + id as i32, needs_deserialization, original_type };
         let mut m = Message::from(wire::Message::multicast(Body::bytes(pattern(100))));
         m.receipt = receipt;
-        if let Outcome::Complete(whole) =
-            a.add(rgroups_uuid(1), (false, false), f, m, None, &mut credit_to_return)
-        {
+        if let Ok(Some(whole)) = a.add(rgroups_uuid(1), (false, false), f, m, None) {
             serial = whole.receipt.reassembled;
         }
     }
     let sum = |l: &[Consumed]| l.iter().map(|c| c.bytes).sum::<u64>();
-    assert_eq!(sum(&credit_to_return), 100, "the message inherits the last fragment's receipt");
-    let after = a.release(rgroups_uuid(1), serial.expect("one is complete"));
-    assert_eq!(sum(&after), 200);
+    assert_eq!(sum(&a.freed), 100, "the message inherits the last fragment's receipt");
+    a.freed.clear();
+    a.release(rgroups_uuid(1), serial.expect("one is complete"));
+    assert_eq!(sum(&a.freed), 200);
 }
 
 #[test]

@@ -162,7 +162,10 @@ impl Gms {
         }
         let Some(view) = self.latest_view().cloned() else { return };
         let Some(since) = self.requests.waiting_since(&view) else { return };
-        let at = since + self.config.max_bundling_time;
+        let mut at = since + self.config.max_bundling_time;
+        if !view.members.iter().any(|m| self.requests.is_departing(*m)) {
+            at = at.max(cx.ask_below(|reply| Query::JoinsDeferredUntil(reply)).unwrap_or(at));
+        }
         if cx.now < at {
             return cx.arm(BUNDLE, at);
         }

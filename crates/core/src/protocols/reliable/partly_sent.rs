@@ -1,16 +1,19 @@
-//! Fragments that are resent after a merge, so that their message arrives complete (decision 060).
+//! Repeats fragments, so that a message belongs to the view of its last fragment (decision 098).
 //!
-//! The rest of a fragmented message can be waiting for credit or window capacity when a merge
-//! happens. Members that the merge brings back never received its first fragments, or discarded
-//! them when they excluded the sender. The reliable layers therefore keep a message's fragments
-//! until the last one has a sequence number, and after a merge resend them ahead of the rest.
+//! The rest of a fragmented message can be waiting for credit or window capacity when members join
+//! or merge. They never received its first fragments, or discarded them when they excluded the
+//! sender. The reliable layers therefore keep a message's fragments until the last one has a
+//! sequence number, and repeat them before that.
 
 use crate::protocols::frag::is_cancellation;
 use crate::wire::header::FragHeader;
 use crate::wire::{Flags, ProtId};
-use crate::{Cx, Message, Uuid, ViewChange, wire};
+use crate::{Cx, Duration, Message, Time, Uuid, ViewChange, wire};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+
+/// How long after its latest paced repetition an unfinished message still defers joins.
+const JOIN_DEFERRAL: Duration = Duration::from_secs(5);
 
 /// The messages to one destination whose last fragment has not been sent.
 #[derive(Debug, Default)]
@@ -25,22 +28,45 @@ pub(super) struct PartlySentMessages {
 struct SentFragments {
     /// Whether the fragments carry a header of SEQUENCER.
     ordered: bool,
-    /// The fragments by index.
+    /// The fragments that were sent to all current receivers, by index.
     fragments: BTreeMap<i32, wire::Message>,
+    /// The fragments that some receivers lack and that have not been repeated yet, by index.
+    missed: BTreeMap<i32, wire::Message>,
+    /// The number of fragments that have never been sent.
+    unsent: u64,
+    /// When [`PartlySentMessages::next_due`] last returned one of the fragments.
+    repeated_at: Option<Time>,
+}
+
+impl SentFragments {
+    /// Returns whether the missed fragments are too many for one burst, and the last fragment is near.
+    /// `window` is the limit of the send window in bytes. By default, flow control admits less than
+    /// half of it at once.
+    fn is_due(&self, window: u64) -> bool {
+        let Some((_, fragment)) = self.missed.first_key_value() else { return false };
+        let size = fragment.length() as u64;
+        let is_large = self.repeated_at.is_some() || self.missed.len() as u64 * size > window / 8;
+        is_large && self.unsent * size <= window / 2
+    }
 }
 
 impl PartlySentMessages {
-    /// Records a message that is about to get a sequence number.
-    pub(super) fn note(&mut self, m: &wire::Message, local: Uuid) {
+    /// Records a message that is about to get a sequence number. If it is a last fragment, returns
+    /// the fragments that must be repeated before it.
+    pub(super) fn note(&mut self, m: &wire::Message, local: Uuid) -> Option<Vec<Message>> {
         let ordered = m.headers.get(ProtId::SEQUENCER).is_some();
         let fragment = match ordered && m.is_multicast() {
             true => m.carried_fragment(local),
             false => m.headers.fragment().map(|f| (local, f)),
         };
-        let Some((author, f @ FragHeader { id, frag, total, .. })) = fragment else { return };
-        if frag >= total.saturating_sub(1) || !ordered && is_cancellation(f, m) {
+        let (author, f @ FragHeader { id, frag, total, .. }) = fragment?;
+        if !ordered && is_cancellation(f, m) {
             self.messages.remove(&(author, id));
-            return;
+            return None;
+        }
+        if frag >= total.saturating_sub(1) {
+            let sent = self.messages.remove(&(author, id))?;
+            return Some(sent.missed.into_values().map(repetition).collect());
         }
         // A sequencer finishes one message of an author before it starts the next. Any other partly
         // sent message that it was ordering for this author has therefore been abandoned, and is
@@ -49,7 +75,11 @@ impl PartlySentMessages {
             .retain(|key, sent| !(ordered && sent.ordered && key.0 == author) || key.1 == id);
         let sent = self.messages.entry((author, id)).or_default();
         sent.ordered |= ordered;
+        sent.missed.remove(&frag);
         sent.fragments.insert(frag, m.clone());
+        sent.unsent =
+            (total.max(0) as usize).saturating_sub(sent.fragments.len() + sent.missed.len()) as u64;
+        None
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -65,16 +95,43 @@ impl PartlySentMessages {
         });
     }
 
-    /// Returns the fragments to resend, in order. They bypass flow control, which has already
-    /// admitted the fragments that must follow them.
+    /// Records that new receivers lack everything sent so far. Returns the first fragment of each
+    /// message, which must be repeated now: it makes them keep the fragments that follow.
     #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
-    pub(super) fn repeat(&self, cx: &Cx<'_>) -> Vec<Message> {
+    pub(super) fn restart(&mut self, cx: &Cx<'_>) -> Vec<Message> {
         #[cfg(feature = "mutants")]
         if cx.mutant(crate::stack::mutants::Mutant::FragmentsNotRepeated) {
             return Vec::new();
         }
-        let fragments = self.messages.values().flat_map(|sent| sent.fragments.values());
-        fragments.map(|m| m.clone().with_flags(Flags::NO_FC).into()).collect()
+        let mut first_fragments = Vec::new();
+        for sent in self.messages.values_mut() {
+            sent.missed.append(&mut sent.fragments);
+            first_fragments.extend(sent.missed.remove(&0).map(repetition));
+        }
+        first_fragments
+    }
+
+    /// Returns whether new multicasts must wait for a paced repetition.
+    pub(super) fn has_due(&self, window: u64) -> bool {
+        !self.is_empty() && self.messages.values().any(|sent| sent.is_due(window))
+    }
+
+    /// Returns the next fragment of a paced repetition.
+    pub(super) fn next_due(&mut self, window: u64, now: Time) -> Option<Message> {
+        let sent = self.messages.values_mut().find(|sent| sent.is_due(window))?;
+        sent.repeated_at = Some(now);
+        sent.missed.pop_first().map(|(_, fragment)| repetition(fragment))
+    }
+
+    /// Answers [`Query::JoinsDeferredUntil`](crate::Query::JoinsDeferredUntil).
+    pub(super) fn defers_joins_until(&self) -> Option<Time> {
+        Some(self.messages.values().filter_map(|sent| sent.repeated_at).max()? + JOIN_DEFERRAL)
+    }
+
+    /// Returns the missed fragments now, instead of before the last fragment.
+    pub(super) fn take_missed(&mut self) -> Vec<Message> {
+        let missed = self.messages.values_mut().flat_map(|sent| core::mem::take(&mut sent.missed));
+        missed.map(|(_, fragment)| repetition(fragment)).collect()
     }
 
     pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
@@ -82,4 +139,9 @@ impl PartlySentMessages {
             check.empty(self.messages.len(), "partly sent messages");
         }
     }
+}
+
+/// Exempts a repeated fragment from flow control, which may have admitted those that follow it.
+fn repetition(fragment: wire::Message) -> Message {
+    fragment.with_flags(Flags::NO_FC).into()
 }

@@ -280,6 +280,14 @@ impl OwnMessages {
         token
     }
 
+    /// Returns whether `seqno` is the first fragment of a message that this member is reassembling.
+    /// The sequencer repeats that fragment for new members, and a state provider must see it.
+    fn is_reassembling(&self, seqno: i64) -> bool {
+        self.ordered_fragments.first().is_some_and(|first| {
+            first.seqno == seqno && !first.message.hints.contains(Hints::DONT_LOOPBACK)
+        })
+    }
+
     /// Goes back to the first fragment of a message that has come back in part. Call
     /// [`OwnMessages::restart`] next.
     pub(super) fn rewind(&mut self) {
@@ -456,7 +464,7 @@ impl Sequencer {
         let next = self.own_messages.next().map(|s| s.seqno);
         let returned = self.own_messages.returned(seqno, acknowledged, self.config.threshold);
         self.counters.skipped_by_sequencer += returned.skipped_by_sequencer;
-        let awaited = self.own_messages.take(seqno, cx);
+        let awaited = self.own_messages.take(seqno, cx) || self.own_messages.is_reassembling(seqno);
         if let Some(blocked) =
             self.in_flow_control.as_mut().filter(|l| matches!(l.origin, Origin::OwnMessages))
             && self.own_messages.next().map(|s| s.seqno) != next

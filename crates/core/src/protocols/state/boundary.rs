@@ -8,22 +8,19 @@
 //! unable to receive a message that follows the snapshot boundary.
 
 use super::held::FetchedStateFilter;
-use super::own_digest;
 use super::variant::{ParsedHeader, ProtocolVariant};
+use super::{ordered_up_to, own_digest};
 use crate::types::capabilities;
 use crate::types::state_contents::Contents;
 use crate::wire::header::StreamingKind;
-use crate::wire::{Body, Extension, ProtId, SeqnoPair};
+use crate::wire::{Body, Extension, SeqnoPair};
 use crate::{Cx, Digest, Message, Query, Uuid};
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
-
-/// The number of most recently departed members that the snapshot boundary's digest lists even if
-/// the requester's digest does not. They may have joined and left while the request was in flight.
-/// The number is small because the digest is a header and must fit into one packet.
-const RECENT_FORMER: usize = 4;
 
 /// Describes which messages a state contains.
 #[derive(Debug, Default)]
@@ -87,41 +84,39 @@ impl SnapshotBoundary {
     }
 }
 
-/// Fragmented multicasts of which only some fragments have arrived. Each is identified by the
-/// member that assigned its seqnos, and the seqno of its first fragment.
+/// For each multicast stream, the seqno of the first fragment of its oldest incomplete message. If
+/// that fragment was repeated, its latest copy counts.
 #[derive(Debug, Default)]
-pub(super) struct PartialMessages(BTreeSet<(Uuid, i64)>);
+pub(super) struct PartialMessages(BTreeMap<Uuid, i64>);
 
 impl PartialMessages {
     /// The most entries in a request, whose headers must fit into one packet.
     const MAX_LISTED: usize = 16;
 
     pub(super) fn now(cx: &Cx<'_>) -> Self {
-        let ordered_up_to = cx.group().members().first().and_then(|&of| {
-            let delivered =
-                cx.ask_below(|reply| Query::DeliveredUpTo { of, multicast: true, reply })?;
-            Some((of, delivered))
-        });
-        match cx.ask_below(|reply| Query::PartlyReceived { ordered_up_to, reply }) {
-            Some(incomplete) => Self(incomplete),
-            _ => Self::default(),
-        }
+        let ordered_up_to = ordered_up_to(cx);
+        Self(
+            cx.ask_below(|reply| Query::PartlyReceived { ordered_up_to, reply })
+                .unwrap_or_default(),
+        )
     }
 
     /// Lists up to `MAX_LISTED` of these messages in an extension of a state request.
     pub(super) fn add_to(&self, request: &mut Message) {
         if !self.0.is_empty() {
-            let entries = self.0.iter().take(Self::MAX_LISTED).copied().collect();
+            let entries = self.0.iter().take(Self::MAX_LISTED).map(|(m, n)| (*m, *n)).collect();
             request.headers.put_extension(Extension::StateReassembling(entries));
         }
     }
 
     /// Reads the messages that a state request lists.
     pub(super) fn read(request: &Message) -> Self {
-        match request.headers.extension_of(ProtId::STATE) {
-            Some(Extension::StateReassembling(entries)) => Self(entries.iter().copied().collect()),
-            _ => Self::default(),
+        for extension in request.headers.extensions() {
+            if let Extension::StateReassembling(entries) = extension {
+                return Self(entries.iter().copied().collect());
+            }
         }
+        Self::default()
     }
 }
 
@@ -135,7 +130,7 @@ pub(super) struct DeliveryProgress {
     former: Vec<(Uuid, i64)>,
     /// The fragmented multicasts that this member has received only in part, identified as in
     /// `PartialMessages`.
-    incomplete: BTreeSet<(Uuid, i64)>,
+    incomplete: BTreeMap<Uuid, i64>,
     /// Whether an out-of-band (OOB) message was delivered before earlier messages of its sender, so
     /// that its seqno is above the one in `delivered`.
     oob_out_of_order: bool,
@@ -147,8 +142,8 @@ pub(super) struct DeliveryProgress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DelayReason {
     /// The provider is still receiving a fragmented message of this sender, and the requester may
-    /// have missed its first fragments by joining after they were sent. The requester could never
-    /// reassemble the message, so the provider must wait until its state includes it.
+    /// have missed its first fragments by joining after they were sent. The wait ends when the
+    /// sender repeats the first fragment for the requester, or when the state includes the message.
     MissedFragments(Uuid),
     /// An OOB message was delivered before earlier messages of its sender. The state contains it,
     /// but one seqno per sender cannot show that, so the requester would receive it a second time.
@@ -156,9 +151,25 @@ pub(super) enum DelayReason {
     /// The digest counts multicasts as delivered that a lower layer holds until the next view. The
     /// state would lack them, although its digest includes them.
     HeldForView,
+    /// The provider is fetching a state itself, so its application lacks the held messages.
+    Fetching,
     /// A condition under which it is better to wait. If it still holds at the timeout, the snapshot
     /// is taken anyway, whereas the other reasons cause the request to be refused.
     Transient,
+}
+
+impl DelayReason {
+    /// Returns why a request is refused if this reason outlasts the timeout.
+    pub(super) fn refusal(self) -> Option<String> {
+        let awaited = match self {
+            Self::MissedFragments(of) => &format!("the remaining fragments of a message from {of}"),
+            Self::OobOutOfOrder => "messages that precede a delivered out-of-band (OOB) message",
+            Self::HeldForView => "a view change",
+            Self::Fetching => return Some("the provider is fetching a state itself".into()),
+            Self::Transient => return None,
+        };
+        Some(format!("cannot take a state snapshot: timed out waiting for {awaited}"))
+    }
 }
 
 impl DeliveryProgress {
@@ -198,15 +209,16 @@ impl DeliveryProgress {
             return (self.oob_out_of_order || !self.incomplete.is_empty())
                 .then_some(DelayReason::Transient);
         }
-        let start_missed = |(m, first_seqno): &&(Uuid, i64)| {
-            requester_delivered.get(*m).is_some_and(|w| *first_seqno <= w.delivered)
+        let start_missed = |(m, first_seqno): &(&Uuid, &i64)| {
+            requester_delivered.get(**m).is_some_and(|w| **first_seqno <= w.delivered)
+                && requester_partial.0.get(m).is_none_or(|oldest| *first_seqno < oldest)
         };
         // Wait only for an incomplete message whose first seqno the requester counts as delivered,
         // although it does not have the first fragments. Waiting for one that the requester can
         // reassemble itself could deadlock: the requester returns no flow-control credit for
         // multicasts until it has the state, so the sender may be unable to send the remaining
         // fragments.
-        if let Some((of, _)) = self.incomplete.difference(&requester_partial.0).find(start_missed) {
+        if let Some((of, _)) = self.incomplete.iter().find(start_missed) {
             return Some(DelayReason::MissedFragments(*of));
         }
         if self.oob_out_of_order {
@@ -222,23 +234,19 @@ impl DeliveryProgress {
         // seqnos, and after its departure they no longer show whether the requester joined before
         // or after the first fragment. It is thus unknown whether the requester can reassemble the
         // message.
-        let sender_departed = self.incomplete.iter().any(|(m, _)| !cx.is_member(*m));
+        let sender_departed = self.incomplete.keys().any(|m| !cx.is_member(*m));
         (behind || sender_departed).then_some(DelayReason::Transient)
     }
 
     /// Returns the digest of the snapshot boundary. `requester_delivered` is the digest in the
     /// request.
     ///
-    /// An rgroups requester may have buffered messages of members that have already left the
-    /// provider's view, so the result also lists former members. They are omitted for a JGroups
-    /// requester, which would create receive windows for them.
-    pub(super) fn digest_for(&self, requester: Uuid, requester_delivered: &Digest) -> Digest {
+    /// The result also lists the former members that the requester has listed. They may still be in
+    /// its view, and it would take their absence for a stale state.
+    pub(super) fn digest_for(&self, requester_delivered: &Digest) -> Digest {
         let mut digest = self.delivered.clone();
-        let departed = self.former.iter().filter(|(m, _)| self.delivered.get(*m).is_none());
-        for (age, &(m, delivered)) in
-            departed.enumerate().filter(|_| capabilities::is_rgroups(requester))
-        {
-            if age < RECENT_FORMER || requester_delivered.get(m).is_some() {
+        for &(m, delivered) in &self.former {
+            if digest.get(m).is_none() && requester_delivered.get(m).is_some() {
                 digest.set(m, SeqnoPair { delivered, received: delivered });
             }
         }

@@ -24,7 +24,7 @@ use crate::stack::app::{
 use crate::types::capabilities;
 use crate::types::state_contents::Contents;
 use crate::wire::header::StreamingKind;
-use crate::wire::{Body, Exception, Flags, Reader, SeqnoPair};
+use crate::wire::{Body, Exception, Extension, Flags, Reader, SeqnoPair};
 use crate::{
     AppEvent, Batch, Cx, Digest, Dir, DropReason, Flow, MembershipEvent, Message, OpId, Time,
     Trace, Uuid, View, ViewChange,
@@ -105,6 +105,19 @@ impl Fetch {
             && fetching.held.has_view_with(sender)
     }
 
+    /// Returns whether a request was sent to `m` and has not been answered.
+    pub(super) fn awaits_response_of(&self, m: Uuid) -> bool {
+        let Fetch::Fetching(fetching) = self else { return false };
+        matches!(fetching.phase, FetchPhase::Requested { provider, .. } if provider == m)
+    }
+
+    /// Returns the operation and the stream that it is receiving, if any.
+    pub(super) fn stream(&mut self) -> Option<(OpId, &mut IncomingStream)> {
+        let Fetch::Fetching(fetching) = self else { return None };
+        let FetchPhase::Receiving(stream) = &mut fetching.phase else { return None };
+        Some((fetching.operation.op, stream))
+    }
+
     pub(super) fn held_messages(&self) -> u64 {
         match self {
             Fetch::Idle | Fetch::Waiting(_) => 0,
@@ -114,26 +127,23 @@ impl Fetch {
 }
 
 impl Fetching {
-    /// Returns whether this operation has sent a request to `m`.
-    fn has_requested_from(&self, m: Uuid) -> bool {
-        let now = matches!(self.phase, FetchPhase::Requested { provider, .. } if provider == m);
-        now || self.tried.iter().any(|t| t.provider == m)
+    /// Returns whether this operation has made a failed attempt with `m`.
+    fn has_tried(&self, m: Uuid) -> bool {
+        self.tried.iter().any(|t| t.provider == m)
     }
 
     /// Records a failed attempt with `provider`.
     pub(super) fn record_failed_attempt(&mut self, provider: Uuid, outcome: StateOutcome) {
         let bytes = match &self.phase {
-            FetchPhase::Receiving(i) if i.provider == provider => i.arrived(),
-            FetchPhase::Receiving(_)
-            | FetchPhase::Requested { .. }
-            | FetchPhase::Delaying { .. } => 0,
+            FetchPhase::Receiving(i) => i.arrived(),
+            FetchPhase::Requested { .. } | FetchPhase::Delaying { .. } => 0,
         };
         self.tried.push(StateAttempt { provider, bytes, outcome });
     }
 
     /// Returns whether an untried member could replace `provider`.
     pub(super) fn has_untried_provider(&self, provider: Uuid, cx: &Cx<'_>) -> bool {
-        let other = |m: Uuid| m != provider && !self.has_requested_from(m);
+        let other = |m: Uuid| m != provider && !self.has_tried(m);
         self.operation.from.is_none() && providers(cx).any(other)
     }
 
@@ -213,8 +223,8 @@ impl StateTransfer {
         let local = cx.local();
         let next = match fetching.operation.from {
             Some(p) if p == local => return self.end_without_state(cx),
-            Some(p) => Some(p).filter(|p| !fetching.has_requested_from(*p)),
-            None => providers(cx).find(|m| !fetching.has_requested_from(*m)),
+            Some(p) => Some(p).filter(|p| !fetching.has_tried(*p)),
+            None => providers(cx).find(|m| !fetching.has_tried(*m)),
         };
         let alone = fetching.tried.is_empty() && providers(cx).next().is_none();
         match next {
@@ -243,6 +253,7 @@ impl StateTransfer {
         m.flags |= Flags::DONT_BUNDLE | Flags::OOB | Flags::SKIP_BARRIER;
         super::outgoing::exempt_from_flow_control(&mut m, provider);
         if capabilities::is_rgroups(provider) {
+            m.headers.put_extension(Extension::StateAttempt(self.attempts));
             PartialMessages::now(cx).add_to(&mut m);
         }
         cx.send_down(m);
@@ -285,25 +296,13 @@ impl StateTransfer {
         m: &Message,
         cx: &mut Cx<'_>,
     ) {
-        let expected = match (&self.fetch, self.settings.variant) {
-            (Fetch::Idle | Fetch::Waiting(_), _) => false,
-            (Fetch::Fetching(fetching), ProtocolVariant::SingleMessage) => {
-                fetching.has_requested_from(src)
-            }
-            // Accept a streamed response only from the current provider. Otherwise the chunks of an
-            // earlier provider would be mixed with those of the current one.
-            (Fetch::Fetching(fetching), ProtocolVariant::Streamed | ProtocolVariant::Socket) => {
-                matches!(fetching.phase, FetchPhase::Requested { provider, .. } if provider == src)
-            }
-        };
-        let Fetch::Fetching(fetching) = &mut self.fetch else {
-            return self.drop_unsolicited(src, cx);
-        };
-        if !expected {
+        if !self.fetch.awaits_response_of(src) || h.attempt.is_some_and(|n| n != self.attempts) {
             return self.drop_unsolicited(src, cx);
         }
+        let Fetch::Fetching(fetching) = &self.fetch else { return };
         let Some(boundary) = SnapshotBoundary::read(h, m) else {
-            return self.provider_failed(src, "the state response has no valid digest".into(), cx);
+            let why = "the state response has no valid digest";
+            return self.fail_over(StateOutcome::Refused(why.into()), cx);
         };
         if fetching.is_ahead_of(&boundary.digest, cx) {
             return self.on_stale_state(src, cx);
@@ -345,11 +344,11 @@ impl StateTransfer {
         });
         self.state_filter.set(contains.clone());
         self.state_filter.applied = AppliedOrderedSeqnos::of(applied);
-        // If the provider was in another partition before a merge, its state lacks the ordered
-        // messages that arrived here before that merge. It may not know this partition's sequencer,
+        // If the provider joined or merged during the fetch, its state may lack the ordered
+        // messages that arrived here before that. It may not know their sequencer,
         // and so cannot list them as a gap. Record the gap here, so that a later message of the
         // same author does not make them appear to be contained in the state.
-        for (sequencer, n) in fetching.held.ordered_before_reunion(src) {
+        for (sequencer, n) in fetching.held.ordered_before_arrival(src) {
             self.state_filter.skip(sequencer, n - 1, n);
         }
         let fetched = FetchedState { provider: src, state, contains };
@@ -362,9 +361,6 @@ impl StateTransfer {
         let same = |t: &&StateAttempt| t.provider == src && t.outcome == StateOutcome::Behind;
         let exhausted = fetching.tried.iter().filter(same).count() >= MAX_STALE_RETRIES;
         fetching.record_failed_attempt(src, StateOutcome::Behind);
-        if !matches!(fetching.phase, FetchPhase::Requested { provider, .. } if provider == src) {
-            return;
-        }
         if exhausted {
             return self.request_from_next(cx);
         }
@@ -373,42 +369,17 @@ impl StateTransfer {
         cx.arm(FETCH, until.min(fetching.until));
     }
 
-    /// Handles the provider's notice that it cannot take its snapshot until the rest of a
-    /// fragmented message arrives. The sender of that message may be waiting for the credit of the
-    /// multicasts held here, so this returns their credit early. Those multicasts then count
-    /// towards `max_held_bytes`. They may use only half of it; the other half is reserved for
-    /// messages without flow control.
-    pub(super) fn on_delay_notice(&mut self, src: Uuid, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(fetching) = &mut self.fetch else { return };
-        if matches!(fetching.phase, FetchPhase::Requested { provider, .. } if provider == src) {
-            for credit in fetching.held.take_credit(self.settings.max_held_bytes / 2) {
-                cx.mark_consumed(credit);
-            }
-        }
-    }
-
     /// Handles STATE_EX.
-    pub(super) fn on_refusal(&mut self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
-        self.provider_failed(src, failure_reason(m), cx);
+    pub(super) fn on_refusal(&mut self, src: Uuid, h: &ParsedHeader, m: &Message, cx: &mut Cx<'_>) {
+        let is_provider = self.fetch.awaits_response_of(src)
+            || self.fetch.stream().is_some_and(|(_, stream)| stream.provider == src);
+        if !is_provider || h.attempt.is_some_and(|n| n != self.attempts) {
+            return cx.drop_from_peer(DropReason::Stale, Some(src));
+        }
+        self.fail_over(StateOutcome::Refused(failure_reason(m)), cx);
         // STATE_EX is the provider's last message of this transfer, so there is no later STATE_EOF
         // or STATE_EX to ignore.
         self.aborted_providers.remove(&src);
-    }
-
-    pub(super) fn provider_failed(&mut self, src: Uuid, why: Arc<str>, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(fetching) = &mut self.fetch else {
-            return cx.drop_from_peer(DropReason::Stale, Some(src));
-        };
-        match &fetching.phase {
-            FetchPhase::Requested { provider: p, .. } if *p == src => {}
-            FetchPhase::Receiving(i) if i.provider == src => {}
-            FetchPhase::Requested { .. }
-            | FetchPhase::Receiving(_)
-            | FetchPhase::Delaying { .. } => {
-                return cx.drop_from_peer(DropReason::Stale, Some(src));
-            }
-        }
-        self.fail_over(StateOutcome::Refused(why), cx);
     }
 
     /// Handles a view. During a fetch, holds it with the messages and checks that the provider is
@@ -501,9 +472,7 @@ impl StateTransfer {
         let Fetch::Fetching(fetching) = &mut self.fetch else {
             return self.filter_batch(batch, cx);
         };
-        let mut taken = batch.like();
-        batch.take_all().into_iter().for_each(|m| taken.push(m));
-        fetching.held.messages(taken);
+        fetching.held.messages(core::mem::replace(batch, batch.like()));
         let limit = self.settings.max_held_bytes;
         if fetching.held.exempt_bytes() > limit {
             self.end_fetch(StateEnd::Overflow { limit }, cx);

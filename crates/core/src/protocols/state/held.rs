@@ -2,11 +2,12 @@
 //! the multicasts that the fetched state already contains.
 
 use super::applied::AppliedOrderedSeqnos;
+use crate::PeerChange::{Joined, Reunited};
 use crate::types::route::route_kind;
 use crate::types::state_contents::{Contents, Inclusion};
 use crate::wire::route::RouteKind;
 use crate::wire::{Hints, SeqnoPair};
-use crate::{Batch, Consumed, Digest, Disposition, Message, Pool, Receipt, Uuid, ViewChange};
+use crate::{Batch, Consumed, Digest, Disposition, Message, Pool, Uuid, ViewChange};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
@@ -44,38 +45,15 @@ impl FetchBuffer {
     }
 
     pub(super) fn messages(&mut self, batch: Batch) {
-        let exempt = batch.messages().iter().filter(|m| m.receipt.pool == Pool::Exempt);
+        // A flow-controlled message has an exempt receipt if a repeated fragment completed it.
+        let is_exempt =
+            |m: &&Message| m.receipt.pool == Pool::Exempt && m.receipt.reassembled.is_none();
+        let exempt = batch.messages().iter().filter(is_exempt);
         self.exempt_bytes += exempt.map(|m| (m.length() as u64).max(MIN_COST)).sum::<u64>();
         self.messages += batch.len() as u64;
         if !batch.is_empty() {
             self.items.push_back(Item::Messages(batch));
         }
-    }
-
-    /// Removes the flow-control credit from held messages and returns it, so that their senders can
-    /// continue. Flow control no longer bounds those messages, so they are added to `exempt_bytes`,
-    /// which is kept within `limit` bytes. Synchronous sends among them are still acknowledged only
-    /// when they are consumed.
-    pub(super) fn take_credit(&mut self, limit: u64) -> Vec<Consumed> {
-        let mut credit = Vec::new();
-        for item in &mut self.items {
-            let Item::Messages(batch) = item else { continue };
-            let src = batch.src;
-            batch.retain(|m| {
-                let cost = (m.length() as u64).max(MIN_COST);
-                if m.receipt.pool != Pool::Exempt && self.exempt_bytes + cost <= limit {
-                    self.exempt_bytes += cost;
-                    let Receipt { rsvp, segment_id, .. } = m.receipt;
-                    credit.push(Consumed::one(
-                        src,
-                        Receipt { rsvp: false, segment_id: 0, ..m.receipt },
-                    ));
-                    m.receipt = Receipt { rsvp, segment_id, ..Receipt::default() };
-                }
-                true
-            });
-        }
-        credit
     }
 
     /// Returns whether a view that contains `member` is held.
@@ -104,10 +82,13 @@ impl FetchBuffer {
     }
 
     /// Returns the sequencer and its seqno for each held ordered message that arrived before the
-    /// last held view that reunites this member with `peer`.
-    pub(super) fn ordered_before_reunion(&self, peer: Uuid) -> Vec<(Uuid, i64)> {
-        let merge = self.items.iter().rposition(|i| matches!(i, Item::View(v) if v.reunites(peer)));
-        let batches = self.items.iter().take(merge.unwrap_or(0)).filter_map(|item| match item {
+    /// last held view with which `peer` joined or was reunited.
+    pub(super) fn ordered_before_arrival(&self, peer: Uuid) -> Vec<(Uuid, i64)> {
+        let arrival = self
+            .items
+            .iter()
+            .rposition(|i| matches!(i, Item::View(v) if matches!(v.peer(peer), Joined | Reunited)));
+        let batches = self.items.iter().take(arrival.unwrap_or(0)).filter_map(|item| match item {
             Item::Messages(batch) => Some(batch.messages()),
             Item::View(_) | Item::OrderedAgain(..) => None,
         });

@@ -1,11 +1,12 @@
 //! The requester's accounting for a streamed state: bytes received, bytes consumed by the
-//! application, and the [window](super::window) granted to the provider.
+//! application, and the window granted to the provider. Only rgroups members exchange window
+//! updates. They are unreliable, and repeated while no data arrives.
 //!
 //! A chunk's flow-control credit is returned once the application has read the chunk.
 
 use super::boundary::SnapshotBoundary;
-use super::window::{WindowAction, WindowUpdate};
 use crate::types::capabilities;
+use crate::wire::{self, Extension, Flags};
 use crate::{Consumed, Message, Time, Uuid};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -124,7 +125,12 @@ impl IncomingStream {
             return None;
         }
         (self.granted, self.last_update) = (upto, now);
-        let update = WindowUpdate { attempt: self.attempt, action: WindowAction::SendUpTo(upto) };
-        Some(update.message(self.provider))
+        let update = Extension::StateWindow { attempt: self.attempt, limit: upto };
+        Some(window_message(self.provider, update))
     }
+}
+
+/// Builds the message that carries a `StateWindow` or `StateStop` to the provider.
+pub(super) fn window_message(provider: Uuid, update: Extension) -> Message {
+    wire::Message::of_extension(provider, update).with_flags(Flags::DONT_BUNDLE).into()
 }

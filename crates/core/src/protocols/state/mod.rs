@@ -16,6 +16,9 @@
 //! (STATE: [`outgoing`], [`receive`]), or over a connection that the application side opens and
 //! reads (STATE_SOCK).
 //!
+//! Between rgroups members each request has a number, the *attempt*. Responses, refusals and window
+//! updates repeat it, so that those of an earlier request are ignored.
+//!
 //! JGroups members act as providers and requesters in the same way, except that a JGroups requester
 //! overwrites its receive windows with the digest.
 
@@ -30,7 +33,6 @@ mod outgoing;
 mod receive;
 mod serve;
 mod variant;
-mod window;
 
 pub use self::config::{StateConfig, StateSettings, StateSockConfig, StateTransferConfig};
 pub use crate::types::state_contents::{Contents, Inclusion};
@@ -38,13 +40,12 @@ pub use crate::types::state_contents::{Contents, Inclusion};
 use self::fetch::Fetch;
 use self::serve::ProviderRequests;
 use self::variant::ProtocolVariant;
-use self::window::WindowUpdate;
 use crate::stack::app::StateEnd;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::stack::size::MAX_PAYLOAD_LEN;
 use crate::types::batch::ProtIdSet;
 use crate::wire::header::StreamingKind;
-use crate::wire::{Extension, Flags, ProtId};
+use crate::wire::{Flags, ProtId};
 use crate::{
     Batch, Consumed, Cx, Digest, Dir, DropReason, Event, Flow, FlowEvent, FrequentEvents, Group,
     MembershipEvent, MessageRun, Query, Replied, RunFlow, SendRefusal, StateEvent, TimerKey, Uuid,
@@ -118,13 +119,7 @@ impl StateTransfer {
             None => {
                 let Some(extension) = m.headers.extension_of(ProtId::STATE) else { return true };
                 cx.mark_consumed(Consumed::one(src, m.receipt));
-                if let Some(update) = WindowUpdate::read(extension) {
-                    self.on_window_update(src, update, cx);
-                } else if *extension == Extension::StateDelayed {
-                    self.on_delay_notice(src, cx);
-                } else {
-                    cx.drop_from_peer(DropReason::Malformed, Some(src));
-                }
+                self.on_window_update(src, extension, cx);
                 false
             }
             Some(header) => {
@@ -133,7 +128,7 @@ impl StateTransfer {
             }
         });
         for (header, m) in taken {
-            let Some(parsed) = self.settings.variant.read(header) else {
+            let Some(parsed) = self.settings.variant.read(header, &m) else {
                 cx.mark_consumed(Consumed::one(src, m.receipt));
                 cx.drop_from_peer(DropReason::Malformed, Some(src));
                 continue;
@@ -154,7 +149,7 @@ impl StateTransfer {
                 StreamingKind::Response => self.on_response(src, &parsed, &m, cx),
                 StreamingKind::Part => cx.drop_from_peer(DropReason::Malformed, Some(src)),
                 StreamingKind::Eof => self.on_eof(src, cx),
-                StreamingKind::Failure => self.on_refusal(src, &m, cx),
+                StreamingKind::Failure => self.on_refusal(src, &parsed, &m, cx),
             }
         }
     }
@@ -249,8 +244,7 @@ impl Protocol for StateTransfer {
             }
             (
                 Dir::Down,
-                Event::Membership(MembershipEvent::Closing)
-                | Event::Membership(MembershipEvent::Disconnect),
+                Event::Membership(MembershipEvent::Closing | MembershipEvent::Disconnect),
             ) => {
                 self.close(cx);
                 Flow::Pass
@@ -334,17 +328,19 @@ fn own_digest(cx: &Cx<'_>) -> Digest {
     let Some(mut digest) = cx.ask_below(|reply| Query::Digest(reply)) else {
         return Digest::default();
     };
-    // With `SEQUENCER.uniform`, SEQUENCER holds multicasts back until all members have them,
-    // although the receive window already counts them as delivered. For the sequencer, use the
-    // seqno up to which they were actually passed up.
-    if let Some(&of) = cx.group().members().first()
+    if let Some((of, delivered)) = ordered_up_to(cx)
         && let Some(pair) = digest.get(of)
-        && let Some(delivered) =
-            cx.ask_below(|reply| Query::DeliveredUpTo { of, multicast: true, reply })
     {
         digest.set(of, wire::SeqnoPair { delivered, ..pair });
     }
     digest
+}
+
+/// Returns the sequencer, and the seqno up to which its multicasts were passed up. With
+/// `SEQUENCER.uniform`, that is less than the receive window counts as delivered.
+fn ordered_up_to(cx: &Cx<'_>) -> Option<(Uuid, i64)> {
+    let of = *cx.group().members().first()?;
+    Some((of, cx.ask_below(|reply| Query::DeliveredUpTo { of, multicast: true, reply })?))
 }
 
 #[cfg(test)]

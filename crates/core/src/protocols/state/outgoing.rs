@@ -1,22 +1,18 @@
 //! The provider's side of a streamed state transfer.
 //!
-//! An rgroups requester advertises a [window](super::window), and its chunks are exempt from flow
+//! An rgroups requester advertises a [window](super::incoming), and its chunks are exempt from flow
 //! control. A slow reader of the state therefore delays no other messages, and unread messages do
 //! not delay the state. Chunks for a JGroups requester are ordinary messages that wait for its
 //! credit.
 
 use super::StateTransfer;
-use super::serve::RequestPhase;
+use super::serve::{RequestPhase, STABLE_SUSPENSION, suspend_stable};
 use super::variant::ProtocolVariant;
-use super::window::{WindowAction, WindowUpdate};
 use crate::stack::size::payload_limit_below;
 use crate::types::capabilities;
-use crate::types::suspensions::Suspension;
 use crate::wire::header::StreamingKind;
-use crate::wire::{Body, Headers};
-use crate::{
-    AppEvent, Cx, Dir, DropReason, SendRefusal, SendToken, StabilityEvent, Time, Trace, Uuid, wire,
-};
+use crate::wire::{Body, Extension, Headers};
+use crate::{AppEvent, Cx, DropReason, SendRefusal, SendToken, Time, Trace, Uuid, wire};
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -29,8 +25,6 @@ const MAX_UNADMITTED_BYTES: u64 = 256_000;
 /// The interval at which the suspension of STABLE is renewed while a state is streamed to a JGroups
 /// requester. The suspension keeps multicasts newer than the state available for retransmission.
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
-/// The duration of each such suspension.
-const STABLE_SUSPENSION: Duration = Duration::from_secs(10);
 
 /// The bit that distinguishes the send tokens of chunks from those of whole states.
 pub(super) const CHUNK_TOKEN_BIT: u64 = 1 << 63;
@@ -56,11 +50,8 @@ pub(super) struct OutgoingStream {
 /// The mechanism that limits how much of the state is in flight.
 #[derive(Debug)]
 enum SendLimit {
-    /// The window of an rgroups requester: the id of its fetch attempt, and the byte offset up to
-    /// which the state may be sent. While `upto` is 0, no window update has arrived for this
-    /// stream, and `attempt` is the id of the requester's previous attempt, so that late updates of
-    /// that attempt can be ignored.
-    Window { attempt: u64, upto: u64 },
+    /// The window of an rgroups requester: the byte offset up to which the state may be sent.
+    Window { upto: u64 },
     /// Flow control, with the number of chunks that it has not admitted yet.
     Credit { unadmitted: u64 },
 }
@@ -102,29 +93,13 @@ impl StateTransfer {
         in_one_piece: bool,
         cx: &mut Cx<'_>,
     ) {
-        let Some(RequestPhase::AwaitingApplication { request, boundary }) =
-            self.serving.open.remove(&to)
-        else {
+        let Some((request, mut m)) = self.take_response(to, socket, Body::Empty, cx) else {
             return;
         };
-        #[cfg(feature = "mutants")]
-        let boundary = match cx.mutant(crate::stack::mutants::Mutant::StateCutTooLate) {
-            true => super::boundary::SnapshotBoundary {
-                digest: super::own_digest(cx),
-                contents: None,
-                ..boundary
-            },
-            false => boundary,
-        };
-        let mut m = boundary.to_response(self.settings.variant, to, socket, Body::Empty);
-        let is_rgroups = capabilities::is_rgroups(to);
         exempt_from_flow_control(&mut m, to);
         cx.send_down(m);
-        let limit = match is_rgroups {
-            true => {
-                let attempt = self.serving.attempts.get(&to).copied().unwrap_or(0);
-                SendLimit::Window { attempt, upto: 0 }
-            }
+        let limit = match capabilities::is_rgroups(to) {
+            true => SendLimit::Window { upto: 0 },
             false => SendLimit::Credit { unadmitted: 0 },
         };
         let out = OutgoingStream {
@@ -170,7 +145,7 @@ impl StateTransfer {
         let before = out.sent;
         while let Some(next) = out.queue.front_mut() {
             let limit = match &out.limit {
-                SendLimit::Window { upto, .. } => upto.saturating_sub(out.sent),
+                SendLimit::Window { upto } => upto.saturating_sub(out.sent),
                 SendLimit::Credit { unadmitted }
                     if *unadmitted * max_chunk < MAX_UNADMITTED_BYTES =>
                 {
@@ -202,14 +177,9 @@ impl StateTransfer {
             cx.notify_app(AppEvent::StateSent { request: out.request, bytes: out.sent });
         }
         self.counters.bytes_sent += out.sent - before;
-        if let SendLimit::Credit { .. } = out.limit
-            && cx.now >= out.renewed + RENEW_INTERVAL
-        {
+        if cx.now >= out.renewed + RENEW_INTERVAL {
             out.renewed = cx.now;
-            cx.raise(
-                Dir::Down,
-                StabilityEvent::SuspendStable(Suspension::State(to), STABLE_SUSPENSION),
-            );
+            suspend_stable(to, STABLE_SUSPENSION, cx);
         }
         let finished = out.queue.is_empty() && matches!(out.end, End::After(_));
         if finished {
@@ -263,28 +233,22 @@ impl StateTransfer {
     }
 
     /// Handles a window update from a requester.
-    pub(super) fn on_window_update(&mut self, src: Uuid, update: WindowUpdate, cx: &mut Cx<'_>) {
+    pub(super) fn on_window_update(&mut self, src: Uuid, update: &Extension, cx: &mut Cx<'_>) {
         let Some(RequestPhase::Streaming(out)) = self.serving.open.get_mut(&src) else {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
-        let SendLimit::Window { attempt, upto } = &mut out.limit else { return };
-        if update.attempt < *attempt || update.attempt == *attempt && *upto == 0 {
-            // The update belongs to an earlier attempt.
-            return cx.drop_from_peer(DropReason::Stale, Some(src));
-        }
-        out.last_activity = cx.now;
-        let same = update.attempt == *attempt;
-        match update.action {
-            WindowAction::SendUpTo(offset) => {
-                *upto = if same { offset.max(*upto) } else { offset.max(1) };
-                *attempt = update.attempt;
-                self.serving.attempts.insert(src, update.attempt);
+        let SendLimit::Window { upto } = &mut out.limit else { return };
+        let current = self.serving.attempts.get(&src).copied().unwrap_or(0);
+        match *update {
+            Extension::StateWindow { attempt, limit } if attempt >= current => {
+                *upto = limit.max(*upto);
+                out.last_activity = cx.now;
                 self.send_chunks(src, cx);
             }
-            WindowAction::Stop => {
-                self.serving.attempts.insert(src, update.attempt);
+            Extension::StateStop { attempt } if attempt >= current => {
                 self.abandon(src, "the requester cancelled the transfer", cx);
             }
+            _ => cx.drop_from_peer(DropReason::Stale, Some(src)),
         }
     }
 

@@ -1,17 +1,17 @@
 //! The requester's side of a streamed state transfer.
 //!
 //! Each chunk is passed to the application, which reports how many bytes it has consumed. The
-//! provider sends at most one [window](super::window) beyond that, so the window bounds the memory
+//! provider sends at most one [window](super::incoming) beyond that, so the window bounds the memory
 //! for a state of any size.
 
 use super::boundary::SnapshotBoundary;
 use super::fetch::{Fetch, FetchPhase};
-use super::incoming::IncomingStream;
+use super::incoming::{IncomingStream, window_message};
 use super::variant::ProtocolVariant;
-use super::window::{WindowAction, WindowUpdate};
 use super::{FETCH, StateTransfer};
 use crate::stack::app::{StateEnd, StateOutcome, TakeState, Taken};
 use crate::types::capabilities;
+use crate::wire::Extension;
 use crate::{AppEvent, Consumed, Cx, DropReason, Message, Query, Trace, Uuid};
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -37,11 +37,8 @@ impl StateTransfer {
         cx: &mut Cx<'_>,
     ) {
         if self.settings.variant == ProtocolVariant::Socket && socket.is_none() {
-            return self.provider_failed(
-                src,
-                "the state response has no socket address".into(),
-                cx,
-            );
+            let why = "the state response has no socket address";
+            return self.fail_over(StateOutcome::Refused(why.into()), cx);
         }
         let Fetch::Fetching(fetching) = &mut self.fetch else { return };
         let (op, attempt) = (fetching.operation.op, self.attempts);
@@ -55,57 +52,33 @@ impl StateTransfer {
     /// Handles STATE_PART.
     pub(super) fn on_chunk(&mut self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
         let pending_credit = Consumed::one(src, m.receipt);
-        let Fetch::Fetching(fetching) = &mut self.fetch else {
-            cx.mark_consumed(pending_credit);
-            return self.drop_unsolicited(src, cx);
-        };
-        match &mut fetching.phase {
-            FetchPhase::Receiving(i) if i.provider == src && !i.eof_received => {
-                let bytes = m.body.as_bytes().cloned().unwrap_or_default();
-                i.record_chunk(bytes.len() as u64, pending_credit, cx.now);
-                self.counters.bytes_received += bytes.len() as u64;
-                cx.notify_app(AppEvent::StatePart { op: fetching.operation.op, bytes });
-            }
-            // This chunk belongs to the provider's response to an earlier request. Discard it
-            // without telling the provider to stop, because the response to the current request
-            // follows.
-            FetchPhase::Requested { provider, .. } if *provider == src => {
-                cx.mark_consumed(pending_credit)
-            }
-            FetchPhase::Receiving(_)
-            | FetchPhase::Requested { .. }
-            | FetchPhase::Delaying { .. } => {
-                cx.mark_consumed(pending_credit);
-                self.drop_unsolicited(src, cx);
-            }
+        if let Some((op, i)) = self.fetch.stream()
+            && i.provider == src
+            && !i.eof_received
+        {
+            let bytes = m.body.as_bytes().cloned().unwrap_or_default();
+            i.record_chunk(bytes.len() as u64, pending_credit, cx.now);
+            self.counters.bytes_received += bytes.len() as u64;
+            return cx.notify_app(AppEvent::StatePart { op, bytes });
         }
+        cx.mark_consumed(pending_credit);
+        self.drop_unsolicited(src, cx);
     }
 
     /// Handles STATE_EOF.
     pub(super) fn on_eof(&mut self, src: Uuid, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(fetching) = &mut self.fetch else {
+        let Some((op, i)) = self.fetch.stream().filter(|(_, i)| i.provider == src) else {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
-        let op = fetching.operation.op;
-        match &mut fetching.phase {
-            FetchPhase::Receiving(i) if i.provider == src => {
-                (i.eof_received, i.last_progress) = (true, cx.now);
-                cx.notify_app(AppEvent::StateEnds { op });
-                self.complete(cx);
-            }
-            FetchPhase::Receiving(_)
-            | FetchPhase::Requested { .. }
-            | FetchPhase::Delaying { .. } => {
-                cx.drop_from_peer(DropReason::Stale, Some(src));
-            }
-        }
+        (i.eof_received, i.last_progress) = (true, cx.now);
+        cx.notify_app(AppEvent::StateEnds { op });
+        self.complete(cx);
     }
 
     /// Handles the application's report of its progress in reading the state.
     pub(super) fn take(&mut self, t: &TakeState, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(fetching) = &mut self.fetch else { return };
-        let FetchPhase::Receiving(i) = &mut fetching.phase else { return };
-        if t.op != fetching.operation.op || t.attempt != i.attempt {
+        let Some((op, i)) = self.fetch.stream() else { return };
+        if t.op != op || t.attempt != i.attempt {
             return;
         }
         match &t.taken {
@@ -129,8 +102,7 @@ impl StateTransfer {
 
     /// Completes the operation if the whole state was sent and consumed.
     fn complete(&mut self, cx: &mut Cx<'_>) {
-        let Fetch::Fetching(fetching) = &mut self.fetch else { return };
-        let FetchPhase::Receiving(i) = &mut fetching.phase else { return };
+        let Some((_, i)) = self.fetch.stream() else { return };
         if i.complete() {
             let (provider, boundary) = (i.provider, core::mem::take(&mut i.boundary));
             self.complete_fetch(provider, &boundary, None, cx);
@@ -138,23 +110,28 @@ impl StateTransfer {
     }
 
     fn update_window(&mut self, cx: &mut Cx<'_>) {
-        let window = self.settings.window;
-        let streamed = self.settings.variant == ProtocolVariant::Streamed;
-        let Fetch::Fetching(fetching) = &mut self.fetch else { return };
-        if let (true, FetchPhase::Receiving(i)) = (streamed, &mut fetching.phase)
-            && let Some(m) = i.window_update(window, cx.now)
+        if self.settings.variant == ProtocolVariant::Streamed
+            && let Some((_, i)) = self.fetch.stream()
+            && let Some(m) = i.window_update(self.settings.window, cx.now)
         {
             cx.send_down(m);
         }
     }
 
-    /// Drops a message from a member that is not the current provider. With STATE, also tells an
-    /// rgroups member to stop sending.
+    /// Drops a message that belongs to an earlier attempt, and stops its sender, unless that member
+    /// has been sent a new request.
     pub(super) fn drop_unsolicited(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         cx.drop_from_peer(DropReason::Stale, Some(src));
-        if self.settings.variant == ProtocolVariant::Streamed && capabilities::is_rgroups(src) {
-            let stop = WindowUpdate { attempt: self.attempts, action: WindowAction::Stop };
-            cx.send_down(stop.message(src));
+        if !self.fetch.awaits_response_of(src) {
+            self.stop_provider(src, cx);
+        }
+    }
+
+    /// With STATE, tells an rgroups member to stop sending for any attempt so far.
+    fn stop_provider(&self, provider: Uuid, cx: &mut Cx<'_>) {
+        let streamed = self.settings.variant == ProtocolVariant::Streamed;
+        if streamed && capabilities::is_rgroups(provider) && cx.is_member(provider) {
+            cx.send_down(window_message(provider, Extension::StateStop { attempt: self.attempts }));
         }
     }
 
@@ -162,16 +139,12 @@ impl StateTransfer {
     /// possible.
     pub(super) fn abort_attempt(&mut self, phase: FetchPhase, cx: &mut Cx<'_>) {
         let FetchPhase::Receiving(i) = phase else { return };
-        let (provider, attempt) = (i.provider, i.attempt);
+        let provider = i.provider;
         if !i.eof_received && !capabilities::is_rgroups(provider) && cx.is_member(provider) {
             self.aborted_providers.insert(provider);
         }
         i.abort_attempt().for_each(|pending_credit| cx.mark_consumed(pending_credit));
-        let streamed = self.settings.variant == ProtocolVariant::Streamed;
-        if streamed && capabilities::is_rgroups(provider) && cx.is_member(provider) {
-            let stop = WindowUpdate { attempt, action: WindowAction::Stop };
-            cx.send_down(stop.message(provider));
-        }
+        self.stop_provider(provider, cx);
     }
 
     /// Checks whether the provider or the application has been idle for too long.
@@ -206,20 +179,14 @@ impl StateTransfer {
         let max_close_time = self.max_close_time(cx);
         let Fetch::Fetching(fetching) = &self.fetch else { return };
         let streaming = self.settings.variant != ProtocolVariant::SingleMessage;
-        let since = match &fetching.phase {
+        let streamed = self.settings.variant == ProtocolVariant::Streamed;
+        let (since, repeat) = match &fetching.phase {
             FetchPhase::Delaying { until, .. } => {
                 return cx.arm(FETCH, (*until).min(fetching.until));
             }
-            FetchPhase::Requested { since, .. } => *since,
-            FetchPhase::Receiving(i) => i.last_progress,
-        };
-        let repeat = match &fetching.phase {
-            FetchPhase::Receiving(i) if self.settings.variant == ProtocolVariant::Streamed => {
-                i.repeat_at()
-            }
-            FetchPhase::Receiving(_)
-            | FetchPhase::Requested { .. }
-            | FetchPhase::Delaying { .. } => None,
+            FetchPhase::Requested { since, .. } => (*since, None),
+            FetchPhase::Receiving(i) if streamed => (i.last_progress, i.repeat_at()),
+            FetchPhase::Receiving(i) => (i.last_progress, None),
         };
         let limits = [self.settings.takeover_after, max_close_time].into_iter();
         let limits = limits.filter(|l| streaming && !l.is_zero()).map(|l| since + l);

@@ -23,7 +23,7 @@ use crate::stack::size;
 use crate::types::capabilities;
 use crate::types::suspensions::Suspension;
 use crate::wire::header::StreamingKind;
-use crate::wire::{self, Body, Exception, Extension, Flags};
+use crate::wire::{Body, Exception, Extension};
 use crate::{
     AppEvent, Cx, Digest, Dir, DropReason, Message, Query, SendRefusal, SendToken, StabilityEvent,
     Time, Trace, Uuid, View,
@@ -38,7 +38,7 @@ use core::time::Duration;
 /// JGroups' default of BARRIER.flush_timeout, for stacks without BARRIER.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long STABLE is suspended while the application produces a state for a JGroups requester.
-const STABLE_SUSPENSION: Duration = Duration::from_secs(10);
+pub(super) const STABLE_SUSPENSION: Duration = Duration::from_secs(10);
 /// How long STABLE remains suspended after the state was sent, to cover its transit.
 const STABLE_SUSPENSION_AFTER_SEND: Duration = Duration::from_secs(1);
 
@@ -48,24 +48,13 @@ const STABLE_SUSPENSION_AFTER_SEND: Duration = Duration::from_secs(1);
 /// consume until it has the state (decision 064).
 const MAX_EXEMPT: usize = 2_000_000;
 
-/// While a snapshot waits for a fragmented message, the requester is notified after this delay, and
-/// then every [`NOTICE_INTERVAL`].
-const FIRST_NOTICE: Duration = Duration::from_millis(100);
-const NOTICE_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Builds a notice that asks the requester to return the flow-control credit of the multicasts that
-/// it has buffered, so that the sender of an incomplete message can send the remaining fragments.
-fn delay_notice(to: Uuid) -> wire::Message {
-    wire::Message::of_extension(to, Extension::StateDelayed).with_flags(Flags::DONT_BUNDLE)
-}
-
 /// The requests that this member is serving.
 #[derive(Debug, Default)]
 pub(super) struct ProviderRequests {
     /// The progress of each requester's pending request.
     pub(super) open: BTreeMap<Uuid, RequestPhase>,
-    /// The id of the latest fetch attempt seen from each requester, used to ignore stale window
-    /// updates.
+    /// The id of the latest fetch attempt seen from each requester, if it is an rgroups
+    /// member.
     pub(super) attempts: BTreeMap<Uuid, u64>,
     /// State messages that still wait for flow-control credit, keyed by request id, with the
     /// requester and the token that completes the application's send.
@@ -83,8 +72,6 @@ pub(super) enum RequestPhase {
         /// The fragmented multicasts whose first fragments the requester had at that time.
         partial: PartialMessages,
         until: Time,
-        /// The earliest time to ask the requester for credit again.
-        notify_at: Time,
     },
     /// The state was requested from the application.
     AwaitingApplication { request: u64, boundary: SnapshotBoundary },
@@ -108,6 +95,13 @@ impl ProviderRequests {
         self.open.keys().copied().filter(|m| !view.contains(*m)).collect()
     }
 
+    /// Marks `m` as the answer to the latest request of `to`.
+    fn add_attempt(&self, to: Uuid, m: &mut Message) {
+        if let Some(attempt) = self.attempts.get(&to) {
+            m.headers.put_extension(Extension::StateAttempt(*attempt));
+        }
+    }
+
     /// Discards the responses that flow control has not admitted, and returns their tokens.
     pub(super) fn close(&mut self) -> Vec<SendToken> {
         let sending = core::mem::take(&mut self.sending);
@@ -122,14 +116,15 @@ impl StateTransfer {
         if !cx.is_member(src) || src == cx.local() {
             return cx.drop_from_peer(DropReason::NotAMember, Some(src));
         }
-        self.counters.requests_received += 1;
-        match self.serving.open.get(&src) {
-            // The requester gave up on its previous request before the response was complete.
-            Some(RequestPhase::AwaitingApplication { .. } | RequestPhase::Streaming(_)) => {
-                self.abandon(src, "the requester replaced its state request with a new one", cx);
+        if let Some(attempt) = h.attempt {
+            // Requests are out of band, so an older one can arrive after a newer one.
+            if self.serving.attempts.get(&src).is_some_and(|latest| attempt < *latest) {
+                return cx.drop_from_peer(DropReason::Stale, Some(src));
             }
-            Some(RequestPhase::Waiting { .. }) | None => {}
+            self.serving.attempts.insert(src, attempt);
         }
+        self.counters.requests_received += 1;
+        self.abandon(src, "the requester replaced its state request with a new one", cx);
         let flush = match cx.ask_below(|reply| Query::Barrier(reply)) {
             Some((flush, _)) => flush,
             _ => FLUSH_TIMEOUT,
@@ -137,18 +132,9 @@ impl StateTransfer {
         let requester_delivered = h.digest.as_ref().and_then(Digest::from_wire).unwrap_or_default();
         let until = cx.now + flush;
         let partial = PartialMessages::read(m);
-        self.serving.open.insert(
-            src,
-            RequestPhase::Waiting {
-                requester_delivered,
-                partial,
-                until,
-                notify_at: cx.now + FIRST_NOTICE,
-            },
-        );
-        if cx.armed(REQUEST_WAIT).is_none_or(|at| at > until) {
-            cx.arm(REQUEST_WAIT, until);
-        }
+        self.serving
+            .open
+            .insert(src, RequestPhase::Waiting { requester_delivered, partial, until });
     }
 
     /// Fixes the snapshot boundary for each waiting request that is ready. Runs at the end of a
@@ -159,57 +145,27 @@ impl StateTransfer {
         {
             return;
         }
-        if matches!(self.fetch, Fetch::Fetching(_)) {
-            return self.wait_for_own_state(cx);
-        }
         let progress = DeliveryProgress::now(cx);
         let mut refused = Vec::new();
         let mut next: Option<Time> = None;
         let mut free_slots = self.settings.max_pool.saturating_sub(self.serving.in_progress());
         for (requester, phase) in &mut self.serving.open {
-            let RequestPhase::Waiting { requester_delivered, partial, until, notify_at } = phase
-            else {
+            let RequestPhase::Waiting { requester_delivered, partial, until } = phase else {
                 continue;
             };
-            match progress.delay_reason(
-                *requester,
-                requester_delivered,
-                partial,
-                &self.state_filter,
-                cx,
-            ) {
-                Some(delay_reason) if cx.now < *until => {
-                    let mut wake = *until;
-                    if matches!(delay_reason, DelayReason::MissedFragments(_)) {
-                        if cx.now >= *notify_at {
-                            *notify_at = cx.now + NOTICE_INTERVAL;
-                            cx.send_down(delay_notice(*requester));
-                        }
-                        wake = wake.min(*notify_at);
-                    }
-                    next = Some(next.map_or(wake, |n| n.min(wake)));
-                    continue;
-                }
-                Some(DelayReason::MissedFragments(of)) => {
-                    let why = format!(
-                        "cannot take a state snapshot: timed out waiting for the remaining \
-                         fragments of a message from {of}"
-                    );
-                    refused.push((*requester, why));
-                    continue;
-                }
-                Some(DelayReason::OobOutOfOrder) => {
-                    let why = "cannot take a state snapshot: timed out waiting for missing messages \
-                         that precede an already delivered out-of-band (OOB) message";
-                    refused.push((*requester, why.into()));
-                    continue;
-                }
-                Some(DelayReason::HeldForView) => {
-                    let why = "cannot take a state snapshot: timed out waiting for a view change";
-                    refused.push((*requester, why.into()));
-                    continue;
-                }
-                Some(DelayReason::Transient) | None => {}
+            let reason = if matches!(self.fetch, Fetch::Fetching(_)) {
+                Some(DelayReason::Fetching)
+            } else {
+                let own_state = &self.state_filter;
+                progress.delay_reason(*requester, requester_delivered, partial, own_state, cx)
+            };
+            if reason.is_some() && cx.now < *until {
+                next = Some(next.map_or(*until, |n| n.min(*until)));
+                continue;
+            }
+            if let Some(why) = reason.and_then(DelayReason::refusal) {
+                refused.push((*requester, why));
+                continue;
             }
             if free_slots == 0 {
                 // The request stays queued until another transfer ends.
@@ -218,19 +174,10 @@ impl StateTransfer {
             free_slots -= 1;
             self.serving.last_request += 1;
             let request = self.serving.last_request;
-            if !capabilities::is_rgroups(*requester) {
-                // A JGroups requester overwrites its windows with the digest, so later messages
-                // must remain available for retransmission.
-                cx.raise(
-                    Dir::Down,
-                    StabilityEvent::SuspendStable(Suspension::State(*requester), STABLE_SUSPENSION),
-                );
-            }
+            suspend_stable(*requester, STABLE_SUSPENSION, cx);
             cx.trace(|| Trace::State { what: "cut", with: *requester });
             cx.notify_app(AppEvent::StateRequested { request, by: *requester });
-            let digest = self
-                .state_filter
-                .extend_digest(progress.digest_for(*requester, requester_delivered));
+            let digest = self.state_filter.extend_digest(progress.digest_for(requester_delivered));
             let contents = Some(self.state_filter.contents.capped(&digest, cx.group().members()));
             let boundary =
                 SnapshotBoundary { digest, applied: self.state_filter.applied.entries(), contents };
@@ -246,24 +193,6 @@ impl StateTransfer {
         }
     }
 
-    /// Refuses the requests that time out while this member is fetching a state itself. Their
-    /// requesters then try another member.
-    #[cold]
-    fn wait_for_own_state(&mut self, cx: &mut Cx<'_>) {
-        let waiting = self.serving.open.iter().filter_map(|(m, s)| match s {
-            RequestPhase::Waiting { until, .. } => Some((*m, *until)),
-            RequestPhase::AwaitingApplication { .. } | RequestPhase::Streaming(_) => None,
-        });
-        let (late, others): (Vec<_>, Vec<_>) = waiting.partition(|(_, until)| *until <= cx.now);
-        for (m, _) in late {
-            self.serving.open.remove(&m);
-            self.refuse(m, "the provider is fetching a state itself", cx);
-        }
-        if let Some(at) = others.into_iter().map(|(_, until)| until).min() {
-            cx.arm(REQUEST_WAIT, at);
-        }
-    }
-
     /// Handles the application's response to a request, or one step of a streamed response.
     pub(super) fn on_application_response(&mut self, a: &AnswerState, cx: &mut Cx<'_>) {
         let token = a.op.map(|op| cx.app_token(op));
@@ -273,14 +202,7 @@ impl StateTransfer {
                 false
             }
             Some(RequestPhase::Streaming(out)) if out.request == a.request => true,
-            Some(
-                RequestPhase::AwaitingApplication { .. }
-                | RequestPhase::Streaming(_)
-                | RequestPhase::Waiting { .. },
-            )
-            | None => {
-                return self.reject_stale_response(a, token, cx);
-            }
+            _ => return self.reject_stale_response(a, token, cx),
         };
         match (&a.answer, variant, begun) {
             (StateAnswer::Refused(why), ..) => {
@@ -310,13 +232,7 @@ impl StateTransfer {
             }
             (StateAnswer::Ends, _, true) => self.queue_end(a.to, token, cx),
             // The driver used the wrong protocol, or submitted the steps out of order.
-            (
-                StateAnswer::Whole(_)
-                | StateAnswer::Begins { .. }
-                | StateAnswer::Part(_)
-                | StateAnswer::Ends,
-                ..,
-            ) => {
+            _ => {
                 self.refuse(a.to, "the provider's application sent an invalid state response", cx);
                 self.abandon(a.to, "invalid response for this state transfer protocol", cx);
                 if let Some(token) = token {
@@ -339,6 +255,27 @@ impl StateTransfer {
         }
     }
 
+    /// Ends the wait for the application's state for `to`. Returns the request's id and STATE_RSP.
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
+    pub(super) fn take_response(
+        &mut self,
+        to: Uuid,
+        socket: Option<core::net::SocketAddr>,
+        body: Body,
+        cx: &Cx<'_>,
+    ) -> Option<(u64, Message)> {
+        let phase = self.serving.open.remove(&to)?;
+        let RequestPhase::AwaitingApplication { request, boundary } = phase else { return None };
+        #[cfg(feature = "mutants")]
+        let boundary = match cx.mutant(crate::stack::mutants::Mutant::StateCutTooLate) {
+            true => SnapshotBoundary { digest: super::own_digest(cx), contents: None, ..boundary },
+            false => boundary,
+        };
+        let mut m = boundary.to_response(self.settings.variant, to, socket, body);
+        self.serving.add_attempt(to, &mut m);
+        Some((request, m))
+    }
+
     fn send_state_message(
         &mut self,
         a: &AnswerState,
@@ -346,22 +283,8 @@ impl StateTransfer {
         token: Option<SendToken>,
         cx: &mut Cx<'_>,
     ) {
-        let Some(RequestPhase::AwaitingApplication { request, boundary }) =
-            self.serving.open.remove(&a.to)
-        else {
-            return;
-        };
-        #[cfg(feature = "mutants")]
-        let boundary = match cx.mutant(crate::stack::mutants::Mutant::StateCutTooLate) {
-            true => SnapshotBoundary { digest: super::own_digest(cx), contents: None, ..boundary },
-            false => boundary,
-        };
-        let mut m = boundary.to_response(
-            ProtocolVariant::SingleMessage,
-            a.to,
-            None,
-            Body::Bytes(state.cloned()),
-        );
+        let body = Body::Bytes(state.cloned());
+        let Some((request, mut m)) = self.take_response(a.to, None, body, cx) else { return };
         if let Some(why) = size::too_large(&m, cx) {
             return self.not_sent(a.to, token, why, cx);
         }
@@ -388,15 +311,7 @@ impl StateTransfer {
             Ok(()) => {
                 self.counters.states_sent += 1;
                 cx.trace(|| Trace::State { what: "sent", with: to });
-                if !capabilities::is_rgroups(to) {
-                    cx.raise(
-                        Dir::Down,
-                        StabilityEvent::SuspendStable(
-                            Suspension::State(to),
-                            STABLE_SUSPENSION_AFTER_SEND,
-                        ),
-                    );
-                }
+                suspend_stable(to, STABLE_SUSPENSION_AFTER_SEND, cx);
                 if let Some(token) = token {
                     cx.resolve(token, Ok(()));
                 }
@@ -413,15 +328,9 @@ impl StateTransfer {
             }
             // The requester cannot be notified.
             SendRefusal::NotMember(_) | SendRefusal::Closed => {}
-            SendRefusal::WouldBlock { .. }
-            | SendRefusal::NotSent { .. }
-            | SendRefusal::Withdrawn
-            | SendRefusal::NoRsvp
-            | SendRefusal::NoService(_)
-            | SendRefusal::Dropped
-            | SendRefusal::TooManyCalls { .. } => {
-                self.refuse(to, "the provider's application abandoned the response", cx)
-            }
+            // The requester has sent another request since.
+            _ if self.serving.open.contains_key(&to) => {}
+            _ => self.refuse(to, "the provider's application abandoned the response", cx),
         }
         if let Some(token) = token {
             cx.resolve(token, Err(why));
@@ -441,7 +350,16 @@ impl StateTransfer {
         Exception::encode_nullable(Some(&exception), &mut body);
         let body = Body::Bytes(Some(body.freeze()));
         let mut m = self.settings.variant.message(to, StreamingKind::Failure, None, None, body);
+        self.serving.add_attempt(to, &mut m);
         exempt_from_flow_control(&mut m, to);
         cx.send_down(m);
+    }
+}
+
+/// Suspends STABLE for a JGroups requester. It overwrites its windows with the digest, so later
+/// messages must remain available for retransmission.
+pub(super) fn suspend_stable(requester: Uuid, duration: Duration, cx: &mut Cx<'_>) {
+    if !capabilities::is_rgroups(requester) {
+        cx.raise(Dir::Down, StabilityEvent::SuspendStable(Suspension::State(requester), duration));
     }
 }

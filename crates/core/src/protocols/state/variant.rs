@@ -3,7 +3,7 @@
 use crate::wire::header::{
     StateTransferHeader, StateTransferKind, StreamingHeader, StreamingKind as Kind,
 };
-use crate::wire::{Header, IpAddress, ProtId};
+use crate::wire::{Extension, Header, IpAddress, ProtId};
 use crate::{Digest, Message, Uuid, wire};
 use alloc::boxed::Box;
 use core::net::SocketAddr;
@@ -25,6 +25,8 @@ pub(super) struct ParsedHeader {
     pub(super) kind: Kind,
     pub(super) digest: Option<wire::Digest>,
     pub(super) socket: Option<SocketAddr>,
+    /// The number of the request, if the peer is an rgroups member.
+    pub(super) attempt: Option<u64>,
 }
 
 impl ProtocolVariant {
@@ -74,7 +76,11 @@ impl ProtocolVariant {
 
     /// Parses a header stored under this protocol's id. Returns `None` if it has another protocol's
     /// type.
-    pub(super) fn read(self, header: Header) -> Option<ParsedHeader> {
+    pub(super) fn read(self, header: Header, m: &Message) -> Option<ParsedHeader> {
+        let attempt = m.headers.extensions().find_map(|extension| match extension {
+            Extension::StateAttempt(attempt) => Some(*attempt),
+            _ => None,
+        });
         match (self, header) {
             (ProtocolVariant::SingleMessage, Header::StateTransfer(h)) => {
                 let kind = match h.kind {
@@ -82,11 +88,11 @@ impl ProtocolVariant {
                     StateTransferKind::Response => Kind::Response,
                     StateTransferKind::Failure => Kind::Failure,
                 };
-                Some(ParsedHeader { kind, digest: h.digest, socket: None })
+                Some(ParsedHeader { kind, digest: h.digest, socket: None, attempt })
             }
             (ProtocolVariant::Streamed | ProtocolVariant::Socket, Header::Streaming(h)) => {
                 let socket = h.address.as_ref().and_then(IpAddress::socket_addr);
-                Some(ParsedHeader { kind: h.kind, digest: h.digest, socket })
+                Some(ParsedHeader { kind: h.kind, digest: h.digest, socket, attempt })
             }
             _ => None,
         }

@@ -1,9 +1,9 @@
 //! Deduplicates requests, so that each is executed at most once.
 //!
-//! A caller's request ids increase, but they arrive in any order, because unicasts, multicasts and
-//! OOB messages overtake each other. They also have gaps for RPCs to other members. The last
-//! [`WINDOW`] ids are therefore retained, and any older id counts as seen. Such a late request is
-//! not executed, and its RPC times out at the caller.
+//! A caller's request ids increase, but they arrive in any order, because OOB messages and the
+//! threads of a JGroups caller overtake each other. They also have gaps for RPCs to other members.
+//! The last [`WINDOW`] ids are therefore retained, and any older id counts as seen. Such a late
+//! request is not executed, and its RPC times out at the caller.
 
 use crate::{Uuid, View};
 use alloc::collections::{BTreeMap, VecDeque};

@@ -40,8 +40,8 @@ pub(crate) struct RpcServer {
     exempt_bytes: u64,
     /// The credit that was returned for requests in `running`; see [`RpcServer::advance_credit`].
     advanced_bytes: u64,
-    /// The request ids seen from each caller, for deduplication.
-    seen: RequestDeduplicator,
+    /// The request ids seen from each caller, for deduplication, by [`lane`].
+    seen: [RequestDeduplicator; 4],
     counters: Counters,
 }
 
@@ -107,7 +107,7 @@ impl RpcServer {
         {
             return None;
         }
-        if header.request != 0 && !self.seen.insert_if_new(from, header.request) {
+        if header.request != 0 && !self.seen[lane(m)].insert_if_new(from, header.request) {
             self.counters.duplicates += 1;
             consume(from, m.receipt, Disposition::Handled, cx);
             return None;
@@ -208,7 +208,7 @@ impl RpcServer {
 
     #[cold]
     pub(crate) fn install(&mut self, view: &View) {
-        self.seen.install(view);
+        self.seen.iter_mut().for_each(|seen| seen.install(view));
     }
 
     pub(crate) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
@@ -236,8 +236,16 @@ impl RpcServer {
         check.total(self.exempt, exempt, "requests without credit");
         check.total(self.exempt_bytes, exempt_bytes, "bytes without credit");
         check.total(self.advanced_bytes, advanced_bytes, "advanced credit");
-        self.seen.check_invariants(check);
+        self.seen.iter().for_each(|seen| seen.check_invariants(check));
     }
+}
+
+/// Returns the index of the deduplicator for a request. A deduplicator takes a very late request for
+/// a duplicate, so requests that can overtake each other without limit must not share one. For
+/// example, a state transfer holds multicasts and views while unicasts pass.
+fn lane(request: &Message) -> usize {
+    let overtaking = Flags::OOB | Flags::NO_FC | Flags::NO_TOTAL_ORDER;
+    2 * usize::from(request.is_multicast()) + usize::from(request.flags.intersects(overtaking))
 }
 
 fn consume(from: Uuid, receipt: Receipt, disposition: Disposition, cx: &mut Cx<'_>) {

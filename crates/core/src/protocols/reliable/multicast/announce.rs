@@ -26,6 +26,8 @@ use alloc::vec::Vec;
 
 /// Timer for detecting the end of a burst and for the next announcement.
 pub(super) const ANNOUNCE: TimerKey = TimerKey(3);
+/// Timer that continues a paced repetition of fragments.
+pub(super) const REPEAT: TimerKey = TimerKey(6);
 /// Number of announcements after a burst. With three, receivers detect a lost last message even if
 /// one or two announcements are lost too, without waiting for the next STABLE round.
 const ANNOUNCEMENTS: u32 = 3;
@@ -134,19 +136,44 @@ impl ReliableMulticast {
     }
 
     /// Notifies the layers above when the send window becomes full or has capacity again. Only
-    /// stability empties the window, so senders must wait if STABLE messages are lost.
+    /// stability empties the window, so senders must wait if STABLE messages are lost. The window
+    /// also counts as full during a paced repetition of fragments.
     pub(super) fn report_send_window_state(&mut self, cx: &mut Cx<'_>) {
         let limit = match self.settings.purging {
             Purging::ByStability { own_limit } if own_limit > 0 => own_limit,
             Purging::ByStability { .. } | Purging::ByAcknowledgement(_) => return,
         };
         let cost = self.send_window_cost(cx.group());
-        let full = cost >= if self.send_state.full { limit - limit / 4 } else { limit };
+        let is_repeating = self.partly_sent.has_due(limit);
+        if is_repeating && self.can_repeat(limit, cx) {
+            // Fragments sent from here would overtake the multicast that is being numbered.
+            cx.arm(REPEAT, cx.now);
+        }
+        let full =
+            is_repeating || cost >= if self.send_state.full { limit - limit / 4 } else { limit };
         if full != self.send_state.full {
             self.send_state.full = full;
             cx.trace(|| Trace::SendWindowStatus { full });
             cx.raise(Dir::Up, FlowEvent::SendWindowStatus { full });
         }
+    }
+
+    /// Returns whether another fragment may be repeated now. A third of the window's `limit` is
+    /// enough to trigger STABLE, and is less than a receiver buffers during a view change.
+    fn can_repeat(&self, limit: u64, cx: &Cx<'_>) -> bool {
+        self.send_window_cost(cx.group()) <= limit / 3 && !self.repair.are_multicasts_held()
+    }
+
+    /// Repeats fragments that new members have missed, at the pace of stability (decision 098).
+    pub(super) fn repeat_fragments(&mut self, cx: &mut Cx<'_>) {
+        let Purging::ByStability { own_limit } = self.settings.purging else { return };
+        while self.can_repeat(own_limit, cx)
+            && let Some(mut fragment) = self.partly_sent.next_due(own_limit, cx.now)
+        {
+            self.assign_seqno(&mut fragment, cx);
+            cx.send_down(fragment);
+        }
+        self.report_send_window_state(cx);
     }
 
     /// Handles the announcement timer.

@@ -14,8 +14,8 @@ use super::super::window::Window;
 use super::{Phase, ReliableMulticast, Sender};
 use crate::wire::SeqnoPair;
 use crate::{
-    AckEvent, Batch, Cx, Digest, Dir, Event, FlushEvent, Group, MembershipEvent, StabilityEvent,
-    StateEvent, Trace, Uuid, View, ViewChange,
+    AckEvent, Batch, Cx, Digest, Dir, Event, FlushEvent, Group, MembershipEvent, PeerChange,
+    StabilityEvent, StateEvent, Trace, Uuid, View, ViewChange,
 };
 use alloc::vec::Vec;
 
@@ -157,24 +157,29 @@ impl ReliableMulticast {
         self.senders.retain(|m, _| v.contains(*m));
         self.stable_received.retain(|m, _| v.contains(*m));
         self.partly_sent.enter(v, cx.local());
-        if !v.reunited.is_empty() {
+        if v.members.iter().any(|m| v.peer(*m) != PeerChange::Continuing) {
             self.resend_partly_sent(cx);
-        } else {
+        }
+        if v.reunited.is_empty() {
             self.merged_at.clear();
         }
         self.report_send_window_state(cx);
         self.expect_acks(v, cx);
     }
 
-    /// Resends the first fragments of partly sent messages, ahead of the remaining ones.
+    /// Makes the partly sent messages reach the members that have just joined or merged.
     fn resend_partly_sent(&mut self, cx: &mut Cx<'_>) {
-        let fragments = self.partly_sent.repeat(cx);
-        if let Some(acks) = &mut self.acks {
-            return acks.backlog.prepend(None, fragments, cx);
+        for mut first in self.partly_sent.restart(cx) {
+            if self.acks.is_some() {
+                // A state provider may wait for this fragment while its requester fills the window.
+                first.mark_control();
+            }
+            self.assign_seqno(&mut first, cx);
+            cx.send_down(first);
         }
-        for mut fragment in fragments {
-            self.assign_seqno(&mut fragment, cx);
-            cx.send_down(fragment);
+        // A bounded window cannot take the missed fragments all at once, so they are queued now.
+        if let Some(acks) = &mut self.acks {
+            acks.backlog.prepend(None, self.partly_sent.take_missed(), cx);
         }
     }
 

@@ -47,7 +47,7 @@ use crate::{
 use acks::Acks;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use announce::{ANNOUNCE, SendState};
+use announce::{ANNOUNCE, REPEAT, SendState};
 use config::Purging;
 use early_multicasts::{EarlyMulticasts, NonMembers};
 use leave_ack::LeaveAck;
@@ -62,7 +62,7 @@ pub struct ReliableMulticast {
     send_state: SendState,
     /// This member's unacknowledged synchronous sends.
     syncs: SentSyncMessages,
-    /// The sent fragments of messages that are not completely sent, for resending after a merge.
+    /// The sent fragments of messages that are not completely sent, for new members.
     partly_sent: PartlySentMessages,
     /// The acknowledgement state (NAKACK4 only).
     acks: Option<Acks>,
@@ -169,13 +169,25 @@ impl ReliableMulticast {
         cx.disarm(ANNOUNCE);
         cx.disarm(REPORT);
         cx.disarm(REPAIR);
+        cx.disarm(REPEAT);
         *self = Self::with(self.settings);
     }
 
-    /// Assigns the next sequence number to a multicast and retains a copy.
+    /// Assigns the next sequence number to a multicast. If it is a last fragment, first repeats the
+    /// fragments that new members have missed.
     fn assign_seqno(&mut self, msg: &mut Message, cx: &mut Cx<'_>) {
+        if let Some(missed) = self.partly_sent.note(msg, cx.local()) {
+            for mut fragment in missed {
+                self.append(&mut fragment, cx);
+                cx.send_down(fragment);
+            }
+        }
+        self.append(msg, cx);
+    }
+
+    /// Numbers a multicast and retains a copy in the send window.
+    fn append(&mut self, msg: &mut Message, cx: &mut Cx<'_>) {
         let id = self.settings.id;
-        self.partly_sent.note(msg, cx.local());
         let seqno = self.send_state.window.append(&mut msg.wire, |n, m| {
             m.headers.put(id, Header::NakAck(NakAckHeader::Msg(n)));
         });
@@ -332,6 +344,7 @@ impl Protocol for ReliableMulticast {
                 self.request_missing(cx, false);
             }
             REPORT => self.report(cx),
+            REPEAT => self.repeat_fragments(cx),
             REPAIR => self.advance_repair(cx),
             _ => self.announce(cx),
         }
@@ -365,6 +378,7 @@ impl Protocol for ReliableMulticast {
                 self.merged_at.get(of).copied().and_then(|value| reply.send(value))
             }
             Query::FormerMembers(reply) => reply.send(self.non_members.former().collect()),
+            Query::JoinsDeferredUntil(reply) => reply.send(self.partly_sent.defers_joins_until()?),
             Query::MulticastsBlocked(reply) => reply.send(self.repair.are_multicasts_held()),
             Query::Unsent(reply) => self.unsent(group).and_then(|value| reply.send(value)),
             Query::Queued(filter, reply) if filter.dest.is_none() => {

@@ -151,7 +151,9 @@ impl ReliableUnicast {
             if !view.contains(*peer) {
                 conn.partly_sent = PartlySentMessages::default();
             } else if view.reunites(*peer) {
-                repeated.push((*peer, conn.partly_sent.repeat(cx)));
+                let mut fragments = conn.partly_sent.restart(cx);
+                fragments.extend(conn.partly_sent.take_missed());
+                repeated.push((*peer, fragments));
             }
         }
         for (peer, fragments) in repeated {

@@ -2,7 +2,7 @@
 
 use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
-use crate::protocols::state::window::{WindowAction, WindowUpdate};
+use crate::protocols::state::incoming::window_message;
 use crate::protocols::state::*;
 use crate::stack::app::{
     AnswerState, FetchState, StateAnswer, StateFailure, StateOutcome, TakeState, Taken,
@@ -11,7 +11,7 @@ use crate::testing::cluster::rgroups_uuid;
 use crate::testing::test_stack::{TestStack, id};
 use crate::types::attributes::ByteSize;
 use crate::wire::header::StreamingHeader;
-use crate::wire::{Body, Flags, Header, ProtId, SeqnoPair};
+use crate::wire::{Body, Extension, Flags, Header, ProtId, SeqnoPair};
 use crate::{AppEvent, Command, MembershipEvent, Message, OpId, OpResult, Protocol, View};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -70,15 +70,29 @@ fn bytes_in(parts: &[(StreamingKind, usize, Flags)]) -> usize {
 }
 
 /// Returns the window updates sent to `to`.
-fn sent_updates(m: &mut TestStack, to: Uuid) -> Vec<(u64, WindowAction)> {
+fn sent_updates(m: &mut TestStack, to: Uuid) -> Vec<Extension> {
     let all = m.sent();
     let mine =
         all.into_iter().filter(|m| m.dest.as_ref().and_then(wire::Address::uuid) == Some(to));
-    let read = |m: wire::Message| {
-        let update = WindowUpdate::read(m.headers.extensions().next()?)?;
-        Some((update.attempt, update.action))
-    };
-    mine.filter_map(read).collect()
+    let updates = mine.filter(|m| header(m).is_none());
+    updates.filter_map(|m| m.headers.extension_of(ProtId::STATE).cloned()).collect()
+}
+
+fn window(attempt: u64, limit: u64) -> Extension {
+    Extension::StateWindow { attempt, limit }
+}
+
+fn stop(attempt: u64) -> Extension {
+    Extension::StateStop { attempt }
+}
+
+/// Receives a message of `kind` that belongs to the request `attempt`.
+fn arrive_for_attempt(m: &mut TestStack, peer: Uuid, kind: StreamingKind, attempt: u64) {
+    let digest = Digest::default();
+    let mut msg =
+        ProtocolVariant::Streamed.message(rgroups_uuid(1), kind, Some(&digest), None, Body::Empty);
+    msg.headers.put_extension(Extension::StateAttempt(attempt));
+    m.arrive(0, from(msg, peer));
 }
 
 fn from(m: Message, peer: Uuid) -> wire::Message {
@@ -97,8 +111,8 @@ fn receive_chunk(m: &mut TestStack, peer: Uuid, n: usize) {
     arrive(m, peer, StreamingKind::Part, None, Body::bytes(vec![7u8; n]));
 }
 
-fn receive_update(m: &mut TestStack, peer: Uuid, attempt: u64, action: WindowAction) {
-    let msg = WindowUpdate { attempt, action }.message(rgroups_uuid(1));
+fn receive_update(m: &mut TestStack, peer: Uuid, update: Extension) {
+    let msg = window_message(rgroups_uuid(1), update);
     m.arrive(0, from(msg, peer));
 }
 
@@ -177,14 +191,14 @@ fn provider_respects_the_requesters_window() {
     let request = start_providing(&mut m, requester, 5000);
     let first = sent(&mut m, requester);
     assert_eq!(first.iter().map(|p| p.0).collect::<Vec<_>>(), [StreamingKind::Response]);
-    receive_update(&mut m, requester, 1, WindowAction::SendUpTo(1000));
+    receive_update(&mut m, requester, window(1, 1000));
     let parts = sent(&mut m, requester);
     assert_eq!(bytes_in(&parts), 1000);
     assert!(parts.iter().all(|p| p.1 == 100 && p.2 == Flags::NO_FC), "{parts:?}");
-    receive_update(&mut m, requester, 1, WindowAction::SendUpTo(1050));
+    receive_update(&mut m, requester, window(1, 1050));
     assert_eq!(bytes_in(&sent(&mut m, requester)), 50, "data is sent exactly up to the limit");
     // A late update with a lower limit has no effect.
-    receive_update(&mut m, requester, 1, WindowAction::SendUpTo(1000));
+    receive_update(&mut m, requester, window(1, 1000));
     assert_eq!(bytes_in(&sent(&mut m, requester)), 0);
     let last = m.app_events().into_iter().rev().find_map(|ev| match ev {
         AppEvent::StateSent { request: r, bytes } if r == request => Some(bytes),
@@ -199,7 +213,7 @@ fn eof_follows_last_chunk_and_resolves_the_operation() {
     let mut m = member(&[requester]);
     let request = start_providing(&mut m, requester, 150);
     answer(&mut m, request, requester, Some(OP), StateAnswer::Ends);
-    receive_update(&mut m, requester, 1, WindowAction::SendUpTo(100));
+    receive_update(&mut m, requester, window(1, 100));
     assert!(sent(&mut m, requester).iter().all(|p| p.0 != StreamingKind::Eof));
     let done = |m: &mut TestStack| {
         let end =
@@ -207,7 +221,7 @@ fn eof_follows_last_chunk_and_resolves_the_operation() {
         m.app_events().iter().any(end)
     };
     assert!(!done(&mut m));
-    receive_update(&mut m, requester, 1, WindowAction::SendUpTo(200));
+    receive_update(&mut m, requester, window(1, 200));
     assert_eq!(sent(&mut m, requester).last().map(|p| p.0), Some(StreamingKind::Eof));
     assert!(done(&mut m));
 }
@@ -232,12 +246,16 @@ fn window_update_of_earlier_attempt_is_ignored() {
     let requester = rgroups_uuid(2);
     let mut m = member(&[requester]);
     start_providing(&mut m, requester, 5000);
-    receive_update(&mut m, requester, 3, WindowAction::SendUpTo(1000));
+    receive_update(&mut m, requester, window(3, 1000));
     sent(&mut m, requester);
-    start_providing(&mut m, requester, 5000);
-    receive_update(&mut m, requester, 3, WindowAction::SendUpTo(2000));
+    arrive_for_attempt(&mut m, requester, StreamingKind::Request, 4);
+    let [(request, _)] = requests(&mut m)[..] else { panic!("one request") };
+    answer(&mut m, request, requester, None, StateAnswer::Whole(Some(vec![9; 5000].into())));
+    // A request that was overtaken does not replace the newer one.
+    arrive_for_attempt(&mut m, requester, StreamingKind::Request, 2);
+    receive_update(&mut m, requester, window(3, 2000));
     assert_eq!(bytes_in(&sent(&mut m, requester)), 0);
-    receive_update(&mut m, requester, 4, WindowAction::SendUpTo(1000));
+    receive_update(&mut m, requester, window(4, 1000));
     assert_eq!(bytes_in(&sent(&mut m, requester)), 1000);
 }
 
@@ -255,7 +273,7 @@ fn stop_update_aborts_the_transfer() {
     let mut m = member(&[requester]);
     let request = start_providing(&mut m, requester, 5000);
     answer(&mut m, request, requester, Some(OP), StateAnswer::Ends);
-    receive_update(&mut m, requester, 1, WindowAction::Stop);
+    receive_update(&mut m, requester, stop(1));
     let events = m.app_events();
     let gave_up =
         |ev: &AppEvent| matches!(ev, AppEvent::StateAbandoned { request: r, .. } if *r == request);
@@ -275,7 +293,7 @@ fn transfer_aborts_if_requester_leaves_or_is_silent() {
     assert_eq!(abandoned(&mut m), [request]);
     let request = start_providing(&mut m, other, 5000);
     m.run(59 * SECOND);
-    receive_update(&mut m, other, 1, WindowAction::SendUpTo(1000));
+    receive_update(&mut m, other, window(1, 1000));
     m.run(59 * SECOND);
     assert_eq!(abandoned(&mut m), []);
     m.run(2 * SECOND);
@@ -292,7 +310,7 @@ fn requests_beyond_max_pool_are_queued() {
     arrive(&mut m, requesters[2], StreamingKind::Request, None, Body::Empty);
     m.run(10 * SECOND);
     assert_eq!(requests(&mut m), [], "the pool is full");
-    receive_update(&mut m, requesters[0], 1, WindowAction::SendUpTo(1000));
+    receive_update(&mut m, requesters[0], window(1, 1000));
     answer(&mut m, first, requesters[0], None, StateAnswer::Ends);
     let now: Vec<Uuid> = requests(&mut m).into_iter().map(|r| r.1).collect();
     assert_eq!(now, [requesters[2]]);
@@ -305,7 +323,7 @@ fn window_advances_as_chunks_are_consumed() {
     fetch(&mut m, None);
     m.sent();
     receive_response(&mut m, provider);
-    assert_eq!(sent_updates(&mut m, provider), [(1, WindowAction::SendUpTo(1000))]);
+    assert_eq!(sent_updates(&mut m, provider), [window(1, 1000)]);
     for _ in 0..10 {
         receive_chunk(&mut m, provider, 100);
     }
@@ -313,7 +331,7 @@ fn window_advances_as_chunks_are_consumed() {
     take(&mut m, 1, Taken::Bytes(100));
     assert_eq!(sent_updates(&mut m, provider), [], "below the update threshold");
     take(&mut m, 1, Taken::Bytes(300));
-    assert_eq!(sent_updates(&mut m, provider), [(1, WindowAction::SendUpTo(1300))]);
+    assert_eq!(sent_updates(&mut m, provider), [window(1, 1300)]);
     take(&mut m, 0, Taken::Bytes(1000));
     assert_eq!(sent_updates(&mut m, provider), [], "the report belongs to another attempt");
 }
@@ -327,10 +345,7 @@ fn window_update_is_repeated_while_idle() {
     sent_updates(&mut m, provider);
     m.run(SECOND);
     let again = sent_updates(&mut m, provider);
-    assert!(
-        again.len() >= 2 && again.iter().all(|w| *w == (1, WindowAction::SendUpTo(1000))),
-        "{again:?}"
-    );
+    assert!(again.len() >= 2 && again.iter().all(|w| *w == window(1, 1000)), "{again:?}");
 }
 
 #[test]
@@ -385,7 +400,7 @@ fn unsolicited_chunk_is_dropped_and_sender_stopped() {
     arrive(&mut m, first, StreamingKind::Failure, None, Body::Empty);
     m.sent();
     receive_chunk(&mut m, first, 100);
-    assert_eq!(sent_updates(&mut m, first), [(2, WindowAction::Stop)]);
+    assert_eq!(sent_updates(&mut m, first), [stop(2)]);
     assert_eq!(fetch_events(&mut m), [FetchEvent::Begins(1, first)]);
 }
 
@@ -430,7 +445,7 @@ fn fetch_fails_if_application_stops_reading() {
     let events = fetch_events(&mut m);
     let [FetchEvent::Failed(f)] = &events[..] else { panic!("{events:?}") };
     assert_eq!(f.end, StateEnd::NotTaken { after: 60 * SECOND });
-    assert_eq!(sent_updates(&mut m, provider).last(), Some(&(1, WindowAction::Stop)));
+    assert_eq!(sent_updates(&mut m, provider).last(), Some(&stop(1)));
 }
 
 #[test]
@@ -468,12 +483,12 @@ fn cancelled_fetch_stops_the_provider() {
     receive_response(&mut m, provider);
     m.sent();
     m.stack.submit(m.now, Command::Cancel(OP));
-    assert_eq!(sent_updates(&mut m, provider), [(1, WindowAction::Stop)]);
+    assert_eq!(sent_updates(&mut m, provider), [stop(1)]);
     // The provider is also stopped if its response arrives after the cancellation.
     fetch(&mut m, None);
     m.stack.submit(m.now, Command::Cancel(OP));
     receive_response(&mut m, provider);
-    assert_eq!(sent_updates(&mut m, provider), [(2, WindowAction::Stop)]);
+    assert_eq!(sent_updates(&mut m, provider), [stop(2)]);
 }
 
 #[test]
@@ -520,4 +535,20 @@ fn chunks_to_jgroups_are_sent_in_order() {
         }
     }
     assert!(reassembled == state, "{} bytes in the wrong order", reassembled.len());
+}
+
+#[test]
+fn answers_to_an_earlier_request_are_ignored() {
+    let provider = rgroups_uuid(2);
+    let mut m = member(&[provider]);
+    fetch(&mut m, None);
+    m.stack.submit(m.now, Command::Cancel(OP));
+    fetch_events(&mut m);
+    fetch(&mut m, None);
+    arrive_for_attempt(&mut m, provider, StreamingKind::Response, 1);
+    arrive_for_attempt(&mut m, provider, StreamingKind::Failure, 1);
+    assert_eq!(fetch_events(&mut m), []);
+    assert_eq!(sent_updates(&mut m, provider), []);
+    arrive_for_attempt(&mut m, provider, StreamingKind::Response, 2);
+    assert_eq!(fetch_events(&mut m), [FetchEvent::Begins(2, provider)]);
 }
