@@ -432,7 +432,8 @@ impl Run {
         self.cluster.note(EventKind::Phase(Phase::FinalRound));
         let names = self.running();
         if c.run_spec.calls {
-            self.final_calls(&names);
+            self.call_all(&names, RpcBehaviour::Respond);
+            self.call_all(&names, RpcBehaviour::Nest(max_nesting(names.len()).min(2)));
         }
         if let Some(last) = names.last().filter(|_| c.run_spec.states && !c.run_spec.maps) {
             // No faults remain, so the transfer must succeed despite the concurrent sends.
@@ -467,23 +468,23 @@ impl Run {
             seen = c.history().entries.len();
             open.is_empty() && !c.operations_are_pending()
         });
-        self.cluster.run_for(Duration::from_secs(5));
+        self.cluster.run_for(Duration::from_secs(2));
+        if c.run_spec.calls {
+            // These RPCs meet no backpressure, so their response times are checked too.
+            self.call_all(&names, RpcBehaviour::Respond);
+        }
+        self.cluster.run_for(Duration::from_secs(3));
         self.cluster.note(EventKind::Phase(Phase::AtRest));
         self.cluster.sample();
         self.cluster.sample_quiescent();
     }
 
-    /// Makes every member issue a plain and a nested RPC to all members. No faults remain, so all
-    /// must succeed.
-    fn final_calls(&mut self, names: &[String]) {
-        for behaviour in
-            [RpcBehaviour::Respond, RpcBehaviour::Nest(max_nesting(names.len()).min(2))]
-        {
-            let (wait, within) = (Wait::All, Duration::from_secs(60));
-            let call = OutgoingRpc { to: None, wait, within, size: 0, behaviour };
-            for from in names {
-                let _ = self.cluster.start_rpc(from, &call);
-            }
+    /// Makes every member issue an RPC to all members. No faults remain, so all must succeed.
+    fn call_all(&mut self, names: &[String], behaviour: RpcBehaviour) {
+        let within = Duration::from_secs(60);
+        let call = OutgoingRpc { to: None, wait: Wait::All, within, size: 0, behaviour };
+        for from in names {
+            let _ = self.cluster.start_rpc(from, &call);
         }
     }
 
