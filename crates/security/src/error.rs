@@ -30,6 +30,9 @@ pub enum KeyError {
     /// The text is not a key.
     #[error("a cluster key must be 32 bytes in Base64 (44 characters)")]
     InvalidKey,
+    /// The key consists of zeros, so it is a placeholder rather than a secret.
+    #[error("a cluster key must be random, but this one is all zeros")]
+    ZeroKey,
     /// The text is not a key id.
     #[error("a key id must be 8 hexadecimal digits")]
     InvalidId,

@@ -38,7 +38,8 @@ impl FromStr for KeyId {
 
 /// A secret of 32 random bytes that all members of a cluster share.
 ///
-/// Its text form is Base64, as in a key file. `Debug` shows only the [`KeyId`].
+/// Its text form is Base64, as in a key file. Parsing refuses a key of all zeros. `Debug` shows
+/// only the [`KeyId`].
 #[derive(Clone)]
 pub struct ClusterKey {
     secret: Zeroizing<[u8; 32]>,
@@ -101,7 +102,11 @@ impl FromStr for ClusterKey {
     fn from_str(text: &str) -> Result<Self, KeyError> {
         let bytes = BASE64_STANDARD.decode(text.trim()).map_err(|_| KeyError::InvalidKey)?;
         let secret = Zeroizing::new(bytes).as_slice().try_into();
-        secret.map(Self::from_bytes).map_err(|_| KeyError::InvalidKey)
+        let key = secret.map(Self::from_bytes).map_err(|_| KeyError::InvalidKey)?;
+        if *key.secret == [0; 32] {
+            return Err(KeyError::ZeroKey);
+        }
+        Ok(key)
     }
 }
 

@@ -226,6 +226,12 @@ mod tests {
     }
 
     #[test]
+    fn all_zero_key_is_not_parsed() {
+        assert!(matches!(key(0).reveal().parse::<ClusterKey>(), Err(KeyError::ZeroKey)));
+        assert_eq!(key(1).reveal().parse::<ClusterKey>().unwrap().id(), key(1).id());
+    }
+
+    #[test]
     fn number_of_keys_is_bounded() {
         let keyring = Keyring::new(key(0));
         assert!((1..16).all(|n| keyring.add(key(n)).is_ok()));

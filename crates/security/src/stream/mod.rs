@@ -33,7 +33,7 @@ pub fn require_plain_text(first_bytes: &[u8]) -> Result<(), Rejected> {
     if !matches!(first_bytes, [0x15 | 0x16, 0x03, ..]) {
         return Ok(());
     }
-    let detail = "the peer uses TLS, and this member has neither a cluster key nor tls.enabled";
+    let detail = "the peer uses a cluster key or tls.enabled, and this member has neither";
     Err(Rejected::new(Rejection::Encrypted, detail))
 }
 

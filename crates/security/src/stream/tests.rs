@@ -260,3 +260,9 @@ mod with_certificates {
             .unwrap();
     }
 }
+
+#[test]
+fn plain_member_names_a_cluster_key_as_a_cause_of_tls() {
+    let detail = require_plain_text(&[0x16, 0x03, 0x01]).unwrap_err().detail;
+    assert!(detail.starts_with("the peer uses a cluster key or"), "{detail}");
+}
