@@ -44,6 +44,7 @@ fn no_member_exits_with_4() {
         let ended = view(&net, &["--timeout", "500ms"]).wait(TIMEOUT);
         assert_eq!(ended.code, Some(4), "{ended:?}");
         let message = "error[RG0314]: no member of cluster \"demo\" responded within 500ms";
+        assert!(ended.stderr.contains("discovery settings and key"), "{ended:?}");
         assert!(ended.stderr.contains(message), "{ended:?}");
     }
 }

@@ -31,9 +31,22 @@ pub struct AckOptions {
     /// `None` disables the timeout. The operation still stops waiting for members that leave, and
     /// ends when the channel closes.
     pub timeout: Option<Duration>,
-    /// Restricts a multicast to these members; an empty list sends nothing. Default `None`: all
-    /// members. Has no effect on a unicast.
+    /// Restricts a multicast to these members. Default `None`: all members.
+    ///
+    /// The send fails with [`SendError::InvalidReceivers`] if the list is empty or the message is a
+    /// unicast.
     pub to: Option<Vec<Address>>,
+}
+
+impl AckOptions {
+    fn check_receivers(&self, message: &wire::Message) -> Result<(), SendError> {
+        let why = match &self.to {
+            Some(_) if dest_of(message).is_some() => "does not apply to a unicast",
+            Some(members) if members.is_empty() => "is empty",
+            _ => return Ok(()),
+        };
+        Err(SendError::InvalidReceivers { why })
+    }
 }
 
 impl Default for AckOptions {
@@ -226,7 +239,8 @@ impl Channel {
         route: &Route,
         sync: AckOptions,
     ) -> Result<SyncOutcome, SendError> {
-        coop::charge_error(self.shared().check_quorum()).await?;
+        let checked = sync.check_receivers(&message).and_then(|()| self.shared().check_quorum());
+        coop::charge_error(checked).await?;
         let _timer = self.shared().timings.start(crate::driver::timings::Timed::SyncSend);
         let commands = &self.shared().commands;
         let (queue, cost) = charge_of(&message);

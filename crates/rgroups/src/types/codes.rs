@@ -262,7 +262,7 @@ pub const ALL: &[Code] = &[
         "RG0314",
         None,
         "an observer found no member of the cluster, or none that reported its view",
-        "check the cluster name, and use the transport and discovery settings of the members",
+        "check the cluster name, and use the members' transport, discovery settings and key",
     ),
     code(
         "RG0315",
@@ -501,6 +501,12 @@ pub const ALL: &[Code] = &[
         None,
         "failed to fetch the state of a topic",
         "respond to Item::StateRequest at the other subscribers, or raise the timeout",
+    ),
+    code(
+        "RG0450",
+        None,
+        "a synchronous message was not sent because its list of receivers is invalid",
+        "set AckOptions::to only for a multicast, and name at least one member",
     ),
     code(
         "RG0500",

@@ -267,6 +267,12 @@ pub enum SendError {
     /// The destination is not in the view.
     #[error("message was not sent: {} is not a current member of the cluster", Named(*.0))]
     NotMember(Address),
+    /// [`AckOptions::to`](crate::AckOptions::to) is empty, or is set for a unicast.
+    #[error("message was not sent: AckOptions::to {why}")]
+    InvalidReceivers {
+        /// The rule that the list violates.
+        why: &'static str,
+    },
     /// The message exceeds the size limit of the stack.
     #[error("message was not sent: its size of {size} bytes exceeds the limit of {limit} bytes")]
     TooLarge {
@@ -333,6 +339,7 @@ impl Diagnose for SendError {
             SendError::Closed => "RG0411",
             SendError::NoQuorum => "RG0921",
             SendError::NotMember(_) => "RG0412",
+            SendError::InvalidReceivers { .. } => "RG0450",
             SendError::TooLarge { .. } => "RG0413",
             SendError::Encode { .. } => "RG0421",
             SendError::Unacknowledged { .. } => "RG0433",
@@ -354,6 +361,7 @@ impl Diagnose for SendError {
                 Some("use send_and_wait to set a timeout and get a result per member".into())
             }
             SendError::Dropped
+            | SendError::InvalidReceivers { .. }
             | SendError::NoService(_)
             | SendError::TooManyRequests { .. }
             | SendError::Deadlock { .. } => {

@@ -214,6 +214,8 @@ pub enum NotReady {
     AwaitingState,
     /// The store is not founded, or the member reaches no majority of its voters.
     NoQuorum,
+    /// The tokio runtime of the member's RPC handlers has shut down. This is permanent.
+    RuntimeShutDown,
     /// A reason that a later version has reported.
     #[serde(other)]
     Other,
@@ -230,6 +232,7 @@ impl fmt::Display for NotReady {
             Self::Rejoining => "rejoining",
             Self::AwaitingState => "waiting for state",
             Self::NoQuorum => "no quorum",
+            Self::RuntimeShutDown => "handler runtime shut down",
             Self::Other => "not ready",
         })
     }

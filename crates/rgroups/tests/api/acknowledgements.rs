@@ -289,3 +289,15 @@ fn delivery_is_confirmed_by_members_without_rsvp() {
         assert_eq!(message(&mut receiver).text(), Some(""));
     }
 }
+
+#[test]
+fn empty_subset_and_subset_of_a_unicast_are_refused() {
+    let a = join(&config(Kind::InProcess), "A");
+    let local = a.ch.address();
+    let cases = [(Message::multicast("x"), vec![]), (Message::unicast(local, "x"), vec![local])];
+    for (message, to) in cases {
+        let options = AckOptions { to: Some(to), ..AckOptions::default() };
+        let result = block_on(a.ch.send_and_wait(message, options));
+        assert!(matches!(result, Err(SendError::InvalidReceivers { .. })), "{result:?}");
+    }
+}

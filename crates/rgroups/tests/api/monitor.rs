@@ -2,7 +2,7 @@
 
 use crate::simulated::{join, ms, secs, simulate, size, start, until, voter};
 use rgroups::rpc::CallOptions;
-use rgroups::{Channel, NotReady, Removal};
+use rgroups::{Channel, Config, NotReady, Removal, block_on};
 use std::collections::BTreeSet;
 use tokio::time::sleep;
 
@@ -133,4 +133,15 @@ fn observer_collects_reports_under_loss() {
         let views = observer.reports(secs(3)).await.unwrap();
         assert_eq!(BTreeSet::from_iter(views[0].respondents()), [a.address(), c.address()].into());
     });
+}
+
+#[test]
+fn member_is_not_ready_after_the_runtime_of_its_handlers_shuts_down() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let echo = async |_, args| Ok(args);
+    let builder = Channel::builder(Config::in_process()).serve_bytes("echo", echo);
+    let channel = runtime.block_on(async { builder.join("dropped-runtime").await }).unwrap();
+    assert_eq!(runtime.block_on(not_ready(&channel)), []);
+    drop(runtime);
+    assert_eq!(block_on(not_ready(&channel)), [NotReady::RuntimeShutDown]);
 }

@@ -282,3 +282,14 @@ fn state_transfer_neither_drops_nor_repeats_topic_messages() {
         });
     }
 }
+
+#[test]
+fn subscription_with_an_overlong_name_ends_at_once() {
+    simulate(async |net| {
+        let (_, [a]) = start(&net, |builder| builder).await;
+        let mut longest = a.topic::<u64>(&"t".repeat(255)).subscribe();
+        assert!(is_silent(&mut longest).await);
+        let mut overlong = a.topic::<u64>(&"t".repeat(256)).subscribe();
+        assert!(matches!(timeout(secs(5), overlong.next()).await, Ok(None)));
+    });
+}

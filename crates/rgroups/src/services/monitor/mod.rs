@@ -87,8 +87,8 @@ impl Health {
         !self.0.iter().any(|why| matches!(why, NotReady::Stopped | NotReady::Unresponsive))
     }
 
-    /// Returns whether the member is in the group, has its state, has a quorum if it needs one, and is
-    /// not shutting down.
+    /// Returns whether the member is in the group, has its state, has a quorum if it needs one, can
+    /// run its RPC handlers, and is not shutting down.
     pub fn is_ready(&self) -> bool {
         self.0.is_empty()
     }

@@ -14,6 +14,7 @@ use rgroups_core::services::rpc::{CallAnswer, Failure, Invocation, Reply, Reques
 use rgroups_core::wire::route::{Route, RouteKind};
 use rgroups_core::wire::{Method, Value};
 use rgroups_core::{Notice, ServiceRequest, Time};
+use tokio::sync::oneshot;
 
 use super::dispatcher::Dispatcher;
 use super::method::Limits;
@@ -24,9 +25,11 @@ use crate::channel::{Extension, Owner};
 use crate::driver::Service;
 use crate::driver::command_queue::Request;
 use crate::driver::delivery::{COPY_BELOW, Item};
-use crate::driver::runtime::Clock;
+use crate::driver::runtime::{Clock, Spawner};
 use crate::driver::shared::Shared;
-use crate::{Address, Channel, ConfigError, ConnectError, Headers, ObjectValue};
+use crate::{
+    Address, Channel, ConfigError, ConnectError, Headers, MemberReport, NotReady, ObjectValue,
+};
 
 /// The context of a request, passed to its handler.
 #[derive(Clone, Debug)]
@@ -120,6 +123,16 @@ impl Extension for Registry {
                 return Err(ConfigError::Stack(vec![problem]).into());
             }
         }
+        if let Spawner::Runtime(_) = shared.tasks
+            && !self.handlers.is_empty()
+        {
+            let (sender, receiver) = oneshot::channel();
+            shared.tasks.spawn(Box::pin(async move {
+                // Resolves when the member ends and drops the sender.
+                let _ = receiver.await;
+            }));
+            service.runtime_sentinel = Some(sender);
+        }
         shared.services.insert(Arc::new(service));
         Ok(())
     }
@@ -147,6 +160,8 @@ pub(super) struct Executor {
 struct Handlers {
     named: BTreeMap<String, Arc<Dispatcher>>,
     numbered: BTreeMap<i16, Arc<Dispatcher>>,
+    /// Closes when the application's runtime shuts down and drops the task that holds the receiver.
+    runtime_sentinel: Option<oneshot::Sender<()>>,
 }
 
 pub(super) fn error(message: String) -> Failure {
@@ -166,6 +181,12 @@ impl Handlers {
 }
 
 impl Service for Handlers {
+    fn report(&self, _shared: &Shared, report: &mut MemberReport) {
+        if self.runtime_sentinel.as_ref().is_some_and(oneshot::Sender::is_closed) {
+            report.not_ready.push(NotReady::RuntimeShutDown);
+        }
+    }
+
     fn on_notice(&self, shared: &Arc<Shared>, notice: Notice) -> Option<Notice> {
         let dispatcher = notice.body.get().and_then(|r: &Requested| self.find(&r.invocation));
         let Some(dispatcher) = dispatcher else { return Some(notice) };

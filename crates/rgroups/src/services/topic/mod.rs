@@ -54,7 +54,8 @@ use rgroups_core::wire::route::{MAX_NAME, Route, RouteFrame, RouteKind};
 use rgroups_core::wire::{self, Body};
 
 use crate::codec::{Cbor, Encoder};
-use crate::driver::delivery::Routes;
+use crate::driver::delivery::{Inbox, Routes};
+use crate::log::log;
 use crate::types::names::Named;
 use crate::{AckOptions, Address, Channel, Diagnose, Headers, SendError, SyncOutcome, coop};
 
@@ -195,8 +196,19 @@ impl<T, C> Topic<T, C> {
 
     /// Subscribes to the messages that are delivered from now on. To miss none after the join, use
     /// [`ChannelBuilder::subscribe`](crate::ChannelBuilder::subscribe).
+    ///
+    /// If the topic's name exceeds 255 bytes, the member logs a warning and the stream ends at once.
     pub fn subscribe(&self) -> Subscription<T, C> {
-        let inbox = Routes::subscribe(self.channel.shared(), self.route.clone());
+        let shared = self.channel.shared();
+        let inbox = if self.name.len() > MAX_NAME {
+            log!(warn, shared; "cannot subscribe to topic {:?}: its name is longer than {} bytes",
+                self.name, MAX_NAME);
+            let inbox = Inbox::new(self.route.clone());
+            inbox.end();
+            inbox
+        } else {
+            Routes::subscribe(shared, self.route.clone())
+        };
         Subscription::new(inbox, self.channel.clone().into())
     }
 
