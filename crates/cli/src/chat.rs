@@ -19,7 +19,7 @@ pub(crate) async fn run(a: &ChatArgs, json: bool) -> Result<u8, Failure> {
         tokio::select! {
             ev = events.next() => match ev {
                 Some(ev) => show(&ch, &ev, json).await,
-                None => return Err(Failure::run("cannot receive messages: the channel closed")),
+                None => return Err(Failure::closed(&ch, "receive messages")),
             },
             typed = lines.next_line() => match typed {
                 Ok(Some(text)) if text.is_empty() => {}

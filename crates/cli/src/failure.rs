@@ -40,6 +40,15 @@ impl Failure {
         Self { code: 1, rg: None, message: message.into(), hint: None, report: None }
     }
 
+    /// Creates the failure of an `operation` whose channel has closed, naming an eviction if that
+    /// is the cause (exit code 1).
+    pub(crate) fn closed(ch: &rgroups::Channel, operation: &str) -> Self {
+        match ch.evicted() {
+            Some(evicted) => evicted.clone().into(),
+            None => Self::run(format!("cannot {operation}: the channel closed")),
+        }
+    }
+
     /// Creates a usage error (exit code 2).
     pub fn usage(message: impl Into<String>) -> Self {
         Self { code: 2, ..Self::run(message) }

@@ -43,7 +43,7 @@ pub(crate) async fn run(a: &ServeArgs, json: bool) -> Result<u8, Failure> {
             ev = events.next() => match ev {
                 Some(Event::View(v)) => output::print_view(&ch, &v, json).await,
                 Some(_) => {}
-                None => return Err(Failure::run("cannot serve RPCs: the channel closed")),
+                None => return Err(Failure::closed(&ch, "serve RPCs")),
             },
             // The handler keeps the sender alive as long as the channel is open.
             Some(one) = served.recv() => show(&ch, &one, json),

@@ -268,7 +268,7 @@ async fn serve(
                 }
             }
             Some(_) => {}
-            None => return Err(Failure::run("cannot provide state: the channel closed")),
+            None => return Err(Failure::closed(ch, "provide state")),
         }
     }
     Ok(0)

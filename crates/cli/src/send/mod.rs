@@ -30,17 +30,18 @@ pub(crate) async fn run(args: &SendArgs, json: bool) -> Result<u8, Failure> {
     }
     // Without an event stream, other senders see this member as not subscribed.
     let ch = join::within_timeout(&args.cluster, &args.join, builder.join(&args.cluster)).await?;
-    let send_and_report = async {
-        let summary = transfer(args, input, &ch).await?;
-        summary.print(json);
-        Ok(if summary.is_success() { 0 } else { 5 })
-    };
     let outcome = tokio::select! {
-        outcome = send_and_report => outcome,
-        code = signals.next() => Ok(code),
+        outcome = transfer(args, input, &ch) => outcome,
+        code = signals.next() => {
+            leave(ch, &mut signals).await;
+            return Ok(code);
+        }
     };
-    let delivered = leave(ch, &mut signals).await;
-    outcome.map(|code| if code == 0 && !delivered { 1 } else { code })
+    if let Ok(summary) = &outcome {
+        summary.print(json);
+    }
+    let is_drained = leave(ch, &mut signals).await;
+    Ok(outcome?.exit_code(is_drained))
 }
 
 async fn transfer(args: &SendArgs, mut input: Input, ch: &Channel) -> Result<Summary, Failure> {

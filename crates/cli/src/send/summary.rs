@@ -20,8 +20,18 @@ pub(super) struct Summary {
 }
 
 impl Summary {
+    /// Returns the exit code of the command. `is_drained` is whether the leave confirmed the
+    /// delivery of all accepted messages, which matters only if no acknowledgement was awaited.
+    pub(super) fn exit_code(&self, is_drained: bool) -> u8 {
+        if !self.is_success() {
+            return 5;
+        }
+        let may_be_lost = !self.awaited && !is_drained;
+        u8::from(may_be_lost)
+    }
+
     /// Returns whether every addressed member has the data.
-    pub(super) fn is_success(&self) -> bool {
+    fn is_success(&self) -> bool {
         !self.members.iter().any(|m| self.is_failure(m.status))
     }
 
@@ -133,21 +143,32 @@ mod tests {
     use super::*;
     use rgroups::Address;
 
-    fn text(statuses: &[Status]) -> String {
+    fn summary(statuses: &[Status]) -> Summary {
         let member = |(status, name): (&Status, char)| MemberReport {
             address: Address::from_bits(1),
             name: name.into(),
             status: *status,
         };
-        let summary = Summary {
+        Summary {
             totals: Totals::default(),
             elapsed: Duration::ZERO,
             members: statuses.iter().zip('B'..).map(member).collect(),
             awaited: true,
             unicast: false,
             confirm_timeout: Duration::ZERO,
-        };
-        summary.to_text()
+        }
+    }
+
+    fn text(statuses: &[Status]) -> String {
+        summary(statuses).to_text()
+    }
+
+    #[test]
+    fn undrained_leave_fails_only_an_unacknowledged_transfer() {
+        assert_eq!(summary(&[Status::Confirmed]).exit_code(false), 0);
+        assert_eq!(summary(&[Status::Left]).exit_code(true), 5);
+        let unacknowledged = Summary { awaited: false, ..summary(&[]) };
+        assert_eq!([unacknowledged.exit_code(true), unacknowledged.exit_code(false)], [0, 1]);
     }
 
     #[test]

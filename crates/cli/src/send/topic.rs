@@ -63,7 +63,7 @@ pub(super) async fn publish(
         match outcome.end {
             SyncEnd::Complete | SyncEnd::TimedOut => acknowledgements.record(ch, &outcome, number),
             SyncEnd::NotSent => return Err(blocked(ch, &outcome, number)),
-            _ => return Err(Failure::run("cannot confirm delivery: the channel closed")),
+            _ => return Err(Failure::closed(ch, "confirm delivery")),
         }
         if !outcome.is_complete() {
             break;

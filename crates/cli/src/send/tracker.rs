@@ -154,7 +154,7 @@ impl Task {
                     }
                 }
                 changed = self.views.next() => {
-                    changed.ok_or_else(|| Failure::run("cannot confirm delivery: the channel closed"))?;
+                    changed.ok_or_else(|| Failure::closed(&self.ch, "confirm delivery"))?;
                     self.apply_latest_view(sending);
                 }
                 Some(reply) = self.pending.join_next() => {

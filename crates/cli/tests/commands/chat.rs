@@ -126,3 +126,15 @@ fn udp_leave_on_eof_or_signal_is_clean_and_fast() {
 fn tcp_leave_on_eof_or_signal_is_clean_and_fast() {
     retry_until_in_time(Net::tcp, leaves_are_quick);
 }
+
+#[test]
+fn evicted_chat_ends_with_the_reason() {
+    let net = Net::udp();
+    let mut members = cluster(&net, &mut MissedDeadlines::default(), &["A", "B"]);
+    let evict = net.start("evict", "admin", &["B", "--reason", "spam"]).wait(TIMEOUT);
+    assert_eq!(evict.code, Some(0), "{evict:?}");
+    let ended = members.remove(1).wait(TIMEOUT);
+    assert_eq!(ended.code, Some(1), "{ended:?}");
+    let error = ended.stdout.last().expect("an error object");
+    assert!(error.contains("RG0315") && error.contains("spam"), "{ended:?}");
+}
