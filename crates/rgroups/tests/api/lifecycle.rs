@@ -4,8 +4,8 @@ use crate::common;
 
 use common::{Kind, Member, TIMEOUT, await_view, cluster, config, join, message, next, numbered};
 use rgroups::{
-    AckOptions, Channel, Config, ConnectError, Diagnose, Event, Failed, Message, Receiver, SyncEnd,
-    View, block_on, blocking,
+    AckOptions, Channel, Config, ConnectError, Event, Failed, Message, Receiver, SyncEnd, View,
+    block_on, blocking,
 };
 use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
