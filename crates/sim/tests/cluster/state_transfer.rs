@@ -505,3 +505,27 @@ fn rpc_held_behind_a_merge_is_executed_before_a_state_covers_it() {
     assert_eq!(status("C"), Some(&Status::Failed(Failure::CoveredByState)));
     assert!(matches!(status("B"), Some(Status::Answered(_))), "{responses:?}");
 }
+
+/// Returns a group on a link of 1 MB/s, whose windows are so small that a repetition of 3 MB is paced.
+fn group_with_small_windows(plan: StackPlan) -> Cluster {
+    let plan = plan
+        .with("MFC", "max_credits", "100000")
+        .with("STABLE", "max_bytes", "100000")
+        .with("FRAG2", "frag_size", "10000");
+    let link = Link { bandwidth: Some(1_000_000), ..Link::lan() };
+    state_common::cluster(1, &["A", "B"], link, plan)
+}
+
+#[test]
+fn recurring_joins_do_not_restart_a_repetition() {
+    let mut c = group_with_small_windows(StackPlan::udp());
+    let large = c.send("B", &Outgoing::new(None, 3_000_000)).expect("B is running");
+    let mut joiners = Vec::new();
+    while !c.contents("A").expect("A is running").contains(&large) {
+        assert!(joiners.len() < 20, "the large message does not complete");
+        let name = format!("J{}", joiners.len());
+        c.start(&name);
+        joiners.push(name);
+        c.run_for(2 * SECOND);
+    }
+}

@@ -6,7 +6,7 @@
 
 use super::member::ReceiveWindowUpdate;
 use super::requests::NextView;
-use super::synchrony::{is_synchronous, mark_unreliable};
+use super::synchrony::is_synchronous;
 use super::{ACKS, BUNDLE, Departing, Gms, Role, payload};
 use crate::types::capabilities;
 use crate::types::extension::Extension;
@@ -14,8 +14,8 @@ use crate::types::suspensions::Suspension;
 use crate::wire::header::GmsHeader;
 use crate::wire::{self, Address, Flags, ProtId, SeqnoPair};
 use crate::{
-    Cx, Digest, Dir, DropReason, Event, MembershipEvent, Query, StabilityEvent, Time, Uuid, View,
-    ViewId,
+    Cx, Digest, Dir, DropReason, Event, MembershipEvent, Message, Query, StabilityEvent, Time,
+    Uuid, View, ViewId,
 };
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -216,22 +216,11 @@ impl Gms {
             self.voluntary_leavers = self.requests.volunteers.iter().copied().collect();
         }
         let is_pending = self.needs_tail_repair(&view, cx);
-        if !is_pending {
-            self.install_or_defer(
-                Arc::clone(&view),
-                ReceiveWindowUpdate::MatchView,
-                local,
-                None,
-                cx,
-            );
-        }
-        if view.members.len() > 1 {
-            let use_delta = self.config.use_delta_views && self.full_view_sent;
-            let mut announcement = payload::view_multicast(&view, use_delta.then_some(base));
-            self.list_voluntary_leavers(&mut announcement, local);
-            cx.send_down(mark_unreliable(announcement, self.announces_unreliably(&view)));
-            self.full_view_sent = true;
-        }
+        let use_delta = self.config.use_delta_views && self.full_view_sent;
+        let mut announcement = payload::view_multicast(&view, use_delta.then_some(base));
+        self.list_voluntary_leavers(&mut announcement, local);
+        let others = view.members.iter().copied().filter(|m| *m != local).collect();
+        self.publish(Arc::clone(&view), ReceiveWindowUpdate::MatchView, announcement, others, cx);
         for joiner in &next.joiners {
             if is_pending {
                 self.deferred_joiners.insert(*joiner);
@@ -246,20 +235,41 @@ impl Gms {
                 cx.send_down(m);
             }
         }
-        let others = view.members.iter().copied().filter(|m| *m != local).collect();
-        self.collect_acks(view.id, others, cx);
-        if is_pending {
-            self.install_or_defer(view, ReceiveWindowUpdate::MatchView, local, None, cx);
+    }
+
+    /// Accepts `view`, multicasts its `announcement` and awaits the acknowledgements of `receivers`.
+    /// A view that needs no tail repair is installed first. Any other is frozen only afterwards, so
+    /// that the announcement precedes the messages of the repair.
+    pub(super) fn publish(
+        &mut self,
+        view: Arc<View>,
+        windows: ReceiveWindowUpdate,
+        mut announcement: Message,
+        receivers: BTreeSet<Uuid>,
+        cx: &mut Cx<'_>,
+    ) {
+        let local = cx.local();
+        let mut windows = Some(windows);
+        if let Some(windows) = windows.take_if(|_| !self.needs_tail_repair(&view, cx)) {
+            self.install_or_defer(Arc::clone(&view), windows, local, None, cx);
+        }
+        // A synchronous view change holds back reliable multicasts until its view is installed.
+        if is_synchronous(&view) || self.pending.as_ref().is_some_and(|p| p.is_synchronous()) {
+            announcement.wire.flags |= Flags::NO_RELIABILITY;
+        }
+        if !receivers.is_empty() {
+            cx.send_down(announcement);
+        }
+        self.full_view_sent =
+            view.coordinator() == local && (self.full_view_sent || view.members.len() > 1);
+        self.collect_acks(view.id, receivers, cx);
+        if let Some(windows) = windows {
+            self.install_or_defer(view, windows, local, None, cx);
         }
     }
 
     /// Starts waiting for the members in `missing` to acknowledge the announced view.
-    pub(super) fn collect_acks(
-        &mut self,
-        view: ViewId,
-        mut missing: BTreeSet<Uuid>,
-        cx: &mut Cx<'_>,
-    ) {
+    fn collect_acks(&mut self, view: ViewId, mut missing: BTreeSet<Uuid>, cx: &mut Cx<'_>) {
         missing.retain(|m| !self.requests.is_departing(*m));
         let wait = self.config.view_ack_collection_timeout;
         let resend_after = wait / FIRST_RESEND_DIVISOR;

@@ -70,7 +70,7 @@ impl Gms {
                 let can_ask = msg.is_multicast() && view.contains(src);
                 match self.descent(&view, &current, can_ask, cx.local()) {
                     Descent::Continues => (view, digest),
-                    Descent::MissedMerge => return self.request_full_view(src, cx),
+                    Descent::MissedMerge => return self.request_full_view(src, &current, cx),
                     Descent::Diverges => return cx.drop_from_peer(DropReason::Stale, Some(src)),
                 }
             }
@@ -81,7 +81,7 @@ impl Gms {
             }
             ViewAnnouncement::Delta(change) => match change.apply(&current) {
                 Ok(view) => (view, None),
-                Err(DeltaError::WrongBase) => return self.request_full_view(src, cx),
+                Err(DeltaError::WrongBase) => return self.request_full_view(src, &current, cx),
                 Err(DeltaError::InvalidMembership) => {
                     return cx.drop_from_peer(DropReason::Malformed, Some(src));
                 }
@@ -119,15 +119,12 @@ impl Gms {
     }
 
     /// Requests the full view from `src`, whose announcement does not follow the local view.
-    fn request_full_view(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+    fn request_full_view(&mut self, src: Uuid, ours: &View, cx: &mut Cx<'_>) {
         if self.view_requested_at.is_some_and(|at| cx.now.since(at) < VIEW_REQUEST_INTERVAL) {
             return;
         }
         self.view_requested_at = Some(cx.now);
-        cx.send_down(match self.latest_view() {
-            Some(ours) => payload::conditional_view_request(src, ours.id),
-            None => payload::view_request(src),
-        });
+        cx.send_down(payload::view_request(src, ours.id));
     }
 
     /// Handles GET_CURRENT_VIEW.
@@ -199,7 +196,9 @@ impl Gms {
             }
         }
         self.view_retransmitted = false;
-        self.note_excluded(view);
+        self.excluded.retain(|m| !view.contains(*m));
+        self.excluded.extend(previous.iter().flat_map(|previous| previous.without(view)));
+        self.excluded.drain(..self.excluded.len().saturating_sub(MAX_EXCLUDED));
         cx.change(GroupChange::View(Some(Arc::clone(view))));
         match windows {
             ReceiveWindowUpdate::MatchView => {}
@@ -243,12 +242,6 @@ impl Gms {
             ack.headers.put_extension(Extension::SentBeforeViews(sent));
         }
         cx.send_down(ack);
-    }
-
-    fn note_excluded(&mut self, view: &ViewChange) {
-        self.excluded.retain(|m| !view.contains(*m));
-        self.excluded.extend(view.previous.iter().flat_map(|previous| previous.without(view)));
-        self.excluded.drain(..self.excluded.len().saturating_sub(MAX_EXCLUDED));
     }
 
     fn update_role(&mut self, view: &View, cx: &mut Cx<'_>) {

@@ -10,7 +10,7 @@
 
 use super::compatibility::MergeCandidates;
 use super::merge_plan::Partition;
-use super::subgroup::{Contribution, build_merge_response};
+use super::subgroup::Contribution;
 use super::{Gms, MERGE, Role, merge_plan, payload};
 use crate::types::suspensions::Suspension;
 use crate::wire::MergeId;
@@ -145,37 +145,21 @@ impl Gms {
         if self.view.is_none() {
             return cx.drop_from_peer(DropReason::NotConnected, Some(src));
         }
-        if h.kind == GmsKind::GetDigestReq {
-            return self.receive_digest_request(src, h.merge_id.is_some().then_some(msg), cx);
-        }
-        if h.kind == GmsKind::GetDigestRsp {
-            return self.receive_digest(src, msg, cx);
-        }
-        let Some(id) = &h.merge_id else {
-            return cx.drop_from_peer(DropReason::Malformed, Some(src));
-        };
-        if h.kind == GmsKind::MergeReq {
-            return self.receive_merge_request(src, id, msg, cx);
-        }
-        if self.merging.as_ref().is_none_or(|m| m.id != *id) {
-            return cx.drop_from_peer(DropReason::Stale, Some(src));
-        }
-        match h.kind {
-            GmsKind::MergeRsp => self.receive_merge_response(src, h.merge_rejected, msg, cx),
-            GmsKind::InstallMergeView => self.receive_merged_view(src, msg, cx),
-            GmsKind::CancelMerge => self.receive_cancellation(src, cx),
-            GmsKind::JoinReq
-            | GmsKind::JoinRsp
-            | GmsKind::LeaveReq
-            | GmsKind::LeaveRsp
-            | GmsKind::View
-            | GmsKind::MergeReq
-            | GmsKind::ViewAck
-            | GmsKind::JoinReqWithState
-            | GmsKind::GetDigestReq
-            | GmsKind::GetDigestRsp
-            | GmsKind::InstallDigest
-            | GmsKind::GetCurrentView => {}
+        match (h.kind, &h.merge_id) {
+            (GmsKind::GetDigestReq, id) => {
+                self.receive_digest_request(src, id.is_some().then_some(msg), cx)
+            }
+            (GmsKind::GetDigestRsp, _) => self.receive_digest(src, msg, cx),
+            (GmsKind::MergeReq, Some(id)) => self.receive_merge_request(src, id, msg, cx),
+            (_, Some(id)) if self.merging.as_ref().is_none_or(|m| m.id != *id) => {
+                cx.drop_from_peer(DropReason::Stale, Some(src));
+            }
+            (GmsKind::MergeRsp, Some(_)) => {
+                self.receive_merge_response(src, h.merge_rejected, msg, cx)
+            }
+            (GmsKind::InstallMergeView, Some(_)) => self.receive_merged_view(src, msg, cx),
+            (GmsKind::CancelMerge, Some(_)) => self.receive_cancellation(src, cx),
+            _ => cx.drop_from_peer(DropReason::Malformed, Some(src)),
         }
     }
 
@@ -316,7 +300,7 @@ impl Gms {
             self.record_merge_response(local, Some((view, digest)), cx);
         } else {
             self.counters.merge_digests += 1;
-            cx.send_down(build_merge_response(merging, &view, &digest));
+            cx.send_down(payload::merge_response(merging.leader, &merging.id, &view, &digest));
         }
     }
 }

@@ -140,14 +140,8 @@ pub(super) fn view_ack(to: Uuid, view: u64) -> Message {
     ack
 }
 
-/// Builds an unconditional request for the full current view.
-pub(super) fn view_request(to: Uuid) -> Message {
-    let flags = Flags::OOB | Flags::NO_FC;
-    message(Some(to), header(GmsKind::GetCurrentView), Body::Empty, flags)
-}
-
 /// Builds a request for the current view, to be answered only if it differs from `ours`.
-pub(super) fn conditional_view_request(to: Uuid, ours: ViewId) -> Message {
+pub(super) fn view_request(to: Uuid, ours: ViewId) -> Message {
     let mut b = BytesMut::new();
     b.opt(Some(&ours.to_wire()));
     let flags = Flags::OOB | Flags::NO_FC;

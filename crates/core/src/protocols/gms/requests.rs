@@ -74,11 +74,9 @@ impl Requests {
         self.leavers.insert(member)
     }
 
-    /// Removes the join request of `member`. Returns whether there was one.
-    pub(super) fn withdraw_join(&mut self, member: Uuid) -> bool {
-        let before = self.joiners.len();
+    /// Removes the join request of `member`, if any.
+    pub(super) fn withdraw_join(&mut self, member: Uuid) {
         self.joiners.retain(|(m, ..)| *m != member);
-        self.joiners.len() < before
     }
 
     /// Records a suspicion. Returns whether it is new.

@@ -7,7 +7,6 @@ use super::ancestry::with_origin;
 use super::compatibility::MergeCandidates;
 use super::member::ReceiveWindowUpdate;
 use super::merging::{MergeLeader, MergeState};
-use super::synchrony::mark_unreliable;
 use super::{Gms, Role, payload};
 use crate::stack::event::AckEvent;
 use crate::types::capabilities::is_rgroups;
@@ -35,11 +34,6 @@ impl Contribution {
             Contribution::Submitted => None,
         }
     }
-}
-
-/// Builds the MERGE_RSP for the local partition.
-pub(super) fn build_merge_response(merging: &MergeState, view: &View, digest: &Digest) -> Message {
-    payload::merge_response(merging.leader, &merging.id, view, digest)
 }
 
 impl Gms {
@@ -216,26 +210,11 @@ impl Gms {
         cx.raise(Dir::Down, StabilityEvent::ResumeStable(Suspension::Merge));
         self.counters.merges_installed += 1;
         cx.trace(|| Trace::Merge { step: "installed" });
-        let announcement = payload::merge_view_multicast(&view, &digest);
-        let needs_tail_repair = self.needs_tail_repair(&view, cx);
-        let windows = ReceiveWindowUpdate::Merge(digest);
-        let windows = if needs_tail_repair {
-            Some(windows)
-        } else {
-            self.install_or_defer(Arc::clone(&view), windows, local, None, cx);
-            None
-        };
         let partition: BTreeSet<Uuid> =
             previous.members.iter().copied().filter(|m| *m != local && view.contains(*m)).collect();
-        if !partition.is_empty() {
-            self.counters.merge_digests += 1;
-            cx.send_down(mark_unreliable(announcement, self.announces_unreliably(&view)));
-        }
-        self.full_view_sent = view.coordinator() == local;
-        self.collect_acks(view.id, partition, cx);
-        if let Some(windows) = windows {
-            self.install_or_defer(view, windows, local, None, cx);
-        }
+        self.counters.merge_digests += u64::from(!partition.is_empty());
+        let announcement = payload::merge_view_multicast(&view, &digest);
+        self.publish(view, ReceiveWindowUpdate::Merge(digest), announcement, partition, cx);
     }
 }
 

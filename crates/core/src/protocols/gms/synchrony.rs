@@ -12,9 +12,9 @@
 use super::Gms;
 use super::member::ReceiveWindowUpdate;
 use crate::types::capabilities;
-use crate::wire::{Flags, SeqnoPair};
+use crate::wire::SeqnoPair;
 use crate::{
-    AppEvent, Cx, Digest, Dir, Evidence, FlushEvent, Message, Query, Suspicion, Trace, Uuid, View,
+    AppEvent, Cx, Digest, Dir, Evidence, FlushEvent, Query, Suspicion, Trace, Uuid, View,
     ViewChange, ViewId,
 };
 use alloc::vec::Vec;
@@ -25,19 +25,6 @@ pub(crate) fn is_synchronous(view: &View) -> bool {
 }
 
 impl Gms {
-    /// Returns whether `view` must be announced as an unreliable multicast, which has no seqno.
-    /// During a synchronous view change, reliable multicasts are held back until the new view is
-    /// installed. A reliable announcement would be held back too, so the receivers would never
-    /// learn of the view that they have to install.
-    pub(super) fn announces_unreliably(&self, view: &View) -> bool {
-        is_synchronous(view) || self.has_synchronous_pending()
-    }
-
-    /// Returns whether a synchronous view is pending.
-    pub(super) fn has_synchronous_pending(&self) -> bool {
-        self.pending.as_ref().is_some_and(super::PendingView::is_synchronous)
-    }
-
     /// Notifies the application that the change from `previous` to `view` is not synchronous, if
     /// this member has view synchrony enabled but some member of `view` does not.
     pub(super) fn check_synchrony(&mut self, previous: &View, view: &View, cx: &mut Cx<'_>) {
@@ -105,13 +92,4 @@ impl Gms {
             cx.raise(Dir::Down, FlushEvent::ReleaseHeldMessages);
         }
     }
-}
-
-/// If `enabled`, marks a view announcement as unreliable. It then gets no seqno, and is delivered
-/// on arrival instead of waiting for its sender's earlier multicasts.
-pub(super) fn mark_unreliable(mut announcement: Message, enabled: bool) -> Message {
-    if enabled {
-        announcement.wire.flags |= Flags::NO_RELIABILITY;
-    }
-    announcement
 }

@@ -88,6 +88,6 @@ impl Gms {
         let Some(target) = target.filter(|m| *m != cx.local()) else { return };
         let backoff = self.recovery.backoff.unwrap_or(GRACE);
         self.recovery.backoff = Some((backoff * 2).min(MAX_BACKOFF));
-        cx.send_down(payload::conditional_view_request(target, view.id));
+        cx.send_down(payload::view_request(target, view.id));
     }
 }

@@ -97,14 +97,20 @@ impl PartlySentMessages {
 
     /// Records that new receivers lack everything sent so far. Returns the first fragment of each
     /// message, which must be repeated now: it makes them keep the fragments that follow.
+    ///
+    /// Unless the new receivers `need_all`, a paced repetition of an unordered message ends without
+    /// them. Recurring joins could otherwise restart it forever.
     #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
-    pub(super) fn restart(&mut self, cx: &Cx<'_>) -> Vec<Message> {
+    pub(super) fn restart(&mut self, need_all: bool, cx: &Cx<'_>) -> Vec<Message> {
         #[cfg(feature = "mutants")]
         if cx.mutant(crate::stack::mutants::Mutant::FragmentsNotRepeated) {
             return Vec::new();
         }
         let mut first_fragments = Vec::new();
         for sent in self.messages.values_mut() {
+            if !need_all && !sent.ordered && sent.repeated_at.is_some() {
+                continue;
+            }
             sent.missed.append(&mut sent.fragments);
             first_fragments.extend(sent.missed.remove(&0).map(repetition));
         }

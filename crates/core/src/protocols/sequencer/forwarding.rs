@@ -514,9 +514,7 @@ fn forward(
         ProtId::SEQUENCER,
         Sequencer::header(SequencerKind::WrappedBcast, entry.seqno, false),
     );
-    let mut counted = wire::Counter::default();
-    inner.encode(&mut counted);
-    let mut bytes = Vec::with_capacity(counted.0);
+    let mut bytes = Vec::with_capacity(inner.encoded_len());
     inner.encode(&mut bytes);
     let kind = if stop_and_wait { SequencerKind::Flush } else { SequencerKind::Forward };
     let mut m = wire::Message::unicast(to, Body::bytes(Bytes::from(bytes)))

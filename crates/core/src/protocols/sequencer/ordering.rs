@@ -4,6 +4,7 @@
 //! sequencer yet can receive forwards from a sender that has already installed the next view. It
 //! holds them until it installs that view, or until they are delivered through another sequencer.
 
+use super::delivering::return_credit;
 use super::{CreditBudget, Origin, Sequencer, forwarding, runs};
 use crate::types::capabilities;
 use crate::types::message_run::{MessageRun, Order};
@@ -78,14 +79,10 @@ impl Forwarded {
         restarts.get(&self.from).is_none_or(|restart| self.restart_view >= restart.required)
     }
 
-    fn consumed(&self) -> Consumed {
-        Consumed::one(self.from, self.receipt)
-    }
-
     /// Adds the message's credit to `credit_to_return`, the credit that the caller returns in one
     /// step.
     fn add_to(&self, credit_to_return: &mut Vec<Consumed>) {
-        let c = self.consumed();
+        let c = Consumed::one(self.from, self.receipt);
         if c.pool != Pool::Exempt && !credit_to_return.last_mut().is_some_and(|l| l.absorb(&c)) {
             credit_to_return.push(c);
         }
@@ -93,7 +90,7 @@ impl Forwarded {
 
     /// Returns the message's credit, once it is sent or dropped.
     pub(super) fn return_credit(&self, cx: &mut Cx<'_>) {
-        return_credit(self.consumed(), cx);
+        return_credit(self.from, self.receipt, cx);
     }
 
     /// Returns the payload if it fully describes the message, so that it can be part of a run.
@@ -219,13 +216,6 @@ pub(super) fn end_of_term(m: &wire::Message) -> Option<i64> {
 /// Returns the view's number as [`forwarding::restart_view`] represents it.
 pub(super) fn view_number(view: &View) -> i64 {
     i64::try_from(view.id.id).unwrap_or(i64::MAX)
-}
-
-/// Marks `c` as consumed, which returns its credit, unless it is exempt from flow control.
-fn return_credit(c: Consumed, cx: &mut Cx<'_>) {
-    if c.pool != Pool::Exempt {
-        cx.mark_consumed(c);
-    }
 }
 
 impl Sequencer {
@@ -414,5 +404,5 @@ fn wrap(own: Wrapped<'_>, chunk: &mut BytesMut) -> Bytes {
 
 fn refuse(src: Uuid, m: &Message, why: DropReason, cx: &mut Cx<'_>) {
     cx.drop_from_peer(why, Some(src));
-    return_credit(Consumed::one(src, m.receipt), cx);
+    return_credit(src, m.receipt, cx);
 }

@@ -149,8 +149,11 @@ impl ReliableMulticast {
             // Fragments sent from here would overtake the multicast that is being numbered.
             cx.arm(REPEAT, cx.now);
         }
-        let full =
-            is_repeating || cost >= if self.send_state.full { limit - limit / 4 } else { limit };
+        // A last fragment must not be admitted while the next view may require a repetition.
+        let awaits_view = self.repair.are_multicasts_held() && !self.partly_sent.is_empty();
+        let full = is_repeating
+            || awaits_view
+            || cost >= if self.send_state.full { limit - limit / 4 } else { limit };
         if full != self.send_state.full {
             self.send_state.full = full;
             cx.trace(|| Trace::SendWindowStatus { full });

@@ -158,7 +158,7 @@ impl ReliableMulticast {
         self.stable_received.retain(|m, _| v.contains(*m));
         self.partly_sent.enter(v, cx.local());
         if v.members.iter().any(|m| v.peer(*m) != PeerChange::Continuing) {
-            self.resend_partly_sent(cx);
+            self.resend_partly_sent(v, cx);
         }
         if v.reunited.is_empty() {
             self.merged_at.clear();
@@ -168,8 +168,9 @@ impl ReliableMulticast {
     }
 
     /// Makes the partly sent messages reach the members that have just joined or merged.
-    fn resend_partly_sent(&mut self, cx: &mut Cx<'_>) {
-        for mut first in self.partly_sent.restart(cx) {
+    fn resend_partly_sent(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
+        let need_all = !view.reunited.is_empty() || self.repair.are_multicasts_held();
+        for mut first in self.partly_sent.restart(need_all, cx) {
             if self.acks.is_some() {
                 // A state provider may wait for this fragment while its requester fills the window.
                 first.mark_control();

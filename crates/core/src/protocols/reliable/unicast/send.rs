@@ -151,7 +151,7 @@ impl ReliableUnicast {
             if !view.contains(*peer) {
                 conn.partly_sent = PartlySentMessages::default();
             } else if view.reunites(*peer) {
-                let mut fragments = conn.partly_sent.restart(cx);
+                let mut fragments = conn.partly_sent.restart(true, cx);
                 fragments.extend(conn.partly_sent.take_missed());
                 repeated.push((*peer, fragments));
             }

@@ -8,10 +8,8 @@
 //! for each other there.
 
 use super::super::ReliableMulticast;
-use super::messages;
-use super::messages::Boundary;
-use crate::wire::SeqnoPair;
 use crate::wire::envelope::ranges::is_after;
+use crate::wire::{Extension, Message, SeqnoPair};
 use crate::{Cx, DropReason, Group, Uuid, ViewChange, ViewId};
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -33,6 +31,15 @@ pub(super) struct Boundaries {
 }
 
 impl Boundaries {
+    /// Builds a message to `to` with this member's boundary.
+    fn message(&self, to: Uuid, is_request: bool) -> Message {
+        let view = self.view.into();
+        Message::of_extension(
+            to,
+            Extension::MergeBoundary { view, last: self.own_boundary, is_request },
+        )
+    }
+
     pub(super) fn new(view: &ViewChange, own_boundary: i64) -> Self {
         let missing = view.reunited.iter().copied().collect();
         Self { view: view.id, own_boundary, known: BTreeMap::new(), missing, timed_out: false }
@@ -68,9 +75,8 @@ impl ReliableMulticast {
             boundaries.timed_out = true;
             return self.try_complete_synchronous_change(cx);
         }
-        let request = Boundary { last: boundaries.own_boundary, is_request: true };
         for member in &boundaries.missing {
-            cx.send_down(messages::boundary(*member, boundaries.view, request));
+            cx.send_down(boundaries.message(*member, true));
         }
     }
 
@@ -81,7 +87,8 @@ impl ReliableMulticast {
         &mut self,
         src: Uuid,
         view: ViewId,
-        theirs: Boundary,
+        last: i64,
+        is_request: bool,
         cx: &mut Cx<'_>,
     ) {
         let waited = self.repair.awaits_boundaries();
@@ -91,12 +98,11 @@ impl ReliableMulticast {
         let Some(boundaries) = self.repair.boundaries.as_mut().filter(reunited) else {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
-        if theirs.is_request {
-            let reply = Boundary { last: boundaries.own_boundary, is_request: false };
-            cx.send_down(messages::boundary(src, view, reply));
+        if is_request {
+            cx.send_down(boundaries.message(src, false));
         }
         if boundaries.missing.remove(&src) {
-            boundaries.known.insert(src, theirs.last);
+            boundaries.known.insert(src, last);
         }
         if waited && !self.repair.awaits_boundaries() {
             self.try_complete_synchronous_change(cx);

@@ -6,13 +6,6 @@ use crate::wire::envelope::repair::{Commit, DeliverySet, Report, SenderState, Wi
 use crate::wire::{Extension, Message};
 use crate::{Uuid, ViewId};
 
-/// The fields of [`Extension::MergeBoundary`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Boundary {
-    pub(super) last: i64,
-    pub(super) is_request: bool,
-}
-
 /// Builds a report to `to` for the pending view `view`.
 pub(super) fn report(to: Uuid, view: ViewId, report: &Report) -> Message {
     Message::of_extension(to, Extension::RepairReport(view.into(), report.clone().into()))
@@ -21,11 +14,6 @@ pub(super) fn report(to: Uuid, view: ViewId, report: &Report) -> Message {
 /// Builds a message that carries a decision to `to`.
 pub(super) fn commit(to: Uuid, view: ViewId, commit: &Commit) -> Message {
     Message::of_extension(to, Extension::RepairCommit(view.into(), commit.clone().into()))
-}
-
-/// Builds a message to `to` with this member's boundary for the merged view `view`.
-pub(super) fn boundary(to: Uuid, view: ViewId, Boundary { last, is_request }: Boundary) -> Message {
-    Message::of_extension(to, Extension::MergeBoundary { view: view.into(), last, is_request })
 }
 
 /// Returns whether `extension` belongs to tail repair and its numbers are plausible. The bounds

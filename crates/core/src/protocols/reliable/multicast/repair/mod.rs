@@ -341,6 +341,7 @@ impl ReliableMulticast {
             // multicasts were held back. Release them.
             None => self.release_held_multicasts(cx),
         }
+        self.report_send_window_state(cx);
         self.advance_repair(cx);
     }
 

@@ -8,7 +8,6 @@ use super::super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES};
 use super::super::super::window::Acceptance;
 use super::super::{ReliableMulticast, receive, responder};
 use super::decision::Reporters;
-use super::messages::Boundary;
 use super::{REPAIR_INTERVAL, RepairPhase, decision, messages};
 use crate::types::capabilities;
 use crate::wire::Extension;
@@ -42,7 +41,7 @@ impl ReliableMulticast {
             self.repair.is_participant(src, cx) && capabilities::repairs_tails(src);
         match *extension {
             Extension::MergeBoundary { view, last, is_request } => {
-                self.receive_boundary(src, view.into(), Boundary { last, is_request }, cx);
+                self.receive_boundary(src, view.into(), last, is_request, cx);
             }
             Extension::RepairReport(view, ref report) if is_participant => {
                 self.receive_report(src, view.into(), Report::clone(report), cx);
