@@ -65,7 +65,11 @@ impl Stable {
                 let local = cx.local();
                 let others = view.members.iter().enumerate().filter(|(_, m)| **m != local);
                 for (rank, m) in others {
-                    let base = round.base_of(rank);
+                    // A member that voted against an older vector may have replaced it since.
+                    let base = match round.base_of(rank) {
+                        base if base == self.vectors.number() => base,
+                        _ => 0,
+                    };
                     let payload = match payloads.iter().find(|(b, _)| *b == base) {
                         Some((_, payload)) => payload.clone(),
                         None => {

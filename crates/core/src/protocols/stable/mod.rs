@@ -10,7 +10,8 @@
 //!
 //! If all members of the view support it, a report contains only sequence numbers, as a delta
 //! against a numbered vector ([`vectors`]). The new vector is then unicast to each member, as a
-//! delta against the base of that member's report. Otherwise both use the JGroups format
+//! delta against the base of that member's report, or whole if that base is outdated.
+//! Otherwise both use the JGroups format
 //! ([`wire_format`]).
 //!
 //! STABLE messages are unreliable. A report triggered by volume is repeated until a stability

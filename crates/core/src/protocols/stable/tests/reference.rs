@@ -157,7 +157,7 @@ fn member_that_missed_a_vector_uses_the_previous_base() {
             StablePayload::Report(_) => None,
         })
         .collect();
-    assert_eq!(results, [(3, 1)]);
+    assert_eq!(results, [(3, 0)]);
     assert_eq!(gauge(&g[0], "stable_discarded_unknown_base"), 0);
     assert_eq!(gauge(&g[2], "num_kept_messages"), 0);
 }
