@@ -170,7 +170,7 @@ impl Config {
     }
 
     /// Returns the support tier of the stack, which determines the
-    /// [guarantees](https://github.com/rgroups/rgroups/blob/main/docs/reference/guarantees.md#support-tiers)
+    /// [guarantees](https://github.com/rgroups/rgroups/blob/main/docs/reference/compatibility.md#support-tiers)
     /// that apply. `rgroups config check` also prints the reasons.
     #[must_use]
     pub fn tier(&self) -> Tier {

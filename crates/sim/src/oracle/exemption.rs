@@ -4,8 +4,8 @@ use std::fmt;
 
 macro_rules! exemptions {
     ($($(#[$doc:meta])* $name:ident = $anchor:literal,)*) => {
-        /// A documented exemption from an invariant: a limitation or known defect that has its own
-        /// heading in `docs/reference/guarantees.md`.
+        /// A documented exemption from an invariant: a limit, or a named case of one, in
+        /// `docs/reference/guarantees.md` or `compatibility.md`.
         ///
         /// An oracle cannot exempt a case without naming one; see [`tally`](super::tally).
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,7 +17,7 @@ macro_rules! exemptions {
             /// Every exemption.
             pub const ALL: &[Exemption] = &[$(Exemption::$name,)*];
 
-            /// Returns the anchor of the heading in `docs/reference/guarantees.md`.
+            /// Returns the name of the limit or case, in the form of a Markdown anchor.
             #[must_use]
             pub fn anchor(self) -> &'static str {
                 match self {
@@ -116,16 +116,18 @@ mod tests {
     }
 
     #[test]
-    fn every_exemption_has_a_heading_in_the_guarantees() {
-        let page = include_str!("../../../../docs/reference/guarantees.md");
-        let headings = page.lines().filter_map(|line| line.strip_prefix("### "));
-        let anchors: Vec<String> = headings.map(anchor).collect();
+    fn every_exemption_is_documented() {
+        let pages = concat!(
+            include_str!("../../../../docs/reference/guarantees.md"),
+            include_str!("../../../../docs/reference/compatibility.md"),
+        );
+        let headings = pages.lines().filter_map(|line| line.strip_prefix("##")?.split_once(' '));
+        let cases = pages.lines().filter_map(|line| line.strip_prefix("- **")?.split_once(".**"));
+        let names = headings.map(|(_, name)| name).chain(cases.map(|(name, _)| name));
+        let anchors: Vec<String> = names.map(anchor).collect();
         for exemption in Exemption::ALL {
             let n = anchors.iter().filter(|a| *a == exemption.anchor()).count();
-            assert_eq!(
-                n, 1,
-                "docs/reference/guarantees.md needs exactly one heading for #{exemption}"
-            );
+            assert_eq!(n, 1, "exactly one limit or case must be named {exemption}");
         }
     }
 }

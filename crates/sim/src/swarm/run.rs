@@ -459,14 +459,27 @@ impl Run {
         let ids: Vec<MessageId> = sent.map(|i| MessageId(i as u32)).collect();
         let mut seen = 0;
         let mut open: BTreeSet<MessageId> = ids.into_iter().collect();
+        // A flush also waits for the handlers of RPCs, and a hanging one can outlast its caller's wait.
+        let has_calls = c.run_spec.calls;
+        let mut flushes = BTreeSet::new();
         self.cluster.run_until(Duration::from_secs(60), |c| {
             for f in &c.history().entries[seen..] {
-                if let EventKind::Resolved(m, _) = &f.event {
-                    open.remove(m);
+                match f.event {
+                    EventKind::Resolved(m, _) => {
+                        open.remove(&m);
+                    }
+                    EventKind::FlushStarted(op, _) if has_calls => {
+                        flushes.insert((f.incarnation, op));
+                    }
+                    EventKind::FlushEnded(op, _) => {
+                        flushes.remove(&(f.incarnation, op));
+                    }
+                    EventKind::Died { .. } => flushes.retain(|(by, _)| *by != f.incarnation),
+                    _ => {}
                 }
             }
             seen = c.history().entries.len();
-            open.is_empty() && !c.operations_are_pending()
+            open.is_empty() && flushes.is_empty() && !c.operations_are_pending()
         });
         self.cluster.run_for(Duration::from_secs(2));
         if c.run_spec.calls {
