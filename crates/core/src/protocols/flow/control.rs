@@ -617,7 +617,9 @@ impl FlowControl {
             if !self.accounts.contains_key(&m) {
                 self.epoch = self.epoch.wrapping_add(1);
                 let both_rgroups = capabilities::is_rgroups(local) && capabilities::is_rgroups(m);
-                let account = Account::new(&self.settings.limits, self.epoch, both_rgroups);
+                let mut account = Account::new(&self.settings.limits, self.epoch, both_rgroups);
+                // The reset is a grant, which a request from before the merge may cross.
+                account.incoming.last_grant = view.reunites(m).then_some(cx.now);
                 self.accounts.insert(m, account);
             }
         }

@@ -190,7 +190,7 @@ pub(super) struct Incoming {
     pending: Option<PendingRequest>,
     /// A lower grant threshold, learned from a request.
     learned_threshold: Option<u64>,
-    last_grant: Option<Time>,
+    pub(super) last_grant: Option<Time>,
     /// Whether the peer has acknowledged this member's grants.
     pub(super) grants: AckState,
 }

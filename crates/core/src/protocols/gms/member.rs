@@ -13,7 +13,7 @@ use crate::types::capabilities::is_rgroups;
 use crate::wire::Extension;
 use crate::{
     Cx, Digest, Dir, DropReason, GroupChange, MembershipEvent, Message, Query, StabilityEvent,
-    Time, Uuid, View, ViewChange,
+    Uuid, View, ViewChange,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -178,7 +178,7 @@ impl Gms {
         if view.is_merge() {
             // The expected merge has completed. Stop holding unicasts from excluded members,
             // because they can no longer return through it.
-            self.merge_expected_until = Time::ZERO;
+            self.merge_expected_until = cx.now;
         }
         match &windows {
             ReceiveWindowUpdate::MatchView => {

@@ -582,7 +582,8 @@ impl Protocol for Gms {
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
             Query::MergeImminent(now, reply) => {
-                reply.send(*now < self.merge_expected_until || self.pending_merge().is_some())
+                // This includes the instant of the installation, at which layers release held messages.
+                reply.send(*now <= self.merge_expected_until || self.pending_merge().is_some())
             }
             Query::Leaves(m, reply) => reply.send(self.requests.is_leaving(*m)),
             Query::HoldCapacity { from, coming, total_buffered, reply } => {

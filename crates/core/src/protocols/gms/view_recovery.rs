@@ -22,8 +22,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(32);
 /// time for which a coordinator delays the merge after a link failure.
 const MAX_TIME_BEHIND: Duration = Duration::from_secs(30);
 /// Replaces [`MAX_TIME_BEHIND`] while the member has suspects, which no coordinator would remove
-/// from its view.
-const MAX_TIME_BEHIND_WITH_SUSPECTS: Duration = Duration::from_secs(10);
+/// from its view, or pending operations, which the others would not answer.
+const MAX_TIME_BEHIND_WHILE_BLOCKED: Duration = Duration::from_secs(10);
 
 /// Evidence of a view newer than the local one.
 #[derive(Debug, Default)]
@@ -65,8 +65,8 @@ impl Gms {
         }
         let now = cx.running_time();
         let suspects = cx.ask_below(|reply| Query::Suspects(reply)).unwrap_or_default();
-        let limit =
-            if suspects.is_empty() { MAX_TIME_BEHIND } else { MAX_TIME_BEHIND_WITH_SUSPECTS };
+        let is_blocked = !suspects.is_empty() || cx.group().calls_pending;
+        let limit = if is_blocked { MAX_TIME_BEHIND_WHILE_BLOCKED } else { MAX_TIME_BEHIND };
         if now.since(*self.recovery.behind_since.get_or_insert(now)) >= limit {
             let suspicion =
                 |m: &Uuid| Suspicion { member: *m, by: cx.local(), why: Evidence::NewerView };

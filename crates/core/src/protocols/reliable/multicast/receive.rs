@@ -191,6 +191,7 @@ impl ReliableMulticast {
         });
         let id = self.settings.id;
         let (mut regular, mut oob) = (Batch::new(src, true, false), Batch::new(src, true, true));
+        let mut acknowledged = None;
         batch.retain(|m| match header(m, id) {
             None => true,
             Some(NakAckHeader::XmitReq(of)) => {
@@ -211,7 +212,7 @@ impl ReliableMulticast {
                 false
             }
             Some(NakAckHeader::Ack(n)) if self.acks.is_some() => {
-                self.acknowledged(src, *n, cx);
+                acknowledged = acknowledged.max(Some(*n));
                 false
             }
             Some(_) => {
@@ -219,6 +220,10 @@ impl ReliableMulticast {
                 false
             }
         });
+        // Once per batch: the messages that one release causes would overtake those of the next.
+        if let Some(upto) = acknowledged {
+            self.acknowledged(src, upto, cx);
+        }
         self.counters.xmit_rsps_received += (regular.len() + oob.len()) as u64;
         for mut b in [oob, regular] {
             if b.is_empty() || matches!(self.phase, Phase::Joining(_)) || src == cx.local() {

@@ -165,6 +165,10 @@ impl ReliableUnicast {
                 false
             }
         });
+        // Once per batch: the messages that one release causes would overtake those of the next.
+        if self.backpressure.is_some() {
+            self.send_queued(peer, cx);
+        }
         if data {
             self.finish(batch, oob_first, cx);
         }

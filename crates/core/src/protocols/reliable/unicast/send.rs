@@ -250,7 +250,6 @@ impl ReliableUnicast {
             for id in conn.syncs.take_acknowledged(seqno) {
                 cx.raise(Dir::Up, AckEvent::SyncCovered { id, by: Some(peer) });
             }
-            self.send_queued(peer, cx);
         }
     }
 
