@@ -23,7 +23,6 @@ pub mod stack;
 pub(crate) mod testing;
 pub mod types;
 
-pub use protocols::gms::{PeerChange, ViewChange};
 pub use rgroups_wire as wire;
 pub use rgroups_wire::Uuid;
 pub use stack::app::{AppEvent, Command, OpResult};
@@ -46,6 +45,7 @@ pub use types::suspicion::{Evidence, Suspicion};
 pub use types::time::Time;
 pub use types::token::{Consumed, Disposition, OpId, Pool, Receipt, SendToken, Withdrawal};
 pub use types::view::{View, ViewId};
+pub use types::view_change::{PeerChange, ViewChange};
 pub use wire::envelope::SyncLevel;
 
 pub use core::time::Duration;

@@ -28,7 +28,7 @@ pub use rgroups_core::wire::{
 pub use rgroups_core::{
     AckEvent, AnyValue, Batch, Consumed, Cx, Dir, DiscoveryEvent, DropReason, Event, Facility,
     FailureEvent, Flow, FlowEvent, FlushEvent, FrequentEvents, Group, Interests, MembershipEvent,
-    Message, MessageRun, OpId, Operation, Protocol, Query, Replied, Reply, RunFlow, SendRefusal,
-    SendToken, ServiceId, ServiceRequest, Spec, StabilityEvent, StateEvent, Time, TimerKey,
-    Traffic, Uuid, View, attributes,
+    Message, MessageRun, OpId, Operation, PeerChange, Protocol, Query, Replied, Reply, RunFlow,
+    SendRefusal, SendToken, ServiceId, ServiceRequest, Spec, StabilityEvent, StateEvent, Time,
+    TimerKey, Traffic, Uuid, View, ViewChange, attributes,
 };

@@ -27,3 +27,4 @@ pub mod suspicion;
 pub mod time;
 pub mod token;
 pub mod view;
+pub mod view_change;

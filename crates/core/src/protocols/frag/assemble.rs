@@ -349,7 +349,11 @@ impl Assembler {
     pub(super) fn merge(&mut self, reunited: impl Fn(Uuid) -> bool) {
         for (_, sender) in self.senders.iter_mut().filter(|(m, _)| reunited(**m)) {
             sender.return_all_credit(&mut self.freed);
-            sender.incomplete.retain(|_, assembly| core::mem::take(&mut assembly.precedes_merge));
+            sender.incomplete.retain(|_, assembly| {
+                // The sequencer of this member's own subgroup has ordered for the previous view.
+                let sequencer = assembly.route.and_then(|route| route.sequencer);
+                core::mem::take(&mut assembly.precedes_merge) && sequencer.is_none_or(&reunited)
+            });
         }
     }
 

@@ -6,10 +6,10 @@
 //!
 //! JGroups members do not report origins. The inferences that replace them are all in this file.
 
-use super::{Gms, ViewChange, payload};
+use super::{Gms, payload};
 use crate::types::capabilities::is_rgroups;
 use crate::wire::{Extension, Flags};
-use crate::{Cx, Digest, Message, ReferenceDigest, Uuid, View, ViewId};
+use crate::{Cx, Digest, Message, ReferenceDigest, Uuid, View, ViewChange, ViewId};
 use alloc::sync::Arc;
 
 /// This member's part in recent merges.

@@ -11,7 +11,7 @@
 //! - [`admissions`]: joiners that a crashed coordinator may not have responded to.
 //! - [`compatibility`]: rejecting joins and merges of incompatible stacks.
 //! - [`member`]: receiving and installing views.
-//! - [`ancestry`], [`view_change`]: which views are accepted, and what they mean for each peer.
+//! - [`ancestry`]: which views are accepted, and what they mean for each peer.
 //! - [`view_recovery`], [`succession`]: recovery from missed views.
 //! - [`leaving`], [`leave_responses`]: leaving the group.
 //! - [`eviction`]: removing another member on request.
@@ -47,7 +47,6 @@ mod synchrony;
 #[cfg(test)]
 mod tests;
 mod unrepaired;
-mod view_change;
 mod view_recovery;
 
 use self::admissions::Admissions;
@@ -65,7 +64,6 @@ use self::merging::MergeState;
 use self::pending::PendingView;
 use self::requests::Requests;
 pub(crate) use self::synchrony::is_synchronous;
-pub use self::view_change::{PeerChange, ViewChange};
 use self::view_recovery::ViewRecovery;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::types::attributes::ByteSize;
