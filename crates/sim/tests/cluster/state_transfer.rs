@@ -529,3 +529,33 @@ fn recurring_joins_do_not_restart_a_repetition() {
         c.run_for(2 * SECOND);
     }
 }
+
+/// B multicasts a large message, while one member joins and another leaves every second.
+fn large_message_completes_during_restarts(plan: StackPlan) {
+    let mut c = group_with_small_windows(plan);
+    c.start("J0");
+    c.run_for(SECOND);
+    let large = c.send("B", &Outgoing::new(None, 3_000_000)).expect("B is running");
+    for round in 1.. {
+        if c.contents("A").expect("A is running").contains(&large) {
+            break;
+        }
+        assert!(round < 25, "the large message does not complete");
+        c.start(&format!("J{round}"));
+        c.run_for(ms(500));
+        c.leave(&format!("J{}", round - 1));
+        c.run_for(ms(500));
+    }
+}
+
+#[test]
+fn repetition_advances_during_restarts() {
+    large_message_completes_during_restarts(StackPlan::udp());
+}
+
+#[test]
+fn ordered_repetition_advances_during_restarts() {
+    large_message_completes_during_restarts(
+        StackPlan::udp().insert_below("FRAG2", SequencerConfig::default()),
+    );
+}

@@ -163,8 +163,12 @@ impl Gms {
         let Some(view) = self.latest_view().cloned() else { return };
         let Some(since) = self.requests.waiting_since(&view) else { return };
         let mut at = since + self.config.max_bundling_time;
+        let joins_at = cx.ask_below(|reply| Query::JoinsDeferredUntil(reply)).unwrap_or(since);
         if !view.members.iter().any(|m| self.requests.is_departing(*m)) {
-            at = at.max(cx.ask_below(|reply| Query::JoinsDeferredUntil(reply)).unwrap_or(at));
+            at = at.max(joins_at);
+        } else if cx.now < joins_at {
+            // The removal cannot wait. The joiners repeat their requests.
+            self.requests.forget_joiners();
         }
         if cx.now < at {
             return cx.arm(BUNDLE, at);

@@ -110,13 +110,16 @@ impl Stable {
     /// Asks the rgroups members that have not voted in the running round to report. A member that
     /// joined recently has received too little to report by volume, and its periodic report may
     /// never precede the next view.
+    ///
+    /// A member whose send window is full asks all of them, because it cannot see the round.
     pub(super) fn solicit_votes(&self, cx: &mut Cx<'_>) {
-        let (Some(round), Some(view)) = (&self.round, &self.view) else { return };
-        if round.voted() == 0 {
-            return;
-        }
+        let Some(view) = &self.view else { return };
+        let is_missing = |rank| match &self.round {
+            Some(round) => round.voted() > 0 && !round.has_voted(rank),
+            None => self.window_full,
+        };
         for (rank, member) in view.members.iter().enumerate() {
-            if !round.has_voted(rank) && *member != cx.local() && is_rgroups(*member) {
+            if is_missing(rank) && *member != cx.local() && is_rgroups(*member) {
                 cx.send_down(wire_format::solicitation(*member, view));
             }
         }

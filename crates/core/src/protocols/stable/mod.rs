@@ -369,7 +369,7 @@ impl Stable {
                     Err(DeltaError::Malformed) => self.malformed(from, cx),
                 }
             }
-            Some(Decoded::Solicitation) if from == coordinator && !collects => self.report(cx),
+            Some(Decoded::Solicitation) if is_member => self.report(cx),
             Some(Decoded::Unknown) => {
                 self.counters.unknown_payload += 1;
                 cx.drop_from_peer(DropReason::Malformed, Some(from));
@@ -403,6 +403,9 @@ impl Stable {
         self.vectors = Vectors::default();
         self.ages.retain_members(view);
         self.resent_at.clear();
+        if self.window_full {
+            cx.arm(VOLUME_REPORT, cx.now + WINDOW_FULL_PAUSE);
+        }
         // The view has discarded the votes. Without this, the backoff could outlast every view.
         if collects && cx.armed(REPEAT).is_some_and(|at| at > cx.now + REPEAT_AFTER) {
             self.pause = REPEAT_AFTER;
@@ -539,7 +542,11 @@ impl Protocol for Stable {
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
-            VOLUME_REPORT if self.window_full || self.is_due() => self.report_volume(cx),
+            VOLUME_REPORT if self.window_full => {
+                self.report_volume(cx);
+                self.solicit_votes(cx);
+            }
+            VOLUME_REPORT if self.is_due() => self.report_volume(cx),
             VOLUME_REPORT => {}
             REPEAT => self.repeat(cx),
             _ => {
