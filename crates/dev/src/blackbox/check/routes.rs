@@ -33,9 +33,11 @@ pub(super) fn check_losses(history: &History, report: &mut Report) {
 fn check_gaps(history: &History, member: &MemberLog, report: &mut Report) {
     let shows_fault = |old: &LoggedView, new: &LoggedView| {
         let mut removed = old.view.members.iter().filter(|id| !new.view.members.contains(id));
+        // A member that closes later was excluded, and has returned by a merge.
+        let has_left = |m: &MemberLog| m.closed.is_some_and(|at| at <= new.time);
         !new.view.subgroups.is_empty()
             || !new.notices.is_empty()
-            || removed.any(|id| history.member(*id).is_none_or(|m| m.closed.is_none()))
+            || removed.any(|id| !history.member(*id).is_some_and(has_left))
     };
     for (time, gap) in &member.routes.gaps {
         // A gap can be logged before the view that explains it, which a killed member may not log.
