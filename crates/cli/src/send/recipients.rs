@@ -143,6 +143,10 @@ impl Recipient {
     fn status(&self, sent: u64) -> Option<Status> {
         let joined_late = self.joined_after.is_some_and(|missed| missed > 0);
         Some(match (self.role, self.presence) {
+            // The last messages may have been queued when the member joined, and then reach it.
+            (Role::Receiver, _) if self.joined_after == Some(sent) && joined_late => {
+                Status::JoinedLate
+            }
             _ if self.joined_after == Some(sent) => return None,
             (Role::NotSubscribed, _) => Status::NotSubscribed,
             (Role::Failed, _) => Status::Failed,
@@ -227,6 +231,14 @@ mod tests {
         assert_eq!(status(&recipients, 5), None);
         recipients.record_response(b(), Response::Acknowledged(None));
         assert_eq!(status(&recipients, 5), Some(Status::Left));
+    }
+
+    #[test]
+    fn receiver_that_joins_before_the_confirmation_is_reported() {
+        let mut recipients = Recipients::new([]);
+        recipients.add(b(), 5);
+        recipients.record_response(b(), Response::Acknowledged(None));
+        assert_eq!(status(&recipients, 5), Some(Status::JoinedLate));
     }
 
     #[test]

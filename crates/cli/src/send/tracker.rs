@@ -68,6 +68,7 @@ impl Tracker {
             recipients: Recipients::new(members.iter().copied()),
             names: BTreeMap::new(),
             pending: JoinSet::new(),
+            unanswered: 0,
         };
         if to.is_none() {
             members.into_iter().for_each(|member| task.probe(member));
@@ -109,6 +110,8 @@ struct Task {
     /// The outstanding confirmation requests and probes. They are never cancelled, because the
     /// response to any of them may report that a member failed to process a message.
     pending: JoinSet<Reply>,
+    /// The number of confirmation requests in `pending`.
+    unanswered: usize,
 }
 
 impl Task {
@@ -155,12 +158,12 @@ impl Task {
                 }
                 changed = self.views.next() => {
                     changed.ok_or_else(|| Failure::closed(&self.ch, "confirm delivery"))?;
-                    self.apply_latest_view(sending);
+                    self.apply_latest_view(sending || self.unanswered > 0);
                 }
                 Some(reply) = self.pending.join_next() => {
                     // Apply the latest view first: an acknowledgement must not count if the member
                     // was excluded and merged back before it sent the acknowledgement.
-                    self.apply_latest_view(sending);
+                    self.apply_latest_view(sending || self.unanswered > 0);
                     self.apply_reply(reply.map_err(|e| Failure::run(format!("cannot confirm delivery: {e}")))?)?;
                 }
             }
@@ -180,6 +183,7 @@ impl Task {
 
     /// Sends a confirmation request, and returns the number of messages that it covers.
     fn request_confirmation(&mut self) -> u64 {
+        self.unanswered += 1;
         let sent = self.sent();
         let (ch, to, timeout) = (self.ch.clone(), self.to, Some(self.timeout));
         self.pending.spawn(async move { (Some(sent), ch.confirm_delivery(to, timeout).await) });
@@ -199,7 +203,7 @@ impl Task {
         self.pending.spawn(async move { (None, ch.send_and_wait(probe, sync).await) });
     }
 
-    fn apply_latest_view(&mut self, sending: bool) {
+    fn apply_latest_view(&mut self, in_progress: bool) {
         let view = self.views.latest();
         if view.id() == self.view.id() {
             return;
@@ -209,7 +213,8 @@ impl Task {
         let other_partitions = view.subgroups().iter().filter(|g| !is_own(g));
         let separated: Vec<Address> = other_partitions.flat_map(View::members).copied().collect();
         self.recipients.view_changed(view.members(), &separated);
-        if sending && self.to.is_none() {
+        // Accepted messages can be queued until the final confirmation, and reach later joiners.
+        if in_progress && self.to.is_none() {
             for member in others(&self.ch, &view) {
                 if self.recipients.add(member, self.sent()) {
                     self.probe(member);
@@ -220,6 +225,7 @@ impl Task {
     }
 
     fn apply_reply(&mut self, (covers, outcome): Reply) -> Result<(), Failure> {
+        self.unanswered -= usize::from(covers.is_some());
         let outcome = match outcome {
             Ok(outcome) => outcome,
             // The recipient is no longer a member. This is not an error here, because its departure

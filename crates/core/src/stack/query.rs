@@ -224,9 +224,9 @@ pub enum Query<'a> {
     /// Whether received messages of the given sender are buffered, and will not be delivered until
     /// another view is installed (GMS, total order).
     HeldForView(Uuid, &'a Reply<bool>),
-    /// Until when joins should wait, because they would restart the repetition of a large message
-    /// (reliable multicast).
-    JoinsDeferredUntil(&'a Reply<crate::Time>),
+    /// When a fragment of a large, unfinished multicast was last repeated for new members: by this
+    /// member (reliable multicast), or by any member (fragmentation).
+    FragmentRepeatedAt(&'a Reply<crate::Time>),
     /// Whether all multicasts are blocked for a synchronous view change (reliable multicast).
     MulticastsBlocked(&'a Reply<bool>),
     /// How long a send in the given pool may wait for credit before it fails. Flow control replies

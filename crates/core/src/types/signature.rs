@@ -33,8 +33,14 @@ pub const BUILT_IN: [(ProtId, u32); 8] = [
 ];
 
 /// The built-in protocols of a signature that have an entry instead of a bit, like custom ones.
-pub(crate) const WITHOUT_BIT: [ProtId; 4] =
-    [ProtId::FRAG3, ProtId::FRAG4, ProtId::FD_ALL, ProtId::COMPRESS];
+pub(crate) const WITHOUT_BIT: [ProtId; 6] = [
+    ProtId::FRAG3,
+    ProtId::FRAG4,
+    ProtId::FD_ALL,
+    ProtId::COMPRESS,
+    ProtId::SYM_ENCRYPT,
+    ProtId::ASYM_ENCRYPT,
+];
 
 /// The key of a custom protocol's entry is this prefix and the protocol id. The value is its name.
 pub(crate) const CUSTOM_PREFIX: &str = "rgroups.protocol.";

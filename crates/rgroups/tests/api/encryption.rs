@@ -76,6 +76,23 @@ fn sym_encrypt_admits_only_members_with_its_key() {
 }
 
 #[test]
+fn plain_group_does_not_admit_an_encrypting_member() {
+    warnings::start_recording();
+    let config = common::config(Kind::Udp);
+    let members = cluster(&config, 1);
+    let builder = Channel::builder(sym(&config, "MYKEY")).name("encrypting joiner");
+    let (mut pump, _events) = builder.connect_pumped("test").unwrap();
+    eventually(|| {
+        pump.pump(Duration::ZERO);
+        warnings::find("encrypting joiner", "RG0510")
+    });
+    assert_eq!(members[0].ch.view().members().len(), 1);
+    let encrypting = sym(&config, "MYKEY");
+    let difference = encrypting.plan().signature_difference("A", ("B", config.plan()));
+    assert_eq!(difference.as_deref(), Some("A runs SYM_ENCRYPT, but B does not"));
+}
+
+#[test]
 fn asym_encrypt_changes_the_key_when_members_and_coordinators_go() {
     let config = common::config(Kind::Tcp);
     let mut members = cluster(&x509(&asym(&config), "value"), 4);

@@ -169,3 +169,14 @@ fn sender_is_not_blocked_if_only_unicasts_are_lost() {
         assert!(sends_complete(&mut c, 90 * SECOND), "{from} > {to}");
     }
 }
+
+#[test]
+fn nakack4_sender_is_not_blocked_if_only_acknowledgements_are_lost() {
+    let mut c = group(1, StackPlan::udp_new().with("NAKACK4", "capacity", "16"));
+    for protocol in ["NAKACK4", "UNICAST4", "VERIFY_SUSPECT2", "GMS"] {
+        let (from, to, protocol) = (c.host("B"), c.host("C"), Some(protocol.into()));
+        let pattern = Pattern { from, to, protocol, ..Pattern::default() };
+        c.add_rule(Rule::new(pattern, Action::Drop, None));
+    }
+    assert!(sends_complete(&mut c, 90 * SECOND));
+}

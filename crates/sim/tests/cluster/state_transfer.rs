@@ -559,3 +559,47 @@ fn ordered_repetition_advances_during_restarts() {
         StackPlan::udp().insert_below("FRAG2", SequencerConfig::default()),
     );
 }
+
+fn synchronous_plan() -> StackPlan {
+    StackPlan::udp().with("GMS", "view_synchrony", "true")
+}
+
+#[test]
+fn synchronous_repetition_advances_during_restarts() {
+    large_message_completes_during_restarts(synchronous_plan());
+}
+
+/// A NAKACK4 sender repeats the missed fragments at each view with a joiner.
+#[test]
+fn repetition_in_a_bounded_window_advances_during_joins() {
+    let unordered =
+        StackPlan::udp_new().with("NAKACK4", "capacity", "16").with("FRAG2", "frag_size", "10000");
+    let ordered = unordered.clone().insert_below("FRAG2", SequencerConfig::default());
+    for plan in [unordered, ordered] {
+        let link = Link { bandwidth: Some(1_000_000), ..Link::lan() };
+        let mut c = state_common::cluster(1, &["A", "B"], link, plan);
+        let large = c.send("B", &Outgoing::new(None, 3_000_000)).expect("B is running");
+        for round in 0.. {
+            c.run_for(SECOND);
+            if c.contents("A").expect("A is running").contains(&large) {
+                break;
+            }
+            assert!(round < 25, "the large message does not complete");
+            c.start(&format!("J{round}"));
+        }
+    }
+}
+
+#[test]
+fn join_outlasts_a_long_repetition() {
+    let mut c = group_with_small_windows(StackPlan::udp());
+    let large = c.send("A", &Outgoing::new(None, 60_000_000)).expect("A is running");
+    c.run_for(55 * SECOND);
+    c.start("C");
+    c.run_for(25 * SECOND);
+    c.start("D");
+    c.run_for(32 * SECOND);
+    assert!(c.view("D").is_none(), "the join was not deferred");
+    assert!(c.run_until(200 * SECOND, |c| c.view("D").is_some()), "the join failed");
+    assert!(c.contents("B").expect("B is running").contains(&large));
+}

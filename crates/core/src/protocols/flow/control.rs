@@ -89,7 +89,6 @@ impl Protocol for FlowControl {
             }
         };
         Spec {
-            name,
             id: Some(self.id),
             interests: Interests {
                 down: traffic,
@@ -101,7 +100,7 @@ impl Protocol for FlowControl {
             },
             provides,
             needs_below: &[Facility::Membership, Facility::ReliableUnicast],
-            needs_above: &[],
+            ..Spec::new(name)
         }
     }
 

@@ -62,15 +62,7 @@ impl Account {
                 requests_eagerly: false,
                 grants_unconditionally: !both_rgroups,
             },
-            incoming: Incoming {
-                unconsumed: 0,
-                ungranted: 0,
-                overdraft: 0,
-                pending: None,
-                learned_threshold: None,
-                last_grant: None,
-                grants: AckState::Acknowledged,
-            },
+            incoming: Incoming::default(),
         }
     }
 
@@ -179,7 +171,7 @@ impl Outgoing {
 }
 
 /// The receive side of an account.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Incoming {
     /// Bytes received and not yet consumed by the application.
     unconsumed: u64,

@@ -21,7 +21,7 @@ use crate::types::message::is_rpc_request;
 use crate::types::route::named_route;
 use crate::wire::header::FragHeader;
 use crate::wire::{Body, Flags, Reader};
-use crate::{Consumed, DropReason, Message, Pool, Uuid, wire};
+use crate::{Consumed, DropReason, Message, Pool, Time, Uuid, wire};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -142,7 +142,7 @@ enum SlotState {
 }
 
 /// The size in bytes above which a message may not fit the credit that a blocked route leaves.
-const OVERSIZE: u64 = 400_000;
+pub(crate) const OVERSIZE: u64 = 400_000;
 
 impl CreditSlot {
     /// Returns whether this message withholds the credit of a later one. An oversize message could
@@ -182,6 +182,8 @@ struct Assembly {
     /// yet.
     precedes_merge: bool,
     route: Option<Route>,
+    /// When a fragment of this large multicast last arrived a second time.
+    repeated_at: Option<Time>,
 }
 
 impl Assembler {
@@ -194,6 +196,7 @@ impl Assembler {
         f: FragHeader,
         mut m: Message,
         original: Option<&wire::Message>,
+        now: Time,
     ) -> Result<Option<Message>, DropReason> {
         let receipt = Consumed::one(src, m.receipt);
         let part = match &m.body {
@@ -241,6 +244,10 @@ impl Assembler {
             assembly.first_seqno = in_same_stream.max(Some((of, seqno)));
         }
         if assembly.has(f.frag) {
+            // The first fragment is repeated at every view, before any repetition of the others.
+            if class.0 && f.frag > 0 && assembly.bytes() > OVERSIZE {
+                assembly.repeated_at = Some(now);
+            }
             return Err(DropReason::Duplicate);
         }
         if is_last && in_order && assembly.next < f.frag {
@@ -399,6 +406,11 @@ impl Assembler {
     /// Returns the buffered bytes of one sender's incomplete messages.
     pub(super) fn bytes_of(&self, m: Uuid) -> u64 {
         self.senders.get(&m).map_or(0, |s| s.incomplete.values().map(Assembly::bytes).sum())
+    }
+
+    /// Answers [`Query::FragmentRepeatedAt`](crate::Query::FragmentRepeatedAt).
+    pub(super) fn repeated_at(&self) -> Option<Time> {
+        self.senders.values().flat_map(|s| s.incomplete.values()).map(|a| a.repeated_at).max()?
     }
 
     /// Returns the buffered bytes of all incomplete messages.

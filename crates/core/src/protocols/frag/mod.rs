@@ -34,6 +34,7 @@ use crate::{
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+pub(crate) use assemble::OVERSIZE;
 use assemble::{Assembler, LastFragment, Route, add};
 use config::Variant;
 
@@ -136,7 +137,7 @@ impl Frag2 {
             // does not complete a message, its sequence number is reported to the layers above as
             // skipped.
             let last = m.numbered(src).filter(|_| f.frag.checked_add(1) == Some(f.total));
-            let outcome = self.assembler.add(src, class, f, m, original);
+            let outcome = self.assembler.add(src, class, f, m, original, cx.now);
             if let Some((of, seqno)) = last.filter(|_| !matches!(outcome, Ok(Some(_)))) {
                 cx.raise(Dir::Up, Event::skipped(of, seqno));
             }
@@ -162,7 +163,6 @@ impl Frag2 {
 impl Protocol for Frag2 {
     fn spec(&self) -> Spec {
         Spec {
-            name: self.variant.name(),
             id: Some(self.variant.id()),
             interests: Interests {
                 down: Traffic::Both,
@@ -173,7 +173,7 @@ impl Protocol for Frag2 {
             },
             provides: &[Facility::Fragmentation],
             needs_below: &[Facility::ReliableMulticast, Facility::ReliableUnicast],
-            needs_above: &[],
+            ..Spec::new(self.variant.name())
         }
     }
 
@@ -327,6 +327,7 @@ impl Protocol for Frag2 {
         match query {
             Query::FragmentSize(reply) => reply.send(self.frag_size as u64),
             Query::MaxPayload(reply) => reply.send(size::MAX_PAYLOAD_LEN),
+            Query::FragmentRepeatedAt(reply) => reply.send(self.assembler.repeated_at()?),
             Query::Reassembling(m, reply) => reply.send(self.assembler.bytes_of(*m)),
             Query::PartlyReceived { ordered_up_to, reply } => {
                 reply.send(self.assembler.partly_received(*ordered_up_to))

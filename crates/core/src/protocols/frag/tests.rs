@@ -295,7 +295,7 @@ fn an_announced_size_costs_no_memory() {
         original_type: 0,
     };
     let m = Message::from(wire::Message::multicast(Body::bytes(pattern(60_000))));
-    let _ = a.add(id(2), (true, false), h, m, None);
+    let _ = a.add(id(2), (true, false), h, m, None, crate::Time::ZERO);
     assert_eq!(a.bytes(), 60_000);
 }
 
@@ -409,7 +409,7 @@ fn interleaved_messages_do_not_block_each_other() {
             let f = FragHeader { id, frag, total: 3, needs_deserialization, original_type };
             let mut m = Message::from(wire::Message::multicast(Body::bytes(pattern(100))));
             m.receipt = receipt;
-            let _ = a.add(rgroups_uuid(1), (false, false), f, m, None);
+            let _ = a.add(rgroups_uuid(1), (false, false), f, m, None, crate::Time::ZERO);
         }
     }
     assert_eq!(a.freed.iter().map(|c| c.bytes).sum::<u64>(), 400);
@@ -425,7 +425,9 @@ fn credit_is_withheld_behind_an_unconsumed_message() {
         let f = FragHeader { id, frag, total: 1 + id as i32, needs_deserialization, original_type };
         let mut m = Message::from(wire::Message::multicast(Body::bytes(pattern(100))));
         m.receipt = receipt;
-        if let Ok(Some(whole)) = a.add(rgroups_uuid(1), (false, false), f, m, None) {
+        if let Ok(Some(whole)) =
+            a.add(rgroups_uuid(1), (false, false), f, m, None, crate::Time::ZERO)
+        {
             serial = whole.receipt.reassembled;
         }
     }

@@ -28,6 +28,9 @@ use core::time::Duration;
 /// it.
 const FIRST_RESEND_DIVISOR: u32 = 8;
 
+/// How long after its latest repeated fragment an unfinished multicast still defers joins.
+const JOIN_DEFERRAL: Duration = Duration::from_secs(5);
+
 /// The outstanding acknowledgements of one view.
 #[derive(Debug)]
 pub(super) struct AckRound {
@@ -72,11 +75,17 @@ impl Gms {
         if self.latest_view().is_some_and(|v| v.contains(src)) && !self.requests.is_departing(src) {
             return self.resend_join_response(src, cx);
         }
-        if let Some(challenge) = self.challenge_for(src)
-            && request.headers.extension_of(ProtId::GMS) != Some(&challenge)
-        {
-            let rejection = payload::join_rejection(src, "the join request may be outdated");
-            return cx.send_down(rejection.wire.with_extension(challenge));
+        let is_deferred = self.joins_deferred_until(cx).is_some();
+        if let Some(challenge) = self.challenge_for(src, is_deferred) {
+            let is_echoed = request.headers.extension_of(ProtId::GMS) == Some(&challenge);
+            // The repetition of an echoed challenge tells the joiner to keep waiting.
+            if !is_echoed || is_deferred {
+                let rejection = payload::join_rejection(src, "the join request may be outdated");
+                cx.send_down(rejection.wire.with_extension(challenge));
+            }
+            if !is_echoed {
+                return;
+            }
         }
         let extension = h.member.as_ref().and_then(Extension::from_wire);
         if self.reject_join((src, extension.as_ref()), cx) {
@@ -87,13 +96,25 @@ impl Gms {
         }
     }
 
+    /// Returns until when joins wait, because they would restart the repetition of a large multicast
+    /// (decision 098). Other members restart theirs only with view synchrony or NAKACK4, which has
+    /// no tail repair.
+    fn joins_deferred_until(&self, cx: &Cx<'_>) -> Option<Time> {
+        let mut repeated_at = cx.ask_below(|reply| Query::FragmentRepeatedAt(reply));
+        if self.config.view_synchrony || !capabilities::repairs_tails(cx.local()) {
+            repeated_at = repeated_at.max(cx.ask_above(|reply| Query::FragmentRepeatedAt(reply)));
+        }
+        Some(repeated_at? + JOIN_DEFERRAL).filter(|until| cx.now < *until)
+    }
+
     /// Returns the challenge that `joiner` must echo if it may be a former member. Its request may
     /// then have been delayed until after its removal, and a member that has had a view can return
     /// only through a merge. After a merge, the former members of other subgroups are unknown here.
-    fn challenge_for(&self, joiner: Uuid) -> Option<wire::Extension> {
+    /// A join that `is_deferred` is challenged too.
+    fn challenge_for(&self, joiner: Uuid, is_deferred: bool) -> Option<wire::Extension> {
         let view = self.latest_view()?.id.id;
         let may_be_former = self.has_removed(joiner) || self.merges.has_merged();
-        (may_be_former && capabilities::is_rgroups(joiner))
+        ((may_be_former || is_deferred) && capabilities::is_rgroups(joiner))
             .then_some(wire::Extension::JoinChallenge { view })
     }
 
@@ -163,7 +184,7 @@ impl Gms {
         let Some(view) = self.latest_view().cloned() else { return };
         let Some(since) = self.requests.waiting_since(&view) else { return };
         let mut at = since + self.config.max_bundling_time;
-        let joins_at = cx.ask_below(|reply| Query::JoinsDeferredUntil(reply)).unwrap_or(since);
+        let joins_at = self.joins_deferred_until(cx).unwrap_or(since);
         if !view.members.iter().any(|m| self.requests.is_departing(*m)) {
             at = at.max(joins_at);
         } else if cx.now < joins_at {

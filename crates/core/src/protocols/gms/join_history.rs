@@ -33,8 +33,8 @@ pub(super) struct JoinHistory {
     /// Members that are no longer relied on: coordinators that other members reported but that have
     /// not answered repeated join requests, and joiners that failed to form the group.
     distrusted: BTreeSet<Uuid>,
-    /// The total number of join requests sent.
-    attempts: u32,
+    /// The total number of join requests sent since a coordinator last deferred the join.
+    pub(super) attempts: u32,
     reports: BTreeMap<Uuid, Report>,
     /// Since when every discovery round has found a group without a coordinator.
     leaderless_since: Option<Time>,
@@ -129,11 +129,6 @@ impl JoinHistory {
     /// Returns whether a member of `view` has challenged this one in that view or a later one.
     pub(super) fn precedes_challenge(&self, view: &View) -> bool {
         self.challenges.iter().any(|(by, number)| view.contains(*by) && view.id.id <= *number)
-    }
-
-    /// Returns the total number of join requests sent.
-    pub(super) fn attempts(&self) -> u32 {
-        self.attempts
     }
 
     /// Records that discovery found a group without a coordinator. Returns how long that has been

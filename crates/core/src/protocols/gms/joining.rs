@@ -192,7 +192,7 @@ impl Gms {
     /// Retries, forms a new group or fails after a join request has timed out.
     fn on_request_timeout(&mut self, cx: &mut Cx<'_>) {
         let max_attempts = self.config.max_join_attempts;
-        if max_attempts == 0 || self.join.attempts() < max_attempts {
+        if max_attempts == 0 || self.join.attempts < max_attempts {
             return self.discover(cx);
         }
         if self.live_coordinators(cx.now).is_empty() {
@@ -204,7 +204,7 @@ impl Gms {
         let reason = format!(
             "the coordinator ({}) responds to discovery, but not to {} join requests: {}",
             self.join.requested_coordinator_names(cx),
-            self.join.attempts(),
+            self.join.attempts,
             self.join.describe(cx)
         );
         self.fail(reason, cx);
@@ -274,6 +274,9 @@ impl Gms {
             if challenge < Some(view) {
                 self.join.challenges.insert(src, view);
                 self.send_join_request(src, cx);
+            } else {
+                // The coordinator defers the join, so the requests so far have not failed.
+                self.join.attempts = 0;
             }
             return;
         }

@@ -80,6 +80,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
+pub(crate) use payload::view_ack;
 
 attributes! {
     /// Group membership: joins, leaves, views and merges (JGroups `GMS`).
@@ -431,7 +432,6 @@ impl Gms {
 impl Protocol for Gms {
     fn spec(&self) -> Spec {
         Spec {
-            name: "GMS",
             id: Some(ProtId::GMS),
             interests: Interests {
                 up: Traffic::Both,
@@ -445,7 +445,7 @@ impl Protocol for Gms {
                 Facility::ReliableMulticast,
                 Facility::ReliableUnicast,
             ],
-            needs_above: &[],
+            ..Spec::new("GMS")
         }
     }
 

@@ -96,7 +96,7 @@ struct ViewRound {
 }
 
 /// The MERGE3 protocol. See the module documentation.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Merge3 {
     config: Merge3Config,
     /// The view id that each member has announced since the last check.
@@ -116,17 +116,7 @@ impl Merge3 {
     /// Creates the protocol with the given configuration.
     #[must_use]
     pub fn new(config: Merge3Config) -> Self {
-        Self {
-            config,
-            reports: BTreeMap::new(),
-            round: None,
-            replied_at: None,
-            view: None,
-            probe: LostMemberProbe::default(),
-            announced: 0,
-            received: 0,
-            merges: 0,
-        }
+        Self { config, ..Self::default() }
     }
 
     fn check_interval(&self) -> Duration {

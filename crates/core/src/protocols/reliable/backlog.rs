@@ -31,7 +31,7 @@ const MAX_BYTES: u64 = 2_000_000;
 const MAX_MESSAGES: u64 = 2_000;
 
 /// The send queues of one layer.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Backlog {
     /// The flow control pool that identifies this backlog in traces.
     pool: Pool,
@@ -88,17 +88,7 @@ impl QueuedMessage {
 impl Backlog {
     /// Creates an empty backlog. `pool` identifies it in traces.
     pub(super) fn new(pool: Pool) -> Self {
-        Self {
-            pool,
-            queues: BTreeMap::new(),
-            bytes: 0,
-            messages: 0,
-            refused: FragmentRefusal::default(),
-            released: Vec::new(),
-            was_full: false,
-            blockings: 0,
-            blocked_time: Duration::ZERO,
-        }
+        Self { pool, ..Self::default() }
     }
 
     /// Returns whether no message is queued for `dest`.

@@ -5,15 +5,12 @@
 //! sender. The reliable layers therefore keep a message's fragments until the last one has a
 //! sequence number, and repeat them before that.
 
-use crate::protocols::frag::is_cancellation;
+use crate::protocols::frag::{OVERSIZE, is_cancellation};
 use crate::wire::header::FragHeader;
 use crate::wire::{Flags, ProtId};
-use crate::{Cx, Duration, Message, Time, Uuid, ViewChange, wire};
+use crate::{Cx, Message, Time, Uuid, ViewChange, wire};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-
-/// How long after its latest paced repetition an unfinished message still defers joins.
-const JOIN_DEFERRAL: Duration = Duration::from_secs(5);
 
 /// The messages to one destination whose last fragment has not been sent.
 #[derive(Debug, Default)]
@@ -34,7 +31,7 @@ struct SentFragments {
     missed: BTreeMap<i32, wire::Message>,
     /// The number of fragments that have never been sent.
     unsent: u64,
-    /// When [`PartlySentMessages::next_due`] last returned one of the fragments.
+    /// When a paced repetition last advanced.
     repeated_at: Option<Time>,
 }
 
@@ -53,11 +50,11 @@ impl SentFragments {
 impl PartlySentMessages {
     /// Records a message that is about to get a sequence number. If it is a last fragment, returns
     /// the fragments that must be repeated before it.
-    pub(super) fn note(&mut self, m: &wire::Message, local: Uuid) -> Option<Vec<Message>> {
+    pub(super) fn note(&mut self, m: &wire::Message, cx: &Cx<'_>) -> Option<Vec<Message>> {
         let ordered = m.headers.get(ProtId::SEQUENCER).is_some();
         let fragment = match ordered && m.is_multicast() {
-            true => m.carried_fragment(local),
-            false => m.headers.fragment().map(|f| (local, f)),
+            true => m.carried_fragment(cx.local()),
+            false => m.headers.fragment().map(|f| (cx.local(), f)),
         };
         let (author, f @ FragHeader { id, frag, total, .. }) = fragment?;
         if !ordered && is_cancellation(f, m) {
@@ -75,6 +72,9 @@ impl PartlySentMessages {
             .retain(|key, sent| !(ordered && sent.ordered && key.0 == author) || key.1 == id);
         let sent = self.messages.entry((author, id)).or_default();
         sent.ordered |= ordered;
+        if sent.repeated_at.is_some() && m.has(Flags::NO_FC) {
+            sent.repeated_at = Some(cx.now);
+        }
         sent.missed.remove(&frag);
         sent.fragments.insert(frag, m.clone());
         sent.unsent =
@@ -129,15 +129,22 @@ impl PartlySentMessages {
         sent.missed.pop_first().map(|(_, fragment)| repetition(fragment))
     }
 
-    /// Answers [`Query::JoinsDeferredUntil`](crate::Query::JoinsDeferredUntil).
-    pub(super) fn defers_joins_until(&self) -> Option<Time> {
-        Some(self.messages.values().filter_map(|sent| sent.repeated_at).max()? + JOIN_DEFERRAL)
+    /// Answers [`Query::FragmentRepeatedAt`](crate::Query::FragmentRepeatedAt).
+    pub(super) fn repeated_at(&self) -> Option<Time> {
+        self.messages.values().filter_map(|sent| sent.repeated_at).max()
     }
 
-    /// Returns the missed fragments now, instead of before the last fragment.
-    pub(super) fn take_missed(&mut self) -> Vec<Message> {
-        let missed = self.messages.values_mut().flat_map(|sent| core::mem::take(&mut sent.missed));
-        missed.map(|(_, fragment)| repetition(fragment)).collect()
+    /// Returns the missed fragments now, instead of before the last fragment. The caller's window
+    /// paces them.
+    pub(super) fn take_missed(&mut self, now: Time) -> Vec<Message> {
+        let mut missed = Vec::new();
+        for sent in self.messages.values_mut() {
+            if sent.missed.values().map(|m| m.length() as u64).sum::<u64>() > OVERSIZE {
+                sent.repeated_at = Some(now);
+            }
+            missed.extend(core::mem::take(&mut sent.missed).into_values().map(repetition));
+        }
+        missed
     }
 
     pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {

@@ -126,7 +126,6 @@ impl Rsvp {
 impl Protocol for Rsvp {
     fn spec(&self) -> Spec {
         Spec {
-            name: "RSVP",
             id: Some(ProtId::RSVP),
             interests: Interests {
                 down: Traffic::Both,
@@ -140,7 +139,7 @@ impl Protocol for Rsvp {
             },
             provides: &[Facility::SyncSends],
             needs_below: &[Facility::ReliableMulticast, Facility::ReliableUnicast],
-            needs_above: &[],
+            ..Spec::new("RSVP")
         }
     }
 

@@ -22,7 +22,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 /// The record of delivered messages, and the ordered messages that wait for a view.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct DeliveryState {
     seen: DeliveredSeqnos,
     accounts: Accounts,
@@ -106,17 +106,7 @@ impl PendingBatch {
 
 impl DeliveryState {
     pub(super) fn new(window: u32) -> Self {
-        Self {
-            seen: DeliveredSeqnos::new(window),
-            accounts: Accounts::default(),
-            buffered_before_view: BTreeMap::new(),
-            awaiting_joiner_view: Vec::new(),
-            former: BTreeSet::new(),
-            past_sequencers: BTreeSet::new(),
-            rejoined_by_merge: BTreeSet::new(),
-            reported: BTreeSet::new(),
-            together_since: BTreeMap::new(),
-        }
+        Self { seen: DeliveredSeqnos::new(window), ..Self::default() }
     }
 
     pub(super) fn seen(&self) -> &DeliveredSeqnos {

@@ -375,7 +375,6 @@ impl CreditBudget {
 impl Protocol for Sequencer {
     fn spec(&self) -> Spec {
         Spec {
-            name: "SEQUENCER",
             id: Some(ProtId::SEQUENCER),
             interests: Interests {
                 down: Traffic::Multicast,
@@ -391,7 +390,7 @@ impl Protocol for Sequencer {
                 Facility::ReliableMulticast,
                 Facility::ReliableUnicast,
             ],
-            needs_above: &[],
+            ..Spec::new("SEQUENCER")
         }
     }
 

@@ -14,7 +14,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 const MAX_FORMER: usize = 256;
 
 /// The delivered seqnos of all senders.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct DeliveredSeqnos {
     /// The number of seqnos recorded individually per JGroups sender.
     window: usize,

@@ -45,7 +45,7 @@ pub(super) enum Decoded {
     Report(Changes),
     /// A result in the reference format, with its vector number.
     Vector(u64, Changes),
-    /// The coordinator's request for a report.
+    /// A request for a report.
     Solicitation,
     /// A payload kind from a later version.
     Unknown,
@@ -108,7 +108,7 @@ pub(super) fn reference_message(
         .with_header(ProtId::STABLE, header(kind, view))
 }
 
-/// Builds the coordinator's request for a report.
+/// Builds a request for a report.
 pub(super) fn solicitation(to: Uuid, view: &View) -> wire::Message {
     wire::Message::unicast(to, Body::Empty)
         .with_flags(REPORT_FLAGS)

@@ -173,7 +173,6 @@ impl StateTransfer {
 impl Protocol for StateTransfer {
     fn spec(&self) -> Spec {
         Spec {
-            name: self.settings.variant.name(),
             id: Some(self.settings.variant.id()),
             interests: Interests {
                 up: Traffic::Both,
@@ -188,7 +187,7 @@ impl Protocol for StateTransfer {
                 Facility::ReliableUnicast,
                 Facility::Membership,
             ],
-            needs_above: &[],
+            ..Spec::new(self.settings.variant.name())
         }
     }
 

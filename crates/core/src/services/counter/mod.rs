@@ -213,12 +213,11 @@ impl Counter {
 impl Protocol for Counter {
     fn spec(&self) -> Spec {
         Spec {
-            name: "COUNTER",
             id: Some(ProtId::COUNTER),
             interests: Interests { events: true, ..Interests::default() },
             provides: &[Facility::Service(SERVICE)],
             needs_below: &[Facility::Membership, Facility::ReliableUnicast],
-            needs_above: &[],
+            ..Spec::new("COUNTER")
         }
     }
 

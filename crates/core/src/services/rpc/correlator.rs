@@ -79,12 +79,11 @@ impl Correlator {
 impl Protocol for Correlator {
     fn spec(&self) -> Spec {
         Spec {
-            name: SERVICE.0,
             id: Some(ProtId::REQUEST_CORRELATOR),
             interests: Interests { events: true, ..Interests::default() },
             provides: &[Facility::Service(SERVICE)],
             needs_below: &[Facility::Admission],
-            needs_above: &[],
+            ..Spec::new(SERVICE.0)
         }
     }
 

@@ -205,6 +205,12 @@ impl ReliableMulticast {
             self.send_state.announcing = Announcing::Idle;
             return;
         }
+        if left < u32::MAX
+            && let Some(unsent) = self.acks.as_ref().and_then(|a| a.unsent(window, cx.local()))
+        {
+            // Heartbeats do not reveal a link that loses only the acknowledgements.
+            cx.raise(Dir::Down, crate::AckEvent::Unacknowledged(unsent.by));
+        }
         self.send_state.announcing = match left - 1 {
             0 => Announcing::Confirming(BTreeSet::new()),
             left => Announcing::Remaining(left),

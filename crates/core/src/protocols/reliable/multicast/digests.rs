@@ -169,7 +169,10 @@ impl ReliableMulticast {
 
     /// Makes the partly sent messages reach the members that have just joined or merged.
     fn resend_partly_sent(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
-        let need_all = !view.reunited.is_empty() || self.repair.are_multicasts_held();
+        // A JGroups coordinator does not defer joins, which could then restart a repetition forever.
+        let need_all = !view.reunited.is_empty()
+            || self.repair.are_multicasts_held()
+            || self.acks.is_some() && crate::types::capabilities::is_rgroups(view.coordinator());
         for mut first in self.partly_sent.restart(need_all, cx) {
             if self.acks.is_some() {
                 // A state provider may wait for this fragment while its requester fills the window.
@@ -180,7 +183,7 @@ impl ReliableMulticast {
         }
         // A bounded window cannot take the missed fragments all at once, so they are queued now.
         if let Some(acks) = &mut self.acks {
-            acks.backlog.prepend(None, self.partly_sent.take_missed(), cx);
+            acks.backlog.prepend(None, self.partly_sent.take_missed(cx.now), cx);
         }
     }
 

@@ -102,13 +102,6 @@ impl ReliableMulticast {
         }
     }
 
-    /// Notifies `member` that this member's multicasts up to `last` are purged. They were sent
-    /// before the local view contained `member`, which would otherwise have had to acknowledge
-    /// them.
-    pub(super) fn report_purged(&self, member: Uuid, last: i64, cx: &mut Cx<'_>) {
-        cx.send_down(wire::Message::of_extension(member, Extension::MulticastsPurged { last }));
-    }
-
     /// Summarizes the confirmations that are still awaited, if there are any.
     #[cold]
     pub(super) fn unconfirmed(&self) -> Option<Outstanding> {

@@ -176,7 +176,7 @@ impl ReliableMulticast {
     /// Assigns the next sequence number to a multicast. If it is a last fragment, first repeats the
     /// fragments that new members have missed.
     fn assign_seqno(&mut self, msg: &mut Message, cx: &mut Cx<'_>) {
-        if let Some(missed) = self.partly_sent.note(msg, cx.local()) {
+        if let Some(missed) = self.partly_sent.note(msg, cx) {
             for mut fragment in missed {
                 self.append(&mut fragment, cx);
                 cx.send_down(fragment);
@@ -378,7 +378,7 @@ impl Protocol for ReliableMulticast {
                 self.merged_at.get(of).copied().and_then(|value| reply.send(value))
             }
             Query::FormerMembers(reply) => reply.send(self.non_members.former().collect()),
-            Query::JoinsDeferredUntil(reply) => reply.send(self.partly_sent.defers_joins_until()?),
+            Query::FragmentRepeatedAt(reply) => reply.send(self.partly_sent.repeated_at()?),
             Query::MulticastsBlocked(reply) => reply.send(self.repair.are_multicasts_held()),
             Query::Unsent(reply) => self.unsent(group).and_then(|value| reply.send(value)),
             Query::Queued(filter, reply) if filter.dest.is_none() => {

@@ -131,9 +131,24 @@ impl ReliableMulticast {
         }
         if purged {
             cx.raise(Dir::Up, StabilityEvent::PurgedRequested(requester));
-            if own && self.acks.is_some() && capabilities::is_rgroups(requester) {
-                self.report_purged(requester, self.send_state.window.low(), cx);
+            if own && self.acks.is_some() {
+                self.report_purged(requester, list, cx);
             }
+        }
+    }
+
+    /// Makes `member` skip those of the `requested` multicasts that are purged. They were sent before
+    /// the local view contained `member`, which would otherwise have had to acknowledge them.
+    fn report_purged(&self, member: Uuid, requested: &wire::SeqnoList, cx: &mut Cx<'_>) {
+        let last = self.send_state.window.low();
+        if capabilities::is_rgroups(member) {
+            let notice = wire::Extension::MulticastsPurged { last };
+            return cx.send_down(wire::Message::of_extension(member, notice));
+        }
+        // A JGroups member cannot skip. It gets placeholders, which its GMS consumes.
+        for seqno in requested.iter().take(MAX_RESENT).take_while(|seqno| *seqno <= last) {
+            let placeholder = crate::protocols::gms::view_ack(member, 0).wire;
+            cx.send_down(xmit_response(placeholder, cx.local(), seqno, member, self.settings.id));
         }
     }
 }

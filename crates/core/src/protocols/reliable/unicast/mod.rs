@@ -249,7 +249,6 @@ fn header(m: &Message, id: ProtId) -> Option<UnicastHeader> {
 impl Protocol for ReliableUnicast {
     fn spec(&self) -> Spec {
         Spec {
-            name: self.settings.name,
             id: Some(self.settings.id),
             interests: Interests {
                 down: Traffic::Unicast,
@@ -264,7 +263,7 @@ impl Protocol for ReliableUnicast {
             },
             provides: &[Facility::ReliableUnicast],
             needs_below: &[Facility::Transport],
-            needs_above: &[],
+            ..Spec::new(self.settings.name)
         }
     }
 

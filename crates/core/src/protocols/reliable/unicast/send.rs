@@ -152,7 +152,7 @@ impl ReliableUnicast {
                 conn.partly_sent = PartlySentMessages::default();
             } else if view.reunites(*peer) {
                 let mut fragments = conn.partly_sent.restart(true, cx);
-                fragments.extend(conn.partly_sent.take_missed());
+                fragments.extend(conn.partly_sent.take_missed(cx.now));
                 repeated.push((*peer, fragments));
             }
         }
@@ -178,7 +178,7 @@ impl ReliableUnicast {
             SendConnection::new(conn_id, cx.now)
         });
         conn.note_send(cx.now);
-        conn.partly_sent.note(msg, cx.local());
+        conn.partly_sent.note(msg, cx);
         let conn_id = conn.conn_id;
         let seqno = conn.window.append(&mut msg.wire, |seqno, m| {
             let header = UnicastHeader::Data { seqno, conn_id, first: seqno == 1 };

@@ -460,3 +460,31 @@ fn joining_member_acknowledges_from_its_digest() {
     b.run(ROUND);
     assert_eq!(acks(&b.sent()), [6]);
 }
+
+/// The joiner's digest is older than the messages that the sender purged before it knew the joiner.
+#[test]
+fn jgroups_joiner_gets_placeholders_for_purged_messages() {
+    let mut sender = new_member(1, &[1], config());
+    for n in 1..=4 {
+        sender.send(text(&n.to_string()), None);
+    }
+    consume_all(&mut sender);
+    pass_time(core::slice::from_mut(&mut sender), ROUND, |_, _, _| false);
+    consume_all(&mut sender);
+    sender.install(view(2, &[1, 2]));
+    sender.send(text("5"), None);
+    let mut g = [sender, new_member(2, &[1, 2], config())];
+    let (mut placeholders, mut acknowledged) = (Vec::new(), 0);
+    for _ in 0..3 {
+        pass_time(&mut g, ROUND, |_, _, m| {
+            match (nak4(m), m.headers.get(ProtId::GMS)) {
+                (Some(NakAckHeader::XmitRsp(n)), Some(_)) => placeholders.push(*n),
+                (Some(NakAckHeader::Ack(n)), _) => acknowledged = *n,
+                _ => {}
+            }
+            false
+        });
+        consume_all(&mut g[1]);
+    }
+    assert_eq!((placeholders, acknowledged), ([1, 2, 3, 4].into(), 5));
+}
