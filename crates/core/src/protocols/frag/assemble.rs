@@ -351,15 +351,15 @@ impl Assembler {
         self.ordered.retain(|span| keep(span.sequencer));
     }
 
-    /// Forgets the incomplete messages of senders that a merge has `reunited` with this member,
+    /// Forgets the incomplete messages of senders that `view` reunites with this member,
     /// except those that they may be sending in the merged view.
-    pub(super) fn merge(&mut self, reunited: impl Fn(Uuid) -> bool) {
-        for (_, sender) in self.senders.iter_mut().filter(|(m, _)| reunited(**m)) {
+    /// `is_outdated` tells whether a fragment was ordered for an earlier view.
+    pub(super) fn merge(&mut self, view: &crate::ViewChange, is_outdated: impl Fn(Route) -> bool) {
+        for (_, sender) in self.senders.iter_mut().filter(|(m, _)| view.reunites(**m)) {
             sender.return_all_credit(&mut self.freed);
             sender.incomplete.retain(|_, assembly| {
-                // The sequencer of this member's own subgroup has ordered for the previous view.
-                let sequencer = assembly.route.and_then(|route| route.sequencer);
-                core::mem::take(&mut assembly.precedes_merge) && sequencer.is_none_or(&reunited)
+                core::mem::take(&mut assembly.precedes_merge)
+                    && !assembly.route.is_some_and(&is_outdated)
             });
         }
     }

@@ -24,6 +24,7 @@ mod tests;
 pub use config::{Frag2Config, Frag3Config, Frag4Config, FragSettings};
 pub(crate) use split::is_cancellation;
 
+use crate::stack::query::StreamPosition;
 use crate::stack::size;
 use crate::types::batch::ProtIdSet;
 use crate::wire::Hints;
@@ -279,7 +280,13 @@ impl Protocol for Frag2 {
             });
             let local = cx.local();
             self.assembler.retain(|m| view.contains(m));
-            self.assembler.merge(|m| view.reunites(m));
+            self.assembler.merge(view, |route| match route.position {
+                StreamPosition::Multicast { of, seqno } if route.sequencer.is_some() => {
+                    let boundary = cx.ask_below(|reply| Query::MergeBoundary(of, reply));
+                    !view.reunites(of) || Some(seqno) <= boundary
+                }
+                StreamPosition::Multicast { .. } | StreamPosition::Unicast { .. } => false,
+            });
             self.return_credit(cx);
             if !view.contains(local) {
                 self.loopback_originals.clear();

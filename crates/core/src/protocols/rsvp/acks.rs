@@ -164,7 +164,8 @@ impl Rsvp {
         self.acks.tracker.track_message(lane, m, &self.streams);
         let Some(AckRequest { id, level }) = self.request_of(lane, m, cx) else { return };
         let src = source.0;
-        let coverage = self.streams.coverage_of(m);
+        let received = || Some(self.streams.position(crate::stack::queued::Path::Ordered, cx)?.1);
+        let coverage = self.streams.coverage_of(m, received);
         for extension in m.headers.extensions() {
             if let Extension::Follows(last) = *extension
                 && level != SyncLevel::OnReceive

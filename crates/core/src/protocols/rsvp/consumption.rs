@@ -395,7 +395,7 @@ mod tests {
         tracker.track_message(Lane::raw(ALL), &mut m, &streams);
         if synchronous {
             m.receipt.rsvp = true;
-            let coverage = streams.coverage_of(&m);
+            let coverage = streams.coverage_of(&m, || None);
             tracker.schedule_ack(
                 Lane::raw(ALL),
                 number as u64,

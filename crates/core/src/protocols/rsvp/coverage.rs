@@ -155,7 +155,8 @@ impl StreamState {
     }
 
     /// Returns the coverage of the acknowledgement of `m`.
-    pub(super) fn coverage_of(&self, m: &Message) -> Coverage {
+    /// `received` is the current position in the sequencer's stream.
+    pub(super) fn coverage_of(&self, m: &Message, received: impl Fn() -> Option<i64>) -> Coverage {
         let mut coverage = Coverage { ordered: None, ..self.position_of(m) };
         for extension in m.headers.extensions() {
             match *extension {
@@ -164,6 +165,12 @@ impl StreamState {
                 }
                 Extension::CoversOrdered { view, seqno } if !self.term_began_after(view) => {
                     coverage.ordered = Some(OrderedPosition { view, number: seqno });
+                }
+                // Without tail repair, messages of an earlier term can arrive in this one, where
+                // uniform delivery may still hold them.
+                Extension::CoversOrdered { .. } => {
+                    let view = self.view;
+                    coverage.ordered = received().map(|number| OrderedPosition { view, number });
                 }
                 _ => {}
             }

@@ -26,7 +26,7 @@ use crate::{
     AckEvent, Batch, Consumed, Cx, Dir, DropReason, Event, Flow, FlowEvent, Message, MessageRun,
     Pool, Query, SendRefusal, StabilityEvent, Time, Trace, Uuid, View, wire,
 };
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// The acknowledgement state for both sending and receiving.
@@ -35,6 +35,8 @@ pub(super) struct Acks {
     capacity: Capacity,
     /// The highest sequence number that each other member of the view has acknowledged.
     table: BTreeMap<Uuid, i64>,
+    /// The members whose entry in `table` is an actual acknowledgement, and not that of a joiner.
+    confirmed: BTreeSet<Uuid>,
     /// The consumption of this member's loopback messages.
     loopback_tracker: AckTracker,
     /// The multicasts that wait for window capacity.
@@ -58,6 +60,7 @@ impl Acks {
         Self {
             capacity,
             table: BTreeMap::new(),
+            confirmed: BTreeSet::new(),
             loopback_tracker: AckTracker::new(0, 0),
             backlog: Backlog::new(Pool::Multicast),
             counts_bytes: false,
@@ -115,6 +118,11 @@ impl Acks {
     /// Returns the multicasts that wait for window capacity.
     pub(super) fn queued(&self) -> impl Iterator<Item = &Message> {
         self.backlog.queued(None)
+    }
+
+    /// Returns whether `member` itself has acknowledged `seqno`.
+    pub(super) fn is_confirmed(&self, member: Uuid, seqno: i64) -> bool {
+        self.confirmed.contains(&member) && self.table.get(&member) >= Some(&seqno)
     }
 
     /// Returns whether all other members have acknowledged `seqno`.
@@ -279,6 +287,7 @@ impl ReliableMulticast {
             None => cx.drop_from_peer(DropReason::NotAMember, Some(from)),
             Some(known) if upto > *known => {
                 *known = upto;
+                acks.confirmed.insert(from);
                 self.purge_send_window(cx);
             }
             Some(_) => {}
@@ -317,6 +326,7 @@ impl ReliableMulticast {
         let Some(acks) = &mut self.acks else { return };
         let low = self.send_state.window.low();
         acks.table.retain(|m, _| v.contains(*m));
+        acks.confirmed.retain(|m| v.contains(*m));
         for m in v.members.iter().filter(|m| **m != local) {
             acks.table.entry(*m).or_insert(low);
         }

@@ -103,7 +103,9 @@ impl ReliableMulticast {
         let in_flight = rtt.map_or(IN_FLIGHT, |rtt| rtt.max(IN_FLIGHT));
         for seqno in list.iter().take(MAX_RESENT) {
             let Some(kept) = window.get(seqno) else {
-                self.counters.not_found += 1;
+                // The requester's own acknowledgement can overtake its request.
+                let is_late = own && self.acks.iter().any(|a| a.is_confirmed(requester, seqno));
+                self.counters.not_found += u64::from(!is_late);
                 purged |= seqno.wrapping_sub(window.low()) <= 0;
                 continue;
             };
