@@ -641,3 +641,25 @@ fn nakack4_event_covers_discarded_ordered_tail() {
         assert_eq!(events, [1; 3], "{lags}, {sender}");
     }
 }
+
+/// The view that admits C overtakes B's ordered multicast on its way back to B.
+#[test]
+fn message_ordered_before_a_join_is_no_lost_sequencer_tail() {
+    for operation in COVERING {
+        let sequencer = SequencerConfig::default();
+        let plan = StackPlan::udp_new().insert_below("FRAG2", sequencer);
+        let mut c = Cluster::new(Settings::new(1, plan));
+        c.form(&["A", "B", "D"]);
+        c.run_for(SECOND);
+        let (from, to, protocol) = (c.host("A"), c.host("B"), Some("SEQUENCER".into()));
+        let pattern = Pattern { from, to, protocol, ..Pattern::default() };
+        c.add_rule(Rule::new(pattern, Action::Drop, None));
+        send(&mut c, "B", None, 20);
+        c.run_for(SECOND / 10);
+        c.start("C");
+        await_view(&mut c, &["A", "B", "D", "C"]);
+        c.clear_rules();
+        c.run_for(3 * SECOND);
+        assert!(failed_members(&mut c, operation).is_empty(), "{operation:?}");
+    }
+}

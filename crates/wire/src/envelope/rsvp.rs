@@ -89,7 +89,7 @@ pub struct StreamSeqnos {
 /// forward it again, so a member that lacks it at the end of that sequencer's stream has missed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastOrdered {
-    /// The number of the view in which it came back.
+    /// The number of the view in which it was last sent.
     pub view: u64,
     /// The author's SEQUENCER seqno.
     pub seqno: i64,

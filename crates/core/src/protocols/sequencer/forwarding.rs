@@ -45,6 +45,8 @@ pub(super) struct OwnMessages {
     /// The value of `last_ordered` while it stems from an earlier sequencer. Every message carries it,
     /// because any of them may be withdrawn.
     follows: Option<LastOrdered>,
+    /// [`OwnMessage::sent_in`] of the message that came back last.
+    retired_sent_in: Option<u64>,
 }
 
 /// A multicast of this member.
@@ -58,6 +60,8 @@ struct OwnMessage {
     token: Option<SendToken>,
     /// Whether the message has come back once, and is only resent for members that lack it.
     repeated: bool,
+    /// The number of the view in which the message was last sent.
+    sent_in: Option<u64>,
 }
 
 impl OwnMessage {
@@ -145,7 +149,9 @@ impl OwnMessages {
     }
 
     pub(super) fn set_last_ordered(&mut self, last: LastOrdered) {
-        self.last_ordered = Some(last);
+        // A view can overtake messages that were ordered before it, and that its joiners never get.
+        let view = last.view.min(self.retired_sent_in.unwrap_or(last.view));
+        self.last_ordered = Some(LastOrdered { view, ..last });
         self.follows = None;
     }
 
@@ -163,6 +169,7 @@ impl OwnMessages {
             message: msg.wire,
             token,
             repeated: false,
+            sent_in: None,
         });
     }
 
@@ -192,6 +199,7 @@ impl OwnMessages {
         let Some(entry) = self.messages.get_mut(self.sent_count) else { return };
         self.waiting_bytes -= entry.message.length() as u64;
         self.sent_bytes += entry.message.length() as u64;
+        entry.sent_in = cx.group().view.as_ref().map(|view| view.id.id);
         if let Some(token) = entry.token.take() {
             cx.resolve(token, Ok(()));
         }
@@ -265,6 +273,7 @@ impl OwnMessages {
     /// Removes the first message, which has been ordered. Returns its token if it still had one.
     fn retire_first(&mut self) -> Option<SendToken> {
         let mut entry = self.messages.pop_front()?;
+        self.retired_sent_in = entry.sent_in;
         match self.sent_count.checked_sub(1) {
             Some(sent_count) => {
                 self.sent_count = sent_count;

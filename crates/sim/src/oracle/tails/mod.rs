@@ -770,10 +770,15 @@ fn transitions(h: &History, incarnation: Incarnation) -> Vec<Transition> {
     let raised: Vec<(usize, Time, &Vec<Uuid>)> = raised.collect();
     // The history lists a turn's traces before its views, so only the traces show to which of
     // several views of one turn an event belongs.
-    let mut reached_top = BTreeMap::new();
+    // A view that state transfer holds has passed all layers that raise the event.
+    let (mut reached_top, mut held) = (BTreeMap::new(), Vec::new());
     for (i, entry) in h.entries_of(incarnation) {
-        if let EventKind::Trace(Trace::ViewReachedLayer { view, .. }) = entry.event {
-            reached_top.insert(view, i);
+        match entry.event {
+            EventKind::Trace(Trace::ViewReachedLayer { view, .. }) if !held.contains(&view) => {
+                reached_top.insert(view, i);
+            }
+            EventKind::Trace(Trace::ViewHeld(ref view)) => held.push(view.id),
+            _ => {}
         }
     }
     let end_of =
