@@ -115,6 +115,47 @@ fn random_loss_does_not_reduce_the_rate() {
     );
 }
 
+/// Jitter is drawn for each packet, so it also reorders data, probes and responses.
+#[test]
+fn jitter_and_reordering_do_not_reduce_the_rate() {
+    let port = Link { delay: MS, ..Link::ethernet(100, 256_000) };
+    let links = [
+        Link { jitter: MS / 2, ..port },
+        Link { jitter: 2 * MS, ..port },
+        Link { jitter: 8 * MS, ..port },
+        Link { jitter: 4 * MS, delay: 8 * MS, ..port },
+        Link { jitter: 2 * MS, loss: 0.005, ..port },
+        Link { reordering: 0.05, ..port },
+    ];
+    let mut slow = Vec::new();
+    for link in links {
+        for (seed, to) in [(1, None), (2, Some("C")), (3, None)] {
+            let mut c = group(seed, link, &["A", "B", "C"]);
+            let took = transfer(&mut c, &["A"], &Outgoing::new(to, 10_000), 15 * MEGABYTE, "C")[0];
+            let used = utilization(link, 15 * MEGABYTE, took);
+            println!("{:.0} % of {link:?}", used * 100.0);
+            slow.extend((used < 0.7).then_some((used, seed, link)));
+            assert_eq!(check_amplification(c.history(), c.wire_bytes()), None, "{link:?}");
+        }
+    }
+    assert!(slow.is_empty(), "{slow:?}");
+}
+
+#[test]
+fn congestion_is_detected_despite_jitter() {
+    let jittery = |queue| Link { delay: MS, jitter: 2 * MS, ..Link::ethernet(100, queue) };
+    // This queue is shorter than the jitter of a round trip, so only its overflows show it.
+    let mut c = group(1, jittery(32_000), &["A", "B", "C"]);
+    let took = transfer(&mut c, &["A"], &Outgoing::new(None, 1_000), 10 * MEGABYTE, "C")[0];
+    assert!(utilization(jittery(32_000), 10 * MEGABYTE, took) >= 0.5, "{took:?}");
+    assert_eq!(check_amplification(c.history(), c.wire_bytes()), None);
+
+    let mut c = group(1, jittery(1_000_000), &["A", "B", "C"]);
+    transfer(&mut c, &["A"], &Outgoing::new(None, 10_000), 20 * MEGABYTE, "C");
+    // The empty path takes up to 6 ms, and a full queue 80 ms.
+    assert!(gauge(&c, "A", "max_rtt_us") < 10_000, "{}", gauge(&c, "A", "max_rtt_us"));
+}
+
 #[test]
 fn sender_follows_the_slowest_link() {
     let slow = Link::ethernet(10, 256_000);
@@ -204,11 +245,12 @@ fn queued_multicasts_are_not_requested() {
 
 #[test]
 fn traffic_is_bounded_on_random_links() {
-    for seed in 0..12 {
+    for seed in 0..18 {
         let rng = &mut Rng::new(seed);
         let rtt = *rng.pick(&[100, 1_000, 10_000, 100_000]).unwrap();
         let link = Link {
             delay: Duration::from_micros(rtt / 2),
+            jitter: Duration::from_micros(if seed < 12 { 0 } else { rng.between(100, 5_000) }),
             loss: *rng.pick(&[0.0, 0.001, 0.01]).unwrap(),
             ..Link::ethernet(*rng.pick(&[10, 100, 1_000]).unwrap(), rng.between(32_000, 256_000))
         };

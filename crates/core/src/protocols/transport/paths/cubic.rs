@@ -20,7 +20,7 @@ pub(super) const INITIAL_WINDOW: u64 = 32_000;
 pub(super) const MIN_WINDOW: u64 = 12_000;
 
 /// The congestion window of one peer.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Cubic {
     /// The window in bytes.
     window: f64,
@@ -29,7 +29,7 @@ pub(super) struct Cubic {
     phase: Phase,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 enum Phase {
     SlowStart,
     /// Congestion avoidance, since the congestion event at `since`.
@@ -53,6 +53,10 @@ impl Cubic {
 
     pub(super) fn window(&self) -> u64 {
         self.window as u64
+    }
+
+    pub(super) fn is_in_slow_start(&self) -> bool {
+        matches!(self.phase, Phase::SlowStart)
     }
 
     /// Probes for the capacity of the path again.
@@ -135,19 +139,28 @@ pub(super) struct LossClassifier {
 }
 
 impl LossClassifier {
-    /// Records that `lost` of `sent` packets did not arrive. `lost` is negative if packets that
-    /// were counted as lost earlier have arrived late.
-    pub(super) fn is_congestion(&mut self, sent: u64, lost: i64, rtt: &RttEstimator) -> bool {
+    /// Records that `lost` of `sent` packets count as lost, on a path with this
+    /// [reordering window](super::reordering).
+    pub(super) fn is_congestion(
+        &mut self,
+        sent: u64,
+        lost: u64,
+        reordering_window: u64,
+        rtt: &RttEstimator,
+    ) -> bool {
+        let reorders = reordering_window > 0;
         if !rtt.may_hide_queue() {
             self.reductions = REDUCTIONS_TO_TRUST;
         }
         let trusted = self.reductions >= REDUCTIONS_TO_TRUST;
-        if !trusted && rtt.shows_queueing(ANY_QUEUE) {
+        if !trusted && rtt.shows_queueing(ANY_QUEUE, reorders) {
             self.reductions = 0;
         }
         self.excess = (self.excess + lost as f64 - sent as f64 * TOLERATED_LOSS).max(0.0);
+        // Reordering hides single losses, and then reveals several at once.
+        let max_excess = MAX_EXCESS_LOSSES + reordering_window as f64 / 4.0;
         let congested = lost > 0
-            && (!trusted || rtt.shows_queueing(FULL_QUEUE) || self.excess > MAX_EXCESS_LOSSES);
+            && (!trusted || rtt.shows_queueing(FULL_QUEUE, reorders) || self.excess > max_excess);
         if congested {
             self.excess = 0.0;
         }
@@ -202,10 +215,10 @@ mod tests {
     fn sparse_loss_is_congestion_only_with_a_queue() {
         let (idle, queued) = (rtt_of(&[200]), rtt_of(&[200, 5_000]));
         let mut classifier = LossClassifier::default();
-        assert!(!(0..1_000).any(|_| classifier.is_congestion(50, 1, &idle)));
-        assert!(classifier.is_congestion(50, 1, &queued));
-        assert!(!classifier.is_congestion(50, 0, &queued));
-        assert!((0..3).any(|_| classifier.is_congestion(50, 5, &idle)));
+        assert!(!(0..1_000).any(|_| classifier.is_congestion(50, 1, 0, &idle)));
+        assert!(classifier.is_congestion(50, 1, 0, &queued));
+        assert!(!classifier.is_congestion(50, 0, 0, &queued));
+        assert!((0..3).any(|_| classifier.is_congestion(50, 5, 0, &idle)));
     }
 
     #[test]
@@ -213,11 +226,11 @@ mod tests {
         let (flat, varying) = (rtt_of(&[20_000]), rtt_of(&[14_000, 20_000]));
         let mut classifier = LossClassifier::default();
         for _ in 0..100 {
-            assert!(classifier.is_congestion(50, 1, &varying) && !classifier.on_reduction());
+            assert!(classifier.is_congestion(50, 1, 0, &varying) && !classifier.on_reduction());
         }
         assert!(
-            (0..6).any(|_| classifier.is_congestion(50, 1, &flat) && classifier.on_reduction())
+            (0..6).any(|_| classifier.is_congestion(50, 1, 0, &flat) && classifier.on_reduction())
         );
-        assert!(!classifier.is_congestion(50, 1, &flat));
+        assert!(!classifier.is_congestion(50, 1, 0, &flat));
     }
 }

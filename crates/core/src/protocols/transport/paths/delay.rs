@@ -10,10 +10,11 @@
 
 use super::cubic::MIN_WINDOW;
 use super::feedback::Acked;
+use super::rtt::RttEstimator;
 use crate::Time;
 use core::time::Duration;
 
-/// The target for the queueing delay, unless half the minimum round-trip time is longer.
+/// The target for the queueing delay, unless half the minimum round-trip time or the jitter is longer.
 const TARGET: Duration = Duration::from_millis(2);
 /// How long the delay must stay above the target. Shorter peaks are bursts or scheduling noise.
 const INTERVAL: Duration = Duration::from_millis(20);
@@ -78,14 +79,19 @@ impl DelayLimit {
     }
 
     /// Handles an acknowledgement. `window` is the window in use, in bytes.
-    pub(super) fn on_ack(&mut self, acked: &Acked, min_rtt: Duration, window: u64, now: Time) {
+    pub(super) fn on_ack(&mut self, acked: &Acked, rtt: &RttEstimator, window: u64, now: Time) {
+        let min_rtt = rtt.min().unwrap_or_default();
         self.raised.take_if(|(_, until)| now >= *until);
         let target = self.raised.map_or(TARGET.max(min_rtt / 2), |(target, _)| target);
         let delay = acked.rtt.saturating_sub(min_rtt);
-        if delay <= target {
+        if delay <= target.max(rtt.jitter()) {
             let additive = self.segment * acked.bytes.min(window) / window;
             // An empty queue shows spare capacity, so grow by an eighth per round trip.
-            let growth = if delay < target / 4 { additive.max(acked.bytes / 8) } else { additive };
+            let growth = if delay < (target / 4).max(rtt.jitter() / 2) {
+                additive.max(acked.bytes / 8)
+            } else {
+                additive
+            };
             self.limit = self.limit.saturating_add(growth);
             self.state = State::BelowTarget;
             return;
@@ -129,8 +135,9 @@ mod tests {
             let (bytes, sent_after) = (limit.limit().min(200_000), now);
             let rtt = Duration::from_nanos((bytes + others) * 80);
             now += rtt;
-            let acked = Acked { sent_after, rtt, bytes, packets: 0, lost: None, in_flight: bytes };
-            limit.on_ack(&acked, Duration::ZERO, bytes, now);
+            let acked =
+                Acked { sent_after, rtt, bytes, packets: 0, missing: None, in_flight: bytes };
+            limit.on_ack(&acked, &RttEstimator::default(), bytes, now);
         }
         limit.limit().min(200_000)
     }

@@ -51,9 +51,9 @@ pub(super) struct Acked {
     pub(super) rtt: Duration,
     pub(super) bytes: u64,
     pub(super) packets: u64,
-    /// The packets that did not arrive, if the peer reports that. It is negative if packets were
+    /// The packets that had not arrived, if the peer reports that. It is negative if packets were
     /// reordered or duplicated.
-    pub(super) lost: Option<i64>,
+    pub(super) missing: Option<i64>,
     /// The bytes in flight when the probe was sent.
     pub(super) in_flight: u64,
 }
@@ -122,13 +122,14 @@ impl Feedback {
         self.unresponsive = false;
         self.wait = (!self.outstanding.is_empty()).then(|| Wait::new(now, rtt));
         let packets = probe.sent.packets - previous.sent.packets;
+        // The count decreases if this probe has overtaken the previous one.
         let arrived = self.acked_count.zip(previous_count).map(|(new, old)| new.wrapping_sub(old));
         Some(Acked {
             sent_after: previous.at,
             rtt: now.since(probe.at),
             bytes: probe.sent.bytes - previous.sent.bytes,
             packets,
-            lost: arrived.map(|arrived| packets as i64 - i64::from(arrived)),
+            missing: arrived.map(|arrived| packets as i64 - i64::from(arrived.cast_signed())),
             in_flight,
         })
     }

@@ -20,6 +20,7 @@ mod probe;
 mod probing;
 mod queue;
 mod receiver;
+mod reordering;
 mod rtt;
 
 use super::bundler::{Content, Target};
@@ -377,6 +378,7 @@ impl Paths {
         self.multicast_queue.check_invariants(check);
         check.only_members(&self.unicast_receivers, "the receivers of unicast copies");
         for (peer, path) in &self.paths {
+            path.loss_detector.check_invariants(check);
             if !path.unicast_queue.is_empty() {
                 path.unicast_queue.check_invariants(check);
                 check.require(

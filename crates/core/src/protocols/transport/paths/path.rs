@@ -4,10 +4,11 @@
 use super::TrafficKind;
 use super::cubic::{Cubic, LossClassifier, MIN_WINDOW};
 use super::delay::DelayLimit;
-use super::feedback::Feedback;
+use super::feedback::{Acked, Feedback};
 use super::mtu::MtuDiscovery;
 use super::probe::Report;
 use super::queue::{Checkpoint, Limits, SendQueue};
+use super::reordering::LossDetector;
 use super::rtt::RttEstimator;
 use crate::Time;
 use core::time::Duration;
@@ -22,6 +23,11 @@ const DEFAULT_RECEIVE_WINDOW: (u64, u64) = (256_000, 16);
 /// How long after the loss of a packet a JGroups member may still request its retransmission for
 /// the first time.
 const JGROUPS_LOSS_DELAY: Duration = Duration::from_millis(400);
+/// The number of round trips for which a window reduction can be undone.
+const UNDO_ROUND_TRIPS: u32 = 8;
+/// A reordering window above this many packets reveals an overflow late, so slow start then grows at a
+/// quarter of its rate, like the conservative slow start of RFC 9406.
+const WIDE_REORDERING: u64 = 64;
 /// Multicast has failed if its probes are unanswered for this long, although unicast probes were
 /// answered in this many rounds.
 const MULTICAST_FAILS_AFTER: (Duration, u32) = (Duration::from_secs(2), 4);
@@ -37,12 +43,30 @@ pub(super) struct Path {
     /// Indexed by [`TrafficKind`]. There is no multicast feedback from a peer outside the view.
     feedback: [Option<Feedback>; 2],
     cubic: Cubic,
+    /// The last reductions of `cubic`, while they may still prove spurious.
+    reduction: Option<Reduction>,
+    pub(super) loss_detector: LossDetector,
     loss: LossClassifier,
     delay: DelayLimit,
     /// The bytes that the peer's socket buffer has capacity for.
     receive_window: u64,
     /// The datagram size of the local interface, in bytes.
     segment: u64,
+}
+
+/// Recent window reductions, which are undone if reordering explains their losses (compare RFC 4015).
+#[derive(Debug)]
+struct Reduction {
+    /// The state before the first of them.
+    before: Cubic,
+    /// The packets that are still missing, including those within the reordering window.
+    missing: i64,
+    /// The maximum of `missing`.
+    peak: i64,
+    /// The reordering window at the first reduction.
+    reordering_window: u64,
+    /// When the reductions become final.
+    until: Time,
 }
 
 /// How multicasts reach a peer.
@@ -70,6 +94,8 @@ impl Path {
             multicast_route: MulticastRoute::WORKING,
             feedback,
             cubic: Cubic::new(segment),
+            reduction: None,
+            loss_detector: LossDetector::default(),
             loss: LossClassifier::default(),
             delay: DelayLimit::new(segment),
             receive_window: DEFAULT_RECEIVE_WINDOW.0.max(DEFAULT_RECEIVE_WINDOW.1 * segment),
@@ -110,7 +136,7 @@ impl Path {
             send_upto: feedback.acked_bytes() + available,
             // A full window always contains a probe, whose response opens it again.
             probe_interval: probe_interval.min(available / 2),
-            rate: self.rtt.min().map(rate),
+            rate: self.base_rtt().map(rate),
         })
     }
 
@@ -141,8 +167,8 @@ impl Path {
         self.rtt.update(acked.rtt);
         self.unicast_queue.limits = None;
         // On loopback and for JGroups members, the delay is mostly that of the receiving process.
-        if let (Some(min_rtt), Some(_)) = (self.rtt.min(), &self.mtu) {
-            self.delay.on_ack(&acked, min_rtt, self.window(), now);
+        if self.mtu.is_some() {
+            self.delay.on_ack(&acked, &self.rtt, self.window(), now);
         }
         if let Some(report) = report {
             self.receive_window = report.receive_window.into();
@@ -150,18 +176,68 @@ impl Path {
         if kind == TrafficKind::Multicast && self.multicast_route != MulticastRoute::Unicast {
             self.multicast_route = MulticastRoute::WORKING;
         }
-        if acked.lost.is_some_and(|lost| self.loss.is_congestion(acked.packets, lost, &self.rtt)) {
-            let reduced = self.cubic.on_congestion(acked.sent_after, self.loss_based_window(), now);
-            if reduced && self.loss.on_reduction() {
-                self.cubic.restart_slow_start();
+        if let Some(missing) = acked.missing {
+            let lost = self.loss_detector.on_response(missing);
+            let reordering_window = self.loss_detector.reordering_window();
+            self.undo_spurious_reduction(missing, now);
+            if self.loss.is_congestion(acked.packets, lost, reordering_window, &self.rtt) {
+                return self.reduce_window(&acked, lost, now);
             }
-            return reduced;
         }
         // A window that is not being filled must not grow (RFC 9438, section 5.8).
         if acked.in_flight >= self.cubic.window() / 2 {
-            self.cubic.on_ack(acked.bytes, acked.rtt, report.is_some(), now);
+            let is_cautious = self.cubic.is_in_slow_start()
+                && self.loss_detector.reordering_window() > WIDE_REORDERING;
+            let bytes = if is_cautious { acked.bytes / 4 } else { acked.bytes };
+            self.cubic.on_ack(bytes, acked.rtt, report.is_some(), now);
         }
         false
+    }
+
+    /// Restores the window if the missing packets have arrived, or fit the reordering window by now.
+    fn undo_spurious_reduction(&mut self, newly_missing: i64, now: Time) {
+        let Some(mut reduction) = self.reduction.take().filter(|r| now < r.until) else { return };
+        reduction.missing += newly_missing;
+        reduction.peak = reduction.peak.max(reduction.missing);
+        let window = self.loss_detector.reordering_window();
+        // The reduced rate shows less reordering than the bursts of slow start have met.
+        let was_underestimated = reduction.before.is_in_slow_start()
+            && window >= (2 * reduction.reordering_window).max(1);
+        if reduction.missing <= 0 || reduction.peak <= window.cast_signed() || was_underestimated {
+            self.cubic = reduction.before;
+        } else {
+            self.reduction = Some(reduction);
+        }
+    }
+
+    /// Returns the average round-trip time of the path without a queue.
+    fn base_rtt(&self) -> Option<Duration> {
+        let (min, smoothed) = self.rtt.min().zip(self.rtt.smoothed())?;
+        let reorders = self.loss_detector.reordering_window() > 0;
+        Some(if reorders { smoothed.min(min + self.rtt.jitter()) } else { min })
+    }
+
+    /// Responds to congestion that `lost` packets have shown. Returns whether the window was
+    /// reduced.
+    fn reduce_window(&mut self, acked: &Acked, lost: u64, now: Time) -> bool {
+        let before = self.cubic;
+        let reduced = self.cubic.on_congestion(acked.sent_after, self.loss_based_window(), now);
+        if reduced {
+            let reordering_window = self.loss_detector.reordering_window();
+            let missing = (lost + reordering_window).cast_signed();
+            let until = now + acked.rtt * UNDO_ROUND_TRIPS;
+            self.reduction.get_or_insert(Reduction {
+                before,
+                missing,
+                peak: missing,
+                reordering_window,
+                until,
+            });
+            if self.loss.on_reduction() {
+                self.cubic.restart_slow_start();
+            }
+        }
+        reduced
     }
 
     /// Handles a response of a JGroups member. It has no sequence number, so it is matched with the

@@ -13,6 +13,8 @@ const MIN_QUEUE_DELAY: Duration = Duration::from_millis(1);
 /// The most by which one sample may exceed twice the average. A longer one measures a pause of the
 /// peer rather than the network.
 const MAX_JUMP: Duration = Duration::from_millis(500);
+/// The ratio of the mean delay that uniform jitter adds to [`Estimate::noise`], rounded up.
+const JITTER_PER_NOISE: u32 = 5;
 
 /// The round-trip time to one peer.
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,6 +25,9 @@ struct Estimate {
     min: Duration,
     smoothed: Duration,
     variation: Duration,
+    /// The average distance of a sample from the range between its two neighbours. Unlike
+    /// `variation`, it is zero while a queue grows or drains.
+    noise: Duration,
     /// The last two samples, latest first.
     recent: [Duration; 2],
 }
@@ -30,15 +35,25 @@ struct Estimate {
 impl RttEstimator {
     pub(super) fn update(&mut self, sample: Duration) {
         let Some(e) = &mut self.0 else {
-            let (variation, recent) = (sample / 2, [sample; 2]);
-            self.0 = Some(Estimate { min: sample, smoothed: sample, variation, recent });
+            let (variation, noise, recent) = (sample / 2, Duration::ZERO, [sample; 2]);
+            self.0 = Some(Estimate { min: sample, smoothed: sample, variation, noise, recent });
             return;
         };
         let sample = sample.min(e.smoothed * 2 + MAX_JUMP);
         e.min = e.min.min(sample);
         e.variation = (e.variation * 3 + e.smoothed.abs_diff(sample)) / 4;
         e.smoothed = (e.smoothed * 7 + sample) / 8;
-        e.recent = [sample, e.recent[0]];
+        let [previous, before] = e.recent;
+        let median = previous.clamp(before.min(sample), before.max(sample));
+        // A pause of either process must not pass for jitter, so one sample has a limited effect.
+        let noise = previous.abs_diff(median).min(e.noise * 4 + MIN_QUEUE_DELAY);
+        e.noise = (e.noise * 15 + noise) / 16;
+        e.recent = [sample, previous];
+    }
+
+    /// Returns the delay above the minimum that jitter adds to an average sample.
+    pub(super) fn jitter(&self) -> Duration {
+        self.0.map_or(Duration::ZERO, |e| e.noise * JITTER_PER_NOISE)
     }
 
     pub(super) fn smoothed(&self) -> Option<Duration> {
@@ -60,10 +75,15 @@ impl RttEstimator {
     }
 
     /// Returns whether the latest samples exceed the minimum by more than `1 / divisor` of it,
-    /// which shows packets waiting in a queue on the path.
-    pub(super) fn shows_queueing(&self, divisor: u32) -> bool {
+    /// which shows packets waiting in a queue on the path. A queue keeps packets in order, so on a
+    /// path that `reorders`, only the average delay beyond the jitter counts.
+    pub(super) fn shows_queueing(&self, divisor: u32, reorders: bool) -> bool {
         self.0.is_some_and(|e| {
-            let delay = e.recent[0].max(e.recent[1]).saturating_sub(e.min);
+            let delay = if reorders {
+                e.smoothed.saturating_sub(e.min + self.jitter())
+            } else {
+                e.recent[0].max(e.recent[1]).saturating_sub(e.min)
+            };
             delay > MIN_QUEUE_DELAY.max(e.min / divisor)
         })
     }
