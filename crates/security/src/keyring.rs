@@ -131,9 +131,14 @@ impl Keyring {
         state.subscribers.push(Arc::downgrade(waker));
     }
 
+    /// Returns a number that increases with every change.
+    pub(crate) fn version(&self) -> u64 {
+        self.0.version.load(Ordering::Acquire)
+    }
+
     pub(crate) fn snapshot(&self) -> Snapshot {
         // If a change falls between these two reads, the next refresh repeats it.
-        let version = self.0.version.load(Ordering::Acquire);
+        let version = self.version();
         Snapshot { keyring: self.clone(), version, keys: self.keys() }
     }
 
@@ -182,7 +187,7 @@ pub(crate) struct Snapshot {
 
 impl Snapshot {
     pub(crate) fn is_stale(&self) -> bool {
-        self.keyring.0.version.load(Ordering::Acquire) != self.version
+        self.keyring.version() != self.version
     }
 
     /// Updates the copy. Returns whether the keyring has changed.

@@ -552,6 +552,13 @@ pub(crate) struct DoctorArgs {
     /// Cluster whose members to discover (default: only listen).
     #[arg(long)]
     pub(crate) cluster: Option<String>,
+    /// Also join the cluster and leave it again, which tests AUTH, SYM_ENCRYPT and ASYM_ENCRYPT. The
+    /// members see two view changes.
+    #[arg(long, requires = "cluster")]
+    pub(crate) join: bool,
+    /// Logical name for --join, in case AUTH checks it.
+    #[arg(short, long, requires = "join")]
+    pub(crate) name: Option<String>,
     /// Time to listen to the multicast group.
     #[arg(long, value_parser = duration, default_value = "3s", value_name = "TIME")]
     pub(crate) listen: Duration,

@@ -7,6 +7,7 @@ use rgroups_wire::tcp::{
     Handshake, StreamDecoder, StreamItem, encode_frame_length, encode_graceful_close,
 };
 use rgroups_wire::{Context, Encode, IpAddress, ProtId};
+use socket2::{Domain, Socket, Type};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -15,6 +16,8 @@ use std::time::{Duration, Instant};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum frame size in bytes; discovery frames are small.
 const MAX_FRAME: usize = 1 << 20;
+/// Maximum number of addresses that are probed at once. Each takes a thread and a socket.
+const MAX_PROBED: usize = 128;
 
 /// The result of probing an address.
 #[derive(Debug)]
@@ -32,8 +35,8 @@ pub(crate) enum Outcome {
     Unresponsive,
 }
 
-/// Probes all addresses concurrently. A peer that rejects the handshake is probed again in the other
-/// supported versions.
+/// Sends a discovery request to each address. A peer that rejects the handshake is probed again in
+/// the other supported versions.
 pub(crate) fn probe(
     settings: &Settings,
     addresses: &[SocketAddr],
@@ -41,20 +44,48 @@ pub(crate) fn probe(
     cluster: &str,
     time: Duration,
 ) -> Vec<(SocketAddr, Outcome)> {
+    concurrently(addresses, &|to| {
+        let formats = std::iter::once(settings.wire).chain(settings.other_wire_formats());
+        let mut outcomes =
+            formats.map(|wire| probe_one(to, local_ip, cluster, settings, wire, time));
+        outcomes.find(|outcome| !matches!(outcome, Outcome::Closed)).unwrap_or(Outcome::Closed)
+    })
+}
+
+/// Connects to each address without sending data. A listener counts as [`Outcome::Unresponsive`].
+pub(super) fn reach(addresses: &[SocketAddr], local_ip: IpAddr) -> Vec<(SocketAddr, Outcome)> {
+    concurrently(addresses, &|to| {
+        connect(to, local_ip).map_or_else(|e| failure(&e), |_| Outcome::Unresponsive)
+    })
+}
+
+/// Runs `probe` for the first [`MAX_PROBED`] addresses.
+fn concurrently(
+    addresses: &[SocketAddr],
+    probe: &(dyn Fn(SocketAddr) -> Outcome + Sync),
+) -> Vec<(SocketAddr, Outcome)> {
     std::thread::scope(|scope| {
-        let probes: Vec<_> = addresses
-            .iter()
-            .map(|to| {
-                let in_format = move |wire| probe_one(*to, local_ip, cluster, settings, wire, time);
-                let formats = std::iter::once(settings.wire).chain(settings.other_wire_formats());
-                let first_accepted = move || {
-                    formats.map(in_format).find(|outcome| !matches!(outcome, Outcome::Closed))
-                };
-                (*to, scope.spawn(move || first_accepted().unwrap_or(Outcome::Closed)))
-            })
-            .collect();
+        let start = |&to: &SocketAddr| (to, scope.spawn(move || probe(to)));
+        let probes: Vec<_> = addresses.iter().take(MAX_PROBED).map(start).collect();
         probes.into_iter().map(|(to, t)| (to, t.join().unwrap_or(Outcome::Unresponsive))).collect()
     })
+}
+
+/// Connects from the bind address, as a member does. The peer may have no route back to it.
+fn connect(to: SocketAddr, local_ip: IpAddr) -> std::io::Result<TcpStream> {
+    let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
+    if local_ip.is_ipv4() == to.is_ipv4() {
+        socket.bind(&SocketAddr::new(local_ip, 0).into())?;
+    }
+    socket.connect_timeout(&to.into(), CONNECT_TIMEOUT)?;
+    Ok(socket.into())
+}
+
+fn failure(error: &std::io::Error) -> Outcome {
+    match error.kind() {
+        ErrorKind::ConnectionRefused => Outcome::Refused,
+        _ => Outcome::Unreachable,
+    }
 }
 
 /// Sends a request in the format `sent`, and reads the responses as a member with `settings`.
@@ -66,10 +97,9 @@ fn probe_one(
     sent: Context,
     time: Duration,
 ) -> Outcome {
-    let mut stream = match TcpStream::connect_timeout(&to, CONNECT_TIMEOUT) {
-        Ok(s) => s,
-        Err(e) if e.kind() == ErrorKind::ConnectionRefused => return Outcome::Refused,
-        Err(_) => return Outcome::Unreachable,
+    let mut stream = match connect(to, local_ip) {
+        Ok(stream) => stream,
+        Err(e) => return failure(&e),
     };
     // A member sends its response over the connection that it associates with the address
     // advertised in the handshake. Advertising this connection's local port makes that address

@@ -12,6 +12,8 @@ pub(crate) enum Kind {
     Warn,
     /// The check failed.
     Fail,
+    /// The check could not be run, so its result is unknown.
+    Skip,
     /// Additional information.
     Note,
     /// A member or cluster that was detected.
@@ -24,6 +26,7 @@ impl Kind {
             Kind::Ok => "ok",
             Kind::Warn => "warn",
             Kind::Fail => "FAIL",
+            Kind::Skip => "skip",
             Kind::Note => "note",
             Kind::Seen => "seen",
         }
@@ -104,11 +107,16 @@ impl Findings {
         self.all.iter().filter(|f| f.kind == kind).count()
     }
 
-    /// Returns a summary such as `2 failures, 1 warning`.
+    /// Returns a summary such as `2 failures, 1 warning, 1 not tested`.
     pub(crate) fn verdict(&self) -> String {
         let plural = |n: usize, noun: &str| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
         let (failures, warnings) = (self.count(Kind::Fail), self.count(Kind::Warn));
-        format!("{}, {}", plural(failures, "failure"), plural(warnings, "warning"))
+        let skipped = self.count(Kind::Skip);
+        format!(
+            "{}, {}, {skipped} not tested",
+            plural(failures, "failure"),
+            plural(warnings, "warning")
+        )
     }
 
     /// Prints the summary, or all findings as JSON. Returns whether any check failed.
@@ -119,6 +127,7 @@ impl Findings {
             let o = json!({
                 "schema": 1, "type": "doctor", "lines": lines,
                 "failures": failures, "warnings": self.count(Kind::Warn),
+                "skipped": self.count(Kind::Skip),
             });
             output::line(&o.to_string());
         } else {

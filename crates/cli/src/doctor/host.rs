@@ -12,8 +12,9 @@ pub(crate) fn bind(
     config: &Config,
     settings: &Settings,
     t: Transport,
+    cluster: &str,
 ) -> (Vec<Finding>, Option<BindChoice>) {
-    let choice = match config.bind_choice() {
+    let choice = match config.bind_choice_for(cluster) {
         Ok(Some(choice)) => choice,
         Ok(None) => return (Vec::new(), None),
         Err(e) => {
@@ -167,7 +168,7 @@ pub(crate) fn buffers(settings: &Settings, t: Transport, ip: IpAddr) -> Vec<Find
                  datagrams_overflowed counter)",
                 got as f64 / credits as f64
             );
-            findings.push(Finding::new(Kind::Ok, "credits", text));
+            findings.push(Finding::new(Kind::Note, "credits", text));
         }
         if got >= want {
             granted_in_full.push(format!("{attribute} {want}"));

@@ -24,7 +24,7 @@ const MAX_WAKE_LATENCY: Duration = Duration::from_millis(50);
 /// Checks for packet filtering by sending a packet to each local port that a member would use. The
 /// filter rules cannot be read without privileges, so this tests their effect instead. The test
 /// covers only traffic that originates on this host.
-pub(crate) fn firewall(settings: &Settings, t: Transport, choice: &BindChoice) -> Finding {
+pub(crate) fn firewall(settings: &Settings, t: Transport, choice: &BindChoice) -> Vec<Finding> {
     let ip = choice.ip;
     let mut ports = Vec::new();
     let bind_port: u16 = settings.value(t.name(), "bind_port").unwrap_or(0);
@@ -34,29 +34,37 @@ pub(crate) fn firewall(settings: &Settings, t: Transport, choice: &BindChoice) -
         ports.push((Transport::Tcp, if bind_port == 0 { 0 } else { monitor.port(bind_port, 0) }));
     }
     let (mut open, mut blocked) = (Vec::new(), Vec::new());
+    let mut untested = "packets from other hosts".to_owned();
     for (kind, port) in ports {
         let name = kind.name().to_lowercase();
         match test_port(kind, SocketAddr::new(ip, port)) {
             PortTest::Arrived(at) => open.push(format!("{name} {}", at.port())),
-            PortTest::InUse => open.push(format!("{name} {port} (in use)")),
+            PortTest::InUse => untested += &format!(", and {name} {port}, which is in use"),
             PortTest::Refused(at, why) => blocked.push(format!("{name} {}: {why}", at.port())),
         }
     }
     if !blocked.is_empty() {
         let text = format!("local packets are blocked on {ip}: {}", blocked.join("; "));
         let remedy = "check the packet filter as root: nft list ruleset, or iptables -L";
-        return Finding::new(Kind::Fail, "firewall", text).remedy(remedy);
+        return vec![Finding::new(Kind::Fail, "firewall", text).remedy(remedy)];
     }
-    let text = format!("local packets arrive on {ip}: {}", open.join(", "));
-    Finding::new(Kind::Ok, "firewall", text)
-        .remedy("to test from another host, run doctor --cluster there while a member runs here")
+    let mut findings = Vec::new();
+    if !open.is_empty() {
+        let text = format!("local packets arrive on {ip}: {}", open.join(", "));
+        findings.push(Finding::new(Kind::Ok, "firewall", text));
+    }
+    let remedy = "run doctor --cluster on another host while a member runs here";
+    findings.push(
+        Finding::new(Kind::Skip, "firewall", format!("not tested: {untested}")).remedy(remedy),
+    );
+    findings
 }
 
 /// The result of sending a packet to a local port.
 enum PortTest {
     /// The packet arrived at this address.
     Arrived(SocketAddr),
-    /// The port is in use by another process; for TCP, connecting to it succeeded.
+    /// Another process uses the UDP port, so no packet was sent.
     InUse,
     /// The packet did not arrive, for the given reason.
     Refused(SocketAddr, String),
@@ -73,7 +81,7 @@ fn test_port(kind: Transport, at: SocketAddr) -> PortTest {
             // A test datagram would disturb the process that owns the port.
             Transport::Udp => PortTest::InUse,
             Transport::Tcp => match TcpStream::connect_timeout(&at, ARRIVAL_TIMEOUT) {
-                Ok(_) => PortTest::InUse,
+                Ok(_) => PortTest::Arrived(at),
                 Err(e) => PortTest::Refused(at, e.to_string()),
             },
         },

@@ -4,6 +4,7 @@
 mod connect;
 mod discovery;
 mod finding;
+mod group;
 mod host;
 mod machine;
 mod multicast;
@@ -55,6 +56,7 @@ pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
     }
     if settings.transport().is_some() {
         findings.extend(security::settings(&config));
+        findings.add(group::check_join(&config, a));
     }
     let failed = findings.finish();
     if let Some(file) = &a.report {
@@ -70,14 +72,18 @@ pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
 /// version responds, describes it and the setting to use. Blocks for about a second, plus one
 /// lookup of the discovery provider.
 pub(crate) fn other_version(config: &Config, cluster: &str) -> Option<String> {
-    let choice = config.bind_choice().ok().flatten().filter(|_| !security::is_encrypted(config))?;
+    let choice = config
+        .bind_choice_for(cluster)
+        .ok()
+        .flatten()
+        .filter(|_| !security::is_encrypted(config))?;
     let settings = Settings::of(config);
     let mut observed = ObservedTraffic::default();
     if let Some(group) = settings.group(choice.ip) {
         observed =
             multicast::listen(&settings, &choice, group, Some(cluster), VERSION_SEARCH).ok()?;
     } else if settings.transport() == Some(Transport::Tcp) {
-        let hosts = [settings.initial_hosts(), provider::addresses(config, cluster)].concat();
+        let (hosts, _) = provider::addresses(config, Some(cluster));
         for (_, outcome) in connect::probe(&settings, &hosts, choice.ip, cluster, VERSION_SEARCH) {
             if let Outcome::Member(traffic) = outcome {
                 observed.join(traffic);
@@ -102,57 +108,95 @@ fn check_network(
     a: &DoctorArgs,
     findings: &mut Findings,
 ) {
-    let (bind, choice) = host::bind(config, settings, t);
+    let (bind, choice) = host::bind(config, settings, t, group::cluster_or_placeholder(a));
     findings.extend(bind);
     let Some(choice) = choice else { return };
     findings.extend(host::mtu(&choice));
     findings.extend(host::buffers(settings, t, choice.ip));
     let (ports, taken) = host::ports(settings, t, choice.ip);
     findings.extend(ports);
-    findings.add(machine::firewall(settings, t, &choice));
+    findings.extend(machine::firewall(settings, t, &choice));
     findings.extend(machine::clock_and_cpu());
-    let has_provider = provider::check(config, a.cluster.as_deref(), findings);
-    match (t, settings.group(choice.ip)) {
-        (_, group) if security::is_encrypted(config) => {
-            let group = group.or(settings.mping_group(choice.ip));
-            findings.extend(group.map(|group| multicast::check_loopback(settings, &choice, group)));
-            findings.extend(security::discover(
-                config,
-                a.cluster.as_deref(),
-                a.listen.max(RESPONSE_TIMEOUT),
-            ));
-        }
-        _ if has_provider => {}
-        (Transport::Udp, Some(group)) => {
+    let (mut listed, lookup) = provider::addresses(config, a.cluster.as_deref());
+    let is_unconfigured = listed.is_empty() && lookup.is_empty();
+    findings.extend(lookup);
+    let conflict = choice
+        .conflict_with(&listed)
+        .filter(|_| settings.text(t.name(), "external_addr").is_none());
+    // Members ignore the addresses that have the other IP version.
+    listed.retain(|at| at.is_ipv4() == choice.ip.is_ipv4());
+
+    let (is_encrypted, has_provider) =
+        (security::is_encrypted(config), provider::provider(config).is_some());
+    let multicast_group = settings.group(choice.ip).or(settings.mping_group(choice.ip));
+    if is_unconfigured && !has_provider && multicast_group.is_none() {
+        let text = "no discovery addresses are configured";
+        let remedy = "use --hosts, or set TCPPING.initial_hosts in the configuration";
+        findings.add(Finding::new(Kind::Warn, "discovery", text).remedy(remedy));
+    }
+    let loopback = multicast_group.map(|group| multicast::check_loopback(settings, &choice, group));
+    let multicast_works = loopback.as_ref().is_some_and(|finding| finding.kind != Kind::Fail);
+    findings.extend(loopback);
+
+    // Plain requests also reveal other versions, clusters and programs, which an observer ignores.
+    let observed = match settings.group(choice.ip) {
+        _ if is_encrypted => ObservedTraffic::default(),
+        Some(group) if multicast_works => {
             check_multicast_discovery(settings, &choice, group, a, findings)
         }
-        (Transport::Udp, None) => {
-            let text = "skipped the discovery check: IP multicast is disabled (ip_mcast=false)";
-            findings.add(Finding::new(Kind::Note, "multicast", text));
+        None if t == Transport::Tcp => {
+            check_tcp_discovery(settings, &choice, &listed, &taken, a, findings)
         }
-        (Transport::Tcp, _) => {
-            let mping_group = settings.mping_group(choice.ip);
-            findings.extend(
-                mping_group.map(|group| multicast::check_loopback(settings, &choice, group)),
-            );
-            check_tcp_discovery(settings, &choice, &taken, a, findings);
+        Some(_) | None => ObservedTraffic::default(),
+    };
+    let mut views = Vec::new();
+    if is_encrypted || a.cluster.is_some() {
+        views = group::observe(config, a, findings);
+        findings.extend(group::check_advertised(settings, &views, &observed, choice.ip));
+    }
+    if is_encrypted && views.is_empty() && t == Transport::Tcp {
+        report_outcomes(connect::reach(&listed, choice.ip), &taken, a, findings);
+    }
+    // A member that reaches the others can join them although they would not find it.
+    let kind = if views.is_empty() { Kind::Fail } else { Kind::Warn };
+    findings.extend(conflict.map(|text| Finding::new(kind, "bind", text)));
+    if views.is_empty() {
+        findings.add(no_view(a.cluster.as_deref(), !observed.peers.is_empty()));
+    }
+}
+
+/// Reports that no member has sent its view. `responded` is whether one answered a plain request.
+fn no_view(cluster: Option<&str>, responded: bool) -> Finding {
+    match cluster {
+        None => Finding::new(Kind::Skip, "discovery", "not tested: whether members respond")
+            .remedy("pass --cluster NAME to discover members"),
+        Some(_) if responded => Finding::new(
+            Kind::Warn,
+            "groups",
+            "members responded, but discovery found no view",
+        )
+        .remedy(
+            "they are still joining, are not listed, advertise an address that this host cannot \
+                 reach, or are JGroups members without MERGE3",
+        ),
+        Some(cluster) => {
+            let text = format!("no member of \"{}\" responded", escaped(cluster));
+            Finding::new(Kind::Warn, "discovery", text).remedy(
+                "a member would stay alone; if one is running, run doctor on its host too and compare \
+                 the bind and multicast lines. Most cloud networks do not forward multicast",
+            )
         }
     }
 }
 
+/// Listens to the multicast group and sends it discovery requests.
 fn check_multicast_discovery(
     settings: &Settings,
     choice: &BindChoice,
     group: SocketAddr,
     a: &DoctorArgs,
     findings: &mut Findings,
-) {
-    let loopback = multicast::check_loopback(settings, choice, group);
-    let loopback_failed = loopback.kind == Kind::Fail;
-    findings.add(loopback);
-    if loopback_failed {
-        return;
-    }
+) -> ObservedTraffic {
     match multicast::listen(settings, choice, group, a.cluster.as_deref(), a.listen) {
         Ok(observed) => {
             let listened = format!("listened to {group} for {:?}", a.listen);
@@ -160,56 +204,61 @@ fn check_multicast_discovery(
             if let Some(cluster) = &a.cluster {
                 findings.extend(path_mtu::check(choice, cluster, observed.peers.values()));
             }
+            observed
         }
         Err(e) => {
             let text = format!("cannot listen to multicast group {group}: {e}");
             let remedy = "another process has bound the port exclusively: set mcast_port";
             findings.add(Finding::new(Kind::Fail, "multicast", text).remedy(remedy));
+            ObservedTraffic::default()
         }
     }
 }
 
-/// Probes the configured discovery addresses, and the local addresses found in use (`taken`).
+/// Probes the `listed` addresses, and the local addresses found in use (`taken`).
 fn check_tcp_discovery(
     settings: &Settings,
     choice: &BindChoice,
+    listed: &[SocketAddr],
     taken: &[SocketAddr],
     a: &DoctorArgs,
     findings: &mut Findings,
-) {
-    let mut addresses = settings.initial_hosts();
-    // Members ignore the addresses of a name that have the other IP version.
-    addresses.retain(|at| at.is_ipv4() == choice.ip.is_ipv4());
-    addresses.extend(taken.iter().filter(|t| !addresses.contains(t)).copied().collect::<Vec<_>>());
-    if addresses.is_empty() && settings.mping_group(choice.ip).is_some() {
-        let text = "MPING discovers members by multicast; start a member to see which it finds";
-        findings.add(Finding::new(Kind::Note, "discovery", text));
-        return;
-    }
-    if addresses.is_empty() {
-        let text = "no discovery addresses are configured";
-        let remedy = "use --hosts, or set TCPPING.initial_hosts in the configuration";
-        findings.add(Finding::new(Kind::Warn, "discovery", text).remedy(remedy));
-        return;
-    }
-    let cluster = a.cluster.as_deref().unwrap_or_default();
+) -> ObservedTraffic {
+    let mut addresses = listed.to_vec();
+    addresses.extend(taken.iter().filter(|at| !listed.contains(at)));
+    let cluster = a.cluster.as_deref();
+    let outcomes = connect::probe(
+        settings,
+        &addresses,
+        choice.ip,
+        cluster.unwrap_or_default(),
+        RESPONSE_TIMEOUT,
+    );
+    let queried = format!("queried {} of {} addresses", outcomes.len(), addresses.len());
+    let observed = report_outcomes(outcomes, taken, a, findings);
+    report_observed(settings, &observed, &queried, cluster, findings);
+    observed
+}
+
+/// Reports the addresses at which no member responded, and returns the traffic of the others.
+fn report_outcomes(
+    outcomes: Vec<(SocketAddr, Outcome)>,
+    taken: &[SocketAddr],
+    a: &DoctorArgs,
+    findings: &mut Findings,
+) -> ObservedTraffic {
     let mut all = ObservedTraffic::default();
-    let mut refused = Vec::new();
-    for (to, outcome) in connect::probe(settings, &addresses, choice.ip, cluster, RESPONSE_TIMEOUT)
-    {
+    let (mut refused, mut unreachable) = (Vec::new(), Vec::new());
+    for (to, outcome) in outcomes {
         match outcome {
-            Outcome::Refused => refused.push(to.to_string()),
-            Outcome::Unreachable => {
-                let text = format!("{to}: TCP connect timed out or the host is unreachable");
-                let remedy = "a firewall drops the packets, or the host does not exist";
-                findings.add(Finding::new(Kind::Warn, "discovery", text).remedy(remedy));
-            }
+            Outcome::Refused => refused.push(to),
+            Outcome::Unreachable => unreachable.push(to),
             Outcome::Member(observed) => all.join(observed),
             Outcome::Closed => {
                 let text = format!("{to}: the peer closed the connection after the handshake");
                 let remedy = format!(
-                    "the peer is a member with a version before {} or after {}, or an unrelated \
-                     program; check its log",
+                    "the peer is a member with a version before {} or after {}, a proxy without a \
+                     member behind it, or an unrelated program; check its log",
                     Version::OLDEST,
                     Version::CURRENT
                 );
@@ -221,17 +270,21 @@ fn check_tcp_discovery(
         }
     }
     if !refused.is_empty() {
-        let text =
-            format!("discovery connection refused: no process listens at {}", refused.join(", "));
+        let text = format!(
+            "discovery connection refused: no process listens at {}",
+            first_few(refused.iter())
+        );
         findings.add(Finding::new(Kind::Note, "discovery", text));
     }
-    report_observed(
-        settings,
-        &all,
-        &format!("queried {} addresses", addresses.len()),
-        a.cluster.as_deref(),
-        findings,
-    );
+    if !unreachable.is_empty() {
+        let text = format!(
+            "TCP connect timed out or the host is unreachable: {}",
+            first_few(unreachable.iter())
+        );
+        let remedy = "a firewall drops the packets, the host does not exist, or it has no route to the bind address";
+        findings.add(Finding::new(Kind::Warn, "discovery", text).remedy(remedy));
+    }
+    all
 }
 
 /// Reports a listener that did not respond. Members ignore requests for other clusters.
@@ -293,23 +346,10 @@ fn report_observed(
         let remedy = "another program uses the same group and port: set mcast_port";
         findings.add(Finding::new(Kind::Warn, "multicast", text).remedy(remedy));
     }
-    let members = match (cluster, observed.peers.len()) {
-        (None, _) => {
-            let text = format!("{how}; pass --cluster NAME to discover members");
-            Finding::new(Kind::Note, "discovery", text)
-        }
-        (Some(c), 0) => {
-            let text = format!("{how}: no member of \"{}\" responded", escaped(c));
-            let remedy = "if a member is running, run doctor on its host too and compare the \
-                          bind and multicast lines";
-            Finding::new(Kind::Note, "discovery", text).remedy(remedy)
-        }
-        (Some(c), n) => {
-            let text = format!("{how}: {n} member(s) of \"{}\" responded", escaped(c));
-            Finding::new(Kind::Ok, "discovery", text)
-        }
-    };
-    findings.add(members);
+    if let (Some(c), n @ 1..) = (cluster, observed.peers.len()) {
+        let text = format!("{how}: {n} member(s) of \"{}\" responded", escaped(c));
+        findings.add(Finding::new(Kind::Ok, "discovery", text));
+    }
 }
 
 fn member(p: &Peer) -> Finding {
@@ -322,11 +362,16 @@ fn member(p: &Peer) -> Finding {
 
 /// Formats the packet count and the first few sources of `t`.
 fn sources_text(t: &Traffic) -> String {
-    let mut sources: Vec<String> = t.from.iter().take(4).map(ToString::to_string).collect();
-    if t.from.len() > sources.len() {
-        sources.push(format!("{} more", t.from.len() - sources.len()));
+    format!("{} packets from {}", t.packets, first_few(t.from.iter()))
+}
+
+/// Lists the first few addresses, and the number of the others.
+fn first_few<'a>(mut addresses: impl ExactSizeIterator<Item = &'a SocketAddr>) -> String {
+    let mut shown: Vec<String> = addresses.by_ref().take(4).map(ToString::to_string).collect();
+    if addresses.len() > 0 {
+        shown.push(format!("{} more", addresses.len()));
     }
-    format!("{} packets from {}", t.packets, sources.join(", "))
+    shown.join(", ")
 }
 
 /// Returns the text of a bug report.

@@ -65,7 +65,7 @@ fn check_one(local: IpAddr, mtu: usize, cluster: &str, peer: &Peer, at: SocketAd
         )),
         Ok(None) => finding(Kind::Warn, "no response to unicast probes".to_owned())
             .remedy("the member has stopped, or a firewall drops UDP packets to its port"),
-        Err(e) => finding(Kind::Note, format!("cannot open a socket for probes on {local}: {e}")),
+        Err(e) => finding(Kind::Skip, format!("cannot open a socket for probes on {local}: {e}")),
     }
 }
 

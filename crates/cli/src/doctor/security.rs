@@ -1,10 +1,8 @@
-//! Checks the keys and certificates, locally and against the running members.
+//! Checks the keys and certificates of this host.
 
 use super::finding::{Finding, Kind};
-use crate::output::{escaped, printable};
-use rgroups::security::Rejection;
-use rgroups::{Channel, Config};
-use std::time::Duration;
+use crate::output::printable;
+use rgroups::Config;
 
 /// Returns whether the transport is encrypted, so that members ignore plain discovery requests.
 pub(super) fn is_encrypted(config: &Config) -> bool {
@@ -18,7 +16,7 @@ pub(super) fn settings(config: &Config) -> Vec<Finding> {
     if let Some(keyring) = config.keyring() {
         let ids: Vec<String> = keyring.keys().iter().map(|key| key.id().to_string()).collect();
         let text = format!(
-            "cluster key {} encrypts; accepted keys: {}",
+            "loaded cluster key {}, which encrypts; accepted keys: {}",
             keyring.primary(),
             ids.join(", ")
         );
@@ -31,6 +29,8 @@ pub(super) fn settings(config: &Config) -> Vec<Finding> {
                 .remedy("create a key with `rgroups keygen`, and use --key-file"),
         );
     }
+    #[cfg(feature = "tls")]
+    findings.extend(certificate(config));
     if config.plan().validate().iter().all(|problem| problem.is_warning()) {
         let problems = config.plan().build().err().unwrap_or_default();
         findings.extend(
@@ -40,43 +40,30 @@ pub(super) fn settings(config: &Config) -> Vec<Finding> {
     findings
 }
 
-/// Queries the members through an encrypted transport, and reports every rejection.
-pub(super) fn discover(config: &Config, cluster: Option<&str>, timeout: Duration) -> Vec<Finding> {
-    // Handshakes do not depend on the cluster name, so any name reveals a wrong key.
-    let observer = Channel::builder(config.clone())
-        .name("rgroups doctor")
-        .observe(cluster.unwrap_or("rgroups doctor"));
-    let mut observer = match observer {
-        Ok(observer) => observer,
-        Err(e) => return vec![Finding::new(Kind::Fail, "crypto", printable(&e.to_string()))],
-    };
-    let views = rgroups::block_on(observer.views(timeout)).unwrap_or_default();
-    let mut findings: Vec<_> = views
-        .iter()
-        .map(|view| {
-            Finding::new(Kind::Ok, "discovery", format!("authenticated the members of view {view}"))
-        })
-        .collect();
-    // Next to a working group, rejected traffic probably comes from another cluster.
-    let kind = if views.is_empty() { Kind::Fail } else { Kind::Warn };
-    for (why, traffic) in rgroups::block_on(observer.rejected()) {
-        if why != Rejection::Replayed {
-            let from = traffic.from.map_or_else(|| "a peer".to_owned(), |at| at.to_string());
-            findings.push(mismatch(kind, &from, &traffic.what));
+/// Tests the certificate on both sides of a connection, because an observer is only a client.
+#[cfg(feature = "tls")]
+fn certificate(config: &Config) -> Option<Finding> {
+    use rgroups_core::protocols::transport::TcpConfig;
+    use rgroups_security::stream::{SelfTest, TlsContext};
+
+    let tcp = config.plan().config::<TcpConfig>().filter(|tcp| tcp.tls_enabled)?;
+    // The observer has reported any file that cannot be loaded.
+    Some(match TlsContext::with_certificates(tcp).ok()?.self_test() {
+        SelfTest::Accepted => {
+            let text = "the local truststore accepts this certificate in both directions";
+            Finding::new(Kind::Ok, "crypto", text)
         }
-    }
-    if findings.is_empty() {
-        let text = match cluster {
-            Some(cluster) => {
-                format!("no member of \"{}\" responded within {timeout:?}", escaped(cluster))
-            }
-            None => {
-                "no peer rejected this host; pass --cluster NAME to discover members".to_owned()
-            }
-        };
-        findings.push(Finding::new(Kind::Note, "discovery", text));
-    }
-    findings
+        SelfTest::Untrusted => {
+            let text = "not tested: incoming connections, because the local truststore does not cover this certificate";
+            Finding::new(Kind::Skip, "crypto", text)
+                .remedy("the truststores of all other members must cover it")
+        }
+        SelfTest::Rejected(rejected) => {
+            let text = format!("other members would reject this certificate: {}", rejected.detail);
+            Finding::new(Kind::Fail, "crypto", text)
+                .remedy("reissue the certificate: every member both opens and accepts connections")
+        }
+    })
 }
 
 /// Reports a peer whose security settings differ.

@@ -4,7 +4,7 @@ use rgroups::{Config, Setting};
 use rgroups_core::protocols::failure::FdSock2Config;
 use rgroups_core::stack::net::Listener;
 use rgroups_wire::{Context, ProtId, Version};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
 /// The effective attribute values of a stack.
@@ -102,20 +102,6 @@ impl Settings {
         };
         let port = self.value("MPING", "mcast_port")?;
         Some(SocketAddr::new(self.value("MPING", "mcast_addr").unwrap_or(default), port))
-    }
-
-    /// Returns the addresses that TCPPING contacts, with the port range expanded.
-    pub(crate) fn initial_hosts(&self) -> Vec<SocketAddr> {
-        let hosts = self.text("TCPPING", "initial_hosts").unwrap_or_default();
-        let range: u16 = self.value("TCPPING", "port_range").unwrap_or(0);
-        let hosts = hosts.split(',').filter_map(|h| h.trim().to_socket_addrs().ok()).flatten();
-        let with_range = |h: SocketAddr| {
-            (h.port()..=h.port().saturating_add(range)).map(move |p| SocketAddr::new(h.ip(), p))
-        };
-        let mut all: Vec<SocketAddr> = hosts.flat_map(with_range).collect();
-        all.sort_unstable();
-        all.dedup();
-        all
     }
 
     /// Returns all settings, one per line, for a bug report.

@@ -1,8 +1,8 @@
 //! `doctor`: diagnoses forged traffic on the loopback interface, and misconfigured network
 //! namespaces.
 //!
-//! Each output line has a `topic` and a `kind` (`ok`, `note`, `seen`, `warn` or `fail`), and exit
-//! code 6 means that a check failed.
+//! Each output line has a `topic` and a `kind` (`ok`, `note`, `seen`, `skip`, `warn` or `fail`),
+//! and exit code 6 means that a check failed.
 
 use crate::{common, forge};
 
@@ -87,7 +87,7 @@ fn working_network_has_no_failures() {
     assert!(multicast[0].contains("20 of 20 looped back"), "{multicast:?}");
     let bind = texts(&ended, "ok", "bind");
     assert!(bind[0].starts_with("lo 127.0.0.1 (rule 1 of 1"), "{bind:?}");
-    assert!(texts(&ended, "note", "discovery")[0].contains("no member of \"demo\" responded"));
+    assert!(texts(&ended, "warn", "discovery")[0].contains("no member of \"demo\" responded"));
 }
 
 #[test]
@@ -293,6 +293,140 @@ fn tcp_members_are_distinguished_from_other_programs() {
     let closed = texts(&ended, "fail", "versions");
     assert!(closed[0].starts_with(&at.to_string()), "{closed:?}");
     assert_eq!(ended.code, Some(6));
+}
+
+/// Runs `doctor` for the cluster of `net`.
+fn on_net(net: &Net, extra_args: &[&str]) -> CommandOutput {
+    let options: Vec<&str> = net.options().collect();
+    run(&[&["--json", "doctor", "--cluster=demo", "--listen=1s"], &options[..], extra_args]
+        .concat())
+}
+
+/// Writes a temporary file, and returns its path.
+fn write(name: &str, content: &str) -> String {
+    let path = format!("{}/doctor-{}-{name}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    std::fs::write(&path, content).expect("written");
+    path
+}
+
+/// Writes a UDP stack with further protocols below NAKACK2, below GMS and at the top.
+fn stack_file(name: &str, port: u16, [low, middle, top]: [&str; 3]) -> String {
+    let stack = format!(
+        "<config xmlns='urn:org:jgroups'><UDP bind_addr='127.0.0.1' ip_ttl='0' mcast_port='{port}'/>\
+         <PING/><MERGE3/><FD_ALL3/><VERIFY_SUSPECT2/>{low}<pbcast.NAKACK2/><UNICAST3/><pbcast.STABLE/>\
+         {middle}<pbcast.GMS join_timeout='500'/>{top}</config>"
+    );
+    write(&format!("{port}-{name}.xml"), &stack)
+}
+
+/// Starts a member with the protocols `theirs`, and runs `doctor` with `ours`; see [`stack_file`].
+fn against(theirs: [&str; 3], ours: [&str; 3], extra_args: &[&str]) -> CommandOutput {
+    let port = port();
+    let (theirs, ours) = (stack_file("theirs", port, theirs), stack_file("ours", port, ours));
+    let mut member = common::Proc::start(&["--json", "chat", "demo", "-n", "A", "-c", &theirs]);
+    member.view(TIMEOUT, &["A"]);
+    let doctor = ["--json", "doctor", "--cluster=demo", "--listen=1s", "-c", &ours];
+    // A joiner that rejects the coordinator's responses gives up after 30 s.
+    common::Proc::start(&[&doctor, extra_args].concat()).wait(3 * TIMEOUT)
+}
+
+#[test]
+fn incompatible_stack_is_named_without_a_join() {
+    for name in ["MFC", "COMPRESS"] {
+        let stack = ["", "", &format!("<{name}/>")];
+        let ended = against(stack, [""; 3], &[]);
+        assert!(
+            texts(&ended, "fail", "stack").concat().contains(&format!("the group runs {name}")),
+            "{ended:?}"
+        );
+        assert_eq!(against(stack, stack, &[]).code, Some(0));
+    }
+}
+
+#[test]
+fn auth_is_untested_until_a_join_is_requested() {
+    let auth = "<AUTH auth_class='org.jgroups.auth.RegexMembership' auth_token.match_string='[AB]' \
+                auth_token.match_logical_name='true'/>";
+    let stack = ["", auth, ""];
+    let ended = against(stack, stack, &[]);
+    assert!(texts(&ended, "skip", "join").concat().contains("AUTH"), "{ended:?}");
+    for (ours, name, kind, expected) in [
+        (stack, "B", "ok", "joined 1 member"),
+        (stack, "X", "fail", "authentication failed"),
+        ([""; 3], "B", "fail", "no AUTH token"),
+    ] {
+        let ended = against(stack, ours, &["--join", "-n", name]);
+        assert!(texts(&ended, kind, "join").concat().contains(expected), "{ended:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs time"]
+fn join_names_a_security_protocol_that_only_one_side_runs() {
+    let encrypt = format!(
+        "<SYM_ENCRYPT keystore_name='{}/../security/testdata/aes.p12' store_password='store-secret' alias='MYKEY'/>",
+        env!("CARGO_MANIFEST_DIR")
+    );
+    let other_key = encrypt.replace("MYKEY", "other");
+    let auth = "<AUTH auth_class='org.jgroups.auth.RegexMembership' auth_token.match_string='.*'/>";
+    for (theirs, ours, expected) in [
+        ([&*encrypt, "", ""], [""; 3], "the group runs SYM_ENCRYPT"),
+        ([&*encrypt, "", ""], [&*other_key, "", ""], "another key"),
+        ([""; 3], [&*encrypt, "", ""], "SYM_ENCRYPT"),
+        ([""; 3], ["", auth, ""], "no AUTH token"),
+    ] {
+        let ended = against(theirs, ours, &["--join"]);
+        assert!(texts(&ended, "fail", "join").concat().contains(expected), "{ended:?}");
+    }
+}
+
+#[test]
+fn certificate_for_only_one_side_is_a_failure() {
+    use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.distinguished_name.push(rcgen::DnType::CommonName, "authority");
+    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+    let truststore =
+        format!("-DTCP.tls.truststore_path={}", write("authority.pem", &authority.pem()));
+    for (usages, kind, expected) in [
+        (vec![ClientAuth, ServerAuth], "ok", "both directions"),
+        (vec![ClientAuth], "fail", "both serverAuth and clientAuth"),
+        (vec![ServerAuth], "fail", "both serverAuth and clientAuth"),
+    ] {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        params.extended_key_usages = usages;
+        let pem = key.serialize_pem() + &params.signed_by(&key, &authority).unwrap().pem();
+        let keystore = format!("-DTCP.tls.keystore_path={}", write("member.pem", &pem));
+        let tls = ["-DTCP.tls.enabled=true", "-DTCP.tls.client_auth=NEED", &keystore, &truststore];
+        let ended = on_net(&Net::tcp(), &tls);
+        assert!(texts(&ended, kind, "crypto").concat().contains(expected), "{ended:?}");
+        assert!(
+            texts(&ended, "note", "discovery").concat().contains("no process listens"),
+            "{ended:?}"
+        );
+    }
+}
+
+#[test]
+fn unreachable_advertised_address_is_a_failure() {
+    let net = Net::tcp();
+    let mut a = net.start("chat", "A", &["-DTCP.external_port=9"]);
+    a.view(TIMEOUT, &["A"]);
+    let ended = on_net(&net, &[]);
+    assert!(
+        texts(&ended, "fail", "advertise").concat().contains("A advertises 127.0.0.1:9,"),
+        "{ended:?}"
+    );
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn host_name_that_does_not_resolve_is_a_failure() {
+    let ended = in_namespace(INTERFACE, &["--hosts=seed.invalid:7800"]);
+    assert!(texts(&ended, "fail", "discovery")[0].contains("resolve seed.invalid"), "{ended:?}");
 }
 
 /// Runs `doctor` in a new network namespace that `setup` prepares.

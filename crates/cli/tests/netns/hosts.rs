@@ -1,6 +1,6 @@
 //! Hosts that have several interfaces, change their address or pause.
 
-use crate::common::{TIMEOUT, names};
+use crate::common::{Proc, TIMEOUT, names};
 use crate::group::{NAMES, SETTINGS, exchange_messages};
 use crate::members::{self, await_warning, form_group, three_members};
 use crate::topology::Topology;
@@ -11,6 +11,8 @@ crate::tests![
     member_warns_when_its_address_is_removed,
     joiner_does_not_found_a_group_while_the_coordinator_is_paused,
     default_route_is_preferred_to_a_container_bridge,
+    bind_address_follows_the_discovery_source,
+    bind_address_that_discovery_does_not_list_is_named,
 ];
 
 fn member_warns_when_its_address_is_removed() {
@@ -64,5 +66,54 @@ fn default_route_is_preferred_to_a_container_bridge() {
         let mut all =
             form_group(2, |host| world.start(host, &["chat", "demo", "-n", NAMES[host - 1]]));
         exchange_messages(&mut all, network);
+    }
+}
+
+/// Returns hosts 1 to 3 as containers of Docker Swarm: `eth0` is the overlay network, here with IPv6
+/// too, and the default route uses a network that is local to the host.
+fn overlay() -> Topology {
+    let world = Topology::new("tcp");
+    for host in 1..=3 {
+        for words in [
+            "link add eth1 up type veth peer name gateway",
+            "link set gateway up",
+            &format!("addr add 172.18.0.1{host}/16 dev eth1"),
+            &format!("addr add fd77::{host}/64 dev eth0 nodad"),
+            "route add default via 172.18.0.1",
+        ] {
+            world.ip(host, words);
+        }
+    }
+    sleep(Duration::from_secs(2));
+    world
+}
+
+/// Starts a command whose DNS discovery lists `addresses`. An IP address resolves to itself.
+fn start_with_records(world: &Topology, host: usize, addresses: &str, command: &[&str]) -> Proc {
+    let query = format!("-DDNS_PING.dns_query={addresses}");
+    world.start(host, &[command, &["--discovery=dns://demo", &query]].concat())
+}
+
+/// The third host is not listed, like a client.
+fn bind_address_follows_the_discovery_source() {
+    for addresses in ["10.77.0.1,10.77.0.2", "fd77::1,fd77::2"] {
+        let world = overlay();
+        let chat = |host| {
+            start_with_records(&world, host, addresses, &["chat", "demo", "-n", NAMES[host - 1]])
+        };
+        exchange_messages(&mut form_group(3, chat), "hello");
+    }
+}
+
+fn bind_address_that_discovery_does_not_list_is_named() {
+    let (world, bind) = (overlay(), "-DTCP.bind_addr=172.18.0.11");
+    for (addresses, cause) in [
+        ("10.77.0.1,10.77.0.2", "lists this host as 10.77.0.1 (eth0)"),
+        ("fd77::2", "lists only IPv6 addresses"),
+    ] {
+        let doctor = start_with_records(&world, 1, addresses, &["doctor", "--cluster=demo", bind])
+            .wait(TIMEOUT);
+        assert!(doctor.code == Some(6) && doctor.stdout.concat().contains(cause), "{doctor:?}");
+        await_warning(&[start_with_records(&world, 1, addresses, &["chat", "demo", bind])], cause);
     }
 }

@@ -5,6 +5,7 @@
 //! dnsmasq, and a kernel with namespaces, bridges and tbf. They run one at a time because they
 //! compete for CPU.
 
+mod churn;
 #[path = "../common/mod.rs"]
 mod common;
 mod firewalls;
@@ -46,6 +47,7 @@ fn main() -> ExitCode {
         hosts::tests(),
         load::tests(),
         kubernetes::tests(),
+        churn::tests(),
         soak::tests(),
     ]
     .concat();

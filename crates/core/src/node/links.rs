@@ -129,8 +129,25 @@ impl Links {
 
     /// Sends a length-prefixed frame, connecting first if necessary. The frame may be lost.
     pub(super) fn send(&mut self, now: Time, to: SocketAddr, frame: Bytes, out: &mut Out) {
+        let Some(frame) = self.send_without_connecting(now, to, frame, out) else { return };
+        self.connect(now, to, out);
+        if let Some(State::Active { link, .. }) = self.peers.get_mut(&key(to)).map(|p| &mut p.state)
+        {
+            link.write(now, to, frame, &self.config, out);
+        }
+    }
+
+    /// Like [`Links::send`], but returns the frame if it needs a new connection.
+    pub(super) fn send_without_connecting(
+        &mut self,
+        now: Time,
+        to: SocketAddr,
+        frame: Bytes,
+        out: &mut Out,
+    ) -> Option<Bytes> {
         if self.closed {
-            return out.unsent(now, Some(to), DropReason::NotConnected);
+            out.unsent(now, Some(to), DropReason::NotConnected);
+            return None;
         }
         match self.peers.get_mut(&key(to)).map(|p| &mut p.state) {
             Some(State::Active { link, .. }) => link.write(now, to, frame, &self.config, out),
@@ -142,15 +159,9 @@ impl Links {
             Some(State::Backoff { until }) if now < *until => {
                 out.unsent(now, Some(to), DropReason::NotConnected);
             }
-            Some(State::Backoff { .. }) | None => {
-                self.connect(now, to, out);
-                if let Some(State::Active { link, .. }) =
-                    self.peers.get_mut(&key(to)).map(|p| &mut p.state)
-                {
-                    link.write(now, to, frame, &self.config, out);
-                }
-            }
+            Some(State::Backoff { .. }) | None => return Some(frame),
         }
+        None
     }
 
     /// Opens a connection unless one exists, ignoring any backoff.
@@ -180,9 +191,15 @@ impl Links {
     /// backoff has expired.
     fn has_capacity(&mut self, now: Time) -> bool {
         if self.peers.len() >= self.config.max_peers {
-            self.peers.retain(|_, p| !matches!(p.state, State::Backoff { until } if until <= now));
+            self.forget_failed_peers(now, Duration::ZERO);
         }
         self.peers.len() < self.config.max_peers
+    }
+
+    /// Removes the peers whose backoff ended at least `age` ago.
+    fn forget_failed_peers(&mut self, now: Time, age: Duration) {
+        self.peers
+            .retain(|_, p| !matches!(p.state, State::Backoff { until } if until + age <= now));
     }
 
     /// Processes a socket event for a connection of this listener.
@@ -529,6 +546,7 @@ impl Links {
             entry.backoff = (entry.backoff * 2).clamp(first, LinkConfig::MAX_BACKOFF);
             entry.state = State::Backoff { until: now + entry.backoff };
             out.counters.failed += 1;
+            self.forget_failed_peers(now, LinkConfig::MAX_BACKOFF);
         }
         out.link(now, peer, why.as_str());
         sink(LinkEvent::Down { peer, why });

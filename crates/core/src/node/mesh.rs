@@ -1,6 +1,7 @@
 //! Packet I/O for TCP, which sends a packet as one frame on the connection to each recipient.
 
 use super::datagrams::decode;
+use super::dialer::{Dialer, IsMember};
 use super::frames::{FrameBuffer, Packet};
 use super::link::{Down, LinkConfig, LinkEvent};
 use super::links::Links;
@@ -17,6 +18,7 @@ use core::net::SocketAddr;
 pub(super) struct Mesh {
     /// The connections, one per peer.
     pub(super) links: Links,
+    pub(super) dialer: Dialer,
     buffer: FrameBuffer,
 }
 
@@ -24,18 +26,29 @@ impl Mesh {
     /// `local_addr` is the listening address of this member's transport.
     pub(super) fn new(local_addr: SocketAddr, config: LinkConfig) -> Self {
         let links = Links::new(Port::Transport, local_addr, config);
-        Self { links, buffer: FrameBuffer::new(config.wire) }
+        Self { links, dialer: Dialer::default(), buffer: FrameBuffer::new(config.wire) }
     }
 
     /// Sends a packet, encoding it once for all recipients. The TCP transport lists the recipients
     /// explicitly; [`Route::Multicast`] sends to every connected peer.
-    pub(super) fn send(&mut self, now: Time, packet: Packet<'_>, out: &mut Out) {
+    pub(super) fn send(
+        &mut self,
+        now: Time,
+        packet: Packet<'_>,
+        is_member: IsMember<'_>,
+        out: &mut Out,
+    ) {
         let bytes = self.buffer.length_prefixed(packet);
+        let mut send = |to: SocketAddr, frame| {
+            if let Some(frame) = self.links.send_without_connecting(now, to, frame, out) {
+                self.dialer.send(now, (to, frame), &mut self.links, is_member, out);
+            }
+        };
         match packet.route() {
-            Route::Peer(to) | Route::PeerUnfragmented(to) => self.links.send(now, *to, bytes, out),
+            Route::Peer(to) | Route::PeerUnfragmented(to) => send(*to, bytes),
             Route::Peers(all) => {
                 for to in all {
-                    self.links.send(now, *to, bytes.clone(), out);
+                    send(*to, bytes.clone());
                 }
             }
             Route::Multicast | Route::MulticastAndPeers(_) => {

@@ -8,6 +8,7 @@
 
 mod bare_streams;
 mod datagrams;
+mod dialer;
 mod frames;
 mod from_plan;
 mod link;
@@ -38,6 +39,7 @@ use core::net::SocketAddr;
 use datagrams::{Datagrams, MAX_DATAGRAM};
 use frames::Packet;
 use mesh::Mesh;
+use non_members::MemberAddresses;
 use out::Out;
 use streams::Streams;
 
@@ -69,6 +71,7 @@ pub struct Node {
     streams: Vec<Streams>,
     /// The connections of each layer with a bare listener, such as FD_SOCK.
     bare: Vec<BareStreams>,
+    members: MemberAddresses,
     out: Out,
     /// Whether the stack has shut down its network I/O.
     finished: bool,
@@ -122,7 +125,15 @@ impl Node {
         stack.inner.group.wire = config.wire;
         stack.inner.group.socket = env.bound.socket;
         stack.inner.group.listeners = env.bound.listeners;
-        Node { stack, io, streams, bare: Vec::new(), out, finished: false }
+        Node {
+            stack,
+            io,
+            streams,
+            bare: Vec::new(),
+            members: MemberAddresses::default(),
+            out,
+            finished: false,
+        }
     }
 
     /// Processes a command of the application.
@@ -142,7 +153,7 @@ impl Node {
 
     /// Processes an event from the driver's sockets.
     pub fn receive(&mut self, now: Time, ev: RawEvent) {
-        let Node { stack, io, streams, bare, out, finished } = self;
+        let Node { stack, io, streams, bare, out, finished, .. } = self;
         let (conn, port) = match &ev {
             RawEvent::Datagram { .. } => {
                 if let (TransportIo::Datagrams(io), RawEvent::Datagram { from, bytes }) = (io, ev)
@@ -224,6 +235,8 @@ impl Node {
         if !input_left {
             if let TransportIo::Mesh(mesh) = &mut self.io {
                 mesh.advance(now, &mut self.out, &mut self.stack);
+                let is_member = &mut |at| self.members.contains(self.stack.group(), at);
+                mesh.dialer.advance(now, &mut mesh.links, is_member, &mut self.out);
             }
             for m in &mut self.streams {
                 m.advance(now, &mut self.out);
@@ -256,6 +269,7 @@ impl Node {
     /// Converts one network operation of the stack into driver operations.
     fn perform(&mut self, now: Time, op: NetOp) {
         let out = &mut self.out;
+        let is_member = &mut |at| self.members.contains(self.stack.group(), at);
         match (op, &mut self.io, &mut self.streams) {
             (NetOp::Frame(_) | NetOp::Run(_) | NetOp::Discovery(_), _, _) if self.finished => {}
             (NetOp::Frame(f), TransportIo::Datagrams(io), _) => {
@@ -263,11 +277,13 @@ impl Node {
                 self.stack.inner.spare_frames.recycle(f.messages);
             }
             (NetOp::Frame(f), TransportIo::Mesh(io), _) => {
-                io.send(now, Packet::Frame(&f), out);
+                io.send(now, Packet::Frame(&f), is_member, out);
                 self.stack.inner.spare_frames.recycle(f.messages);
             }
             (NetOp::Run(r), TransportIo::Datagrams(io), _) => io.send(now, Packet::Run(&r), out),
-            (NetOp::Run(r), TransportIo::Mesh(io), _) => io.send(now, Packet::Run(&r), out),
+            (NetOp::Run(r), TransportIo::Mesh(io), _) => {
+                io.send(now, Packet::Run(&r), is_member, out)
+            }
             (NetOp::Stream(owner, op), _, streams) => {
                 if let Some(bare) = self.bare.iter_mut().find(|s| s.owner == owner) {
                     return bare.perform(op, out);
@@ -329,7 +345,9 @@ impl Node {
     #[must_use]
     pub fn poll_deadline(&self) -> Option<Time> {
         let mesh = match &self.io {
-            TransportIo::Mesh(mesh) => mesh.links.deadline(),
+            TransportIo::Mesh(mesh) => {
+                mesh.links.deadline().into_iter().chain(mesh.dialer.deadline()).min()
+            }
             TransportIo::Datagrams(_) => None,
         };
         let streams = self.streams.iter().filter_map(|s| s.links.deadline());

@@ -6,7 +6,7 @@
 
 use super::{Node, RawEvent, TransportIo};
 use crate::stack::net::{ConnId, without_scope};
-use crate::{Duration, Rejection, Time};
+use crate::{Duration, Group, Rejection, Time, Uuid, ViewId};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
@@ -67,6 +67,35 @@ pub(super) struct Usage {
     pub(super) state: NonMember,
 }
 
+/// The transport addresses of the members of the view. They are cached, because a single connection
+/// of a non-member needs them in every turn.
+#[derive(Debug, Default)]
+pub(super) struct MemberAddresses {
+    view: Option<ViewId>,
+    known: BTreeSet<SocketAddr>,
+    /// The members whose address is not in `known` yet.
+    unknown: Vec<Uuid>,
+}
+
+impl MemberAddresses {
+    fn of(&mut self, group: &Group) -> &BTreeSet<SocketAddr> {
+        let view = group.view.as_ref().map(|view| view.id);
+        if view != self.view {
+            *self = Self { view, known: BTreeSet::new(), unknown: group.members().to_vec() };
+        }
+        self.unknown.retain(|member| {
+            let address = group.addresses.physical(*member);
+            self.known.extend(address.map(without_scope));
+            address.is_none()
+        });
+        &self.known
+    }
+
+    pub(super) fn contains(&mut self, group: &Group, at: SocketAddr) -> bool {
+        self.of(group).contains(&without_scope(at))
+    }
+}
+
 impl Node {
     /// Aborts the connections of non-members that exceed the budget. With `check_deadlines`, also
     /// those whose frame is overdue.
@@ -117,9 +146,7 @@ impl Node {
         if mesh.is_none() && !self.streams.iter().any(|s| s.links.has_non_members()) {
             return Vec::new();
         }
-        let group = self.stack.group();
-        let physical = group.members().iter().filter_map(|m| group.addresses.physical(*m));
-        let members: BTreeSet<SocketAddr> = physical.map(without_scope).collect();
+        let members = self.members.of(self.stack.group());
         let mut usage =
             mesh.map_or_else(Vec::new, |l| l.non_member_usage(|at| members.contains(&at)));
         for streams in &mut self.streams {

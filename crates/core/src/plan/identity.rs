@@ -2,12 +2,12 @@
 //! [stack signature](crate::types::signature) and the [address extension](crate::types::extension).
 
 use super::{ProtocolConfig, StackPlan};
-use crate::Facility;
 use crate::types::capabilities;
 use crate::types::extension::Extension;
 use crate::types::metadata::Metadata;
 use crate::types::signature::{self, BUILT_IN, CUSTOM_PREFIX, SIGNED, WITHOUT_BIT};
 use crate::wire::ProtId;
+use crate::{Facility, View};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -21,6 +21,18 @@ impl StackPlan {
         let (ours, theirs) = (self.extension(), group.1.extension());
         let members = [(uuid(group.1), theirs.as_ref())].into_iter();
         signature::difference((name, (uuid(self), ours.as_ref())), (group.0, members))
+    }
+
+    /// Describes why the group of `cluster` with this `view` rejects a member with this stack, or
+    /// returns `None` if the signatures match.
+    #[must_use]
+    pub fn join_difference(&self, cluster: &str, view: &View) -> Option<String> {
+        let extension = signature::with_cluster(self.extension(), cluster);
+        let joiner = (capabilities::tagged(0, 0, self.capabilities()), extension.as_ref());
+        signature::difference(
+            ("this member", joiner),
+            ("the group", view.members_with_extensions()),
+        )
     }
 
     /// Returns the capability bits that hold the built-in protocols of the signature.

@@ -317,7 +317,7 @@ impl ChannelBuilder {
     /// Dropping the future cancels the join.
     pub async fn join(self, cluster: &str) -> Result<Channel, ConnectError> {
         coop::consume_budget().await;
-        let prepared = self.prepare(cluster)?;
+        let prepared = self.prepare(cluster).await?;
         drop(Events::new(Arc::clone(&prepared.owner)));
         prepared.join().await
     }
@@ -329,7 +329,7 @@ impl ChannelBuilder {
     /// `let (channel, _events)`, the other members eventually block and this one logs `RG0437`.
     pub async fn connect(self, cluster: &str) -> Result<(Channel, Events), ConnectError> {
         coop::consume_budget().await;
-        let prepared = self.prepare(cluster)?;
+        let prepared = self.prepare(cluster).await?;
         let events = Events::new(Arc::clone(&prepared.owner));
         Ok((prepared.join().await?, events))
     }
@@ -384,7 +384,7 @@ impl ChannelBuilder {
         prepare: impl FnOnce(&Channel) -> std::io::Result<()>,
     ) -> Result<(Channel, Events, StateReader), ConnectError> {
         coop::consume_budget().await;
-        let prepared = self.prepare(cluster)?;
+        let prepared = self.prepare(cluster).await?;
         let channel = Channel::new(Arc::clone(&prepared.owner));
         prepare(&channel).map_err(|e| ConnectError::system("start the channel's service", &e))?;
         // Request the state before the first view, so that no message is delivered ahead of it.
@@ -422,7 +422,8 @@ impl ChannelBuilder {
     /// Returns a [`ConnectError`] if the configuration or cluster name is invalid, or a socket or
     /// other OS resource is unavailable.
     pub fn connect_pumped(self, cluster: &str) -> Result<(Pump, Events), ConnectError> {
-        let Prepared { member, owner, extensions, .. } = self.prepare(cluster)?;
+        let Prepared { member, owner, extensions, .. } =
+            self.prepare_as(NodeKind::Member, cluster, None)?;
         let channel = Channel::new(Arc::clone(&owner));
         extensions.iter().for_each(|extension| extension.joined(&channel));
         let events = Events::new(Arc::clone(&owner));
@@ -433,16 +434,33 @@ impl ChannelBuilder {
     pub(crate) fn start_observer(mut self, cluster: &str) -> Result<Channel, ConnectError> {
         self.extensions.clear();
         self.metadata.clear();
-        let (channel, _) = self.prepare_as(NodeKind::Observer, cluster)?.start()?;
+        let (channel, _) = self.prepare_as(NodeKind::Observer, cluster, None)?.start()?;
         Ok(channel)
     }
 
-    fn prepare(self, cluster: &str) -> Result<Prepared, ConnectError> {
-        self.prepare_as(NodeKind::Member, cluster)
+    async fn prepare(self, cluster: &str) -> Result<Prepared, ConnectError> {
+        let mut choice = None;
+        // The choice may wait for the discovery source, which must not block the caller's executor.
+        if self.host.is_none() && self.config.has_provider() {
+            let (config, cluster) = (self.config.clone(), cluster.to_owned());
+            let (result, chosen) = oneshot::channel();
+            std::thread::Builder::new()
+                .name("rgroups discovery".into())
+                .spawn(move || drop(result.send(config.bind_choice_for(&cluster).ok().flatten())))
+                .map_err(|e| ConnectError::system("start the discovery thread", &e))?;
+            choice = chosen.await.ok().flatten();
+        }
+        self.prepare_as(NodeKind::Member, cluster, choice)
     }
 
-    /// Binds the sockets and creates the member and its services.
-    fn prepare_as(mut self, kind: NodeKind, cluster: &str) -> Result<Prepared, ConnectError> {
+    /// Binds the sockets and creates the member and its services. Without a `choice`, it selects the
+    /// bind address itself, or returns the reason why there is none.
+    fn prepare_as(
+        mut self,
+        kind: NodeKind,
+        cluster: &str,
+        mut choice: Option<crate::BindChoice>,
+    ) -> Result<Prepared, ConnectError> {
         if cluster.is_empty() || cluster.len() > CLUSTER_NAME_LIMIT {
             return Err(ConnectError::ClusterName(cluster.len()));
         }
@@ -472,7 +490,11 @@ impl ChannelBuilder {
             None => {
                 let runtime = self.runtime.take().or_else(|| Handle::try_current().ok());
                 let tasks = runtime.map_or(Spawner::Fallback, Spawner::Runtime);
-                (Clock::system(), tasks, random_words()?, self.config.net_plan(CONNECT_TIMEOUT)?)
+                if choice.is_none() {
+                    choice = self.config.bind_choice_for(cluster)?;
+                }
+                let net_plan = self.config.net_plan(choice.as_ref(), CONNECT_TIMEOUT)?;
+                (Clock::system(), tasks, random_words()?, net_plan)
             }
         };
         let [msb, lsb, seed] = random;
@@ -552,7 +574,13 @@ impl ChannelBuilder {
             );
         }
         let (join, joined) = oneshot::channel();
-        match Diagnostics::start(&self.config, physical, &shared, &protection) {
+        match Diagnostics::start(
+            &self.config,
+            physical,
+            net.local_addr().ip(),
+            &shared,
+            &protection,
+        ) {
             Ok(Some(diagnostics)) => shared.services.insert(Arc::new(diagnostics)),
             Ok(None) => {}
             // Diagnostics are optional, so a failure does not prevent the join.

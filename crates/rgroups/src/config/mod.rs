@@ -35,6 +35,7 @@ pub use presets::presets;
 pub use security::registry;
 pub use write::StackFile;
 
+use crate::discovery::{DnsPingConfig, RecordType, look_up_before_binding};
 use crate::net::bind::{BindChoice, IpVersion, Peers, choose_for_peers};
 use crate::net::mping::MpingPlan;
 use crate::net::tcp::ListenPlan;
@@ -397,18 +398,42 @@ impl Config {
     }
 
     /// Returns the address that the transport binds to and the rule that selected it, or `None` if
-    /// the stack opens no sockets.
+    /// the stack opens no sockets. Unlike [`Config::bind_choice_for`], it queries no discovery provider.
     ///
     /// # Errors
     ///
     /// Fails if no local address matches `bind_addr`, or if the configuration mixes IPv4 and IPv6.
     pub fn bind_choice(&self) -> Result<Option<BindChoice>, ConnectError> {
+        self.choose_for_transport(None)
+    }
+
+    /// Returns the address that a member of `cluster` binds to, or `None` if the stack opens no sockets.
+    ///
+    /// Without bind rules, a host with several addresses queries the discovery source, and prefers the
+    /// address that it lists or that routes to the listed hosts. This blocks for at most 4 s.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`Config::bind_choice`].
+    pub fn bind_choice_for(&self, cluster: &str) -> Result<Option<BindChoice>, ConnectError> {
+        self.choose_for_transport(Some(cluster))
+    }
+
+    /// Returns whether discovery uses a provider, which includes host names in the initial hosts.
+    pub(crate) fn has_provider(&self) -> bool {
+        self.plan.protocols.iter().any(|p| p.provider().is_some())
+    }
+
+    fn choose_for_transport(
+        &self,
+        cluster: Option<&str>,
+    ) -> Result<Option<BindChoice>, ConnectError> {
         let requested = match self.plan.transport() {
             Some(TransportConfig::Udp(c)) => c.bind_addr,
             Some(TransportConfig::Tcp(c)) => c.bind_addr,
             Some(TransportConfig::InProcess(_)) | None => return Ok(None),
         };
-        let choice = self.choose(requested.as_ref())?;
+        let choice = self.choose(requested.as_ref(), cluster)?;
         let mixed: Vec<String> = self
             .other_addresses()
             .into_iter()
@@ -428,7 +453,7 @@ impl Config {
         &self,
         requested: Option<&BindAddr>,
     ) -> Result<Option<IpAddr>, ConnectError> {
-        let choice = requested.map(|requested| self.choose(Some(requested))).transpose()?;
+        let choice = requested.map(|requested| self.choose(Some(requested), None)).transpose()?;
         Ok(choice.map(|c| bind::LocalIp::from(&c).ip))
     }
 
@@ -459,16 +484,28 @@ impl Config {
         Ok(choice.transpose().map_err(|e| no_address(attribute, e))?.map(|choice| choice.ip))
     }
 
-    /// Evaluates the `requested` bind rules, or the default ones, to select a local address.
-    fn choose(&self, requested: Option<&BindAddr>) -> Result<BindChoice, ConnectError> {
+    /// Evaluates the `requested` bind rules, or the default ones, to select a local address. With a
+    /// `cluster`, the default follows its discovery source.
+    fn choose(
+        &self,
+        requested: Option<&BindAddr>,
+        cluster: Option<&str>,
+    ) -> Result<BindChoice, ConnectError> {
         let version = self.other_addresses().first().map(|(_, ip)| IpVersion::of(*ip));
+        let dns = self.plan.config::<DnsPingConfig>().filter(|_| requested.is_none());
+        let version = version
+            .or(dns.filter(|c| c.dns_record_type == RecordType::Aaaa).map(|_| IpVersion::V6));
         let hosts = self.plan.config::<TcpPingConfig>().map_or(&[][..], |c| &c.initial_hosts);
         let has_other_discovery = self.plan.protocols.iter().any(|p| {
             p.get::<PingConfig>().is_some()
                 || p.get::<MpingConfig>().is_some()
                 || p.provider().is_some()
         });
-        let peers = Peers { hosts, is_exhaustive: !has_other_discovery };
+        let lookup = || match cluster {
+            Some(cluster) if self.has_provider() => look_up_before_binding(&self.plan, cluster),
+            Some(_) | None => Vec::new(),
+        };
+        let peers = Peers { hosts, lookup: Some(&lookup), is_exhaustive: !has_other_discovery };
         choose_for_peers(requested.map(BindAddr::as_str), version, peers)
             .map_err(|e| no_address("bind_addr", e))
     }
@@ -486,12 +523,15 @@ impl Config {
     }
 
     /// Returns the sockets that the driver must bind for this configuration.
-    pub(crate) fn net_plan(&self, connect_timeout: Duration) -> Result<NetPlan, ConnectError> {
+    pub(crate) fn net_plan(
+        &self,
+        choice: Option<&BindChoice>,
+        connect_timeout: Duration,
+    ) -> Result<NetPlan, ConnectError> {
         let size = |s: rgroups_core::types::attributes::ByteSize| {
             usize::try_from(s.0).unwrap_or(usize::MAX)
         };
-        let choice = self.bind_choice()?;
-        let local_ip = choice.as_ref().map(bind::LocalIp::from);
+        let local_ip = choice.map(bind::LocalIp::from);
         let endpoint = match (self.plan.transport(), local_ip) {
             (Some(TransportConfig::Udp(c)), Some(local_ip)) => TransportPlan::Udp(UdpPlan {
                 local_ip,
@@ -541,7 +581,7 @@ impl Config {
     fn mping(&self, transport: bind::LocalIp) -> Result<Option<MpingPlan>, ConnectError> {
         let Some(c) = self.plan.config::<MpingConfig>() else { return Ok(None) };
         let local_ip = match &c.bind_addr {
-            Some(requested) => bind::LocalIp::from(&self.choose(Some(requested))?),
+            Some(requested) => bind::LocalIp::from(&self.choose(Some(requested), None)?),
             None => transport,
         };
         Ok(Some(MpingPlan { local_ip, group: c.group(local_ip.ip), ttl: c.ip_ttl }))

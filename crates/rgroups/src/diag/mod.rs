@@ -53,10 +53,12 @@ struct RequestHandler {
 impl crate::driver::Service for Diagnostics {}
 
 impl Diagnostics {
-    /// Starts the handler if the configuration enables it.
+    /// Starts the handler if the configuration enables it. `local_ip` is the bind address, which
+    /// differs from the advertised `physical` address behind NAT.
     pub(crate) fn start(
         config: &Config,
         physical: SocketAddr,
+        local_ip: std::net::IpAddr,
         shared: &Arc<Shared>,
         protection: &Protection,
     ) -> io::Result<Option<Diagnostics>> {
@@ -64,8 +66,6 @@ impl Diagnostics {
         if !plan.enabled {
             return Ok(None);
         }
-        // Behind NAT, the advertised address is not a local one, so prefer the bind address.
-        let local_ip = config.bind_choice().ok().flatten().map_or(physical.ip(), |c| c.ip);
         let tls = match protection {
             Protection::ClusterKey(tls) => Some(tls.clone()),
             Protection::None | Protection::Certificates(_) => None,

@@ -22,4 +22,4 @@ pub use rgroups_discovery::{
     DatabaseUrl, DnsPingConfig, FilePingConfig, JdbcPing2Config, KubePingConfig, RecordType,
     S3PingConfig,
 };
-pub(crate) use worker::{Worker, resolve};
+pub(crate) use worker::{Worker, look_up_before_binding, resolve};

@@ -2,12 +2,19 @@
 
 use super::{DiscoveryProvider, MemberRecord, ProviderError};
 use crate::Endpoint;
+use crate::net::bind::discovery_conflict;
 use crate::panic::contain;
+use rgroups_core::plan::StackPlan;
 use rgroups_core::stack::provider::{ProviderOutcome, ProviderRequest};
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::mpsc;
 use std::task::Waker;
+use std::time::Duration;
+
+/// The number of lookups before binding, and the time after which the next one starts. A resolver
+/// would repeat a lost query only after 5 s.
+const EARLY_LOOKUPS: (u32, Duration) = (3, Duration::from_secs(1));
 
 /// Turns the panics of a provider into errors.
 struct CatchPanics(Box<dyn DiscoveryProvider>);
@@ -51,7 +58,15 @@ impl Worker {
         let (results, outcomes) = mpsc::channel();
         std::thread::Builder::new().name("rgroups discovery".into()).spawn(move || {
             for request in queue {
-                let outcome = request.run(&mut provider, resolve);
+                let mut outcome = request.run(&mut provider, resolve);
+                // The source may have listed this host only after the member was bound.
+                if let (ProviderRequest::Refresh(own), Some(listed)) =
+                    (&request, &outcome.addresses)
+                    && own.coordinator
+                    && own.peers.is_empty()
+                {
+                    outcome.errors.extend(discovery_conflict(own.address.ip(), listed));
+                }
                 // Ignore a send error, which means that the member has ended. The requests that are
                 // still queued run regardless.
                 let _ = results.send((request, outcome));
@@ -76,6 +91,31 @@ impl Worker {
     pub(crate) fn is_idle(&self) -> bool {
         self.pending == 0
     }
+}
+
+/// Returns the endpoints that the providers of `plan` list, without publishing a member. Blocks
+/// within the limits of [`EARLY_LOOKUPS`]. Errors are left to the member's own lookups to report.
+pub(crate) fn look_up_before_binding(plan: &StackPlan, cluster: &str) -> Vec<Endpoint> {
+    let (attempts, interval) = EARLY_LOOKUPS;
+    let (results, first_result) = mpsc::channel();
+    for _ in 0..attempts {
+        let providers: Vec<_> =
+            plan.providers().map(|(_, provider)| CatchPanics(provider)).collect();
+        let (results, cluster) = (results.clone(), cluster.to_owned());
+        let look_up = move || {
+            let found =
+                providers.into_iter().flat_map(|mut p| p.lookup(&cluster).unwrap_or_default());
+            // The receiver is gone if another attempt was faster.
+            let _ = results.send(found.collect());
+        };
+        let thread = std::thread::Builder::new().name("rgroups discovery".into()).spawn(look_up);
+        if thread.is_ok()
+            && let Ok(endpoints) = first_result.recv_timeout(interval)
+        {
+            return endpoints;
+        }
+    }
+    Vec::new()
 }
 
 /// Resolves a host name with the system's resolver. Blocks.

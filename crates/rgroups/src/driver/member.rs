@@ -583,6 +583,11 @@ impl Member {
             }
             AppEvent::ConnectFailed { reason, stack_mismatch } => {
                 if let Some(join) = self.join.take() {
+                    let reason = if stack_mismatch {
+                        reason.to_string()
+                    } else {
+                        report::with_rejections(&reason, &self.node)
+                    };
                     let error =
                         ConnectError::join_failed(&self.shared.cluster, &reason, stack_mismatch);
                     let _ = join.send(Err(error));

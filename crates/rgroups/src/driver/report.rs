@@ -135,6 +135,18 @@ pub(crate) fn founded(shared: &Shared, node: &Node, address: SocketAddr, how: &s
     );
 }
 
+/// Appends to the `reason` of a failed join the traffic that security has rejected, which may have
+/// included the coordinator's responses.
+pub(super) fn with_rejections(reason: &str, node: &Node) -> String {
+    let mut text = reason.to_owned();
+    for (why, (detail, _)) in &node.stack().foreign_traffic().rejected {
+        if *why != Rejection::Replayed {
+            text.extend(["; rejected traffic: ", detail.as_str()]);
+        }
+    }
+    text
+}
+
 /// Returns the multicast and unicast credit accounts.
 pub(super) fn accounts(node: &Node) -> impl Iterator<Item = CreditAccount> {
     let lists = [Pool::Multicast, Pool::Unicast]

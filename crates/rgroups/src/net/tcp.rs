@@ -102,6 +102,8 @@ pub(crate) struct Streams {
     readable: ConnSet,
     /// The connections that the next `flush` writes to.
     dirty: ConnSet,
+    /// The connections that have a deadline. No step of an idle turn visits the others.
+    timed: ConnSet,
     /// The buffer for iterating over `readable` or `dirty`.
     scratch: Vec<ConnId>,
     events: VecDeque<RawEvent>,
@@ -118,6 +120,8 @@ pub(crate) struct Streams {
     protection: Protection,
     /// The waker that the keyring wakes when it changes. It is subscribed for as long as it exists.
     key_waker: Option<Arc<Waker>>,
+    /// The version of the keyring against which all connections were last checked.
+    keys_version: u64,
     connect_timeout: Duration,
     /// See [`NetPlan::dead_timeouts`](super::NetPlan::dead_timeouts).
     dead_timeouts: (Duration, Duration),
@@ -126,7 +130,7 @@ pub(crate) struct Streams {
     pub(crate) local_ip: Option<LocalIp>,
 }
 
-/// A sorted set that is filled and drained in every turn, and keeps its allocation.
+/// A small sorted set that keeps its allocation when it is drained.
 #[derive(Debug, Default)]
 struct ConnSet(Vec<ConnId>);
 
@@ -157,6 +161,7 @@ impl Streams {
             next_accepted: RawOp::ACCEPTED,
             readable: ConnSet::default(),
             dirty: ConnSet::default(),
+            timed: ConnSet::default(),
             scratch: Vec::new(),
             events: VecDeque::new(),
             urgent: false,
@@ -167,6 +172,7 @@ impl Streams {
             copier: Default::default(),
             protection: Protection::None,
             key_waker: None,
+            keys_version: 0,
             connect_timeout,
             dead_timeouts,
             options: Options { recv_buf: 0, send_buf: 0, nodelay: true },
@@ -299,7 +305,11 @@ impl Streams {
         if !self.needs_upkeep {
             return None;
         }
-        self.conns.values().filter_map(Conn::deadline).chain(self.accept_paused_until).min()
+        self.deadlines().map(|(_, at)| at).chain(self.accept_paused_until).min()
+    }
+
+    fn deadlines(&self) -> impl Iterator<Item = (ConnId, Instant)> {
+        self.timed.0.iter().filter_map(|id| Some((*id, self.conns.get(id)?.deadline()?)))
     }
 
     pub(crate) fn ready(&mut self, token: Token, ev: &Event) {
@@ -335,6 +345,7 @@ impl Streams {
             None => {}
             Some(Ok(())) => {
                 conn.phase = Phase::Open;
+                self.timed.remove(id);
                 self.emit(RawEvent::Connected { conn: id });
             }
             // The peer accepted and then reset the connection, as a terminating process does.
@@ -382,7 +393,10 @@ impl Streams {
             self.read(faults, counters, out, rejected);
         }
         // This follows the reads, which may have brought proofs of the new keys.
-        if self.key_waker.is_some() {
+        if let Protection::ClusterKey(tls) = &self.protection
+            && tls.keys_version() != self.keys_version
+        {
+            self.keys_version = tls.keys_version();
             self.check_keys(out, rejected);
         }
     }
@@ -516,12 +530,9 @@ impl Streams {
 
     /// Removes the connections whose deadline has passed.
     fn expire(&mut self) {
-        let due: Vec<ConnId> = self
-            .conns
-            .iter()
-            .filter(|(_, c)| c.deadline().is_some_and(|d| d <= Instant::now()))
-            .map(|(id, _)| *id)
-            .collect();
+        let now = Instant::now();
+        let due: Vec<ConnId> =
+            self.deadlines().filter(|(_, at)| *at <= now).map(|(id, _)| id).collect();
         for id in due {
             let Some(conn) = self.remove(id) else { continue };
             match conn.phase {
@@ -557,6 +568,7 @@ impl Streams {
                 Layer::Plain,
             );
             self.conns.insert(id, conn);
+            self.timed.insert(id);
             return;
         }
         let layer = self.layer(port, Side::Client);
@@ -570,6 +582,7 @@ impl Streams {
                     return self.connect_failed(id, to, &e, counters);
                 }
                 self.by_token.insert(token, id);
+                self.timed.insert(id);
                 let phase = Phase::Connecting { until };
                 self.conns.insert(
                     id,
@@ -610,6 +623,7 @@ impl Streams {
     pub(crate) fn close(&mut self, id: ConnId, how: Closing) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
         self.needs_upkeep = true;
+        self.timed.insert(id);
         let until = Instant::now() + DRAIN_TIMEOUT;
         match (conn.phase, how) {
             (Phase::Open, Closing::Orderly) => {
@@ -689,6 +703,7 @@ impl Streams {
         self.by_token.clear();
         self.readable.0.clear();
         self.dirty.0.clear();
+        self.timed.0.clear();
         self.events.clear();
         self.urgent = false;
     }
@@ -705,6 +720,7 @@ impl Streams {
             match conn.phase {
                 Phase::Open | Phase::Draining { .. } if blocked => {
                     conn.phase = Phase::Muted { until: now + MUTE_DURATION };
+                    self.timed.insert(*id);
                 }
                 Phase::Connecting { until } if blocked => {
                     conn.stream = None;
@@ -729,6 +745,7 @@ impl Streams {
         self.by_token.remove(&conn.token);
         self.readable.remove(id);
         self.dirty.remove(id);
+        self.timed.remove(id);
         if let Some(stream) = conn.stream.as_mut() {
             let _ = self.registry.deregister(stream);
         }

@@ -38,7 +38,8 @@ impl ChannelBuilder {
     /// Creates an [`Observer`], which queries the cluster without joining it.
     ///
     /// It uses the stack up to discovery, and binds to an ephemeral port whatever `bind_port` is.
-    /// Metadata, handlers and the settings of the store are ignored.
+    /// Metadata, handlers and the settings of the store are ignored. Selecting the bind address
+    /// [may block](crate::Config::bind_choice_for).
     ///
     /// # Errors
     ///
@@ -146,6 +147,8 @@ impl Observer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObservedView {
     view: View,
+    /// The view with the stack signatures of its members.
+    signed: rgroups_core::View,
     names: BTreeMap<Uuid, Arc<str>>,
     addresses: BTreeMap<Uuid, SocketAddr>,
     respondents: BTreeMap<Address, Option<MemberReport>>,
@@ -159,6 +162,7 @@ impl ObservedView {
         };
         Self {
             view: View::from_core(&view),
+            signed: view,
             names,
             addresses,
             respondents: respondents.into_iter().map(decode).collect(),
@@ -178,6 +182,13 @@ impl ObservedView {
     /// Returns the transport address of a member, if discovery has found it.
     pub fn socket_addr_of(&self, member: Address) -> Option<SocketAddr> {
         self.addresses.get(&member.0).copied()
+    }
+
+    /// Describes why this group of `cluster` would reject a member with `config`, as
+    /// [`ConnectError::StackMismatch`] does. Returns `None` if the stacks match, or if the view has only
+    /// JGroups members, which do not publish theirs. Security protocols are not compared.
+    pub fn stack_difference(&self, config: &crate::Config, cluster: &str) -> Option<String> {
+        config.plan().join_difference(cluster, &self.signed)
     }
 
     /// Returns the view, with the members' metadata. Members do not report subgroups, so

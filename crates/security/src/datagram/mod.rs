@@ -39,7 +39,7 @@ const MAX_PENDING: usize = 256;
 /// The maximum bytes held for all of them, counting [`HELD_PACKET_COST`] more for each packet.
 const MAX_HELD_BYTES: usize = 4 << 20;
 const HELD_PACKET_COST: usize = 128;
-/// The maximum number of verified senders, which take 8 kB each.
+/// The maximum number of verified senders, which take up to 8 kB each.
 const MAX_VERIFIED: usize = 4096;
 /// A verified sender is forgotten after this much silence. It exceeds [`MAX_AGE`], so a new
 /// challenge cannot reach back to a packet that was accepted before.
@@ -418,6 +418,10 @@ impl Sealer {
     fn verify(&mut self, now: Time, pending: Pending, floors: PerKind<u64>) {
         let timeout = if self.verified.len() < MAX_VERIFIED { IDLE_TIMEOUT } else { 2 * MAX_AGE };
         self.verified.retain(|_, sender| now.since(sender.last_heard) < timeout);
+        // Most silent senders have left, and the keys of the others can be derived again.
+        for sender in self.verified.values_mut().filter(|s| now.since(s.last_heard) >= MAX_AGE) {
+            sender.keys = Default::default();
+        }
         if self.verified.len() >= MAX_VERIFIED {
             return self.release(pending.held, |_| false);
         }

@@ -9,13 +9,23 @@ pub(super) struct ReplayWindow {
     /// The lowest acceptable counter.
     floor: u64,
     highest: u64,
-    /// A ring with one bit for each counter.
-    seen: [u64; WORDS as usize],
+    /// A ring with one bit for each counter, starting at `floor`. It grows with use to [`WORDS`], so
+    /// that short-lived senders take little memory.
+    seen: Vec<u64>,
 }
 
 impl ReplayWindow {
     pub(super) fn new(floor: u64) -> Self {
-        Self { floor, highest: floor, seen: [0; WORDS as usize] }
+        Self { floor, highest: floor, seen: Vec::new() }
+    }
+
+    /// Returns the word of the ring for the counters from `64 * number` on.
+    fn word(&mut self, number: u64) -> &mut u64 {
+        let index = ((number - self.floor / 64) % WORDS) as usize;
+        if index >= self.seen.len() {
+            self.seen.resize((index + 1).next_power_of_two(), 0);
+        }
+        &mut self.seen[index]
     }
 
     /// Records the counter of an authentic packet. Returns whether it is new.
@@ -24,10 +34,10 @@ impl ReplayWindow {
             return false;
         }
         for word in (self.highest / 64 + 1..=counter / 64).take(WORDS as usize) {
-            self.seen[(word % WORDS) as usize] = 0;
+            *self.word(word) = 0;
         }
         self.highest = self.highest.max(counter);
-        let (word, bit) = (&mut self.seen[(counter / 64 % WORDS) as usize], 1 << (counter % 64));
+        let (word, bit) = (self.word(counter / 64), 1 << (counter % 64));
         let is_new = *word & bit == 0;
         *word |= bit;
         is_new
@@ -37,6 +47,13 @@ impl ReplayWindow {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn few_packets_take_little_memory() {
+        let mut window = ReplayWindow::new(1_000_000);
+        assert!((1_000_000..1_000_100).all(|counter| window.insert(counter)));
+        assert!(window.seen.capacity() <= 4);
+    }
 
     #[test]
     fn window_agrees_with_a_set_of_all_counters() {

@@ -1,7 +1,9 @@
 //! TLS with the certificates that the `tls.*` attributes of TCP name (JGroups `TLS`).
 
+use super::session::UNTRUSTED;
 use super::trust::{Leaf, Trust};
-use super::{Configs, TlsContext};
+use super::{Configs, Side, TlsContext};
+use crate::Rejected;
 use crate::keystore::{self, Identity, Keystore};
 use rgroups_core::protocols::transport::{ClientAuth, TcpConfig};
 use rgroups_core::types::secret::Secret;
@@ -12,6 +14,17 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, ServerConfig};
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
+
+/// The result of [`TlsContext::self_test`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SelfTest {
+    /// The certificate is accepted on both sides of a connection.
+    Accepted,
+    /// The member's own truststore does not cover its certificate. Those of its peers still may.
+    Untrusted,
+    /// The handshake fails for another reason.
+    Rejected(Rejected),
+}
 
 impl TlsContext {
     /// Reads the keystore and the truststore of `config`, and follows their changes. New connections
@@ -37,6 +50,27 @@ impl TlsContext {
         })
         .map_err(|e| e.to_string())?;
         Ok(Self { configs, keyring: None })
+    }
+
+    /// Runs a handshake in memory with this context on both sides. A member both opens and accepts
+    /// connections, so a certificate that is valid for only one side is unusable.
+    pub fn self_test(&self) -> SelfTest {
+        match self.connect_to_self() {
+            Ok(()) => SelfTest::Accepted,
+            Err(rejected) if rejected.detail == UNTRUSTED => SelfTest::Untrusted,
+            Err(rejected) => SelfTest::Rejected(rejected),
+        }
+    }
+
+    fn connect_to_self(&self) -> Result<(), Rejected> {
+        let (mut sender, mut receiver) = (self.session(Side::Client)?, self.session(Side::Server)?);
+        while sender.wants_write() {
+            let mut flight = Vec::new();
+            while sender.wants_write() && sender.write_to(&mut flight).is_ok() {}
+            receiver.decrypt(&flight, &mut bytes::BytesMut::new())?;
+            std::mem::swap(&mut sender, &mut receiver);
+        }
+        Ok(())
     }
 }
 

@@ -12,6 +12,8 @@ mod session;
 mod trust;
 
 pub use blocking::Stream;
+#[cfg(feature = "tls")]
+pub use certificates::SelfTest;
 pub use session::Session;
 
 use crate::{Keyring, Rejected};
@@ -92,6 +94,11 @@ impl TlsContext {
     /// Wakes `waker`, for as long as it exists, whenever the sessions need [`Session::check_keys`].
     pub fn subscribe(&self, waker: &Arc<Waker>) {
         self.keyring.iter().for_each(|keyring| keyring.subscribe(waker));
+    }
+
+    /// Returns a number that changes whenever the sessions need [`Session::check_keys`].
+    pub fn keys_version(&self) -> u64 {
+        self.keyring.as_ref().map_or(0, Keyring::version)
     }
 
     /// Starts the session of a new connection.

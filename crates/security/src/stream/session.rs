@@ -13,6 +13,10 @@ use std::io::{self, BufRead as _, IoSlice, Write as _};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+/// The detail of the rejection of a certificate that the truststore does not cover.
+pub(super) const UNTRUSTED: &str =
+    "the peer's certificate is not trusted: neither it nor its issuer is in the truststore";
+
 /// The maximum plaintext that one call to [`Session::encrypt`] takes, in bytes.
 const MAX_BATCH: usize = 256 << 10;
 
@@ -218,7 +222,13 @@ impl Session {
                 (Rejection::WrongKey, "the peer does not accept the cluster key of this member".into())
             }
             Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-                (Rejection::Handshake, "the peer's certificate is not trusted: neither it nor its issuer is in the truststore".into())
+                (Rejection::Handshake, UNTRUSTED.into())
+            }
+            Error::InvalidCertificate(CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. }) => {
+                (Rejection::Handshake, "the extended key usage of the peer's certificate must allow both serverAuth and clientAuth".into())
+            }
+            Error::AlertReceived(Alert::UnsupportedCertificate) => {
+                (Rejection::Handshake, "the peer cannot use this member's certificate; its extended key usage must allow both serverAuth and clientAuth".into())
             }
             Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
                 (Rejection::Handshake, "the peer's certificate has expired".into())

@@ -25,7 +25,7 @@ fn discovery_option_serves_members_observers_and_doctor() {
     let second = run(&["chat", "demo", "-n", "B"], 2);
     second.expect_line("[A, B]");
     run(&["view", "demo"], 3).expect_line("[A, B]");
-    run(&["doctor", "--cluster", "demo"], 3).expect_line("addresses; found view");
+    run(&["doctor", "--cluster", "demo"], 3).expect_line("found view");
     run(&["config", "show"], 3).expect_line("<FILE_PING");
     run(&["chat", "demo", "-c", "udp.xml"], 3).expect_line("cannot be combined with a stack file");
 }

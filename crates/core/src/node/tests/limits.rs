@@ -174,7 +174,12 @@ fn stream_frames_are_prefixed_and_share_a_buffer() {
     let mut mesh = Mesh::new(at(9), LinkConfig::default());
     let mut starts = Vec::new();
     for n in [10, 100_000, 20] {
-        mesh.send(Time::ZERO, Packet::Frame(&frame(Route::Peer(at(1)), &[n])), &mut out);
+        mesh.send(
+            Time::ZERO,
+            Packet::Frame(&frame(Route::Peer(at(1)), &[n])),
+            &mut |_| true,
+            &mut out,
+        );
         let Some(RawOp::Write { bytes, .. }) = out.raw.pop_back() else {
             panic!("expected a write")
         };

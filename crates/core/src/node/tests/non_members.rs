@@ -1,9 +1,10 @@
 //! Tests of the limits on the connections of non-members, on a node that has formed a group alone.
 
+use crate::node::dialer::{MAX_ATTEMPTS, MAX_WAITING, MIN_ATTEMPT_TIME};
 use crate::node::non_members::{FRAME_TIMEOUT, MAX_BYTES, MAX_CONNECTIONS};
 use crate::node::*;
 use crate::plan::StackPlan;
-use crate::stack::net::ConnId;
+use crate::stack::net::{ConnId, OutFrame, Route};
 use crate::wire::tcp::Handshake;
 use crate::wire::{Encode, ProtId, Version};
 use crate::{Duration, GroupChange, View};
@@ -56,6 +57,25 @@ impl Victim {
         self.node.advance(self.now, false);
         let closed = |op| if let RawOp::Close { conn, .. } = op { Some(conn) } else { None };
         core::iter::from_fn(|| self.node.poll_raw()).filter_map(closed).collect()
+    }
+
+    /// Sends an empty packet to each of these ports.
+    fn send(&mut self, ports: impl IntoIterator<Item = u16>) {
+        let route = Route::Peers(ports.into_iter().map(at).collect());
+        let (src, cluster) = (Uuid::new(1, 1), Bytes::new());
+        let messages = [crate::wire::Message::default().into()].into();
+        self.node.perform(
+            self.now,
+            NetOp::Frame(OutFrame { route, dest: None, src, cluster, messages }),
+        );
+    }
+
+    /// Returns the connections that the node has begun to open, with their ports.
+    fn dialled(&mut self) -> Vec<(ConnId, u16)> {
+        let dialled = |op| {
+            if let RawOp::Connect { conn, to, .. } = op { Some((conn, to.port())) } else { None }
+        };
+        core::iter::from_fn(|| self.node.poll_raw()).filter_map(dialled).collect()
     }
 
     fn evictions(&self) -> u64 {
@@ -118,4 +138,45 @@ fn monitor_connection_accepts_only_small_frames() {
     let conn = v.accept(MONITOR, 7910);
     v.read(conn, &100_000u32.to_be_bytes());
     assert_eq!(v.closed_after(Duration::ZERO), [conn]);
+}
+
+#[test]
+fn attempts_to_non_members_are_bounded_and_never_delay_a_member() {
+    let mut v = Victim::new();
+    v.send(20_000..22_000);
+    let first = v.dialled();
+    assert_eq!(first.len(), MAX_ATTEMPTS);
+    v.send([7810]);
+    assert!(matches!(v.dialled()[..], [(_, 7810)]));
+
+    v.node.receive(v.now, RawEvent::Connected { conn: first[0].0 });
+    v.node.receive(v.now, RawEvent::ConnectFailed { conn: first[1].0, refused: true });
+    v.node.advance(v.now, false);
+    let oldest_waiting = 22_000 - MAX_WAITING as u16;
+    assert!(v.dialled().iter().map(|(_, port)| *port).eq([oldest_waiting, oldest_waiting + 1]));
+
+    // Addresses that never respond make room for the rest.
+    let mut last = None;
+    for _ in 0..MAX_WAITING / MAX_ATTEMPTS {
+        v.now += MIN_ATTEMPT_TIME;
+        assert!(v.node.poll_deadline().is_some_and(|at| at <= v.now));
+        v.node.advance(v.now, false);
+        last = v.dialled().pop();
+        let TransportIo::Mesh(mesh) = &v.node.io else { panic!("not TCP") };
+        assert!(mesh.links.connected_peers().count() <= MAX_ATTEMPTS + 2);
+    }
+    assert!(matches!(last, Some((_, 21_999))), "{last:?}");
+}
+
+#[test]
+fn peers_that_refused_a_connection_are_forgotten() {
+    let mut v = Victim::new();
+    for port in 20_000..20_010 {
+        v.now += Duration::from_secs(1);
+        v.send([port]);
+        let (conn, _) = v.dialled()[0];
+        v.node.receive(v.now, RawEvent::ConnectFailed { conn, refused: true });
+    }
+    let state = alloc::format!("{:?}", v.node.io);
+    assert!(state.contains(":20009") && !state.contains(":20000"), "{state}");
 }

@@ -14,12 +14,16 @@ const OFF_LINK: [IpAddr; 2] = [
 ];
 /// Maximum time for which name resolution may delay the selection.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of names that are resolved, each on its own thread.
+const MAX_RESOLVED: usize = 64;
 
 /// The hosts that discovery contacts by unicast.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Peers<'a> {
     pub(crate) hosts: &'a [Endpoint],
-    /// Whether the stack has no other way to discover members.
+    /// Returns the further hosts that a discovery source lists. It may block.
+    pub(crate) lookup: Option<&'a dyn Fn() -> Vec<Endpoint>>,
+    /// Whether `hosts` is the stack's only way to discover members.
     pub(crate) is_exhaustive: bool,
 }
 
@@ -66,18 +70,26 @@ impl Host<'_> {
             return Some(choice(ip, "all initial hosts are on loopback"));
         }
 
-        let mut hosts: Vec<IpAddr> =
-            peers.hosts.iter().filter_map(Endpoint::addr).map(|at| at.ip()).collect();
-        // With a single candidate, the result of name resolution cannot change the choice.
-        if candidates().filter(|i| !i.ip.is_loopback()).count() > 1 {
-            hosts.extend((self.resolve)(peers.hosts));
+        let (mut endpoints, mut hosts) = (peers.hosts.to_vec(), Vec::new());
+        // With a single candidate, the result of a lookup cannot change the choice. Nearly every
+        // interface has a link-local IPv6 address, which no source lists.
+        let is_listable =
+            |ip: IpAddr| !ip.is_loopback() && (ip.is_ipv4() || !Scope::LinkLocal.covers(ip));
+        let has_choice = candidates().filter(|i| is_listable(i.ip)).count() > 1;
+        if has_choice && let Some(lookup) = peers.lookup {
+            endpoints.extend(lookup());
         }
+        hosts.extend(endpoints.iter().filter_map(Endpoint::addr).map(|at| at.ip()));
+        if has_choice {
+            hosts.extend((self.resolve)(&endpoints));
+        }
+        hosts.dedup();
         hosts.retain(|ip| wanted(ip) && !ip.is_loopback());
         // Other members contact this host at its listed address, so that address comes first.
         hosts.sort_by_key(|ip| (ip.is_ipv6(), on_bridge(*ip), interface(*ip).is_none()));
         for host in hosts {
             if interface(host).is_some() {
-                return Some(choice(host, "listed in the initial hosts"));
+                return Some(choice(host, "listed by the discovery source"));
             }
             if let Some(ip) = source(host) {
                 return Some(choice(ip, &format!("route to {host}")));
@@ -99,6 +111,29 @@ impl Host<'_> {
             None => loopback.map(|ip| choice(ip, "no other interface is up")),
         }
     }
+}
+
+/// See [`super::discovery_conflict`].
+pub(super) fn conflict(
+    interfaces: &[NetInterface],
+    bound: IpAddr,
+    listed: &[IpAddr],
+) -> Option<String> {
+    let listed: Vec<IpAddr> = listed.iter().copied().filter(|ip| !ip.is_loopback()).collect();
+    // An address that no interface has is an `external_addr`, which the user has chosen.
+    if listed.is_empty() || listed.contains(&bound) || interfaces.iter().all(|i| i.ip != bound) {
+        return None;
+    }
+    if let Some(own) = interfaces.iter().find(|i| listed.contains(&i.ip)) {
+        let NetInterface { name, ip, .. } = own;
+        return Some(format!(
+            "lists this host as {ip} ({name}), but the bind address is {bound}; set bind_addr to {ip}"
+        ));
+    }
+    let other = if bound.is_ipv4() { "IPv6" } else { "IPv4" };
+    listed.iter().all(|ip| ip.is_ipv4() != bound.is_ipv4()).then(|| {
+        format!("lists only {other} addresses, but the bind address is {bound}; set bind_addr to an {other} address")
+    })
 }
 
 /// Returns the source address that the routing table selects for `to`. Sends no packet.
@@ -126,7 +161,7 @@ pub(super) fn resolve(hosts: &[Endpoint]) -> Vec<IpAddr> {
         std::thread::Builder::new().name("rgroups-resolve".into()).spawn(lookup).ok()?;
         Some(rx)
     };
-    let lookups: Vec<_> = hosts.iter().filter_map(start).collect();
+    let lookups: Vec<_> = hosts.iter().filter_map(start).take(MAX_RESOLVED).collect();
     let end = Instant::now() + RESOLVE_TIMEOUT;
     lookups
         .iter()
@@ -201,7 +236,7 @@ mod tests {
         let routes = [(V4_DEFAULT, "10.1.0.1"), ("10.2.", "10.2.0.1")];
         let choose = |list: &str, is_exhaustive| {
             let hosts = Endpoint::parse_list(list).expect("valid");
-            chosen(&all, &routes, Peers { hosts: &hosts, is_exhaustive }, None)
+            chosen(&all, &routes, Peers { hosts: &hosts, lookup: None, is_exhaustive }, None)
         };
         assert_eq!(choose("10.2.0.2:7800", true), "10.2.0.1");
         assert_eq!(choose("localhost:7800,node2:7800", true), "10.2.0.1");
@@ -209,6 +244,32 @@ mod tests {
         assert_eq!(choose("unknown:7800", true), "10.1.0.1");
         assert_eq!(choose("localhost:7800,127.0.0.1:7801", true), "127.0.0.1");
         assert_eq!(choose("localhost:7800", false), "10.1.0.1");
+    }
+
+    #[test]
+    fn discovery_source_selects_the_interface_and_the_ip_version() {
+        let all = [("eth0", "172.18.0.2"), ("eth1", "10.2.0.1"), ("eth1", "fd00::1")];
+        let routes = [(V4_DEFAULT, "172.18.0.2"), ("10.2.", "10.2.0.1"), ("fd00:", "fd00::1")];
+        for (list, expected) in [
+            ("10.2.0.1:7800", "10.2.0.1"),
+            ("node2:7800", "10.2.0.1"),
+            ("[fd00::2]:7800", "fd00::1"),
+            ("[fd00::2]:7800,10.2.0.2:7800", "10.2.0.1"),
+            ("127.0.0.1:7800", "172.18.0.2"),
+        ] {
+            let lookup = || Endpoint::parse_list(list).expect("valid");
+            let peers = Peers { lookup: Some(&lookup), ..Peers::default() };
+            assert_eq!(chosen(&all, &routes, peers, None), expected, "{list}");
+        }
+    }
+
+    #[test]
+    fn host_with_one_address_needs_no_lookup() {
+        let peers = Peers { lookup: Some(&|| panic!("a lookup")), ..Peers::default() };
+        assert_eq!(
+            chosen(&[("eth0", "10.1.0.1"), ("eth0", "fe80::1")], &[], peers, None),
+            "10.1.0.1"
+        );
     }
 
     #[test]

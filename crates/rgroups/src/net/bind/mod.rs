@@ -12,7 +12,7 @@
 //! Without either, the first of these addresses is used:
 //!
 //! 1. loopback, if discovery contacts only loopback addresses;
-//! 2. the local address that is listed in `TCPPING.initial_hosts` or that routes to those hosts;
+//! 2. the local address that the discovery source lists, or that routes to the listed hosts;
 //! 3. the source address of the IPv4 default route, or else of the IPv6 default route;
 //! 4. the address of another interface, with container bridges last;
 //! 5. loopback.
@@ -79,6 +79,14 @@ impl BindChoice {
     #[must_use]
     pub fn mtu(&self) -> Option<usize> {
         interface_mtu(self.ip)
+    }
+
+    /// Describes why a member at this address is not found through a discovery source that lists the
+    /// addresses `listed`: the source has another address of this host, or only the other IP version.
+    /// Returns `None` if neither applies.
+    #[must_use]
+    pub fn conflict_with(&self, listed: &[SocketAddr]) -> Option<String> {
+        discovery_conflict(self.ip, listed).map(|conflict| format!("discovery {conflict}"))
     }
 }
 
@@ -162,6 +170,12 @@ pub(crate) fn choose_for_peers(
             })
         }
     }
+}
+
+/// Like [`BindChoice::conflict_with`], but without the subject of the sentence.
+pub(crate) fn discovery_conflict(bound: IpAddr, listed: &[SocketAddr]) -> Option<String> {
+    let listed: Vec<IpAddr> = listed.iter().map(SocketAddr::ip).collect();
+    automatic::conflict(&interfaces(), bound, &listed)
 }
 
 fn describe(all: &[NetInterface]) -> Vec<String> {

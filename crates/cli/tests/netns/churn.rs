@@ -1,0 +1,103 @@
+//! Thousands of short-lived members must leave nothing behind in the long-lived ones.
+
+use crate::common::{Proc, TIMEOUT, names, run};
+use crate::group::{GROUP_FORMATION_TIMEOUT, exchange_messages};
+use crate::members::{self, three_members};
+use crate::topology::Topology;
+use std::ops::Range;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+crate::tests![
+    short_lived_members_leave_nothing_behind_over_tcp,
+    short_lived_members_leave_nothing_behind_over_udp
+];
+
+/// The number of short-lived members that run at the same time.
+const CONCURRENT: usize = 4;
+/// One in this many short-lived members is killed instead of leaving.
+const KILL_EVERY: usize = 25;
+/// The time in which members close the connections to departed ones, and stop retransmitting to them.
+const SETTLE_TIME: Duration = Duration::from_secs(70);
+/// The time over which idle traffic is counted. It spans several rounds of MERGE3.
+const IDLE_TIME: Duration = Duration::from_secs(60);
+const MAX_CHURN_TIME: Duration = Duration::from_secs(900);
+
+/// The quantities that [`measure`] returns.
+const RESOURCES: [&str; 3] = ["descriptors", "idle bytes sent", "resident kB"];
+
+fn short_lived_members_leave_nothing_behind_over_tcp() {
+    assert_no_growth("tcp");
+}
+
+fn short_lived_members_leave_nothing_behind_over_udp() {
+    assert_no_growth("udp");
+}
+
+fn assert_no_growth(transport: &'static str) {
+    let world = Topology::new(transport);
+    let file =
+        format!("{}/churn-{}-{transport}.key", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    assert_eq!(run(&["keygen", &file]).code, Some(0));
+    let key = format!("--key-file={file}");
+    let mut group = three_members(&world, &[&key]);
+
+    churn(&world, 0..100, &key);
+    let before = measure(&world, &group);
+    churn(&world, 100..2_000, &key);
+    let after = measure(&world, &group);
+
+    println!("{RESOURCES:?} of each member: {before:?} before, {after:?} after");
+    exchange_messages(&mut group, "still a group");
+    std::fs::remove_file(file).expect("removed");
+    for (before, after) in before.iter().zip(&after) {
+        for ((resource, before), after) in RESOURCES.iter().zip(before).zip(after) {
+            assert!(after * 10 <= before * 12, "{resource} grew from {before} to {after}");
+        }
+    }
+}
+
+/// Runs the short-lived members with these numbers on host 4.
+fn churn(world: &Topology, numbers: Range<usize>, key: &str) {
+    let began = Instant::now();
+    let visit = |number: usize| {
+        assert!(began.elapsed() < MAX_CHURN_TIME, "only {number} members have joined");
+        // Each has its own address, as a pod has. FD_SOCK2 uses the port that is 100 higher.
+        let port = 10_000 + number / 20 * 200 + number % 20 * 5;
+        let port = format!("-D{}.bind_port={port}", world.transport.to_uppercase());
+        let mut member = members::start(world, 4, &["chat", "demo"], &[key, &port]);
+        member.find(GROUP_FORMATION_TIMEOUT, |v| v["type"] == "view" && names(v).contains(&"A"));
+        member.write("hello");
+        if number.is_multiple_of(KILL_EVERY) {
+            member.kill();
+        } else {
+            member.close_input();
+            member.wait(TIMEOUT);
+        }
+    };
+    std::thread::scope(|scope| {
+        for first in 0..CONCURRENT {
+            let numbers = numbers.clone().skip(first).step_by(CONCURRENT);
+            scope.spawn(move || numbers.for_each(visit));
+        }
+    });
+}
+
+/// Returns the [`RESOURCES`] of each member once the group is idle.
+fn measure(world: &Topology, group: &[Proc]) -> Vec<[u64; 3]> {
+    sleep(SETTLE_TIME);
+    let sent: Vec<u64> = (1..=group.len()).map(|host| world.bytes_sent(host)).collect();
+    sleep(IDLE_TIME);
+    let resources = |(index, member): (usize, &Proc)| {
+        let descriptors =
+            std::fs::read_dir(format!("/proc/{}/fd", member.id())).expect("running").count();
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/status", member.id())).expect("running");
+        println!("DBG {:?}", status.lines().find(|l| l.starts_with("RssAnon")));
+        let resident = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse().ok());
+        [descriptors as u64, world.bytes_sent(index + 1) - sent[index], resident.expect("VmRSS")]
+    };
+    group.iter().enumerate().map(resources).collect()
+}
