@@ -153,7 +153,7 @@ fn congestion_is_detected_despite_jitter() {
     let mut c = group(1, jittery(1_000_000), &["A", "B", "C"]);
     transfer(&mut c, &["A"], &Outgoing::new(None, 10_000), 20 * MEGABYTE, "C");
     // The empty path takes up to 6 ms, and a full queue 80 ms.
-    assert!(gauge(&c, "A", "max_rtt_us") < 10_000, "{}", gauge(&c, "A", "max_rtt_us"));
+    assert!(gauge(&c, "A", "max_rtt_us") < 15_000, "{}", gauge(&c, "A", "max_rtt_us"));
 }
 
 #[test]

@@ -10,7 +10,6 @@
 
 use super::cubic::MIN_WINDOW;
 use super::feedback::Acked;
-use super::rtt::RttEstimator;
 use crate::Time;
 use core::time::Duration;
 
@@ -79,15 +78,21 @@ impl DelayLimit {
     }
 
     /// Handles an acknowledgement. `window` is the window in use, in bytes.
-    pub(super) fn on_ack(&mut self, acked: &Acked, rtt: &RttEstimator, window: u64, now: Time) {
-        let min_rtt = rtt.min().unwrap_or_default();
+    pub(super) fn on_ack(
+        &mut self,
+        acked: &Acked,
+        min_rtt: Duration,
+        jitter: Duration,
+        window: u64,
+        now: Time,
+    ) {
         self.raised.take_if(|(_, until)| now >= *until);
         let target = self.raised.map_or(TARGET.max(min_rtt / 2), |(target, _)| target);
         let delay = acked.rtt.saturating_sub(min_rtt);
-        if delay <= target.max(rtt.jitter()) {
+        if delay <= target.max(jitter) {
             let additive = self.segment * acked.bytes.min(window) / window;
             // An empty queue shows spare capacity, so grow by an eighth per round trip.
-            let growth = if delay < (target / 4).max(rtt.jitter() / 2) {
+            let growth = if delay < (target / 4).max(jitter / 2) {
                 additive.max(acked.bytes / 8)
             } else {
                 additive
@@ -137,7 +142,7 @@ mod tests {
             now += rtt;
             let acked =
                 Acked { sent_after, rtt, bytes, packets: 0, missing: None, in_flight: bytes };
-            limit.on_ack(&acked, &RttEstimator::default(), bytes, now);
+            limit.on_ack(&acked, Duration::ZERO, Duration::ZERO, bytes, now);
         }
         limit.limit().min(200_000)
     }

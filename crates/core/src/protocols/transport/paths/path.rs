@@ -167,8 +167,11 @@ impl Path {
         self.rtt.update(acked.rtt);
         self.unicast_queue.limits = None;
         // On loopback and for JGroups members, the delay is mostly that of the receiving process.
-        if self.mtu.is_some() {
-            self.delay.on_ack(&acked, &self.rtt, self.window(), now);
+        if let (Some(min_rtt), Some(_)) = (self.rtt.min(), &self.mtu) {
+            // The slowest responses are overtaken and give no sample, so reordering hides jitter.
+            let reorders = self.loss_detector.reordering_window() > 0;
+            let jitter = if reorders { self.rtt.jitter() * 2 } else { self.rtt.jitter() };
+            self.delay.on_ack(&acked, min_rtt, jitter, self.window(), now);
         }
         if let Some(report) = report {
             self.receive_window = report.receive_window.into();
@@ -203,7 +206,8 @@ impl Path {
         // The reduced rate shows less reordering than the bursts of slow start have met.
         let was_underestimated = reduction.before.is_in_slow_start()
             && window >= (2 * reduction.reordering_window).max(1);
-        if reduction.missing <= 0 || reduction.peak <= window.cast_signed() || was_underestimated {
+        let most_have_arrived = reduction.missing <= window.cast_signed() / 2;
+        if most_have_arrived || reduction.peak <= window.cast_signed() || was_underestimated {
             self.cubic = reduction.before;
         } else {
             self.reduction = Some(reduction);
@@ -220,6 +224,7 @@ impl Path {
     /// Responds to congestion that `lost` packets have shown. Returns whether the window was
     /// reduced.
     fn reduce_window(&mut self, acked: &Acked, lost: u64, now: Time) -> bool {
+        self.loss_detector.on_congestion();
         let before = self.cubic;
         let reduced = self.cubic.on_congestion(acked.sent_after, self.loss_based_window(), now);
         if reduced {

@@ -34,9 +34,10 @@ impl LossDetector {
     pub(super) fn on_response(&mut self, missing: i64) -> u64 {
         self.responses = (self.responses + 1) % PERIOD;
         if self.responses == 0 {
+            let before = self.reordering_window();
             self.surplus = [0, self.surplus[0]];
-            // These packets are too old to show the current state of the path.
-            self.overdue = self.overdue.min(self.reordering_window());
+            // A smaller window must not turn old overdue packets into new losses.
+            self.overdue = self.overdue.saturating_sub(before - self.reordering_window());
         }
         if missing < 0 && missing.unsigned_abs() <= MAX_SURPLUS {
             self.surplus[0] = self.surplus[0].max(missing.unsigned_abs());
@@ -44,6 +45,12 @@ impl LossDetector {
         let total = self.overdue.saturating_add_signed(missing);
         self.overdue = total.min(self.reordering_window());
         total - self.overdue
+    }
+
+    /// Forgets half of the overdue packets. They were probably lost in the congestion that has just
+    /// been detected, and would otherwise surface one by one as further congestion.
+    pub(super) fn on_congestion(&mut self) {
+        self.overdue /= 2;
     }
 
     pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
