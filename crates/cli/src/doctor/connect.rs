@@ -108,11 +108,13 @@ fn probe_one(
     let physical = SocketAddr::new(local_ip, local.port());
     let (protocol, own) = (settings.provider_id.unwrap_or(ProtId::TCPPING), settings.wire);
     let requester = Requester::new(physical, cluster, protocol, sent);
-    let request = requester.request(Some(to));
     let handshake = Handshake { version: sent.version, peer: IpAddress::from(physical) };
     let mut bytes = handshake.to_bytes().to_vec();
-    encode_frame_length(request.len(), &mut bytes);
-    bytes.extend_from_slice(&request);
+    // A member that advertises another address than `to` responds only to the second request.
+    for request in [requester.request(Some(to)), requester.request(None)] {
+        encode_frame_length(request.len(), &mut bytes);
+        bytes.extend_from_slice(&request);
+    }
     if stream.write_all(&bytes).is_err() {
         return Outcome::Closed;
     }

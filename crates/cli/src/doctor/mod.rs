@@ -291,7 +291,10 @@ fn report_outcomes(
 fn unresponsive(to: SocketAddr, a: &DoctorArgs) -> Finding {
     let text = format!("{to}: accepts TCP connections but did not respond to discovery");
     let remedy = match &a.cluster {
-        Some(c) => format!("not a member of cluster {c:?}, or an unrelated program"),
+        Some(c) => format!(
+            "not a member of cluster {c:?}, a member that advertises another address, or an \
+             unrelated program"
+        ),
         None => "members respond only if you pass their --cluster NAME".to_owned(),
     };
     Finding::new(Kind::Note, "ports", text).remedy(remedy)

@@ -93,7 +93,6 @@ fn measure(world: &Topology, group: &[Proc]) -> Vec<[u64; 3]> {
             std::fs::read_dir(format!("/proc/{}/fd", member.id())).expect("running").count();
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", member.id())).expect("running");
-        println!("DBG {:?}", status.lines().find(|l| l.starts_with("RssAnon")));
         let resident = status
             .lines()
             .find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse().ok());
