@@ -72,3 +72,25 @@ fn leaves_of_whole_group_are_confirmed_under_loss() {
 fn leaves_of_several_members_are_confirmed_under_loss() {
     assert_all_confirmed(&[0.05, 0.2], |seed| 1 + (seed / 6 % 3) as usize);
 }
+
+/// Members retain the windows of departed members until a stability round completes, and every view
+/// discards the round in progress.
+#[test]
+fn stability_rounds_complete_while_members_come_and_go() {
+    let plan = StackPlan::udp();
+    let mut c = Cluster::new(Settings::new(1, plan));
+    let pause = Duration::from_millis(200);
+    c.form(&["A", "B", "C"]);
+    for number in 0..70 {
+        let name = format!("V{number}");
+        c.start(&name);
+        c.run_for(pause);
+        c.leave(&name);
+        c.run_for(pause);
+    }
+    let mut results = 0;
+    c.node("B").expect("running").inspect(&mut |_, key, value| {
+        results += if key == "stability_received" { value } else { 0 };
+    });
+    assert!(results >= 3, "{results}");
+}

@@ -76,6 +76,11 @@ const VOLUME_REPORT: TimerKey = TimerKey(3);
 /// Initial delay before a report by volume is repeated if no stability follows. It doubles with
 /// each repetition.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
+/// The number of departures after which the coordinator starts a round. Members retain the window of
+/// a departed member until the next result, and periodic rounds never complete between frequent views.
+const MAX_DEPARTURES: usize = 16;
+/// The time that members get to install a view before they are solicited for it.
+const INSTALL_PAUSE: Duration = Duration::from_millis(20);
 /// Maximum delay between repetitions of a report.
 const MAX_PAUSE: Duration = Duration::from_secs(16);
 /// Delay before the next report if the send window is still full after a result.
@@ -98,6 +103,8 @@ pub struct Stable {
     /// it has not reported since. The next result may not cover these bytes, so they become the new
     /// value of `bytes` when it arrives.
     since_vote: Option<u64>,
+    /// The number of members that views have removed since the last result.
+    departures: usize,
     /// The delay before the next repetition of the report by volume.
     pause: Duration,
     /// Whether the send window is full, so that multicasts wait for stability.
@@ -149,6 +156,7 @@ impl Stable {
             suspensions: Suspensions::default(),
             bytes: 0,
             since_vote: None,
+            departures: 0,
             pause: REPEAT_AFTER,
             window_full: false,
             round: None,
@@ -294,6 +302,7 @@ impl Stable {
     fn apply_stability(&mut self, view: &View, stable: &ReferenceDigest, cx: &mut Cx<'_>) {
         let Some(full) = stable.resolve(view) else { return };
         self.bytes = self.since_vote.take().unwrap_or(0);
+        self.departures = 0;
         self.ages.stable(view, stable);
         cx.disarm(REPEAT);
         cx.trace(|| Trace::Stability { view: view.id });
@@ -394,7 +403,8 @@ impl Stable {
         if self.view.is_none() {
             self.gossip_later(cx);
         }
-        self.view = Some(Arc::clone(view));
+        let previous = self.view.replace(Arc::clone(view));
+        self.departures += previous.map_or(0, |previous| previous.without(view).len());
         self.wire_format = WireFormat::of(view);
         let collects = view.coordinator() == cx.local();
         self.round = collects.then(|| Round::new(view.members.len()));
@@ -409,6 +419,10 @@ impl Stable {
         // The view has discarded the votes. Without this, the backoff could outlast every view.
         if collects && cx.armed(REPEAT).is_some_and(|at| at > cx.now + REPEAT_AFTER) {
             self.pause = REPEAT_AFTER;
+            cx.arm(REPEAT, cx.now + self.pause);
+        }
+        if collects && self.departures >= MAX_DEPARTURES {
+            self.pause = INSTALL_PAUSE;
             cx.arm(REPEAT, cx.now + self.pause);
         }
     }
