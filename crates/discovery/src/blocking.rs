@@ -1,6 +1,6 @@
 //! Runs the futures of asynchronous clients on the provider's own thread.
 
-use rgroups_core::stack::provider::ProviderError;
+use rgroups_core::stack::provider::{ProviderError, UnknownName};
 use std::error::Error;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
@@ -21,6 +21,7 @@ impl Blocking {
             none => none.insert(Builder::new_current_thread().enable_all().build()?),
         };
         match runtime.block_on(async { tokio::time::timeout(timeout, operation).await }) {
+            Ok(Err(e)) if e.is::<UnknownName>() => Err(e),
             Ok(result) => result.map_err(|e| with_causes(&*e).into()),
             Err(_) => Err(format!("timed out after {timeout:?}").into()),
         }

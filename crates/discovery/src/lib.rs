@@ -26,7 +26,7 @@ mod sql;
 pub mod store;
 mod url;
 
-pub use dns::{DnsPingConfig, RecordType};
+pub use dns::{DnsPingConfig, RecordType, resolve_host};
 pub use file::FilePingConfig;
 pub use kubernetes::KubePingConfig;
 pub use s3::S3PingConfig;

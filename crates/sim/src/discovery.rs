@@ -1,14 +1,14 @@
-//! Simulated sources of member addresses: host names and a shared store.
+//! Simulated sources of member addresses: host names, DNS records and a shared store.
 
 use crate::addresses;
 use crate::network::Host;
 use rgroups_core::plan::ProtocolConfig;
-use rgroups_core::stack::provider::ProviderError;
+use rgroups_core::stack::provider::{DiscoveryProvider, ProviderError, UnknownName};
 use rgroups_core::wire::ProtId;
 use rgroups_core::{Endpoint, Uuid};
 use rgroups_discovery::store::{self, Cleanup, Item, Layout, StoreProvider};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Returns the transport endpoint of a host by name: `host-0`, `host-1` and so on.
@@ -21,7 +21,38 @@ pub fn named_endpoint(host: Host) -> Endpoint {
 /// exists. `hosts` is the current number of hosts.
 pub(crate) fn resolve(name: &str, hosts: usize) -> Result<Vec<IpAddr>, ProviderError> {
     let index = name.strip_prefix("host-").and_then(|n| n.parse().ok()).filter(|n| *n < hosts);
-    Ok(vec![addresses::ip(Host(index.ok_or("unknown host")?))])
+    Ok(vec![addresses::ip(Host(index.ok_or_else(|| UnknownName("unknown host".into()))?))])
+}
+
+/// A list of addresses that members only read, like the records of a DNS name. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Records(Arc<Mutex<Vec<SocketAddr>>>);
+
+impl Records {
+    /// Creates a source that lists `addresses`.
+    #[must_use]
+    pub fn new(addresses: Vec<SocketAddr>) -> Self {
+        Self(Arc::new(Mutex::new(addresses)))
+    }
+
+    /// Replaces the listed addresses.
+    pub fn set(&self, addresses: Vec<SocketAddr>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = addresses;
+    }
+
+    /// Returns a discovery protocol, named `RECORDS_PING`, that uses this source.
+    #[must_use]
+    pub fn protocol(&self) -> ProtocolConfig {
+        let records = self.clone();
+        ProtocolConfig::discovery("RECORDS_PING", ProtId(1001), move || records.clone())
+    }
+}
+
+impl DiscoveryProvider for Records {
+    fn lookup(&mut self, _cluster: &str) -> Result<Vec<Endpoint>, ProviderError> {
+        let addresses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok(addresses.iter().copied().map(Endpoint::Addr).collect())
+    }
 }
 
 /// An in-memory discovery store that can be made to fail. Clones share their content. Members

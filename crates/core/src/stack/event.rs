@@ -90,6 +90,8 @@ pub enum MembershipEvent {
     /// Down, from GMS: the given member has requested to leave the group voluntarily, and is
     /// still in the view.
     Leaves(Uuid),
+    /// Down, from GMS at every member: the next view removes the given member at its own request.
+    LeftVoluntarily(Uuid),
     /// Requests that the coordinator exclude these members. Down, from flow control: they have
     /// granted no credit for longer than the configured limit. Up, from VERIFY_SUSPECT: this member's
     /// link to another has failed, and the coordinator is a JGroups member.
@@ -113,6 +115,21 @@ pub enum DiscoveryEvent {
         purpose: Purpose,
         /// The members found.
         members: Vec<Found>,
+    },
+    /// Down, from GMS to discovery: sends names and physical addresses ahead of a merge message.
+    ShareAddresses {
+        /// The recipients.
+        to: Vec<Uuid>,
+        /// The members to describe.
+        members: Vec<Uuid>,
+    },
+    /// Down, from MERGE3 to discovery: tells an rgroups member about a member with another view.
+    /// It arrives there as `Found`, for [`Purpose::Merge`].
+    Refer {
+        /// The recipient.
+        to: Uuid,
+        /// The member with another view.
+        member: Uuid,
     },
     /// Up, from the transport to discovery: messages to the given member are waiting for its
     /// physical address.

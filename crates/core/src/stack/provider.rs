@@ -7,8 +7,22 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-/// The error of a provider. The driver logs it, and discovery continues with the last result.
+/// The error of a provider. The driver logs it, and discovery continues with the last result. A
+/// joiner founds no group until a lookup has succeeded.
 pub type ProviderError = alloc::boxed::Box<dyn core::error::Error + Send + Sync>;
+
+/// The [`ProviderError`] for a name that has no records, with its message. The name server has
+/// answered, so unlike other errors it counts as an empty result.
+#[derive(Debug)]
+pub struct UnknownName(pub String);
+
+impl core::fmt::Display for UnknownName {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl core::error::Error for UnknownName {}
 
 /// A source of member addresses for discovery.
 ///
@@ -96,7 +110,8 @@ pub struct ProviderOutcome {
 
 impl ProviderRequest {
     /// Carries the request out, and resolves host names with `resolve`. A failed step does not
-    /// prevent the others.
+    /// prevent the others. If the resolver fails for a name, the lookup counts as failed unless it
+    /// has found another host than the local one.
     pub fn run(
         &self,
         provider: &mut dyn DiscoveryProvider,
@@ -117,22 +132,27 @@ impl ProviderRequest {
         if !is_observer(record.member) {
             provider.publish(record).unwrap_or_else(|e| failed("publish this member", e));
         }
-        let endpoints = provider.lookup(&record.cluster).map_err(|e| failed("look up members", e));
-        let addresses = endpoints.ok().map(|endpoints| {
-            let mut addresses = Vec::new();
-            for endpoint in endpoints {
-                match endpoint {
-                    Endpoint::Addr(addr) => addresses.push(addr),
-                    Endpoint::Name(host, port) => match resolve(&host) {
-                        Ok(ips) => {
-                            addresses.extend(ips.iter().map(|ip| SocketAddr::new(*ip, port)))
-                        }
-                        Err(e) => failed(&alloc::format!("resolve host {host:?}"), e),
-                    },
-                }
-            }
-            addresses
+        let mut is_complete = true;
+        let mut lookup_failed = |step: &str, e: ProviderError| {
+            is_complete &= e.is::<UnknownName>();
+            failed(step, e);
+        };
+        let endpoints = provider.lookup(&record.cluster).unwrap_or_else(|e| {
+            lookup_failed("look up members", e);
+            Vec::new()
         });
+        let mut found = Vec::new();
+        for endpoint in endpoints {
+            match endpoint {
+                Endpoint::Addr(addr) => found.push(addr),
+                Endpoint::Name(host, port) => match resolve(&host) {
+                    Ok(ips) => found.extend(ips.iter().map(|ip| SocketAddr::new(*ip, port))),
+                    Err(e) => lookup_failed(&alloc::format!("resolve host {host:?}"), e),
+                },
+            }
+        }
+        let has_other_host = found.iter().any(|at| at.ip() != record.address.ip());
+        let addresses = (is_complete || has_other_host).then_some(found);
         errors.append(&mut provider.take_warnings());
         ProviderOutcome { addresses, errors }
     }

@@ -55,6 +55,17 @@ impl<T> core::fmt::Debug for Reply<T> {
     }
 }
 
+/// The reply to [`Query::SearchStatus`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SearchStatus {
+    /// The result of a search is conclusive.
+    Conclusive,
+    /// The running search needs longer than usual to ask all hosts, and will report its result.
+    Extended,
+    /// No lookup of the discovery source has succeeded yet.
+    SourceUnread,
+}
+
 /// A read-only request to other layers. The nearest layer that can reply does so.
 ///
 /// Each variant holds its arguments, followed by the slot for the reply. A name in parentheses at
@@ -204,6 +215,11 @@ pub enum Query<'a> {
     StateLimit(&'a Reply<u64>),
     /// How members are discovered, for log messages: for example "by multicast" (discovery).
     DiscoveryMethod(&'a Reply<String>),
+    /// Whether a joiner may conclude that no group exists if it has found none (discovery).
+    SearchStatus(&'a Reply<SearchStatus>),
+    /// Whether a joiner can find this member's group, by multicast or because the discovery source
+    /// lists one of its members (discovery).
+    IsDiscoverable(&'a Reply<bool>),
     /// The `flush_timeout` and `max_close_time` attributes, in this order (BARRIER). State transfer
     /// uses them as its time limits.
     Barrier(&'a Reply<(Duration, Duration)>),

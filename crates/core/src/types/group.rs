@@ -70,7 +70,7 @@ impl Group {
     #[must_use]
     pub fn new(local: Uuid, name: Arc<str>, physical: SocketAddr) -> Self {
         let mut addresses = AddressBook::default();
-        addresses.learn(local, Some(name.clone()), Some(physical));
+        addresses.learn(local, Some(name.clone()), Some(physical), true);
         Self {
             local,
             name,
@@ -142,8 +142,9 @@ impl Group {
             }
             GroupChange::PendingView(change) => self.pending_view = Some(change),
             GroupChange::Learn { member, name, physical } => {
-                self.addresses.learn(member, name, physical);
+                self.addresses.learn(member, name, physical, self.is_member(member));
             }
+            GroupChange::ExpireAddresses => self.addresses.expire(),
             GroupChange::PacketPayload(bytes) => self.packet_payload = bytes,
             GroupChange::UsesRoutes => self.uses_routes = true,
             GroupChange::CallsPending(p) => self.calls_pending = p,
@@ -167,6 +168,8 @@ pub enum GroupChange {
         /// Its physical address, if known.
         physical: Option<SocketAddr>,
     },
+    /// From discovery: forgets the non-members that were not updated since the previous such change.
+    ExpireAddresses,
     /// From the admission layer: sets [`Group::calls_pending`].
     CallsPending(bool),
     /// From the admission layer: sets [`Group::uses_routes`].
@@ -184,13 +187,15 @@ pub struct AddressBook {
     non_members: usize,
     /// The number of updates so far, which orders the entries by recency.
     clock: u64,
+    /// The value of `clock` at the last expiry.
+    expired_at: u64,
 }
 
 #[derive(Debug, Default, Clone)]
 struct Entry {
     name: Option<Arc<str>>,
     physical: Option<SocketAddr>,
-    /// The value of [`AddressBook::clock`] at the last update.
+    /// The value of [`AddressBook::clock`] at the last update, or when a view removed the member.
     touched: u64,
     /// Whether the entry is exempt from eviction: this member, or a member of the view.
     member: bool,
@@ -202,6 +207,9 @@ impl AddressBook {
     /// Members that join at the same time all learn of each other before the view arrives. If there
     /// are more of them than this, they have to look up each other's addresses again.
     pub const MAX_NON_MEMBERS: usize = 4096;
+
+    /// The number of most recently updated non-members that never expire.
+    const MIN_NON_MEMBERS: usize = 64;
 
     /// Returns the physical address of `m`.
     #[must_use]
@@ -227,10 +235,18 @@ impl AddressBook {
         self.known().find(|(_, a)| *a == at).map(|(m, _)| m)
     }
 
-    fn learn(&mut self, m: Uuid, name: Option<Arc<str>>, physical: Option<SocketAddr>) {
+    fn learn(
+        &mut self,
+        m: Uuid,
+        name: Option<Arc<str>>,
+        physical: Option<SocketAddr>,
+        member: bool,
+    ) {
         self.clock += 1;
-        let before = self.entries.len();
-        let e = self.entries.entry(m).or_default();
+        let e = self.entries.entry(m).or_insert_with(|| {
+            self.non_members += usize::from(!member);
+            Entry { member, ..Entry::default() }
+        });
         e.touched = self.clock;
         if name.is_some() {
             e.name = name;
@@ -238,16 +254,33 @@ impl AddressBook {
         if physical.is_some() {
             e.physical = physical;
         }
-        self.non_members += self.entries.len() - before;
         self.evict();
     }
 
     fn retain_for(&mut self, members: &BTreeMap<Uuid, usize>, local: Uuid) {
         for (m, e) in &mut self.entries {
-            e.member = *m == local || members.contains_key(m);
+            let is_member = *m == local || members.contains_key(m);
+            if e.member && !is_member {
+                self.clock += 1;
+                e.touched = self.clock;
+            }
+            e.member = is_member;
         }
         self.non_members = self.entries.values().filter(|e| !e.member).count();
         self.evict();
+    }
+
+    fn expire(&mut self) {
+        let non_members = self.entries.iter().filter(|(_, e)| !e.member);
+        let mut by_age: Vec<(u64, Uuid)> = non_members.map(|(m, e)| (e.touched, *m)).collect();
+        by_age.sort_unstable();
+        for (touched, m) in by_age.into_iter().rev().skip(Self::MIN_NON_MEMBERS) {
+            if touched <= self.expired_at {
+                self.entries.remove(&m);
+                self.non_members -= 1;
+            }
+        }
+        self.expired_at = self.clock;
     }
 
     fn evict(&mut self) {
@@ -271,18 +304,23 @@ mod tests {
         let at = Some(SocketAddr::from(([10, 0, 0, 1], 7800)));
         let known = |b: &AddressBook, n| b.physical(id(n)).is_some();
         let mut book = AddressBook::default();
-        (0..AddressBook::MAX_NON_MEMBERS).for_each(|n| book.learn(id(n), None, at));
+        (0..AddressBook::MAX_NON_MEMBERS).for_each(|n| book.learn(id(n), None, at, false));
         book.retain_for(&BTreeMap::from([(id(0), 0), (id(1), 1)]), id(0));
         let next = AddressBook::MAX_NON_MEMBERS;
         for n in next..next + 2 {
-            book.learn(id(n), None, at);
-            book.learn(id(n), None, at);
+            book.learn(id(n), None, at, false);
+            book.learn(id(n), None, at, false);
         }
         assert!((0..next + 2).all(|n| known(&book, n)), "two of them are members");
-        book.learn(id(next + 2), None, at);
+        book.learn(id(next + 2), None, at, false);
         assert!(known(&book, 0) && known(&book, 1) && !known(&book, 2) && known(&book, 3));
-        // A former member can be evicted like any other non-member.
+        // A former member becomes the most recent non-member.
         book.retain_for(&BTreeMap::from([(id(0), 0)]), id(0));
-        assert!(known(&book, 0) && !known(&book, 1) && known(&book, 3));
+        assert!(known(&book, 0) && known(&book, 1) && !known(&book, 3));
+        book.expire();
+        assert!(known(&book, 4), "an entry lasts for a whole interval");
+        book.expire();
+        assert!(known(&book, 0) && known(&book, 1));
+        assert_eq!(book.known().count(), 1 + AddressBook::MIN_NON_MEMBERS);
     }
 }

@@ -165,6 +165,9 @@ pub(crate) struct ScenarioOptions {
     /// Replace TCPPING by a shared discovery store, which is down during partitions.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) ping_store: Option<bool>,
+    /// Replace TCPPING by a slow source that lists few members and some stale addresses.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) few_seeds: Option<bool>,
     /// Use links with an MTU of 1,500 bytes, a limited rate and a finite queue.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) ethernet: Option<bool>,

@@ -96,6 +96,7 @@ fn generator(scenario_options: &ScenarioOptions) -> Result<Generator, Failure> {
         (Feature::Bursts, scenario_options.bursts),
         (Feature::HostNames, scenario_options.names),
         (Feature::DiscoveryStore, scenario_options.ping_store),
+        (Feature::FewSeeds, scenario_options.few_seeds),
         (Feature::Ethernet, scenario_options.ethernet),
         (Feature::ClusterKey, scenario_options.keyed),
         (Feature::Variants, scenario_options.variants),

@@ -74,7 +74,7 @@ pub(crate) const DISCOVERY: &[Behaviour] = &[
         Full(&[
             "members_started_at_once_find_each_other_in_the_store",
             "store_is_never_empty_while_members_leave",
-            "groups_formed_during_an_outage_merge_afterwards",
+            "joiners_wait_for_the_end_of_an_outage",
             "swarm_passes_with_a_discovery_store",
         ]),
     ),
@@ -108,7 +108,7 @@ pub(crate) const DISCOVERY: &[Behaviour] = &[
                 "both_members_are_killed_and_restarted",
                 "a_node_comes_and_goes_and_sends_each_time",
                 "killed_left_and_added_members_show_in_the_views",
-                "dynamic_hosts_are_probed_and_bounded",
+                "group_without_seeds_merges_and_finds_a_restarted_seed",
                 "members_converge_through_kubernetes",
             ],
             "a rolling update with a pod list that lags behind is not tested",

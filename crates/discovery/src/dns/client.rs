@@ -8,7 +8,7 @@ use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::{self, RData};
 use rgroups_core::Endpoint;
-use rgroups_core::stack::provider::ProviderError;
+use rgroups_core::stack::provider::{ProviderError, UnknownName};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
@@ -38,23 +38,30 @@ impl Client {
         };
         self.0.run(TIMEOUT, async {
             let resolver = resolver(server)?;
-            let mut found = Vec::new();
+            let (mut found, mut failure) = (Vec::new(), None);
             for record in resolver.lookup(name, query_type).await.map_err(describe)?.answers() {
                 match &record.data {
                     RData::SRV(srv) => match resolver.lookup_ip(srv.target.clone()).await {
                         Ok(ips) => found.extend(ips.iter().map(|ip| SocketAddr::new(ip, srv.port))),
-                        Err(e) => warnings.push(format!(
-                            "failed to resolve {}, a target of {name:?}: {}",
-                            srv.target,
-                            describe(e)
-                        )),
+                        Err(e) => {
+                            let (target, e) = (&srv.target, describe(e));
+                            warnings.push(format!(
+                                "failed to resolve {target}, a target of {name:?}: {e}"
+                            ));
+                            if !e.is::<UnknownName>() {
+                                failure = Some(e);
+                            }
+                        }
                     },
                     // The answers may also contain the addresses of the targets, without ports.
                     _ if record_type == RecordType::Srv => {}
                     data => found.extend(data.ip_addr().map(|ip| SocketAddr::new(ip, 0))),
                 }
             }
-            Ok(found)
+            match failure {
+                Some(e) if found.is_empty() => Err(e),
+                _ => Ok(found),
+            }
         })
     }
 }
@@ -80,6 +87,10 @@ fn name_server(at: SocketAddr) -> NameServerConfig {
     server
 }
 
-fn describe(error: NetError) -> String {
-    if error.is_no_records_found() { "no such record".into() } else { error.to_string() }
+fn describe(error: NetError) -> ProviderError {
+    if error.is_no_records_found() {
+        UnknownName("no such record".into()).into()
+    } else {
+        error.to_string().into()
+    }
 }

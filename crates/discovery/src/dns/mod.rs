@@ -11,7 +11,7 @@ use crate::settings::{
     ports, transport_ports,
 };
 use rgroups_core::plan::{PlanProblem, ProtocolFactory, StackPlan};
-use rgroups_core::stack::provider::{DiscoveryProvider, ProviderError};
+use rgroups_core::stack::provider::{DiscoveryProvider, ProviderError, UnknownName};
 use rgroups_core::types::attributes::AttrValue;
 use rgroups_core::{Endpoint, Protocol};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -118,6 +118,27 @@ impl ProtocolFactory for DnsPingConfig {
     }
 }
 
+/// Resolves a host name with the system's resolver. Blocks.
+///
+/// # Errors
+///
+/// Returns [`UnknownName`] if the name has no address, and another error if the resolver has failed.
+pub fn resolve_host(name: &str) -> Result<Vec<IpAddr>, ProviderError> {
+    Ok((name, 0).to_socket_addrs().map_err(classify)?.map(|at| at.ip()).collect())
+}
+
+/// Recognizes `EAI_NONAME` and `EAI_NODATA`. On Unix, the standard library exposes only their text.
+fn classify(error: std::io::Error) -> ProviderError {
+    const TEXTS: [&str; 4] = ["not known", "does not resolve", "No address", "no usable address"];
+    let text = error.to_string();
+    let is_windows_code = matches!(error.raw_os_error(), Some(11_001 | 11_004));
+    if is_windows_code || TEXTS.iter().any(|known| text.contains(known)) {
+        UnknownName(text).into()
+    } else {
+        error.into()
+    }
+}
+
 /// The provider of DNS_PING.
 struct Resolver {
     config: DnsPingConfig,
@@ -135,7 +156,7 @@ impl Resolver {
             let server = self.config.server()?;
             return self.client.resolve(name, record_type, server, &mut self.warnings);
         }
-        let addresses = (name, 0).to_socket_addrs()?;
+        let addresses = resolve_host(name)?.into_iter().map(|ip| SocketAddr::new(ip, 0));
         Ok(addresses.filter(|at| record_type == RecordType::A || at.is_ipv6()).collect())
     }
 }
@@ -144,14 +165,19 @@ impl DiscoveryProvider for Resolver {
     fn lookup(&mut self, _cluster: &str) -> Result<Vec<Endpoint>, ProviderError> {
         let config = self.config.clone();
         let (mut records, mut failures) = (Vec::new(), Vec::new());
+        let mut is_answered = true;
         for name in config.names() {
             match self.resolve(name) {
                 Ok(found) => records.extend(found),
-                Err(e) => failures.push(format!("failed to resolve {name:?}: {e}")),
+                Err(e) => {
+                    is_answered &= e.is::<UnknownName>();
+                    failures.push(format!("failed to resolve {name:?}: {e}"));
+                }
             }
         }
         if records.is_empty() && !failures.is_empty() {
-            return Err(failures.join("; ").into());
+            let text = failures.join("; ");
+            return Err(if is_answered { UnknownName(text).into() } else { text.into() });
         }
         self.warnings.append(&mut failures);
         let mut endpoints = Vec::new();
@@ -194,6 +220,13 @@ mod tests {
         assert_eq!(partly.lookup("c").unwrap().len(), 2);
         assert!(partly.take_warnings()[0].starts_with(r#"failed to resolve "a\0b""#));
         assert!(provider("a\0b").lookup("c").is_err());
+    }
+
+    #[test]
+    fn only_an_answer_of_the_name_server_is_an_unknown_name() {
+        let is_unknown = |text: &str| classify(std::io::Error::other(text)).is::<UnknownName>();
+        assert!(is_unknown("Name or service not known") && is_unknown("Name does not resolve"));
+        assert!(!is_unknown("Temporary failure in name resolution") && !is_unknown("Try again"));
     }
 
     #[test]

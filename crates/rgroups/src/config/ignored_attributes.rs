@@ -259,6 +259,12 @@ pub(super) const TABLE: &[IgnoredAttribute] = &[
         "in-process discovery is immediate",
     ),
     ignored(LOCAL, "max_rank_to_reply", NotApplicable, "in-process discovery is immediate"),
+    ignored(
+        &["TCPPING"],
+        "max_dynamic_hosts",
+        NotApplicable,
+        "unlisted addresses are contacted only to reach lost members",
+    ),
     ignored(PINGS, "async_discovery", NotApplicable, "discovery never blocks"),
     ignored(PINGS, "async_discovery_use_separate_thread_per_request", NotApplicable, ONE_THREAD),
     ignored(

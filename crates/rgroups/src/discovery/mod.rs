@@ -16,7 +16,7 @@ mod worker;
 
 pub use rgroups_core::protocols::discovery::Discovery;
 pub use rgroups_core::stack::provider::{
-    DiscoveryProvider, MemberRecord, PeerRecord, ProviderError,
+    DiscoveryProvider, MemberRecord, PeerRecord, ProviderError, UnknownName,
 };
 pub use rgroups_discovery::{
     DatabaseUrl, DnsPingConfig, FilePingConfig, JdbcPing2Config, KubePingConfig, RecordType,

@@ -6,8 +6,8 @@ use crate::net::bind::discovery_conflict;
 use crate::panic::contain;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::stack::provider::{ProviderOutcome, ProviderRequest};
+pub(crate) use rgroups_discovery::resolve_host as resolve;
 use std::io;
-use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::mpsc;
 use std::task::Waker;
 use std::time::Duration;
@@ -116,9 +116,4 @@ pub(crate) fn look_up_before_binding(plan: &StackPlan, cluster: &str) -> Vec<End
         }
     }
     Vec::new()
-}
-
-/// Resolves a host name with the system's resolver. Blocks.
-pub(crate) fn resolve(host: &str) -> Result<Vec<IpAddr>, ProviderError> {
-    Ok((host, 0).to_socket_addrs()?.map(|addr| addr.ip()).collect())
 }

@@ -98,13 +98,18 @@ fn custom_discovery_from_xml_runs_in_the_simulator() {
     std::fs::remove_dir_all(location).expect("the provider created it");
 }
 
-/// A discovery provider whose lookup blocks for a long time (`true`) or panics (`false`).
-struct FaultyProvider(bool);
+/// A discovery provider whose lookups, after the first, block for a long time or panic.
+struct FaultyProvider {
+    blocks: bool,
+    has_answered: bool,
+}
 
 impl DiscoveryProvider for FaultyProvider {
     fn lookup(&mut self, _cluster: &str) -> Result<Vec<Endpoint>, ProviderError> {
-        assert!(self.0, "a faulty provider");
-        std::thread::sleep(TIMEOUT * 10);
+        if std::mem::replace(&mut self.has_answered, true) {
+            assert!(self.blocks, "a faulty provider");
+            std::thread::sleep(TIMEOUT * 10);
+        }
         Ok(Vec::new())
     }
 }
@@ -113,8 +118,9 @@ impl DiscoveryProvider for FaultyProvider {
 fn stuck_or_panicking_provider_does_not_stop_its_member() {
     for blocks in [true, false] {
         let mut plan = config(Kind::Tcp).plan().clone();
-        plan.protocols[1] =
-            ProtocolConfig::discovery("BROKEN", ProtId(902), move || FaultyProvider(blocks));
+        plan.protocols[1] = ProtocolConfig::discovery("BROKEN", ProtId(902), move || {
+            FaultyProvider { blocks, has_answered: false }
+        });
         let mut member = join(&Config::from_plan(plan), "A");
         block_on(member.ch.send(Message::multicast(numbered(7, 4)))).expect("sent");
         assert_eq!(number(&message(&mut member)).1, 7);

@@ -16,7 +16,8 @@ impl Cluster {
     }
 
     /// Returns the sum of a metric over the layers of a node, or 0 if the node is not running.
-    pub(crate) fn gauge(&self, node: &str, metric: &str) -> u64 {
+    #[must_use]
+    pub fn gauge(&self, node: &str, metric: &str) -> u64 {
         self.node(node).map_or(0, |node| gauge(node.stack(), &[metric]))
     }
 

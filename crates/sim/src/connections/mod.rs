@@ -367,6 +367,8 @@ impl Streams {
     fn arrive(&mut self, id: u64, from: End, segment: Segment, cx: &mut Context<'_>) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         let at = from.other();
+        // The receiver's duplicate acknowledgement would draw a reset.
+        let segment = if stream.side(from).has_gap { Segment::Reset } else { segment };
         match (segment, stream.open_at(at)) {
             (Segment::Data(bytes), Some((incarnation, conn))) => {
                 cx.out.push(Effect::Notify(incarnation, RawEvent::Received { conn, bytes }));

@@ -87,6 +87,8 @@ pub(super) struct Side {
     last_arrival: Time,
     /// Segments that cannot reach the other end yet.
     held: VecDeque<Segment>,
+    /// Whether held segments were discarded, so that the other end can read no later data.
+    pub(super) has_gap: bool,
     /// The time at which the oldest segment in `held` was held back.
     stalled_since: Option<Time>,
 }
@@ -102,6 +104,7 @@ impl Side {
             in_window: 0,
             last_arrival: Time::ZERO,
             held: VecDeque::new(),
+            has_gap: false,
             stalled_since: None,
         }
     }
@@ -388,6 +391,7 @@ impl Stream {
         let side = self.side(end);
         side.state = EndState::Released;
         side.queued.clear();
+        side.has_gap |= !side.held.is_empty();
         side.held.clear();
         side.stalled_since = None;
         side.fin_pending = false;

@@ -279,6 +279,7 @@ fn conditions() -> Conditions {
         ordered: false,
         states: false,
         state_padding: 0,
+        stale_seeds: 0,
         windows: None,
         bounds: None,
     }

@@ -4,8 +4,12 @@ use super::Invariant;
 use std::path::{Path, PathBuf};
 
 /// The invariants that the swarm checks itself, because they are not properties of a history.
-const WITHOUT_ORACLE: [Invariant; 3] =
-    [Invariant::DiscoveryEntries, Invariant::NoAgeing, Invariant::ValidPlan];
+const WITHOUT_ORACLE: [Invariant; 4] = [
+    Invariant::DiscoveryEntries,
+    Invariant::ScopedDiscovery,
+    Invariant::NoAgeing,
+    Invariant::ValidPlan,
+];
 
 fn entries(folder: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect()

@@ -241,6 +241,8 @@ invariants! {
     BoundedOverhead = "bounded-overhead",
     /// After the faults, a discovery store lists exactly the running members.
     DiscoveryEntries = "discovery-entries",
+    /// A message to an address that the discovery source does not list names its recipient.
+    ScopedDiscovery = "scoped-discovery",
     /// At rest, the bookkeeping of the layers and the time of a view change are those of a new group.
     NoAgeing = "no-ageing",
 

@@ -181,7 +181,7 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
     }
     // The bound includes attempts to reach configured hosts on which no process runs, however long
     // they have been down. It does not grow with the number of members that have joined and left.
-    let max_connections = PER_PEER * (c.members as usize).saturating_sub(1);
+    let max_connections = PER_PEER * (c.members as usize).saturating_sub(1) + c.stale_seeds;
     for incarnation in end.into_iter().flat_map(|end| super::convergence::alive_at(h, end)) {
         let Some(connections) = at_rest.get(&incarnation).filter(|n| **n > max_connections) else {
             continue;

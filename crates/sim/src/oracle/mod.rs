@@ -108,6 +108,8 @@ pub struct Conditions {
     pub states: bool,
     /// The size of every state beyond its list of messages, in bytes.
     pub state_padding: u64,
+    /// The number of addresses that the discovery source lists besides those of the nodes.
+    pub stale_seeds: usize,
     /// The window sizes that bound the data in flight, if the stack has such windows.
     pub windows: Option<WindowCapacity>,
     /// The time bounds of the run. If `None`, the checks that need them are skipped.
@@ -240,6 +242,7 @@ pub(crate) mod fixtures {
             ordered: false,
             states: false,
             state_padding: 0,
+            stale_seeds: 0,
             windows: None,
             bounds: Some(TimeBounds {
                 one_way_latency: Duration::from_millis(1),

@@ -248,6 +248,7 @@ impl ScenarioRunner {
             ordered: false,
             states: false,
             state_padding: 0,
+            stale_seeds: 0,
             windows: None,
             // The oracles check no time bounds, because a script may configure arbitrary protocol
             // timeouts. A script states its own time bounds with `expect`.

@@ -46,11 +46,13 @@ pub enum Feature {
     Variants,
     /// A shared discovery store replaces TCPPING. It is down during partitions.
     DiscoveryStore,
+    /// A slow source with few members and stale addresses replaces TCPPING.
+    FewSeeds,
 }
 
 impl Feature {
     /// All features.
-    pub const ALL: [Feature; 16] = [
+    pub const ALL: [Feature; 17] = [
         Feature::SyncSends,
         Feature::ViewSynchrony,
         Feature::TotalOrder,
@@ -67,6 +69,7 @@ impl Feature {
         Feature::ClusterKey,
         Feature::Variants,
         Feature::DiscoveryStore,
+        Feature::FewSeeds,
     ];
 
     /// Returns the name used on the command line and in saved scenarios.
@@ -89,6 +92,7 @@ impl Feature {
             Feature::ClusterKey => "keyed",
             Feature::Variants => "variants",
             Feature::DiscoveryStore => "ping-store",
+            Feature::FewSeeds => "few-seeds",
         }
     }
 }
@@ -128,6 +132,7 @@ impl RunSpec {
             Feature::ClusterKey => &mut self.keyed,
             Feature::Variants => &mut self.variants,
             Feature::DiscoveryStore => &mut self.ping_store,
+            Feature::FewSeeds => &mut self.few_seeds,
         }
     }
 }

@@ -51,7 +51,7 @@ const REQUIRES: [(Feature, Feature); 1] = [(Feature::Maps, Feature::TotalOrder)]
 /// Returns the fraction of seeds that have `feature`.
 fn feature_probability(feature: Feature) -> f64 {
     match feature {
-        Feature::Flags | Feature::Payloads => 0.5,
+        Feature::Flags | Feature::Payloads | Feature::FewSeeds => 0.5,
         Feature::SyncSends | Feature::ViewSynchrony | Feature::TotalOrder => 0.4,
         Feature::Rpcs
         | Feature::StateTransfer
@@ -107,6 +107,7 @@ impl Generator {
                 Feature::ClusterKey,
                 Feature::Variants,
                 Feature::DiscoveryStore,
+                Feature::FewSeeds,
             ]
             .contains(f)
         }) {
@@ -119,6 +120,7 @@ impl Generator {
         run_spec.keyed = rng.chance(feature_probability(Feature::ClusterKey));
         run_spec.variants = rng.chance(feature_probability(Feature::Variants));
         run_spec.ping_store = rng.chance(feature_probability(Feature::DiscoveryStore));
+        run_spec.few_seeds = rng.chance(feature_probability(Feature::FewSeeds));
         run_spec
     }
 }

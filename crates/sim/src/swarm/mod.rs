@@ -8,6 +8,7 @@
 mod action;
 mod draw;
 mod feature;
+mod few_seeds;
 mod generator;
 mod plan;
 mod pool;
@@ -207,6 +208,8 @@ pub struct RunSpec {
     pub variants: bool,
     /// A shared discovery store replaces TCPPING.
     pub ping_store: bool,
+    /// A slow source with few members and stale addresses replaces TCPPING.
+    pub few_seeds: bool,
     /// The name of a deliberate protocol bug to enable (cargo feature `mutants`).
     pub mutant: Option<String>,
 }
@@ -235,6 +238,7 @@ impl RunSpec {
             keyed: false,
             variants: false,
             ping_store: false,
+            few_seeds: false,
             transport: None,
             uniform: None,
             mutant: None,

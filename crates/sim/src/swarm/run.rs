@@ -6,6 +6,7 @@
 //! An invalid stack configuration is reported as a violation with the id `PLAN`.
 
 use super::draw::{Action, COUNTERS, Configuration, KEYS, max_nesting};
+use super::few_seeds::{self, FewSeeds};
 use super::plan::{FAILURE_TIMEOUT, HEARTBEAT, MERGE_INTERVAL, STABLE_INTERVAL, VERIFICATION};
 use super::{Profile, RunSpec};
 use crate::cluster::{Cluster, Outgoing, OutgoingRpc, RpcBehaviour, Settings};
@@ -155,6 +156,7 @@ fn execute(c: &Configuration, keep_lines: bool) -> Run {
         run.check_view_change_time();
         run.leave_all();
     }
+    run.violations.extend(run.few_seeds.as_ref().and_then(|s| s.check_scope(&run.cluster)));
     run
 }
 
@@ -189,6 +191,7 @@ fn conditions(c: &Configuration, cluster: &Cluster) -> Conditions {
         ordered: c.run_spec.is_ordered(),
         states: c.run_spec.states || c.run_spec.maps,
         state_padding: c.padding as u64,
+        stale_seeds: FewSeeds::of(c).map_or(0, |source| source.stale),
         windows: c.stack_params.windows.clone(),
         bounds: Some(bounds(c)),
     }
@@ -211,7 +214,8 @@ fn bounds(c: &Configuration) -> TimeBounds {
         verification: VERIFICATION,
         reconnection: Duration::from_secs(1),
         view_ack_timeout: Duration::from_secs(2),
-        join: Duration::from_millis(2_100),
+        join: Duration::from_millis(2_100)
+            + FewSeeds::of(c).map_or(Duration::ZERO, |s| s.lookup_delay),
         merge_interval: MERGE_INTERVAL,
         merge_timeout: Duration::from_secs(5),
         retransmission: Duration::from_secs(1),
@@ -246,6 +250,7 @@ struct Run {
     healthy: Link,
     /// The discovery store, if the stack has one.
     ping_store: Option<Store>,
+    few_seeds: Option<FewSeeds>,
     /// The violations that the history does not show.
     violations: Vec<Violation>,
 }
@@ -259,6 +264,10 @@ impl Run {
             *ping = store.protocol();
             store
         });
+        let few_seeds = FewSeeds::of(c);
+        if let (Some(source), Some(ping)) = (&few_seeds, plan.find_mut("TCPPING")) {
+            *ping = source.records.protocol();
+        }
         let settings = Settings {
             link: c.link,
             map: c.run_spec.maps,
@@ -281,11 +290,15 @@ impl Run {
         };
         let mut cluster = Cluster::new(settings);
         cluster.pad_states(c.padding);
+        if let Some(source) = &few_seeds {
+            cluster.set_lookup_delay(source.lookup_delay);
+            cluster.start_capturing_messages(&few_seeds::PROTOCOLS);
+        }
         for (i, ppm) in c.drift.iter().enumerate() {
             cluster.drift(&super::node_name(i), *ppm);
         }
         let healthy = Link { loss: 0.0, duplication: 0.0, reordering: 0.0, ..c.link };
-        Run { cluster, healthy, ping_store, violations: Vec::new() }
+        Run { cluster, healthy, ping_store, few_seeds, violations: Vec::new() }
     }
 
     fn set_ping_store_down(&self, is_down: bool) {
@@ -411,6 +424,9 @@ impl Run {
         self.cluster.note(EventKind::Phase(Phase::Healed));
         self.cluster.end_all_faults(self.healthy);
         self.set_ping_store_down(false);
+        if let Some(source) = &mut self.few_seeds {
+            source.catch_up(&self.cluster);
+        }
         // The time limit allows for one round of failure detection, three merge intervals and the
         // merge itself.
         let bound = MERGE_INTERVAL * 3 + FAILURE_TIMEOUT + Duration::from_secs(2 + 5 + 4);

@@ -64,6 +64,15 @@ fn swarm_passes_with_a_discovery_store() {
 }
 
 #[test]
+fn swarm_passes_with_few_seeds() {
+    let transport = Some(Transport::Tcp);
+    for profile in [Profile::Churn, Profile::Partition] {
+        let run_spec = RunSpec { few_seeds: true, transport, ..RunSpec::new(profile, 5) };
+        assert_seeds_pass(&run_spec, 34..38);
+    }
+}
+
+#[test]
 fn swarm_passes_with_one_way_cuts() {
     assert_profile_passes(Profile::OneWay, 5, 0..3);
 }

@@ -133,23 +133,33 @@ fn hanging_or_failing_store_changes_no_view() {
         assert_eq!(installed(&c).count(), before, "seed {seed}");
         c.start("D");
         c.run_for(5 * SECOND);
-        assert_eq!(sizes(&c), [3, 3, 3, 1]);
+        assert_eq!(sizes(&c), [3, 3, 3, 0]);
         store.set_down(false);
-        // The retries of D find the group before a periodic announcement would.
         assert_converges(&mut c, &store, 10 * SECOND, seed);
     }
 }
 
 #[test]
-fn groups_formed_during_an_outage_merge_afterwards() {
+fn joiners_wait_for_the_end_of_an_outage() {
     let store = Store::for_seed(1);
     store.set_down(true);
     let mut c = Cluster::new(settings(1, &store));
     start_all(&mut c);
     c.run_for(10 * SECOND);
-    assert_eq!(sizes(&c), [1; 5]);
+    assert_eq!(sizes(&c), [0; 5]);
     store.set_down(false);
-    assert!(c.run_until(300 * SECOND, |c| sizes(c) == [5; 5]), "{:?}", sizes(&c));
+    assert!(c.run_until(8 * SECOND, |c| sizes(c) == [5; 5]), "{:?}", sizes(&c));
+}
+
+#[test]
+fn join_fails_if_the_store_stays_down() {
+    let store = Store::for_seed(1);
+    store.set_down(true);
+    let mut c = Cluster::new(settings(1, &store));
+    c.start("A");
+    c.run_for(65 * SECOND);
+    assert_eq!(installed(&c).count(), 0);
+    assert!(c.transcript().lines().iter().any(|line| line.contains("no lookup of the discovery")));
 }
 
 #[test]

@@ -65,7 +65,7 @@ fn idle_udp_group_sends_only_periodic_messages() {
 }
 
 #[test]
-fn idle_tcp_group_also_refreshes_discovery() {
+fn idle_tcp_group_sends_only_periodic_messages() {
     assert_idle_traffic(
         StackPlan::tcp(transport_addresses(3)),
         &[
@@ -73,8 +73,8 @@ fn idle_tcp_group_also_refreshes_discovery() {
             ("MERGE3 INFO", MERGE_INFO_LIMIT),
             ("STABLE STABLE_GOSSIP", STABLE_LIMIT),
             ("STABLE STABILITY", STABLE_LIMIT),
+            // To the unused ports of the port range.
             ("TCPPING GET_MBRS_REQ", MERGE_INFO_LIMIT),
-            ("TCPPING GET_MBRS_RSP", MERGE_INFO_LIMIT),
         ],
     );
 }

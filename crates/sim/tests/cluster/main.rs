@@ -24,6 +24,7 @@ mod partition_matrix;
 mod regressions;
 mod rpc;
 mod scenarios;
+mod seeds;
 mod state_streaming;
 mod state_transfer;
 mod tail_checks;

@@ -77,7 +77,6 @@ fn failing_api_server_is_reported_once_and_survived() {
     let members = [1, 2].map(|host| rgroups(&["chat", "demo", "-c", stack], 22, host));
     for member in &members {
         assert!(member.expect_any("RG0310", TIMEOUT).contains("401 Unauthorized"));
-        member.expect_any("] (1) [", TIMEOUT);
     }
     // Several further lookups fail during this time.
     std::thread::sleep(std::time::Duration::from_secs(2));

@@ -233,9 +233,6 @@ attributes! {
         max_rank_to_reply: u32 = 0,
         /// Maximum number of members listed in one request or response. Default 500.
         max_members_in_discovery_request: u32 = 500,
-        /// Maximum number of member addresses outside `initial_hosts` that are cached and also
-        /// probed. The oldest is evicted first. Default 2000.
-        max_dynamic_hosts: u32 = 2000,
         /// Whether the coordinator sends the members of a new view each other's addresses. Default
         /// true.
         send_cache_on_join: bool = true,

@@ -10,14 +10,8 @@ use crate::stack::provider::{
 };
 use crate::wire::ProtId;
 use crate::{Cx, Endpoint};
-use alloc::collections::BTreeSet;
-
 use alloc::vec::Vec;
-use core::net::SocketAddr;
 use core::time::Duration;
-
-/// The number of addresses kept from one lookup.
-const MAX_ADDRESSES: usize = 4096;
 
 /// Delay before a failed lookup is repeated. It doubles with each consecutive failure.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
@@ -32,8 +26,8 @@ const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// The state of a discovery layer's provider.
 #[derive(Debug, Default)]
 pub(super) struct ProviderState {
-    /// The result of the last successful lookup.
-    pub(super) addresses: BTreeSet<SocketAddr>,
+    /// Whether a lookup has succeeded.
+    has_result: bool,
     /// The record that was last handed to the provider.
     published: Option<MemberRecord>,
     running: bool,
@@ -64,6 +58,10 @@ impl ProviderState {
         }
     }
 
+    pub(super) fn has_result(&self) -> bool {
+        self.has_result
+    }
+
     pub(super) fn is_running(&self) -> bool {
         self.running
     }
@@ -86,19 +84,16 @@ impl ProviderState {
         }
     }
 
-    /// Stores the result of a lookup. Addresses of the other IP version are unreachable, and
-    /// skipped.
-    pub(super) fn finish(&mut self, found: Option<Vec<SocketAddr>>, own: SocketAddr) {
+    /// Records the end of a lookup.
+    pub(super) fn finish(&mut self, has_succeeded: bool) {
         self.running = false;
-        self.failures = if found.is_some() { 0 } else { self.failures.saturating_add(1) };
-        if let Some(found) = found {
-            let reachable = found.into_iter().filter(|at| at.is_ipv4() == own.is_ipv4());
-            self.addresses = reachable.take(MAX_ADDRESSES).collect();
-        }
+        self.has_result |= has_succeeded;
+        self.failures = if has_succeeded { 0 } else { self.failures.saturating_add(1) };
     }
 
     /// Asks the provider to remove this member's published record.
     pub(super) fn remove(&mut self, owner: ProtId, cx: &mut Cx<'_>) {
+        self.has_result = false;
         if let Some(record) = self.published.take() {
             cx.net(NetOp::Provider(owner, ProviderRequest::Remove(record)));
         }

@@ -2,13 +2,14 @@
 //! `PingHeader`, `PingData`). In JGroups' terms, a *client* is still joining and a *server* has
 //! joined.
 
-use super::{Discovery, DiscoveryKind, Recipients, Role};
-use crate::stack::net::{NetOp, without_scope};
+use super::seeds::{SAMPLE_SIZE, member_addresses};
+use super::{Discovery, DiscoveryKind, Role};
+use crate::stack::net::NetOp;
 use crate::types::capabilities::is_observer;
 use crate::types::capabilities::is_rgroups;
 use crate::wire::header::{Header, PingHeader, PingKind};
 use crate::wire::{Address, Body, Decoded, Flags, PingData, Reader};
-use crate::{Cx, Message, Uuid, wire};
+use crate::{Cx, Message, Uuid, View, wire};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -22,26 +23,70 @@ pub(super) fn payload(m: &Message) -> Decoded<Vec<PingData>> {
     }
 }
 
+/// The number of random members that are asked for unknown addresses, besides the coordinator.
+const ADDRESS_SOURCES: usize = 2;
+
+/// The recipient of a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Recipient {
+    /// All receivers of a multicast.
+    All,
+    /// Whichever process listens at this [seed](super::seeds).
+    Seed(SocketAddr),
+    /// This member. Any other process at its address drops the request.
+    Member(Uuid),
+}
+
 impl Discovery {
-    /// Sends a discovery request, by multicast or to every candidate address. `wanted` restricts it
-    /// to the given members, and `initial` marks the request of a joining member.
-    pub(super) fn request(
-        &mut self,
-        wanted: Option<&[Uuid]>,
-        initial: bool,
-        cx: &mut Cx<'_>,
-    ) -> Recipients {
-        self.request_from(None, wanted, initial, cx)
+    /// Sends a request to a sample of the seeds outside the view, or else by multicast.
+    pub(super) fn ask_seeds(&mut self, wanted: Option<&[Uuid]>, cx: &mut Cx<'_>) {
+        if self.requests_reach_all() {
+            return self.request(Recipient::All, wanted, false, cx);
+        }
+        // An observer has only a few rounds before its timeout.
+        let size = if is_observer(cx.local()) { 2 * SAMPLE_SIZE } else { SAMPLE_SIZE };
+        let in_view = member_addresses(cx.group()).collect();
+        for at in self.seeds.sample(size, &in_view, cx.rng()) {
+            self.request(Recipient::Seed(at), wanted, false, cx);
+        }
     }
 
-    /// Like [`Discovery::request`], but sends only to `hosts` if they are given.
-    pub(super) fn request_from(
+    /// Requests the records of the `wanted` members, or of any. A JGroups member responds only for
+    /// itself, so the seeds and the wanted members are asked too.
+    pub(super) fn ask_for(&mut self, wanted: Option<&[Uuid]>, cx: &mut Cx<'_>) {
+        self.ask_seeds(wanted, cx);
+        if self.requests_reach_all() {
+            return;
+        }
+        let group = cx.group();
+        let is_reachable = |m: &Uuid| *m != group.local && group.addresses.physical(*m).is_some();
+        let direct: Vec<Uuid> =
+            wanted.unwrap_or_default().iter().copied().filter(is_reachable).collect();
+        let coordinator = group.coordinator().filter(is_reachable);
+        let (mut sources, count): (Vec<Uuid>, _) = if is_observer(group.local) {
+            (group.addresses.known().map(|(m, _)| m).collect(), SAMPLE_SIZE)
+        } else {
+            (group.members().iter().skip(1).copied().collect(), ADDRESS_SOURCES)
+        };
+        sources.retain(is_reachable);
+        cx.rng().shuffle(&mut sources);
+        for source in sources.into_iter().take(count).chain(coordinator) {
+            self.request(Recipient::Member(source), wanted, false, cx);
+        }
+        for member in direct {
+            self.request(Recipient::Member(member), Some(&[member]), false, cx);
+        }
+    }
+
+    /// Sends a request. `wanted` restricts it to the given members, and `initial` marks the request
+    /// of a joining member.
+    pub(super) fn request(
         &mut self,
-        hosts: Option<BTreeSet<SocketAddr>>,
+        to: Recipient,
         wanted: Option<&[Uuid]>,
         initial: bool,
         cx: &mut Cx<'_>,
-    ) -> Recipients {
+    ) {
         let group = cx.group();
         let data = PingData {
             // JGroups always describes the requester as a client, regardless of its role.
@@ -56,55 +101,21 @@ impl Discovery {
             initial,
         };
         let list = core::slice::from_ref(&data);
-        match &self.kind {
-            DiscoveryKind::Ping(_) | DiscoveryKind::InProcess(_) => {
-                self.counters.requests += 1;
-                self.send(None, header, list, cx);
-                Recipients::All
-            }
-            DiscoveryKind::Mping(_) => {
-                self.counters.requests += 1;
+        self.counters.requests += 1;
+        match to {
+            Recipient::All if matches!(self.kind, DiscoveryKind::Mping(_)) => {
                 let mut request = self.message(None, header, list);
                 request.src = Some(cx.local().into());
                 cx.net(NetOp::Discovery(request));
-                Recipients::All
             }
-            DiscoveryKind::TcpPing(_) => {
-                let hosts = hosts.unwrap_or_else(|| self.hosts(cx));
-                for at in &hosts {
-                    self.counters.requests += 1;
-                    self.send(Some((*at).into()), header.clone(), list, cx);
-                }
-                Recipients::Hosts(hosts.into_iter().map(without_scope).collect())
-            }
+            Recipient::All => self.send(None, header, list, cx),
+            Recipient::Seed(at) => self.send(Some(at.into()), header, list, cx),
+            Recipient::Member(member) => self.send(Some(member.into()), header, list, cx),
         }
     }
 
-    /// Returns the candidate addresses: the configured hosts with their port ranges, the same ports
-    /// on the local host, and all known member addresses. Excludes this member's own address.
-    pub(super) fn hosts(&self, cx: &Cx<'_>) -> BTreeSet<SocketAddr> {
-        let DiscoveryKind::TcpPing(c) = &self.kind else { return BTreeSet::new() };
-        let own = cx.group().physical;
-        let mut hosts = BTreeSet::new();
-        for host in &c.initial_hosts {
-            for port in host.port()..=host.port().saturating_add(c.port_range) {
-                hosts.extend(host.addr().map(|at| SocketAddr::new(at.ip(), port)));
-                hosts.insert(SocketAddr::new(own.ip(), port));
-            }
-        }
-        for at in self.lookups.iter().flat_map(|lookups| &lookups.addresses) {
-            let ports = at.port()..=at.port().saturating_add(c.port_range);
-            hosts.extend(ports.map(|port| SocketAddr::new(at.ip(), port)));
-        }
-        hosts.extend(self.dynamic_hosts.iter());
-        let known = cx.group().addresses.known().filter(|(m, _)| !is_observer(*m));
-        hosts.extend(known.map(|(_, at)| at));
-        hosts.retain(|at| without_scope(*at) != without_scope(own));
-        hosts
-    }
-
-    /// Responds to a request. The response describes this member, all known members if so
-    /// configured, and the wanted members if this member responds on their behalf.
+    /// Responds to a request. The response describes this member, all members of the view if so
+    /// configured, and the wanted members unless they receive the request themselves.
     pub(super) fn respond_to(&mut self, to: Uuid, wanted: Option<&[Uuid]>, cx: &mut Cx<'_>) {
         let local = cx.local();
         let mut descriptions = Vec::new();
@@ -112,7 +123,7 @@ impl Discovery {
             descriptions.push(self.describe(local, cx));
         }
         let all = self.common.return_entire_cache;
-        let named = wanted.is_some() && self.responds_for_others_to(to, cx);
+        let named = wanted.is_some() && !self.requests_reach_all();
         if all || named {
             let others: Vec<Uuid> = cx
                 .group()
@@ -121,29 +132,45 @@ impl Discovery {
                 .map(|(m, _)| m)
                 .filter(|m| *m != local && *m != to && !is_observer(*m))
                 .filter(|m| wanted.is_none_or(|w| w.contains(m)))
-                .filter(|m| all || cx.is_member(*m))
+                .filter(|m| cx.is_member(*m))
                 .collect();
             descriptions.extend(others.into_iter().map(|m| self.describe(m, cx)));
-        } else if wanted.is_none() {
-            descriptions.extend(self.coordinator_hint(to, cx));
+        }
+        if wanted.is_none()
+            && let Some(hint) = self.hint_for(to, cx)
+        {
+            // The record does not name a coordinator, so the joiner asks that member directly.
+            descriptions.push(PingData { coordinator: false, ..self.describe(hint, cx) });
         }
         self.respond(to, &descriptions, cx);
     }
 
-    /// Tells a joiner of a TCP stack the address of the coordinator, which may not be among its
-    /// seeds. The record does not name it as the coordinator, so the joiner asks it directly.
-    fn coordinator_hint(&self, to: Uuid, cx: &Cx<'_>) -> Option<PingData> {
-        let is_joiner = is_rgroups(to) && !is_observer(to) && !cx.is_member(to);
-        let is_needed = is_joiner && self.role == Role::Server && !self.requests_reach_all();
-        let coordinator = cx.group().coordinator().filter(|c| is_needed && *c != cx.local())?;
-        Some(PingData { coordinator: false, ..self.describe(coordinator, cx) })
+    /// Sends each of `recipients` the names and addresses of `members`, as far as they are known.
+    pub(super) fn share(&mut self, recipients: &[Uuid], members: &[Uuid], cx: &mut Cx<'_>) {
+        let describe = |m: &Uuid| PingData { coordinator: false, ..self.describe(*m, cx) };
+        let records: Vec<PingData> =
+            members.iter().map(describe).filter(|record| record.physical.is_some()).collect();
+        for to in recipients {
+            self.respond(*to, &records, cx);
+        }
+    }
+
+    /// Sends `to` a *referral*: a second-hand record of `member` with the coordinator flag, which
+    /// makes `to` announce its view to that member.
+    pub(super) fn refer(&mut self, to: Uuid, member: Uuid, cx: &mut Cx<'_>) {
+        self.respond(to, &[PingData { coordinator: true, ..self.describe(member, cx) }], cx);
     }
 
     /// Sends new members the addresses of all others, and existing members the addresses of the new
     /// ones (JGroups `Discovery.disseminateDiscoveryResponse` with `send_cache_on_join`). Called on
     /// the coordinator of a new view. Receivers accept lists, so one message describes many
     /// members.
-    pub(super) fn disseminate(&mut self, old: &[Uuid], cx: &mut Cx<'_>) {
+    pub(super) fn disseminate(&mut self, old: &[Uuid], view: &View, cx: &mut Cx<'_>) {
+        let old: BTreeSet<Uuid> = old.iter().copied().collect();
+        // Among rgroups members, the addresses have preceded a merged view.
+        if view.is_merge() && view.members.iter().copied().all(is_rgroups) {
+            return;
+        }
         let local = cx.local();
         let known = |m: &&Uuid| cx.group().addresses.physical(**m).is_some();
         let members: Vec<Uuid> = self.members.iter().filter(known).copied().collect();

@@ -5,36 +5,43 @@
 //! it receives. GMS decides whether a record is stale and which coordinator to join. Responses
 //! state this member's role in the installed view, never a cached role.
 //!
-//! [`lookups`] gets candidate addresses from an external source such as DNS, whereas
-//! [`address_lookup`] asks the group for the address of a known UUID.
+//! Without multicast, only [`seeds`] are contacted by address. Every other message names the UUID of
+//! its recipient, so a process that has inherited an address drops it (decision 100). [`lookups`]
+//! gets seeds from an external source such as DNS, whereas [`address_lookup`] asks the group for the
+//! address of a known UUID.
 
 mod address_lookup;
 mod config;
 mod lookups;
 mod messages;
+mod search;
+mod seeds;
 
 pub use config::{DiscoveryKind, LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
 
 use super::observer::{REPORTS, Responder};
-use crate::stack::net::{NetEvent, without_scope};
-use crate::types::capabilities::is_observer;
+use crate::stack::net::NetEvent;
+use crate::types::capabilities::{is_observer, is_rgroups};
 use crate::wire::header::{Header, PingHeader, PingKind};
 use crate::wire::{Address, PingData, ProtId};
 use crate::{
-    Batch, Cx, Dir, DiscoveryEvent, DropReason, Event, Facility, Flow, Found, Group, Interests,
-    MembershipEvent, Message, Protocol, Purpose, Query, Replied, Spec, Time, TimerKey, Uuid, View,
+    Batch, Cx, Dir, DiscoveryEvent, DropReason, Event, Facility, Flow, Found, Group, GroupChange,
+    Interests, MembershipEvent, Message, Protocol, Purpose, Query, Replied, Spec, Time, TimerKey,
+    Uuid, View,
 };
 use address_lookup::AddressLookup;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use config::CommonSettings;
 use core::net::SocketAddr;
 use core::time::Duration;
 use lookups::ProviderState;
+use search::{MAX_HINTS, Search};
+use seeds::Seeds;
 
 /// Ends a joiner's wait for responses.
 const JOIN_TIMEOUT: TimerKey = TimerKey(1);
-/// Repeats a joiner's request, which may have been lost, while there is no response.
+/// Sends a joiner's next requests.
 const JOIN_RETRY: TimerKey = TimerKey(2);
 /// Requests unknown physical addresses.
 const ADDRESS_LOOKUP: TimerKey = TimerKey(3);
@@ -44,15 +51,16 @@ const RESPOND: TimerKey = TimerKey(4);
 const REFRESH: TimerKey = TimerKey(5);
 /// Publishes this member's record again, once a newly learned address is visible.
 const REPUBLISH: TimerKey = TimerKey(6);
+/// Expires the addresses of non-members.
+const EXPIRE: TimerKey = TimerKey(7);
+
+/// The minimum time for which the address of a non-member is kept. It exceeds the time for which
+/// UNICAST3 retransmits to one by default.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(90);
 
 /// How long a joiner delays its response to another joiner. On a local network, a coordinator has
 /// responded to both by then, so concurrent joiners need not respond to each other.
 const JOINER_RESPONSE_DELAY: Duration = Duration::from_millis(50);
-
-/// Number of requests that a joiner spreads evenly over its wait while there is no response. Even
-/// at 20% packet loss, one of eight round trips almost always succeeds, so the joiner does not form
-/// a second group beside an existing one.
-const JOIN_REQUESTS: u32 = 8;
 
 /// Maximum number of responses that a joiner records.
 const MAX_FOUND: usize = 4096;
@@ -79,15 +87,18 @@ pub struct Discovery {
     role: Role,
     /// The discovery round in progress, while this member is joining.
     search: Option<Search>,
-    /// Whether the last search found a coordinator, which also responds to other joiners.
-    found_coordinator: bool,
+    /// The coordinator that the last search found, which also responds to other joiners.
+    found_coordinator: Option<Uuid>,
+    /// The other joiners with the lowest UUIDs, and when each was last heard from.
+    joiners: BTreeMap<Uuid, Time>,
     /// Joiners that await a delayed response, each with the members that it asked for.
     requesters: BTreeMap<Uuid, Option<Vec<Uuid>>>,
     /// For each purpose other than joining, the time until which responses are reported.
     report_until: BTreeMap<Purpose, Time>,
     address_lookup: AddressLookup,
-    /// Member addresses outside the configured list, oldest first.
-    dynamic_hosts: VecDeque<SocketAddr>,
+    seeds: Seeds,
+    /// The round of requests that starts when the running lookup ends.
+    deferred_round: Option<Purpose>,
     /// Members of the last view.
     members: Vec<Uuid>,
     /// Responds to the view and leader requests of observers.
@@ -105,26 +116,6 @@ enum Role {
     /// Leaving or left. Discovery traffic is ignored, so that no member tries to join through this
     /// one.
     Leaving,
-}
-
-/// A joiner's discovery round.
-#[derive(Debug)]
-struct Search {
-    /// The members searched for, or `None` for all.
-    wanted: Option<Vec<Uuid>>,
-    recipients: Recipients,
-    found: BTreeMap<Uuid, Found>,
-    /// Whether a response has arrived. Requests from other members do not count.
-    responded: bool,
-}
-
-/// The recipients of a request.
-#[derive(Debug)]
-enum Recipients {
-    /// All receivers of a multicast.
-    All,
-    /// The addresses that were sent the request, except those that refused the connection.
-    Hosts(BTreeSet<SocketAddr>),
 }
 
 #[derive(Debug, Default)]
@@ -147,11 +138,13 @@ impl Discovery {
             kind,
             role: Role::Client,
             search: None,
-            found_coordinator: false,
+            found_coordinator: None,
+            joiners: BTreeMap::new(),
             requesters: BTreeMap::new(),
             report_until: BTreeMap::new(),
             address_lookup: AddressLookup::default(),
-            dynamic_hosts: VecDeque::new(),
+            seeds: Seeds::default(),
+            deferred_round: None,
             members: Vec::new(),
             responder: Responder::default(),
             counters: Counters::default(),
@@ -198,17 +191,18 @@ impl Discovery {
         }
     }
 
-    fn is_looking_up(&self) -> bool {
-        self.lookups.as_ref().is_some_and(ProviderState::is_running)
+    /// Recomputes the seeds from the result of a lookup. Returns whether one was added.
+    fn update_seeds(&mut self, looked_up: &[SocketAddr], cx: &Cx<'_>) -> bool {
+        let DiscoveryKind::TcpPing(config) = &self.kind else { return false };
+        self.seeds.update(config, looked_up, cx.group().physical)
     }
 
-    /// Sends requests to the addresses that a lookup has added, if a discovery is still waiting for
-    /// responses.
+    /// Handles the end of a lookup. If it has failed, the previous seeds remain.
     fn on_lookup_finished(&mut self, found: Option<Vec<SocketAddr>>, cx: &mut Cx<'_>) {
-        let known = self.hosts(cx);
         let Some(lookups) = &mut self.lookups else { return };
-        lookups.finish(found, cx.group().physical);
-        let added: BTreeSet<SocketAddr> = &self.hosts(cx) - &known;
+        lookups.finish(found.is_some());
+        let deferred_round = self.deferred_round.take();
+        let has_new_seeds = found.is_some_and(|found| self.update_seeds(&found, cx));
         if self.role == Role::Leaving {
             return;
         }
@@ -216,75 +210,33 @@ impl Discovery {
             cx.arm(REFRESH, cx.now + delay);
             // The view may have changed during the lookup.
             self.update_source(cx);
-            if self.role == Role::Server && !added.is_empty() {
-                // A new address may belong to another group, however long the lookup took.
-                self.report_until.insert(Purpose::Merge, cx.now + self.common.join_wait);
-            }
         }
-        if let Some(search) = &mut self.search {
-            let Recipients::Hosts(recipients) = &mut search.recipients else { return };
-            recipients.extend(added.iter().copied().map(without_scope));
-            if recipients.is_empty() && search.found.is_empty() {
-                return self.end_search(cx);
-            }
-            let wanted = search.wanted.clone();
-            self.request_from(Some(added), wanted.as_deref(), true, cx);
-        } else if self.report_until.values().any(|until| *until > cx.now) {
-            self.request_from(Some(added), None, false, cx);
+        self.search_updated_seeds(cx);
+        // A new seed may belong to another group.
+        let purpose = if self.role == Role::Server { Purpose::Merge } else { Purpose::Addresses };
+        let is_looking = self.role == Role::Server || is_observer(cx.local());
+        if let Some(purpose) = deferred_round.or((has_new_seeds && is_looking).then_some(purpose)) {
+            self.report_until.insert(purpose, cx.now + self.common.join_wait);
+            self.ask_seeds(None, cx);
         }
     }
 
-    /// Sends a discovery request and starts collecting responses for `purpose`.
+    /// Sends discovery requests and starts collecting responses for `purpose`.
     fn find(&mut self, purpose: Purpose, wanted: Option<Vec<Uuid>>, cx: &mut Cx<'_>) {
-        let initial = purpose == Purpose::Join;
-        let deadline = cx.now + self.common.join_wait;
         if let Some(lookups) = &mut self.lookups {
             lookups.refresh(self.id, cx);
+            // An address in the last result may belong to another deployment by now.
+            if purpose == Purpose::Merge {
+                self.deferred_round = Some(purpose);
+                return;
+            }
         }
-        let recipients = self.request(wanted.as_deref(), initial, cx);
         match purpose {
-            Purpose::Join => {
-                // Without recipients, there is nothing to wait for.
-                let no_recipients =
-                    matches!(&recipients, Recipients::Hosts(hosts) if hosts.is_empty());
-                let found = BTreeMap::new();
-                self.found_coordinator = false;
-                self.search = Some(Search { wanted, recipients, found, responded: false });
-                cx.arm(
-                    JOIN_TIMEOUT,
-                    if no_recipients && !self.is_looking_up() { cx.now } else { deadline },
-                );
-                cx.arm(JOIN_RETRY, cx.now + self.common.join_wait / JOIN_REQUESTS);
-            }
-            Purpose::Merge | Purpose::Addresses => {
-                self.report_until.insert(purpose, deadline);
-            }
+            Purpose::Join => return self.start_search(wanted, cx),
+            Purpose::Merge => self.ask_seeds(wanted.as_deref(), cx),
+            Purpose::Addresses => self.ask_for(wanted.as_deref(), cx),
         }
-    }
-
-    /// Handles a refused connection to `at`. Ends a joiner's wait early if every recipient has
-    /// refused and no member was found. Forming a group at once is safe then, because any member
-    /// that starts later will find this one.
-    fn on_refused(&mut self, at: Option<SocketAddr>, cx: &mut Cx<'_>) {
-        let Some(search) = &mut self.search else { return };
-        let no_recipients = match (&mut search.recipients, at) {
-            (Recipients::Hosts(hosts), Some(at)) => hosts.remove(&at) && hosts.is_empty(),
-            (Recipients::All, None) => true,
-            (Recipients::Hosts(_), None) | (Recipients::All, Some(_)) => false,
-        };
-        if no_recipients && search.found.is_empty() && !self.is_looking_up() {
-            self.end_search(cx);
-        }
-    }
-
-    /// Ends a joiner's wait and reports the members found, once.
-    fn end_search(&mut self, cx: &mut Cx<'_>) {
-        cx.disarm(JOIN_TIMEOUT);
-        cx.disarm(JOIN_RETRY);
-        if let Some(search) = self.search.take() {
-            let members = search.found.into_values().collect();
-            cx.raise(Dir::Up, DiscoveryEvent::Found { purpose: Purpose::Join, members });
-        }
+        self.report_until.insert(purpose, cx.now + self.common.join_wait);
     }
 
     fn install_view(&mut self, view: &View, cx: &mut Cx<'_>) {
@@ -308,8 +260,9 @@ impl Discovery {
         if let Some(lookups) = &mut self.lookups {
             lookups.update(self.id, cx);
         }
-        if self.responds_for_others(cx) {
-            self.disseminate(&old, cx);
+        let sends_cache = matches!(&self.kind, DiscoveryKind::TcpPing(c) if c.send_cache_on_join);
+        if sends_cache && self.role == Role::Server && cx.group().is_coordinator() {
+            self.disseminate(&old, view, cx);
         }
     }
 
@@ -331,6 +284,9 @@ impl Discovery {
         }
         let name = data.name.as_deref().filter(|n| n.len() <= MAX_NAME).map(Into::into);
         cx.learn(member, name, found.physical);
+        if cx.armed(EXPIRE).is_none() {
+            cx.arm(EXPIRE, cx.now + EXPIRY_INTERVAL);
+        }
         if cx.group().is_coordinator() && cx.is_member(member) && self.source().is_some() {
             cx.arm(REPUBLISH, cx.now);
         }
@@ -338,73 +294,27 @@ impl Discovery {
             // An observer's address is only for responses: it is not a candidate for any search.
             return;
         }
-        if let Some(at) = found.physical {
-            self.remember_host(at);
-            self.address_lookup.found(member);
+        if found.physical.is_some() {
+            if data.name.is_some() || found.first_hand {
+                self.address_lookup.found(member);
+            }
             cx.raise(Dir::Down, DiscoveryEvent::AddressLearned(member));
         }
         let now = cx.now;
         self.report_until.retain(|_, until| *until > now);
-        if source == Source::Response {
-            for purpose in self.report_until.keys() {
+        for purpose in [Purpose::Merge, Purpose::Addresses] {
+            let is_reported = if purpose == Purpose::Merge && !found.first_hand {
+                // A referral needs no request.
+                found.coordinator && cx.group().coordinator().is_some_and(|own| own != member)
+            } else {
+                self.report_until.contains_key(&purpose)
+            };
+            if is_reported && source == Source::Response {
                 let members = [found.clone()].into();
-                cx.raise(Dir::Up, DiscoveryEvent::Found { purpose: *purpose, members });
+                cx.raise(Dir::Up, DiscoveryEvent::Found { purpose, members });
             }
         }
         self.note_found(found, source, cx);
-    }
-
-    /// Adds a member to the result of the joiner's discovery round, if one is running.
-    fn note_found(&mut self, found: Found, source: Source, cx: &mut Cx<'_>) {
-        let Some(search) = &mut self.search else { return };
-        match source {
-            Source::Response => {
-                let wanted = search.wanted.as_ref().is_none_or(|w| w.contains(&found.member));
-                let full = search.found.len() >= MAX_FOUND;
-                if wanted && (!full || found.coordinator) {
-                    let ends = found.coordinator && self.common.break_on_coord_rsp;
-                    self.found_coordinator |= found.coordinator;
-                    search.responded = true;
-                    // A member that another one has reported may not have been asked yet.
-                    let unasked = match (&mut search.recipients, found.physical) {
-                        (Recipients::Hosts(hosts), Some(at)) if !found.first_hand && !ends => {
-                            hosts.insert(without_scope(at)).then_some(at)
-                        }
-                        _ => None,
-                    };
-                    let is_known =
-                        search.found.get(&found.member).is_some_and(|f| f.first_hand && f.server);
-                    if found.first_hand || found.coordinator || !is_known {
-                        search.found.insert(found.member, found);
-                    }
-                    let wanted = search.wanted.clone();
-                    if ends {
-                        self.end_search(cx);
-                    } else if let Some(at) = unasked {
-                        self.request_from(Some([at].into()), wanted.as_deref(), true, cx);
-                    }
-                }
-            }
-            // A join request shows that its sender is alive but not whether it is a member or the
-            // coordinator, so it never replaces an entry that came from a response.
-            Source::JoinRequest => {
-                if search.found.len() < MAX_FOUND {
-                    search.found.entry(found.member).or_insert(found);
-                }
-            }
-            Source::OtherRequest => {}
-        }
-    }
-
-    fn remember_host(&mut self, at: SocketAddr) {
-        let DiscoveryKind::TcpPing(c) = &self.kind else { return };
-        if c.initial_hosts.contains(&at.into()) || self.dynamic_hosts.contains(&at) {
-            return;
-        }
-        self.dynamic_hosts.push_back(at);
-        while self.dynamic_hosts.len() > c.max_dynamic_hosts as usize {
-            self.dynamic_hosts.pop_front();
-        }
     }
 
     fn receive(&mut self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
@@ -425,22 +335,6 @@ impl Discovery {
         }
     }
 
-    /// Returns whether this member responds on behalf of other members.
-    ///
-    /// In a TCP stack, a request reaches only known addresses and may miss the wanted member. The
-    /// coordinator therefore responds for the members of its view, as it does at a view change. A
-    /// multicast request reaches all members, and only the wanted ones respond.
-    fn responds_for_others(&self, cx: &Cx<'_>) -> bool {
-        let sends_cache = matches!(&self.kind, DiscoveryKind::TcpPing(c) if c.send_cache_on_join);
-        sends_cache && self.role == Role::Server && cx.group().is_coordinator()
-    }
-
-    /// Like [`Discovery::responds_for_others`], for a request of `requester`. An observer may reach
-    /// only a seed that is not the coordinator, so every member of a TCP stack responds to it.
-    fn responds_for_others_to(&self, requester: Uuid, cx: &Cx<'_>) -> bool {
-        self.responds_for_others(cx) || is_observer(requester) && !self.requests_reach_all()
-    }
-
     /// Handles a discovery request.
     fn on_request(&mut self, src: Uuid, h: &PingHeader, list: &[PingData], cx: &mut Cx<'_>) {
         if h.cluster.as_ref() != Some(&cx.group().cluster_name) {
@@ -458,17 +352,20 @@ impl Discovery {
             wanted.map(|w| w.iter().filter_map(Address::uuid).collect());
         let addressed = wanted.as_ref().is_none_or(|w| w.contains(&cx.local()))
             || self.common.return_entire_cache
-            || self.responds_for_others_to(src, cx);
+            || !self.requests_reach_all();
         let max_rank = self.common.max_rank_to_reply as usize;
         let ranked_out =
             h.initial && max_rank > 0 && cx.group().rank(cx.local()).is_some_and(|r| r >= max_rank);
-        if !addressed || ranked_out {
+        // An rgroups member that looks for other groups needs no response from its own.
+        let is_from_own_group =
+            !h.initial && wanted.is_none() && is_rgroups(src) && cx.is_member(src);
+        if !addressed || ranked_out || is_from_own_group && self.requests_reach_all() {
             return;
         }
         match h.initial && self.role == Role::Client && self.requests_reach_all() {
             // This member is a joiner that has found a coordinator. That coordinator has received
             // the multicast request too and responds, so this member need not.
-            true if self.found_coordinator => {}
+            true if self.found_coordinator.is_some() => {}
             true if self.search.is_some() => self.respond_later(src, wanted, cx),
             true | false => self.respond_to(src, wanted.as_deref(), cx),
         }
@@ -491,7 +388,7 @@ impl Discovery {
 
     fn send_delayed_responses(&mut self, cx: &mut Cx<'_>) {
         let requesters = core::mem::take(&mut self.requesters);
-        if self.role == Role::Leaving || self.found_coordinator {
+        if self.role == Role::Leaving || self.found_coordinator.is_some() {
             return;
         }
         for (requester, wanted) in requesters {
@@ -527,12 +424,18 @@ impl Protocol for Discovery {
         }
     }
 
+    fn start(&mut self, cx: &mut Cx<'_>) {
+        self.update_seeds(&[], cx);
+    }
+
     fn stop(&mut self, cx: &mut Cx<'_>) {
         if let Some(lookups) = &mut self.lookups {
             lookups.remove(self.id, cx);
         }
         self.role = Role::Leaving;
         self.search = None;
+        self.found_coordinator = None;
+        self.joiners.clear();
         self.requesters.clear();
         self.report_until.clear();
         self.address_lookup.clear();
@@ -569,6 +472,17 @@ impl Protocol for Discovery {
                 self.find(*purpose, wanted.clone(), cx);
                 Flow::Stop
             }
+            (Dir::Down, Event::Discovery(DiscoveryEvent::ShareAddresses { to, members })) => {
+                // Where the transport multicasts, members announce their own addresses.
+                if matches!(self.kind, DiscoveryKind::TcpPing(_) | DiscoveryKind::Mping(_)) {
+                    self.share(to, members, cx);
+                }
+                Flow::Stop
+            }
+            (Dir::Down, Event::Discovery(DiscoveryEvent::Refer { to, member })) => {
+                self.refer(*to, *member, cx);
+                Flow::Stop
+            }
             (Dir::Up, Event::Discovery(DiscoveryEvent::AddressNeeded(m))) => {
                 if cx.group().addresses.physical(*m).is_none() {
                     self.address_lookup.start_lookup(*m, cx.now);
@@ -590,6 +504,7 @@ impl Protocol for Discovery {
             }
             (Dir::Down, Event::Membership(MembershipEvent::BecomeServer)) => {
                 self.role = Role::Server;
+                self.joiners.clear();
                 Flow::Pass
             }
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
@@ -625,12 +540,10 @@ impl Protocol for Discovery {
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
             JOIN_TIMEOUT => self.end_search(cx),
-            JOIN_RETRY => {
-                let silent = self.search.as_ref().filter(|s| !s.responded);
-                if let Some(wanted) = silent.map(|s| s.wanted.clone()) {
-                    self.request(wanted.as_deref(), true, cx);
-                    cx.arm(JOIN_RETRY, cx.now + self.common.join_wait / JOIN_REQUESTS);
-                }
+            JOIN_RETRY => self.search_tick(cx),
+            EXPIRE => {
+                cx.change(GroupChange::ExpireAddresses);
+                cx.arm(EXPIRE, cx.now + EXPIRY_INTERVAL);
             }
             RESPOND => self.send_delayed_responses(cx),
             REFRESH => self.refresh_source(cx),
@@ -640,7 +553,7 @@ impl Protocol for Discovery {
                 if !wanted.is_empty() && self.role != Role::Leaving {
                     // A JGroups member may have announced its address only in the store.
                     self.refresh_source(cx);
-                    self.request(Some(&wanted), false, cx);
+                    self.ask_for(Some(&wanted), cx);
                 }
                 self.arm_address_lookup(cx);
             }
@@ -648,8 +561,12 @@ impl Protocol for Discovery {
         }
     }
 
-    fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
+    fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
         match query {
+            Query::SearchStatus(reply) => reply.send(self.search_status()),
+            Query::IsDiscoverable(reply) => {
+                reply.send(self.requests_reach_all() || self.seeds.list_a_member(group))
+            }
             Query::DiscoveryMethod(reply) if self.id != self.kind.id() => {
                 reply.send(alloc::format!("through {}", self.name))
             }
@@ -661,7 +578,7 @@ impl Protocol for Discovery {
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         out("num_discovery_requests", self.counters.requests);
         out("num_discovery_responses", self.counters.responses);
-        out("dynamic_hosts", self.dynamic_hosts.len() as u64);
+        out("seeds", self.seeds.len() as u64);
     }
 
     fn check_invariants(&self, check: &mut crate::Checker<'_>) {
@@ -669,9 +586,17 @@ impl Protocol for Discovery {
         check.timer(!self.requesters.is_empty(), RESPOND, "delayed responses");
         check.only_members(&self.members, "the known members");
         self.address_lookup.check_invariants(check);
+        self.seeds.check_invariants(check);
+        check.require(self.joiners.len() <= MAX_HINTS, "the known joiners are bounded");
+        check.require(
+            self.deferred_round.is_none()
+                || self.lookups.as_ref().is_some_and(ProviderState::is_running),
+            "a deferred round has a running lookup",
+        );
         if check.is_at_rest() {
             check.require(self.search.is_none(), "no search is running");
             check.require(matches!(self.role, Role::Server), "a member responds to discovery");
+            check.empty(self.joiners.len(), "known joiners");
             check.empty(self.requesters.len(), "delayed responses");
         }
     }

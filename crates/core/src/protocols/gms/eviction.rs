@@ -8,7 +8,9 @@ use super::leaving::acknowledge;
 use super::{EVICT, Gms};
 use crate::types::capabilities::is_rgroups;
 use crate::wire::{self, Body, Extension};
-use crate::{AppEvent, Cx, DropReason, Notice, OpId, Operation, SendRefusal, SendToken};
+use crate::{
+    AppEvent, Cx, Dir, DropReason, MembershipEvent, Notice, OpId, Operation, SendRefusal, SendToken,
+};
 use crate::{ServiceId, ServiceRequest, Time, Uuid};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -68,6 +70,9 @@ pub struct Departing {
 
 impl Departing {
     pub(super) fn notify(self, cx: &mut Cx<'_>) {
+        if self.by == self.member {
+            cx.raise(Dir::Down, MembershipEvent::LeftVoluntarily(self.member));
+        }
         cx.notify_app(AppEvent::Notice(Notice::new(SERVICE, self)));
     }
 }

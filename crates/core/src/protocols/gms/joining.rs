@@ -15,6 +15,7 @@ use super::member::ReceiveWindowUpdate;
 use super::payload::JoinResponse;
 use super::{Gms, JOIN, Role, payload};
 use crate::stack::event::Found;
+use crate::stack::query::SearchStatus;
 use crate::types::capabilities::is_rgroups;
 use crate::types::extension::Extension;
 use crate::wire::{self, ProtId, SeqnoPair};
@@ -46,6 +47,10 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 /// Minimum time for which a join waits for a group to replace an unresponsive coordinator. With
 /// JGroups' default timers that takes up to 50 s.
 const COORDINATOR_WAIT: Duration = Duration::from_secs(60);
+
+/// How long a join waits for the first successful lookup of the discovery source, unless
+/// `must_join_timeout` is set.
+const SOURCE_WAIT: Duration = Duration::from_secs(60);
 
 /// The time allowed for verifying the suspicion of a coordinator and installing the next view.
 const TAKEOVER_TIME: Duration = Duration::from_secs(10);
@@ -162,6 +167,9 @@ impl Gms {
     /// Handles the expiry of the join timer.
     pub(super) fn join_timer(&mut self, cx: &mut Cx<'_>) {
         match self.role {
+            Role::Discovering if search_status(cx) == SearchStatus::Extended => {
+                cx.arm(JOIN, cx.now + self.config.join_timeout.max(RESPONSE_GRACE));
+            }
             Role::Discovering => self.found(&[], cx),
             Role::Pausing => self.discover(cx),
             Role::Joining { .. } => self.on_request_timeout(cx),
@@ -187,6 +195,23 @@ impl Gms {
         }
         let found = self.join.describe(cx);
         self.fail(format!("members of the group respond, but no coordinator does: {found}"), cx);
+    }
+
+    /// Repeats discovery because its source, which may list a group, has not been read.
+    fn await_source(&mut self, cx: &mut Cx<'_>) {
+        let wait = match self.config.must_join_timeout {
+            Duration::ZERO => SOURCE_WAIT,
+            timeout => timeout,
+        };
+        if self.join.elapsed(cx.now) < wait {
+            return self.pause(cx);
+        }
+        let reason = format!(
+            "no lookup of the discovery source succeeded, so a group may exist (RG0310 logs the \
+             errors): {}",
+            self.join.describe(cx)
+        );
+        self.fail(reason, cx);
     }
 
     /// Retries, forms a new group or fails after a join request has timed out.
@@ -231,6 +256,9 @@ impl Gms {
     fn form_group(&mut self, cx: &mut Cx<'_>) {
         if self.has_live_members(cx.now) {
             return self.await_coordinator(cx);
+        }
+        if search_status(cx) == SearchStatus::SourceUnread {
+            return self.await_source(cx);
         }
         match self.config.must_join_timeout {
             Duration::ZERO => self.install_first_view(cx),
@@ -335,4 +363,8 @@ impl Gms {
         }
         cx.drop_from_peer(DropReason::Stale, Some(src));
     }
+}
+
+fn search_status(cx: &Cx<'_>) -> SearchStatus {
+    cx.ask_below(|reply| Query::SearchStatus(reply)).unwrap_or(SearchStatus::Conclusive)
 }

@@ -16,7 +16,8 @@ use crate::types::suspensions::Suspension;
 use crate::wire::MergeId;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::{
-    Cx, Digest, Dir, DropReason, Message, StabilityEvent, Time, Trace, Uuid, View, ViewId,
+    Cx, Digest, Dir, DiscoveryEvent, DropReason, Message, StabilityEvent, Time, Trace, Uuid, View,
+    ViewId,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -221,6 +222,9 @@ impl Gms {
             let (id, responded) = (&merging.id, lead.responses.contains_key(m));
             let takes_part = responded && view.contains(*m);
             self.counters.merge_digests += u64::from(takes_part);
+            if takes_part {
+                share_addresses([*m], &view, cx);
+            }
             cx.send_down(match takes_part {
                 true => payload::merge_installation(*m, id, &view, &digest),
                 false => payload::merge_cancellation(*m, id),
@@ -300,7 +304,14 @@ impl Gms {
             self.record_merge_response(local, Some((view, digest)), cx);
         } else {
             self.counters.merge_digests += 1;
+            share_addresses([merging.leader], &view, cx);
             cx.send_down(payload::merge_response(merging.leader, &merging.id, &view, &digest));
         }
     }
+}
+
+/// Sends the names and addresses of the members of `view` ahead of a message with that view.
+pub(super) fn share_addresses(to: impl IntoIterator<Item = Uuid>, view: &View, cx: &mut Cx<'_>) {
+    let (to, members) = (to.into_iter().collect(), view.members.to_vec());
+    cx.raise(Dir::Down, DiscoveryEvent::ShareAddresses { to, members });
 }

@@ -6,7 +6,7 @@
 use super::ancestry::with_origin;
 use super::compatibility::MergeCandidates;
 use super::member::ReceiveWindowUpdate;
-use super::merging::{MergeLeader, MergeState};
+use super::merging::{MergeLeader, MergeState, share_addresses};
 use super::{Gms, Role, payload};
 use crate::stack::event::AckEvent;
 use crate::types::capabilities::is_rgroups;
@@ -213,6 +213,7 @@ impl Gms {
         let partition: BTreeSet<Uuid> =
             previous.members.iter().copied().filter(|m| *m != local && view.contains(*m)).collect();
         self.counters.merge_digests += u64::from(!partition.is_empty());
+        share_addresses(partition.iter().copied(), &view, cx);
         let announcement = payload::merge_view_multicast(&view, &digest);
         self.publish(view, ReceiveWindowUpdate::Merge(digest), announcement, partition, cx);
     }

@@ -1,13 +1,15 @@
 //! MERGE3: detects partitions that can reach each other again.
 //!
-//! Every member announces its view id at random intervals, by multicast or, on transports without
-//! multicast, to every member that discovery finds. If the ids differ, the full views are fetched
-//! and passed to GMS, where the lowest coordinator starts a merge.
+//! Members announce their view id at random intervals, at a cost per member that does not depend on
+//! the size of the group ([`announcements`]). If the ids differ, the full views are fetched and passed
+//! to GMS, where the lowest coordinator starts a merge.
 //!
 //! JGroups waits for its periodic check, which takes up to 48 s with the presets. This
 //! implementation reacts sooner:
 //!
-//! - A differing view id is answered immediately with the local one, at most once per second.
+//! - A differing view id is answered immediately with the local one. Multicast and repeated replies
+//!   are limited to one per second.
+//! - A member that is alone, or a group that no joiner can find, searches every few seconds.
 //! - The prospective merge leader checks after 1 s. Other coordinators check after 5 s, in case
 //!   that member is gone.
 //! - A coordinator that receives a multicast from a non-member announces its view, so the first
@@ -17,16 +19,16 @@
 //! MERGE3 never changes a view. It discards all announced view ids at each check and each view
 //! change, so it keeps no outdated ones.
 
+mod announcements;
 mod lost_member_probe;
 #[cfg(test)]
 mod tests;
 
 use self::lost_member_probe::LostMemberProbe;
-use crate::stack::event::Found;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::types::batch::ProtIdSet;
 use crate::wire::header::Merge3Header;
-use crate::wire::{Address, Body, Decode, Encode, Header, Hints, ProtId, Reader, Writer};
+use crate::wire::{Address, Body, Decode, Encode, Header, ProtId, Reader, Writer};
 use crate::{
     Batch, Cx, Dir, DiscoveryEvent, DropReason, Event, Flow, MembershipEvent, Message, MessageRun,
     Purpose, RunFlow, Time, TimerKey, Uuid, View, ViewId, attributes, wire,
@@ -53,8 +55,8 @@ attributes! {
         check_interval: Duration = Duration::ZERO,
         /// Maximum number of members whose views are requested at once. Default 100.
         max_participants_in_merge: u32 = 100,
-        /// Whether the transport supports multicast. If not, announcements are unicast to each
-        /// member that discovery finds. Set by the preset. Default true.
+        /// Whether the transport supports multicast. If not, announcements are unicast to a few
+        /// members and to the non-members that discovery finds. Set by the preset. Default true.
         multicast: bool = true,
     }
 }
@@ -69,6 +71,8 @@ const EXTRA_CHECK: TimerKey = TimerKey(2);
 const REPORTS: TimerKey = TimerKey(3);
 /// Probes lost members.
 const PROBE: TimerKey = TimerKey(4);
+/// Searches for other groups.
+const SEARCH: TimerKey = TimerKey(5);
 
 /// Minimum interval between announcements sent in reply to a differing view.
 const REPLY_INTERVAL: Duration = Duration::from_secs(1);
@@ -106,6 +110,8 @@ pub struct Merge3 {
     /// The installed view.
     view: Option<Arc<View>>,
     probe: LostMemberProbe,
+    /// The delay of the latest search for other groups, or zero before the first.
+    search_interval: Duration,
     /// The number of announcements sent.
     announced: u64,
     received: u64,
@@ -130,44 +136,6 @@ impl Merge3 {
         let max = self.config.max_interval;
         let wait = cx.rng().duration(max / 2, max * 3 / 2).max(self.config.min_interval);
         cx.arm(ANNOUNCE, cx.now + wait);
-    }
-
-    /// Announces the local view id to all reachable members.
-    #[cold]
-    fn announce(&mut self, cx: &mut Cx<'_>) {
-        if cx.group().view.is_none() {
-            return;
-        }
-        if self.config.multicast {
-            self.announced += 1;
-            let mut m = message(None, own_info(cx), Body::Empty);
-            m.hints |= Hints::DONT_LOOPBACK;
-            cx.send_down(m);
-        } else {
-            cx.raise(
-                Dir::Down,
-                DiscoveryEvent::FindMembers { purpose: Purpose::Merge, wanted: None },
-            );
-        }
-    }
-
-    /// Announces the local view id to the physical addresses that discovery found.
-    fn announce_to(&mut self, found: &[Found], cx: &mut Cx<'_>) {
-        if cx.group().view.is_none() {
-            return;
-        }
-        let local = (cx.local(), cx.group().physical);
-        for f in found {
-            match f.physical {
-                Some(at) if f.member != local.0 && at != local.1 => self.send_info(at, cx),
-                Some(_) | None => {}
-            }
-        }
-    }
-
-    fn send_info(&mut self, at: SocketAddr, cx: &mut Cx<'_>) {
-        self.announced += 1;
-        cx.send_down(message(Some(at.into()), own_info(cx), Body::Empty));
     }
 
     fn receive(&mut self, src: Uuid, h: Merge3Header, body: &Body, cx: &mut Cx<'_>) {
@@ -202,24 +170,28 @@ impl Merge3 {
 
     fn receive_report(&mut self, src: Uuid, id: ViewId, at: Option<SocketAddr>, cx: &mut Cx<'_>) {
         let Some(own) = cx.group().view.clone() else { return };
-        if self.reports.len() < MAX_REPORTS || self.reports.contains_key(&src) {
-            self.reports.insert(src, id);
-        }
+        let has_room = self.reports.len() < MAX_REPORTS || self.reports.contains_key(&src);
+        let is_news = has_room && self.reports.insert(src, id) != Some(id);
         if id == own.id {
             return;
         }
-        if id.id > own.id.id && own.contains(src) {
+        let is_behind = id.id > own.id.id && own.contains(src);
+        if is_behind {
             cx.raise(Dir::Up, MembershipEvent::NewerView(src));
         }
-        if self.may_reply(cx.now) {
-            match at {
-                Some(at) if !self.config.multicast => self.send_info(at, cx),
-                Some(_) | None => self.announce(cx),
-            }
+        if self.config.multicast {
+            self.reply_to_multicast(is_behind, cx);
+        } else if self.may_reply(cx.now) || is_news {
+            self.send_info(src, cx);
+            self.refer_to_leader(src, id, cx);
         }
         let local = cx.local();
         if own.coordinator() != local {
             return;
+        }
+        if id.creator == src && !own.contains(src) {
+            self.probe.sighted(src, at, cx.now);
+            self.schedule_probe(cx);
         }
         // Check early if this member expects to lead the merge, which the coordinator with the
         // lowest UUID does. If the other view's creator or its reporter is in the local view, the
@@ -319,8 +291,9 @@ impl Merge3 {
     /// Handles a view change, which invalidates all earlier reports.
     fn view_installed(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) {
         let previous = self.view.replace(Arc::clone(view));
-        self.probe.view(previous.as_deref(), view, cx.now);
+        self.probe.view(previous.as_deref(), view, cx.group(), cx.now);
         self.schedule_probe(cx);
+        self.schedule_search(cx);
         self.reports.clear();
         self.round = None;
         cx.disarm(REPORTS);
@@ -328,32 +301,6 @@ impl Merge3 {
         if cx.armed(ANNOUNCE).is_none() {
             self.arm_announcement(cx);
             cx.arm(CHECK, cx.now + self.check_interval());
-        }
-    }
-}
-
-impl Merge3 {
-    /// Announces the local view id to lost members.
-    fn probe_lost_members(&mut self, cx: &mut Cx<'_>) {
-        if self.config.multicast {
-            self.announce(cx);
-        } else {
-            for m in self.probe.next() {
-                if let Some(at) = cx.group().addresses.physical(m) {
-                    self.send_info(at, cx);
-                }
-            }
-        }
-        self.schedule_probe(cx);
-    }
-
-    fn schedule_probe(&mut self, cx: &mut Cx<'_>) {
-        let first = self.view.as_ref().is_some_and(|v| v.coordinator() == cx.local());
-        if first && self.probe.is_active(cx.now) {
-            let at = LostMemberProbe::next_probe_at(cx);
-            cx.arm(PROBE, at);
-        } else {
-            cx.disarm(PROBE);
         }
     }
 
@@ -434,7 +381,7 @@ impl Protocol for Merge3 {
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
-        for key in [ANNOUNCE, CHECK, EXTRA_CHECK, REPORTS, PROBE] {
+        for key in [ANNOUNCE, CHECK, EXTRA_CHECK, REPORTS, PROBE, SEARCH] {
             cx.disarm(key);
         }
     }
@@ -447,6 +394,10 @@ impl Protocol for Merge3 {
         let non_member = batch.multicast && !batch.is_empty() && !cx.is_member(src);
         if non_member && cx.group().is_coordinator() && self.may_reply(cx.now) {
             self.announce(cx);
+            // The sender may be of another deployment, unless it has been a member.
+            if !self.config.multicast && self.probe.contains(src) {
+                self.send_info(src, cx);
+            }
         }
     }
 
@@ -457,11 +408,14 @@ impl Protocol for Merge3 {
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
             (Dir::Down, Event::Membership(MembershipEvent::View(v))) => self.view_installed(v, cx),
-            (Dir::Down, Event::Membership(MembershipEvent::Leaves(member))) => {
-                self.probe.leaves(*member)
-            }
+            (
+                Dir::Down,
+                Event::Membership(
+                    MembershipEvent::Leaves(member) | MembershipEvent::LeftVoluntarily(member),
+                ),
+            ) if cx.is_member(*member) => self.probe.leaves(*member),
             (Dir::Down, Event::Membership(MembershipEvent::AnnounceView)) => {
-                self.announce(cx);
+                self.announce_new_view(cx);
                 return Flow::Stop;
             }
             (
@@ -479,15 +433,23 @@ impl Protocol for Merge3 {
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
             ANNOUNCE => {
-                self.announce(cx);
+                self.announce_periodically(cx);
                 self.arm_announcement(cx);
+                self.schedule_search(cx);
             }
             CHECK => {
                 self.check(cx);
                 cx.arm(CHECK, cx.now + self.check_interval());
             }
             EXTRA_CHECK => self.check(cx),
-            PROBE => self.probe_lost_members(cx),
+            PROBE => {
+                self.probe_lost_members(cx);
+                self.schedule_probe(cx);
+            }
+            SEARCH => {
+                self.announce(cx);
+                self.schedule_search(cx);
+            }
             // The REPORTS timer: continue with the views that have arrived. Members that have not
             // responded are not queried again before the next check.
             _ => self.query_ambiguous_members(cx),
@@ -505,6 +467,9 @@ impl Protocol for Merge3 {
         check.timer(self.view.is_some(), ANNOUNCE, "announcements");
         check.timer(self.round.is_some(), REPORTS, "view requests");
         check.require(self.reports.len() <= MAX_REPORTS, "announcements are bounded");
+        let group = check.group();
+        check.timer(group.members().len() == 1, SEARCH, "the search of a lone member");
+        check.timer(group.is_coordinator() && self.probe.next_due().is_some(), PROBE, "probes");
         self.probe.check_invariants(check);
         if check.is_at_rest() {
             check.view(self.view.as_deref());

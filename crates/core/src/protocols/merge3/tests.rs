@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::testing::test_stack::{TestStack, id, view};
-use crate::{DiscoveryEvent, MembershipEvent};
+use crate::{DiscoveryEvent, Found, MembershipEvent};
 use alloc::boxed::Box;
 
 /// Returns member 1, the coordinator of view 5 = {1, 2}.
@@ -70,14 +70,14 @@ fn matching_view_gets_no_reply() {
 fn reply_is_unicast_without_multicast() {
     let mut s = member(Merge3Config { multicast: false, ..Merge3Config::default() });
     s.arrive(3, info(&view(7, &[3])));
-    let at = SocketAddr::from(([127, 0, 0, 1], 9000));
-    assert_eq!(s.sent()[0].dest, Some(at.into()));
+    assert_eq!(s.sent()[0].dest, Some(id(3).into()));
 }
 
 #[test]
 fn view_announcement_uses_discovery_without_multicast() {
     let mut s = member(Merge3Config { multicast: false, ..Merge3Config::default() });
     s.event_down(Event::Membership(MembershipEvent::AnnounceView));
+    assert_eq!(s.sent()[0].dest, Some(id(2).into()), "a JGroups member may lack the address");
     let at = SocketAddr::from(([127, 0, 0, 1], 9000));
     let other = |m, physical| Found {
         member: id(m),
@@ -89,7 +89,7 @@ fn view_announcement_uses_discovery_without_multicast() {
     let members = Vec::from([other(3, Some(at)), other(1, Some(at)), other(4, None)]);
     s.event_up(Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Merge, members }));
     let sent = s.sent();
-    assert_eq!((sent.len(), &sent[0].dest), (1, &Some(at.into())));
+    assert_eq!((sent.len(), &sent[0].dest), (1, &Some(id(3).into())));
 }
 
 #[test]
@@ -197,10 +197,11 @@ fn lost_members_are_probed_by_unicast() {
     s.install(view(7, &[1, 2]));
     s.sent();
     s.run(Duration::from_secs(11));
-    let probes = s.sent().iter().filter(|m| m.dest == Some(at.into())).count();
+    let probes = s.sent().iter().filter(|m| m.dest == Some(id(3).into())).count();
     assert!((2..=3).contains(&probes), "{probes}");
-    s.run(Duration::from_secs(300));
+    s.run(Duration::from_secs(3_600));
     s.sent();
-    s.run(Duration::from_secs(60));
-    assert!(s.sent().iter().all(|m| m.dest != Some(at.into())), "probing has ended");
+    s.run(Duration::from_secs(120));
+    let probes = s.sent().iter().filter(|m| m.dest == Some(id(3).into())).count();
+    assert!((1..=4).contains(&probes), "{probes} probes after an hour");
 }

@@ -26,6 +26,8 @@ const MIN_SETTLE_TICKS: u32 = 2;
 const MAX_SETTLE_TICKS: u32 = 6;
 /// The maximum number of members that a round records.
 const MAX_MEMBERS: usize = 4096;
+/// The maximum number of members in a discovery request.
+const MAX_WANTED: usize = 500;
 
 /// A running round.
 #[derive(Debug)]
@@ -110,6 +112,7 @@ impl Round {
     pub(super) fn tick(mut self, cx: &mut Cx<'_>) -> Option<Self> {
         self.settle_ticks += u32::from(!self.views.is_empty());
         let (awaited, unnamed) = (self.awaited(), self.unnamed(cx));
+        let undiscovered = self.undiscovered();
         let is_complete =
             awaited.is_empty() && unnamed.is_empty() && self.has_leaders() && self.has_reports();
         let enough_ticks = if is_complete { MIN_SETTLE_TICKS } else { MAX_SETTLE_TICKS };
@@ -127,8 +130,10 @@ impl Round {
         {
             find(None);
         }
-        if !unnamed.is_empty() {
-            find(Some(unnamed));
+        for wanted in [unnamed, undiscovered] {
+            if !wanted.is_empty() {
+                find(Some(wanted));
+            }
         }
         awaited.into_iter().for_each(|member| cx.send_down(Request::View.to(member)));
         self.members.keys().for_each(|member| self.request_details(*member, cx));
@@ -169,9 +174,16 @@ impl Round {
 
     /// Returns members of the reported views whose names are unknown, as many as fit in a request.
     fn unnamed(&self, cx: &Cx<'_>) -> Vec<Uuid> {
-        const MAX_WANTED: usize = 500;
         let is_unnamed = |member: &Uuid| cx.group().addresses.name(*member).is_none();
         self.listed().into_iter().filter(is_unnamed).take(MAX_WANTED).collect()
+    }
+
+    /// Returns members of the reported views that must be asked, but have not responded to discovery.
+    fn undiscovered(&self) -> Vec<Uuid> {
+        let lacks_leader = !self.has_leaders();
+        let is_needed = |m: &Uuid| self.request.reports || lacks_leader && is_store_replica(*m);
+        let missing = self.listed().into_iter().filter(|m| !self.members.contains_key(m));
+        missing.filter(is_needed).take(MAX_WANTED).collect()
     }
 
     /// Returns the report of the first replica of `view` that has responded.

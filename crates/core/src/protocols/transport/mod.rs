@@ -56,6 +56,9 @@ const RETAIN: TimerKey = TimerKey(2);
 /// How long a member remains reachable after leaving the view, so that its leave response arrives.
 const LEAVE_GRACE: Duration = Duration::from_secs(5);
 
+/// How long a connection that discovery has opened to a non-member stays open without a view change.
+const SEED_GRACE: Duration = Duration::from_secs(30);
+
 /// An upper bound on the non-payload bytes of a packet with one message: framing, addresses, and
 /// the headers of the transport, the reliable layers and fragmentation. The cluster name is not
 /// included, because its length varies.
@@ -141,7 +144,7 @@ impl Transport {
             paths.install_view(cx);
         }
         self.unresolved.retain_multicast_lookups(|m| view.contains(m));
-        if cx.armed(RETAIN).is_none() {
+        if cx.armed(RETAIN).is_none_or(|at| at > cx.now + LEAVE_GRACE) {
             cx.arm(RETAIN, cx.now + LEAVE_GRACE);
         }
     }

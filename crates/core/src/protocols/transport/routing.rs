@@ -4,7 +4,7 @@
 use super::bundler::{ClosedFrame, Target};
 use super::packet::Packet;
 use super::unresolved::UnresolvedQueues;
-use super::{TICK, Transport};
+use super::{RETAIN, SEED_GRACE, TICK, Transport};
 use crate::stack::net::Route;
 use crate::wire::Address;
 use crate::{Cx, Dir, DiscoveryEvent, DropReason, Message, MessageRun, Uuid, wire};
@@ -61,7 +61,12 @@ impl Transport {
     pub(super) fn route(&mut self, m: Message, cx: &mut Cx<'_>) {
         match Destination::of(m.dest.as_ref(), cx) {
             Destination::Group => self.bundle(Target::Group, m, cx),
-            Destination::Physical(at) => self.bundle(Target::Physical(at), m, cx),
+            Destination::Physical(at) => {
+                if self.view.is_some() && cx.armed(RETAIN).is_none() {
+                    cx.arm(RETAIN, cx.now + SEED_GRACE);
+                }
+                self.bundle(Target::Physical(at), m, cx);
+            }
             Destination::Member(to) => match self.address_of(to, cx) {
                 Some(at) => {
                     self.send_resolved(to, at, cx);

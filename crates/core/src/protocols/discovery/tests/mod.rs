@@ -288,6 +288,8 @@ fn return_entire_cache_lists_known_members() {
     let config = PingConfig { return_entire_cache: true, ..PingConfig::default() };
     let mut s = member(1, Discovery::new(config));
     s.arrive(2, response(data(2, true, false)));
+    s.arrive(3, response(data(3, true, false)));
+    s.install(view(1, &[1, 2]));
     s.arrive(5, request(data(5, false, false), true));
     let (_, list, _) = sent(&mut s).remove(0);
     let named: Vec<_> = list.iter().filter_map(|d| d.sender.as_ref()?.uuid()).collect();
@@ -392,15 +394,22 @@ fn tcpping_probes_port_range_except_own_port() {
 }
 
 #[test]
-fn dynamic_hosts_are_probed_and_bounded() {
-    let config = TcpPingConfig { max_dynamic_hosts: 1, ..TcpPingConfig::default() };
-    let mut d = tcpping(config);
-    d.remember_host(at(20));
-    d.remember_host(at(21));
-    let mut s = member(1, d);
-    join(&mut s);
-    let asked: Vec<_> = sent(&mut s).into_iter().map(|(_, _, dest)| dest).collect();
-    assert_eq!(asked, [Some(at(21).into())]);
+fn rounds_sample_all_seeds_and_no_learned_address() {
+    let ports: Vec<u16> = (8000..8040).collect();
+    let mut s = tcp_joiner(&ports);
+    let header = PingHeader { kind: PingKind::Response, cluster: None, initial: false };
+    s.arrive(2, message(wire::ProtId::TCPPING, header, &[data(2, true, true)]));
+    let _ = s.sent();
+    let mut asked = Vec::new();
+    for _ in 0..3 {
+        s.event_down(DiscoveryEvent::FindMembers { purpose: Purpose::Merge, wanted: None }.into());
+        let round = s.sent();
+        assert_eq!(round.len(), seeds::SAMPLE_SIZE);
+        asked.extend(round.iter().filter_map(|m| m.dest.as_ref()?.socket_addr()));
+    }
+    asked.sort();
+    asked.dedup();
+    assert_eq!(asked, hosts(&ports));
 }
 
 #[test]
@@ -424,12 +433,12 @@ fn tcpping_coordinator_disseminates_addresses() {
 }
 
 #[test]
-fn tcpping_coordinator_responds_for_other_members() {
+fn any_tcpping_member_responds_for_other_members() {
     let mut s = member(1, tcpping(TcpPingConfig::default()));
     let header = PingHeader { kind: PingKind::Response, cluster: None, initial: false };
     s.arrive(2, message(wire::ProtId::TCPPING, header, &[data(2, false, false)]));
     s.event_down(Event::Membership(MembershipEvent::BecomeServer));
-    s.install(view(1, &[1, 2]));
+    s.install(view(1, &[3, 1, 2]));
     let _ = s.sent();
     let cluster = Some("test".to_string());
     let header = PingHeader { kind: PingKind::Request, cluster, initial: false };

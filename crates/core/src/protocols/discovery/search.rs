@@ -1,0 +1,230 @@
+//! A joiner's search for a coordinator or, failing that, for the joiner with the lowest UUID, which
+//! founds the group (decision 100).
+//!
+//! Without multicast, the search asks [`SAMPLE_SIZE`] [seeds](super::seeds) per tick, and another one
+//! for each that refuses the connection. A response may contain a *hint*: the coordinator, or the
+//! lowest joiner that the responder knows. The search asks that member directly.
+
+use super::messages::Recipient;
+use super::seeds::SAMPLE_SIZE;
+use super::{Discovery, JOIN_RETRY, JOIN_TIMEOUT, MAX_FOUND, Role, Source};
+use crate::stack::query::SearchStatus;
+use crate::types::capabilities::{is_observer, is_rgroups};
+use crate::{Cx, Dir, DiscoveryEvent, Found, Purpose, Uuid};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+/// Number of ticks in `join_wait`. Even at 20% packet loss, one of eight round trips almost always
+/// succeeds, so the joiner does not form a second group beside an existing one.
+const TICKS: u32 = 8;
+
+/// Maximum number of hints that are followed per tick, and of joiners that are kept for hints.
+pub(super) const MAX_HINTS: usize = 4;
+
+/// A running search.
+#[derive(Debug, Default)]
+pub(super) struct Search {
+    /// The members searched for, or `None` for all.
+    wanted: Option<Vec<Uuid>>,
+    found: BTreeMap<Uuid, Found>,
+    /// Whether a response has arrived. Requests from other members do not count.
+    responded: bool,
+    /// The seeds that were not asked yet, in order of preference.
+    unasked: VecDeque<SocketAddr>,
+    /// The other seeds, the least recently asked first.
+    asked: VecDeque<SocketAddr>,
+    /// The asked seeds that have not refused the connection.
+    awaited: BTreeSet<SocketAddr>,
+    /// The members that were asked directly in this tick.
+    followed: BTreeSet<Uuid>,
+    /// Whether the search lasts longer than `join_wait`.
+    is_extended: bool,
+}
+
+impl Discovery {
+    pub(super) fn start_search(&mut self, wanted: Option<Vec<Uuid>>, cx: &mut Cx<'_>) {
+        let unasked = self.seeds.by_preference(cx.rng()).into();
+        self.search = Some(Search { wanted, unasked, ..Search::default() });
+        let has_recipients = self.requests_reach_all() || self.seeds.len() > 0;
+        if has_recipients || self.awaits_lookup() {
+            cx.arm(JOIN_TIMEOUT, cx.now + self.common.join_wait);
+        } else {
+            cx.arm(JOIN_TIMEOUT, cx.now);
+        }
+        self.search_tick(cx);
+        // The seed that led to this coordinator may be gone.
+        if let Some(coordinator) = self.found_coordinator.take() {
+            self.follow_hint(coordinator, cx);
+        }
+    }
+
+    /// Sends the requests of one tick.
+    pub(super) fn search_tick(&mut self, cx: &mut Cx<'_>) {
+        let multicasts = self.requests_reach_all();
+        let founder = self.recent_joiners(cx).next().filter(|m| *m < cx.local());
+        let Some(search) = &mut self.search else { return };
+        if multicasts && search.responded {
+            return;
+        }
+        cx.arm(JOIN_RETRY, cx.now + self.common.join_wait / TICKS);
+        let wanted = search.wanted.clone();
+        if multicasts {
+            return self.request(Recipient::All, wanted.as_deref(), true, cx);
+        }
+        // Only the prospective founder must rule out a group at every seed.
+        let advances = founder.is_none() || search.asked.len() < SAMPLE_SIZE;
+        let new = if advances { search.unasked.len().min(SAMPLE_SIZE) } else { 0 };
+        let repeated: Vec<_> = search.asked.iter().copied().take(SAMPLE_SIZE - new).collect();
+        search.asked.rotate_left(repeated.len());
+        search.followed.clear();
+        for at in repeated {
+            self.request(Recipient::Seed(at), wanted.as_deref(), true, cx);
+        }
+        self.ask_further_seeds(new, cx);
+        if let Some(founder) = founder {
+            self.follow_hint(founder, cx);
+        }
+    }
+
+    /// Asks up to `count` seeds for the first time. A primary seed gets half of `join_wait` to
+    /// respond, even if that extends the search.
+    fn ask_further_seeds(&mut self, count: usize, cx: &mut Cx<'_>) {
+        for _ in 0..count {
+            let Some(search) = &mut self.search else { return };
+            let Some(at) = search.unasked.pop_front() else { return };
+            search.asked.push_back(at);
+            search.awaited.insert(at);
+            let until = cx.now + self.common.join_wait / 2;
+            if self.seeds.is_primary(at) && cx.armed(JOIN_TIMEOUT) < Some(until) {
+                search.is_extended = true;
+                cx.arm(JOIN_TIMEOUT, until);
+            }
+            let wanted = search.wanted.clone();
+            self.request(Recipient::Seed(at), wanted.as_deref(), true, cx);
+        }
+    }
+
+    fn follow_hint(&mut self, member: Uuid, cx: &mut Cx<'_>) {
+        if !self.requests_reach_all()
+            && let Some(search) = &mut self.search
+            && search.followed.len() < MAX_HINTS
+            && search.followed.insert(member)
+        {
+            let wanted = search.wanted.clone();
+            self.request(Recipient::Member(member), wanted.as_deref(), true, cx);
+        }
+    }
+
+    /// Continues the search with the seeds that a lookup has returned.
+    pub(super) fn search_updated_seeds(&mut self, cx: &mut Cx<'_>) {
+        let Some(search) = &mut self.search else { return };
+        search.asked.retain(|at| self.seeds.contains(*at));
+        search.awaited.retain(|at| self.seeds.contains(*at));
+        let asked: BTreeSet<SocketAddr> = search.asked.iter().copied().collect();
+        search.unasked = self.seeds.by_preference(cx.rng()).into();
+        search.unasked.retain(|at| !asked.contains(at));
+        let free = SAMPLE_SIZE.saturating_sub(search.awaited.len());
+        self.ask_further_seeds(free, cx);
+        self.end_search_if_all_refused(cx);
+    }
+
+    /// Handles a refused connection to `at`, or with `None` a hub without other members.
+    pub(super) fn on_refused(&mut self, at: Option<SocketAddr>, cx: &mut Cx<'_>) {
+        let multicasts = self.requests_reach_all();
+        let Some(search) = &mut self.search else { return };
+        if at.map_or(multicasts, |at| search.awaited.remove(&at)) {
+            self.ask_further_seeds(1, cx);
+            self.end_search_if_all_refused(cx);
+        }
+    }
+
+    /// Ends the search early if no response is possible (decision 014).
+    fn end_search_if_all_refused(&mut self, cx: &mut Cx<'_>) {
+        let Some(search) = &self.search else { return };
+        let all_refused = search.awaited.is_empty() && search.followed.is_empty();
+        if all_refused && search.found.is_empty() && !self.awaits_lookup() {
+            self.end_search(cx);
+        }
+    }
+
+    fn awaits_lookup(&self) -> bool {
+        self.lookups.as_ref().is_some_and(|lookups| lookups.is_running() || !lookups.has_result())
+    }
+
+    /// Ends the search and reports the members found, once.
+    pub(super) fn end_search(&mut self, cx: &mut Cx<'_>) {
+        cx.disarm(JOIN_TIMEOUT);
+        cx.disarm(JOIN_RETRY);
+        if let Some(search) = self.search.take() {
+            let members = search.found.into_values().collect();
+            cx.raise(Dir::Up, DiscoveryEvent::Found { purpose: Purpose::Join, members });
+        }
+    }
+
+    pub(super) fn search_status(&self) -> SearchStatus {
+        if self.search.as_ref().is_some_and(|search| search.is_extended) {
+            SearchStatus::Extended
+        } else if self.lookups.as_ref().is_some_and(|lookups| !lookups.has_result()) {
+            SearchStatus::SourceUnread
+        } else {
+            SearchStatus::Conclusive
+        }
+    }
+
+    /// Adds a member to the result of the search, if one is running.
+    pub(super) fn note_found(&mut self, found: Found, source: Source, cx: &mut Cx<'_>) {
+        let member = found.member;
+        if source == Source::OtherRequest {
+            return;
+        }
+        if self.role == Role::Client && found.first_hand && !found.server && is_rgroups(member) {
+            self.joiners.retain(|_, heard| cx.now.since(*heard) < self.common.join_wait);
+            self.joiners.insert(member, cx.now);
+            if self.joiners.len() > MAX_HINTS {
+                self.joiners.pop_last();
+            }
+        }
+        let Some(search) = &mut self.search else { return };
+        if search.found.len() >= MAX_FOUND && !found.coordinator {
+            return;
+        }
+        if source == Source::JoinRequest {
+            // A request does not state the role of its sender, so it never replaces a response.
+            search.found.entry(member).or_insert(found);
+            return;
+        }
+        if search.wanted.as_ref().is_some_and(|wanted| !wanted.contains(&member)) {
+            return;
+        }
+        search.responded = true;
+        let is_known = search.found.get(&member).is_some_and(|f| f.first_hand && f.server);
+        if found.first_hand || found.coordinator || !is_known {
+            search.found.insert(member, found.clone());
+        }
+        if found.coordinator {
+            self.found_coordinator = Some(member);
+        }
+        if found.coordinator && self.common.break_on_coord_rsp {
+            self.end_search(cx);
+        } else if !found.first_hand && found.physical.is_some() {
+            self.follow_hint(member, cx);
+        }
+    }
+
+    /// Returns the lowest joiners that this member has heard from within `join_wait`, in order.
+    fn recent_joiners(&self, cx: &Cx<'_>) -> impl Iterator<Item = Uuid> {
+        let is_recent = |heard| cx.now.since(heard) < self.common.join_wait;
+        self.joiners.iter().filter(move |(_, heard)| is_recent(**heard)).map(|(m, _)| *m)
+    }
+
+    /// Returns the member that `joiner` should ask next, which may not be among its seeds.
+    pub(super) fn hint_for(&self, joiner: Uuid, cx: &Cx<'_>) -> Option<Uuid> {
+        if !is_rgroups(joiner) || is_observer(joiner) || self.requests_reach_all() {
+            return None;
+        }
+        let coordinator = cx.group().coordinator().or(self.found_coordinator);
+        let hint = coordinator.or_else(|| self.recent_joiners(cx).find(|m| *m != joiner));
+        hint.filter(|m| *m != cx.local())
+    }
+}
