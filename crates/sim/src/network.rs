@@ -96,6 +96,8 @@ impl Link {
 pub struct Network {
     /// The link between hosts for which [`Network::set_link`] has not been called.
     pub default_link: Link,
+    /// Whether IP multicast has failed between all hosts.
+    pub(crate) drops_multicasts: bool,
     links: BTreeMap<(Host, Host), Link>,
     /// The sides of the current partition. Empty if there is no partition.
     groups: Vec<BTreeSet<Host>>,
@@ -119,6 +121,7 @@ impl Network {
     pub fn new(link: Link) -> Self {
         Self {
             default_link: link,
+            drops_multicasts: false,
             links: BTreeMap::new(),
             groups: Vec::new(),
             blocked_links: BTreeSet::new(),

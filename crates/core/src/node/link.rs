@@ -53,6 +53,10 @@ impl Default for LinkConfig {
 }
 
 impl LinkConfig {
+    /// How long a transport connection is idle before a driver sends TCP keepalive probes on it. A
+    /// member may have an idle connection to every other, so the probes must be rare. This is half
+    /// of the idle timeout of common cloud NAT gateways.
+    pub const KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(120);
     /// The maximum size of a small frame, in bytes; see [`LinkConfig::max_send_queue`].
     pub const SMALL: usize = 2048;
     /// The maximum size of a frame on a layer's own connection, in bytes. A frame of FD_SOCK2 holds
@@ -84,6 +88,8 @@ pub(super) enum LinkEvent {
     InvalidData { from: Option<SocketAddr>, error: crate::wire::DecodeError },
     /// An outgoing or accepted connection is ready for sending.
     Up { peer: SocketAddr, accepted: bool },
+    /// The connection of a remote peer came from this host, and thus through a proxy.
+    Proxied,
     /// The connection has ended, or could not be established.
     Down { peer: SocketAddr, why: Down },
 }

@@ -401,6 +401,13 @@ impl Links {
             out.abort(conn);
             return false;
         };
+        let is_local = |at: SocketAddr| {
+            let ip = at.ip().to_canonical();
+            ip.is_loopback() || ip == self.local_addr.ip()
+        };
+        if is_local(pending.from) && !is_local(peer) {
+            sink(LinkEvent::Proxied);
+        }
         let link = Link::accepted(conn, pending.order, pending.decoder, now);
         match self.resolve_incoming(peer, &link) {
             IncomingDecision::Reject => {

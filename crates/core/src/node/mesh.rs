@@ -80,7 +80,7 @@ fn deliver(now: Time, wire: crate::wire::Context, ev: LinkEvent, stack: &mut Sta
         LinkEvent::Down { peer, why: Down::Refused } => NetEvent::ConnectionRefused(Some(peer)),
         LinkEvent::Down { peer, why: Down::Lost } => NetEvent::ConnectionLost(peer),
         LinkEvent::Up { peer, .. } => NetEvent::ConnectionOpened(peer),
-        LinkEvent::Down { .. } => return,
+        LinkEvent::Down { .. } | LinkEvent::Proxied => return,
     };
     stack.receive(now, event);
 }

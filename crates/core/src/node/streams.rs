@@ -154,6 +154,7 @@ impl Streams {
                     self.events.push_back(NetEvent::Undecodable { error, from });
                 }
                 LinkEvent::Up { peer, accepted } => self.up(peer, accepted),
+                LinkEvent::Proxied => self.emit(StreamEvent::Proxied),
                 LinkEvent::Down { peer, why } => self.down(peer, why),
             }
         }

@@ -311,7 +311,11 @@ fn join_timeout_must_cover_discovery() {
 
 #[test]
 fn a_timeout_below_its_heartbeat_interval_is_refused() {
-    let fd = FdAll3Config { timeout: Duration::from_secs(1), interval: Duration::from_secs(8) };
+    let fd = FdAll3Config {
+        timeout: Duration::from_secs(1),
+        interval: Duration::from_secs(8),
+        monitors: 4,
+    };
     let plan = StackPlan::new([bottom(), fd.into()]);
     let is_expected =
         |p: &PlanProblem| p.to_string().starts_with("FD_ALL3.timeout=1000ms is below");

@@ -472,6 +472,14 @@ pub enum NetworkNotice {
         /// The member.
         member: Uuid,
     },
+    /// TCP connections to a member carry small packets but stall on large ones, so it or this
+    /// member must be removed.
+    LinkWithoutProgress {
+        /// The member at the other end.
+        member: Uuid,
+        /// The member whose removal was requested: `member` or this member.
+        removed: Uuid,
+    },
     /// A member responds to other members but not to this one, so one of the two must be removed.
     LinkFailed {
         /// The unreachable member.

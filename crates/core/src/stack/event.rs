@@ -154,15 +154,22 @@ pub enum FailureEvent {
     /// Up, from FD_SOCK2: the suspect's host refuses connections on all of its monitor ports, so
     /// its process no longer listens.
     AllPortsRefused(Uuid),
+    /// Up, from FD_SOCK2 or the transport: the suspect's address still accepts connections, or is
+    /// behind a proxy. A broken connection is then no evidence of a crash.
+    ConnectionInconclusive(Uuid),
     /// Up, from FD_ALL3 to VERIFY_SUSPECT: the heartbeats of these members are overdue, so they are
     /// probed by unicast. They are not suspected yet.
     Probe(Vec<Uuid>),
     /// Up, from FD_ALL3 to VERIFY_SUSPECT: this member suspects these members, but is not the one
     /// to act on that. Only its own link to them may have failed.
     CheckLinks(Vec<Uuid>),
-    /// Down, from VERIFY_SUSPECT to the transport: this rgroups member has probed this one, so it
+    /// Down, from VERIFY_SUSPECT to FD_ALL3: this rgroups member has probed this one, so it
     /// may be missing this member's multicasts.
     ProbedBy(Uuid),
+    /// Down, from FD_ALL3 to the transport: tests whether IP multicast reaches all members.
+    CheckMulticast,
+    /// Up, from the transport to VERIFY_SUSPECT: the connection to this member broke.
+    ConnectionLost(Uuid),
     /// Down, from VERIFY_SUSPECT to the transport: this JGroups member has answered a probe.
     ProbeAnswered(Uuid),
 }

@@ -231,6 +231,8 @@ pub enum StreamEvent {
         /// The content of the frame.
         frame: Bytes,
     },
+    /// The connection of a remote peer came from this host, so the listener is behind a proxy.
+    Proxied,
     /// The connection has ended.
     Closed {
         /// The handle.

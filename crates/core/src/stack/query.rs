@@ -165,6 +165,8 @@ pub enum Query<'a> {
     AcceptedBytes(&'a Reply<u64>),
     /// The size in bytes up to which packets are filled (transport).
     PacketSize(&'a Reply<u64>),
+    /// Whether a multicast is one packet, rather than a copy for each member (transport).
+    HasMulticast(&'a Reply<bool>),
     /// The bytes that a layer adds to every message that it wraps in another (total order).
     WrappingOverhead(&'a Reply<usize>),
     /// The smoothed round-trip time to the given member, once it has been measured (UDP).

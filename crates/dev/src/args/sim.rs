@@ -168,6 +168,12 @@ pub(crate) struct ScenarioOptions {
     /// Replace TCPPING by a slow source that lists few members and some stale addresses.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) few_seeds: Option<bool>,
+    /// Use one monitoring ring, so that monitoring is sparse in small groups.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) sparse: Option<bool>,
+    /// Pass all connections through proxies, and restart them.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) proxies: Option<bool>,
     /// Use links with an MTU of 1,500 bytes, a limited rate and a finite queue.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) ethernet: Option<bool>,

@@ -97,6 +97,8 @@ fn generator(scenario_options: &ScenarioOptions) -> Result<Generator, Failure> {
         (Feature::HostNames, scenario_options.names),
         (Feature::DiscoveryStore, scenario_options.ping_store),
         (Feature::FewSeeds, scenario_options.few_seeds),
+        (Feature::SparseMonitoring, scenario_options.sparse),
+        (Feature::Proxies, scenario_options.proxies),
         (Feature::Ethernet, scenario_options.ethernet),
         (Feature::ClusterKey, scenario_options.keyed),
         (Feature::Variants, scenario_options.variants),

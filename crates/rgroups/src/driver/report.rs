@@ -244,9 +244,18 @@ pub(crate) fn network(shared: &Shared, notice: core::stack::app::NetworkNotice) 
              would be detected only by heartbeats. Open that port in the firewall",
             name(member)
         ),
+        NetworkNotice::LinkWithoutProgress { member, removed } => {
+            log!(warn, shared, code = "RG0218";
+                "TCP connections to {} carry small packets but stall on large ones; asking the \
+                 coordinator to remove {} so that the group is not blocked. Check the MTU of that \
+                 path, or set net.ipv4.tcp_mtu_probing=1",
+                name(member),
+                if removed == member { name(member) } else { "this member".to_owned() }
+            )
+        }
         NetworkNotice::LinkFailed { member, removed } => log!(warn, shared, code = "RG0214";
             "{} responds to other members but not to this one; asking the coordinator to remove {} \
-             so that the group is not blocked. Check the firewall and routes between the two hosts",
+             so that the group is not blocked. Check the firewall, routes and MTU between the hosts",
             name(member),
             if removed == member { name(member) } else { "this member".to_owned() }
         ),

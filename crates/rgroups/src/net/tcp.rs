@@ -287,7 +287,11 @@ impl Streams {
         let timeout =
             if port == Port::Transport { self.dead_timeouts.0 } else { self.dead_timeouts.1 };
         let interval = (timeout / 4).max(Duration::from_secs(1));
-        let (socket, keepalive) = (SockRef::from(stream), TcpKeepalive::new().with_time(interval));
+        let idle = match port {
+            Port::Transport => rgroups_core::node::LinkConfig::KEEPALIVE_IDLE_TIME,
+            Port::Layer(_) => interval,
+        };
+        let (socket, keepalive) = (SockRef::from(stream), TcpKeepalive::new().with_time(idle));
         #[cfg(any(target_os = "linux", target_os = "macos", target_os = "freebsd"))]
         let keepalive = keepalive.with_interval(interval).with_retries(3);
         // The connection works without these options.

@@ -200,6 +200,13 @@ pub const ALL: &[Code] = &[
          the two is removed from the view",
         "check the firewall and routes between the two hosts, in both directions",
     ),
+    code(
+        "RG0218",
+        None,
+        "TCP connections between two members carry small packets but stall on large ones, so one \
+         of the two is removed from the view",
+        "check the MTU of the path, or set `net.ipv4.tcp_mtu_probing=1`",
+    ),
     code("RG0301", None, "failed to join the cluster", "run `rgroups doctor --cluster NAME`"),
     code(
         "RG0302",

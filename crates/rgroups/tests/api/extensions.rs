@@ -232,6 +232,7 @@ impl Protocol for Echo {
                     cx.net(NetOp::Stream(ECHO, StreamOp::Reply { peer, frame }));
                 }
             },
+            StreamEvent::Proxied => {}
             StreamEvent::Failed { .. } | StreamEvent::Closed { .. } => {
                 if let Some(token) = self.waiting.take() {
                     cx.complete::<Ping>(token, Bytes::new());

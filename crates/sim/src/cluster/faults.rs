@@ -5,7 +5,7 @@ use super::maps::{STATE_TIMEOUT, SharedMap};
 use super::member::{Consumption, Member, Process};
 use super::state::StatePolicy;
 use crate::addresses;
-use crate::connections::{Exit, Incarnation};
+use crate::connections::{Exit, Incarnation, Proxy};
 use crate::event_queue::ClockDrift;
 use crate::history::EventKind;
 use crate::network::{Host, Link};
@@ -328,6 +328,28 @@ impl Cluster {
         self.with_streams(|s, cx| s.black_hole_all(incarnation, cx));
     }
 
+    /// Drops all of the transport's IP multicasts, as a switch without an IGMP querier does.
+    pub fn drop_multicasts(&mut self) {
+        self.network.drops_multicasts = true;
+    }
+
+    /// Starts or stops the proxy of the node's host. Stopping it resets the node's connections.
+    pub fn set_proxy(&mut self, name: &str, proxy: Proxy) {
+        let host = self.host(name).unwrap_or_else(|| self.add_member(name));
+        let previous = self.streams.proxies.insert(host, proxy);
+        // The history shows an outage as a reset at its start and one at its end.
+        if proxy == Proxy::Down || previous == Some(Proxy::Down) {
+            self.reset_connections(name);
+        }
+    }
+
+    /// Silently drops TCP segments above `limit` bytes to and from the node, as a path with a small
+    /// MTU does. A connection stalls at its first such segment, until the kernel aborts it.
+    pub fn drop_large_segments(&mut self, name: &str, limit: usize) {
+        let host = self.host(name).unwrap_or_else(|| self.add_member(name));
+        self.streams.segment_limits.insert(host, limit);
+    }
+
     /// Sends the node random bytes from a non-member `times` times, both as datagrams and on
     /// connections.
     pub fn garbage(&mut self, name: &str, times: u32) {
@@ -368,6 +390,9 @@ impl Cluster {
     /// `link`. Crashed nodes are not restarted.
     pub fn end_all_faults(&mut self, link: Link) {
         self.network.reset_faults(link);
+        self.streams.segment_limits.clear();
+        self.network.drops_multicasts = false;
+        self.streams.proxies.retain(|_, proxy| *proxy != Proxy::Down);
         self.heal();
         let names: Vec<String> = self.names().map(str::to_owned).collect();
         for name in &names {

@@ -386,6 +386,7 @@ impl Cluster {
 
     fn send_datagram(&mut self, from: Host, to: DatagramDest, packet: &Bytes) {
         match to {
+            DatagramDest::Group if self.network.drops_multicasts => {}
             DatagramDest::Group | DatagramDest::Discovery => {
                 for i in 0..self.members.len() {
                     self.send_datagram_to(from, Host(i), to, packet.clone());

@@ -34,8 +34,8 @@ pub struct Kernel {
     pub connect_timeout: Duration,
     /// How long unacknowledged data is retransmitted before the connection is aborted.
     pub retransmit_timeout: Duration,
-    /// The same for the connections of protocols other than the transport. Both timeouts also apply
-    /// to keepalive probes.
+    /// The same for the connections of protocols other than the transport. It also applies to
+    /// their keepalive probes.
     pub monitor_timeout: Duration,
     /// Minimum delay between a heal and the first successful retransmission.
     pub retransmit_delay: Duration,
@@ -75,6 +75,24 @@ pub enum Exit {
     Killed,
     /// The host lost power. Peers are not notified.
     PowerOff,
+}
+
+/// A proxy that carries all connections of a host, like the sidecar of a service mesh. While it
+/// runs, it accepts every connection, and closes it if the destination does not accept it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Proxy {
+    /// Incoming connections appear to come from the local host.
+    Local,
+    /// Incoming connections keep their source address.
+    Transparent,
+    /// The proxy is not running, so connections are refused in both directions.
+    Down,
+}
+
+impl Proxy {
+    /// All variants, with their names in saved scenarios.
+    pub const ALL: [(Proxy, &str); 3] =
+        [(Proxy::Local, "local"), (Proxy::Transparent, "transparent"), (Proxy::Down, "down")];
 }
 
 /// A scheduled connection event.
@@ -153,6 +171,10 @@ pub struct Streams {
     listeners: BTreeMap<SocketAddr, Listener>,
     hosts: BTreeMap<IpAddr, Host>,
     powered_off: BTreeSet<Host>,
+    /// The hosts that have a proxy.
+    pub(crate) proxies: BTreeMap<Host, Proxy>,
+    /// The hosts whose paths silently drop segments above a size, in bytes.
+    pub(crate) segment_limits: BTreeMap<Host, usize>,
     next_stream: u64,
     next_accepted: u64,
 }
@@ -176,6 +198,8 @@ impl Streams {
             listeners: BTreeMap::new(),
             hosts: BTreeMap::new(),
             powered_off: BTreeSet::new(),
+            proxies: BTreeMap::new(),
+            segment_limits: BTreeMap::new(),
             next_stream: 0,
             next_accepted: 0,
         }
@@ -255,6 +279,11 @@ impl Streams {
         let target = self.hosts.get(&to.ip()).copied();
         self.streams.insert(id, Stream::opening((host, incarnation), conn, port, to, target));
         self.ends.insert((incarnation, conn), (id, End::Opener));
+        if self.proxies.get(&host) == Some(&Proxy::Down) {
+            let refusal = ConnectionEvent::Failed { stream: id, refused: true };
+            let at = cx.now + cx.segment_latency(host, host);
+            return cx.out.push(Effect::Schedule(at, refusal));
+        }
         let limit = cx.now + self.kernel.connect_timeout;
         cx.out
             .push(Effect::Schedule(limit, ConnectionEvent::Failed { stream: id, refused: false }));
@@ -298,15 +327,29 @@ impl Streams {
                 let Some(stream) = self.streams.get_mut(&id) else { return };
                 if let Some((incarnation, conn)) = stream.fail() {
                     self.ends.remove(&(incarnation, conn));
-                    let event = RawEvent::ConnectFailed { conn, refused };
-                    cx.out.push(Effect::Notify(incarnation, event));
+                    let has_proxy =
+                        |end| self.proxies.get(&stream.host_of(end)).map(|p| *p != Proxy::Down);
+                    let is_accepted = has_proxy(End::Opener)
+                        .unwrap_or(refused && has_proxy(End::Acceptor) == Some(true));
+                    let mut notify = |event| cx.out.push(Effect::Notify(incarnation, event));
+                    if is_accepted {
+                        notify(RawEvent::Connected { conn });
+                        notify(RawEvent::Closed { conn, reset: false });
+                    } else {
+                        notify(RawEvent::ConnectFailed { conn, refused });
+                    }
                 }
                 self.remove_if_closed(id);
             }
             ConnectionEvent::Arrive { stream: id, from, segment } => {
                 let Some(stream) = self.streams.get_mut(&id) else { return };
                 let blocked = stream.is_blocked(from, &self.powered_off, cx.net);
-                if blocked || stream.has_held(from) {
+                let exceeds_limit = |end| {
+                    let limit = self.segment_limits.get(&stream.host_of(end));
+                    matches!((&segment, limit), (Segment::Data(bytes), Some(limit)) if bytes.len() > *limit)
+                };
+                let is_too_large = exceeds_limit(End::Opener) || exceeds_limit(End::Acceptor);
+                if blocked || is_too_large || stream.has_held(from) {
                     let since = stream.hold(from, segment, cx.now);
                     let at = since + self.kernel.timeout(stream.port);
                     let step = ConnectionEvent::RetransmitTimeout {
@@ -345,13 +388,17 @@ impl Streams {
             return;
         }
         let reply_at = cx.now + cx.segment_latency(target, opener);
-        match self.listeners.get_mut(&stream.to) {
+        let proxy = self.proxies.get(&target).copied();
+        match self.listeners.get_mut(&stream.to).filter(|_| proxy != Some(Proxy::Down)) {
             Some(l) if l.waiting >= self.kernel.backlog => {}
             Some(l) => {
                 l.waiting += 1;
                 let conn = ConnId(RawOp::ACCEPTED + self.next_accepted);
                 self.next_accepted += 1;
-                let from = stream.accept(l.incarnation, conn, reply_at);
+                let mut from = stream.accept(l.incarnation, conn, reply_at);
+                if proxy == Some(Proxy::Local) {
+                    from.set_ip(stream.to.ip());
+                }
                 self.ends.insert((l.incarnation, conn), (id, End::Acceptor));
                 let event = RawEvent::Accepted { conn, port: l.port, from };
                 cx.out.push(Effect::Notify(l.incarnation, event));
@@ -468,7 +515,10 @@ impl Streams {
         for (_, (id, _)) in ends {
             let Some(stream) = self.streams.get_mut(id) else { continue };
             stream.black_holed = true;
-            let at = cx.now + self.kernel.timeout(stream.port);
+            let at = match stream.port {
+                Port::Transport => cx.now + node::LinkConfig::KEEPALIVE_IDLE_TIME,
+                Port::Layer(_) => cx.now + self.kernel.monitor_timeout,
+            };
             cx.out.push(Effect::Schedule(at, ConnectionEvent::KeepaliveTimeout(*id)));
         }
     }

@@ -48,11 +48,15 @@ pub enum Feature {
     DiscoveryStore,
     /// A slow source with few members and stale addresses replaces TCPPING.
     FewSeeds,
+    /// One monitoring ring, so that monitoring is sparse even in small groups.
+    SparseMonitoring,
+    /// All connections pass through proxies, which restart.
+    Proxies,
 }
 
 impl Feature {
     /// All features.
-    pub const ALL: [Feature; 17] = [
+    pub const ALL: [Feature; 19] = [
         Feature::SyncSends,
         Feature::ViewSynchrony,
         Feature::TotalOrder,
@@ -70,6 +74,8 @@ impl Feature {
         Feature::Variants,
         Feature::DiscoveryStore,
         Feature::FewSeeds,
+        Feature::SparseMonitoring,
+        Feature::Proxies,
     ];
 
     /// Returns the name used on the command line and in saved scenarios.
@@ -93,6 +99,8 @@ impl Feature {
             Feature::Variants => "variants",
             Feature::DiscoveryStore => "ping-store",
             Feature::FewSeeds => "few-seeds",
+            Feature::SparseMonitoring => "sparse",
+            Feature::Proxies => "proxies",
         }
     }
 }
@@ -133,6 +141,8 @@ impl RunSpec {
             Feature::Variants => &mut self.variants,
             Feature::DiscoveryStore => &mut self.ping_store,
             Feature::FewSeeds => &mut self.few_seeds,
+            Feature::SparseMonitoring => &mut self.sparse,
+            Feature::Proxies => &mut self.proxies,
         }
     }
 }

@@ -44,6 +44,9 @@ pub struct Generator {
 const DEFAULT_MEMBERS: usize = 5;
 /// Group sizes to draw from. Small groups are more frequent: cost grows with the square of the size.
 const MEMBERS: [usize; 16] = [2, 2, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5, 6, 7, 8, 9];
+/// The size of the group in one of every [`LARGE_GROUP_EVERY`] seeds.
+const LARGE_GROUP: usize = 50;
+const LARGE_GROUP_EVERY: u64 = 1_000;
 
 /// Pairs of a feature and another feature that it requires.
 const REQUIRES: [(Feature, Feature); 1] = [(Feature::Maps, Feature::TotalOrder)];
@@ -52,7 +55,10 @@ const REQUIRES: [(Feature, Feature); 1] = [(Feature::Maps, Feature::TotalOrder)]
 fn feature_probability(feature: Feature) -> f64 {
     match feature {
         Feature::Flags | Feature::Payloads | Feature::FewSeeds => 0.5,
-        Feature::SyncSends | Feature::ViewSynchrony | Feature::TotalOrder => 0.4,
+        Feature::SyncSends
+        | Feature::ViewSynchrony
+        | Feature::TotalOrder
+        | Feature::SparseMonitoring => 0.4,
         Feature::Rpcs
         | Feature::StateTransfer
         | Feature::Bursts
@@ -61,7 +67,7 @@ fn feature_probability(feature: Feature) -> f64 {
         | Feature::DiscoveryStore
         | Feature::ClusterKey
         | Feature::Ethernet => 0.25,
-        Feature::Counters | Feature::Maps | Feature::Variants => 0.15,
+        Feature::Counters | Feature::Maps | Feature::Variants | Feature::Proxies => 0.15,
     }
 }
 
@@ -108,6 +114,8 @@ impl Generator {
                 Feature::Variants,
                 Feature::DiscoveryStore,
                 Feature::FewSeeds,
+                Feature::SparseMonitoring,
+                Feature::Proxies,
             ]
             .contains(f)
         }) {
@@ -121,6 +129,11 @@ impl Generator {
         run_spec.variants = rng.chance(feature_probability(Feature::Variants));
         run_spec.ping_store = rng.chance(feature_probability(Feature::DiscoveryStore));
         run_spec.few_seeds = rng.chance(feature_probability(Feature::FewSeeds));
+        run_spec.sparse = rng.chance(feature_probability(Feature::SparseMonitoring));
+        run_spec.proxies = rng.chance(feature_probability(Feature::Proxies));
+        if seed % LARGE_GROUP_EVERY == LARGE_GROUP_EVERY - 1 {
+            run_spec.members = LARGE_GROUP;
+        }
         run_spec
     }
 }
@@ -174,7 +187,7 @@ mod tests {
         }
         let n = Feature::ALL.len();
         assert_eq!(seen.len(), n * n + (n - 1) * (n - 1), "all but view synchrony on NAKACK4");
-        assert_eq!(sizes, (2..=9).collect());
+        assert_eq!(sizes, (2..=9).chain([LARGE_GROUP]).collect());
     }
 
     #[test]

@@ -210,6 +210,10 @@ pub struct RunSpec {
     pub ping_store: bool,
     /// A slow source with few members and stale addresses replaces TCPPING.
     pub few_seeds: bool,
+    /// Monitoring is sparse from three members on.
+    pub sparse: bool,
+    /// All connections pass through proxies, which restart.
+    pub proxies: bool,
     /// The name of a deliberate protocol bug to enable (cargo feature `mutants`).
     pub mutant: Option<String>,
 }
@@ -239,6 +243,8 @@ impl RunSpec {
             variants: false,
             ping_store: false,
             few_seeds: false,
+            sparse: false,
+            proxies: false,
             transport: None,
             uniform: None,
             mutant: None,

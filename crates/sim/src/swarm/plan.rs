@@ -266,7 +266,13 @@ impl Configuration {
         if run_spec.vsync {
             plan = plan.with("GMS", "view_synchrony", "true");
         }
+        plan = plan.with("FD_ALL3", "monitors", &self.monitors().to_string());
         if run_spec.variants { self.with_variants(plan) } else { plan }
+    }
+
+    /// Returns `FD_ALL3.monitors`.
+    fn monitors(&self) -> u16 {
+        if self.run_spec.sparse { 1 } else { FdAllConfig::default().monitors }
     }
 
     /// Replaces FRAG2, FD_ALL3 and FD_SOCK2. The seed selects FRAG3 or FRAG4.
@@ -280,6 +286,7 @@ impl Configuration {
                     timeout: FAILURE_TIMEOUT,
                     interval: HEARTBEAT,
                     timeout_check_interval: HEARTBEAT / 2,
+                    monitors: self.monitors(),
                 }
                 .into(),
                 "FD_SOCK2" => FdSockConfig::default().into(),

@@ -389,6 +389,7 @@ impl Run {
             Action::Heal => c.heal(),
             Action::Await(trigger, timeout) => trigger.wait(c, *timeout),
             Action::Reset(name) => c.reset_connections(name),
+            Action::Proxy(name, proxy) => c.set_proxy(name, *proxy),
             Action::ForeignTraffic(name, times) => {
                 c.garbage(name, *times);
                 c.foreign_discovery(name);

@@ -3,8 +3,10 @@
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
 use rgroups_sim::cluster::transport_addresses;
+use rgroups_sim::connections::Proxy;
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::EventKind;
+use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -179,4 +181,91 @@ fn nakack4_sender_is_not_blocked_if_only_acknowledgements_are_lost() {
         c.add_rule(Rule::new(pattern, Action::Drop, None));
     }
     assert!(sends_complete(&mut c, 90 * SECOND));
+}
+
+const FOUR: [&str; 4] = ["A", "B", "C", "D"];
+
+fn group_with_proxies(plan: StackPlan, names: &[&str], proxied: &[&str], proxy: Proxy) -> Cluster {
+    let mut c = Cluster::new(Settings::new(1, plan));
+    proxied.iter().for_each(|name| c.set_proxy(name, proxy));
+    c.form(names);
+    c.run_for(3 * SECOND);
+    c
+}
+
+fn assert_proxy_restart_is_harmless(c: &mut Cluster, name: &str, proxy: Proxy) {
+    let view = c.view("A");
+    // Members detect a local proxy, and then rely on heartbeats alone.
+    let is_detected = c.gauge(name, "behind_proxy") == 1;
+    for outage in [2, if is_detected { 4 } else { 2 }] {
+        c.set_proxy(name, Proxy::Down);
+        c.run_for(outage * SECOND);
+        c.set_proxy(name, proxy);
+        c.run_for(40 * SECOND);
+        assert!(c.names().all(|n| c.view(n) == view), "{name}, {proxy:?}, {outage} s");
+    }
+}
+
+#[test]
+fn proxy_restart_excludes_no_member() {
+    let tcp = || StackPlan::tcp(transport_addresses(4));
+    let by_transport = tcp().without("FD_SOCK2").with("TCP", "enable_suspect_events", "true");
+    for plan in [tcp(), StackPlan::udp(), by_transport] {
+        for proxy in [Proxy::Local, Proxy::Transparent] {
+            for name in FOUR {
+                let mut c = group_with_proxies(plan.clone(), &FOUR, &FOUR, proxy);
+                assert_proxy_restart_is_harmless(&mut c, name, proxy);
+                c.crash("B");
+                assert!(c.run_until(10 * SECOND, |c| size(c, "A") == 3), "{name}, {proxy:?}");
+            }
+        }
+    }
+}
+
+/// Connections are refused in these cases, exactly as after a crash.
+#[test]
+fn restart_of_the_only_proxy_or_in_a_pair_excludes_no_member() {
+    for name in ["A", "B"] {
+        for (names, proxied) in [(&FOUR[..], &[name][..]), (&FOUR[..2], &FOUR[..2])] {
+            let plan = StackPlan::tcp(transport_addresses(4));
+            let mut c = group_with_proxies(plan, names, proxied, Proxy::Local);
+            assert_proxy_restart_is_harmless(&mut c, name, Proxy::Local);
+        }
+    }
+}
+
+#[test]
+fn tcp_path_that_drops_large_packets_does_not_block_the_group() {
+    for plan in [StackPlan::tcp(transport_addresses(4)), StackPlan::tcp_new(transport_addresses(4))]
+    {
+        for (seed, sender) in [(1, "A"), (2, "D"), (3, "D")] {
+            let mut c = Cluster::new(Settings::new(seed, plan.clone()));
+            c.form(&FOUR);
+            c.drop_large_segments("C", 1_400);
+            let (deadline, mut sent) = (c.now() + 20 * SECOND, 0);
+            while delivered(&c, "B") < 600 && c.now() < deadline {
+                while sent < 600.min(delivered(&c, "B") + 20) {
+                    c.send(sender, &Outgoing::new(None, 50_000));
+                    sent += 1;
+                }
+                c.run_for(SECOND / 20);
+            }
+            assert_eq!(delivered(&c, "B"), 600, "seed {seed}");
+            assert_eq!(c.gauge(sender, "num_links_without_progress"), 1, "seed {seed}");
+        }
+    }
+}
+
+/// The coordinator's timers fire on time, but its input is seconds old, as behind a full queue.
+#[test]
+fn member_with_delayed_input_doubts_its_suspicion() {
+    let mut c = group(1, StackPlan::udp());
+    let view = c.view("A");
+    for from in ["B", "C"] {
+        c.set_link(from, "A", Link { delay: 3 * SECOND, ..Link::lan() });
+    }
+    c.reset_connections("B");
+    c.run_for(20 * SECOND);
+    assert!(c.gauge("A", "num_cleared") > 0);
+    assert_eq!(c.view("A"), view);
 }

@@ -25,6 +25,7 @@ mod regressions;
 mod rpc;
 mod scenarios;
 mod seeds;
+mod sparse_monitoring;
 mod state_streaming;
 mod state_transfer;
 mod tail_checks;

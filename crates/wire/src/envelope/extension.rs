@@ -189,6 +189,12 @@ pub enum Extension {
     /// On a VIEW_ACK for a new coordinator: the numbers of the latest views that added members, each
     /// with the seqno of the sender's last multicast before that view.
     SentBeforeViews(Vec<(u64, i64)>),
+    /// Requests a heartbeat. Lists members that the sender has missed for half the timeout.
+    RollCall(Vec<Uuid>),
+    /// Tests whether large packets arrive. The message's payload is padding.
+    PaddedProbe,
+    /// Answers [`PaddedProbe`](Self::PaddedProbe).
+    PaddedProbeAck,
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]
     Unreadable(Box<[u8]>),

@@ -81,6 +81,9 @@ impl Extension {
             Self::Origin(_) => annotation("Origin", ProtId::GMS),
             Self::Subgroup(_) => annotation("Subgroup", ProtId::GMS),
             Self::SentBeforeViews(_) => annotation("SentBeforeViews", ProtId::GMS),
+            Self::RollCall(_) => control("RollCall", ProtId::FD_ALL3),
+            Self::PaddedProbe => control("PaddedProbe", ProtId::VERIFY_SUSPECT2),
+            Self::PaddedProbeAck => control("PaddedProbeAck", ProtId::VERIFY_SUSPECT2),
             Self::Unreadable(..) => control("Unreadable", ProtId::ENVELOPE),
         }
     }

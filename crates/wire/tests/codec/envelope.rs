@@ -82,6 +82,9 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (Extension::Origin(VIEW), "27 M 07"),
         (Extension::Subgroup(VIEW), "28 M 07"),
         (Extension::SentBeforeViews(vec![(7, 9)]), "29 01 07 12"),
+        (Extension::RollCall(vec![MEMBER]), "2a 01 M"),
+        (Extension::PaddedProbe, "2b"),
+        (Extension::PaddedProbeAck, "2c"),
     ]
 }
 

@@ -87,6 +87,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(16);
 const WINDOW_FULL_PAUSE: Duration = Duration::from_millis(100);
 /// Minimum time between two resends of the last result to the same member.
 const RESEND_PAUSE: Duration = Duration::from_millis(500);
+/// The expected maximum number of periodic reports per `desired_avg_gossip` in an idle group.
+const MAX_IDLE_REPORTS: u64 = 32;
 
 /// The stability layer (JGroups `STABLE`).
 #[derive(Debug)]
@@ -198,6 +200,18 @@ impl Stable {
             let pause = cx.rng().duration(Duration::ZERO, avg * 2);
             cx.arm(GOSSIP, cx.now + pause);
         }
+    }
+
+    /// Returns whether to omit a report that would only repeat the last result, so that the idle
+    /// load of the coordinator does not grow with the group. If another member has news, its second
+    /// report makes the coordinator solicit the missing ones.
+    fn skips_periodic_report(&self, cx: &mut Cx<'_>) -> bool {
+        let (Some(view), Some(last)) = (&self.view, self.vectors.last()) else { return false };
+        let members = view.members.len() as u64;
+        members > MAX_IDLE_REPORTS
+            && self.wire_format == WireFormat::Reference
+            && cx.rng().below(members) >= MAX_IDLE_REPORTS
+            && Self::own_digest(view, cx).as_ref() == Some(last)
     }
 
     /// Counts multicast payload that was received, or sent without loopback. Returns whether a
@@ -564,7 +578,9 @@ impl Protocol for Stable {
             VOLUME_REPORT => {}
             REPEAT => self.repeat(cx),
             _ => {
-                self.report(cx);
+                if !self.skips_periodic_report(cx) {
+                    self.report(cx);
+                }
                 self.gossip_later(cx);
             }
         }

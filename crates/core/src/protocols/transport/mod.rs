@@ -43,7 +43,7 @@ use alloc::sync::Arc;
 
 use bundler::{Bundler, ClosedFrame, Target};
 use core::time::Duration;
-use lost_connections::LostConnections;
+use lost_connections::{LostConnections, member_at};
 use packet::Packet;
 use paths::{EXPIRY_TIMER, PROBE_TIMER, Paths};
 use unresolved::UnresolvedQueues;
@@ -230,7 +230,7 @@ impl Transport {
             | Event::Flush(FlushEvent::Freeze { view, .. }) => {
                 paths.retain_receivers(|m| view.contains(m));
             }
-            Event::Failure(FailureEvent::ProbedBy(member)) => paths.check_multicast(*member, cx),
+            Event::Failure(FailureEvent::CheckMulticast) => paths.check_multicast(cx),
             Event::Failure(FailureEvent::ProbeAnswered(m)) => paths.on_jgroups_response(*m, cx),
             Event::Flow(FlowEvent::LossReported(member)) => paths.on_jgroups_loss(*member, cx),
             _ => {}
@@ -373,6 +373,7 @@ impl Protocol for Transport {
     fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
         match query {
             Query::PacketSize(reply) => reply.send(self.bundler.max_size() as u64),
+            Query::HasMulticast(reply) => reply.send(self.config.multicasts()),
             Query::Suspects(reply) => reply.send(self.lost_connections.as_ref()?.suspicions()),
             Query::Unsent(reply) => reply.send(self.paths.as_ref()?.unsent()?),
             Query::RoundTripTime(member, reply) => {
@@ -408,6 +409,9 @@ impl Protocol for Transport {
                 cx.raise(Dir::Up, DiscoveryEvent::ConnectionRefused(at))
             }
             NetEvent::ConnectionLost(at) => {
+                if let Some(member) = member_at(at, cx) {
+                    cx.raise(Dir::Up, FailureEvent::ConnectionLost(member));
+                }
                 if let Some(lost) = &mut self.lost_connections {
                     lost.on_lost(at, cx);
                 }

@@ -7,6 +7,7 @@ mod read;
 
 use super::draw::Action;
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
+use crate::connections::Proxy;
 use crate::payload::Kind;
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
@@ -30,6 +31,7 @@ impl Action {
             | Action::Slow(n, _)
             | Action::Consumption(n, _)
             | Action::Reset(n)
+            | Action::Proxy(n, _)
             | Action::ForeignTraffic(n, _)
             | Action::Send(n, _)
             | Action::Flush(n, _)
@@ -69,6 +71,10 @@ impl fmt::Display for Action {
                 write!(f, "await {} within {}", trigger.name(), Seconds(*timeout))
             }
             Action::Reset(n) => write!(f, "reset {n}"),
+            Action::Proxy(n, proxy) => {
+                let named = Proxy::ALL.iter().find(|(p, _)| p == proxy);
+                write!(f, "proxy {n} {}", named.map_or("", |(_, name)| name))
+            }
             Action::ForeignTraffic(n, times) => write!(f, "garbage {n} {times}"),
             Action::Send(from, m) => write_send(f, from, m),
             Action::Flush(n, None) => write!(f, "flush {n}"),

@@ -3,6 +3,7 @@
 
 use super::{Action, LEVELS, seconds};
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
+use crate::connections::Proxy;
 use crate::payload::Kind;
 use crate::script::Words;
 use crate::swarm::Trigger;
@@ -35,6 +36,7 @@ impl Action {
             "freeze" => Action::Freeze(n),
             "resume" => Action::Resume(n),
             "reset" => Action::Reset(n),
+            "proxy" => Action::Proxy(n, one_of(w, &Proxy::ALL)?),
             "slow" => Action::Slow(n, time(w)?),
             "garbage" => Action::ForeignTraffic(n, w.number("the count")?),
             "consume" if w.next_if("on") => Action::Consumption(n, Consumption::Unlimited),

@@ -7,6 +7,7 @@
 
 mod bursts;
 mod cascades;
+mod proxies;
 mod second_faults;
 mod shared;
 mod variety;
@@ -14,6 +15,7 @@ mod variety;
 use super::plan::StackParams;
 use super::{Profile, RunSpec, Trigger, node_name};
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
+use crate::connections::Proxy;
 use crate::network::Link;
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
@@ -77,6 +79,8 @@ pub enum Action {
     Await(Trigger, Duration),
     /// Resets the node's connections.
     Reset(String),
+    /// Starts or stops the proxy of the node's host.
+    Proxy(String, Proxy),
     /// Sends the node random bytes this many times, and a packet from another cluster.
     ForeignTraffic(String, u32),
     /// Sends a message.
@@ -216,6 +220,10 @@ impl Configuration {
         if run_spec.cascades {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0030);
             draw.correlated_faults(run_spec.profile);
+        }
+        if run_spec.proxies {
+            draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0060);
+            draw.proxies(run_spec);
         }
         let mut link = link;
         if run_spec.ethernet && stack_params.transport != super::Transport::InProcess {

@@ -7,7 +7,8 @@
 //!
 //! - a port that does not respond (a firewall, a paused process);
 //! - a graceful close (a leave whose view is in flight);
-//! - a neighbour whose address is not known yet.
+//! - a neighbour whose address is not known yet;
+//! - any connection with a member that is known to be behind a proxy (decision 101).
 //!
 //! In these cases the connection is retried later, and heartbeats detect failures in the meantime.
 //! The protocol never blocks on the network and never excludes a member. Only the member that would
@@ -127,6 +128,11 @@ pub struct FdSock2 {
     cleared: BTreeMap<Uuid, SuspicionBackoff>,
     /// What is known about the monitor port of each member.
     ports: BTreeMap<Uuid, PortHistory>,
+    /// Whether this member's connections pass through a proxy on its host.
+    is_behind_proxy: bool,
+    /// Whether the neighbour's connection broke and all other members then refused. The cause is
+    /// local, so the refusals say nothing about their firewalls.
+    is_isolated: bool,
     leaving: bool,
     next_conn: u64,
     suspect_events: u64,
@@ -141,6 +147,8 @@ enum PortHistory {
     Accepted,
     /// The port has refused connections while the member was alive, so a refusal is no evidence.
     Firewalled,
+    /// The member is behind a proxy, so neither a refusal nor a broken connection is evidence.
+    Proxied,
 }
 
 /// The state of the connection to the right-hand neighbour.
@@ -188,6 +196,8 @@ impl FdSock2 {
             accused: BTreeSet::new(),
             cleared: BTreeMap::new(),
             ports: BTreeMap::new(),
+            is_behind_proxy: false,
+            is_isolated: false,
             leaving: false,
             next_conn: 0,
             suspect_events: 0,
@@ -313,8 +323,13 @@ impl FdSock2 {
             // The port accepted the connection, but its process ended before it responded.
             self.ports.entry(search.member).or_insert(PortHistory::Accepted);
         }
+        if search.purpose == ScanPurpose::Verify && search.is_still_accepted(outcome) {
+            cx.raise(Dir::Up, FailureEvent::ConnectionInconclusive(search.member));
+        }
         if outcome == ProbeOutcome::Member {
-            self.ports.insert(search.member, PortHistory::Accepted);
+            if !self.is_proxied(search.member) {
+                self.ports.insert(search.member, PortHistory::Accepted);
+            }
             if search.purpose == ScanPurpose::Watch {
                 self.watch = Watch::Connected { neighbour: search.member, conn };
             }
@@ -325,6 +340,7 @@ impl FdSock2 {
         }
         let history = self.ports.get(&search.member).copied();
         let absent = search.absent
+            && !self.is_proxied(search.member)
             && match search.purpose {
                 ScanPurpose::Verify => history == Some(PortHistory::Accepted),
                 ScanPurpose::Watch | ScanPurpose::Coordinator => {
@@ -365,6 +381,8 @@ impl FdSock2 {
         self.suspects.insert(member, Suspicion { member, by, why });
         self.accused.insert(member);
         self.accused.extend(self.ring(cx.group()).0);
+        self.is_isolated = self.suspects.len() + 1 == cx.group().members().len()
+            && self.suspects.values().any(|s| s.why == Evidence::ConnectionClosed);
         cx.trace(|| Trace::UnverifiedSuspicion { member, by, why });
         // The announcement has no field for the evidence, so this member's history records it.
         let notice =
@@ -449,6 +467,11 @@ impl FdSock2 {
         }
     }
 
+    /// Returns whether connections to `m` are known to pass through a proxy.
+    fn is_proxied(&self, m: Uuid) -> bool {
+        self.is_behind_proxy || self.ports.get(&m) == Some(&PortHistory::Proxied)
+    }
+
     fn is_watched(&self, m: Uuid) -> bool {
         matches!(self.watch, Watch::Connected { neighbour, .. } if neighbour == m)
     }
@@ -459,7 +482,7 @@ impl FdSock2 {
         for m in list {
             self.give_up_search(m, ScanPurpose::Verify, cx);
             if let Some(suspicion) = self.suspects.remove(&m) {
-                if suspicion.why == Evidence::NotListening {
+                if suspicion.why == Evidence::NotListening && !self.is_isolated {
                     self.ports.insert(m, PortHistory::Firewalled);
                     cx.notify_app(AppEvent::Network(NetworkNotice::MonitorRefused { member: m }));
                 }
@@ -512,9 +535,11 @@ impl FdSock2 {
         match header.kind {
             FdSock2Kind::Connect => {
                 let cluster = cx.group().cluster_name.clone();
+                // A member that is behind a proxy lists itself. JGroups ignores the list.
+                let proxied = self.is_behind_proxy.then(|| cx.local().into());
                 let header = FdSock2Header {
                     kind: FdSock2Kind::ConnectResponse,
-                    members: Vec::new(),
+                    members: proxied.into_iter().collect(),
                     cluster: Some(cluster),
                     server: Some(cx.local().into()),
                 };
@@ -528,6 +553,9 @@ impl FdSock2 {
                 let waiting = self.searches.iter().filter(|s| s.awaiting && s.dialled == peer);
                 for (conn, member) in waiting.map(|s| (s.conn, s.member)).collect::<Vec<_>>() {
                     let is_wanted = listener == Some(member) && same_cluster;
+                    if is_wanted && !header.members.is_empty() {
+                        self.ports.insert(member, PortHistory::Proxied);
+                    }
                     self.on_probe_outcome(
                         conn,
                         if is_wanted { ProbeOutcome::Member } else { ProbeOutcome::OtherMember },
@@ -544,8 +572,8 @@ impl FdSock2 {
     fn on_closed(&mut self, conn: ConnId, graceful: bool, cx: &mut Cx<'_>) {
         match self.watch {
             Watch::Connected { neighbour, conn: watched } if watched == conn => {
-                if graceful {
-                    // Most likely a leave, whose view is in flight.
+                if graceful || self.is_proxied(neighbour) {
+                    // A leave, whose view is in flight, or possibly the restart of a proxy.
                     self.wait(neighbour, GRACE, cx);
                 } else if self.announced.is_none() && !cx.group().wire.announces_close() {
                     // The close may be deliberate, so only a refused connection is evidence.
@@ -685,6 +713,10 @@ impl Protocol for FdSock2 {
                 // The verification layer above is probing these suspects. Check whether they still
                 // listen on a monitor port, so that it can stop waiting early if they do not.
                 for m in list {
+                    if self.is_proxied(*m) {
+                        cx.raise(Dir::Up, FailureEvent::ConnectionInconclusive(*m));
+                        continue;
+                    }
                     let known = self
                         .searches
                         .iter()
@@ -752,6 +784,7 @@ impl Protocol for FdSock2 {
                 self.on_probe_outcome(conn, outcome, cx);
             }
             StreamEvent::Frame { peer, frame } => self.on_frame(peer, frame, cx),
+            StreamEvent::Proxied => self.is_behind_proxy = true,
             StreamEvent::Closed { conn, graceful } => self.on_closed(conn, graceful, cx),
         }
     }
@@ -766,6 +799,7 @@ impl Protocol for FdSock2 {
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         let connected = matches!(self.watch, Watch::Connected { .. });
         out("connected", u64::from(connected));
+        out("behind_proxy", u64::from(self.is_behind_proxy));
         out("num_suspected_members", self.suspects.len() as u64);
         out("num_suspect_events", self.suspect_events);
         out("num_unreachable", self.unreachable);

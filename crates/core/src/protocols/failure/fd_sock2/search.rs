@@ -84,6 +84,18 @@ impl PortScan {
         self.dialled
     }
 
+    /// Returns whether `outcome` shows that the member, or a proxy in front of it, accepts
+    /// connections. A process that is exiting may accept one more, and the later ports may belong to
+    /// other processes.
+    pub(super) fn is_still_accepted(&self, outcome: ProbeOutcome) -> bool {
+        match outcome {
+            ProbeOutcome::Member => true,
+            ProbeOutcome::Closed => self.index == 0 && self.closed == TRIES,
+            ProbeOutcome::Silent => self.index == 0 && self.awaiting,
+            ProbeOutcome::OtherMember | ProbeOutcome::Refused => false,
+        }
+    }
+
     /// Records the outcome for the current port. Returns whether another attempt remains.
     pub(super) fn advance(&mut self, outcome: ProbeOutcome, port_range: u16) -> bool {
         match outcome {

@@ -542,3 +542,24 @@ fn suspicions_of_departed_members_are_dropped() {
     let Some(list) = s.ask(|reply| Query::Suspects(reply)) else { panic!("expected a reply") };
     assert!(list.is_empty());
 }
+
+#[test]
+fn member_behind_a_proxy_lists_itself_in_its_response() {
+    let mut s = TestStack::new(1, alone());
+    for expected in [Vec::new(), [Address::from(id(1))].into()] {
+        let header = FdSock2Header {
+            kind: FdSock2Kind::Connect,
+            members: Vec::new(),
+            cluster: None,
+            server: None,
+        };
+        let frame = FdSock2Frame { src: Some(id(2).into()), header }.to_bytes();
+        for event in [StreamEvent::Frame { peer: monitor(2), frame }, StreamEvent::Proxied] {
+            s.stack.receive(s.now, NetEvent::Stream(ProtId::FD_SOCK2, event));
+        }
+        let Some(NetOp::Stream(_, StreamOp::Reply { frame, .. })) = next_stream_op(&mut s) else {
+            panic!("expected a response")
+        };
+        assert_eq!(decode_frame(frame).unwrap().1.members, expected);
+    }
+}

@@ -32,24 +32,32 @@ impl IndirectProbes {
 }
 
 impl VerifySuspect2 {
+    pub(super) fn can_help(&self, m: Uuid, cx: &Cx<'_>) -> bool {
+        m != cx.local()
+            && capabilities::probes_indirectly(m)
+            && !self.suspects.contains_key(&m)
+            && !cx.group().is_being_removed(m)
+    }
+
     /// Requests an indirect probe from the next members after the suspect that have the capability
-    /// and are not suspected themselves.
-    pub(super) fn probe_indirectly(&self, suspect: Uuid, cx: &mut Cx<'_>) {
-        let members = cx.group().members();
-        let Some(rank) = cx.group().rank(suspect) else { return };
-        let local = cx.local();
-        let helps = |m: &&Uuid| {
-            **m != local && capabilities::probes_indirectly(**m) && !self.suspects.contains_key(m)
-        };
-        let (before, after) = members.split_at(rank);
+    /// and are not suspected themselves. Returns these helpers.
+    pub(super) fn probe_indirectly(&self, suspect: Uuid, cx: &mut Cx<'_>) -> Vec<Uuid> {
+        let Some(rank) = cx.group().rank(suspect) else { return Vec::new() };
+        let (before, after) = cx.group().members().split_at(rank);
+        let candidates = after[1..].iter().chain(before).copied();
         let helpers: Vec<Uuid> =
-            after.iter().chain(before).filter(helps).take(HELPERS).copied().collect();
-        for helper in helpers {
-            cx.send_down(Message::of_extension(helper, Extension::ProbeSuspect(suspect)));
+            candidates.filter(|m| self.can_help(*m, cx)).take(HELPERS).collect();
+        for helper in &helpers {
+            cx.send_down(Message::of_extension(*helper, Extension::ProbeSuspect(suspect)));
         }
+        helpers
     }
 
     pub(super) fn receive_extension(&mut self, src: Uuid, extension: &Extension, cx: &mut Cx<'_>) {
+        // A member that was excluded must not take that for a failed link.
+        if *extension == Extension::PaddedProbe {
+            return cx.send_down(Message::of_extension(src, Extension::PaddedProbeAck));
+        }
         if !cx.is_member(src) {
             return cx.drop_from_peer(DropReason::NotAMember, Some(src));
         }
@@ -62,6 +70,9 @@ impl VerifySuspect2 {
                 probe(self.config.id, suspect, cx);
             }
             Extension::RemoveMember(member) => self.on_removal_request(member, src, cx),
+            Extension::PaddedProbeAck => {
+                self.link_checks.remove(&src);
+            }
             Extension::SuspectAlive(suspect) => {
                 self.extend_timeout(suspect, src, cx);
                 self.on_alive_elsewhere(suspect, src, cx);

@@ -5,16 +5,21 @@
 //! acknowledgements from the other, which in time blocks the whole group. A member that receives
 //! nothing from a peer, or waits for its credit, therefore probes it and then asks others to. If
 //! the peer keeps responding to them, the member has one of the two removed from the view.
+//!
+//! A broken TCP connection also starts a check. On a path with a small MTU, each new connection
+//! carries small packets until the first large one stalls it. Such a check therefore ends only when
+//! a padded probe is acknowledged (decision 101).
 
-use super::{EXPIRE_LINK_CHECKS, VerifySuspect2, probe};
+use super::{EXPIRE_LINK_CHECKS, REPEAT_LINK_CHECKS, VerifySuspect2, probe};
 use crate::View;
 use crate::stack::app::NetworkNotice;
-use crate::types::capabilities::is_rgroups;
-use crate::wire::{Extension, Message};
+use crate::types::capabilities::{is_rgroups, probes_indirectly};
+use crate::wire::{Body, Extension, Message};
 use crate::{
     AppEvent, Cx, Dir, DropReason, Evidence, FailureEvent, MembershipEvent, Query, Suspicion, Time,
     Trace, Uuid, ViewChange,
 };
+use alloc::vec::Vec;
 use core::time::Duration;
 
 /// The number of verification timeouts after which a member has the peer removed, and after which
@@ -29,6 +34,21 @@ const CHECK_EXPIRY: Duration = Duration::from_secs(15);
 /// probably not recovered yet, and each attempt blocks the senders again.
 const MERGE_DELAY: Duration = Duration::from_secs(20);
 
+/// The interval at which a link is checked after its connection broke.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// The payload of a padded probe. It fills a packet even with jumbo frames.
+static PADDING: [u8; 9_216] = [0; 9_216];
+
+/// What has happened to the transport's connection during a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Connection {
+    /// It has not broken, or the transport has no connections.
+    Intact,
+    Broken,
+    /// It broke, and a new one has carried small packets.
+    Replaced,
+}
+
 /// A peer that does not respond to this member.
 #[derive(Debug)]
 pub(super) struct LinkCheck {
@@ -40,6 +60,13 @@ pub(super) struct LinkCheck {
     last_seqno: Option<i64>,
     /// The member whose removal this member has requested.
     removed: Option<Uuid>,
+    connection: Connection,
+}
+
+impl LinkCheck {
+    pub(super) fn needs_padded_probe(&self) -> bool {
+        self.connection != Connection::Intact
+    }
 }
 
 fn last_seqno(cx: &Cx<'_>) -> Option<i64> {
@@ -66,10 +93,51 @@ impl VerifySuspect2 {
             }
             None => {
                 let last_seqno = last_seqno(cx);
-                let check =
-                    LinkCheck { probed_at: now, alive_since: None, last_seqno, removed: None };
+                let check = LinkCheck {
+                    probed_at: now,
+                    alive_since: None,
+                    last_seqno,
+                    removed: None,
+                    connection: Connection::Intact,
+                };
                 self.link_checks.insert(peer, check);
             }
+        }
+    }
+
+    pub(super) fn on_connection_lost(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+        if !probes_indirectly(peer)
+            || self.link_checks.get(&peer).is_some_and(LinkCheck::needs_padded_probe)
+        {
+            return;
+        }
+        self.check_link(peer, cx);
+        if let Some(check) = self.link_checks.get_mut(&peer) {
+            check.connection = Connection::Broken;
+        }
+        if cx.armed(REPEAT_LINK_CHECKS).is_none() {
+            cx.arm(REPEAT_LINK_CHECKS, cx.now + REPEAT_INTERVAL);
+        }
+    }
+
+    pub(super) fn repeat_link_checks(&mut self, cx: &mut Cx<'_>) {
+        let broken = self.link_checks.iter().filter(|(_, check)| check.needs_padded_probe());
+        for peer in broken.map(|(peer, _)| *peer).collect::<Vec<_>>() {
+            self.check_link(peer, cx);
+            cx.arm(REPEAT_LINK_CHECKS, cx.now + REPEAT_INTERVAL);
+        }
+    }
+
+    /// Handles a sign of life from `peer`, which may have been a small packet.
+    pub(super) fn on_link_response(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+        let Some(check) = self.link_checks.get_mut(&peer) else { return };
+        if check.needs_padded_probe() {
+            check.connection = Connection::Replaced;
+            let mut probe = Message::of_extension(peer, Extension::PaddedProbe);
+            probe.body = Body::bytes(&PADDING[..]);
+            cx.send_down(probe);
+        } else {
+            self.link_checks.remove(&peer);
         }
     }
 
@@ -77,11 +145,17 @@ impl VerifySuspect2 {
     pub(super) fn on_alive_elsewhere(&mut self, peer: Uuid, witness: Uuid, cx: &mut Cx<'_>) {
         let Some(check) = self.link_checks.get_mut(&peer) else { return };
         check.alive_since.get_or_insert(cx.running_time());
-        let earlier = check.removed;
+        let (earlier, connection) = (check.removed, check.connection);
         let Some(removed) = earlier.or_else(|| self.choose_removal(peer, cx)) else { return };
         if earlier.is_none() {
             self.link_checks.entry(peer).and_modify(|check| check.removed = Some(removed));
-            cx.notify_app(AppEvent::Network(NetworkNotice::LinkFailed { member: peer, removed }));
+            let notice = if connection == Connection::Replaced {
+                self.links_without_progress += 1;
+                NetworkNotice::LinkWithoutProgress { member: peer, removed }
+            } else {
+                NetworkNotice::LinkFailed { member: peer, removed }
+            };
+            cx.notify_app(AppEvent::Network(notice));
         }
         // The request is unreliable, so that it cannot arrive after the link has recovered. The
         // next report repeats it.
@@ -100,6 +174,7 @@ impl VerifySuspect2 {
     fn choose_removal(&self, peer: Uuid, cx: &Cx<'_>) -> Option<Uuid> {
         let check = self.link_checks.get(&peer)?;
         let is_sending = check.last_seqno != last_seqno(cx)
+            || cx.group().calls_pending
             || cx.ask_above(|reply| Query::Unsent(reply)).is_some();
         // A sender stays, so that the others keep receiving its messages. With several failed links
         // the fault is probably local. A JGroups coordinator accepts a leave request only from the

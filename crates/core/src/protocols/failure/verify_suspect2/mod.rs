@@ -12,10 +12,13 @@
 //! limited number of times: a member that the coordinator cannot reach blocks the whole group
 //! (decision 032). Timeouts are measured in [`Cx::running_time`].
 //!
+//! Verification also takes longer if the fault may be local or that of a proxy (module `doubt`).
+//!
 //! A member that cannot reach a peer, but is not the one to exclude it, runs a [`link_check`].
 //!
 //! [monitor port]: crate::protocols::failure::fd_sock2
 
+mod doubt;
 mod indirect_probe;
 mod link_check;
 #[cfg(test)]
@@ -30,9 +33,10 @@ use crate::{
     Batch, Cx, Dir, DropReason, Event, Evidence, FailureEvent, Flow, MembershipEvent, Query,
     Suspicion, Time, TimerKey, Trace, Uuid, attributes,
 };
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
+use doubt::{Doubt, LocalHealth};
 use indirect_probe::IndirectProbes;
 use link_check::LinkCheck;
 
@@ -85,6 +89,9 @@ impl From<VerifySuspectConfig> for Verification {
 const CHECK: TimerKey = TimerKey(0);
 /// Fires when the latest link check expires.
 const EXPIRE_LINK_CHECKS: TimerKey = TimerKey(1);
+/// Repeats the checks of links whose connection broke.
+const REPEAT_LINK_CHECKS: TimerKey = TimerKey(2);
+const PROBE_REPORTED: TimerKey = TimerKey(3);
 
 /// How long a suspicion is still held after all ports have refused, so that members that crashed
 /// together are excluded in one view.
@@ -106,6 +113,8 @@ struct Suspect {
     next_probe: Time,
     /// When all monitor ports of the suspect refused a connection.
     refused_at: Option<Time>,
+    doubt: Option<Doubt>,
+    local_health: LocalHealth,
 }
 
 impl Suspect {
@@ -125,6 +134,9 @@ impl Suspect {
 pub struct VerifySuspect2 {
     config: Verification,
     suspects: BTreeMap<Uuid, Suspect>,
+    /// The suspects that were passed up and are still in the view. This member may no longer be the
+    /// one to exclude them, so they are probed until GMS can be told that they are alive.
+    reported: BTreeSet<Uuid>,
     /// The probes that this member runs on behalf of other members.
     helper: IndirectProbes,
     /// The members that do not respond to this one, although it does not act on suspicions.
@@ -137,6 +149,8 @@ pub struct VerifySuspect2 {
     cleared: u64,
     /// The number of reports that a suspect responded to another member.
     indirect_responses: u64,
+    /// The number of failed links that carried small packets but no large ones.
+    links_without_progress: u64,
 }
 
 impl VerifySuspect2 {
@@ -146,12 +160,14 @@ impl VerifySuspect2 {
         Self {
             config: config.into(),
             suspects: BTreeMap::new(),
+            reported: BTreeSet::new(),
             helper: IndirectProbes::default(),
             link_checks: BTreeMap::new(),
             removed_until: None,
             verified: 0,
             cleared: 0,
             indirect_responses: 0,
+            links_without_progress: 0,
         }
     }
 
@@ -163,8 +179,14 @@ impl VerifySuspect2 {
         let mut probed = Vec::new();
         let since = cx.running_time();
         for Suspicion { member, by, why } in list.iter().copied() {
-            let known = self.suspects.contains_key(&member);
-            if known || member == cx.local() || !cx.is_member(member) {
+            if let Some(known) = self.suspects.get_mut(&member) {
+                // Missing heartbeats settle any doubt about a connection.
+                if matches!(why, Evidence::Silence(_)) && known.doubt.take().is_some() {
+                    known.deadline = known.deadline.min(since + self.config.timeout);
+                }
+                continue;
+            }
+            if member == cx.local() || !cx.is_member(member) {
                 continue;
             }
             let deadline = since + self.config.timeout;
@@ -174,12 +196,24 @@ impl VerifySuspect2 {
                 true => since,
                 false => deadline,
             };
-            self.suspects
-                .insert(member, Suspect { by, why, since, deadline, next_probe, refused_at: None });
+            self.suspects.insert(
+                member,
+                Suspect {
+                    by,
+                    why,
+                    since,
+                    deadline,
+                    next_probe,
+                    refused_at: None,
+                    doubt: None,
+                    local_health: LocalHealth::Untested,
+                },
+            );
             probe(self.config.id, member, cx);
             probed.push(member);
         }
         if !probed.is_empty() {
+            self.doubt_if_isolated(cx);
             cx.raise(Dir::Down, FailureEvent::Verify(probed));
             self.schedule(cx);
         }
@@ -192,7 +226,8 @@ impl VerifySuspect2 {
         if cx.mutant(crate::stack::mutants::Mutant::SuspicionKept) {
             return;
         }
-        if self.suspects.remove(&m).is_none() {
+        let was_reported = self.reported.remove(&m);
+        if self.suspects.remove(&m).is_none() && !was_reported {
             return;
         }
         self.cleared += 1;
@@ -220,6 +255,7 @@ impl VerifySuspect2 {
         if !contradicted.is_empty() {
             cx.raise(Dir::Down, FailureEvent::Verify(contradicted));
         }
+        self.postpone_while_unhealthy(cx);
         let together_at = self.together_at();
         let expired = |(m, s): (&Uuid, &Suspect)| {
             (s.expires_at(together_at) <= now).then_some(Suspicion {
@@ -231,6 +267,8 @@ impl VerifySuspect2 {
         let due: Vec<Suspicion> = self.suspects.iter().filter_map(expired).collect();
         for Suspicion { member, by, why } in due.iter().copied() {
             self.suspects.remove(&member);
+            self.reported.insert(member);
+            cx.arm(PROBE_REPORTED, cx.now + self.config.timeout);
             self.verified += 1;
             cx.trace(|| Trace::Suspected { member, by, why });
         }
@@ -243,13 +281,31 @@ impl VerifySuspect2 {
                 silent.push(*m);
             }
         }
+        // The helpers' own responses show that this member is healthy.
+        let mut witnesses = BTreeSet::new();
         for m in silent {
-            self.probe_indirectly(m, cx);
+            let helpers = self.probe_indirectly(m, cx);
+            if let Some(s) = self.suspects.get_mut(&m)
+                && s.local_health != LocalHealth::Healthy
+            {
+                s.local_health = LocalHealth::Testing;
+                witnesses.extend(helpers);
+            }
+        }
+        for witness in witnesses {
+            probe(self.config.id, witness, cx);
         }
         if !due.is_empty() {
             cx.raise(Dir::Up, FailureEvent::Suspect(due));
         }
         self.schedule(cx);
+    }
+
+    fn probe_reported(&self, cx: &mut Cx<'_>) {
+        for member in &self.reported {
+            probe(self.config.id, *member, cx);
+            cx.arm(PROBE_REPORTED, cx.now + self.config.timeout);
+        }
     }
 
     /// Returns the time until which suspects with refused ports wait, so that members that crashed
@@ -303,7 +359,8 @@ impl VerifySuspect2 {
                 if !is_rgroups(src) {
                     cx.raise(Dir::Down, FailureEvent::ProbeAnswered(src));
                 }
-                self.link_checks.remove(&src);
+                self.on_round_trip();
+                self.on_link_response(src, cx);
                 self.clear(src, cx);
                 self.notify_requesters(src, cx);
             }
@@ -336,6 +393,7 @@ impl Protocol for VerifySuspect2 {
 
     fn stop(&mut self, _cx: &mut Cx<'_>) {
         self.suspects.clear();
+        self.reported.clear();
         self.link_checks.clear();
         self.helper = IndirectProbes::default();
     }
@@ -365,7 +423,7 @@ impl Protocol for VerifySuspect2 {
             (Dir::Up, Event::Failure(FailureEvent::Unsuspect(list))) => {
                 for m in list {
                     self.suspects.remove(m);
-                    self.link_checks.remove(m);
+                    self.on_link_response(*m, cx);
                 }
                 self.schedule(cx);
             }
@@ -388,14 +446,25 @@ impl Protocol for VerifySuspect2 {
                 list.iter().for_each(|m| self.check_link(*m, cx));
             }
             (Dir::Up, Event::Failure(FailureEvent::AllPortsRefused(m))) => {
-                if let Some(s) = self.suspects.get_mut(m) {
+                if let Some(s) = self.suspects.get_mut(m)
+                    && s.doubt != Some(Doubt::AllConnectionsLost)
+                {
                     s.refused_at.get_or_insert(cx.running_time());
                     self.schedule(cx);
                 }
                 return Flow::Stop;
             }
+            (Dir::Up, Event::Failure(FailureEvent::ConnectionInconclusive(m))) => {
+                self.doubt(*m, Doubt::Proxy);
+                return Flow::Stop;
+            }
+            (Dir::Up, Event::Failure(FailureEvent::ConnectionLost(m))) => {
+                self.on_connection_lost(*m, cx);
+                return Flow::Stop;
+            }
             (Dir::Down, Event::Membership(MembershipEvent::View(v))) => {
                 self.suspects.retain(|m, _| v.contains(*m));
+                self.reported.retain(|m| v.contains(*m));
                 self.update_link_checks(v);
                 self.helper.retain(|m| v.contains(m));
                 self.schedule(cx);
@@ -408,6 +477,8 @@ impl Protocol for VerifySuspect2 {
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
             EXPIRE_LINK_CHECKS => self.link_checks.clear(),
+            REPEAT_LINK_CHECKS => self.repeat_link_checks(cx),
+            PROBE_REPORTED => self.probe_reported(cx),
             _ => self.check(cx),
         }
     }
@@ -423,18 +494,24 @@ impl Protocol for VerifySuspect2 {
         out("num_verified", self.verified);
         out("num_cleared", self.cleared);
         out("num_vouched_for", self.indirect_responses);
+        out("num_links_without_progress", self.links_without_progress);
     }
 
     fn check_invariants(&self, check: &mut crate::Checker<'_>) {
         check.timer(!self.suspects.is_empty(), CHECK, "verification");
         check.only_members(self.suspects.keys(), "the suspects");
+        check.only_members(&self.reported, "the reported suspects");
+        check.timer(!self.reported.is_empty(), PROBE_REPORTED, "the reported suspects");
         check.only_members(self.link_checks.keys(), "the checked links");
+        let is_repeated = self.link_checks.values().any(LinkCheck::needs_padded_probe);
+        check.timer(is_repeated, REPEAT_LINK_CHECKS, "the checks of broken connections");
         check.require(
             !self.suspects.contains_key(&check.group().local),
             "a member does not suspect itself",
         );
         if check.is_at_rest() {
             check.empty(self.suspects.len(), "suspects");
+            check.empty(self.reported.len(), "reported suspects");
             check.empty(self.link_checks.len(), "link checks");
         }
     }

@@ -164,14 +164,10 @@ impl Paths {
         self.multicast_queue.limits = None;
     }
 
-    /// Checks whether multicasts reach `member`, which appears to miss this member's heartbeats.
-    pub(in crate::protocols::transport) fn check_multicast(
-        &mut self,
-        member: Uuid,
-        cx: &mut Cx<'_>,
-    ) {
+    /// Checks whether multicasts reach all members.
+    pub(in crate::protocols::transport) fn check_multicast(&mut self, cx: &mut Cx<'_>) {
         let is_due = cx.now.since(self.multicast_queue.last_probe.at) >= MULTICAST_CHECK_INTERVAL;
-        if self.ip_multicast && is_due && self.receivers.contains(&member) {
+        if self.ip_multicast && is_due && !self.receivers.is_empty() {
             self.probe(None, cx);
         }
     }

@@ -10,19 +10,31 @@
 //! A member whose heartbeats are overdue by half the timeout is probed by unicast, through
 //! VERIFY_SUSPECT2. Its response keeps it in the view if only multicast has failed, or if it is a
 //! JGroups member with a longer heartbeat interval (decision 076).
+//!
+//! In a view of more than twice `monitors` members, monitoring is *sparse* (decision 101). A member
+//! then unicasts its heartbeats to a few others, and expects to hear only from:
+//!
+//! - those members, its monitors (module `rings`);
+//! - the members that it sends to, so that any failed link is noticed once it is used;
+//! - all members, while it runs a roll call because a monitor is overdue (module `roll_call`).
+
+mod rings;
+mod roll_call;
 
 use super::report_suspects;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
+use crate::types::batch::ProtIdSet;
 use crate::types::capabilities::is_rgroups;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{Body, Header, Message as WireMessage, ProtId};
+use crate::wire::{Address, Body, Extension, Header, Message as WireMessage, ProtId};
 use crate::{
     Batch, Cx, Dir, Event, Evidence, FailureEvent, Flow, MembershipEvent, Message, MessageRun,
     Query, Replied, RunFlow, Suspicion, Time, TimerKey, Trace, Uuid, attributes,
 };
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
+use roll_call::RollCall;
 
 attributes! {
     /// Failure detection by heartbeats (JGroups `FD_ALL3`).
@@ -32,6 +44,11 @@ attributes! {
         timeout: Duration = Duration::from_secs(40),
         /// Interval between heartbeats. Default 8 s; the presets use 1 s.
         interval: Duration = Duration::from_secs(8),
+        /// Number of rgroups members that receive a member's heartbeats, once the view has more than
+        /// twice as many. They come in pairs, so an odd number gives one more. With 0, all members
+        /// receive them, as in JGroups. Default 4; should be the same on all members. An rgroups
+        /// extension.
+        monitors: u16 = 4,
     }
 }
 
@@ -45,6 +62,8 @@ attributes! {
         interval: Duration = Duration::from_secs(8),
         /// Interval at which `timeout` is checked between heartbeats. Default 2 s.
         timeout_check_interval: Duration = Duration::from_secs(2),
+        /// Like `FD_ALL3.monitors`. Default 4. An rgroups extension.
+        monitors: u16 = 4,
     }
 }
 
@@ -57,18 +76,28 @@ pub struct HeartbeatSettings {
     interval: Duration,
     /// The interval of additional checks of the timeout.
     check_interval: Option<Duration>,
+    monitors: u16,
 }
 
 impl From<FdAll3Config> for HeartbeatSettings {
-    fn from(FdAll3Config { timeout, interval }: FdAll3Config) -> Self {
-        Self { name: "FD_ALL3", id: ProtId::FD_ALL3, timeout, interval, check_interval: None }
+    fn from(FdAll3Config { timeout, interval, monitors }: FdAll3Config) -> Self {
+        Self {
+            name: "FD_ALL3",
+            id: ProtId::FD_ALL3,
+            timeout,
+            interval,
+            check_interval: None,
+            monitors,
+        }
     }
 }
 
 impl From<FdAllConfig> for HeartbeatSettings {
-    fn from(FdAllConfig { timeout, interval, timeout_check_interval }: FdAllConfig) -> Self {
+    fn from(
+        FdAllConfig { timeout, interval, timeout_check_interval, monitors }: FdAllConfig,
+    ) -> Self {
         let check_interval = Some(timeout_check_interval).filter(|check| *check < interval);
-        Self { name: "FD_ALL", id: ProtId::FD_ALL, timeout, interval, check_interval }
+        Self { name: "FD_ALL", id: ProtId::FD_ALL, timeout, interval, check_interval, monitors }
     }
 }
 
@@ -76,22 +105,79 @@ impl From<FdAllConfig> for HeartbeatSettings {
 const TICK: TimerKey = TimerKey(0);
 /// Only checks the timeout.
 const CHECK: TimerKey = TimerKey(1);
+const START_ROLL_CALL: TimerKey = TimerKey(2);
 
-/// When the last message of a member arrived, and the last multicast.
+/// With sparse monitoring, IP multicast is tested after this many intervals with multicasts.
+const INTERVALS_PER_MULTICAST_CHECK: u32 = 5;
+/// With sparse monitoring, the maximum number of links that are checked per interval.
+const MAX_LINK_CHECKS: usize = 4;
+
+/// Another member of the view. All times are in running time.
 #[derive(Clone, Copy, Debug)]
-struct LastSeen {
+struct Peer {
+    /// When its last message arrived.
     any: Time,
+    /// When its last multicast arrived.
     multicast: Time,
+    watch: Option<Watch>,
+}
+
+/// A period in which messages of a member are expected.
+#[derive(Clone, Copy, Debug)]
+struct Watch {
+    reason: Reason,
+    since: Time,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reason {
+    /// The member sends its heartbeats to this one.
+    Heartbeats,
+    /// This member has sent to it. Any message ends the watch.
+    Reply,
+    /// This member runs a roll call.
+    RollCall,
+}
+
+impl Peer {
+    /// Returns for how long a message has been expected in vain.
+    fn silence(&self, now: Time) -> Duration {
+        self.watch.map_or(Duration::ZERO, |watch| now.since(self.any.max(watch.since)))
+    }
+
+    fn is_watched_for(&self, reason: Reason) -> bool {
+        self.watch.is_some_and(|watch| watch.reason == reason)
+    }
+
+    /// Ends the watch if it has this reason, and returns whether it had.
+    fn end_watch(&mut self, reason: Reason) -> bool {
+        self.watch.take_if(|watch| watch.reason == reason).is_some()
+    }
+
+    /// Records a message to this peer. If the peer was heard recently, the message may itself be a
+    /// reply, and needs none.
+    fn expect_reply(&mut self, now: Time, timeout: Duration) {
+        if self.watch.is_none() && now.since(self.any) > timeout / 2 {
+            self.watch = Some(Watch { reason: Reason::Reply, since: now });
+        }
+    }
 }
 
 /// The FD_ALL3 or FD_ALL protocol. See the module documentation.
 #[derive(Debug)]
 pub struct FdAll3 {
     config: HeartbeatSettings,
-    /// When a message was last received from each other member, in running time.
-    last_seen: BTreeMap<Uuid, LastSeen>,
+    peers: BTreeMap<Uuid, Peer>,
+    /// The receivers of this member's heartbeats, if monitoring is sparse.
+    monitors: Option<BTreeSet<Uuid>>,
+    roll_call: RollCall,
     suspects: BTreeMap<Uuid, Suspicion>,
+    /// Whether this member has multicast in this interval. With sparse monitoring, only the
+    /// messages of reliable multicast count.
     multicast_since_tick: bool,
+    /// The number of intervals with such multicasts since IP multicast was last tested.
+    unchecked_intervals: u32,
+    roll_calls: u64,
     heartbeats_sent: u64,
     heartbeats_received: u64,
     suspicions: u64,
@@ -103,49 +189,118 @@ impl FdAll3 {
     pub fn new(config: impl Into<HeartbeatSettings>) -> Self {
         Self {
             config: config.into(),
-            last_seen: BTreeMap::new(),
+            peers: BTreeMap::new(),
+            monitors: None,
+            roll_call: RollCall::Idle,
             suspects: BTreeMap::new(),
             multicast_since_tick: false,
+            unchecked_intervals: 0,
+            roll_calls: 0,
             heartbeats_sent: 0,
             heartbeats_received: 0,
             suspicions: 0,
         }
     }
 
+    /// With sparse monitoring, a message counts only if its sender expects to hear from this member
+    /// in turn. Otherwise it would hide a failure of the opposite direction from both ends.
+    fn is_sign_of_life(&self, batch: &Batch) -> bool {
+        let mut originals = batch.messages().iter().filter(|m| !is_retransmission(m));
+        match &self.monitors {
+            Some(monitors) if batch.multicast => {
+                originals.any(|m| is_of_reliable_multicast(m) || monitors.contains(&batch.src))
+            }
+            _ => originals.next().is_some(),
+        }
+    }
+
     /// Records a sign of life from `m` and clears any suspicion of it.
     fn alive(&mut self, m: Uuid, multicast: bool, cx: &mut Cx<'_>) {
-        let Some(last_seen) = self.last_seen.get_mut(&m) else { return };
-        last_seen.any = cx.running_time();
+        let Some(peer) = self.peers.get_mut(&m) else { return };
+        peer.any = cx.running_time();
         if multicast {
-            last_seen.multicast = last_seen.any;
+            peer.multicast = peer.any;
         }
+        peer.end_watch(Reason::Reply);
         if !self.suspects.is_empty() && self.suspects.remove(&m).is_some() {
             cx.raise(Dir::Up, FailureEvent::Unsuspect([m].into()));
         }
     }
 
     fn tick(&mut self, cx: &mut Cx<'_>) {
-        if !core::mem::take(&mut self.multicast_since_tick) {
-            self.heartbeats_sent += 1;
-            let heartbeat =
-                WireMessage::multicast(Body::Empty).with_header(self.config.id, Header::Heartbeat);
-            cx.send_down(heartbeat);
+        let has_multicast = core::mem::take(&mut self.multicast_since_tick);
+        if self.monitors.is_some() {
+            self.send_heartbeats(cx);
+            if has_multicast {
+                self.watch_multicast_receivers(cx);
+            }
+            self.advance_roll_call(cx);
+        } else if !has_multicast {
+            self.send_heartbeats(cx);
         }
         self.check(cx);
         self.schedule(cx);
     }
 
+    fn heartbeat(&self, to: Option<Uuid>) -> WireMessage {
+        let mut message = WireMessage::multicast(Body::Empty);
+        message.dest = to.map(Address::from);
+        message.with_header(self.config.id, Header::Heartbeat)
+    }
+
+    fn send_heartbeats(&mut self, cx: &mut Cx<'_>) {
+        self.heartbeats_sent += 1;
+        let Some(monitors) = &self.monitors else { return cx.send_down(self.heartbeat(None)) };
+        for monitor in monitors {
+            cx.send_down(self.heartbeat(Some(*monitor)));
+        }
+        // MERGE3 notices the end of a partition by the multicasts of the other side.
+        if cx.group().is_coordinator()
+            && cx.ask_below(|reply| Query::HasMulticast(reply)) == Some(true)
+        {
+            cx.send_down(self.heartbeat(None));
+        }
+    }
+
+    /// Makes sure that this member's multicasts arrive, which sparse heartbeats do not show.
+    fn watch_multicast_receivers(&mut self, cx: &mut Cx<'_>) {
+        for peer in self.peers.values_mut() {
+            peer.expect_reply(cx.running_time(), self.config.timeout);
+        }
+        self.unchecked_intervals += 1;
+        if self.unchecked_intervals == INTERVALS_PER_MULTICAST_CHECK {
+            self.unchecked_intervals = 0;
+            cx.raise(Dir::Down, FailureEvent::CheckMulticast);
+        }
+    }
+
+    fn watch_unicast_receiver(&mut self, receiver: Uuid, cx: &Cx<'_>) {
+        if let Some(peer) = self.peers.get_mut(&receiver) {
+            peer.expect_reply(cx.running_time(), self.config.timeout);
+        }
+    }
+
+    fn needs_probe(&self, member: Uuid, peer: &Peer, now: Time) -> bool {
+        let HeartbeatSettings { timeout, interval, .. } = self.config;
+        if self.monitors.is_some() {
+            // The response has one interval to prevent a roll call.
+            return peer.silence(now) > (timeout / 2).saturating_sub(interval).max(interval);
+        }
+        // A probe makes an rgroups member check whether its multicasts arrive here.
+        let heartbeat = if is_rgroups(member) { peer.multicast } else { peer.any };
+        now.since(heartbeat) > timeout / 2
+    }
+
     fn check(&mut self, cx: &mut Cx<'_>) {
-        let by = cx.local();
+        let (by, now) = (cx.local(), cx.running_time());
+        let may_suspect = !self.is_roll_call_undecided(now);
         let mut overdue = Vec::new();
-        for (m, last_seen) in &self.last_seen {
-            let silent = cx.running_time().since(last_seen.any);
-            // A probe makes an rgroups member check whether its multicasts arrive here.
-            let heartbeat = if is_rgroups(*m) { last_seen.multicast } else { last_seen.any };
-            if cx.running_time().since(heartbeat) > self.config.timeout / 2 {
+        for (m, peer) in &self.peers {
+            if self.needs_probe(*m, peer, now) {
                 overdue.push(*m);
             }
-            if silent > self.config.timeout && !self.suspects.contains_key(m) {
+            let silent = peer.silence(now);
+            if may_suspect && silent > self.config.timeout && !self.suspects.contains_key(m) {
                 self.suspicions += 1;
                 let (member, why) = (*m, Evidence::Silence(silent));
                 self.suspects.insert(member, Suspicion { member, by, why });
@@ -157,12 +312,14 @@ impl FdAll3 {
             cx.raise(Dir::Up, FailureEvent::Probe(overdue));
         }
         if !self.suspects.is_empty() && !report_suspects(&self.suspects, cx) {
-            cx.raise(Dir::Up, FailureEvent::CheckLinks(self.suspects.keys().copied().collect()));
+            let limit = if self.monitors.is_some() { MAX_LINK_CHECKS } else { usize::MAX };
+            let peers = self.suspects.keys().copied().take(limit).collect();
+            cx.raise(Dir::Up, FailureEvent::CheckLinks(peers));
         }
     }
 
     fn schedule(&mut self, cx: &mut Cx<'_>) {
-        if self.last_seen.is_empty() {
+        if self.peers.is_empty() {
             cx.disarm(TICK);
             cx.disarm(CHECK);
         } else {
@@ -180,11 +337,10 @@ impl FdAll3 {
     /// Reports the members that have timed out since the last check. Probes and repeated reports
     /// are left to the next heartbeat.
     fn check_between_heartbeats(&mut self, cx: &mut Cx<'_>) {
-        let is_new_suspect = |(m, seen): (&Uuid, &LastSeen)| {
-            cx.running_time().since(seen.any) > self.config.timeout
-                && !self.suspects.contains_key(m)
+        let is_new_suspect = |(m, peer): (&Uuid, &Peer)| {
+            peer.silence(cx.running_time()) > self.config.timeout && !self.suspects.contains_key(m)
         };
-        if self.last_seen.iter().any(is_new_suspect) {
+        if self.peers.iter().any(is_new_suspect) {
             self.check(cx);
         }
         self.schedule_check(cx);
@@ -194,14 +350,25 @@ impl FdAll3 {
     #[cold]
     fn adopt_view(&mut self, cx: &mut Cx<'_>) {
         let (now, local) = (cx.running_time(), cx.local());
-        let members: Vec<Uuid> =
-            cx.group().members().iter().copied().filter(|m| *m != local).collect();
-        self.last_seen.retain(|m, _| members.contains(m));
-        self.suspects.retain(|m, _| members.contains(m));
-        for m in members {
-            self.last_seen.entry(m).or_insert(LastSeen { any: now, multicast: now });
+        let members = cx.group().members();
+        self.monitors = rings::monitors(local, members, self.config.monitors);
+        self.peers.retain(|m, _| cx.is_member(*m));
+        self.suspects.retain(|m, _| cx.is_member(*m));
+        for m in members.iter().filter(|m| **m != local) {
+            let peer =
+                self.peers.entry(*m).or_insert(Peer { any: now, multicast: now, watch: None });
+            let since = peer.watch.map_or(now, |watch| watch.since);
+            if self.monitors.as_ref().is_none_or(|monitors| monitors.contains(m)) {
+                peer.watch = Some(Watch { reason: Reason::Heartbeats, since });
+            } else if peer.is_watched_for(Reason::Heartbeats) {
+                // A former monitor may already have failed.
+                peer.watch = Some(Watch { reason: Reason::Reply, since });
+            }
         }
-        if self.last_seen.is_empty() || cx.armed(TICK).is_none() {
+        if self.monitors.is_none() {
+            self.roll_call = RollCall::Idle;
+        }
+        if self.peers.is_empty() || cx.armed(TICK).is_none() {
             self.schedule(cx);
         }
     }
@@ -214,13 +381,17 @@ fn is_retransmission(m: &Message) -> bool {
     m.headers.iter().any(|(_, h)| matches!(h, Header::NakAck(NakAckHeader::XmitRsp(_))))
 }
 
+fn is_of_reliable_multicast(m: &Message) -> bool {
+    m.headers.iter().any(|(_, h)| matches!(h, Header::NakAck(_)))
+}
+
 impl Protocol for FdAll3 {
     fn spec(&self) -> Spec {
         Spec {
             name: self.config.name,
             id: Some(self.config.id),
             interests: Interests {
-                down: Traffic::Multicast,
+                down: Traffic::Both,
                 up: Traffic::Both,
                 events: true,
                 deferrable_timers: true,
@@ -236,13 +407,23 @@ impl Protocol for FdAll3 {
         *self = Self::new(self.config);
     }
 
-    fn down(&mut self, msg: &mut Message, _cx: &mut Cx<'_>) -> Flow {
-        self.multicast_since_tick |= !is_retransmission(msg);
+    fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
+        if self.monitors.is_none() {
+            self.multicast_since_tick |= msg.is_multicast() && !is_retransmission(msg);
+        } else if let Some(receiver) = msg.dest.as_ref().and_then(Address::uuid) {
+            self.watch_unicast_receiver(receiver, cx);
+        } else if !self.multicast_since_tick {
+            self.multicast_since_tick = is_of_reliable_multicast(msg);
+        }
         Flow::Pass
     }
 
-    fn run_down(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
-        self.multicast_since_tick = true;
+    fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        match run.to() {
+            None => self.multicast_since_tick = true,
+            Some(receiver) if self.monitors.is_some() => self.watch_unicast_receiver(receiver, cx),
+            Some(_) => {}
+        }
         RunFlow::Pass
     }
 
@@ -252,24 +433,42 @@ impl Protocol for FdAll3 {
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        if !batch.messages().iter().all(is_retransmission) {
+        if self.is_sign_of_life(batch) {
             self.alive(batch.src, batch.multicast, cx);
         }
-        if batch.header_ids().intersects(crate::types::batch::ProtIdSet::of(self.config.id)) {
-            let before = batch.len();
-            batch.retain(|m| m.headers.get(self.config.id).is_none());
-            self.heartbeats_received += (before - batch.len()) as u64;
+        let ids = batch.header_ids();
+        if ids.intersects(ProtIdSet::of(self.config.id))
+            || ids.intersects(ProtIdSet::of(ProtId::FD_ALL3))
+        {
+            let src = batch.src;
+            batch.retain(|m| {
+                if let Some(Extension::RollCall(overdue)) = m.headers.extension_of(ProtId::FD_ALL3)
+                {
+                    self.on_roll_call(src, overdue, cx);
+                    return false;
+                }
+                let is_heartbeat = m.headers.get(self.config.id).is_some();
+                self.heartbeats_received += u64::from(is_heartbeat);
+                !is_heartbeat
+            });
         }
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
             (Dir::Down, Event::Membership(MembershipEvent::View(_))) => self.adopt_view(cx),
+            // The probe reveals missing multicasts only if heartbeats are multicast.
+            (Dir::Down, Event::Failure(FailureEvent::ProbedBy(member))) => {
+                if self.monitors.is_none() && cx.is_member(*member) {
+                    cx.raise(Dir::Down, FailureEvent::CheckMulticast);
+                }
+                return Flow::Stop;
+            }
             (Dir::Down, Event::Failure(FailureEvent::Unsuspect(list))) => {
                 for m in list {
                     self.suspects.remove(m);
-                    if let Some(last_seen) = self.last_seen.get_mut(m) {
-                        last_seen.any = cx.running_time();
+                    if let Some(peer) = self.peers.get_mut(m) {
+                        peer.any = cx.running_time();
                     }
                 }
             }
@@ -281,13 +480,14 @@ impl Protocol for FdAll3 {
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
             CHECK => self.check_between_heartbeats(cx),
+            START_ROLL_CALL => self.start_roll_call(cx),
             _ => self.tick(cx),
         }
     }
 
     fn answer(&self, query: &Query<'_>, _group: &crate::Group) -> Option<Replied> {
         match query {
-            Query::LastSeen(m, reply) => reply.send(self.last_seen.get(m)?.any),
+            Query::LastSeen(m, reply) => reply.send(self.peers.get(m)?.any),
             Query::SuspicionDelay(reply) => {
                 reply.send(self.config.timeout.saturating_add(self.config.interval))
             }
@@ -300,20 +500,25 @@ impl Protocol for FdAll3 {
         out("num_heartbeats_sent", self.heartbeats_sent);
         out("num_heartbeats_received", self.heartbeats_received);
         out("num_suspect_events", self.suspicions);
+        out("num_roll_calls", self.roll_calls);
     }
 
     fn check_invariants(&self, check: &mut crate::Checker<'_>) {
         check.only_members(self.suspects.keys(), "the suspects");
-        check.timer(!self.last_seen.is_empty(), TICK, "heartbeats");
-        if !self.last_seen.is_empty() {
-            check.total(
-                self.last_seen.len() + 1,
-                check.group().members().len(),
-                "monitored members",
-            );
+        check.timer(!self.peers.is_empty(), TICK, "heartbeats");
+        if !self.peers.is_empty() {
+            check.total(self.peers.len() + 1, check.group().members().len(), "monitored members");
         }
+        check.only_members(self.monitors.iter().flatten(), "the monitors");
+        let is_scheduled = matches!(self.roll_call, RollCall::Scheduled { .. });
+        check.timer(is_scheduled, START_ROLL_CALL, "the roll call");
+        let is_calling = matches!(self.roll_call, RollCall::Calling { .. });
+        let is_watched = |m| self.peers.get(m).is_some_and(|peer| peer.watch.is_some());
+        check.require(self.suspects.keys().all(is_watched), "every suspect is watched");
         if check.is_at_rest() {
-            check.only_members(self.last_seen.keys(), "the monitored peers");
+            let is_called = self.peers.values().any(|peer| peer.is_watched_for(Reason::RollCall));
+            check.require(!is_scheduled && !is_calling && !is_called, "no roll call is running");
+            check.only_members(self.peers.keys(), "the monitored peers");
             check.empty(self.suspects.len(), "suspects");
         }
     }
@@ -327,8 +532,11 @@ mod tests {
     use core::time::Duration;
 
     fn member(me: u64) -> TestStack {
-        let config =
-            FdAll3Config { timeout: Duration::from_secs(4), interval: Duration::from_secs(1) };
+        let config = FdAll3Config {
+            timeout: Duration::from_secs(4),
+            interval: Duration::from_secs(1),
+            monitors: 4,
+        };
         let mut s = TestStack::new(me, [Box::new(FdAll3::new(config)) as Box<dyn Protocol>].into());
         s.install(view(1, &[1, 2, 3]));
         s.above.lock().unwrap().clear();
@@ -373,7 +581,8 @@ mod tests {
     #[test]
     fn fd_all_checks_the_timeout_between_heartbeats() {
         let [timeout, interval, timeout_check_interval] = [12, 5, 1].map(Duration::from_secs);
-        let layer = FdAll3::new(FdAllConfig { timeout, interval, timeout_check_interval });
+        let layer =
+            FdAll3::new(FdAllConfig { timeout, interval, timeout_check_interval, monitors: 4 });
         let mut s = TestStack::new(1, [Box::new(layer) as Box<dyn Protocol>].into());
         s.install(view(1, &[1, 2]));
         s.run(Duration::from_millis(12_900));

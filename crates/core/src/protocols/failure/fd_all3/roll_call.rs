@@ -1,0 +1,144 @@
+//! Finds all failed members once a [monitor](super::rings) has missed one (decision 101).
+//!
+//! In a *roll call*, one member requests a heartbeat from all others in every interval, and monitors
+//! them all. An older member that receives the request takes over, as in the bully algorithm
+//! (Garcia-Molina, "Elections in a Distributed Computing System", 1982). On each side of a
+//! partition, the remaining caller is thus the member that must act on the suspicions.
+
+use super::{FdAll3, Reason, START_ROLL_CALL, Watch};
+use crate::types::capabilities::probes_indirectly;
+use crate::wire::{Extension, Message};
+use crate::{Cx, DropReason, Time, Uuid};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// The maximum number of overdue members that a request lists.
+const MAX_LISTED: usize = 16;
+
+/// This member's part in roll calls. All times are in running time.
+#[derive(Debug)]
+pub(super) enum RollCall {
+    Idle,
+    /// This member will call unless an older one does so first.
+    Scheduled {
+        /// The members that other callers have listed as overdue.
+        overdue: BTreeSet<Uuid>,
+    },
+    Calling {
+        since: Time,
+    },
+    /// An older member is calling.
+    Answering {
+        until: Time,
+    },
+}
+
+fn earlier(time: Time, by: Duration) -> Time {
+    Time::ZERO + time.since(Time::ZERO + by)
+}
+
+impl FdAll3 {
+    /// Schedules, repeats or ends this member's roll call. Called once per interval.
+    pub(super) fn advance_roll_call(&mut self, cx: &mut Cx<'_>) {
+        let now = cx.running_time();
+        let overdue = self.overdue(now);
+        match self.roll_call {
+            RollCall::Calling { since } => {
+                if overdue.is_empty() && self.peers.values().all(|peer| peer.any >= since) {
+                    self.end_roll_call();
+                } else {
+                    self.call(&overdue, cx);
+                }
+            }
+            _ if !overdue.is_empty() => self.schedule_roll_call(&[], cx),
+            _ => {}
+        }
+    }
+
+    /// Returns members that have failed to send the heartbeats of half a timeout.
+    fn overdue(&self, now: Time) -> Vec<Uuid> {
+        let overdue = self.peers.iter().filter(|(_, peer)| {
+            !peer.is_watched_for(Reason::Reply) && peer.silence(now) > self.config.timeout / 2
+        });
+        overdue.map(|(member, _)| *member).take(MAX_LISTED).collect()
+    }
+
+    /// Schedules a roll call unless one is running. The delay grows with the rank, so that few
+    /// members call at once.
+    fn schedule_roll_call(&mut self, listed: &[Uuid], cx: &mut Cx<'_>) {
+        let listed = listed.iter().copied().filter(|m| self.peers.contains_key(m));
+        match &mut self.roll_call {
+            RollCall::Calling { .. } => {}
+            RollCall::Answering { until } if cx.running_time() < *until => {}
+            RollCall::Scheduled { overdue } => overdue.extend(listed),
+            RollCall::Idle | RollCall::Answering { .. } => {
+                self.roll_call = RollCall::Scheduled { overdue: listed.collect() };
+                let rank = cx.group().rank(cx.local()).unwrap_or(0) as u32;
+                let slot = self.config.interval / 2 / (self.peers.len() as u32 + 1);
+                cx.arm(START_ROLL_CALL, cx.now + slot * rank);
+            }
+        }
+    }
+
+    pub(super) fn start_roll_call(&mut self, cx: &mut Cx<'_>) {
+        let RollCall::Scheduled { overdue } = &self.roll_call else { return };
+        let now = cx.running_time();
+        let since = earlier(now, self.config.timeout / 2);
+        for (_, peer) in self.peers.iter_mut().filter(|(m, _)| overdue.contains(m)) {
+            let watch = peer.watch.get_or_insert(Watch { reason: Reason::RollCall, since });
+            watch.since = watch.since.min(since);
+        }
+        self.roll_call = RollCall::Calling { since: now };
+        self.roll_calls += 1;
+        self.call(&self.overdue(now), cx);
+        // Align the checks with the start, so that each request has a whole interval.
+        self.send_heartbeats(cx);
+        self.schedule(cx);
+    }
+
+    /// Sends the requests. They are unicasts, because IP multicast may be what has failed.
+    fn call(&mut self, overdue: &[Uuid], cx: &mut Cx<'_>) {
+        // The response is due now, like the heartbeat of a monitor that was heard an interval ago.
+        let since = earlier(cx.running_time(), self.config.interval);
+        for (member, peer) in self.peers.iter_mut().filter(|(m, _)| probes_indirectly(**m)) {
+            peer.watch.get_or_insert(Watch { reason: Reason::RollCall, since });
+            cx.send_down(Message::of_extension(*member, Extension::RollCall(overdue.to_vec())));
+        }
+    }
+
+    pub(super) fn on_roll_call(&mut self, caller: Uuid, overdue: &[Uuid], cx: &mut Cx<'_>) {
+        if !self.peers.contains_key(&caller) {
+            return cx.drop_from_peer(DropReason::NotAMember, Some(caller));
+        }
+        cx.send_down(self.heartbeat(Some(caller)));
+        if self.monitors.is_none() {
+            return;
+        }
+        if cx.group().rank(caller) < cx.group().rank(cx.local()) {
+            self.end_roll_call();
+            // One lost request does not end the wait.
+            let until = cx.running_time() + self.config.interval * 5 / 2;
+            self.roll_call = RollCall::Answering { until };
+        } else {
+            self.schedule_roll_call(overdue, cx);
+        }
+    }
+
+    fn end_roll_call(&mut self) {
+        if let RollCall::Calling { .. } = core::mem::replace(&mut self.roll_call, RollCall::Idle) {
+            for (member, peer) in &mut self.peers {
+                if peer.end_watch(Reason::RollCall) {
+                    self.suspects.remove(member);
+                }
+            }
+        }
+    }
+
+    /// Returns whether some member has neither answered the roll call nor timed out. New suspicions
+    /// wait for it, so that one view excludes all failed members, as with Rapid's cut detection.
+    pub(super) fn is_roll_call_undecided(&self, now: Time) -> bool {
+        let RollCall::Calling { since } = self.roll_call else { return false };
+        self.peers.values().any(|peer| peer.any < since && peer.silence(now) <= self.config.timeout)
+    }
+}

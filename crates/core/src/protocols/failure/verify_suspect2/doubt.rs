@@ -1,0 +1,91 @@
+//! Prolongs a verification if the fault may lie with this member or with a proxy (decision 101).
+//!
+//! This follows the local health awareness of Lifeguard (Dadgar, Phillips and Currey, "Lifeguard:
+//! Local Health Awareness for More Accurate Failure Detection", 2018). The delay is bounded, because
+//! the last member of a group must be able to continue.
+
+use super::{Suspect, VerifySuspect2};
+use crate::{Cx, Evidence, Uuid};
+
+/// The number of timeouts for which a doubtful suspicion is verified.
+const DOUBT_TIMEOUTS: u32 = 3;
+
+/// Why a broken or refused connection may not mean that the suspect has crashed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Doubt {
+    /// A proxy may have closed the connection.
+    Proxy,
+    /// The connections to all members have failed, so even a refusal may have a local cause.
+    AllConnectionsLost,
+}
+
+/// Whether this member can complete a round trip while it verifies a suspect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LocalHealth {
+    Untested,
+    /// The helpers were probed, and no member has responded since.
+    Testing,
+    Healthy,
+}
+
+impl Suspect {
+    fn rests_on_connection(&self) -> bool {
+        matches!(
+            self.why,
+            Evidence::ConnectionClosed
+                | Evidence::TransportClosed
+                | Evidence::NotListening
+                | Evidence::ReportedByPeer
+        )
+    }
+}
+
+impl VerifySuspect2 {
+    /// Prolongs the verification of `member` if its only evidence is a connection.
+    pub(super) fn doubt(&mut self, member: Uuid, doubt: Doubt) {
+        let Some(s) = self.suspects.get_mut(&member).filter(|s| s.rests_on_connection()) else {
+            return;
+        };
+        s.deadline = s.deadline.max(s.since + self.config.timeout * DOUBT_TIMEOUTS);
+        if doubt == Doubt::AllConnectionsLost {
+            s.refused_at = None;
+            s.doubt = Some(doubt);
+        } else {
+            s.doubt.get_or_insert(doubt);
+        }
+    }
+
+    /// Doubts all suspicions if this member has lost its connections to all others. In a group of
+    /// two, that is what every crash looks like.
+    pub(super) fn doubt_if_isolated(&mut self, cx: &Cx<'_>) {
+        let members = cx.group().members();
+        let lost = self.suspects.values().filter(|s| s.rests_on_connection()).count();
+        if lost > 1 && lost + 1 == members.len() {
+            for member in members {
+                self.doubt(*member, Doubt::AllConnectionsLost);
+            }
+        }
+    }
+
+    /// Postpones the timeouts during which the helpers were silent too. The suspect's response may
+    /// then be waiting in this member's own queue.
+    pub(super) fn postpone_while_unhealthy(&mut self, cx: &Cx<'_>) {
+        if !cx.group().members().iter().any(|m| self.can_help(*m, cx)) {
+            return;
+        }
+        let (now, interval) = (cx.running_time(), self.probe_interval());
+        for s in self.suspects.values_mut() {
+            if s.local_health == LocalHealth::Testing && s.refused_at.is_none() && s.deadline <= now
+            {
+                s.deadline = (now + interval).min(s.since + self.config.timeout * DOUBT_TIMEOUTS);
+            }
+        }
+    }
+
+    /// Records that some member has answered a probe.
+    pub(super) fn on_round_trip(&mut self) {
+        for s in self.suspects.values_mut().filter(|s| s.local_health == LocalHealth::Testing) {
+            s.local_health = LocalHealth::Healthy;
+        }
+    }
+}
