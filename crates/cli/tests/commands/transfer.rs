@@ -128,3 +128,24 @@ fn send_times_out_waiting_for_members() {
     assert_eq!(ended.code, Some(4));
     assert!(ended.stderr.contains("1 of 2 members"), "{}", ended.stderr);
 }
+
+#[test]
+fn send_reports_a_receiver_that_joins_while_the_confirmation_is_pending() {
+    let net = Net::udp();
+    let patient = "-DFD_ALL3.timeout=60s";
+    let mut b = net.start("recv", "B", &[patient]);
+    b.view(TIMEOUT, &["B"]);
+    let paused = net.start("recv", "P", &[patient]);
+    let mut sender = net.start("send", "A", &[patient, "--members", "3"]);
+    sender.write("first");
+    b.find(TIMEOUT, |v| v["type"] == "message");
+    paused.signal("STOP");
+    sender.write("last");
+    sender.close_input();
+    b.find(TIMEOUT, |v| v.to_string().contains("last"));
+    let mut late = net.start("recv", "C", &[patient]);
+    late.find(TIMEOUT, |v| names(v).len() == 4);
+    paused.signal("CONT");
+    let summary = sender.wait(TIMEOUT).object("summary").to_string();
+    assert!(summary.contains("joined_late"), "{summary}");
+}

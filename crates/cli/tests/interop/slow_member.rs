@@ -2,6 +2,7 @@
 //! `slow_member="exclude"`, the sender asks the coordinator to exclude the member, using messages
 //! that JGroups understands. JGroups verifies the suspicion, so it excludes only a paused member.
 
+use crate::member::{single_payload_summary, test_payload};
 use crate::peer::Peer;
 use crate::test_group::TestGroup;
 use std::time::{Duration, Instant};
@@ -74,5 +75,33 @@ fn java_coordinator_keeps_a_non_consuming_rust_member() {
         r.expect_line(&format!("^done {LOAD}"));
         assert!(exclusion_requests(&r) > 0, "{transport}: R must request the exclusion");
         assert!(!r.prints("^view 3", Duration::from_secs(3)));
+    }
+}
+
+/// The paused member stops the sender in the middle of a message. The joiners need its first
+/// fragments again, and a JGroups coordinator does not defer joins for that.
+#[test]
+#[ignore = "needs JGroups"]
+fn nakack4_repeats_fragments_for_joiners_under_a_java_coordinator() {
+    let world = TestGroup::new("tcp-new");
+    let settings = ["NAKACK4.capacity=64"];
+    let j = world.stock_java("J", 0, &[]);
+    j.expect_line("^joined");
+    let r = world.stock_rust("R", 1, &settings);
+    r.expect_line("^view 1 J,R");
+    let s = world.stock_rust("S", 2, &settings);
+    r.expect_line("^view 2 J,R,S");
+    s.expect_line("^view 2 J,R,S");
+    s.signal("-STOP");
+    r.send_line("mcastn 1 6000000");
+    let k = world.stock_java("K", 3, &[]);
+    k.expect_line("^joined");
+    let t = world.stock_rust("T", 4, &settings);
+    r.expect_line("^view 4 J,R,S,K,T");
+    s.signal("-CONT");
+    let summary = single_payload_summary(&test_payload(0, 6_000_000, "R", "all"));
+    for receiver in [j, s, k, t].iter() {
+        receiver.send_line("expect multicast R 1");
+        receiver.expect_line(&format!("^got multicast R {summary}"));
     }
 }

@@ -73,8 +73,12 @@ impl LinkConfig {
     pub(super) const STANDBY_PROMOTION_DELAY: Duration = Duration::from_millis(500);
     /// The time to wait for the peer's connection after it has rejected the outgoing one.
     pub(super) const PEER_CONNECT_WAIT: Duration = Duration::from_millis(250);
-    /// The backoff after the first failed attempt. Each further failure doubles it.
+    /// The backoff after the first failed attempt. Further failures double it up to
+    /// [`Self::SLOW_BACKOFF`].
     pub(super) const FIRST_BACKOFF: Duration = Duration::from_millis(100);
+    /// The backoff from which a failure adds only 3 %, so that a short outage, such as the restart of
+    /// a proxy, is not prolonged by the maximum.
+    pub(super) const SLOW_BACKOFF: Duration = Duration::from_millis(400);
     /// The maximum backoff.
     pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(1);
 }

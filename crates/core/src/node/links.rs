@@ -549,8 +549,11 @@ impl Links {
         if link.phase == Phase::Established || why == Down::Graceful {
             self.peers.remove(&peer);
         } else {
-            let first = LinkConfig::FIRST_BACKOFF;
-            entry.backoff = (entry.backoff * 2).clamp(first, LinkConfig::MAX_BACKOFF);
+            entry.backoff = if entry.backoff < LinkConfig::SLOW_BACKOFF {
+                LinkConfig::FIRST_BACKOFF.max(entry.backoff * 2)
+            } else {
+                LinkConfig::MAX_BACKOFF.min(entry.backoff * 103 / 100)
+            };
             entry.state = State::Backoff { until: now + entry.backoff };
             out.counters.failed += 1;
             self.forget_failed_peers(now, LinkConfig::MAX_BACKOFF);

@@ -245,6 +245,8 @@ pub enum Query<'a> {
     /// When a fragment of a large, unfinished multicast was last repeated for new members: by this
     /// member (reliable multicast), or by any member (fragmentation).
     FragmentRepeatedAt(&'a Reply<crate::Time>),
+    /// Whether a send window bounds the unacknowledged multicasts, as with NAKACK4.
+    HasBoundedWindow(&'a Reply<bool>),
     /// Whether all multicasts are blocked for a synchronous view change (reliable multicast).
     MulticastsBlocked(&'a Reply<bool>),
     /// How long a send in the given pool may wait for credit before it fails. Flow control replies

@@ -59,7 +59,8 @@ impl Observer {
     ///
     /// # Errors
     ///
-    /// Returns [`ObserveError::NoMembers`] if no member reports a view within `timeout`.
+    /// Returns [`ObserveError::NoMembers`] if no member reports a view within `timeout`, and
+    /// [`ObserveError::LookupFailed`] if the discovery source cannot be read.
     ///
     /// # Cancel safety
     ///
@@ -78,7 +79,8 @@ impl Observer {
     ///
     /// # Errors
     ///
-    /// Returns [`ObserveError::NoMembers`] if no member reports a view within `timeout`.
+    /// Returns [`ObserveError::NoMembers`] if no member reports a view within `timeout`, and
+    /// [`ObserveError::LookupFailed`] if the discovery source cannot be read.
     ///
     /// # Cancel safety
     ///
@@ -97,7 +99,8 @@ impl Observer {
     ///
     /// # Errors
     ///
-    /// Returns [`ObserveError::NoMembers`] if no member reports a view within `timeout`.
+    /// Returns [`ObserveError::NoMembers`] if no member reports a view within `timeout`, and
+    /// [`ObserveError::LookupFailed`] if the discovery source cannot be read.
     ///
     /// # Cancel safety
     ///
@@ -131,13 +134,15 @@ impl Observer {
         request: Observe,
         timeout: Duration,
     ) -> Result<Vec<Observation>, ObserveError> {
+        let searched = self.0.shared().discovery_targets.clone();
         match self.0.request(request, Some(timeout)).await {
-            Ok(observations) if observations.is_empty() => Err(ObserveError::NoMembers {
+            Ok(Ok(observations)) if observations.is_empty() => Err(ObserveError::NoMembers {
                 cluster: self.0.cluster().to_owned(),
-                searched: self.0.shared().discovery_targets.clone(),
+                searched,
                 timeout,
             }),
-            Ok(observations) => Ok(observations),
+            Ok(Ok(observations)) => Ok(observations),
+            Ok(Err(_)) => Err(ObserveError::LookupFailed { searched, timeout }),
             Err(_) => Err(ObserveError::Closed),
         }
     }

@@ -474,6 +474,14 @@ pub enum ObserveError {
         /// The time waited.
         timeout: Duration,
     },
+    /// No lookup of the discovery source succeeded in time, so it is unknown whether members exist.
+    #[error("no lookup of the discovery source succeeded within {timeout:?}; searched: {searched}")]
+    LookupFailed {
+        /// A description of the source.
+        searched: String,
+        /// The time waited.
+        timeout: Duration,
+    },
     /// The observer's driver has ended, for example because its runtime was shut down.
     #[error("failed to query the cluster: the observer is closed")]
     Closed,
@@ -483,13 +491,14 @@ impl Diagnose for ObserveError {
     fn code(&self) -> &'static str {
         match self {
             ObserveError::NoMembers { .. } => "RG0314",
+            ObserveError::LookupFailed { .. } => "RG0310",
             ObserveError::Closed => "RG0411",
         }
     }
 
     fn hint(&self) -> Option<String> {
         match self {
-            ObserveError::NoMembers { .. } => {
+            ObserveError::NoMembers { .. } | ObserveError::LookupFailed { .. } => {
                 crate::codes::find(self.code()).map(|c| c.remedy.to_owned())
             }
             ObserveError::Closed => None,

@@ -54,6 +54,15 @@ fn join_error(config: &Config, name: &str) -> String {
         .to_string()
 }
 
+/// Runs a joiner until it has logged the warning `code`.
+fn join_until_warning(config: Config, name: &str, code: &str) {
+    let (mut pump, _events) = Channel::builder(config).name(name).connect_pumped("test").unwrap();
+    eventually(|| {
+        pump.pump(Duration::ZERO);
+        warnings::find(name, code)
+    });
+}
+
 fn keys_created(m: &Member) -> u64 {
     let counters = block_on(m.ch.inspect()).expect("a running member").counters;
     counters.iter().find(|c| c.1 == "group_keys_created").expect("a counter").2
@@ -66,12 +75,7 @@ fn sym_encrypt_admits_only_members_with_its_key() {
     let mut members = cluster(&sym(&config, "MYKEY"), 2);
     exchange(&mut members);
     assert!(join_error(&config, "plain").contains("the group runs SYM_ENCRYPT"));
-    let builder = Channel::builder(sym(&config, "other")).name("other SYM key");
-    let (mut pump, _events) = builder.connect_pumped("test").unwrap();
-    eventually(|| {
-        pump.pump(Duration::ZERO);
-        warnings::find("other SYM key", "RG0512")
-    });
+    join_until_warning(sym(&config, "other"), "other SYM key", "RG0512");
     assert_eq!(members[0].ch.view().members().len(), 2);
 }
 
@@ -80,12 +84,7 @@ fn plain_group_does_not_admit_an_encrypting_member() {
     warnings::start_recording();
     let config = common::config(Kind::Udp);
     let members = cluster(&config, 1);
-    let builder = Channel::builder(sym(&config, "MYKEY")).name("encrypting joiner");
-    let (mut pump, _events) = builder.connect_pumped("test").unwrap();
-    eventually(|| {
-        pump.pump(Duration::ZERO);
-        warnings::find("encrypting joiner", "RG0510")
-    });
+    join_until_warning(sym(&config, "MYKEY"), "encrypting joiner", "RG0510");
     assert_eq!(members[0].ch.view().members().len(), 1);
     let encrypting = sym(&config, "MYKEY");
     let difference = encrypting.plan().signature_difference("A", ("B", config.plan()));

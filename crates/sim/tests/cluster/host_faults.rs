@@ -238,10 +238,10 @@ fn restart_of_the_only_proxy_or_in_a_pair_excludes_no_member() {
 fn tcp_path_that_drops_large_packets_does_not_block_the_group() {
     for plan in [StackPlan::tcp(transport_addresses(4)), StackPlan::tcp_new(transport_addresses(4))]
     {
-        for (seed, sender) in [(1, "A"), (2, "D"), (3, "D")] {
+        for (seed, sender, faulty) in [(1, "A", "C"), (2, "D", "C"), (3, "D", "C"), (4, "D", "A")] {
             let mut c = Cluster::new(Settings::new(seed, plan.clone()));
             c.form(&FOUR);
-            c.drop_large_segments("C", 1_400);
+            c.drop_large_segments(faulty, 1_400);
             let (deadline, mut sent) = (c.now() + 20 * SECOND, 0);
             while delivered(&c, "B") < 600 && c.now() < deadline {
                 while sent < 600.min(delivered(&c, "B") + 20) {

@@ -13,7 +13,8 @@ use crate::message::ToLeader;
 use crate::state::{Operation, RequestId};
 use crate::{Acquire, Failure, Hold, LockLoss, Notice, Outcome, Rejection, Time};
 
-/// The number of renewals per lease period.
+/// The number of renewals per lease period. A member with locks renews twice as often, because
+/// the age of its last renewal shortens the outage that it can survive.
 const RENEWALS_PER_LEASE: u32 = 10;
 /// The interval of renewals while a grant waits for a lease.
 const URGENT_RENEWAL: Duration = Duration::from_millis(100);
@@ -174,8 +175,8 @@ impl Client {
             return;
         }
         let needs_lease = !self.locks.is_empty();
-        let mut interval =
-            self.cx.config.election_timeout.min(self.lease.length / RENEWALS_PER_LEASE);
+        let renewals = if needs_lease { 2 * RENEWALS_PER_LEASE } else { RENEWALS_PER_LEASE };
+        let mut interval = self.cx.config.election_timeout.min(self.lease.length / renewals);
         if needs_lease && !self.lease.is_fresh(now) {
             interval = interval.min(URGENT_RENEWAL);
         }

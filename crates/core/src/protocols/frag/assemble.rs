@@ -142,7 +142,9 @@ enum SlotState {
 }
 
 /// The size in bytes above which a message may not fit the credit that a blocked route leaves.
-pub(crate) const OVERSIZE: u64 = 400_000;
+const OVERSIZE: u64 = 400_000;
+/// The size in bytes above which the repetition of a multicast's fragments defers joins.
+pub(crate) const LARGE_REPETITION: u64 = 400_000;
 
 impl CreditSlot {
     /// Returns whether this message withholds the credit of a later one. An oversize message could
@@ -245,7 +247,7 @@ impl Assembler {
         }
         if assembly.has(f.frag) {
             // The first fragment is repeated at every view, before any repetition of the others.
-            if class.0 && f.frag > 0 && assembly.bytes() > OVERSIZE {
+            if class.0 && f.frag > 0 && assembly.bytes() > LARGE_REPETITION {
                 assembly.repeated_at = Some(now);
             }
             return Err(DropReason::Duplicate);

@@ -35,7 +35,7 @@ use crate::{
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-pub(crate) use assemble::OVERSIZE;
+pub(crate) use assemble::LARGE_REPETITION;
 use assemble::{Assembler, LastFragment, Route, add};
 use config::Variant;
 

@@ -97,11 +97,12 @@ impl Gms {
     }
 
     /// Returns until when joins wait, because they would restart the repetition of a large multicast
-    /// (decision 098). Other members restart theirs only with view synchrony or NAKACK4, which has
-    /// no tail repair.
+    /// (decision 098). Other members restart theirs only with view synchrony or a bounded send
+    /// window.
     fn joins_deferred_until(&self, cx: &Cx<'_>) -> Option<Time> {
         let mut repeated_at = cx.ask_below(|reply| Query::FragmentRepeatedAt(reply));
-        if self.config.view_synchrony || !capabilities::repairs_tails(cx.local()) {
+        let has_window = cx.ask_below(|reply| Query::HasBoundedWindow(reply)) == Some(true);
+        if self.config.view_synchrony || has_window {
             repeated_at = repeated_at.max(cx.ask_above(|reply| Query::FragmentRepeatedAt(reply)));
         }
         Some(repeated_at? + JOIN_DEFERRAL).filter(|until| cx.now < *until)

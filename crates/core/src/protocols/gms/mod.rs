@@ -80,7 +80,6 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
-pub(crate) use payload::view_ack;
 
 attributes! {
     /// Group membership: joins, leaves, views and merges (JGroups `GMS`).

@@ -131,7 +131,7 @@ pub(super) fn view_unicast(to: Uuid, view: &View, digest: Option<&ReferenceDiges
 }
 
 /// Builds a VIEW_ACK. It names the view unless the recipient is a JGroups member.
-pub(crate) fn view_ack(to: Uuid, view: u64) -> Message {
+pub(super) fn view_ack(to: Uuid, view: u64) -> Message {
     let flags = Flags::OOB | Flags::NO_FC;
     let mut ack = message(Some(to), header(GmsKind::ViewAck), Body::Empty, flags);
     if capabilities::is_rgroups(to) {

@@ -53,8 +53,12 @@ pub struct Observe {
 
 impl ServiceRequest for Observe {
     const SERVICE: ServiceId = SERVICE;
-    type Output = Vec<Observation>;
+    type Output = Result<Vec<Observation>, SourceUnread>;
 }
+
+/// No lookup of the discovery source has succeeded, so no member could be asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SourceUnread;
 
 /// One view that a member has reported.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,9 +5,10 @@
 //! so a round normally transfers each view once. A round that collects reports asks every member.
 
 use super::messages::{Request, Response};
-use super::{Observation, Observe, TICK};
+use super::{Observation, Observe, SourceUnread, TICK};
+use crate::stack::query::SearchStatus;
 use crate::types::capabilities::{is_rgroups, is_store_replica};
-use crate::{Cx, Dir, DiscoveryEvent, Found, Purpose, SendToken, Time, Uuid};
+use crate::{Cx, Dir, DiscoveryEvent, Found, Purpose, Query, SendToken, Time, Uuid};
 use crate::{View, ViewId};
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -117,8 +118,11 @@ impl Round {
             awaited.is_empty() && unnamed.is_empty() && self.has_leaders() && self.has_reports();
         let enough_ticks = if is_complete { MIN_SETTLE_TICKS } else { MAX_SETTLE_TICKS };
         if self.settle_ticks >= enough_ticks || cx.now >= self.deadline {
-            let observations = self.observations(cx);
-            cx.complete::<Observe>(self.token, observations);
+            let result = match cx.ask_below(|reply| Query::SearchStatus(reply)) {
+                Some(SearchStatus::SourceUnread) if self.views.is_empty() => Err(SourceUnread),
+                _ => Ok(self.observations(cx)),
+            };
+            cx.complete::<Observe>(self.token, result);
             return None;
         }
         let mut find = |wanted| {

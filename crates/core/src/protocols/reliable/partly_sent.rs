@@ -5,7 +5,7 @@
 //! sender. The reliable layers therefore keep a message's fragments until the last one has a
 //! sequence number, and repeat them before that.
 
-use crate::protocols::frag::{OVERSIZE, is_cancellation};
+use crate::protocols::frag::{LARGE_REPETITION, is_cancellation};
 use crate::wire::header::FragHeader;
 use crate::wire::{Flags, ProtId};
 use crate::{Cx, Message, Time, Uuid, ViewChange, wire};
@@ -139,7 +139,7 @@ impl PartlySentMessages {
     pub(super) fn take_missed(&mut self, now: Time) -> Vec<Message> {
         let mut missed = Vec::new();
         for sent in self.messages.values_mut() {
-            if sent.missed.values().map(|m| m.length() as u64).sum::<u64>() > OVERSIZE {
+            if sent.missed.values().map(|m| m.length() as u64).sum::<u64>() > LARGE_REPETITION {
                 sent.repeated_at = Some(now);
             }
             missed.extend(core::mem::take(&mut sent.missed).into_values().map(repetition));

@@ -498,7 +498,10 @@ impl Sequencer {
             && !partial
             && let Some(view) = &self.view
         {
-            self.own_messages.set_last_ordered(LastOrdered { view: view.id.id, seqno });
+            // A view can overtake messages that were ordered before it, and that its joiners never get.
+            let sent_in = returned.as_ref().and_then(|outcome| outcome.sent_in);
+            let view = sent_in.map_or(view.id.id, |sent_in| sent_in.min(view.id.id));
+            self.own_messages.set_last_ordered(LastOrdered { view, seqno });
         }
         let wanted = returned.is_none_or(|r| !r.loopback_disabled);
         self.counters.delivered += u64::from(wanted);

@@ -45,8 +45,6 @@ pub(super) struct OwnMessages {
     /// The value of `last_ordered` while it stems from an earlier sequencer. Every message carries it,
     /// because any of them may be withdrawn.
     follows: Option<LastOrdered>,
-    /// [`OwnMessage::sent_in`] of the message that came back last.
-    retired_sent_in: Option<u64>,
 }
 
 /// A multicast of this member.
@@ -108,6 +106,8 @@ pub(super) struct OwnMessageOutcome {
     pub(super) awaited: bool,
     /// Whether the message was sent without loopback.
     pub(super) loopback_disabled: bool,
+    /// The number of the view in which the message was last sent.
+    pub(super) sent_in: Option<u64>,
     /// The number of earlier messages that will not come back.
     pub(super) skipped_by_sequencer: u64,
 }
@@ -149,9 +149,7 @@ impl OwnMessages {
     }
 
     pub(super) fn set_last_ordered(&mut self, last: LastOrdered) {
-        // A view can overtake messages that were ordered before it, and that its joiners never get.
-        let view = last.view.min(self.retired_sent_in.unwrap_or(last.view));
-        self.last_ordered = Some(LastOrdered { view, ..last });
+        self.last_ordered = Some(last);
         self.follows = None;
     }
 
@@ -252,9 +250,11 @@ impl OwnMessages {
             out.skipped_by_sequencer += u64::from(!first.repeated);
             self.retire_first();
         }
+        out.sent_in = self.ordered_fragments.last().and_then(|fragment| fragment.sent_in);
         // A message sent to the previous sequencer may come back while it is queued for the next
         // one.
         let Some(entry) = self.messages.front().filter(|s| s.seqno == seqno) else { return out };
+        out.sent_in = entry.sent_in;
         out.loopback_disabled = entry.message.hints.contains(Hints::DONT_LOOPBACK);
         out
     }
@@ -273,7 +273,6 @@ impl OwnMessages {
     /// Removes the first message, which has been ordered. Returns its token if it still had one.
     fn retire_first(&mut self) -> Option<SendToken> {
         let mut entry = self.messages.pop_front()?;
-        self.retired_sent_in = entry.sent_in;
         match self.sent_count.checked_sub(1) {
             Some(sent_count) => {
                 self.sent_count = sent_count;

@@ -69,6 +69,11 @@ impl LinkCheck {
     }
 }
 
+/// Returns the member that installs a view without `member`: the coordinator, or its successor.
+fn remover_of(member: Uuid, cx: &Cx<'_>) -> Option<Uuid> {
+    cx.group().members().iter().copied().find(|m| *m != member)
+}
+
 fn last_seqno(cx: &Cx<'_>) -> Option<i64> {
     let (of, multicast) = (cx.local(), true);
     cx.ask_above(|reply| Query::DeliveredUpTo { of, multicast, reply })
@@ -159,7 +164,7 @@ impl VerifySuspect2 {
         }
         // The request is unreliable, so that it cannot arrive after the link has recovered. The
         // next report repeats it.
-        match cx.group().coordinator() {
+        match remover_of(removed, cx) {
             Some(coordinator) if is_rgroups(coordinator) => {
                 let to = if coordinator == peer { witness } else { coordinator };
                 cx.send_down(Message::of_extension(to, Extension::RemoveMember(removed)));
@@ -180,13 +185,19 @@ impl VerifySuspect2 {
         // the fault is probably local. A JGroups coordinator accepts a leave request only from the
         // leaving member.
         let failed_links = self.link_checks.values().filter(|c| c.alive_since.is_some()).count();
-        let can_remove_peer = cx.group().coordinator().is_some_and(|c| c != peer && is_rgroups(c));
+        // A path with a small MTU fails for whichever member sends. If it leads to the coordinator,
+        // all senders would be removed in turn, so the coordinator has no priority then.
+        let has_small_mtu = check.connection == Connection::Replaced;
+        let can_remove_peer = remover_of(peer, cx).is_some_and(is_rgroups)
+            && (has_small_mtu || cx.group().coordinator() != Some(peer));
         let is_older = u32::from(cx.group().rank(cx.local()) < cx.group().rank(peer));
-        let (removed, timeouts) = match cx.group().is_coordinator()
-            || is_sending && failed_links == 1 && can_remove_peer
-        {
-            true => (peer, TIMEOUTS_TO_REMOVE.0 - is_older),
-            false => (cx.local(), TIMEOUTS_TO_REMOVE.1 + is_older),
+        let (early, late) = (TIMEOUTS_TO_REMOVE.0 - is_older, TIMEOUTS_TO_REMOVE.1 + is_older);
+        let (removed, timeouts) = if cx.group().is_coordinator() {
+            (peer, if has_small_mtu && !is_sending { late } else { early })
+        } else if is_sending && failed_links == 1 && can_remove_peer {
+            (peer, early)
+        } else {
+            (cx.local(), late)
         };
         let failed_for = cx.running_time().since(check.alive_since?);
         (failed_for >= self.config.timeout * timeouts).then_some(removed)
@@ -220,7 +231,7 @@ impl VerifySuspect2 {
         }
         let is_removed = |m| cx.group().is_being_removed(m);
         let is_current = cx.is_member(member) && !is_removed(member) && !is_removed(by);
-        if !cx.group().is_coordinator() || member == cx.local() || !is_current {
+        if remover_of(member, cx) != Some(cx.local()) || !is_current {
             return cx.drop_from_peer(DropReason::Stale, Some(by));
         }
         self.removed_until = Some((member, cx.now + MERGE_DELAY));

@@ -26,17 +26,30 @@ use crate::{
     AckEvent, Batch, Consumed, Cx, Dir, DropReason, Event, Flow, FlowEvent, Message, MessageRun,
     Pool, Query, SendRefusal, StabilityEvent, Time, Trace, Uuid, View, wire,
 };
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+
+/// The sequence number up to which a receiver needs no message.
+#[derive(Clone, Copy, Debug)]
+enum Position {
+    /// The earlier messages were already purged when it joined.
+    Joined(i64),
+    Acknowledged(i64),
+}
+
+impl Position {
+    fn seqno(&self) -> i64 {
+        let (Self::Joined(seqno) | Self::Acknowledged(seqno)) = self;
+        *seqno
+    }
+}
 
 /// The acknowledgement state for both sending and receiving.
 #[derive(Debug)]
 pub(super) struct Acks {
     capacity: Capacity,
-    /// The highest sequence number that each other member of the view has acknowledged.
-    table: BTreeMap<Uuid, i64>,
-    /// The members whose entry in `table` is an actual acknowledgement, and not that of a joiner.
-    confirmed: BTreeSet<Uuid>,
+    /// The position of each other member of the view.
+    table: BTreeMap<Uuid, Position>,
     /// The consumption of this member's loopback messages.
     loopback_tracker: AckTracker,
     /// The multicasts that wait for window capacity.
@@ -60,7 +73,6 @@ impl Acks {
         Self {
             capacity,
             table: BTreeMap::new(),
-            confirmed: BTreeSet::new(),
             loopback_tracker: AckTracker::new(0, 0),
             backlog: Backlog::new(Pool::Multicast),
             counts_bytes: false,
@@ -101,7 +113,7 @@ impl Acks {
     /// Returns the members that keep the send window from advancing.
     fn blockers(&self, window: &Window, local: Uuid) -> Vec<Uuid> {
         let low = window.low();
-        let behind = self.table.iter().filter(|(_, n)| **n <= low).map(|(m, _)| *m);
+        let behind = self.table.iter().filter(|(_, at)| at.seqno() <= low).map(|(m, _)| *m);
         // This member is a blocker if it has not consumed its own messages. It is also named if no
         // other member is behind, because it has then suspended purging for a view change or a
         // merge.
@@ -122,12 +134,12 @@ impl Acks {
 
     /// Returns whether `member` itself has acknowledged `seqno`.
     pub(super) fn is_confirmed(&self, member: Uuid, seqno: i64) -> bool {
-        self.confirmed.contains(&member) && self.table.get(&member) >= Some(&seqno)
+        matches!(self.table.get(&member), Some(Position::Acknowledged(upto)) if *upto >= seqno)
     }
 
     /// Returns whether all other members have acknowledged `seqno`.
     pub(super) fn all_others_have(&self, seqno: i64) -> bool {
-        self.table.values().all(|n| *n >= seqno)
+        self.table.values().all(|at| at.seqno() >= seqno)
     }
 
     pub(super) fn inspect(&self, window: &Window, out: &mut dyn FnMut(&str, u64)) {
@@ -285,9 +297,8 @@ impl ReliableMulticast {
         }
         match acks.table.get_mut(&from) {
             None => cx.drop_from_peer(DropReason::NotAMember, Some(from)),
-            Some(known) if upto > *known => {
-                *known = upto;
-                acks.confirmed.insert(from);
+            Some(known) if upto > known.seqno() => {
+                *known = Position::Acknowledged(upto);
                 self.purge_send_window(cx);
             }
             Some(_) => {}
@@ -303,7 +314,7 @@ impl ReliableMulticast {
             let window = &mut self.send_state.window;
             let own = acks.loopback_tracker.ackable(window.delivered(), acks.ahead(cx));
             acks.loopback_tracker.record_ack(own);
-            let least = acks.table.values().copied().min().map_or(own, |least| least.min(own));
+            let least = acks.table.values().map(Position::seqno).fold(own, i64::min);
             let moved = if acks.is_suspended(cx.now) { None } else { window.purge(least) };
             if let Some(upto) = moved {
                 cx.trace(|| Trace::Purged { of: local, upto });
@@ -326,9 +337,8 @@ impl ReliableMulticast {
         let Some(acks) = &mut self.acks else { return };
         let low = self.send_state.window.low();
         acks.table.retain(|m, _| v.contains(*m));
-        acks.confirmed.retain(|m| v.contains(*m));
         for m in v.members.iter().filter(|m| **m != local) {
-            acks.table.entry(*m).or_insert(low);
+            acks.table.entry(*m).or_insert(Position::Joined(low));
         }
         acks.counts_bytes = v.members.iter().all(|m| capabilities::is_rgroups(*m));
         if !acks.all_others_have(self.send_state.window.received()) {

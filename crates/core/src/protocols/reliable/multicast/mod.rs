@@ -379,6 +379,7 @@ impl Protocol for ReliableMulticast {
             }
             Query::FormerMembers(reply) => reply.send(self.non_members.former().collect()),
             Query::FragmentRepeatedAt(reply) => reply.send(self.partly_sent.repeated_at()?),
+            Query::HasBoundedWindow(reply) => reply.send(self.acks.is_some()),
             Query::MulticastsBlocked(reply) => reply.send(self.repair.are_multicasts_held()),
             Query::Unsent(reply) => self.unsent(group).and_then(|value| reply.send(value)),
             Query::Queued(filter, reply) if filter.dest.is_none() => {

@@ -10,7 +10,7 @@ use super::super::retransmit;
 use super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES};
 use super::ReliableMulticast;
 use crate::types::capabilities;
-use crate::wire::header::NakAckHeader;
+use crate::wire::header::{GmsHeader, GmsKind, NakAckHeader};
 use crate::wire::{Header, Hints, ProtId};
 use crate::{Cx, Dir, DropReason, Duration, Message, StabilityEvent, Time, Uuid, wire};
 use alloc::collections::BTreeMap;
@@ -147,12 +147,30 @@ impl ReliableMulticast {
             let notice = wire::Extension::MulticastsPurged { last };
             return cx.send_down(wire::Message::of_extension(member, notice));
         }
-        // A JGroups member cannot skip. It gets placeholders, which its GMS consumes.
+        // A JGroups member cannot skip. It gets placeholders.
         for seqno in requested.iter().take(MAX_RESENT).take_while(|seqno| *seqno <= last) {
-            let placeholder = crate::protocols::gms::view_ack(member, 0).wire;
-            cx.send_down(xmit_response(placeholder, cx.local(), seqno, member, self.settings.id));
+            // It was a recipient of an acknowledged message, so a placeholder would hide a loss.
+            if !self.acks.iter().any(|acks| acks.is_confirmed(member, seqno)) {
+                cx.send_down(xmit_response(
+                    placeholder(),
+                    cx.local(),
+                    seqno,
+                    member,
+                    self.settings.id,
+                ));
+            }
         }
     }
+}
+
+/// Returns a message that a JGroups member consumes without effect: an unsolicited VIEW_ACK.
+fn placeholder() -> wire::Message {
+    let header = Header::Gms(
+        GmsHeader { kind: GmsKind::ViewAck, member: None, merge_id: None, merge_rejected: false }
+            .into(),
+    );
+    let flags = wire::Flags::OOB | wire::Flags::NO_FC;
+    wire::Message::multicast(wire::Body::Empty).with_flags(flags).with_header(ProtId::GMS, header)
 }
 
 /// Prepares a retained message of `of` for retransmission by multicast.

@@ -487,4 +487,15 @@ fn jgroups_joiner_gets_placeholders_for_purged_messages() {
         consume_all(&mut g[1]);
     }
     assert_eq!((placeholders, acknowledged), ([1, 2, 3, 4].into(), 5));
+
+    // A member whose window was rewound gets no placeholder for a message that it has acknowledged.
+    g[1] = new_member(2, &[1, 2], config());
+    consume_all(&mut g[0]);
+    g[0].send(text("6"), None);
+    for _ in 0..3 {
+        pass_time(&mut g, ROUND, |_, _, m| {
+            assert!(m.headers.get(ProtId::GMS).is_none(), "{m:?}");
+            false
+        });
+    }
 }
