@@ -86,6 +86,8 @@ fn write_event(w: &mut String, event: &EventKind, h: &History) -> std::fmt::Resu
         EventKind::Left { confirmed: false } => write!(w, "left without confirmation"),
         EventKind::Paused(true) => write!(w, "frozen"),
         EventKind::Paused(false) => write!(w, "resumed"),
+        EventKind::ProxyDown(host, true) => write!(w, "proxy of host {} stops", host.0),
+        EventKind::ProxyDown(host, false) => write!(w, "proxy of host {} starts", host.0),
         EventKind::Slowed(by) => write!(w, "slowed by {by:?}"),
         EventKind::ConsumptionRate(None) => write!(w, "consumes"),
         EventKind::ConsumptionRate(Some(0)) => write!(w, "stops consuming"),

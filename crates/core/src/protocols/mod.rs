@@ -22,4 +22,5 @@ pub mod rsvp;
 pub mod sequencer;
 pub mod stable;
 pub mod state;
+mod storm;
 pub mod transport;

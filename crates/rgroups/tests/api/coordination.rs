@@ -125,6 +125,21 @@ fn paused_holder_is_cancelled_before_it_continues() {
     });
 }
 
+/// `rgroups lock run` stops its command when 40 % of the lease remain.
+#[test]
+fn outage_of_two_seconds_leaves_two_fifths_of_the_lease() {
+    simulate(async |net| {
+        let ([host_a, host_b], [_a, b]) = start(&net, sole_voter).await;
+        let guard = b.lock("l").lock().await.unwrap();
+        for _ in 0..10 {
+            net.partition([&host_a], [&host_b]);
+            assert!(timeout(secs(2), guard.expiring(LEASE / 2)).await.is_err());
+            net.heal();
+            assert!(timeout(ms(5_070), guard.expiring(LEASE * 2 / 5)).await.is_err());
+        }
+    });
+}
+
 #[test]
 fn guard_warns_before_its_lease_expires() {
     simulate(async |net| {

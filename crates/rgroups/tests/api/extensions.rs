@@ -128,6 +128,20 @@ fn stuck_or_panicking_provider_does_not_stop_its_member() {
     }
 }
 
+#[test]
+fn observer_does_not_take_a_stuck_or_failed_lookup_for_an_empty_cluster() {
+    for blocks in [true, false] {
+        let mut plan = config(Kind::Tcp).plan().clone();
+        plan.protocols[1] = ProtocolConfig::discovery("BROKEN", ProtId(902), move || {
+            FaultyProvider { blocks, has_answered: true }
+        });
+        let mut observer =
+            rgroups::Channel::builder(Config::from_plan(plan)).observe("test").unwrap();
+        let error = block_on(observer.views(Duration::from_millis(300))).unwrap_err();
+        assert!(error.to_string().starts_with("no lookup"), "{error}");
+    }
+}
+
 /// Pads outgoing payloads, removes the padding again, and drops received odd numbers.
 #[derive(Debug)]
 struct Filter;

@@ -34,6 +34,10 @@ pub const OVERHEAD: usize = HEADER_LEN + TAG_LEN;
 const MAX_AGE: Duration = Duration::from_secs(2);
 /// The delay before the first repetition of a challenge. Each further one doubles it.
 const FIRST_RETRY: Duration = Duration::from_millis(20);
+/// The time that each other known sender adds to that delay, up to [`MAX_FIRST_RETRY`]. All members
+/// challenge a new one at once, and repetitions would only delay its responses further.
+const RETRY_PER_SENDER: Duration = Duration::from_millis(4);
+const MAX_FIRST_RETRY: Duration = Duration::from_millis(600);
 /// The maximum number of senders with an outstanding challenge. A new one replaces the oldest.
 const MAX_PENDING: usize = 256;
 /// The maximum bytes held for all of them, counting [`HELD_PACKET_COST`] more for each packet.
@@ -354,8 +358,10 @@ impl Sealer {
     }
 
     fn challenge(&mut self, now: Time, index: usize) {
+        let others = (self.verified.len() + self.pending.len() - 1) as u32;
+        let delay = MAX_FIRST_RETRY.min(FIRST_RETRY + RETRY_PER_SENDER * others);
         let pending = &mut self.pending[index];
-        pending.retry_at = now + FIRST_RETRY + now.since(pending.since);
+        pending.retry_at = now + delay + now.since(pending.since);
         let age_us = now.since(self.started).min(MAX_AGE).as_micros() as u64;
         let (header, via, peer) = pending.trigger;
         self.transmit(now, header.key, via, peer, Control::Challenge { to: header.sender, age_us });

@@ -235,3 +235,13 @@ fn key_changes_with_the_epoch() {
     b.receive(ms(1), [first, last]);
     assert_eq!(b.delivered, ["1", "3", "2"]);
 }
+
+#[test]
+fn challenges_to_many_slow_senders_are_rarely_repeated() {
+    let keys = keyring(1);
+    let mut b = Host::new(&keys, ms(0));
+    let packets = (0..200).map(|_| Host::new(&keys, ms(0)).seal(ms(1), "hello"));
+    assert_eq!(b.receive(ms(1), packets).len(), 200);
+    let repeated: usize = (2..1_000).map(|at| b.receive(ms(at), []).len()).sum();
+    assert_eq!(repeated, 200);
+}

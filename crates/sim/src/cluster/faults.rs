@@ -337,8 +337,8 @@ impl Cluster {
     pub fn set_proxy(&mut self, name: &str, proxy: Proxy) {
         let host = self.host(name).unwrap_or_else(|| self.add_member(name));
         let previous = self.streams.proxies.insert(host, proxy);
-        // The history shows an outage as a reset at its start and one at its end.
         if proxy == Proxy::Down || previous == Some(Proxy::Down) {
+            self.record(None, EventKind::ProxyDown(host, proxy == Proxy::Down));
             self.reset_connections(name);
         }
     }
@@ -392,7 +392,12 @@ impl Cluster {
         self.network.reset_faults(link);
         self.streams.segment_limits.clear();
         self.network.drops_multicasts = false;
-        self.streams.proxies.retain(|_, proxy| *proxy != Proxy::Down);
+        for (host, proxy) in self.streams.proxies.clone() {
+            if proxy == Proxy::Down {
+                self.streams.proxies.remove(&host);
+                self.record(None, EventKind::ProxyDown(host, false));
+            }
+        }
         self.heal();
         let names: Vec<String> = self.names().map(str::to_owned).collect();
         for name in &names {

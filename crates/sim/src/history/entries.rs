@@ -86,6 +86,7 @@ impl HistoryEntries {
                     EventKind::Died { .. }
                     | EventKind::Paused(_)
                     | EventKind::Slowed(_)
+                    | EventKind::ProxyDown(..)
                     | EventKind::Partitioned(_)
                     | EventKind::Network(_) => index.faults.push(i),
                     EventKind::StateFetchStarted(..)

@@ -181,6 +181,8 @@ pub enum EventKind {
     /// The minimum delay between an input and the event-loop iteration that processes it was set to
     /// this duration.
     Slowed(Duration),
+    /// The proxy of a host stopped (`true`) or started again.
+    ProxyDown(Host, bool),
     /// The application's consumption rate changed, in bytes per second. `Some(0)` means stopped and
     /// `None` unlimited.
     ConsumptionRate(Option<u64>),

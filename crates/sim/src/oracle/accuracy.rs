@@ -106,7 +106,9 @@ fn could_respond(
     let affects_pair = |f: &FaultSpan| f.of == Some(suspect) || f.of == Some(s.by);
     let hinders = |f: &FaultSpan| match f.kind {
         FaultKind::Partitioned => f.to + bounds.reconnection >= from,
-        FaultKind::Reset => affects_pair(f) && f.to + bounds.reconnection >= from,
+        FaultKind::Reset | FaultKind::ProxyDown => {
+            affects_pair(f) && f.to + bounds.reconnection >= from
+        }
         FaultKind::Paused | FaultKind::Slow => affects_pair(f) && f.to >= from,
         FaultKind::Crash => false,
     };

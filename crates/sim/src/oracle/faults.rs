@@ -33,6 +33,8 @@ pub(crate) enum FaultKind {
     Slow,
     /// The connections of the process were reset.
     Reset,
+    /// The proxy of the process was down, so that it had no connections.
+    ProxyDown,
     /// Some nodes could not reach others.
     Partitioned,
 }
@@ -54,6 +56,14 @@ impl Faults {
                 EventKind::Slowed(by) => (FaultKind::Slow, !by.is_zero()),
                 EventKind::Partitioned(cut) => (FaultKind::Partitioned, !cut.is_empty()),
                 EventKind::Network(_) if f.incarnation.is_some() => (FaultKind::Reset, true),
+                EventKind::ProxyDown(host, is_down) => {
+                    for process in
+                        h.all_incarnations().filter(|i| h.incarnations[i.0].host == *host)
+                    {
+                        faults.switch(Some(process), FaultKind::ProxyDown, *is_down, f.at);
+                    }
+                    continue;
+                }
                 _ => continue,
             };
             match kind {
@@ -64,18 +74,18 @@ impl Faults {
                     faults.add_instant(f.at, f.incarnation, kind);
                 }
                 FaultKind::Reset => faults.add_instant(f.at, f.incarnation, kind),
-                FaultKind::Paused | FaultKind::Slow | FaultKind::Partitioned => {
-                    // A change of the partition counts as a new fault.
-                    faults.end(f.incarnation, kind, f.at);
-                    if begins {
-                        let span =
-                            FaultSpan { from: f.at, to: Time(u64::MAX), of: f.incarnation, kind };
-                        faults.spans.push(span);
-                    }
-                }
+                _ => faults.switch(f.incarnation, kind, begins, f.at),
             }
         }
         faults
+    }
+
+    /// Begins or ends a fault. A change, such as that of a partition, counts as a new fault.
+    fn switch(&mut self, of: Option<Incarnation>, kind: FaultKind, begins: bool, at: Time) {
+        self.end(of, kind, at);
+        if begins {
+            self.spans.push(FaultSpan { from: at, to: Time(u64::MAX), of, kind });
+        }
     }
 
     fn add_instant(&mut self, at: Time, of: Option<Incarnation>, kind: FaultKind) {

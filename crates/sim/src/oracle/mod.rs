@@ -110,6 +110,8 @@ pub struct Conditions {
     pub state_padding: u64,
     /// The number of addresses that the discovery source lists besides those of the nodes.
     pub stale_seeds: usize,
+    /// The hosts that the discovery source does not list.
+    pub unlisted_hosts: Vec<crate::network::Host>,
     /// The window sizes that bound the data in flight, if the stack has such windows.
     pub windows: Option<WindowCapacity>,
     /// The time bounds of the run. If `None`, the checks that need them are skipped.
@@ -243,6 +245,7 @@ pub(crate) mod fixtures {
             states: false,
             state_padding: 0,
             stale_seeds: 0,
+            unlisted_hosts: Vec::new(),
             windows: None,
             bounds: Some(TimeBounds {
                 one_way_latency: Duration::from_millis(1),

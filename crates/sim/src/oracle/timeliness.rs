@@ -69,7 +69,7 @@ fn late_exclusions(h: &History, faults: &Faults, bounds: &TimeBounds) -> Vec<Vio
 fn stops_process(span: &FaultSpan) -> bool {
     match span.kind {
         FaultKind::Crash | FaultKind::Paused => true,
-        FaultKind::Slow | FaultKind::Reset | FaultKind::Partitioned => false,
+        FaultKind::Slow | FaultKind::Reset | FaultKind::ProxyDown | FaultKind::Partitioned => false,
     }
 }
 
@@ -89,7 +89,7 @@ fn late_joins(h: &History, faults: &Faults, c: &Conditions, bounds: &TimeBounds)
         // An earlier fault takes effect within the time of a view change.
         let since = earlier(started, bounds.view_change());
         let joining = run_lasted_until(h, deadline) && !leaves_before(h, incarnation, deadline);
-        if !joining || !has_coordinator(h, incarnation, started, deadline) {
+        if !joining || !has_coordinator(h, c, incarnation, started, deadline) {
             continue;
         }
         let exemption =
@@ -104,10 +104,19 @@ fn late_joins(h: &History, faults: &Faults, c: &Conditions, bounds: &TimeBounds)
 }
 
 /// Returns whether a member other than `joiner` is coordinator at both `from` and `to`.
-fn has_coordinator(h: &History, joiner: Incarnation, from: Time, to: Time) -> bool {
+fn has_coordinator(h: &History, c: &Conditions, joiner: Incarnation, from: Time, to: Time) -> bool {
     let history_index = index_after(h, from);
+    // Discovery can lead only to a group that has a seed.
+    let is_seed = |m: &Uuid| {
+        h.incarnation_of(*m).is_some_and(|member| {
+            !c.unlisted_hosts.contains(&h.incarnations[member.0].host)
+                && !leaves_before(h, member, to)
+        })
+    };
     h.all_incarnations().filter(|member| *member != joiner).any(|member| {
         role_at(h, member, history_index) == Some("coordinator")
+            && (c.unlisted_hosts.is_empty()
+                || view_at(h, member, from).is_some_and(|view| view.members.iter().any(is_seed)))
             && !leaves_before(h, member, to)
             && role_at(h, member, index_after(h, to)) == Some("coordinator")
     })

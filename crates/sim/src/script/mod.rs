@@ -249,6 +249,7 @@ impl ScenarioRunner {
             states: false,
             state_padding: 0,
             stale_seeds: 0,
+            unlisted_hosts: Vec::new(),
             windows: None,
             // The oracles check no time bounds, because a script may configure arbitrary protocol
             // timeouts. A script states its own time bounds with `expect`.

@@ -76,6 +76,7 @@ fn is_significant(f: &HistoryEntry) -> bool {
         | EventKind::Undelivered(_)
         | EventKind::Paused(_)
         | EventKind::Slowed(_)
+        | EventKind::ProxyDown(..)
         | EventKind::ConsumptionRate(_)
         | EventKind::Sent(_)
         | EventKind::Blocked(..)

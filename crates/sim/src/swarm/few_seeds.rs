@@ -45,6 +45,14 @@ impl FewSeeds {
         Some(Self { records: Records::new(listed.clone()), lookup_delay, stale, listed })
     }
 
+    /// Returns those of the first `hosts` hosts that are not listed.
+    pub(super) fn unlisted(&self, hosts: usize) -> Vec<Host> {
+        (0..hosts)
+            .map(Host)
+            .filter(|host| !self.listed.contains(&addresses::transport(*host)))
+            .collect()
+    }
+
     /// Lists a live member if all listed ones are gone. Otherwise no protocol could find a process
     /// that has started since.
     pub(super) fn catch_up(&mut self, cluster: &Cluster) {

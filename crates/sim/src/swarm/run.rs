@@ -192,6 +192,8 @@ fn conditions(c: &Configuration, cluster: &Cluster) -> Conditions {
         states: c.run_spec.states || c.run_spec.maps,
         state_padding: c.padding as u64,
         stale_seeds: FewSeeds::of(c).map_or(0, |source| source.stale),
+        unlisted_hosts: FewSeeds::of(c)
+            .map_or(Vec::new(), |source| source.unlisted(c.run_spec.members)),
         windows: c.stack_params.windows.clone(),
         bounds: Some(bounds(c)),
     }

@@ -100,6 +100,7 @@ fn conditions() -> Conditions {
         states: false,
         state_padding: 0,
         stale_seeds: 0,
+        unlisted_hosts: Vec::new(),
         windows: None,
         bounds: None,
     }

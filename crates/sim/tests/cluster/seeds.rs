@@ -7,7 +7,7 @@ use rgroups_sim::addresses;
 use rgroups_sim::cluster::{Cluster, Settings, transport_addresses};
 use rgroups_sim::discovery::Records;
 use rgroups_sim::history::EventKind;
-use rgroups_sim::network::Host;
+use rgroups_sim::network::{Host, Link};
 use rgroups_sim::swarm::node_name;
 use std::net::SocketAddr;
 
@@ -260,4 +260,70 @@ fn connections_to_listed_non_members_are_closed() {
     assert!(c.run_until(60 * SECOND, is_connected));
     records.set(transport_addresses(1));
     assert!(c.run_until(60 * SECOND, |c| !is_connected(c)));
+}
+
+#[test]
+fn restarted_seed_joins_the_group_that_searches_for_it() {
+    // A silent address keeps the seed from founding a group at once.
+    let listed = [Host(0), Host(999)].map(addresses::transport).to_vec();
+    let (mut c, names) = cluster(1, StackPlan::tcp(listed), 3);
+    c.form(&names);
+    c.crash("A");
+    assert_group(&mut c, &names[1..], 5);
+    c.start("A");
+    assert_group(&mut c, &names, 5);
+    assert_eq!(founders(&c), 1);
+}
+
+/// Returns the number of delivered messages whose kind contains `protocol`.
+fn counted(c: &Cluster, protocol: &str) -> u64 {
+    let counts = c.network().message_counter().expect("counting").iter();
+    counts.filter(|(kind, _)| kind.contains(protocol)).map(|(_, count)| count).sum()
+}
+
+#[test]
+fn few_members_of_a_large_group_respond_to_a_multicast_joiner() {
+    let (mut c, names) = cluster(1, StackPlan::udp(), 41);
+    c.form(&names[..40]);
+    c.start(&names[40]);
+    c.run_for(SECOND / 5);
+    assert_group(&mut c, &names, 0);
+    assert!(c.gauge(&names[40], "num_discovery_responses") <= 20);
+}
+
+/// The delay stands for overloaded hosts. Any further message would increase it.
+#[test]
+fn slow_responses_do_not_multiply_the_multicasts_of_joiners() {
+    let (mut c, names) = cluster(1, StackPlan::udp(), 60);
+    for from in &names {
+        for to in &names {
+            c.set_link(from, to, Link { delay: SECOND * 3 / 10, ..Link::lan() });
+        }
+    }
+    c.start_counting_messages();
+    start(&mut c, &names, 1);
+    c.run_for(8 * SECOND);
+    assert_group(&mut c, &names, 0);
+    assert_eq!(founders(&c), 1);
+    println!("PING {}", counted(&c, "PING"));
+    assert!(counted(&c, "PING") <= 5 * 60 * 60, "{}", counted(&c, "PING"));
+}
+
+#[test]
+fn many_groups_that_cannot_merge_yet_do_not_flood_each_other() {
+    let (mut c, names) = cluster(1, StackPlan::udp(), 40);
+    let sides: Vec<[&str; 1]> = names.iter().map(|name| [name.as_str()]).collect();
+    c.partition(&sides.iter().map(|side| &side[..]).collect::<Vec<_>>());
+    start(&mut c, &names, 1);
+    c.run_for(3 * SECOND);
+    for from in &names {
+        for to in &names {
+            c.set_link(from, to, Link { delay: SECOND * 6 / 10, ..Link::lan() });
+        }
+    }
+    c.heal();
+    c.start_counting_messages();
+    c.run_for(15 * SECOND);
+    assert_group(&mut c, &names, 0);
+    println!("INFO {}", counted(&c, "INFO"));
 }

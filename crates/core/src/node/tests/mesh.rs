@@ -203,6 +203,22 @@ fn unreachable_peer_gets_backoff_and_no_queue() {
 }
 
 #[test]
+fn backoff_prolongs_a_short_outage_by_less_than_half_a_second() {
+    for steps in (50..150).step_by(10) {
+        let mut n = net(2, 3);
+        n.kill(1, false);
+        for step in 0..steps + 25 {
+            if step == steps {
+                n.start(1);
+            }
+            n.multicast(0, b"anybody?");
+            n.run(ms(20));
+        }
+        assert!(!n.payloads(1).is_empty(), "after {} ms", steps * 20);
+    }
+}
+
+#[test]
 fn connect_attempt_times_out() {
     let mut n = net(2, 3);
     n.filtered.push(transport(1));

@@ -40,6 +40,18 @@ impl AddressLookup {
         }
     }
 
+    /// Moves the first request for `m` forward to `now`.
+    pub(super) fn expedite(&mut self, m: Uuid, now: Time) {
+        if let Some(lookup) = self.wanted.get_mut(&m).filter(|lookup| lookup.requests_sent == 0) {
+            lookup.due = now;
+        }
+    }
+
+    /// Returns whether the latest request for `m` was its first.
+    pub(super) fn is_first_request(&self, m: Uuid) -> bool {
+        self.wanted.get(&m).is_some_and(|lookup| lookup.requests_sent == 1)
+    }
+
     /// Ends the lookup for `m`.
     pub(super) fn found(&mut self, m: Uuid) {
         self.wanted.remove(&m);

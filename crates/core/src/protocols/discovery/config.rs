@@ -161,7 +161,8 @@ attributes! {
         /// Whether responses list all members with a known address instead of only the responder.
         /// Default false.
         return_entire_cache: bool = false,
-        /// If not 0, only the first N members of the view respond to joining members. Default 0.
+        /// If not 0, only the first N members of the view respond to joining members. Default 0,
+        /// with which 16 members respond to an rgroups joiner, and all to a JGroups one.
         max_rank_to_reply: u32 = 0,
         /// Maximum number of members listed in one request or response. Default 500.
         max_members_in_discovery_request: u32 = 500,
@@ -191,7 +192,8 @@ attributes! {
         /// Whether responses list all members with a known address instead of only the responder.
         /// Default false.
         return_entire_cache: bool = false,
-        /// If not 0, only the first N members of the view respond to joining members. Default 0.
+        /// If not 0, only the first N members of the view respond to joining members. Default 0,
+        /// with which 16 members respond to an rgroups joiner, and all to a JGroups one.
         max_rank_to_reply: u32 = 0,
         /// Maximum number of members listed in one request or response. Default 500.
         max_members_in_discovery_request: u32 = 500,

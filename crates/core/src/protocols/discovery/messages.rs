@@ -3,7 +3,7 @@
 //! joined.
 
 use super::seeds::{SAMPLE_SIZE, member_addresses};
-use super::{Discovery, DiscoveryKind, Role};
+use super::{Discovery, DiscoveryKind, MAX_RESPONDERS, Role, coordinator_describes_members};
 use crate::stack::net::NetOp;
 use crate::types::capabilities::is_observer;
 use crate::types::capabilities::is_rgroups;
@@ -25,6 +25,9 @@ pub(super) fn payload(m: &Message) -> Decoded<Vec<PingData>> {
 
 /// The number of random members that are asked for unknown addresses, besides the coordinator.
 const ADDRESS_SOURCES: usize = 2;
+
+/// The number of records with short names that fit one Ethernet frame.
+const RECORDS_PER_DATAGRAM: usize = 20;
 
 /// The recipient of a request.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +52,32 @@ impl Discovery {
         for at in self.seeds.sample(size, &in_view, cx.rng()) {
             self.request(Recipient::Seed(at), wanted, false, cx);
         }
+    }
+
+    /// Requests unknown addresses and names. In a large view, the coordinator is asked before all
+    /// members are.
+    pub(super) fn look_up_addresses(&mut self, wanted: &[Uuid], cx: &mut Cx<'_>) {
+        let group = cx.group();
+        let is_first = |m: &Uuid| group.is_member(*m) && self.address_lookup.is_first_request(*m);
+        if self.requests_reach_all()
+            && coordinator_describes_members(group)
+            && wanted.iter().all(is_first)
+            && let Some(coordinator) = group.coordinator().filter(|c| *c != group.local)
+            && group.addresses.physical(coordinator).is_some()
+        {
+            self.request(Recipient::Member(coordinator), Some(wanted), false, cx);
+        } else {
+            self.ask_for(Some(wanted), cx);
+        }
+    }
+
+    /// Sends the new members the records of those `old` ones that do not respond to a joiner.
+    pub(super) fn describe_to_joiners(&mut self, old: &[Uuid], cx: &mut Cx<'_>) {
+        let Some(silent) = old.get(MAX_RESPONDERS..) else { return };
+        let old: BTreeSet<&Uuid> = old.iter().collect();
+        let is_joiner = |m: &Uuid| is_rgroups(*m) && !old.contains(m);
+        let joiners: Vec<Uuid> = self.members.iter().copied().filter(is_joiner).collect();
+        self.share(&joiners, silent, cx);
     }
 
     /// Requests the records of the `wanted` members, or of any. A JGroups member responds only for
@@ -116,14 +145,20 @@ impl Discovery {
 
     /// Responds to a request. The response describes this member, all members of the view if so
     /// configured, and the wanted members unless they receive the request themselves.
-    pub(super) fn respond_to(&mut self, to: Uuid, wanted: Option<&[Uuid]>, cx: &mut Cx<'_>) {
+    pub(super) fn respond_to(
+        &mut self,
+        to: Uuid,
+        wanted: Option<&[Uuid]>,
+        is_multicast: bool,
+        cx: &mut Cx<'_>,
+    ) {
         let local = cx.local();
         let mut descriptions = Vec::new();
         if wanted.is_none_or(|w| w.contains(&local)) {
             descriptions.push(self.describe(local, cx));
         }
         let all = self.common.return_entire_cache;
-        let named = wanted.is_some() && !self.requests_reach_all();
+        let named = wanted.is_some() && !is_multicast;
         if all || named {
             let others: Vec<Uuid> = cx
                 .group()
@@ -137,6 +172,7 @@ impl Discovery {
             descriptions.extend(others.into_iter().map(|m| self.describe(m, cx)));
         }
         if wanted.is_none()
+            && !is_multicast
             && let Some(hint) = self.hint_for(to, cx)
         {
             // The record does not name a coordinator, so the joiner asks that member directly.
@@ -193,7 +229,11 @@ impl Discovery {
 
     fn respond(&mut self, to: Uuid, descriptions: &[PingData], cx: &mut Cx<'_>) {
         let header = PingHeader { kind: PingKind::Response, cluster: None, initial: false };
-        for chunk in descriptions.chunks(self.common.max_listed()) {
+        let mut limit = self.common.max_listed();
+        if matches!(self.kind, DiscoveryKind::Ping(_)) {
+            limit = limit.min(RECORDS_PER_DATAGRAM);
+        }
+        for chunk in descriptions.chunks(limit) {
             self.send(Some(to.into()), header.clone(), chunk, cx);
         }
     }

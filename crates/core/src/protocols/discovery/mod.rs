@@ -20,6 +20,7 @@ mod seeds;
 pub use config::{DiscoveryKind, LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
 
 use super::observer::{REPORTS, Responder};
+use super::storm::StormDetector;
 use crate::stack::net::NetEvent;
 use crate::types::capabilities::{is_observer, is_rgroups};
 use crate::wire::header::{Header, PingHeader, PingKind};
@@ -74,6 +75,15 @@ const MAX_NAME: usize = 1024;
 /// is lost. Every stack also waits this long before it requests an unknown name.
 const UNKNOWN_GRACE: Duration = Duration::from_secs(1);
 
+/// The number of members that respond to the multicast of an rgroups joiner. In a larger view, the
+/// coordinator describes the others to it.
+const MAX_RESPONDERS: usize = 16;
+
+/// Returns whether the view is too large for all members to respond, and its coordinator knows that.
+fn coordinator_describes_members(group: &Group) -> bool {
+    group.members().len() > MAX_RESPONDERS && group.coordinator().is_some_and(is_rgroups)
+}
+
 /// The discovery protocol.
 #[derive(Debug)]
 pub struct Discovery {
@@ -91,6 +101,8 @@ pub struct Discovery {
     found_coordinator: Option<Uuid>,
     /// The other joiners with the lowest UUIDs, and when each was last heard from.
     joiners: BTreeMap<Uuid, Time>,
+    /// Counts the multicast requests of other joiners.
+    storm: StormDetector,
     /// Joiners that await a delayed response, each with the members that it asked for.
     requesters: BTreeMap<Uuid, Option<Vec<Uuid>>>,
     /// For each purpose other than joining, the time until which responses are reported.
@@ -140,6 +152,7 @@ impl Discovery {
             search: None,
             found_coordinator: None,
             joiners: BTreeMap::new(),
+            storm: StormDetector::default(),
             requesters: BTreeMap::new(),
             report_until: BTreeMap::new(),
             address_lookup: AddressLookup::default(),
@@ -241,11 +254,11 @@ impl Discovery {
 
     fn install_view(&mut self, view: &View, cx: &mut Cx<'_>) {
         let old = core::mem::replace(&mut self.members, view.members.to_vec());
-        let unknown_due = match self.kind {
-            DiscoveryKind::Ping(_) | DiscoveryKind::Mping(_) | DiscoveryKind::InProcess(_) => {
-                cx.now
-            }
-            DiscoveryKind::TcpPing(_) => cx.now + UNKNOWN_GRACE,
+        let is_described = coordinator_describes_members(cx.group());
+        let unknown_due = if self.requests_reach_all() && !is_described {
+            cx.now
+        } else {
+            cx.now + UNKNOWN_GRACE
         };
         for m in view.members.iter().filter(|m| **m != cx.local()) {
             let addresses = &cx.group().addresses;
@@ -263,6 +276,8 @@ impl Discovery {
         let sends_cache = matches!(&self.kind, DiscoveryKind::TcpPing(c) if c.send_cache_on_join);
         if sends_cache && self.role == Role::Server && cx.group().is_coordinator() {
             self.disseminate(&old, view, cx);
+        } else if self.requests_reach_all() && cx.group().is_coordinator() && !view.is_merge() {
+            self.describe_to_joiners(&old, cx);
         }
     }
 
@@ -327,7 +342,7 @@ impl Discovery {
         match h.kind {
             // An observer must not appear in the search of a joiner.
             PingKind::Request if is_observer(cx.local()) => {}
-            PingKind::Request => self.on_request(src, h, &list, cx),
+            PingKind::Request => self.on_request(src, h, &list, m.is_multicast(), cx),
             PingKind::Response => {
                 self.counters.responses += 1;
                 list.iter().for_each(|data| self.record_member(src, data, Source::Response, cx));
@@ -336,7 +351,14 @@ impl Discovery {
     }
 
     /// Handles a discovery request.
-    fn on_request(&mut self, src: Uuid, h: &PingHeader, list: &[PingData], cx: &mut Cx<'_>) {
+    fn on_request(
+        &mut self,
+        src: Uuid,
+        h: &PingHeader,
+        list: &[PingData],
+        is_multicast: bool,
+        cx: &mut Cx<'_>,
+    ) {
         if h.cluster.as_ref() != Some(&cx.group().cluster_name) {
             let from = list.first().and_then(|d| d.physical.as_ref()?.socket_addr());
             let (name, now) = (h.cluster.as_deref().unwrap_or_default().as_bytes(), cx.now);
@@ -352,8 +374,14 @@ impl Discovery {
             wanted.map(|w| w.iter().filter_map(Address::uuid).collect());
         let addressed = wanted.as_ref().is_none_or(|w| w.contains(&cx.local()))
             || self.common.return_entire_cache
-            || !self.requests_reach_all();
-        let max_rank = self.common.max_rank_to_reply as usize;
+            || !is_multicast;
+        let mut max_rank = self.common.max_rank_to_reply as usize;
+        if h.initial && is_multicast {
+            self.storm.record(cx.now);
+            if max_rank == 0 && is_rgroups(src) && coordinator_describes_members(cx.group()) {
+                max_rank = MAX_RESPONDERS;
+            }
+        }
         let ranked_out =
             h.initial && max_rank > 0 && cx.group().rank(cx.local()).is_some_and(|r| r >= max_rank);
         // An rgroups member that looks for other groups needs no response from its own.
@@ -362,12 +390,13 @@ impl Discovery {
         if !addressed || ranked_out || is_from_own_group && self.requests_reach_all() {
             return;
         }
-        match h.initial && self.role == Role::Client && self.requests_reach_all() {
+        match h.initial && self.role == Role::Client && is_multicast {
             // This member is a joiner that has found a coordinator. That coordinator has received
             // the multicast request too and responds, so this member need not.
             true if self.found_coordinator.is_some() => {}
             true if self.search.is_some() => self.respond_later(src, wanted, cx),
-            true | false => self.respond_to(src, wanted.as_deref(), cx),
+            true if self.leaves_response_to_others(src, cx) => {}
+            true | false => self.respond_to(src, wanted.as_deref(), is_multicast, cx),
         }
     }
 
@@ -392,7 +421,9 @@ impl Discovery {
             return;
         }
         for (requester, wanted) in requesters {
-            self.respond_to(requester, wanted.as_deref(), cx);
+            if !self.leaves_response_to_others(requester, cx) {
+                self.respond_to(requester, wanted.as_deref(), true, cx);
+            }
         }
     }
 }
@@ -486,6 +517,9 @@ impl Protocol for Discovery {
             (Dir::Up, Event::Discovery(DiscoveryEvent::AddressNeeded(m))) => {
                 if cx.group().addresses.physical(*m).is_none() {
                     self.address_lookup.start_lookup(*m, cx.now);
+                    if self.requests_reach_all() {
+                        self.address_lookup.expedite(*m, cx.now);
+                    }
                     self.arm_address_lookup(cx);
                 }
                 Flow::Stop
@@ -553,7 +587,7 @@ impl Protocol for Discovery {
                 if !wanted.is_empty() && self.role != Role::Leaving {
                     // A JGroups member may have announced its address only in the store.
                     self.refresh_source(cx);
-                    self.ask_for(Some(&wanted), cx);
+                    self.look_up_addresses(&wanted, cx);
                 }
                 self.arm_address_lookup(cx);
             }

@@ -3,14 +3,15 @@
 //!
 //! Without multicast, the search asks [`SAMPLE_SIZE`] [seeds](super::seeds) per tick, and another one
 //! for each that refuses the connection. A response may contain a *hint*: the coordinator, or the
-//! lowest joiner that the responder knows. The search asks that member directly.
+//! lowest joiner that the responder knows. The search asks that member directly. During a
+//! [storm](crate::protocols::storm), a search that would multicast follows hints too.
 
 use super::messages::Recipient;
 use super::seeds::SAMPLE_SIZE;
 use super::{Discovery, JOIN_RETRY, JOIN_TIMEOUT, MAX_FOUND, Role, Source};
 use crate::stack::query::SearchStatus;
 use crate::types::capabilities::{is_observer, is_rgroups};
-use crate::{Cx, Dir, DiscoveryEvent, Found, Purpose, Uuid};
+use crate::{Cx, Dir, DiscoveryEvent, Duration, Found, Purpose, Uuid};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -28,6 +29,8 @@ pub(super) struct Search {
     /// The members searched for, or `None` for all.
     wanted: Option<Vec<Uuid>>,
     found: BTreeMap<Uuid, Found>,
+    /// During a storm, the coordinator that the previous search found.
+    coordinator: Option<Uuid>,
     /// Whether a response has arrived. Requests from other members do not count.
     responded: bool,
     /// The seeds that were not asked yet, in order of preference.
@@ -52,11 +55,33 @@ impl Discovery {
         } else {
             cx.arm(JOIN_TIMEOUT, cx.now);
         }
+        if self.storm.is_active(cx.now) {
+            self.resume_in_storm(cx);
+        }
         self.search_tick(cx);
         // The seed that led to this coordinator may be gone.
         if let Some(coordinator) = self.found_coordinator.take() {
             self.follow_hint(coordinator, cx);
         }
+    }
+
+    /// Carries the known coordinator and joiners over to a new search. They may be too busy to respond
+    /// in time, which must not make this member found a group.
+    fn resume_in_storm(&mut self, cx: &Cx<'_>) {
+        let Some(search) = &mut self.search else { return };
+        search.coordinator = self.found_coordinator;
+        for &member in self.joiners.keys() {
+            let physical = cx.group().addresses.physical(member);
+            let found =
+                Found { member, physical, server: false, coordinator: false, first_hand: true };
+            search.found.insert(member, found);
+        }
+    }
+
+    /// Returns whether enough joiners with lower UUIDs respond to the multicast of `requester`.
+    pub(super) fn leaves_response_to_others(&self, requester: Uuid, cx: &Cx<'_>) -> bool {
+        let lower = self.recent_joiners(cx).filter(|m| *m < cx.local());
+        is_rgroups(requester) && self.storm.is_active(cx.now) && lower.count() == MAX_HINTS
     }
 
     /// Sends the requests of one tick.
@@ -70,7 +95,9 @@ impl Discovery {
         cx.arm(JOIN_RETRY, cx.now + self.common.join_wait / TICKS);
         let wanted = search.wanted.clone();
         if multicasts {
-            return self.request(Recipient::All, wanted.as_deref(), true, cx);
+            let contact = search.coordinator.or(founder).filter(|_| self.storm.is_active(cx.now));
+            let to = contact.map_or(Recipient::All, Recipient::Member);
+            return self.request(to, wanted.as_deref(), true, cx);
         }
         // Only the prospective founder must rule out a group at every seed.
         let advances = founder.is_none() || search.asked.len() < SAMPLE_SIZE;
@@ -106,7 +133,7 @@ impl Discovery {
     }
 
     fn follow_hint(&mut self, member: Uuid, cx: &mut Cx<'_>) {
-        if !self.requests_reach_all()
+        if (!self.requests_reach_all() || self.storm.is_active(cx.now))
             && let Some(search) = &mut self.search
             && search.followed.len() < MAX_HINTS
             && search.followed.insert(member)
@@ -176,10 +203,15 @@ impl Discovery {
     pub(super) fn note_found(&mut self, found: Found, source: Source, cx: &mut Cx<'_>) {
         let member = found.member;
         if source == Source::OtherRequest {
+            // A group without seeds can be found only through its own search for them.
+            if is_rgroups(member) {
+                self.follow_hint(member, cx);
+            }
             return;
         }
         if self.role == Role::Client && found.first_hand && !found.server && is_rgroups(member) {
-            self.joiners.retain(|_, heard| cx.now.since(*heard) < self.common.join_wait);
+            let lifetime = self.joiner_lifetime(cx);
+            self.joiners.retain(|_, heard| cx.now.since(*heard) < lifetime);
             self.joiners.insert(member, cx.now);
             if self.joiners.len() > MAX_HINTS {
                 self.joiners.pop_last();
@@ -212,15 +244,20 @@ impl Discovery {
         }
     }
 
-    /// Returns the lowest joiners that this member has heard from within `join_wait`, in order.
+    /// Returns for how long a silent joiner is remembered. Most are silent during a storm.
+    fn joiner_lifetime(&self, cx: &Cx<'_>) -> Duration {
+        self.common.join_wait * if self.storm.is_active(cx.now) { 5 } else { 1 }
+    }
+
+    /// Returns the lowest joiners that this member has recently heard from, in order.
     fn recent_joiners(&self, cx: &Cx<'_>) -> impl Iterator<Item = Uuid> {
-        let is_recent = |heard| cx.now.since(heard) < self.common.join_wait;
+        let is_recent = |heard| cx.now.since(heard) < self.joiner_lifetime(cx);
         self.joiners.iter().filter(move |(_, heard)| is_recent(**heard)).map(|(m, _)| *m)
     }
 
     /// Returns the member that `joiner` should ask next, which may not be among its seeds.
     pub(super) fn hint_for(&self, joiner: Uuid, cx: &Cx<'_>) -> Option<Uuid> {
-        if !is_rgroups(joiner) || is_observer(joiner) || self.requests_reach_all() {
+        if !is_rgroups(joiner) || is_observer(joiner) {
             return None;
         }
         let coordinator = cx.group().coordinator().or(self.found_coordinator);

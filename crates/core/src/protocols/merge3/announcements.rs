@@ -97,10 +97,27 @@ impl Merge3 {
     }
 
     /// Replies to a multicast announcement of a differing view.
-    pub(super) fn reply_to_multicast(&mut self, is_behind: bool, cx: &mut Cx<'_>) {
-        if self.may_reply(cx.now) && (is_behind || acts_for_group(cx)) {
+    pub(super) fn reply_to_multicast(&mut self, src: Uuid, is_behind: bool, cx: &mut Cx<'_>) {
+        self.storm.record(cx.now);
+        if self.is_suppressed(cx) {
+            if cx.group().is_coordinator() && self.lowest_coordinator() == Some(src) {
+                self.send_info(src, cx);
+            }
+        } else if self.may_reply(cx.now) && (is_behind || acts_for_group(cx)) {
             self.announce(cx);
         }
+    }
+
+    fn lowest_coordinator(&self) -> Option<Uuid> {
+        self.reports.iter().find(|(m, id)| id.creator == **m).map(|(m, _)| *m)
+    }
+
+    /// Returns whether a [storm](crate::protocols::storm) leaves multicasts to the prospective merge
+    /// leader. The other coordinators reply to it by unicast.
+    pub(super) fn is_suppressed(&self, cx: &Cx<'_>) -> bool {
+        self.storm.is_active(cx.now)
+            && (!cx.group().is_coordinator()
+                || self.lowest_coordinator().is_some_and(|lowest| lowest < cx.local()))
     }
 
     /// Passes on that `src` has the differing view `id`, so that the prospective merge leader learns

@@ -25,6 +25,7 @@ mod lost_member_probe;
 mod tests;
 
 use self::lost_member_probe::LostMemberProbe;
+use super::storm::StormDetector;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::types::batch::ProtIdSet;
 use crate::wire::header::Merge3Header;
@@ -107,6 +108,8 @@ pub struct Merge3 {
     reports: BTreeMap<Uuid, ViewId>,
     round: Option<ViewRound>,
     replied_at: Option<Time>,
+    /// Counts the announcements of differing views, if the transport multicasts.
+    storm: StormDetector,
     /// The installed view.
     view: Option<Arc<View>>,
     probe: LostMemberProbe,
@@ -180,7 +183,7 @@ impl Merge3 {
             cx.raise(Dir::Up, MembershipEvent::NewerView(src));
         }
         if self.config.multicast {
-            self.reply_to_multicast(is_behind, cx);
+            self.reply_to_multicast(src, is_behind, cx);
         } else if self.may_reply(cx.now) || is_news {
             self.send_info(src, cx);
             self.refer_to_leader(src, id, cx);
@@ -392,7 +395,11 @@ impl Protocol for Merge3 {
             self.extract_messages(batch, cx);
         }
         let non_member = batch.multicast && !batch.is_empty() && !cx.is_member(src);
-        if non_member && cx.group().is_coordinator() && self.may_reply(cx.now) {
+        if non_member
+            && cx.group().is_coordinator()
+            && !self.is_suppressed(cx)
+            && self.may_reply(cx.now)
+        {
             self.announce(cx);
             // The sender may be of another deployment, unless it has been a member.
             if !self.config.multicast && self.probe.contains(src) {
@@ -447,7 +454,9 @@ impl Protocol for Merge3 {
                 self.schedule_probe(cx);
             }
             SEARCH => {
-                self.announce(cx);
+                if !self.is_suppressed(cx) {
+                    self.announce(cx);
+                }
                 self.schedule_search(cx);
             }
             // The REPORTS timer: continue with the views that have arrived. Members that have not

@@ -579,7 +579,7 @@ pub(super) fn was_unreachable(
         |process: &Incarnation| h.departure_of(*process).is_some_and(|i| h.entries[i].at <= until);
     let overlaps = |from: Time, to: Time| from <= until && to + RECOVERY >= since;
     let stopped = faults.spans().iter().any(|s| {
-        matches!(s.kind, FaultKind::Paused | FaultKind::Slow)
+        matches!(s.kind, FaultKind::Paused | FaultKind::Slow | FaultKind::ProxyDown)
             && s.of.is_some_and(|process| members.contains(&process))
             && overlaps(s.from, s.to)
     });
