@@ -33,6 +33,8 @@ pub(crate) enum Outcome {
     Closed,
     /// The peer accepted the connection but sent nothing recognizable.
     Unresponsive,
+    /// The peer accepted the connection, but its host did not acknowledge large packets.
+    Stalled,
 }
 
 /// Sends a discovery request to each address. A peer that rejects the handshake is probed again in
@@ -52,11 +54,28 @@ pub(crate) fn probe(
     })
 }
 
-/// Connects to each address without sending data. A listener counts as [`Outcome::Unresponsive`].
+/// Tests the path to each address of an encrypted group. A reachable listener counts as
+/// [`Outcome::Unresponsive`].
 pub(super) fn reach(addresses: &[SocketAddr], local_ip: IpAddr) -> Vec<(SocketAddr, Outcome)> {
     concurrently(addresses, &|to| {
-        connect(to, local_ip).map_or_else(|e| failure(&e), |_| Outcome::Unresponsive)
+        connect(to, local_ip).map_or_else(|e| failure(&e), send_large_packets)
     })
+}
+
+/// Sends the start of a long TLS record. The kernel reports if that is not acknowledged (Linux only).
+fn send_large_packets(mut stream: TcpStream) -> Outcome {
+    const RECORD_HEADER: [u8; 5] = [0x16, 3, 1, 0x40, 0];
+    let mut exchange = || {
+        #[cfg(target_os = "linux")]
+        socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(CONNECT_TIMEOUT / 2))?;
+        stream.set_read_timeout(Some(CONNECT_TIMEOUT * 2))?;
+        stream.write_all(&[&RECORD_HEADER[..], &[0; 9_216]].concat())?;
+        stream.read(&mut [0])
+    };
+    match exchange() {
+        Err(e) if cfg!(target_os = "linux") && e.kind() == ErrorKind::TimedOut => Outcome::Stalled,
+        _ => Outcome::Unresponsive,
+    }
 }
 
 /// Runs `probe` for the first [`MAX_PROBED`] addresses.

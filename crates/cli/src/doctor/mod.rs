@@ -161,12 +161,16 @@ fn check_network(
     let kind = if views.is_empty() { Kind::Fail } else { Kind::Warn };
     findings.extend(conflict.map(|text| Finding::new(kind, "bind", text)));
     if views.is_empty() {
-        findings.add(no_view(a.cluster.as_deref(), !observed.peers.is_empty()));
+        findings.add(no_view(
+            a.cluster.as_deref(),
+            !observed.peers.is_empty(),
+            multicast_group.is_some(),
+        ));
     }
 }
 
 /// Reports that no member has sent its view. `responded` is whether one answered a plain request.
-fn no_view(cluster: Option<&str>, responded: bool) -> Finding {
+fn no_view(cluster: Option<&str>, responded: bool, multicasts: bool) -> Finding {
     match cluster {
         None => Finding::new(Kind::Skip, "discovery", "not tested: whether members respond")
             .remedy("pass --cluster NAME to discover members"),
@@ -181,10 +185,15 @@ fn no_view(cluster: Option<&str>, responded: bool) -> Finding {
         ),
         Some(cluster) => {
             let text = format!("no member of \"{}\" responded", escaped(cluster));
-            Finding::new(Kind::Warn, "discovery", text).remedy(
+            let lines = if multicasts {
+                "multicast lines. Most cloud networks do not forward multicast"
+            } else {
+                "discovery lines"
+            };
+            Finding::new(Kind::Warn, "discovery", text).remedy(format!(
                 "a member would stay alone; if one is running, run doctor on its host too and compare \
-                 the bind and multicast lines. Most cloud networks do not forward multicast",
-            )
+                 the bind and {lines}"
+            ))
         }
     }
 }
@@ -265,6 +274,11 @@ fn report_outcomes(
                 let kind = if taken.contains(&to) { Kind::Warn } else { Kind::Fail };
                 findings
                     .add(Finding::new(kind, "versions", text).remedy(remedy).jgrp("JGRP000010"));
+            }
+            Outcome::Stalled => {
+                let text = format!("{to}: the path drops large packets, so TLS handshakes stall");
+                let remedy = "lower the MTU of the interface to that of the path";
+                findings.add(Finding::new(Kind::Fail, "mtu", text).remedy(remedy));
             }
             Outcome::Unresponsive => findings.add(unresponsive(to, a)),
         }

@@ -78,8 +78,9 @@ fn java_coordinator_keeps_a_non_consuming_rust_member() {
     }
 }
 
-/// The paused member stops the sender in the middle of a message. The joiners need its first
-/// fragments again, and a JGroups coordinator does not defer joins for that.
+/// The paused member stops the sender in the middle of a message. Its first fragments are repeated
+/// for K. A JGroups coordinator does not defer joins, so T does not restart that repetition, and
+/// begins with the next message (decision 098).
 #[test]
 #[ignore = "needs JGroups"]
 fn nakack4_repeats_fragments_for_joiners_under_a_java_coordinator() {
@@ -100,8 +101,10 @@ fn nakack4_repeats_fragments_for_joiners_under_a_java_coordinator() {
     r.expect_line("^view 4 J,R,S,K,T");
     s.signal("-CONT");
     let summary = single_payload_summary(&test_payload(0, 6_000_000, "R", "all"));
-    for receiver in [j, s, k, t].iter() {
+    for receiver in [&j, &s, &k] {
         receiver.send_line("expect multicast R 1");
         receiver.expect_line(&format!("^got multicast R {summary}"));
     }
+    r.send_line("mcast later");
+    t.expect_line("^multicast R later");
 }

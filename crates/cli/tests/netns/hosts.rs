@@ -13,6 +13,7 @@ crate::tests![
     default_route_is_preferred_to_a_container_bridge,
     bind_address_follows_the_discovery_source,
     bind_address_that_discovery_does_not_list_is_named,
+    doctor_names_a_path_that_stalls_tls_handshakes,
 ];
 
 fn member_warns_when_its_address_is_removed() {
@@ -116,4 +117,21 @@ fn bind_address_that_discovery_does_not_list_is_named() {
         assert!(doctor.code == Some(6) && doctor.stdout.concat().contains(cause), "{doctor:?}");
         await_warning(&[start_with_records(&world, 1, addresses, &["chat", "demo", bind])], cause);
     }
+}
+
+fn doctor_names_a_path_that_stalls_tls_handshakes() {
+    let world = Topology::new("tcp");
+    let file = format!("{}/mtu-{}.key", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    assert_eq!(crate::common::run(&["keygen", &file]).code, Some(0));
+    let key = format!("--key-file={file}");
+    let start = |host, command: &[&str]| start_with_records(&world, host, "10.77.0.1", command);
+    let _group = form_group(1, |host| start(host, &["chat", "demo", "-n", "A", &key]));
+    let names_the_path = |cluster| {
+        let doctor = start(2, &["doctor", "--cluster", cluster, &key]).wait(TIMEOUT);
+        doctor.stdout.concat().contains("drops large packets, so")
+    };
+    assert!(!names_the_path("other"));
+    world.drop_incoming(1, "meta length > 1000");
+    assert!(names_the_path("demo"));
+    std::fs::remove_file(file).expect("removed");
 }

@@ -245,6 +245,10 @@ pub enum Query<'a> {
     /// When a fragment of a large, unfinished multicast was last repeated for new members: by this
     /// member (reliable multicast), or by any member (fragmentation).
     FragmentRepeatedAt(&'a Reply<crate::Time>),
+    /// Whether packets travel over connections (transport).
+    HasConnections(&'a Reply<bool>),
+    /// Until when the given member, removed for a failed link, may not merge back (VERIFY_SUSPECT2).
+    QuarantinedUntil(Uuid, &'a Reply<crate::Time>),
     /// Whether a send window bounds the unacknowledged multicasts, as with NAKACK4.
     HasBoundedWindow(&'a Reply<bool>),
     /// Whether all multicasts are blocked for a synchronous view change (reliable multicast).

@@ -56,7 +56,8 @@ fn join_error(config: &Config, name: &str) -> String {
 
 /// Runs a joiner until it has logged the warning `code`.
 fn join_until_warning(config: Config, name: &str, code: &str) {
-    let (mut pump, _events) = Channel::builder(config).name(name).connect_pumped("test").unwrap();
+    let (mut pump, _events) =
+        Channel::builder(config).name(name).connect_pumped("test").expect("bound");
     eventually(|| {
         pump.pump(Duration::ZERO);
         warnings::find(name, code)

@@ -118,7 +118,8 @@ impl Session {
     /// member that does not use TLS closes the connection in this way.
     pub fn explain_close(&self) -> Option<Rejected> {
         let is_ignored = matches!(self.tls, Connection::Client(_)) && !self.has_received;
-        let detail = "the peer closed the connection instead of responding to the TLS handshake";
+        let detail = "the peer closed the connection instead of responding to the TLS handshake; \
+                      it does not use TLS, or the path drops large packets (check the MTU)";
         is_ignored.then(|| Rejected::new(Rejection::PlainText, detail))
     }
 

@@ -92,6 +92,9 @@ impl Cluster {
                 if let Some(request) =
                     request.filter(|r| matches!(r.invocation, Invocation::Values(_)))
                 {
+                    let received =
+                        MapHistoryEvent::ChangeReceived(request.from, request.invocation.clone());
+                    self.record(Some(incarnation), EventKind::Map(received));
                     self.update_map(incarnation, |replicator| {
                         replicator.requested(request.clone())
                     });

@@ -133,6 +133,8 @@ pub enum MapHistoryEvent {
     ChangeStarted(usize, Change),
     /// The change with this id ended.
     ChangeEnded(usize, MapChangeResult),
+    /// The RPC of a change arrived from this member.
+    ChangeReceived(Uuid, rgroups_core::services::rpc::Invocation),
 }
 
 /// The result of a map change.

@@ -18,6 +18,7 @@ pub fn check(h: &History) -> Vec<Violation> {
             MapHistoryEvent::ChangeStarted(id, _) => {
                 started.insert(id, entry.at);
             }
+            MapHistoryEvent::ChangeReceived(..) => {}
             MapHistoryEvent::ChangeEnded(id, result) => {
                 if availability.violates(
                     Invariant::RpcExecution,

@@ -256,6 +256,30 @@ fn tcp_path_that_drops_large_packets_does_not_block_the_group() {
     }
 }
 
+#[test]
+fn only_members_behind_a_small_mtu_are_removed_and_stay_out_until_it_is_repaired() {
+    let names = ["A", "B", "C", "D", "E"];
+    for faulty in [&["A"][..], &["C"], &["E"], &["C", "D"], &["A", "C"]] {
+        for seed in 0..6 {
+            let mut c = Cluster::new(Settings::new(seed, StackPlan::tcp(transport_addresses(5))));
+            c.form(&names);
+            faulty.iter().for_each(|name| c.drop_large_segments(name, 1_400));
+            let healthy: Vec<_> = names.into_iter().filter(|name| !faulty.contains(name)).collect();
+            let ids: Vec<_> = healthy.iter().map(|n| c.node(n).unwrap().stack().local()).collect();
+            for second in 0..150 {
+                c.send("E", &Outgoing::new(None, 3_000));
+                c.run_for(SECOND);
+                let view = c.view("B").unwrap();
+                let is_settled = second < 30 || view.members.len() == ids.len();
+                let is_right = is_settled && ids.iter().all(|id| view.contains(*id));
+                assert!(is_right, "{faulty:?}, seed {seed}, {second} s");
+            }
+            faulty.iter().for_each(|name| c.drop_large_segments(name, usize::MAX));
+            assert!(c.run_until(60 * SECOND, |c| size(c, "B") == 5), "{faulty:?}, seed {seed}");
+        }
+    }
+}
+
 /// The coordinator's timers fire on time, but its input is seconds old, as behind a full queue.
 #[test]
 fn member_with_delayed_input_doubts_its_suspicion() {

@@ -9,6 +9,7 @@ use rgroups_sim::discovery::Records;
 use rgroups_sim::history::EventKind;
 use rgroups_sim::network::{Host, Link};
 use rgroups_sim::swarm::node_name;
+use std::cell::Cell;
 use std::net::SocketAddr;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -44,13 +45,18 @@ fn start(c: &mut Cluster, names: &[String], seed: u64) {
 }
 
 /// Asserts that the nodes form a group of their own within `seconds`, and that each knows the name
-/// and address of every member of its view at all times.
+/// and address of every member of a view as soon as it installs that view.
 #[track_caller]
 fn assert_group(c: &mut Cluster, names: &[String], seconds: u32) {
     let size = |c: &Cluster, name: &str| c.view(name).map_or(0, |view| view.members.len());
+    let checked_views = vec![Cell::new(None); names.len()];
     let formed = c.run_until(seconds * SECOND, |c| {
-        for name in names {
+        for (name, checked) in names.iter().zip(&checked_views) {
             let group = c.node(name).expect("running").stack().group();
+            let view = group.view.as_ref().map(|view| view.id);
+            if checked.replace(view) == view {
+                continue;
+            }
             let book = &group.addresses;
             let is_known = |m| book.physical(m).is_some() && book.name(m).is_some();
             assert!(group.members().iter().copied().all(is_known), "{name} lacks an address");
@@ -305,8 +311,7 @@ fn slow_responses_do_not_multiply_the_multicasts_of_joiners() {
     c.run_for(8 * SECOND);
     assert_group(&mut c, &names, 0);
     assert_eq!(founders(&c), 1);
-    println!("PING {}", counted(&c, "PING"));
-    assert!(counted(&c, "PING") <= 5 * 60 * 60, "{}", counted(&c, "PING"));
+    assert!(counted(&c, "PING") <= 4 * 60 * 60, "{}", counted(&c, "PING"));
 }
 
 #[test]
@@ -325,5 +330,5 @@ fn many_groups_that_cannot_merge_yet_do_not_flood_each_other() {
     c.start_counting_messages();
     c.run_for(15 * SECOND);
     assert_group(&mut c, &names, 0);
-    println!("INFO {}", counted(&c, "INFO"));
+    assert!(counted(&c, "INFO") <= 6 * 40 * 40, "{}", counted(&c, "INFO"));
 }

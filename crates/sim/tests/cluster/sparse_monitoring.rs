@@ -22,8 +22,8 @@ fn group(plan: StackPlan, members: usize) -> (Cluster, Vec<String>) {
     names[1..].iter().for_each(|name| c.start(name));
     assert!(within(&mut c, 30, |c| is_view(c, &names)));
     c.run_for(10 * SECOND);
-    let view = c.view("A").unwrap();
-    names.sort_by_cached_key(|name| view.rank(c.node(name).unwrap().stack().local()));
+    let view = c.view("A").expect("running");
+    names.sort_by_cached_key(|name| view.rank(c.node(name).expect("running").stack().local()));
     (c, names)
 }
 
@@ -69,7 +69,7 @@ fn idle_then_crash_then_split(plan: StackPlan, members: usize) {
     let (mut c, mut names) = group(plan, members);
     c.start_counting_messages();
     c.run_for(10 * SECOND);
-    let counts = c.network().message_counter().unwrap();
+    let counts = c.network().message_counter().expect("counting");
     let is_discovery = |label: &str| label.starts_with("MERGE3") || label.contains("PING");
     let received: u64 = counts.iter().filter(|(l, _)| !is_discovery(l)).map(|(_, n)| n).sum();
     assert!(received <= 6 * 10 * members as u64, "{counts:?}");

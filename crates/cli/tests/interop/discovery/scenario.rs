@@ -7,6 +7,7 @@ use rgroups::{Channel, Config, block_on};
 use rgroups_core::plan::StackPlan;
 use std::collections::BTreeSet;
 use std::net::{Ipv6Addr, SocketAddr};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 struct Member {
@@ -35,22 +36,23 @@ impl<S: Source> Group<S> {
 
     /// Starts members at the same time, and waits for their first views.
     fn start(&self, addresses: &[SocketAddr]) -> Vec<Member> {
-        let (url, cluster, port) = (&self.source.url(), &self.cluster, self.port);
-        let join = |address: SocketAddr| {
+        let joins: Vec<_> = addresses.iter().map(|at| self.spawn(*at)).collect();
+        joins.into_iter().map(|thread| thread.join().expect("no panic")).collect()
+    }
+
+    /// Starts a member on a thread that ends with its first view.
+    fn spawn(&self, address: SocketAddr) -> JoinHandle<Member> {
+        let (url, cluster, port) = (self.source.url(), self.cluster.clone(), self.port);
+        std::thread::spawn(move || {
             let filter = PartitionFilter::default();
             let plan = StackPlan::tcp([address]).insert_above("TCP", filter.protocol());
             let plan =
                 plan.with("MERGE3", "min_interval", "500").with("MERGE3", "max_interval", "1s");
             let plan = plan.with("VERIFY_SUSPECT2", "timeout", "500");
-            let builder = Channel::builder(Config::from_plan(plan)).discovery(url);
+            let builder = Channel::builder(Config::from_plan(plan)).discovery(&url);
             let builder = builder.bind_addr(address.ip()).bind_port(port);
-            let joining = builder.failure_timeout(Duration::from_secs(2)).join(cluster);
+            let joining = builder.failure_timeout(Duration::from_secs(2)).join(&cluster);
             Member { channel: block_on(joining).expect("a first view"), address, filter }
-        };
-        std::thread::scope(|scope| {
-            let threads: Vec<_> =
-                addresses.iter().map(|at| scope.spawn(move || join(*at))).collect();
-            threads.into_iter().map(|thread| thread.join().expect("no panic")).collect()
         })
     }
 
@@ -110,14 +112,14 @@ pub(super) fn survives_restart_and_outage(source: impl Source, network: u8) {
     for (side, other) in [(left, right), (right, left)] {
         side.iter().for_each(|m| m.filter.ignore(other.iter().map(|m| m.channel.address())));
     }
-    let late = group.start(&late);
+    let late = group.spawn(late[0]);
     await_view(left);
     await_view(right);
-    assert_eq!(late[0].channel.view().members().len(), 1, "the source must be down");
+    assert!(!late.is_finished(), "no group is founded while the source is down");
     members.remove(4).channel.kill();
-    members.extend(late);
     members.iter().for_each(|member| member.filter.ignore(std::iter::empty()));
     group.source.set_down(false);
+    members.push(late.join().expect("no panic"));
     group.await_convergence(&members);
 
     block_on(members.remove(0).channel.close()).expect("the member leaves");

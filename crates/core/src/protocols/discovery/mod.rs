@@ -342,7 +342,10 @@ impl Discovery {
         match h.kind {
             // An observer must not appear in the search of a joiner.
             PingKind::Request if is_observer(cx.local()) => {}
-            PingKind::Request => self.on_request(src, h, &list, m.is_multicast(), cx),
+            PingKind::Request => {
+                let is_multicast = m.is_multicast() && self.requests_reach_all();
+                self.on_request(src, h, &list, is_multicast, cx);
+            }
             PingKind::Response => {
                 self.counters.responses += 1;
                 list.iter().for_each(|data| self.record_member(src, data, Source::Response, cx));

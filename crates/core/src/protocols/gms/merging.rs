@@ -16,8 +16,8 @@ use crate::types::suspensions::Suspension;
 use crate::wire::MergeId;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::{
-    Cx, Digest, Dir, DiscoveryEvent, DropReason, Message, StabilityEvent, Time, Trace, Uuid, View,
-    ViewId,
+    Cx, Digest, Dir, DiscoveryEvent, DropReason, Message, Query, StabilityEvent, Time, Trace, Uuid,
+    View, ViewId,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -286,7 +286,9 @@ impl Gms {
         let busy = self.merging.is_some() || self.pending.is_some();
         let able = matches!(self.role, Role::Member | Role::Coordinator);
         let members = payload::read_members(&msg.body).unwrap_or_default();
-        if busy || !able || !members.contains(&cx.local()) || src == cx.local() {
+        let quarantine_end = cx.ask_below(|reply| Query::QuarantinedUntil(src, reply));
+        let is_barred = quarantine_end > Some(cx.now) && !cx.is_member(src);
+        if busy || !able || is_barred || !members.contains(&cx.local()) || src == cx.local() {
             // Reject the request explicitly, so that the leader need not wait for its timeout. (A
             // busy JGroups member does not respond at all.)
             cx.trace(|| Trace::Merge { step: "rejected" });

@@ -373,6 +373,9 @@ impl Protocol for Transport {
     fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
         match query {
             Query::PacketSize(reply) => reply.send(self.bundler.max_size() as u64),
+            Query::HasConnections(reply) => {
+                reply.send(matches!(self.config, TransportConfig::Tcp(_)))
+            }
             Query::HasMulticast(reply) => reply.send(self.config.multicasts()),
             Query::Suspects(reply) => reply.send(self.lost_connections.as_ref()?.suspicions()),
             Query::Unsent(reply) => reply.send(self.paths.as_ref()?.unsent()?),

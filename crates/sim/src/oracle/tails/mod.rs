@@ -17,7 +17,7 @@ use super::transfers::Transfers;
 use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::cluster::rpc_index;
 use crate::connections::Incarnation;
-use crate::history::{EventKind, History, HistoryEntry, MessageId};
+use crate::history::{EventKind, History, HistoryEntry, MapHistoryEvent, MessageId};
 use crate::network::Host;
 use rgroups_core::types::capabilities;
 use rgroups_core::{Duration, OpResult, Time, Trace, Uuid, View, ViewId};
@@ -325,8 +325,8 @@ impl<'a> TailChecker<'a> {
         })
     }
 
-    /// Returns whether a peer executed, during the view that `p` leaves, a multicast RPC of a member
-    /// that `incomplete` names, and `p` never did.
+    /// Returns whether a peer executed, during the view that `p` leaves, a multicast RPC or map change
+    /// of a member that `incomplete` names, and `p` never did.
     fn missed_rpc(
         &self,
         p: &Transition,
@@ -347,12 +347,24 @@ impl<'a> TailChecker<'a> {
             .iter()
             .find(|(_, v)| v.id == p.from.id)
             .map_or(0, |(i, _)| *i);
-        peers.iter().any(|peer| {
-            executed(peer.incarnation).any(|(i, op)| {
-                (start..peer.at).contains(&i)
-                    && h.calls[rpc_index(op) as usize].to.is_none()
-                    && executed(p.incarnation).all(|(_, own)| own != op)
+        let changes = |member| {
+            h.entries_of(member).filter_map(|(i, entry)| match &entry.event {
+                EventKind::Map(MapHistoryEvent::ChangeReceived(author, change))
+                    if i >= start && incomplete.of.contains(author) =>
+                {
+                    Some((i, (author, change)))
+                }
+                _ => None,
             })
+        };
+        let is_missed = |change| changes(p.incarnation).all(|(_, own)| own != change);
+        peers.iter().any(|peer| {
+            changes(peer.incarnation).any(|(i, change)| i < peer.at && is_missed(change))
+                || executed(peer.incarnation).any(|(i, op)| {
+                    (start..peer.at).contains(&i)
+                        && h.calls[rpc_index(op) as usize].to.is_none()
+                        && executed(p.incarnation).all(|(_, own)| own != op)
+                })
         })
     }
 

@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 /// Number of members asked to probe a suspect. A single one may be busy, or behind the same faulty
 /// switch.
-const HELPERS: usize = 3;
+pub(super) const HELPERS: usize = 3;
 
 /// The probes that this member runs for others: for each suspect, the requesters and the time of
 /// their request. Suspects and requesters are members of the view.
@@ -58,6 +58,9 @@ impl VerifySuspect2 {
         if *extension == Extension::PaddedProbe {
             return cx.send_down(Message::of_extension(src, Extension::PaddedProbeAck));
         }
+        if *extension == Extension::PaddedProbeAck {
+            return self.on_padded_probe_acknowledged(src);
+        }
         if !cx.is_member(src) {
             return cx.drop_from_peer(DropReason::NotAMember, Some(src));
         }
@@ -70,9 +73,6 @@ impl VerifySuspect2 {
                 probe(self.config.id, suspect, cx);
             }
             Extension::RemoveMember(member) => self.on_removal_request(member, src, cx),
-            Extension::PaddedProbeAck => {
-                self.link_checks.remove(&src);
-            }
             Extension::SuspectAlive(suspect) => {
                 self.extend_timeout(suspect, src, cx);
                 self.on_alive_elsewhere(suspect, src, cx);

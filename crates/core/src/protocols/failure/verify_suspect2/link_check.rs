@@ -8,10 +8,11 @@
 //!
 //! A broken TCP connection also starts a check. On a path with a small MTU, each new connection
 //! carries small packets until the first large one stalls it. Such a check therefore ends only when
-//! a padded probe is acknowledged (decision 101).
+//! a padded probe is acknowledged (decision 101). Padded probes to other members show at which end
+//! the fault lies.
 
+use super::indirect_probe::HELPERS;
 use super::{EXPIRE_LINK_CHECKS, REPEAT_LINK_CHECKS, VerifySuspect2, probe};
-use crate::View;
 use crate::stack::app::NetworkNotice;
 use crate::types::capabilities::{is_rgroups, probes_indirectly};
 use crate::wire::{Body, Extension, Message};
@@ -30,9 +31,6 @@ const TIMEOUTS_TO_REMOVE: (u32, u32) = (5, 7);
 /// A check that has not been continued for this long is dropped. It exceeds the heartbeat
 /// interval of JGroups' stack files.
 const CHECK_EXPIRY: Duration = Duration::from_secs(15);
-/// How long the coordinator waits before it merges with a member that it has removed. The link has
-/// probably not recovered yet, and each attempt blocks the senders again.
-const MERGE_DELAY: Duration = Duration::from_secs(20);
 
 /// The interval at which a link is checked after its connection broke.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,11 +45,15 @@ enum Connection {
     Broken,
     /// It broke, and a new one has carried small packets.
     Replaced,
+    /// In addition, another member has acknowledged a padded probe, so the fault is not local.
+    FaultyAtPeer,
 }
 
 /// A peer that does not respond to this member.
 #[derive(Debug)]
 pub(super) struct LinkCheck {
+    /// When the check began, in running time.
+    since: Time,
     /// When the peer was last probed, in running time.
     probed_at: Time,
     /// When another member first reported that the peer responds to it, in running time.
@@ -72,6 +74,12 @@ impl LinkCheck {
 /// Returns the member that installs a view without `member`: the coordinator, or its successor.
 fn remover_of(member: Uuid, cx: &Cx<'_>) -> Option<Uuid> {
     cx.group().members().iter().copied().find(|m| *m != member)
+}
+
+pub(super) fn send_padded_probe(to: Uuid, cx: &mut Cx<'_>) {
+    let mut probe = Message::of_extension(to, Extension::PaddedProbe);
+    probe.body = Body::bytes(&PADDING[..]);
+    cx.send_down(probe);
 }
 
 fn last_seqno(cx: &Cx<'_>) -> Option<i64> {
@@ -99,6 +107,7 @@ impl VerifySuspect2 {
             None => {
                 let last_seqno = last_seqno(cx);
                 let check = LinkCheck {
+                    since: now,
                     probed_at: now,
                     alive_since: None,
                     last_seqno,
@@ -111,10 +120,11 @@ impl VerifySuspect2 {
     }
 
     pub(super) fn on_connection_lost(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
-        if !probes_indirectly(peer)
-            || self.link_checks.get(&peer).is_some_and(LinkCheck::needs_padded_probe)
-        {
+        if !probes_indirectly(peer) {
             return;
+        }
+        if self.link_checks.get(&peer).is_some_and(LinkCheck::needs_padded_probe) {
+            return self.leave_if_all_paths_stall(peer, cx);
         }
         self.check_link(peer, cx);
         if let Some(check) = self.link_checks.get_mut(&peer) {
@@ -128,8 +138,25 @@ impl VerifySuspect2 {
     pub(super) fn repeat_link_checks(&mut self, cx: &mut Cx<'_>) {
         let broken = self.link_checks.iter().filter(|(_, check)| check.needs_padded_probe());
         for peer in broken.map(|(peer, _)| *peer).collect::<Vec<_>>() {
+            self.leave_if_all_paths_stall(peer, cx);
             self.check_link(peer, cx);
             cx.arm(REPEAT_LINK_CHECKS, cx.now + REPEAT_INTERVAL);
+        }
+    }
+
+    /// Has this member removed if its connections to the helpers stall too. No report of theirs can
+    /// then arrive, and only the first packet of a new connection reaches `peer`.
+    fn leave_if_all_paths_stall(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+        let is_stalled = |check: &LinkCheck| {
+            check.connection == Connection::Replaced
+                && cx.running_time().since(check.since)
+                    >= self.config.timeout * TIMEOUTS_TO_REMOVE.0
+        };
+        let needed = cx.group().members().len().saturating_sub(1).clamp(2, HELPERS + 1);
+        if self.link_checks.get(&peer).is_some_and(is_stalled)
+            && self.link_checks.values().filter(|check| is_stalled(check)).count() >= needed
+        {
+            self.request_removal(cx.local(), peer, peer, cx);
         }
     }
 
@@ -137,12 +164,23 @@ impl VerifySuspect2 {
     pub(super) fn on_link_response(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
         let Some(check) = self.link_checks.get_mut(&peer) else { return };
         if check.needs_padded_probe() {
-            check.connection = Connection::Replaced;
-            let mut probe = Message::of_extension(peer, Extension::PaddedProbe);
-            probe.body = Body::bytes(&PADDING[..]);
-            cx.send_down(probe);
+            if check.connection == Connection::Broken {
+                check.connection = Connection::Replaced;
+            }
+            send_padded_probe(peer, cx);
         } else {
             self.link_checks.remove(&peer);
+        }
+    }
+
+    pub(super) fn on_padded_probe_acknowledged(&mut self, by: Uuid) {
+        self.link_checks.remove(&by);
+        for check in self.link_checks.values_mut().filter(|c| c.connection == Connection::Replaced)
+        {
+            check.connection = Connection::FaultyAtPeer;
+        }
+        if let Some(quarantine) = self.quarantined.get_mut(&by) {
+            quarantine.on_padded_probe_acknowledged();
         }
     }
 
@@ -151,10 +189,21 @@ impl VerifySuspect2 {
         let Some(check) = self.link_checks.get_mut(&peer) else { return };
         check.alive_since.get_or_insert(cx.running_time());
         let (earlier, connection) = (check.removed, check.connection);
-        let Some(removed) = earlier.or_else(|| self.choose_removal(peer, cx)) else { return };
+        if connection == Connection::Replaced {
+            send_padded_probe(witness, cx);
+        }
+        if let Some(removed) = earlier.or_else(|| self.choose_removal(peer, cx)) {
+            self.request_removal(removed, peer, witness, cx);
+        }
+    }
+
+    /// Requests the removal of one end of the link to `peer`. If `peer` is the member that must act,
+    /// the request goes to `relay`.
+    fn request_removal(&mut self, removed: Uuid, peer: Uuid, relay: Uuid, cx: &mut Cx<'_>) {
+        let Some(check) = self.link_checks.get_mut(&peer) else { return };
+        let (earlier, connection) = (check.removed.replace(removed), check.connection);
         if earlier.is_none() {
-            self.link_checks.entry(peer).and_modify(|check| check.removed = Some(removed));
-            let notice = if connection == Connection::Replaced {
+            let notice = if matches!(connection, Connection::Replaced | Connection::FaultyAtPeer) {
                 self.links_without_progress += 1;
                 NetworkNotice::LinkWithoutProgress { member: peer, removed }
             } else {
@@ -166,7 +215,7 @@ impl VerifySuspect2 {
         // next report repeats it.
         match remover_of(removed, cx) {
             Some(coordinator) if is_rgroups(coordinator) => {
-                let to = if coordinator == peer { witness } else { coordinator };
+                let to = if coordinator == peer { relay } else { coordinator };
                 cx.send_down(Message::of_extension(to, Extension::RemoveMember(removed)));
             }
             _ if earlier.is_none() => cx.raise(Dir::Up, MembershipEvent::Exclude([removed].into())),
@@ -181,23 +230,21 @@ impl VerifySuspect2 {
         let is_sending = check.last_seqno != last_seqno(cx)
             || cx.group().calls_pending
             || cx.ask_above(|reply| Query::Unsent(reply)).is_some();
-        // A sender stays, so that the others keep receiving its messages. With several failed links
-        // the fault is probably local. A JGroups coordinator accepts a leave request only from the
-        // leaving member.
         let failed_links = self.link_checks.values().filter(|c| c.alive_since.is_some()).count();
-        // A path with a small MTU fails for whichever member sends. If it leads to the coordinator,
-        // all senders would be removed in turn, so the coordinator has no priority then.
-        let has_small_mtu = check.connection == Connection::Replaced;
-        let can_remove_peer = remover_of(peer, cx).is_some_and(is_rgroups)
-            && (has_small_mtu || cx.group().coordinator() != Some(peer));
+        // A JGroups coordinator accepts a leave request only from the leaving member.
+        let can_remove_peer = remover_of(peer, cx).is_some_and(is_rgroups);
         let is_older = u32::from(cx.group().rank(cx.local()) < cx.group().rank(peer));
         let (early, late) = (TIMEOUTS_TO_REMOVE.0 - is_older, TIMEOUTS_TO_REMOVE.1 + is_older);
-        let (removed, timeouts) = if cx.group().is_coordinator() {
-            (peer, if has_small_mtu && !is_sending { late } else { early })
-        } else if is_sending && failed_links == 1 && can_remove_peer {
-            (peer, early)
-        } else {
-            (cx.local(), late)
+        // A sender stays, so that the others keep receiving its messages. With several failed links
+        // the fault is probably local.
+        let stays = is_sending && failed_links == 1 && cx.group().coordinator() != Some(peer);
+        let (removed, timeouts) = match check.connection {
+            Connection::FaultyAtPeer if can_remove_peer => {
+                (peer, if is_sending { early } else { late })
+            }
+            Connection::Replaced => (cx.local(), late),
+            _ if cx.group().is_coordinator() || stays && can_remove_peer => (peer, early),
+            _ => (cx.local(), late),
         };
         let failed_for = cx.running_time().since(check.alive_since?);
         (failed_for >= self.config.timeout * timeouts).then_some(removed)
@@ -210,19 +257,12 @@ impl VerifySuspect2 {
             .retain(|m, c| view.contains(*m) && (c.removed.is_some() || view.reunited.is_empty()));
     }
 
-    /// Returns whether a merge of these views must wait, because it would bring back a member that
-    /// was just removed for a failed link.
-    pub(super) fn delays_merge(&self, views: &[(Uuid, View)], cx: &Cx<'_>) -> bool {
-        self.removed_until.is_some_and(|(removed, until)| {
-            cx.now < until
-                && !cx.is_member(removed)
-                && views.iter().any(|(_, v)| v.contains(removed))
-        })
-    }
-
     /// Handles the request of `by` to remove `member`. That needs no verification, because `member`
     /// is known to be alive.
     pub(super) fn on_removal_request(&mut self, member: Uuid, by: Uuid, cx: &mut Cx<'_>) {
+        if by != cx.local() && remover_of(member, cx) == Some(by) {
+            return self.adopt_quarantine(member, cx);
+        }
         // The requester cannot reach the coordinator itself.
         let coordinator = cx.group().coordinator().filter(|c| *c != cx.local() && is_rgroups(*c));
         if let Some(coordinator) = coordinator.filter(|c| member == by && *c != member) {
@@ -234,7 +274,7 @@ impl VerifySuspect2 {
         if remover_of(member, cx) != Some(cx.local()) || !is_current {
             return cx.drop_from_peer(DropReason::Stale, Some(by));
         }
-        self.removed_until = Some((member, cx.now + MERGE_DELAY));
+        self.quarantine(member, cx);
         let why = Evidence::LinkFailed;
         cx.trace(|| Trace::Suspected { member, by, why });
         cx.raise(Dir::Up, FailureEvent::Suspect([Suspicion { member, by, why }].into()));

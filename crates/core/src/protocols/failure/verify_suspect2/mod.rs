@@ -21,6 +21,7 @@
 mod doubt;
 mod indirect_probe;
 mod link_check;
+mod quarantine;
 #[cfg(test)]
 mod tests;
 
@@ -39,6 +40,7 @@ use core::time::Duration;
 use doubt::{Doubt, LocalHealth};
 use indirect_probe::IndirectProbes;
 use link_check::LinkCheck;
+use quarantine::Quarantine;
 
 attributes! {
     /// Verifies that a suspected member is unresponsive before it is excluded (JGroups
@@ -92,6 +94,7 @@ const EXPIRE_LINK_CHECKS: TimerKey = TimerKey(1);
 /// Repeats the checks of links whose connection broke.
 const REPEAT_LINK_CHECKS: TimerKey = TimerKey(2);
 const PROBE_REPORTED: TimerKey = TimerKey(3);
+const PROBE_QUARANTINED: TimerKey = TimerKey(4);
 
 /// How long a suspicion is still held after all ports have refused, so that members that crashed
 /// together are excluded in one view.
@@ -141,8 +144,8 @@ pub struct VerifySuspect2 {
     helper: IndirectProbes,
     /// The members that do not respond to this one, although it does not act on suspicions.
     link_checks: BTreeMap<Uuid, LinkCheck>,
-    /// At the coordinator: the last member removed for a failed link, and until when it stays out.
-    removed_until: Option<(Uuid, Time)>,
+    /// The members that were recently removed for a failed link.
+    quarantined: BTreeMap<Uuid, Quarantine>,
     /// The number of suspicions that were confirmed and passed up.
     verified: u64,
     /// The number of suspects that responded.
@@ -163,7 +166,7 @@ impl VerifySuspect2 {
             reported: BTreeSet::new(),
             helper: IndirectProbes::default(),
             link_checks: BTreeMap::new(),
-            removed_until: None,
+            quarantined: BTreeMap::new(),
             verified: 0,
             cleared: 0,
             indirect_responses: 0,
@@ -343,6 +346,7 @@ impl VerifySuspect2 {
         let Some(from) = h.from.as_ref().and_then(crate::wire::Address::uuid) else {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         };
+        self.extend_quarantine(src, cx);
         match h.kind {
             VerifyKind::AreYouDead => {
                 let me = Some(cx.local().into());
@@ -427,10 +431,8 @@ impl Protocol for VerifySuspect2 {
                 }
                 self.schedule(cx);
             }
-            (Dir::Up, Event::Membership(MembershipEvent::MergeViews { views, .. }))
-                if self.delays_merge(views, cx) =>
-            {
-                return Flow::Stop;
+            (Dir::Up, Event::Membership(MembershipEvent::MergeViews { views, announced })) => {
+                return self.restrict_merge(views, announced, cx);
             }
             (Dir::Up, Event::Failure(FailureEvent::Probe(list))) => {
                 list.iter().for_each(|m| probe(self.config.id, *m, cx));
@@ -479,11 +481,15 @@ impl Protocol for VerifySuspect2 {
             EXPIRE_LINK_CHECKS => self.link_checks.clear(),
             REPEAT_LINK_CHECKS => self.repeat_link_checks(cx),
             PROBE_REPORTED => self.probe_reported(cx),
+            PROBE_QUARANTINED => self.probe_quarantined(cx),
             _ => self.check(cx),
         }
     }
 
     fn answer(&self, query: &Query<'_>, group: &crate::Group) -> Option<crate::Replied> {
+        if let Query::QuarantinedUntil(member, reply) = query {
+            return reply.send(self.quarantined.get(member)?.end());
+        }
         let Query::ProbeHeader { needs_response: true, reply } = query else { return None };
         let header = VerifyHeader { kind: VerifyKind::AreYouDead, from: Some(group.local.into()) };
         reply.send((self.config.id, Header::Verify(header)))
@@ -503,6 +509,7 @@ impl Protocol for VerifySuspect2 {
         check.only_members(&self.reported, "the reported suspects");
         check.timer(!self.reported.is_empty(), PROBE_REPORTED, "the reported suspects");
         check.only_members(self.link_checks.keys(), "the checked links");
+        check.timer(!self.quarantined.is_empty(), PROBE_QUARANTINED, "the quarantines");
         let is_repeated = self.link_checks.values().any(LinkCheck::needs_padded_probe);
         check.timer(is_repeated, REPEAT_LINK_CHECKS, "the checks of broken connections");
         check.require(

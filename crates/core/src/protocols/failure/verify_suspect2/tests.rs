@@ -69,6 +69,8 @@ fn response_clears_suspicion() {
 #[test]
 fn each_suspect_has_its_own_timeout() {
     let mut s = member();
+    // A member that suspected all others would doubt itself.
+    s.install(view(2, &[1, 2, 3, 4, 5, 6]));
     suspect(&mut s, &[2, 3]);
     s.run(Duration::from_millis(500));
     suspect(&mut s, &[4, 5]);
