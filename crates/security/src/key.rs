@@ -2,6 +2,7 @@
 
 use crate::KeyError;
 use aws_lc_rs::hkdf;
+use aws_lc_rs::rand::{SecureRandom as _, SystemRandom};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use std::fmt;
 use std::str::FromStr;
@@ -118,8 +119,7 @@ impl fmt::Debug for ClusterKey {
 /// Returns random bytes from the operating system.
 pub(crate) fn random<const N: usize>() -> Result<[u8; N], KeyError> {
     let mut bytes = [0; N];
-    // The generator of AWS-LC would first spend about 70 ms on collecting CPU jitter.
-    let filled = getrandom::fill(&mut bytes);
+    let filled = SystemRandom::new().fill(&mut bytes);
     filled.map_err(|_| KeyError::System("get random bytes from the operating system".into()))?;
     Ok(bytes)
 }

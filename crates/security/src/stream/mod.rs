@@ -82,6 +82,9 @@ impl std::fmt::Debug for TlsContext {
 impl TlsContext {
     /// Creates a context in which both sides prove that they have a key of `keyring`.
     pub fn with_keyring(keyring: &Keyring) -> Self {
+        // Seeding the generator can be slow, and must not delay the first handshake. That handshake
+        // reports any error.
+        let _ = crate::key::random::<1>();
         let configs = Arc::new(RwLock::new(cluster_key::configs(keyring)));
         Self { configs, keyring: Some(keyring.clone()) }
     }

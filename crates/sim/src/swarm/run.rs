@@ -500,7 +500,9 @@ impl Run {
             seen = c.history().entries.len();
             open.is_empty() && flushes.is_empty() && !c.operations_are_pending()
         });
-        self.cluster.run_for(Duration::from_secs(2));
+        // Every member may still have a queue of accepted messages, and all share the network.
+        let further_queues = names.len().saturating_sub(10) as u64;
+        self.cluster.run_for(Duration::from_secs(2 + 2 * further_queues));
         if c.run_spec.calls {
             // These RPCs meet no backpressure, so their response times are checked too.
             self.call_all(&names, RpcBehaviour::Respond);

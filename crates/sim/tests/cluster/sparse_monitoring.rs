@@ -90,6 +90,16 @@ fn one_hundred_tcp_members_idle_cheaply_and_detect_failures() {
     idle_then_crash_then_split(tcp(3), 100);
 }
 
+/// None of the first recipients of the accusations survives.
+#[test]
+fn crash_of_the_oldest_tcp_members_is_detected_without_heartbeats() {
+    let (mut c, mut names) = group(tcp(3), 30);
+    for rank in [20, 9, 8, 7, 6, 5, 4, 3, 2, 1, 0] {
+        c.crash(&names.remove(rank));
+    }
+    assert!(within(&mut c, 6, |c| is_view(c, &names)));
+}
+
 #[test]
 fn every_side_of_a_partition_finds_its_coordinator() {
     for plan in [StackPlan::udp(), tcp(30)] {

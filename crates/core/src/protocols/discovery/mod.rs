@@ -576,7 +576,7 @@ impl Protocol for Discovery {
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
-            JOIN_TIMEOUT => self.end_search(cx),
+            JOIN_TIMEOUT => self.on_search_timeout(cx),
             JOIN_RETRY => self.search_tick(cx),
             EXPIRE => {
                 cx.change(GroupChange::ExpireAddresses);

@@ -179,6 +179,22 @@ impl Discovery {
         self.lookups.as_ref().is_some_and(|lookups| lookups.is_running() || !lookups.has_result())
     }
 
+    /// Ends the search. During a storm, one that has found no group first asks again, because the
+    /// messages of a lower joiner may be delayed.
+    pub(super) fn on_search_timeout(&mut self, cx: &mut Cx<'_>) {
+        if self.storm.is_active(cx.now)
+            && let Some(search) = self.search.as_mut().filter(|search| !search.is_extended)
+            && search.found.values().all(|found| !found.server)
+        {
+            search.is_extended = true;
+            search.responded = false;
+            cx.arm(JOIN_TIMEOUT, cx.now + self.common.join_wait * 2);
+            self.search_tick(cx);
+        } else {
+            self.end_search(cx);
+        }
+    }
+
     /// Ends the search and reports the members found, once.
     pub(super) fn end_search(&mut self, cx: &mut Cx<'_>) {
         cx.disarm(JOIN_TIMEOUT);

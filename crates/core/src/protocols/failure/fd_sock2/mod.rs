@@ -101,6 +101,8 @@ const SEARCH: u64 = 16;
 
 /// Delay before reconnecting to a neighbour that closed gracefully but is still a member.
 const GRACE: Duration = Duration::from_secs(2);
+/// The number of members that first learn of an accusation in a large TCP group.
+const FIRST_RECIPIENTS: usize = 8;
 /// Interval between requests for a neighbour's unknown address.
 const ADDRESS_WAIT: Duration = Duration::from_millis(500);
 /// How long a member that was found alive is not suspected again. Doubles with each false
@@ -392,20 +394,39 @@ impl FdSock2 {
         self.update_neighbour(cx);
     }
 
-    /// Multicasts the members that this member accuses.
+    /// Announces new accusations. In a large TCP group, a multicast would open a connection to every
+    /// member, so only those that may have to act are told. Repetitions go to all.
     fn announce(&mut self, cx: &mut Cx<'_>) {
+        let members = cx.group().members();
+        let is_costly = members.len() > 2 * FIRST_RECIPIENTS
+            && members.iter().copied().all(crate::types::capabilities::is_rgroups)
+            && cx.ask_below(|reply| Query::HasConnections(reply)) == Some(true);
+        let survivors = members.iter().copied().filter(|m| !self.suspects.contains_key(m));
+        let oldest: Vec<Uuid> =
+            survivors.take(FIRST_RECIPIENTS).filter(|m| *m != cx.local()).collect();
+        self.announce_to(is_costly.then_some(&oldest), cx);
+    }
+
+    /// Sends the members that this member accuses to `recipients`, or multicasts them.
+    fn announce_to(&mut self, recipients: Option<&[Uuid]>, cx: &mut Cx<'_>) {
         if self.accused.is_empty() {
             return cx.disarm(REPEAT);
         }
         let was_connected = |m: &Uuid| self.ports.get(m) == Some(&PortHistory::Accepted);
         let (connected, others): (Vec<Uuid>, _) =
             self.accused.iter().partition(|m| was_connected(m));
+        let mut send = |message: WireMessage| {
+            let Some(recipients) = recipients else { return cx.send_down(message) };
+            for to in recipients {
+                cx.send_down(WireMessage { dest: Some((*to).into()), ..message.clone() });
+            }
+        };
         if !connected.is_empty() {
             let message = self.announcement(FdSock2Kind::Suspect, connected.into_iter());
-            cx.send_down(message.with_extension(Extension::SuspectsWereReachable));
+            send(message.with_extension(Extension::SuspectsWereReachable));
         }
         if !others.is_empty() {
-            cx.send_down(self.announcement(FdSock2Kind::Suspect, others.into_iter()));
+            send(self.announcement(FdSock2Kind::Suspect, others.into_iter()));
         }
         cx.arm(REPEAT, cx.now + self.config.suspect_msg_interval);
         self.pass_up(cx);
@@ -753,7 +774,7 @@ impl Protocol for FdSock2 {
                     }
                 }
             }
-            REPEAT => self.announce(cx),
+            REPEAT => self.announce_to(None, cx),
             EXPIRE => self.suspects.retain(|m, _| self.accused.contains(m)),
             TimerKey(n) => {
                 self.on_probe_outcome(ConnId(n.saturating_sub(SEARCH)), ProbeOutcome::Silent, cx)
