@@ -4,17 +4,23 @@
 //! them all. An older member that receives the request takes over, as in the bully algorithm
 //! (Garcia-Molina, "Elections in a Distributed Computing System", 1982). On each side of a
 //! partition, the remaining caller is thus the member that must act on the suspicions.
+//!
+//! Over TCP each caller needs a connection to every member. In a large view, a member therefore first
+//! passes the request to a few older members, its *delegates*, and calls only if none responds.
 
 use super::{FdAll3, Reason, START_ROLL_CALL, Watch};
 use crate::types::capabilities::probes_indirectly;
 use crate::wire::{Extension, Message};
-use crate::{Cx, DropReason, Time, Uuid};
+use crate::{Cx, DropReason, Query, Time, Uuid};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 /// The maximum number of overdue members that a request lists.
 const MAX_LISTED: usize = 16;
+/// The view size above which TCP members have delegates.
+const DELEGATION_THRESHOLD: usize = 32;
+const MAX_DELEGATES: usize = 8;
 
 /// This member's part in roll calls. All times are in running time.
 #[derive(Debug)]
@@ -24,6 +30,8 @@ pub(super) enum RollCall {
     Scheduled {
         /// The members that other callers have listed as overdue.
         overdue: BTreeSet<Uuid>,
+        delegates: Vec<Uuid>,
+        since: Time,
     },
     Calling {
         since: Time,
@@ -71,19 +79,58 @@ impl FdAll3 {
         match &mut self.roll_call {
             RollCall::Calling { .. } => {}
             RollCall::Answering { until } if cx.running_time() < *until => {}
-            RollCall::Scheduled { overdue } => overdue.extend(listed),
+            RollCall::Scheduled { overdue, .. } => overdue.extend(listed),
             RollCall::Idle | RollCall::Answering { .. } => {
-                self.roll_call = RollCall::Scheduled { overdue: listed.collect() };
-                let rank = cx.group().rank(cx.local()).unwrap_or(0) as u32;
-                let slot = self.config.interval / 2 / (self.peers.len() as u32 + 1);
-                cx.arm(START_ROLL_CALL, cx.now + slot * rank);
+                let (overdue, since): (BTreeSet<Uuid>, _) = (listed.collect(), cx.running_time());
+                let rank = cx.group().rank(cx.local()).unwrap_or(0);
+                let delegates = self.delegates(rank, cx);
+                let mut delay = self.config.interval / 2;
+                if delegates.is_empty() {
+                    delay = delay / (self.peers.len() as u32 + 1) * rank as u32;
+                }
+                for delegate in &delegates {
+                    let all = overdue.iter().copied().chain(self.overdue(since));
+                    let request = Extension::RollCall(all.take(MAX_LISTED).collect());
+                    cx.send_down(Message::of_extension(*delegate, request));
+                }
+                self.roll_call = RollCall::Scheduled { overdue, delegates, since };
+                cx.arm(START_ROLL_CALL, cx.now + delay);
             }
         }
     }
 
+    /// Returns an older monitor that is alive, or else the members that precede this one.
+    fn delegates(&self, rank: usize, cx: &Cx<'_>) -> Vec<Uuid> {
+        if self.peers.len() < DELEGATION_THRESHOLD
+            || cx.ask_below(|reply| Query::HasConnections(reply)) != Some(true)
+        {
+            return Vec::new();
+        }
+        let older = cx.group().members()[..rank].iter().copied().filter(|m| probes_indirectly(*m));
+        let is_live_monitor = |m: &Uuid| {
+            self.peers.get(m).is_some_and(|peer| {
+                peer.is_watched_for(Reason::Heartbeats)
+                    && cx.running_time().since(peer.any) < self.config.interval * 3 / 2
+            })
+        };
+        match older.clone().find(is_live_monitor) {
+            Some(monitor) => [monitor].into(),
+            None => older.rev().take(MAX_DELEGATES).collect(),
+        }
+    }
+
+    /// Leaves the roll call to an older member. One lost request does not end the wait.
+    fn yield_roll_call(&mut self, now: Time) {
+        self.end_roll_call();
+        self.roll_call = RollCall::Answering { until: now + self.config.interval * 5 / 2 };
+    }
+
     pub(super) fn start_roll_call(&mut self, cx: &mut Cx<'_>) {
-        let RollCall::Scheduled { overdue } = &self.roll_call else { return };
+        let RollCall::Scheduled { overdue, delegates, since } = &self.roll_call else { return };
         let now = cx.running_time();
+        if delegates.iter().filter_map(|m| self.peers.get(m)).any(|peer| peer.any > *since) {
+            return self.yield_roll_call(now);
+        }
         let since = earlier(now, self.config.timeout / 2);
         for (_, peer) in self.peers.iter_mut().filter(|(m, _)| overdue.contains(m)) {
             let watch = peer.watch.get_or_insert(Watch { reason: Reason::RollCall, since });
@@ -116,10 +163,7 @@ impl FdAll3 {
             return;
         }
         if cx.group().rank(caller) < cx.group().rank(cx.local()) {
-            self.end_roll_call();
-            // One lost request does not end the wait.
-            let until = cx.running_time() + self.config.interval * 5 / 2;
-            self.roll_call = RollCall::Answering { until };
+            self.yield_roll_call(cx.running_time());
         } else {
             self.schedule_roll_call(overdue, cx);
         }

@@ -202,6 +202,7 @@ impl ReliableUnicast {
 
     /// Updates the connection states for a new view.
     fn install(&mut self, v: &Arc<View>, now: Time) {
+        self.limit_idle_sends(v, now);
         let left =
             |m: &Uuid| !v.contains(*m) && self.view.as_ref().is_some_and(|old| old.contains(*m));
         // Unacknowledged messages to a member are dropped when it leaves, so that they are not

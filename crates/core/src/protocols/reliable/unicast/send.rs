@@ -27,6 +27,8 @@ use alloc::vec::Vec;
 /// after one and a half rounds.
 const PROBES: [Duration; 3] =
     [Duration::from_millis(10), Duration::from_millis(40), Duration::from_millis(160)];
+/// The number of connections to non-members above which idle ones are removed early.
+const MAX_IDLE_CONNECTIONS: usize = 128;
 
 /// The send state for one peer.
 #[derive(Debug)]
@@ -388,6 +390,19 @@ impl ReliableUnicast {
             // A probe that overtook the messages would make them appear lost.
             m.flags.remove(Flags::OOB);
             cx.send_down(Message { priority: crate::Priority::Data, ..m.into() });
+        }
+    }
+
+    /// Removes the idle connections to non-members before they expire, if there are many. Otherwise
+    /// memory would grow with the rate at which members come and go.
+    pub(super) fn limit_idle_sends(&mut self, view: &crate::View, now: Time) {
+        if self.sends.len() > view.members.len() + MAX_IDLE_CONNECTIONS {
+            self.sends.retain(|peer, conn| {
+                let is_in_use = conn.is_busy()
+                    || !conn.partly_sent.is_empty()
+                    || now.since(conn.used_at) < ConnectionState::GRACE;
+                is_in_use || view.contains(*peer)
+            });
         }
     }
 
