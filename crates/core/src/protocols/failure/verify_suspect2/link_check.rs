@@ -27,6 +27,9 @@ use core::time::Duration;
 /// it has itself removed. Both ends may see the failure, so the older one waits one timeout less
 /// in the first case and one more in the second; then only one of them is removed.
 const TIMEOUTS_TO_REMOVE: (u32, u32) = (5, 7);
+/// The number of timeouts after which the helpers get padded probes. If the fault is local, these stall
+/// the connections on which this member answers the peer's indirect probes.
+const TIMEOUTS_TO_LOCATE: u32 = 2;
 
 /// A check that has not been continued for this long is dropped. It exceeds the heartbeat
 /// interval of JGroups' stack files.
@@ -100,9 +103,14 @@ impl VerifySuspect2 {
         match self.link_checks.get_mut(&peer) {
             Some(check) => {
                 check.probed_at = now;
+                let locates_fault = check.connection == Connection::Replaced
+                    && now.since(check.since) >= self.config.timeout * TIMEOUTS_TO_LOCATE;
                 // Further probes keep a lossy link from being taken for a failed one.
                 (1..self.config.num_msgs).for_each(|_| probe(self.config.id, peer, cx));
-                self.probe_indirectly(peer, cx);
+                let helpers = self.probe_indirectly(peer, cx);
+                if locates_fault {
+                    helpers.into_iter().for_each(|helper| send_padded_probe(helper, cx));
+                }
             }
             None => {
                 let last_seqno = last_seqno(cx);
@@ -139,6 +147,11 @@ impl VerifySuspect2 {
         let broken = self.link_checks.iter().filter(|(_, check)| check.needs_padded_probe());
         for peer in broken.map(|(peer, _)| *peer).collect::<Vec<_>>() {
             self.leave_if_all_paths_stall(peer, cx);
+            // Reports about a faulty peer end once its connections to the helpers stall too.
+            let earlier = self.link_checks.get(&peer).and_then(|check| check.removed);
+            if earlier.or_else(|| self.choose_removal(peer, cx)) == Some(peer) {
+                self.request_removal(peer, peer, peer, cx);
+            }
             self.check_link(peer, cx);
             cx.arm(REPEAT_LINK_CHECKS, cx.now + REPEAT_INTERVAL);
         }
@@ -188,10 +201,7 @@ impl VerifySuspect2 {
     pub(super) fn on_alive_elsewhere(&mut self, peer: Uuid, witness: Uuid, cx: &mut Cx<'_>) {
         let Some(check) = self.link_checks.get_mut(&peer) else { return };
         check.alive_since.get_or_insert(cx.running_time());
-        let (earlier, connection) = (check.removed, check.connection);
-        if connection == Connection::Replaced {
-            send_padded_probe(witness, cx);
-        }
+        let earlier = check.removed;
         if let Some(removed) = earlier.or_else(|| self.choose_removal(peer, cx)) {
             self.request_removal(removed, peer, witness, cx);
         }
