@@ -40,8 +40,8 @@ impl Keyring {
 
     /// Reads a key file, as `rgroups keygen` writes it, and follows its changes.
     ///
-    /// The file has one Base64 key per line, the primary key first. A thread reads it five times a
-    /// second until the last clone is dropped. A changed file replaces all keys; an invalid or
+    /// The file has one Base64 key per line, the primary key first. A thread reads it every
+    /// 800 ms until the last clone is dropped. A changed file replaces all keys; an invalid or
     /// missing one is logged as `RG0501` and changes nothing.
     ///
     /// # Errors

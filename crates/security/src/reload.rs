@@ -10,7 +10,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-const INTERVAL: Duration = Duration::from_millis(200);
+/// The interval between polls. Each costs an idle member about as much as a heartbeat.
+const INTERVAL: Duration = Duration::from_millis(800);
+/// The delay of the first poll, and of the one after a change, which may have been incomplete.
+const SETTLE_TIME: Duration = Duration::from_millis(200);
 /// The maximum size of a file, in bytes. The JDK's store of all public authorities has 200 kB.
 const MAX_SIZE: u64 = 4 << 20;
 
@@ -41,8 +44,9 @@ pub(crate) fn watch<T: Send + Sync + 'static>(
         // The first poll always reloads, in case a file has changed since the caller read it.
         let mut known = None;
         let mut failure = None;
+        let mut pause = SETTLE_TIME;
         loop {
-            std::thread::sleep(INTERVAL);
+            std::thread::sleep(pause);
             let Some(target) = target.upgrade() else { return };
             // Opening a pipe would block this thread for good.
             let special = paths.iter().find(|path| path.exists() && !path.is_file());
@@ -54,8 +58,10 @@ pub(crate) fn watch<T: Send + Sync + 'static>(
                 if let Some(error) = failure.take() {
                     tracing::warn!(code = "RG0501", "{error}; keeping the previous keys");
                 }
+                pause = INTERVAL;
                 continue;
             }
+            pause = SETTLE_TIME;
             failure = match special {
                 Some(path) => Some(format!("{path:?} is not a regular file")),
                 None => reload(target).err(),
