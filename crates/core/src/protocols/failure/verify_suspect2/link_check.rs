@@ -107,9 +107,11 @@ impl VerifySuspect2 {
                     && now.since(check.since) >= self.config.timeout * TIMEOUTS_TO_LOCATE;
                 // Further probes keep a lossy link from being taken for a failed one.
                 (1..self.config.num_msgs).for_each(|_| probe(self.config.id, peer, cx));
-                let helpers = self.probe_indirectly(peer, cx);
-                if locates_fault {
-                    helpers.into_iter().for_each(|helper| send_padded_probe(helper, cx));
+                for helper in self.probe_indirectly(peer, cx) {
+                    // A helper's own check must keep the start of each connection for small packets.
+                    if locates_fault && !self.link_checks.contains_key(&helper) {
+                        send_padded_probe(helper, cx);
+                    }
                 }
             }
             None => {
