@@ -9,7 +9,7 @@ use crate::types::capabilities::is_observer;
 use crate::types::capabilities::is_rgroups;
 use crate::wire::header::{Header, PingHeader, PingKind};
 use crate::wire::{Address, Body, Decoded, Flags, PingData, Reader};
-use crate::{Cx, Message, Uuid, View, wire};
+use crate::{Cx, Message, Uuid, ViewChange, wire};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -201,10 +201,10 @@ impl Discovery {
     /// ones (JGroups `Discovery.disseminateDiscoveryResponse` with `send_cache_on_join`). Called on
     /// the coordinator of a new view. Receivers accept lists, so one message describes many
     /// members.
-    pub(super) fn disseminate(&mut self, old: &[Uuid], view: &View, cx: &mut Cx<'_>) {
+    pub(super) fn disseminate(&mut self, old: &[Uuid], view: &ViewChange, cx: &mut Cx<'_>) {
         let old: BTreeSet<Uuid> = old.iter().copied().collect();
         // Among rgroups members, the addresses have preceded a merged view.
-        if view.is_merge() && view.members.iter().copied().all(is_rgroups) {
+        if !view.reunited.is_empty() && view.members.iter().copied().all(is_rgroups) {
             return;
         }
         let local = cx.local();

@@ -28,7 +28,7 @@ use crate::wire::{Address, PingData, ProtId};
 use crate::{
     Batch, Cx, Dir, DiscoveryEvent, DropReason, Event, Facility, Flow, Found, Group, GroupChange,
     Interests, MembershipEvent, Message, Protocol, Purpose, Query, Replied, Spec, Time, TimerKey,
-    Uuid, View,
+    Uuid, ViewChange,
 };
 use address_lookup::AddressLookup;
 use alloc::collections::BTreeMap;
@@ -252,7 +252,7 @@ impl Discovery {
         self.report_until.insert(purpose, cx.now + self.common.join_wait);
     }
 
-    fn install_view(&mut self, view: &View, cx: &mut Cx<'_>) {
+    fn install_view(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
         let old = core::mem::replace(&mut self.members, view.members.to_vec());
         let is_described = coordinator_describes_members(cx.group());
         let unknown_due = if self.requests_reach_all() && !is_described {
@@ -276,7 +276,10 @@ impl Discovery {
         let sends_cache = matches!(&self.kind, DiscoveryKind::TcpPing(c) if c.send_cache_on_join);
         if sends_cache && self.role == Role::Server && cx.group().is_coordinator() {
             self.disseminate(&old, view, cx);
-        } else if self.requests_reach_all() && cx.group().is_coordinator() && !view.is_merge() {
+        } else if self.requests_reach_all()
+            && cx.group().is_coordinator()
+            && view.reunited.is_empty()
+        {
             self.describe_to_joiners(&old, cx);
         }
     }

@@ -176,7 +176,7 @@ fn stream_request_follows_handshake() {
 fn coordinator_response_matches_jgroups() {
     let mut a = udp((A, "A", 7800));
     let _ = sent(&mut a);
-    let view = Arc::new(View::new(0, A, [A]));
+    let view = Arc::new(crate::View::new(0, A, [A]));
     let stack = a.stack_mut();
     stack.inject_change(GroupChange::View(Some(view)));
     stack.inject_event(Time::ZERO, 2, Dir::Down, Event::Membership(MembershipEvent::BecomeServer));
